@@ -1,16 +1,16 @@
 //! Bounded channels between threads. They use memory only for queued messages, not for the whole capacity.
 //!
 //! A bounded channel of crossbeam allocates all slots in advance, and each slot has the size of the largest message.
-//! This was most of the memory of an idle agent. The unbounded channels of crossbeam allocate 31 slots at a time. This
-//! module adds a limit to them. Channels for large messages, or for messages from other members, also have a limit in
-//! bytes.
+//! These slots would be most of the memory of an idle agent. The unbounded channels of crossbeam allocate 31 slots at a
+//! time. This module adds a limit to them. Channels for large messages, or for messages from other members, also have a
+//! limit in bytes.
 //!
 //! A [`Mailbox`] is a channel that wakes the receiving thread. Threads with sockets wait in a mio poll, and threads
 //! that only have their channel are parked. The waker is independent of the channel, so a thread can also be woken
 //! without a message or if the channel is full.
 
 use crate::model::Moment;
-use crossbeam_channel::{TryRecvError, TrySendError, unbounded};
+use crossbeam_channel::{RecvTimeoutError, TryRecvError, TrySendError, unbounded};
 #[cfg(not(target_has_atomic = "64"))]
 use portable_atomic::AtomicU64;
 #[cfg(target_has_atomic = "64")]
@@ -21,7 +21,7 @@ use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
 /// Interval at which a blocked sender checks for free space.
-const PAUSE: Duration = Duration::from_millis(1);
+const SEND_RETRY_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Limit for the memory of the queued messages, with the function that returns the size of a message.
 #[derive(Debug)]
@@ -41,15 +41,15 @@ impl<T> Clone for ByteLimit<T> {
     }
 }
 
-/// Creates a channel for `bound` messages. If several threads send at the same time, each of them can exceed the limit
-/// by one message.
+/// Creates a channel that holds up to `bound` messages. If several threads send at the same time, each of them can
+/// exceed the limit by one message.
 pub(crate) fn bounded<T>(bound: usize) -> (Sender<T>, Receiver<T>) {
-    with_byte_limit(bound, usize::MAX, |_| 0)
+    bounded_with_byte_limit(bound, usize::MAX, |_| 0)
 }
 
-/// Creates a channel for `bound` messages with a total size of at most `max_bytes`. A larger message is accepted if the
-/// channel is empty.
-pub(crate) fn with_byte_limit<T>(
+/// Creates a channel that holds up to `bound` messages with a total size of at most `max_bytes`. A single message that
+/// is larger than `max_bytes` is accepted if the channel is empty.
+pub(crate) fn bounded_with_byte_limit<T>(
     bound: usize,
     max_bytes: usize,
     memory_size: fn(&T) -> usize,
@@ -90,8 +90,8 @@ impl<T> Sender<T> {
         self.queue.send(message).map_err(|e| TrySendError::Disconnected(e.0))
     }
 
-    /// Sends a message even if the channel is full. Only for a few important messages, without which another program
-    /// would wait forever.
+    /// Sends a message even if the channel is full. Use this only for rare messages whose loss would leave another
+    /// program waiting forever.
     pub(crate) fn force_send(&self, message: T) {
         let ByteLimit { memory_size, queued_bytes, .. } = &self.byte_limit;
         queued_bytes.fetch_add(memory_size(&message), Ordering::Relaxed);
@@ -101,16 +101,16 @@ impl<T> Sender<T> {
 
     /// Sends a message. If the channel is full, waits for free space for up to `timeout`. Only for threads that may
     /// block.
-    // Reads the real clock, because the time that a sender waits does not affect the protocol.
+    // The real clock is allowed here, because the time that a sender waits does not affect the protocol.
     #[allow(clippy::disallowed_methods)]
-    pub(crate) fn send_within(&self, message: T, timeout: Duration) -> Result<(), TrySendError<T>> {
+    pub(crate) fn send_timeout(&self, message: T, timeout: Duration) -> Result<(), TrySendError<T>> {
         let started = Instant::now();
         let mut result = self.try_send(message);
         while let Err(TrySendError::Full(message)) = result {
             if started.elapsed() >= timeout {
                 return Err(TrySendError::Full(message));
             }
-            thread::park_timeout(PAUSE);
+            thread::park_timeout(SEND_RETRY_INTERVAL);
             result = self.try_send(message);
         }
         result
@@ -128,7 +128,6 @@ impl<T> Sender<T> {
         2 * self.queue.len() >= self.bound
     }
 
-    /// Returns the number of queued messages.
     pub(crate) fn len(&self) -> usize {
         self.queue.len()
     }
@@ -141,11 +140,20 @@ pub(crate) struct Receiver<T> {
 }
 
 impl<T> Receiver<T> {
-    /// Returns the next message, if there is one.
     pub(crate) fn try_recv(&self) -> Result<T, TryRecvError> {
-        let message = self.queue.try_recv()?;
-        self.byte_limit.queued_bytes.fetch_sub((self.byte_limit.memory_size)(&message), Ordering::Relaxed);
-        Ok(message)
+        self.queue.try_recv().inspect(|message| self.release_queued_bytes(message))
+    }
+
+    /// Waits up to `timeout` for the next message. Meant for the threads of an embedding program, not for the agent's
+    /// own threads.
+    pub(crate) fn recv(&self, timeout: Option<Duration>) -> Result<T, RecvTimeoutError> {
+        self.queue
+            .recv_timeout(timeout.unwrap_or(Duration::MAX))
+            .inspect(|message| self.release_queued_bytes(message))
+    }
+
+    fn release_queued_bytes(&self, message: &T) {
+        self.byte_limit.queued_bytes.fetch_sub((self.byte_limit.memory_size)(message), Ordering::Relaxed);
     }
 
     /// Returns all queued messages.
@@ -153,7 +161,6 @@ impl<T> Receiver<T> {
         std::iter::from_fn(|| self.try_recv().ok())
     }
 
-    /// Returns the number of queued messages.
     pub(crate) fn len(&self) -> usize {
         self.queue.len()
     }
@@ -163,19 +170,19 @@ impl<T> Receiver<T> {
     }
 }
 
-/// Makes a thread sleep until other threads wake it or a deadline has passed.
+/// Shared state that lets a thread sleep until another thread wakes it or a deadline passes.
 ///
 /// crossbeam's blocking receive is not used, because it spins and yields before it sleeps. If a thread is woken for
-/// each message, this takes as much processor time as the wake-up itself.
+/// each message, the spinning takes as much processor time as the wake-up itself.
 #[derive(Debug, Default)]
 pub(crate) struct Parking {
-    /// Whether the thread has been woken since its last wait. This saves a system call for each further message of a
-    /// burst.
+    /// Whether the thread has been woken since its last wait. While this is set, senders skip the system call that
+    /// wakes the thread.
     woken: AtomicBool,
     /// The sleeping thread. Set when it waits for the first time.
     thread: OnceLock<Thread>,
-    /// End of the current wait, in nanoseconds of the agent's clock. It is 0 while the thread is running, because the
-    /// thread may already have checked its messages.
+    /// Deadline of the current wait, in nanoseconds of the agent's clock, or 0 while the thread is running. If it is 0,
+    /// senders always wake the thread, because the thread may already have checked its channel.
     waits_until: AtomicU64,
 }
 
@@ -191,12 +198,13 @@ impl Parking {
     }
 
     /// Returns whether the thread will check its messages by the time `latest` without being woken.
-    fn wakes_by_itself(&self, latest: Moment) -> bool {
+    fn is_due_to_wake_by(&self, latest: Moment) -> bool {
         (1..=latest.as_nanos()).contains(&self.waits_until.load(Ordering::SeqCst))
     }
 
-    /// Waits until the thread is woken, `ready` returns true, or the deadline has passed. `until` returns the time left
-    /// until a moment, or `None` if the moment never comes. Always has to be called by the same thread.
+    /// Waits until the thread is woken, `ready` returns true, or the deadline has passed. The `until` callback converts
+    /// the deadline to the remaining time, or to `None` if there is no time limit. Only one thread may call this
+    /// function.
     pub(crate) fn wait(
         &self,
         deadline: Moment,
@@ -206,7 +214,7 @@ impl Parking {
         self.thread.get_or_init(thread::current);
         self.waits_until.store(deadline.as_nanos(), Ordering::SeqCst);
         // Reset the flag before checking the messages, so that a message that arrives in between is not missed. The
-        // loop is necessary because `park` can return without a reason.
+        // loop is necessary because `park` can return spuriously.
         while !self.woken.swap(false, Ordering::SeqCst) && !ready() {
             match until(deadline) {
                 None => thread::park(),
@@ -226,14 +234,14 @@ impl Parking {
     }
 
     /// Resets the wake-up flag without waiting.
-    pub(crate) fn rest(&self) {
+    pub(crate) fn clear_woken_flag(&self) {
         self.woken.store(false, Ordering::SeqCst);
     }
 }
 
-/// Maximum number of messages that wait in a channel until the receiving thread wakes up by itself. If a thread handled
-/// thousands of messages at once, the queues behind it would overflow.
-const MAX_WAITING: usize = 256;
+/// Number of queued messages at which the receiving thread is woken before its deadline. If a thread handled thousands
+/// of messages at once, the queues to which it passes them would overflow.
+const WAKE_THRESHOLD: usize = 256;
 
 /// Sending side of a channel to a thread. Wakes the thread after each message.
 #[derive(Debug)]
@@ -252,49 +260,76 @@ impl<T> Clone for Mailbox<T> {
 enum Waker {
     /// Wakes a thread that waits in a mio poll.
     Poll(Arc<mio::Waker>),
+    /// Wakes a thread by calling this function.
+    Function(fn()),
     /// Wakes a parked thread.
     Park(Arc<Parking>),
 }
 
 impl<T> Mailbox<T> {
-    /// Uses a channel to send messages to a thread that waits in a mio `Poll`. `waker` wakes this thread.
-    pub(crate) fn polled(
+    /// Creates a mailbox for a thread that waits in a mio `Poll`. `waker` wakes that thread.
+    pub(crate) fn with_poll_waker(
         (sender, receiver): (Sender<T>, Receiver<T>),
         waker: mio::Waker,
     ) -> (Mailbox<T>, Receiver<T>) {
         (Mailbox { sender, waker: Waker::Poll(Arc::new(waker)) }, receiver)
     }
 
-    /// Uses a channel to send messages to a thread that parks while it waits, and does not use a mio `Poll`.
-    pub(crate) fn parked((sender, messages): (Sender<T>, Receiver<T>)) -> (Mailbox<T>, ParkedReceiver<T>) {
+    /// Creates a mailbox that wakes the receiving thread by calling `wake`.
+    pub(crate) fn with_wake_fn(
+        (sender, receiver): (Sender<T>, Receiver<T>),
+        wake: fn(),
+    ) -> (Mailbox<T>, Receiver<T>) {
+        (Mailbox { sender, waker: Waker::Function(wake) }, receiver)
+    }
+
+    /// Creates a mailbox for a thread that parks while it waits, instead of using a mio `Poll`.
+    pub(crate) fn with_parking(
+        (sender, messages): (Sender<T>, Receiver<T>),
+    ) -> (Mailbox<T>, ParkedReceiver<T>) {
         let parking = Arc::<Parking>::default();
         (Mailbox { sender, waker: Waker::Park(Arc::clone(&parking)) }, ParkedReceiver { messages, parking })
     }
 
     /// Sends a message without waiting. Returns the message as an error if the channel is full or its thread has ended.
     pub(crate) fn send(&self, message: T) -> Result<(), T> {
-        let sent = self.sender.try_send(message).map_err(|e| e.into_inner());
+        self.try_send(message).map_err(TrySendError::into_inner)
+    }
+
+    /// Sends a message like [`Mailbox::send`], but the error also shows whether the channel is full or closed.
+    pub(crate) fn try_send(&self, message: T) -> Result<(), TrySendError<T>> {
+        let sent = self.sender.try_send(message);
         self.wake();
         sent
+    }
+
+    /// Sends a message even if the channel is full. See [`Sender::force_send`].
+    pub(crate) fn force_send(&self, message: T) {
+        self.sender.force_send(message);
+        self.wake();
     }
 
     /// Sends a message. If the channel is full, waits for free space for up to `timeout`. Returns whether the message
     /// was sent. Only for threads that may block.
-    pub(crate) fn send_within(&self, message: T, timeout: Duration) -> bool {
-        let sent = self.sender.send_within(message, timeout).is_ok();
+    pub(crate) fn send_timeout(&self, message: T, timeout: Duration) -> bool {
+        let sent = self.sender.send_timeout(message, timeout).is_ok();
         self.wake();
         sent
     }
 
-    /// Sends a message that the thread has to process by the time `latest`. See [`Mailbox::send_all_by`].
-    pub(crate) fn send_by(&self, message: T, latest: Moment) -> Result<(), T> {
-        self.send_all_by([message], latest).pop().map_or(Ok(()), Err)
+    /// Sends a message that the thread has to process by the time `latest`. See [`Mailbox::send_all_with_deadline`].
+    pub(crate) fn send_with_deadline(&self, message: T, latest: Moment) -> Result<(), T> {
+        self.send_all_with_deadline([message], latest).pop().map_or(Ok(()), Err)
     }
 
-    /// Sends messages that the thread has to process by the time `latest`. Returns the messages for which the channel has
-    /// no room. The thread is woken at most once. If it wakes up in time by itself, it is woken early only if many messages
-    /// wait.
-    pub(crate) fn send_all_by(&self, messages: impl IntoIterator<Item = T>, latest: Moment) -> Vec<T> {
+    /// Sends messages that the thread has to process by the time `latest`. Returns the messages for which the channel
+    /// has no room. The thread is woken at most once. If it is due to wake up by `latest` anyway, it is woken early
+    /// only if many messages are queued.
+    pub(crate) fn send_all_with_deadline(
+        &self,
+        messages: impl IntoIterator<Item = T>,
+        latest: Moment,
+    ) -> Vec<T> {
         let mut messages = messages.into_iter().peekable();
         if messages.peek().is_none() {
             return Vec::new();
@@ -303,19 +338,19 @@ impl<T> Mailbox<T> {
         let dropped = dropped.map(TrySendError::into_inner).collect();
         let is_half_full =
             self.sender.is_half_full() || !self.sender.has_room(self.sender.byte_limit.max_bytes / 2);
-        if is_half_full || self.sender.len() >= MAX_WAITING {
+        if is_half_full || self.sender.len() >= WAKE_THRESHOLD {
             self.wake();
         } else {
-            self.wake_by(latest);
+            self.ensure_awake_by(latest);
         }
         dropped
     }
 
     /// Wakes the thread unless it wakes up by the time `latest` anyway.
-    pub(crate) fn wake_by(&self, latest: Moment) {
+    pub(crate) fn ensure_awake_by(&self, latest: Moment) {
         let wakes_by_itself = match &self.waker {
-            Waker::Poll(_) => false,
-            Waker::Park(parking) => parking.wakes_by_itself(latest),
+            Waker::Poll(_) | Waker::Function(_) => false,
+            Waker::Park(parking) => parking.is_due_to_wake_by(latest),
         };
         if !wakes_by_itself {
             self.wake();
@@ -330,6 +365,7 @@ impl<T> Mailbox<T> {
                     log::debug!(target: "agent", "cannot wake a thread: {e}");
                 }
             }
+            Waker::Function(wake) => wake(),
             Waker::Park(parking) => parking.wake(),
         }
     }
@@ -343,24 +379,24 @@ pub(crate) struct ParkedReceiver<T> {
 }
 
 impl<T> ParkedReceiver<T> {
-    /// Waits until there is a message, the thread is woken, or the deadline has passed. `until` returns the time left
-    /// until a moment, or `None` if the moment never comes. Always has to be called by the same thread.
+    /// Waits until there is a message, the thread is woken, or the deadline has passed. The `until` callback converts
+    /// the deadline to the remaining time, or to `None` if there is no time limit. Only one thread may call this
+    /// function.
     pub(crate) fn wait(&self, deadline: Moment, until: impl Fn(Moment) -> Option<Duration>) {
         self.parking.wait(deadline, until, || !self.messages.is_empty());
     }
 
-    /// Returns the next message, if there is one.
     pub(crate) fn next(&self) -> Option<T> {
         self.messages.try_recv().ok()
     }
 
-    /// Returns the number of queued messages.
     pub(crate) fn len(&self) -> usize {
         self.messages.len()
     }
 }
 
 #[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "channels connect real threads")]
 mod tests {
     use super::*;
 
@@ -391,16 +427,16 @@ mod tests {
         let (sender, receiver) = bounded(1);
         sender.try_send(1).unwrap();
         drop(receiver);
-        assert_eq!(sender.send_within(2, Duration::ZERO), Err(TrySendError::Disconnected(2)));
+        assert_eq!(sender.send_timeout(2, Duration::ZERO), Err(TrySendError::Disconnected(2)));
     }
 
     #[test]
     fn blocked_sender_continues_with_free_space_or_after_timeout() {
         let (sender, receiver) = bounded(1);
         sender.try_send(1).unwrap();
-        assert_eq!(sender.send_within(2, Duration::from_millis(5)), Err(TrySendError::Full(2)));
+        assert_eq!(sender.send_timeout(2, Duration::from_millis(5)), Err(TrySendError::Full(2)));
         let waiting = sender.clone();
-        let thread = thread::Builder::new().spawn(move || waiting.send_within(2, Duration::from_secs(20)));
+        let thread = thread::Builder::new().spawn(move || waiting.send_timeout(2, Duration::from_secs(20)));
         assert_eq!(next(&receiver), 1);
         assert_eq!(thread.unwrap().join().unwrap(), Ok(()));
         assert_eq!(next(&receiver), 2);
@@ -408,7 +444,7 @@ mod tests {
 
     #[test]
     fn total_size_is_limited_except_for_single_large_message() {
-        let (sender, receiver) = with_byte_limit(10, 100, String::len);
+        let (sender, receiver) = bounded_with_byte_limit(10, 100, String::len);
         let text = |len| "x".repeat(len);
         for (len, fits) in [(60, true), (41, false), (40, true), (1, false), (0, true)] {
             assert_eq!(sender.try_send(text(len)).is_ok(), fits, "{len}");
@@ -430,7 +466,7 @@ mod tests {
             .map(|_| {
                 let sender = sender.clone();
                 thread::Builder::new()
-                    .spawn(move || (0..1000).all(|i| sender.send_within(i, Duration::from_secs(20)).is_ok()))
+                    .spawn(move || (0..1000).all(|i| sender.send_timeout(i, Duration::from_secs(20)).is_ok()))
             })
             .collect();
         let mut sum = 0;
@@ -443,19 +479,18 @@ mod tests {
     }
 
     #[test]
-    #[allow(clippy::disallowed_methods, reason = "a wait takes real time")]
     fn wait_does_not_end_before_deadline() {
-        let (_mailbox, messages) = Mailbox::<()>::parked(bounded(1));
+        let (_mailbox, messages) = Mailbox::<()>::with_parking(bounded(1));
         let start = Instant::now();
         let now = || Moment::from_start(start.elapsed());
         let deadline = now() + Duration::from_micros(1300);
-        messages.wait(deadline, |at| Some(at.until(now())));
+        messages.wait(deadline, |at| Some(at.remaining_at(now())));
         assert!(now() >= deadline);
     }
 
     #[test]
     fn earlier_messages_and_wakes_end_next_wait() {
-        let (mailbox, messages) = Mailbox::parked(bounded(2));
+        let (mailbox, messages) = Mailbox::with_parking(bounded(2));
         mailbox.wake();
         messages.wait(Moment::NEVER, |_| None);
         assert_eq!(messages.next(), None);
@@ -468,7 +503,7 @@ mod tests {
         messages.wait(Moment::NEVER, |_| None);
         assert_eq!((messages.next(), messages.next()), (Some(2), None));
         assert_eq!(
-            mailbox.send_all_by([4, 5, 6], Moment::ZERO),
+            mailbox.send_all_with_deadline([4, 5, 6], Moment::ZERO),
             [6],
             "the channel has room for two messages"
         );
@@ -478,36 +513,36 @@ mod tests {
 
     #[test]
     fn send_by_does_not_wake_thread_that_wakes_up_in_time() {
-        let (mailbox, messages) = Mailbox::parked(bounded(4));
+        let (mailbox, messages) = Mailbox::with_parking(bounded(4));
         let parking = Arc::clone(&messages.parking);
         let soon = Moment::ZERO + Duration::from_secs(1000);
         let woken = || parking.is_woken();
-        mailbox.send_by(1, soon).unwrap();
+        mailbox.send_with_deadline(1, soon).unwrap();
         assert!(woken(), "a running thread may already have checked its messages");
         for (waits_until, latest, expected) in
             [(Moment::NEVER, soon, true), (soon, soon, false), (soon, Moment::ZERO, true)]
         {
-            parking.rest();
+            parking.clear_woken_flag();
             parking.waits_until.store(waits_until.as_nanos(), Ordering::SeqCst);
-            mailbox.wake_by(latest);
+            mailbox.ensure_awake_by(latest);
             assert_eq!(woken(), expected, "until {waits_until}, by {latest}");
         }
-        parking.rest();
+        parking.clear_woken_flag();
         parking.waits_until.store(soon.as_nanos(), Ordering::SeqCst);
-        mailbox.send_by(2, soon).unwrap();
+        mailbox.send_with_deadline(2, soon).unwrap();
         assert!(woken(), "the channel is half full");
     }
 
     #[test]
     fn no_wake_up_is_lost_between_threads() {
         const ROUNDS: u32 = 20_000;
-        let (mailbox, messages) = Mailbox::parked(bounded(1));
-        let (answers, answered) = Mailbox::parked(bounded(1));
+        let (mailbox, messages) = Mailbox::with_parking(bounded(1));
+        let (reply_mailbox, replies) = Mailbox::with_parking(bounded(1));
         let echo = thread::Builder::new().spawn(move || {
             for _ in 0..ROUNDS {
                 messages.wait(Moment::NEVER, |_| None);
                 while let Some(message) = messages.next() {
-                    answers.send(message).unwrap();
+                    reply_mailbox.send(message).unwrap();
                 }
             }
         });
@@ -515,16 +550,16 @@ mod tests {
         // If a wake-up were lost, this loop would never end.
         for round in 0..ROUNDS / 2 {
             mailbox.send(round).unwrap();
-            let answer = loop {
-                answered.wait(Moment::NEVER, |_| None);
-                if let Some(answer) = answered.next() {
-                    break answer;
+            let reply = loop {
+                replies.wait(Moment::NEVER, |_| None);
+                if let Some(reply) = replies.next() {
+                    break reply;
                 }
             };
-            assert_eq!(answer, round);
+            assert_eq!(reply, round);
         }
-        // Some waits ended without a message, because it had been received before its wake-up. Wake the thread for the
-        // remaining rounds.
+        // The echo thread counts its waits, not its messages, so it may have rounds left. Keep waking it until it has
+        // finished.
         while !echo.is_finished() {
             mailbox.wake();
         }

@@ -43,7 +43,7 @@ SECTIONS {
     .text.json : { *(.text.*10serde_json[0-9]*) }
     .text.regex : { *(.text.*10regex_lite[0-9]*) }
 
-    /* Control commands. */
+    /* Client commands. */
     .text.client : { *(.text.*3rpc6client*) }
     .text.top : { *(.text.*3cli3top*) }
     .text.members : { *(.text.*3cli7members*) }

@@ -1,43 +1,42 @@
-//! All channels between the threads, with the messages that they carry.
+//! All channels between the threads of a member, with the messages that they carry.
 //!
-//! | receiver | message | limit, and what happens if the channel is full |
-//! | --- | --- | --- |
-//! | `serf-probe` | [`ToProbe`] | 256, 512 KiB; results of TCP pings are dropped, so that the pings count as unanswered; broadcasts go to the outbox of the table instead |
-//! | `serf-gossip` | [`QueuedBroadcasts`] | 256, 512 KiB; broadcasts are dropped and counted |
-//! | `serf-sync` | [`ToSync`] | 256; a push/pull is skipped, and the next one compensates for it; a join is refused with an error |
-//! | `serf-events` | [`EventInput`] | 8192, 1.5 MiB; received events and queries are dropped and counted (push/pull delivers the events later); requests are refused with an error |
-//! | `serf-handlers` | `HandlerSender` | see `agent/handlers.rs` |
-//! | `serf-snapshot` | `SnapshotSender` | 64 KiB; waiting lines are dropped and counted, and the thread replaces the whole file later |
-//! | main | [`ToMain`] | 256; requests are refused with an error |
-//! | `serf-rpc` | `RpcMessage` | see `agent/rpc/channels.rs` |
+//! Each receiver has one message type, and a limit for the number or the size of waiting messages:
+//!
+//! * `serf-probe`, [`ToProbe`]: 256 messages, 512 KiB. If the channel is full, results of TCP pings are dropped, so
+//!   that the pings time out. Broadcasts go to the outbox of the table instead.
+//! * `serf-gossip`, [`QueuedBroadcasts`]: 256 messages, 512 KiB. Further broadcasts are dropped and counted.
+//! * `serf-sync`, [`ToSync`]: 256 messages. If the channel is full, syncs are skipped, and joins fail with an error.
+//! * `serf-events`, [`ToEvents`]: 8192 messages, 1.5 MiB. If the channel is full, received events and queries are
+//!   dropped and counted, and requests fail with an error. A later push/pull delivers the dropped events.
+//! * `serf-snapshot`, `SnapshotSender`: 64 KiB. Above the limit, the waiting lines are dropped and counted, and the
+//!   thread rewrites the whole file.
+//! * `serf-lifecycle`, [`ToLifecycle`]: 256 messages. If the channel is full, key changes fail with an error. Requests
+//!   of the owner are always accepted.
 //!
 //! Broadcasts that are piggybacked on probe messages go from `serf-gossip` to `serf-probe` through a channel with a
 //! single slot, which is refilled when it is empty.
 //!
-//! Threads that serve the cluster never wait for room in a channel. Only two threads do, both with a deadline: the
-//! main thread when it starts a join, changes the event handlers or reloads the configuration
-//! ([`Mailbox::send_within`]), and `serf-resolve`. Requests to stop a thread do not use these channels, see `thread`.
+//! Only two threads wait for room in a channel, both with a timeout: `serf-lifecycle` when it replaces the sockets
+//! ([`Mailbox::send_timeout`]), and `serf-resolve`. Requests to stop a thread do not use these channels, see
+//! `system/thread.rs`.
 
-use crate::channel::{Mailbox, ParkedReceiver, Receiver, Sender, bounded, with_byte_limit};
+use super::hooks::Requester;
+use crate::channel::{Mailbox, ParkedReceiver, Receiver, Sender, bounded, bounded_with_byte_limit};
 use crate::membership::{SeedOrigin, StreamRequest};
 use crate::messaging::NotifyId;
 use crate::messaging::keys::KeyChange;
-use crate::messaging::name_vote::NameLost;
-use crate::model::{Footprint, Moment, QueryKey, RequestId, Text};
-use crate::node::Rejoin;
-use crate::node::inputs::{DatagramInput, EventInput};
-use crate::node::output::{FetchUrgency, Outgoing};
+use crate::model::{Footprint, QueryKey};
+use crate::node::inputs::{DatagramInput, EventInput, EventRequest};
 use crate::node::stream_protocol::{JoinError, StreamId};
 use crate::telemetry::counters;
 use crate::wire::EncodedMessage;
 use mio::Waker;
 use mio::net::{TcpListener, UdpSocket};
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Maximum delay until `serf-events` handles events that are not urgent. If hundreds of members join at once, the
-/// thread therefore wakes up only a few times per second.
+/// Maximum delay until `serf-events` handles events that are not urgent. With this delay, the thread wakes up only a
+/// few times per second, even if hundreds of members join at once.
 pub(crate) const EVENT_FETCH_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum total size of messages that are queued for `serf-probe`, in bytes.
 pub(crate) const MAX_PROBE_QUEUE_BYTES: usize = 512 * 1024;
@@ -51,7 +50,7 @@ pub(crate) const MAX_EVENTS_QUEUE_BYTES: usize = 1536 * 1024;
 #[derive(Debug)]
 pub(crate) enum ToProbe {
     Input(DatagramInput),
-    /// The agent uses a new address. Replaces the UDP socket.
+    /// Replaces the UDP socket after the agent's address has changed.
     ReplaceSocket(UdpSocket),
 }
 
@@ -64,8 +63,8 @@ impl ToProbe {
     }
 }
 
-/// Message to `serf-gossip`: broadcasts to queue. If a broadcast has an id, `serf-gossip` reports this id after it has
-/// sent the broadcast often enough.
+/// Message to `serf-gossip`: broadcasts to queue. If a broadcast has a `NotifyId`, `serf-gossip` reports the id after
+/// the last retransmission.
 pub(crate) type QueuedBroadcasts = Vec<(EncodedMessage, Option<NotifyId>)>;
 
 fn broadcasts_memory_size(broadcasts: &QueuedBroadcasts) -> usize {
@@ -80,7 +79,7 @@ pub(crate) type JoinReply = Box<dyn FnOnce(JoinResult) + Send>;
 
 /// Request to join a cluster. The callback is always called, even if the request is dropped because the agent stops.
 pub(crate) struct JoinRequest {
-    /// Addresses or host names, as the user wrote them.
+    /// Addresses or host names to join, not parsed or resolved yet.
     pub(crate) addrs: Vec<String>,
     /// Whether to deliver user events from before the join.
     pub(crate) replay: bool,
@@ -93,7 +92,6 @@ impl JoinRequest {
         JoinRequest { addrs, replay, reply: Some(reply) }
     }
 
-    /// Passes the result to the callback.
     pub(crate) fn report_result(mut self, result: JoinResult) {
         if let Some(reply) = self.reply.take() {
             reply(result);
@@ -112,46 +110,61 @@ impl Drop for JoinRequest {
 /// Messages to `serf-sync`.
 pub(crate) enum ToSync {
     Join(JoinRequest),
-    /// The host names of a join have been resolved, with the resulting addresses and the errors.
+    /// Join request whose host names have been resolved, with the resulting addresses and the lookup errors.
     JoinAddressesResolved(JoinRequest, Vec<SocketAddr>, Vec<String>),
-    /// Addresses or host names through which other members can be found. They are kept until the agent stops.
+    /// Adds seeds: addresses or host names that the agent contacts periodically to find missing members.
     AddSeeds(Vec<String>, SeedOrigin),
     /// Addresses of a seed, after its host name has been looked up. The list is empty if the lookup failed.
     SeedResolved(String, Vec<SocketAddr>),
-    /// The protocol rules request a stream to another member.
+    /// Opens a TCP stream to another member, for example for a push/pull or a TCP ping.
     OpenStream(StreamRequest),
     /// A HashiCorp member has joined the cluster.
     HashicorpMemberJoined,
-    /// Whether the query response that arrived on this stream was accepted. It is `false` if there was no room.
+    /// Whether the query response that arrived on this stream was accepted. It is rejected if the client that sent the
+    /// query has no buffer space for it.
     QueryResponseHandled(StreamId, bool),
-    /// The agent uses a new address. Replaces the TCP listener.
+    /// Replaces the TCP listener after the agent's address has changed.
     ReplaceListener(TcpListener),
 }
 
-/// Messages to the main thread.
-#[derive(Debug)]
-pub(crate) enum ToMain {
-    /// The broadcast with this id has been sent often enough.
-    BroadcastFinished(NotifyId),
-    /// The join that the command line requested has ended.
-    StartJoinFinished(JoinResult),
+/// Messages to `serf-events`.
+pub(crate) enum ToEvents {
+    Input(EventInput),
+    Request(EventRequest, Box<dyn Requester>),
+    /// Response to a received query, with its payload.
+    Respond(QueryKey, Vec<u8>, Box<dyn Requester>),
+}
+
+impl From<EventInput> for ToEvents {
+    fn from(input: EventInput) -> ToEvents {
+        ToEvents::Input(input)
+    }
+}
+
+impl ToEvents {
+    fn memory_size(&self) -> usize {
+        match self {
+            ToEvents::Input(input) => input.memory_size(),
+            ToEvents::Request(request, _) => request.memory_size(),
+            ToEvents::Respond(_, payload, _) => payload.len(),
+        }
+    }
+}
+
+/// Messages to `serf-lifecycle`.
+pub(crate) enum ToLifecycle {
+    StartRetryJoin,
+    SetRetryJoin(Vec<String>),
     /// An attempt of `retry_join` has ended.
     RetryJoinFinished(JoinResult),
     /// An attempt to join a member from the snapshot has ended.
     RejoinFinished(JoinResult),
-    /// A control client requests that the agent leaves the cluster.
-    Leave(RequestId),
-    /// A control client changes the tags of this member.
-    ChangeTags {
-        set: BTreeMap<Text, Text>,
-        /// Tags to delete before the tags in `set` are set.
-        delete: Vec<Text>,
-        /// Id of the client's request, for the reply with the result.
-        request_id: RequestId,
+    Leave {
+        broadcast_timeout: Duration,
     },
-    /// The cluster has voted that another agent keeps the name of this agent.
-    NameLost(NameLost),
-    /// Changes the keyring. The main thread does this because it writes to the disk.
+    /// The retransmissions of the broadcast with this id have ended.
+    BroadcastFinished(NotifyId),
+    /// Changes the keyring and writes its file.
     ChangeKey {
         change: KeyChange,
         /// Query that requested the change. [`EventInput::KeyChangeFinished`] reports the result.
@@ -159,14 +172,13 @@ pub(crate) enum ToMain {
     },
 }
 
-/// Senders to the other threads. Every thread that changes the table has a copy.
-#[derive(Clone)]
+/// Senders to the other threads.
 pub(crate) struct Channels {
     pub(crate) probe: Mailbox<ToProbe>,
     pub(crate) gossip: Mailbox<QueuedBroadcasts>,
     pub(crate) sync: Mailbox<ToSync>,
-    pub(crate) events: Mailbox<EventInput>,
-    pub(crate) main: Mailbox<ToMain>,
+    pub(crate) events: Mailbox<ToEvents>,
+    pub(crate) lifecycle: Mailbox<ToLifecycle>,
 }
 
 /// Receivers of the channels, one for each thread.
@@ -174,8 +186,8 @@ pub(crate) struct ChannelEnds {
     pub(crate) probe: Receiver<ToProbe>,
     pub(crate) gossip: ParkedReceiver<QueuedBroadcasts>,
     pub(crate) sync: Receiver<ToSync>,
-    pub(crate) events: ParkedReceiver<EventInput>,
-    pub(crate) main: Receiver<ToMain>,
+    pub(crate) events: ParkedReceiver<ToEvents>,
+    pub(crate) lifecycle: Receiver<ToLifecycle>,
     /// Sender for broadcasts to piggyback, used by `serf-gossip`.
     pub(crate) piggyback_sender: Sender<Vec<EncodedMessage>>,
     /// Receiver for broadcasts to piggyback, used by `serf-probe`.
@@ -186,26 +198,26 @@ pub(crate) struct ChannelEnds {
 pub(crate) struct Wakers {
     pub(crate) probe: Waker,
     pub(crate) sync: Waker,
-    pub(crate) main: Waker,
+    pub(crate) lifecycle: Waker,
 }
 
-pub(crate) fn open(wakers: Wakers) -> (Channels, ChannelEnds) {
-    let probe = with_byte_limit(256, MAX_PROBE_QUEUE_BYTES, ToProbe::memory_size);
-    let gossip = with_byte_limit(256, MAX_GOSSIP_QUEUE_BYTES, broadcasts_memory_size);
-    let events = with_byte_limit(8192, MAX_EVENTS_QUEUE_BYTES, EventInput::memory_size);
-    let (probe, probe_end) = Mailbox::polled(probe, wakers.probe);
-    let (gossip, gossip_end) = Mailbox::parked(gossip);
-    let (sync, sync_end) = Mailbox::polled(bounded(256), wakers.sync);
-    let (events, events_end) = Mailbox::parked(events);
-    let (main, main_end) = Mailbox::polled(bounded(256), wakers.main);
+pub(crate) fn create_channels(wakers: Wakers) -> (Channels, ChannelEnds) {
+    let probe = bounded_with_byte_limit(256, MAX_PROBE_QUEUE_BYTES, ToProbe::memory_size);
+    let gossip = bounded_with_byte_limit(256, MAX_GOSSIP_QUEUE_BYTES, broadcasts_memory_size);
+    let events = bounded_with_byte_limit(8192, MAX_EVENTS_QUEUE_BYTES, ToEvents::memory_size);
+    let (probe, probe_end) = Mailbox::with_poll_waker(probe, wakers.probe);
+    let (gossip, gossip_end) = Mailbox::with_parking(gossip);
+    let (sync, sync_end) = Mailbox::with_poll_waker(bounded(256), wakers.sync);
+    let (events, events_end) = Mailbox::with_parking(events);
+    let (lifecycle, lifecycle_end) = Mailbox::with_poll_waker(bounded(256), wakers.lifecycle);
     let (piggyback_in, piggyback_out) = bounded(1);
-    let channels = Channels { probe, gossip, sync, events, main };
+    let channels = Channels { probe, gossip, sync, events, lifecycle };
     let ends = ChannelEnds {
         probe: probe_end,
         gossip: gossip_end,
         sync: sync_end,
         events: events_end,
-        main: main_end,
+        lifecycle: lifecycle_end,
         piggyback_sender: piggyback_in,
         piggyback_receiver: piggyback_out,
     };
@@ -213,56 +225,24 @@ pub(crate) fn open(wakers: Wakers) -> (Channels, ChannelEnds) {
 }
 
 impl Channels {
-    /// Notifies the other threads after a change of the table: `serf-probe`, because its deadlines may have changed,
-    /// and `serf-events`, if there are member events.
-    pub(crate) fn notify_table_changed(&self, out: &Outgoing, now: Moment) {
-        self.probe.wake();
-        self.request_event_fetch(out.fetch_events, now);
+    pub(crate) fn report_broadcast_finished(&self, notify_id: NotifyId) {
+        // If the channel is full, the graceful leave that waits for this broadcast continues after its timeout.
+        let _ = self.lifecycle.send(ToLifecycle::BroadcastFinished(notify_id));
     }
 
-    /// Wakes `serf-events` to handle member events, at once or after a delay.
-    pub(crate) fn request_event_fetch(&self, events: FetchUrgency, now: Moment) {
-        match events {
-            FetchUrgency::Nothing => {}
-            FetchUrgency::Soon => self.events.wake_by(now + EVENT_FETCH_INTERVAL),
-            FetchUrgency::Now => self.events.wake(),
-        }
-    }
-
-    /// Reports the end of a broadcast to the main thread.
-    pub(crate) fn finish_broadcast(&self, notify_id: NotifyId) {
-        // If the message is lost, the leave that waits for this broadcast ends by its own timeout.
-        let _ = self.main.send(ToMain::BroadcastFinished(notify_id));
-    }
-
-    /// Adds seeds to the list of `serf-sync`. They come from the configuration, the snapshot or mDNS.
-    pub(crate) fn keep_seeds(&self, addrs: Vec<String>, origin: SeedOrigin) {
+    /// Passes seeds from the configuration or the snapshot to `serf-sync`. If the channel is full, the seeds are
+    /// dropped and counted.
+    pub(crate) fn add_seeds(&self, addrs: Vec<String>, origin: SeedOrigin) {
         let count = addrs.len();
         if self.sync.send(ToSync::AddSeeds(addrs, origin)).is_err() {
             counters::SEEDS_DROPPED.add(count);
         }
     }
 
-    /// Joins the members from the snapshot that are due in this attempt.
-    pub(crate) fn rejoin(&self, rejoin: &Rejoin) {
-        let addrs = rejoin.addresses().iter().map(SocketAddr::to_string).collect();
-        self.join(addrs, true, ToMain::RejoinFinished);
-    }
-
-    /// Passes a join to `serf-sync`. If the channel is full, the join fails.
+    /// Passes a join request to `serf-sync`. If the channel is full, the join fails.
     pub(crate) fn send_join(&self, request: JoinRequest) {
         if let Err(ToSync::Join(request)) = self.sync.send(ToSync::Join(request)) {
             request.report_result(Err(JoinError::TooMany));
         }
-    }
-
-    /// Starts a join for the main thread. `report` creates the message that contains the result.
-    pub(crate) fn join(&self, addrs: Vec<String>, replay: bool, report: fn(JoinResult) -> ToMain) {
-        /// Maximum time to wait for room in the channel. After that, the join fails.
-        const TIMEOUT: Duration = Duration::from_secs(1);
-        let main = self.main.clone();
-        // The channel has enough room, because the main thread starts few joins.
-        let reply = Box::new(move |result| drop(main.send(report(result))));
-        self.sync.send_within(ToSync::Join(JoinRequest::new(addrs, replay, reply)), TIMEOUT);
     }
 }

@@ -1,27 +1,39 @@
-//! State that the threads of the agent share: the membership table, the channels, the gauges and the clock.
+//! State that the threads of a member share, and functions that pass the output of their state machines to other
+//! threads.
 
-use super::channels::{Channels, EVENT_FETCH_INTERVAL, ToProbe, ToSync};
-use super::clock::Clock;
+use super::channels::{Channels, EVENT_FETCH_INTERVAL, ToEvents, ToProbe, ToSync};
+use super::net::datagrams::DatagramSender;
 use super::table::SharedTable;
-use crate::membership::{Effects, Members};
+use crate::membership::{Effects, Members, Transmit};
 use crate::messaging::user_events::UserEvents;
 use crate::model::{LamportTime, Moment};
+use crate::node::SharedElections;
 use crate::node::inputs::{DatagramInput, EventInput};
-use crate::node::output::{Outgoing, Output};
+use crate::node::output::{FetchUrgency, Outgoing};
+use crate::system::clock::Clock;
+use crate::system::thread::StopFlag;
 use crate::telemetry::counters;
-use std::sync::Arc;
+#[cfg(not(target_has_atomic = "64"))]
+use portable_atomic::AtomicU64;
+use std::sync::Mutex;
+#[cfg(target_has_atomic = "64")]
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Handle to the shared state. Each thread that takes part in the protocol has a clone.
-#[derive(Clone)]
 pub(crate) struct SharedState {
     pub(crate) table: SharedTable,
     /// Senders to the threads.
     pub(crate) channels: Channels,
     pub(crate) user_events: UserEvents,
     /// Queue lengths, and the Lamport time of queries.
-    pub(crate) gauges: Arc<SharedGauges>,
+    pub(crate) gauges: SharedGauges,
+    pub(crate) elections: SharedElections,
+    pub(crate) sender: DatagramSender,
     pub(crate) clock: Clock,
+    /// End of the current burst of user events. An event that this member sends before this time belongs to the burst.
+    pub(crate) event_burst_end: Mutex<Moment>,
+    /// Flag that is set as soon as the member begins to stop.
+    pub(crate) is_stopping: StopFlag,
 }
 
 impl SharedState {
@@ -34,56 +46,72 @@ impl SharedState {
         [self.user_events.lamport_time(), self.gauges.query_time()]
     }
 
-    /// Changes the membership table, and notifies the other threads. Returns the actions that result from the change.
-    pub(crate) fn change_members(&self, change: impl FnOnce(&mut Members, Moment, &mut Effects)) -> Outgoing {
-        let now = self.now();
-        let out = self.table.write().change(|members, effects| change(members, now, effects));
-        self.channels.notify_table_changed(&out, now);
-        out
+    /// Changes the membership table, and executes the resulting actions.
+    pub(crate) fn change_members(&self, change: impl FnOnce(&mut Members, Moment, &mut Effects)) {
+        let outgoing =
+            self.table.write().apply_change(|members, effects| change(members, self.now(), effects));
+        self.finish_table_change(outgoing);
     }
 
-    /// Sends the output of a state machine to the threads that own the other state machines. Messages to other members
-    /// and to users of the agent stay in the output, because only the calling thread can deliver them.
-    pub(crate) fn deliver(&self, output: &mut Output) {
-        let SharedState { table, channels, .. } = self;
-        let now = self.now();
-        for input in output.datagram_inputs.drain(..) {
-            match channels.probe.send(ToProbe::Input(input)) {
-                Err(ToProbe::Input(DatagramInput::Broadcast(message))) => {
-                    table.write().broadcasts.push(message, None);
-                }
-                Err(ToProbe::Input(DatagramInput::ReceivedOnStream(..))) => counters::NEWS_DROPPED.inc(),
-                // A lost ping result counts as a timeout. Events that are not offered to the neighbours reach them by
-                // their next push/pull.
-                Ok(()) | Err(_) => {}
-            }
-        }
-        let can_wait = |input: &EventInput| matches!(input, EventInput::UserEvent(_));
-        let can_wait = output.event_inputs.iter().all(can_wait) && !self.user_events.has_receivers();
-        let latest = if can_wait { now + EVENT_FETCH_INTERVAL } else { now };
-        for dropped in channels.events.send_all_by(output.event_inputs.drain(..), latest) {
-            counters::NEWS_DROPPED.inc();
-            if let EventInput::UserEvent(event) = dropped {
-                self.user_events.forget(&event);
-            }
-        }
-        let count = output.gossip.len();
-        if count > 0
-            && channels.gossip.send_by(std::mem::take(&mut output.gossip), now + output.gossip_delay).is_err()
-        {
-            counters::BROADCASTS_DROPPED.add(count);
-        }
-        for request in output.outgoing.streams.drain(..) {
-            if channels.sync.send(ToSync::OpenStream(request)).is_err() {
+    /// Executes the actions that result from a change of the membership table. Also wakes `serf-probe`, so that it
+    /// sends the new broadcasts and updates its deadlines.
+    pub(crate) fn finish_table_change(&self, outgoing: Outgoing) {
+        self.send_outgoing(outgoing);
+        self.channels.probe.wake();
+    }
+
+    pub(crate) fn send_outgoing(&self, outgoing: Outgoing) {
+        // Errors are ignored, because `DatagramSender` counts them, and a datagram can get lost in any case.
+        self.send_outgoing_with(outgoing, |transmit| drop(self.sender.pack_and_send(transmit, &[])));
+    }
+
+    /// Carries out the actions in `outgoing`: calls `transmit` for each datagram, asks `serf-sync` to open the
+    /// requested TCP streams, and wakes `serf-events` if there are new events.
+    #[deny(unused_variables)]
+    pub(crate) fn send_outgoing_with(&self, outgoing: Outgoing, transmit: impl FnMut(&Transmit)) {
+        let Outgoing { transmits, streams, fetch_events } = outgoing;
+        transmits.iter().for_each(transmit);
+        for request in streams {
+            if self.channels.sync.send(ToSync::OpenStream(request)).is_err() {
                 counters::STREAMS_SKIPPED.inc();
             }
         }
-        if output.hashicorp_joined {
-            // If the message is lost, the next push/pull compensates for it.
-            let _ = channels.sync.send(ToSync::HashicorpMemberJoined);
+        match fetch_events {
+            FetchUrgency::Nothing => {}
+            FetchUrgency::Soon => self.channels.events.ensure_awake_by(self.now() + EVENT_FETCH_INTERVAL),
+            FetchUrgency::Now => self.channels.events.wake(),
         }
-        output.finished_broadcasts.drain(..).for_each(|id| channels.finish_broadcast(id));
-        channels.request_event_fetch(output.outgoing.fetch_events, now);
+    }
+
+    pub(crate) fn send_datagram_inputs(&self, inputs: Vec<DatagramInput>) {
+        for input in inputs {
+            match self.channels.probe.send(ToProbe::Input(input)) {
+                Err(ToProbe::Input(DatagramInput::Broadcast(message))) => {
+                    self.table.write().broadcasts.push(message, None);
+                }
+                Err(ToProbe::Input(DatagramInput::ReceivedOnStream(..))) => counters::MESSAGES_DROPPED.inc(),
+                // Other inputs can be dropped: a missing TCP ping result counts as a timeout, and other members receive
+                // missing events with their next push/pull.
+                Ok(()) | Err(_) => {}
+            }
+        }
+    }
+
+    pub(crate) fn send_event_inputs(&self, inputs: Vec<EventInput>) {
+        if inputs.is_empty() {
+            return;
+        }
+        let can_wait = |input: &EventInput| matches!(input, EventInput::UserEvent(_));
+        let can_wait = inputs.iter().all(can_wait) && !self.user_events.has_receivers();
+        let latest = if can_wait { self.now() + EVENT_FETCH_INTERVAL } else { self.now() };
+        for dropped in
+            self.channels.events.send_all_with_deadline(inputs.into_iter().map(ToEvents::Input), latest)
+        {
+            counters::MESSAGES_DROPPED.inc();
+            if let ToEvents::Input(EventInput::UserEvent(event)) = dropped {
+                self.user_events.remove_undelivered_event(&event);
+            }
+        }
     }
 }
 
@@ -97,11 +125,27 @@ pub(crate) struct SharedGauges {
     /// Number of broadcasts that the neighbours on the repair ring have not confirmed yet. Updated by `serf-probe`.
     pub unconfirmed: AtomicUsize,
     /// Lamport time of queries. Updated by `serf-events`.
-    pub query_time: AtomicUsize,
+    query_time: AtomicU64,
 }
 
 impl SharedGauges {
     pub(crate) fn query_time(&self) -> LamportTime {
-        LamportTime(self.query_time.load(Ordering::Relaxed) as u64)
+        LamportTime(self.query_time.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn set_query_time(&self, time: LamportTime) {
+        self.query_time.store(time.0, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn query_time_has_64_bits_on_all_processors() {
+        let gauges = SharedGauges::default();
+        gauges.set_query_time(LamportTime(1 << 40));
+        assert_eq!(gauges.query_time(), LamportTime(1 << 40));
     }
 }

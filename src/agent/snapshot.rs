@@ -2,15 +2,15 @@
 //! members were alive and what the Lamport times were.
 //!
 //! `serf-events` reports each change of a member, and reports the Lamport time of each user event and query before it
-//! delivers them. If the thread is idle, it writes at once, so that a line is in the file at about the time when the event
-//! handler starts. While changes arrive continuously, they are written five times per second. An agent that is killed in
-//! between may deliver the events of this interval again, but no older ones.
+//! delivers them. If a handler or client receives user events, their Lamport times are written at once, so that they
+//! are in the file at about the time when the handler starts. A steady flow of other changes is written in batches,
+//! five times per second.
 //!
-//! Architecture invariant: no other thread waits for the disk. The other threads update the state in memory. If too many
-//! lines are waiting, they are dropped, and the file is replaced by one with the current state.
+//! Architecture invariant: no other thread waits for the disk. The other threads update the state in memory. If too
+//! many lines are waiting, they are dropped, and the file is replaced by one with the current state.
 //!
-//! This file contains the handle, `sender` the waiting changes, `actor` the thread, `disk` the file, and `lock` the
-//! lock against other agents. `node/snapshot` defines the format and the content of the file.
+//! `sender.rs` buffers the changes, `actor.rs` runs the thread, `disk.rs` accesses the file, and `lock.rs` locks the
+//! file against other agents. `node/snapshot` defines the format and the content of the file.
 
 mod actor;
 mod disk;
@@ -21,25 +21,25 @@ mod tests;
 
 pub(crate) use sender::SnapshotSender;
 
-use super::atomic_file;
-use super::clock::Clock;
 use super::table::SharedTable;
-use super::thread::{Service, Thread};
 use crate::model::NodeName;
 use crate::node::snapshot::{Clocks, SnapshotState};
+use crate::system::atomic_file;
+use crate::system::clock::Clock;
+use crate::system::thread::{OnPanic, Service, Thread};
 use actor::SnapshotActor;
 use disk::SnapshotFile;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 
-/// Adds to an error that the snapshot could not be set up. This error prevents the agent from starting. Otherwise an
-/// operator would notice only after a crash that there is no snapshot.
+/// Wraps an error that occurred while the snapshot was opened. The agent does not start after such an error, because an
+/// operator would otherwise notice the missing snapshot only after a crash.
 fn snapshot_error(why: io::Error) -> io::Error {
     io::Error::other(format!("Failed to setup snapshot: {why}"))
 }
 
-/// Snapshot that has been read. [`Snapshot::spawn`] starts the thread that updates it.
+/// Snapshot that has been loaded from its file. [`Snapshot::spawn_writer`] starts the thread that updates it.
 #[derive(Debug)]
 pub(crate) struct Snapshot {
     file: SnapshotFile,
@@ -48,13 +48,17 @@ pub(crate) struct Snapshot {
 
 impl Snapshot {
     /// Checks whether an agent could use this snapshot path, without changing anything.
-    pub(crate) fn check(path: &Path) -> io::Result<()> {
+    pub(crate) fn check_path(path: &Path) -> io::Result<()> {
         let path = atomic_file::resolve_symlinks(path);
-        if path == Path::new("/dev/null") { Ok(()) } else { disk::check(&path).map_err(snapshot_error) }
+        if path == Path::new("/dev/null") {
+            Ok(())
+        } else {
+            disk::check_snapshot_path(&path).map_err(snapshot_error)
+        }
     }
 
     /// Opens the file at `path`, or creates an empty one, and locks it for the agent `owner`. If `rejoin` is set, the
-    /// members are kept although the agent has left the cluster.
+    /// stored members are kept even if the agent had left the cluster.
     ///
     /// Returns `None` for `/dev/null`, which stands for no snapshot.
     pub(crate) fn open(path: &Path, rejoin: bool, owner: &str) -> io::Result<Option<Snapshot>> {
@@ -68,21 +72,26 @@ impl Snapshot {
     }
 
     /// Returns the Lamport times in the snapshot.
-    pub(crate) fn clocks(&self) -> Clocks {
+    pub(crate) fn lamport_clocks(&self) -> Clocks {
         self.state.clocks()
     }
 
     /// Returns the names and addresses of the members that were alive.
-    pub(crate) fn previously_alive(&self) -> Vec<(NodeName, SocketAddr)> {
-        self.state.alive().map(|(name, addr)| (name.clone(), addr)).collect()
+    pub(crate) fn last_alive_members(&self) -> Vec<(NodeName, SocketAddr)> {
+        self.state.alive_members().map(|(name, addr)| (name.clone(), addr)).collect()
     }
 
     /// Starts the thread. When the thread is stopped, it writes the remaining changes.
-    pub(crate) fn spawn(self, table: SharedTable, clock: Clock) -> io::Result<Service<SnapshotSender>> {
+    pub(crate) fn spawn_writer(
+        self,
+        table: SharedTable,
+        clock: Clock,
+        on_panic: OnPanic,
+    ) -> io::Result<Service<SnapshotSender>> {
         let (sender, parked) = SnapshotSender::new(self.state, table, clock);
         let waker = sender.clone();
         let actor = SnapshotActor::new(self.file, sender.clone(), parked);
-        let thread = Thread::spawn(move || actor, move || waker.wake())?;
+        let thread = Thread::spawn_with_panic_handler(move || actor, move || waker.wake(), on_panic)?;
         Ok(Service { sender, thread })
     }
 }

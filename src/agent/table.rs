@@ -1,7 +1,7 @@
 //! The membership table and its outboxes, which all threads share behind a single lock.
 //!
-//! Events and broadcasts are put into the outboxes while the table is still locked ([`Table::post_effects`]), which keeps
-//! them in order. The outboxes are queues in memory. No code blocks while it holds the lock.
+//! Events and broadcasts are put into the outboxes while the table is still locked ([`Table::queue_effects`]), which
+//! keeps them in order. The outboxes are queues in memory. A thread must not block while it holds the lock.
 
 use crate::membership::Members;
 use crate::model::{Member, Moment, NodeName};
@@ -35,13 +35,11 @@ impl SharedTable {
         SharedTable(Arc::new(RwLock::new(Table::new(members))))
     }
 
-    /// Locks the table for reading.
     pub(crate) fn read(&self) -> RwLockReadGuard<'_, Table> {
-        // A panic ends the process, so that other threads do not continue with a poisoned lock.
+        // After a panic, the owner stops the member. Until then, other threads continue with the poisoned lock.
         self.0.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Locks the table for writing.
     pub(crate) fn write(&self) -> RwLockWriteGuard<'_, Table> {
         self.0.write().unwrap_or_else(PoisonError::into_inner)
     }
@@ -52,8 +50,8 @@ impl SharedTable {
     }
 
     /// Returns the members for which `wanted` returns true, ordered by name, each with the time of its last status
-    /// change. The table is locked only while a slice of members is copied, and not while `wanted` runs. Members that
-    /// do not match are dropped after each slice to save memory.
+    /// change. Members are copied in chunks, and the table is locked only during each copy, not while `wanted` runs.
+    /// Each chunk is filtered at once to save memory.
     pub(crate) fn matching_members(&self, wanted: impl Fn(&Member) -> bool) -> Vec<(Member, Moment)> {
         let mut list: Vec<(Member, Moment)> = Vec::new();
         let mut after: Option<NodeName> = None;
@@ -69,19 +67,19 @@ impl SharedTable {
     }
 }
 
-const ALWAYS_THERE: &str = "others are let in only within a call";
+const LOCK_IS_HELD: &str = "the lock is released only temporarily";
 
 impl Deref for YieldingGuard<'_> {
     type Target = Table;
 
     fn deref(&self) -> &Table {
-        self.guard.as_deref().expect(ALWAYS_THERE)
+        self.guard.as_deref().expect(LOCK_IS_HELD)
     }
 }
 
 impl DerefMut for YieldingGuard<'_> {
     fn deref_mut(&mut self) -> &mut Table {
-        self.guard.as_deref_mut().expect(ALWAYS_THERE)
+        self.guard.as_deref_mut().expect(LOCK_IS_HELD)
     }
 }
 

@@ -1,4 +1,4 @@
-//! `serf-ctl`: the control commands without the agent, for hosts that only control agents elsewhere.
+//! `serf-ctl`: all commands except `agent`, for hosts that only send RPC commands to agents on other hosts.
 
 use serf::cli::{SERF_CTL, run_program};
 use std::process::ExitCode;

@@ -1,4 +1,4 @@
-//! `serf`: the agent, and the commands that control a running agent.
+//! `serf`: the agent, and the commands that send RPC requests to a running agent.
 
 use serf::cli::{SERF, run_program};
 use std::process::ExitCode;

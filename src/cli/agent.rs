@@ -1,6 +1,7 @@
 //! `serf agent`: loads the configuration and runs the agent.
 
 use super::console::{Console, Failure};
+use crate::config::options::CHECK_CONFIG;
 use crate::config::{AgentConfig, Flags, sanitize_message};
 use std::process::ExitCode;
 
@@ -13,14 +14,17 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     for warning in warnings {
         console.print_line(format!("==> {}", sanitize_message(&warning)))?;
     }
-    if flags.switch("check-config") {
+    if flags.is_enabled(&CHECK_CONFIG) {
         let mut warnings = Vec::new();
-        let result = crate::agent::check(&config, |warning| warnings.push(warning));
+        let result = crate::daemon::check_config(&config, |warning| warnings.push(warning));
         result.map_err(|e| Failure::Message(format!("==> {e}")))?;
         warnings.iter().try_for_each(|warning| console.print_line(format!("==> Warning: {warning}")))?;
+        if flags.num_given() == 1 {
+            console.print_error_line("No file was checked. Add -config-dir or -config-file to check one.");
+        }
         return console.print_line("Configuration is valid");
     }
-    // The agent has logged why it stopped.
-    let succeeded = crate::agent::run(config, flags.clone()) == ExitCode::SUCCESS;
+    // The agent has already logged why it stopped, so no error message is needed here.
+    let succeeded = crate::daemon::run(config, flags.clone()) == ExitCode::SUCCESS;
     if succeeded { Ok(()) } else { Err(Failure::Printed) }
 }

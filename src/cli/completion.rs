@@ -1,16 +1,31 @@
 //! `serf completion SHELL`: prints a script that adds command completion to a shell. Each time the user presses Tab,
-//! the script runs `serf completion SHELL -- WORD ...` to get the candidates. The last word is the one that the user is
-//! typing.
+//! the script runs `serf completion SHELL -- WORD ...` to get the candidates. The last word is the incomplete word at
+//! the cursor.
 
 use super::connection::connect;
 use super::console::{Console, Failure};
 use super::help::Program;
+use super::usage::first_sentence;
 use crate::config::Flags;
-use crate::config::options::{Operands, OptionSpec, SHELLS, SettingKind};
-use crate::config::usage::first_sentence;
+use crate::config::options::{CommandSpec, Operands, OptionSpec, SettingKind};
 
-/// Completion script for bash. `PROGRAM` is replaced by the name of the program. If `completion` fails, the shell
-/// completes file names.
+/// Shells for which the command has a script.
+const SHELLS: [&str; 3] = ["bash", "zsh", "fish"];
+
+pub(super) const COMMAND: CommandSpec = CommandSpec {
+    name: "completion",
+    arguments: "bash|zsh|fish",
+    operands: Operands::Words(&SHELLS),
+    synopsis: "Prints a script that completes commands in a shell",
+    about: "Prints a script for your shell. When the script is loaded, the Tab key completes commands, flags \
+            and the names of members. For bash, add the line 'source <(serf completion bash)' to ~/.bashrc. \
+            For zsh, add 'source <(serf completion zsh)' to ~/.zshrc, after the line with compinit. For \
+            fish, add 'serf completion fish | source' to ~/.config/fish/config.fish.",
+    options: &[],
+};
+
+/// Completion script for bash. `PROGRAM` is replaced by the name of the program. If the `completion` command fails, the
+/// shell falls back to completing file names.
 const BASH: &str = r#"# Completions of PROGRAM for bash. To load them: source <(PROGRAM completion bash)
 _PROGRAM() {
     local offered
@@ -87,7 +102,7 @@ pub(super) fn run(program: Program, flags: &Flags, console: &mut Console<'_>) ->
 
 /// Returns the names of all members, except names with characters that a shell could interpret.
 fn member_names() -> Result<Vec<String>, Failure> {
-    let members = connect(&Flags::default())?.members().map_err(|e| Failure::message("Error", e))?;
+    let members = connect(&Flags::default())?.members().map_err(|e| Failure::with_context("Error", e))?;
     let is_safe = |c: char| !c.is_whitespace() && !c.is_control() && !SPECIAL.contains(c);
     let names = members.into_iter().map(|member| member.name.to_string());
     Ok(names.filter(|name| name.chars().all(is_safe)).collect())
@@ -110,8 +125,9 @@ fn completions(
         None => (String::new(), words.last().map_or("", String::as_str)),
     };
     let name = words.iter().skip(1).find(|word| !word.starts_with('-')).map_or("", String::as_str);
-    let command = program.specs().find(|command| command.name == name);
-    let option = command.and_then(|command| command.option(flag.strip_prefix('-')?.trim_start_matches('-')));
+    let command = program.command_specs().find(|command| command.name == name);
+    let option =
+        command.and_then(|command| command.find_option(flag.strip_prefix('-')?.trim_start_matches('-')));
     let plain = |words: &[&str]| words.iter().map(|word| (word.to_string(), String::new())).collect();
     let names = || member_names().into_iter().map(|name| (name, "member".to_string())).collect();
     let candidates: Vec<(String, String)> = match (command, option.map(|option| option.kind)) {
@@ -122,14 +138,14 @@ fn completions(
             let flag = |option: &OptionSpec| (format!("-{}", option.name()), first_sentence(&option.help()));
             let operands = match command.operands {
                 Operands::MemberNames if !typed.starts_with('-') => names(),
-                operands => plain(operands.words()),
+                operands => plain(operands.accepted_words()),
             };
             command.options.iter().map(flag).chain(operands).collect()
         }
         (None, _) if ["", "help"].contains(&name) => {
             let owned = |(word, about): (&str, &str)| (word.to_string(), about.to_string());
-            let commands = program.specs().map(|command| (command.name, command.synopsis)).map(owned);
-            let topics = program.topics.iter().map(|topic| (topic.name, topic.about())).map(owned);
+            let commands = program.command_specs().map(|command| (command.name, command.synopsis)).map(owned);
+            let topics = program.topics.iter().map(|topic| (topic.name, topic.description())).map(owned);
             let others = [
                 ("help", "Explain a command or a topic of the manual"),
                 ("-help", "List the commands"),

@@ -3,10 +3,10 @@
 //! A closed pipe (`serf members | head -1`) is not an error. Therefore every write to standard output returns a result
 //! that the command propagates with `?`.
 //!
-//! Commands print text for people with [`Console::print_line`] and results for programs with [`Console::json`]. The
-//! `-format` flag decides which of the two appears.
+//! Commands print text for people with [`Console::print_line`] and results for programs with [`Console::print_json`].
+//! The `-format` flag decides which of the two appears.
 
-use super::format::{OutputFormat, OutputReader, json, json_line};
+use super::format::{OutputFormat, OutputReader, to_json_line, to_json_pretty};
 use crate::config::sanitize_message;
 use serde::Serialize;
 use std::fmt;
@@ -38,7 +38,7 @@ impl From<io::Error> for Failure {
 
 impl Failure {
     /// Returns a failure with the message `context: error`.
-    pub(super) fn message(context: &str, error: impl fmt::Display) -> Failure {
+    pub(super) fn with_context(context: &str, error: impl fmt::Display) -> Failure {
         Failure::Message(format!("{context}: {error}"))
     }
 }
@@ -58,7 +58,7 @@ pub(super) struct Console<'a> {
 }
 
 impl<'a> Console<'a> {
-    /// Creates a console that writes text for programs to these streams, without colours.
+    /// Creates a console that writes to these streams as if they were pipes: without colours and without escaping.
     pub(super) fn new(out: &'a mut dyn Write, err: &'a mut dyn Write) -> Console<'a> {
         let (reader, format) = (OutputReader::Program, OutputFormat::Text);
         Console { out, err, reader, error_reader: reader, has_colour: false, format }
@@ -66,7 +66,7 @@ impl<'a> Console<'a> {
 
     /// Creates a console for the standard streams of the process. Uses colours if standard output is a terminal that
     /// supports them and `NO_COLOR` is not set (<https://no-color.org>).
-    pub(super) fn of_process(out: &'a mut io::Stdout, err: &'a mut io::Stderr) -> Console<'a> {
+    pub(super) fn for_std_streams(out: &'a mut io::Stdout, err: &'a mut io::Stderr) -> Console<'a> {
         let set = |name| std::env::var_os(name).is_some_and(|v| !v.is_empty());
         let dumb = std::env::var_os("TERM").is_some_and(|v| v == "dumb");
         let has_colour = out.is_terminal() && !dumb && !set("NO_COLOR");
@@ -85,29 +85,29 @@ impl<'a> Console<'a> {
 
     /// Prints a line of text to standard output. Prints nothing if the output format is JSON.
     pub(super) fn print_line(&mut self, text: impl AsRef<[u8]>) -> Result<(), Failure> {
-        if self.format.is_json() { Ok(()) } else { self.print(text.as_ref()) }
+        if self.format.is_json() { Ok(()) } else { self.write_stdout_line(text.as_ref()) }
     }
 
     /// Prints the result as a JSON document if the output format is JSON.
-    pub(super) fn json<T: Serialize>(&mut self, result: &T) -> Result<(), Failure> {
+    pub(super) fn print_json<T: Serialize>(&mut self, result: &T) -> Result<(), Failure> {
         if self.format != OutputFormat::Json {
             return Ok(());
         }
-        let text = json(result).map_err(|e| Failure::message("Encoding error", e))?;
-        self.print(text.as_bytes())
+        let text = to_json_pretty(result).map_err(|e| Failure::with_context("Encoding error", e))?;
+        self.write_stdout_line(text.as_bytes())
     }
 
     /// Prints an item as one line of JSON if the output format is JSON lines.
-    pub(super) fn json_line<T: Serialize>(&mut self, item: &T) -> Result<(), Failure> {
+    pub(super) fn print_json_line<T: Serialize>(&mut self, item: &T) -> Result<(), Failure> {
         if self.format != OutputFormat::JsonLines {
             return Ok(());
         }
-        let line = json_line(item).map_err(|e| Failure::message("Encoding error", e))?;
-        self.print(line.as_bytes())
+        let line = to_json_line(item).map_err(|e| Failure::with_context("Encoding error", e))?;
+        self.write_stdout_line(line.as_bytes())
     }
 
-    fn print(&mut self, text: &[u8]) -> Result<(), Failure> {
-        // A single write, so that lines of several processes are not mixed on a terminal or in a pipe.
+    fn write_stdout_line(&mut self, text: &[u8]) -> Result<(), Failure> {
+        // The text and the line break go into one write, so that lines of several processes are not mixed.
         self.out.write_all(&[text, b"\n"].concat())?;
         self.out.flush()?;
         Ok(())
@@ -117,7 +117,7 @@ impl<'a> Console<'a> {
     /// because there is no other place to report them.
     pub(super) fn print_error_line(&mut self, text: impl AsRef<[u8]>) {
         if !self.format.is_json() {
-            self.print_error(text.as_ref());
+            self.write_stderr_line(text.as_ref());
         }
     }
 
@@ -125,13 +125,22 @@ impl<'a> Console<'a> {
     pub(super) fn report_error(&mut self, error: &str) {
         let error = sanitize_message(error);
         let error = match self.format.is_json() {
-            true => json_line(&serde_json::json!({ "error": error.trim() })).unwrap_or_default(),
+            true => to_json_line(&serde_json::json!({ "error": error.trim() })).unwrap_or_default(),
             false => error,
         };
-        self.print_error(error.as_bytes());
+        self.write_stderr_line(error.as_bytes());
     }
 
-    fn print_error(&mut self, text: &[u8]) {
+    /// Replaces the progress line, if standard error is a terminal. An empty text removes the line.
+    pub(super) fn show_progress(&mut self, text: &str) {
+        if self.error_reader == OutputReader::Person && !self.format.is_json() {
+            // Line wrapping is turned off, because the next update could erase only the last row of a wrapped line.
+            let _ = self.err.write_all(format!("\r\x1b[K\x1b[?7l{text}\x1b[?7h").as_bytes());
+            let _ = self.err.flush();
+        }
+    }
+
+    fn write_stderr_line(&mut self, text: &[u8]) {
         let _ = self.err.write_all(&[text, b"\n"].concat());
         let _ = self.err.flush();
     }

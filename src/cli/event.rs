@@ -1,18 +1,41 @@
 //! `serf event`: sends a user event to all members.
 
-use super::connection::connect;
+use super::connection::{RPC_ADDR, RPC_AUTH, connect};
 use super::console::{Console, Failure};
-use super::payload::name_and_payload;
+use super::format::FORMAT;
+use super::payload::read_name_and_payload;
 use crate::config::Flags;
+use crate::config::options::{CommandSpec, DefaultValue, Flag, Operands, SettingKind, option};
 use serde_json::json;
 
+pub(super) const COMMAND: CommandSpec = CommandSpec {
+    name: "event",
+    arguments: "[options] name [payload]",
+    operands: Operands::Others,
+    synopsis: "Send a custom event through the Serf cluster",
+    about: "Sends a user event to all members of the cluster. Each member runs the event handlers that are \
+            configured for it. The payload is optional text for these handlers. If it is '-', the command \
+            reads it from standard input.",
+    options: &[COALESCE.spec, FORMAT.spec, RPC_ADDR.spec, RPC_AUTH.spec],
+};
+
+const COALESCE: Flag<bool> = option(
+    SettingKind::Switch,
+    "--coalesce",
+    "If several events with this name are sent less than a second apart, the members run their event \
+     handlers only for the last one, or every three seconds if the events continue. With \
+     -coalesce=false, they run them for every event.",
+)
+.default(DefaultValue::On)
+.into_flag();
+
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
-    let (name, payload) = name_and_payload("An event", &flags.rest, std::io::stdin())?;
-    let coalesce = flags.text("coalesce").is_none_or(|text| *text == "true");
+    let (name, payload) = read_name_and_payload("An event", &flags.rest, std::io::stdin())?;
+    let coalesce = flags.is_enabled(&COALESCE);
     connect(flags)?
         .event(name, &payload, coalesce)
-        .map_err(|e| Failure::message("Error sending event", e))?;
-    console.json(&json!({ "name": name, "coalesce": coalesce }))?;
+        .map_err(|e| Failure::with_context("Error sending event", e))?;
+    console.print_json(&json!({ "name": name, "coalesce": coalesce }))?;
     let tail = format!("' dispatched! Coalescing enabled: {coalesce}");
     console.print_line([b"Event '", &*console.reader.escape(name), tail.as_bytes()].concat())
 }

@@ -1,21 +1,42 @@
 //! `serf force-leave`: changes the status of a failed member to "left".
 
-use super::connection::connect;
+use super::connection::{RPC_ADDR, RPC_AUTH, connect};
 use super::console::{Console, Failure};
+use super::format::FORMAT;
 use crate::config::Flags;
+use crate::config::options::{CommandSpec, Flag, Operands, SettingKind, option};
 use serde_json::json;
+
+pub(super) const COMMAND: CommandSpec = CommandSpec {
+    name: "force-leave",
+    arguments: "[options] name",
+    operands: Operands::MemberNames,
+    synopsis: "Forces a member of the cluster to enter the \"left\" state",
+    about: "Changes the status of a failed member to 'left'. Use this command if the member will not come \
+            back: the other members then stop trying to reconnect to it. If the member is still running, it \
+            rejoins the cluster by itself.",
+    options: &[PRUNE.spec, FORMAT.spec, RPC_ADDR.spec, RPC_AUTH.spec],
+};
+
+const PRUNE: Flag<bool> = option(
+    SettingKind::Switch,
+    "--prune",
+    "Also remove the member from the list of members. Without this flag, the list shows it as 'left' \
+     until tombstone_timeout has passed (24 hours by default).",
+)
+.into_flag();
 
 /// Changes the status of the member. Prints no text if this succeeds, like HashiCorp's command.
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
     let [node] = flags.rest.as_slice() else {
         return Err(Failure::Misuse("A node name must be specified to force leave.".into()));
     };
-    let prune = flags.switch("prune");
+    let prune = flags.is_enabled(&PRUNE);
     let mut client = connect(flags)?;
-    let failure = |e| Failure::message("Error force leaving", e);
+    let failure = |e| Failure::with_context("Error force leaving", e);
     let status = client.members().map_err(failure)?.into_iter().find(|m| m.name == *node).map(|m| m.status);
     client.force_leave(node, prune).map_err(failure)?;
-    // HashiCorp's command succeeds in these cases, so they are only warnings.
+    // An unknown or live member causes only a warning, because HashiCorp's command succeeds in both cases.
     let why = match status.as_deref() {
         None => "is unknown to this agent",
         Some("alive") => "counts as alive, and stays a member if it is",
@@ -26,5 +47,5 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
             [b"Warning: '", &*console.error_reader.escape(node), b"' ", why.as_bytes()].concat(),
         );
     }
-    console.json(&json!({ "name": node, "prune": prune }))
+    console.print_json(&json!({ "name": node, "prune": prune }))
 }

@@ -1,9 +1,18 @@
-//! Output formats that scripts rely on, JSON as Go writes it, aligned columns, and escapes for text from other hosts. The escapes depend on
-//! whether a person or a program reads the output.
+//! Output formats that scripts rely on: JSON as Go writes it, and aligned columns. Also escapes text from other hosts
+//! if a person reads the output.
 
-use crate::model::{Tags, Text, lossy};
+use crate::config::options::{DefaultValue, Flag, SettingKind, option};
+use crate::model::{Tags, Text, decode_utf8_lossy, is_unsafe_to_print};
 use crate::rpc::record::MemberInfo;
 use serde::Serialize;
+
+pub(super) const FORMAT: Flag<Text> = option(
+    SettingKind::Choice(&["text", "json"]),
+    "--format",
+    "Print the output in this format: 'text' for people, or 'json' for programs.",
+)
+.default(DefaultValue::Text("text"))
+.into_flag();
 
 /// Output format selected with `-format`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,7 +30,6 @@ pub(super) enum OutputFormat {
 }
 
 impl OutputFormat {
-    /// Returns the format with this name.
     pub(super) fn from_name(word: &str) -> Option<OutputFormat> {
         Some(match word {
             "text" => OutputFormat::Text,
@@ -44,9 +52,9 @@ impl OutputFormat {
 ///
 /// If the last cell of a row is empty, the two spaces before it remain at the end of the line, except on the last line.
 /// HashiCorp's Serf does the same, and scripts may compare the output.
-pub(super) fn columns<const N: usize>(rows: &[[Vec<u8>; N]]) -> Vec<u8> {
+pub(super) fn format_columns<const N: usize>(rows: &[[Vec<u8>; N]]) -> Vec<u8> {
     // Widths are counted in characters. Each invalid UTF-8 sequence counts as one replacement character.
-    let width_of = |cell: &[u8]| lossy(cell).chars().count();
+    let width_of = |cell: &[u8]| decode_utf8_lossy(cell).chars().count();
     let mut widths = [0; N];
     for row in rows {
         for (width, cell) in widths.iter_mut().zip(row) {
@@ -67,10 +75,11 @@ pub(super) fn columns<const N: usize>(rows: &[[Vec<u8>; N]]) -> Vec<u8> {
     out.trim_ascii().to_vec()
 }
 
-/// Maximum number of names in one message.
+/// Maximum number of member names that one warning or progress line lists.
 const MAX_LISTED: usize = 20;
 
-/// Reader of the output. The output may contain names, tags and responses that other hosts have chosen.
+/// Whether a program or a person reads the output. Names, tags and responses from other hosts are escaped only for a
+/// person.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OutputReader {
     /// A script that reads a pipe or a file. It receives the original bytes, because it may pass a name to another
@@ -92,7 +101,7 @@ impl OutputReader {
     pub(super) fn escape(self, text: impl AsRef<[u8]>) -> Vec<u8> {
         match self {
             OutputReader::Program => text.as_ref().to_vec(),
-            OutputReader::Person => escape_control_chars(&lossy(text.as_ref())).into_bytes(),
+            OutputReader::Person => escape_unsafe_chars(&decode_utf8_lossy(text.as_ref())).into_bytes(),
         }
     }
 
@@ -104,15 +113,14 @@ impl OutputReader {
     }
 
     /// Returns the name, address, status and tags of a member.
-    pub(super) fn member(self, member: &MemberInfo) -> [Vec<u8>; 4] {
+    pub(super) fn member_cells(self, member: &MemberInfo) -> [Vec<u8>; 4] {
         let tags = self.escape(Tags(member.tags.clone()).to_bytes());
         let addr = member.gossip_addr().to_string();
         [self.escape(&member.name), addr.into_bytes(), member.status.clone().into_bytes(), tags]
     }
 
-    /// Returns the names on one line, separated by commas. Of a long list, only the first names and the number of the
-    /// others are shown.
-    pub(super) fn list(self, names: &[&Text]) -> Vec<u8> {
+    /// Joins the names with commas. A long list is cut after `MAX_LISTED` names, and ends with "and N more".
+    pub(super) fn format_name_list(self, names: &[&Text]) -> Vec<u8> {
         let shown: Vec<Vec<u8>> = names.iter().take(MAX_LISTED).map(|name| self.escape(name)).collect();
         let more = names.len() - shown.len();
         let tail = if more > 0 { format!(" and {more} more") } else { String::new() };
@@ -120,16 +128,17 @@ impl OutputReader {
     }
 }
 
-fn escape_control_chars(text: &str) -> String {
+/// Escapes the characters that can end a line, control a terminal or reorder text.
+pub(super) fn escape_unsafe_chars(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {
-        if c.is_control() { out.extend(c.escape_default()) } else { out.push(c) }
+        if is_unsafe_to_print(c) { out.extend(c.escape_default()) } else { out.push(c) }
     }
     out
 }
 
 /// Serializes a value as indented JSON, in the same form as Go's `MarshalIndent` with two spaces.
-pub(super) fn json<T: Serialize>(value: &T) -> serde_json::Result<String> {
+pub(super) fn to_json_pretty<T: Serialize>(value: &T) -> serde_json::Result<String> {
     serde_json::to_string_pretty(value).map(|plain| escape_html(&plain))
 }
 
@@ -137,7 +146,7 @@ pub(super) fn json<T: Serialize>(value: &T) -> serde_json::Result<String> {
 ///
 /// Go escapes characters that are special in HTML. They occur only inside of JSON strings, so it is safe to replace
 /// them in the serialized text.
-pub(super) fn json_line<T: Serialize>(value: &T) -> serde_json::Result<String> {
+pub(super) fn to_json_line<T: Serialize>(value: &T) -> serde_json::Result<String> {
     serde_json::to_string(value).map(|plain| escape_html(&plain))
 }
 
@@ -146,14 +155,15 @@ fn escape_html(plain: &str) -> String {
     let mut chars = plain.chars();
     while let Some(c) = chars.next() {
         match c {
-            // Go has no short escape sequences for these two characters.
+            // Go writes backspace and form feed as `\u` escapes instead of `\b` and `\f`.
             '\\' => match chars.next() {
                 Some('b') => out.push_str("\\u0008"),
                 Some('f') => out.push_str("\\u000c"),
                 other => out.extend(['\\'].into_iter().chain(other)),
             },
-            // U+FFFD replaces invalid UTF-8, which Go writes as an escape sequence.
-            '<' | '>' | '&' | '\u{2028}' | '\u{2029}' | '\u{fffd}' => {
+            // Go escapes HTML characters, line separators, and the U+FFFD that replaces invalid UTF-8. Unlike Go, this
+            // function also escapes U+0080 to U+009F, which a terminal may execute as control characters.
+            '<' | '>' | '&' | '\u{80}'..='\u{9f}' | '\u{2028}' | '\u{2029}' | '\u{fffd}' => {
                 out.push_str(&format!("\\u{:04x}", u32::from(c)))
             }
             _ => out.push(c),
@@ -168,6 +178,11 @@ mod tests {
     use std::collections::BTreeMap;
 
     #[test]
+    fn characters_that_reorder_text_are_escaped_for_a_person() {
+        assert_eq!(OutputReader::Person.escape("a\u{202e}b"), br"a\u{202e}b");
+    }
+
+    #[test]
     fn columns_match_the_output_of_hashicorp_serf() {
         // Output of HashiCorp's Serf 0.8.2, with the tags sorted.
         let rows = [
@@ -177,14 +192,14 @@ mod tests {
         ]
         .map(|row| row.map(|cell| cell.as_bytes().to_vec()));
         assert_eq!(
-            String::from_utf8(columns(&rows)).unwrap(),
+            String::from_utf8(format_columns(&rows)).unwrap(),
             "a             127.8.2.1:7946  alive  h=<a&b>,x=1\n\
              a-longer      127.8.2.2:7946  alive  \n\
              éééééééééééé  127.8.2.5:7946  alive"
         );
-        assert_eq!(columns::<3>(&[]), b"");
+        assert_eq!(format_columns::<3>(&[]), b"");
         let rows = [[&b"\xe9\xff"[..], b"x"], ["éa".as_bytes(), b"y"]].map(|row| row.map(<[u8]>::to_vec));
-        assert_eq!(columns(&rows), b"\xe9\xff  x\n\xc3\xa9a  y");
+        assert_eq!(format_columns(&rows), b"\xe9\xff  x\n\xc3\xa9a  y");
     }
 
     #[test]
@@ -199,22 +214,28 @@ mod tests {
     #[test]
     fn long_list_of_names_is_shortened() {
         let many: Vec<Text> = (0..23).map(|i| format!("n{i:02}").into()).collect();
-        let many = OutputReader::Person.list(&many.iter().collect::<Vec<_>>());
+        let many = OutputReader::Person.format_name_list(&many.iter().collect::<Vec<_>>());
         assert!(many.ends_with(b"n18, n19 and 3 more"));
-        assert_eq!(OutputReader::Person.list(&[&"a\x1b".into()]), b"a\\u{1b}");
-        assert_eq!(OutputReader::Program.list(&[&"a\x1b".into(), &b"\xff"[..].into()]), b"a\x1b, \xff");
+        assert_eq!(OutputReader::Person.format_name_list(&[&"a\x1b".into()]), b"a\\u{1b}");
+        assert_eq!(
+            OutputReader::Program.format_name_list(&[&"a\x1b".into(), &b"\xff"[..].into()]),
+            b"a\x1b, \xff"
+        );
     }
 
     #[test]
     fn json_matches_the_output_of_go() {
-        fn json<T: Serialize>(value: &T) -> String {
-            super::json(value).unwrap()
+        fn to_json_pretty<T: Serialize>(value: &T) -> String {
+            super::to_json_pretty(value).unwrap()
         }
         let map = BTreeMap::from([("k", "<a>&\"\\\u{2028}\n\u{1}")]);
-        assert_eq!(json(&map), "{\n  \"k\": \"\\u003ca\\u003e\\u0026\\\"\\\\\\u2028\\n\\u0001\"\n}");
-        assert_eq!(json(&"\u{8}\u{c}\\b\t"), "\"\\u0008\\u000c\\\\b\\t\"");
-        assert_eq!(json(&BTreeMap::<String, String>::new()), "{}");
-        assert_eq!(json(&None::<u8>), "null");
-        assert_eq!(json(&[vec![1, 2], vec![]]), "[\n  [\n    1,\n    2\n  ],\n  []\n]");
+        assert_eq!(
+            to_json_pretty(&map),
+            "{\n  \"k\": \"\\u003ca\\u003e\\u0026\\\"\\\\\\u2028\\n\\u0001\"\n}"
+        );
+        assert_eq!(to_json_pretty(&"\u{8}\u{c}\\b\t"), "\"\\u0008\\u000c\\\\b\\t\"");
+        assert_eq!(to_json_pretty(&BTreeMap::<String, String>::new()), "{}");
+        assert_eq!(to_json_pretty(&None::<u8>), "null");
+        assert_eq!(to_json_pretty(&[vec![1, 2], vec![]]), "[\n  [\n    1,\n    2\n  ],\n  []\n]");
     }
 }

@@ -3,10 +3,11 @@
 //! The text goes to standard output, so that a pager can show it.
 
 use super::console::{Console, Failure};
-use crate::config::nearest::nearest_among;
+use super::usage;
+use crate::config::Flags;
+use crate::config::nearest::most_similar_word;
 use crate::config::options::CommandSpec;
-use crate::config::{Flags, usage};
-use crate::manual::search::search;
+use crate::manual::search::search_sections;
 use crate::manual::{Topic, TopicKind};
 
 /// Maximum number of sections that `help WORD` lists.
@@ -20,23 +21,22 @@ const MAX_SECTIONS: usize = 12;
 pub struct Program {
     pub(super) name: &'static str,
     pub(super) agent: Option<&'static CliCommand>,
-    pub(super) control: &'static [CliCommand],
+    pub(super) client_commands: &'static [CliCommand],
     pub(super) topics: &'static [Topic],
     pub(super) metrics: fn() -> Vec<String>,
 }
 
-/// Function that runs a command.
-pub(super) type RunCommand = fn(&Flags, &mut Console<'_>) -> Result<(), Failure>;
+pub(super) type CommandFn = fn(&Flags, &mut Console<'_>) -> Result<(), Failure>;
 
 /// Kind of a command, with the function that runs the command.
 #[derive(Clone, Copy)]
 pub(super) enum Action {
     /// Sends requests to a running agent, or works without an agent.
-    Control(RunCommand),
+    Client(CommandFn),
     /// Prints information about the program and its commands.
     Describe(fn(Program, &Flags, &mut Console<'_>) -> Result<(), Failure>),
     /// Runs an agent.
-    Agent(RunCommand),
+    Agent(CommandFn),
 }
 
 /// A command with its flags, its help and the function that runs it.
@@ -47,21 +47,22 @@ pub(super) struct CliCommand {
 
 impl Program {
     pub(super) fn commands(self) -> impl Iterator<Item = &'static CliCommand> {
-        self.agent.into_iter().chain(self.control)
+        self.agent.into_iter().chain(self.client_commands)
     }
 
     /// Returns the names, flags and help of all commands.
-    pub(super) fn specs(self) -> impl Iterator<Item = &'static CommandSpec> {
+    pub(super) fn command_specs(self) -> impl Iterator<Item = &'static CommandSpec> {
         self.commands().map(|command| command.spec)
     }
 }
 
-/// Returns the list of topics that follows the list of commands. It is empty if the program has no manual.
-pub(super) fn topic_list(program: &str, topics: &[Topic]) -> String {
+/// Formats the list of manual topics for `serf help`. Returns an empty text if the program has no manual.
+pub(super) fn format_topic_list(program: &str, topics: &[Topic]) -> String {
     if topics.is_empty() {
         return String::new();
     }
-    let list = usage::name_list(topics.iter().map(|topic| (topic.name, topic.about())).collect());
+    let list =
+        usage::format_name_table(topics.iter().map(|topic| (topic.name, topic.description())).collect());
     let of_kind = |kind: TopicKind| {
         let lines = list.lines().zip(topics).filter(|(_, topic)| topic.kind == kind);
         lines.map(|(line, _)| format!("{line}\n")).collect::<String>()
@@ -74,29 +75,33 @@ pub(super) fn topic_list(program: &str, topics: &[Topic]) -> String {
     )
 }
 
-/// Prints the help of a command, a topic, or the sections that contain all the words. A command has priority over a
-/// topic, but no topic has the name of a command.
-pub(super) fn print(program: Program, words: &[String], console: &mut Console<'_>) -> Result<(), Failure> {
-    let (commands, topics, program) = (|| program.specs(), program.topics, program.name);
+/// Prints the help of the command or the topic with this name. If there is neither, lists the sections of the manual
+/// that contain all the words.
+pub(super) fn print_help(
+    program: Program,
+    words: &[String],
+    console: &mut Console<'_>,
+) -> Result<(), Failure> {
+    let (commands, topics, program) = (|| program.command_specs(), program.topics, program.name);
     if let [word] = words {
         if let Some(command) = commands().find(|command| command.name == word) {
-            return console.print_line(usage::help(program, command));
+            return console.print_line(usage::command_help(program, command));
         }
         if let Some(topic) = topics.iter().find(|topic| topic.has_name(word)) {
             return console.print_line(topic.plain_text());
         }
     }
     let wanted = words.join(" ");
-    let sections = search(topics, words);
+    let sections = search_sections(topics, words);
     if !sections.is_empty() {
         let rows = sections.iter().take(MAX_SECTIONS);
-        let list = usage::name_list(rows.map(|row| (row.topic, row.heading.as_str())).collect());
+        let list = usage::format_name_table(rows.map(|row| (row.topic, row.heading.as_str())).collect());
         return console.print_line(format!(
             "Sections of the manual that contain '{wanted}':\n\n{list}\nPrint a topic with '{program} help <topic>'."
         ));
     }
     let known = commands().map(|command| command.name).chain(topics.iter().map(|topic| topic.name));
-    let meant = match nearest_among(&wanted.to_lowercase(), known) {
+    let meant = match most_similar_word(&wanted.to_lowercase(), known) {
         Some(meant) => format!(" Did you mean '{meant}'?"),
         None => String::new(),
     };

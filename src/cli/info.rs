@@ -1,25 +1,36 @@
 //! `serf info`: prints the agent's counters, queue lengths and Lamport clocks.
 
-use super::connection::connect;
+use super::connection::{RPC_ADDR, RPC_AUTH, connect};
 use super::console::{Console, Failure};
-use super::format::OutputReader;
+use super::format::{FORMAT, OutputReader};
 use crate::config::Flags;
+use crate::config::options::{CommandSpec, Operands};
 use crate::model::Text;
 use crate::rpc::record::Stats;
 use crate::telemetry::older_names;
 
-/// Groups that HashiCorp's Serf prints. They come first, before the groups that only this agent has.
+pub(super) const COMMAND: CommandSpec = CommandSpec {
+    name: "info",
+    arguments: "[options]",
+    operands: Operands::None,
+    synopsis: "Provides debugging information for operators",
+    about: "Prints details about a running agent that help to find a problem: its tags, the number of \
+            members, the length of its queues, and counters of errors and dropped messages.",
+    options: &[FORMAT.spec, RPC_ADDR.spec, RPC_AUTH.spec],
+};
+
+/// Groups of statistics that HashiCorp's Serf also has. They are printed before the other groups.
 const SERF_GROUPS: [&str; 5] = ["agent", "event_handlers", "runtime", "serf", "tags"];
 
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
-    let stats = connect(flags)?.stats().map_err(|e| Failure::message("Error querying agent", e))?;
-    console.json(&with_older_names(stats.clone()))?;
+    let stats = connect(flags)?.stats().map_err(|e| Failure::with_context("Error querying agent", e))?;
+    console.print_json(&add_older_stat_names(stats.clone()))?;
     console.print_line(format_stats(&stats, console.reader))
 }
 
-/// Adds the names that values and counters had in earlier releases. Only the JSON output has them: scripts search the
-/// text output for lines such as `members = ` and must find only one.
-fn with_older_names(mut stats: Stats) -> Stats {
+/// Adds each renamed statistic again under its name from earlier releases. Only the JSON output gets these duplicates,
+/// because scripts search the text output for lines such as `members = ` and expect one match.
+fn add_older_stat_names(mut stats: Stats) -> Stats {
     for ([older_group, older_key], [group, key]) in older_names::renamed_stats() {
         if let Some(value) = stats.get(group).and_then(|group| group.get(key.as_bytes())).cloned() {
             stats.entry(older_group.to_string()).or_default().insert(older_key.into(), value);
@@ -53,7 +64,7 @@ fn format_stats(stats: &Stats, reader: OutputReader) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::format::json;
+    use crate::cli::format::to_json_pretty;
     use std::collections::BTreeMap;
 
     fn stats() -> Stats {
@@ -80,7 +91,7 @@ mod tests {
             ("native".to_string(), group("speaking_native")),
             ("counters".to_string(), group("refused_dialect_total")),
         ]);
-        let stats = with_older_names(stats);
+        let stats = add_older_stat_names(stats);
         assert_eq!(stats["serf"], group("native_members"));
         let mut counters = group("refused_dialect_total");
         counters.extend(
@@ -111,6 +122,6 @@ mod tests {
     "x": "1"
   }
 }"#;
-        assert_eq!(json(&stats()).unwrap(), expected);
+        assert_eq!(to_json_pretty(&stats()).unwrap(), expected);
     }
 }

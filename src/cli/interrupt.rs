@@ -6,7 +6,7 @@ use std::ffi::c_int;
 
 /// Makes SIGINT end the process with the exit status `code`. Before that, `message` is printed to standard error.
 pub(super) fn exit_on_interrupt(code: i32, message: Option<&'static str>) -> std::io::Result<()> {
-    call_at(&[SIGINT], move |_| {
+    call_on_signal(&[SIGINT], move |_| {
         if let Some(message) = message {
             eprintln!("{message}");
         }
@@ -18,7 +18,10 @@ pub(super) fn exit_on_interrupt(code: i32, message: Option<&'static str>) -> std
 ///
 /// `end` runs in a separate thread, so that it can end the process even if the main thread is blocked by a slow agent
 /// or a full pipe.
-pub(super) fn call_at(signals: &[c_int], end: impl FnOnce(c_int) + Send + 'static) -> std::io::Result<()> {
+pub(super) fn call_on_signal(
+    signals: &[c_int],
+    end: impl FnOnce(c_int) + Send + 'static,
+) -> std::io::Result<()> {
     let mut signals = Signals::new(signals)?;
     let wait = move || {
         if let Some(signal) = signals.forever().next() {

@@ -1,17 +1,38 @@
 //! `serf join`: makes a running agent join a cluster.
 
-use super::connection::connect;
+use super::connection::{RPC_ADDR, RPC_AUTH, connect};
 use super::console::{Console, Failure};
+use super::format::FORMAT;
 use crate::config::Flags;
+use crate::config::options::{CommandSpec, Flag, Operands, SettingKind, option};
 use serde_json::json;
+
+pub(super) const COMMAND: CommandSpec = CommandSpec {
+    name: "join",
+    arguments: "[options] address ...",
+    operands: Operands::Others,
+    synopsis: "Tell Serf agent to join cluster",
+    about: "Makes a running agent join the cluster of the members at these addresses. One member that \
+            responds is enough. An address is a host name or an IP address, followed by ':' and the port if \
+            that is not 7946. 'srv:NAME' stands for the hosts in the DNS SRV records of this name.",
+    options: &[REPLAY.spec, FORMAT.spec, RPC_ADDR.spec, RPC_AUTH.spec],
+};
+
+const REPLAY: Flag<bool> = option(
+    SettingKind::Switch,
+    "--replay",
+    "Also process user events that were sent before the agent joined the cluster. Without this flag, \
+     the agent ignores them.",
+)
+.into_flag();
 
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
     if flags.rest.is_empty() {
         return Err(Failure::Misuse("At least one address to join must be specified.".into()));
     }
     let contacted = connect(flags)?
-        .join(&flags.rest, flags.switch("replay"))
-        .map_err(|e| Failure::message("Error joining the cluster", e))?;
-    console.json(&json!({ "contacted": contacted }))?;
+        .join(&flags.rest, flags.is_enabled(&REPLAY))
+        .map_err(|e| Failure::with_context("Error joining the cluster", e))?;
+    console.print_json(&json!({ "contacted": contacted }))?;
     console.print_line(format!("Successfully joined cluster by contacting {contacted} nodes."))
 }

@@ -1,18 +1,30 @@
 //! `serf keygen`: prints a new random encryption key.
 
 use super::console::{Console, Failure};
+use super::format::FORMAT;
 use crate::config::Flags;
+use crate::config::options::{CommandSpec, Operands};
 use crate::wire::base64_text;
 use serde_json::json;
+
+pub(super) const COMMAND: CommandSpec = CommandSpec {
+    name: "keygen",
+    arguments: "[options]",
+    operands: Operands::Ignored,
+    synopsis: "Generates a new encryption key",
+    about: "Prints a new random key of 32 bytes, encoded in base64. Give the same key to all agents of a \
+            cluster to encrypt the traffic between them, for example with 'serf agent -encrypt'.",
+    options: &[FORMAT.spec],
+};
 
 /// Length of the generated key in bytes, for AES-256.
 const KEY_LEN: usize = 32;
 
 pub(super) fn run(_flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
     let mut key = [0u8; KEY_LEN];
-    getrandom::fill(&mut key).map_err(|e| Failure::message("Error reading random data", e))?;
+    getrandom::fill(&mut key).map_err(|e| Failure::with_context("Error reading random data", e))?;
     let key = base64_text::encode(&key);
-    console.json(&json!({ "key": key.as_str() }))?;
+    console.print_json(&json!({ "key": key.as_str() }))?;
     console.print_line(key.as_str())
 }
 

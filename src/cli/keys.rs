@@ -1,16 +1,64 @@
 //! `serf keys`: lists or changes the encryption keys of all members.
 
-use super::connection::connect;
+use super::connection::{RPC_ADDR, RPC_AUTH, connect};
 use super::console::{Console, Failure};
-use super::format::{OutputReader, columns};
+use super::format::{FORMAT, OutputReader, format_columns};
 use crate::config::Flags;
+use crate::config::options::{CommandSpec, Flag, Operands, SettingKind, option};
 use crate::model::Text;
-use crate::rpc::record::{InstallKeyCall, KeyResponse, ListKeysCall, RemoveKeyCall, UseKeyCall};
-use crate::rpc::{Client, ClientError};
+use crate::rpc::record::KeyResponse;
+use crate::rpc::{ClientError, KeyAction, KeyOutcome};
 use serde_json::{Value, json};
 
-/// Combined responses of all members, and an error message that is empty if all of them succeeded.
-type KeyAnswers = Result<(KeyResponse, String), ClientError>;
+pub(super) const COMMAND: CommandSpec = CommandSpec {
+    name: "keys",
+    arguments: "[options]",
+    operands: Operands::None,
+    synopsis: "Manipulate the internal encryption keyring used by Serf",
+    about: "Lists or changes the encryption keys of all members of the cluster. Set exactly one of the flags \
+            -install, -use, -remove and -list. To replace the key of a cluster, install the new key, then \
+            use it, then remove the old key. Continue with the next step only if the exit status is 0, which \
+            means that every member has made the change. You can repeat each step.",
+    options: &[INSTALL.spec, USE.spec, REMOVE.spec, LIST.spec, FORMAT.spec, RPC_ADDR.spec, RPC_AUTH.spec],
+};
+
+const INSTALL: Flag<Text> = option(
+    SettingKind::Text,
+    "--install",
+    "Install this key on all members. They can then decrypt messages with it, but continue to \
+     encrypt with the previous key.",
+)
+.with_placeholder("key")
+.secret()
+.into_flag();
+
+const USE: Flag<Text> = option(
+    SettingKind::Text,
+    "--use",
+    "Make all members encrypt their messages with this key from now on. The key must already be \
+     installed on all members.",
+)
+.with_placeholder("key")
+.secret()
+.into_flag();
+
+const REMOVE: Flag<Text> = option(
+    SettingKind::Text,
+    "--remove",
+    "Remove this key from all members. They can then no longer decrypt messages with it. You cannot \
+     remove the key with which the members encrypt.",
+)
+.with_placeholder("key")
+.secret()
+.into_flag();
+
+const LIST: Flag<bool> = option(
+    SettingKind::Switch,
+    "--list",
+    "List all keys. For each key, the output shows how many members have it installed, and how many \
+     of them encrypt with it.",
+)
+.into_flag();
 
 /// Returns the combined responses of all members for the JSON output.
 fn to_json(report: &KeyResponse) -> Value {
@@ -29,35 +77,23 @@ fn to_json(report: &KeyResponse) -> Value {
     all
 }
 
-/// Flag of a change, the function that requests it, and the texts that are printed before and after it.
-type Change = (&'static str, fn(&mut Client, String) -> KeyAnswers, &'static str, &'static str);
-
-const CHANGES: [Change; 3] = [
-    (
-        "install",
-        |client, key| client.call_with_error(&InstallKeyCall { key }),
-        "Installing key",
-        "installed key",
-    ),
-    (
-        "use",
-        |client, key| client.call_with_error(&UseKeyCall { key }),
-        "Changing primary key",
-        "changed primary key",
-    ),
-    ("remove", |client, key| client.call_with_error(&RemoveKeyCall { key }), "Removing key", "removed key"),
+/// Operations that change the keyring, each with its flag, its RPC action, and its progress and success messages.
+const CHANGES: [(&Flag<Text>, KeyAction, &str, &str); 3] = [
+    (&INSTALL, KeyAction::Install, "Installing key", "installed key"),
+    (&USE, KeyAction::Use, "Changing primary key", "changed primary key"),
+    (&REMOVE, KeyAction::Remove, "Removing key", "removed key"),
 ];
 
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
-    let key = |flag: &str| flags.text(flag).filter(|key| !key.is_empty()).map(Text::to_string);
+    let key = |flag| flags.text_value(flag).filter(|key| !key.is_empty()).map(Text::to_string);
     let changes = CHANGES.iter().filter_map(|change| Some((change, key(change.0)?)));
-    match (changes.collect::<Vec<_>>().as_slice(), flags.switch("list")) {
-        ([], true) => list(flags, console),
-        ([((_, ask, doing, done), key)], false) => {
+    match (changes.collect::<Vec<_>>().as_slice(), flags.is_enabled(&LIST)) {
+        ([], true) => list_keys(flags, console),
+        ([((_, action, doing, done), key)], false) => {
             let mut client = connect(flags)?;
             console.print_line(format!("==> {doing} on all members..."))?;
             let failed = format!("Error {}", doing.to_lowercase());
-            report(ask(&mut client, key.clone()), &failed, console)?;
+            report_outcome(client.manage_keys(*action, key), &failed, console)?;
             console.print_line(format!("==> Successfully {done}!"))
         }
         ([], false) => Err(Failure::Misuse("One of -install, -use, -remove or -list is needed".into())),
@@ -65,11 +101,12 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     }
 }
 
-fn list(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
+fn list_keys(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
     let mut client = connect(flags)?;
     console.print_line("==> Asking all members for installed keys...")?;
-    let report = report(client.call_with_error(&ListKeysCall), "Failed to gather member keys", console)?;
-    // Without these messages, an incomplete list would look like a complete one.
+    let report =
+        report_outcome(client.manage_keys(KeyAction::List, ""), "Failed to gather member keys", console)?;
+    // Print the members' messages, because they are the only sign that a member's list of keys is incomplete.
     if let Some(messages) = format_messages(&report, "", console.error_reader) {
         console.print_error_line(messages);
     }
@@ -77,19 +114,21 @@ fn list(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
     console.print_line(format_keys(&report, console.reader))
 }
 
-/// Prints the responses as JSON, or the reasons of the members that failed as text. Returns an error if a member
-/// failed.
-fn report(answers: KeyAnswers, failed: &str, console: &mut Console<'_>) -> Result<KeyResponse, Failure> {
-    let (report, error) = answers.map_err(|e| Failure::message(failed, e))?;
-    console.json(&to_json(&report))?;
-    if error.is_empty() {
-        return Ok(report);
-    }
+/// Prints the outcome of a key operation: all responses in JSON format, or only the members' errors in text format.
+/// Returns an error if the operation failed on any member.
+fn report_outcome(
+    outcome: Result<KeyOutcome, ClientError>,
+    failed: &str,
+    console: &mut Console<'_>,
+) -> Result<KeyResponse, Failure> {
+    let KeyOutcome { response: report, error } = outcome.map_err(|e| Failure::with_context(failed, e))?;
+    console.print_json(&to_json(&report))?;
+    let Some(error) = error else { return Ok(report) };
     if let Some(failures) = format_messages(&report, "failed:", console.error_reader) {
         console.print_error_line(failures);
     }
     console.print_error_line("");
-    Err(Failure::message(failed, error))
+    Err(Failure::with_context(failed, error))
 }
 
 /// Formats the keys with the number of members that have each key installed, and the number that encrypt with it.
@@ -100,8 +139,8 @@ fn format_keys(report: &KeyResponse, reader: OutputReader) -> Vec<u8> {
         let primary = primary.map(|count| format!("primary [{count}/{total}]")).unwrap_or_default();
         [reader.escape(key), format!("[{installed}/{total}]").into_bytes(), primary.into_bytes()]
     });
-    // Removes the trailing spaces of keys that no member encrypts with.
-    let table = columns(&lines.collect::<Vec<_>>());
+    // Lines with an empty "primary" column end in spaces, which are trimmed.
+    let table = format_columns(&lines.collect::<Vec<_>>());
     table.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii_end).collect::<Vec<_>>().join(&b'\n')
 }
 
@@ -111,7 +150,7 @@ fn format_messages(report: &KeyResponse, before: &str, reader: OutputReader) -> 
         [before.as_bytes().to_vec(), reader.escape(name), reader.escape(message)]
     };
     let rows: Vec<[Vec<u8>; 3]> = report.messages.iter().map(row).collect();
-    if rows.is_empty() { None } else { Some(columns(&rows)) }
+    if rows.is_empty() { None } else { Some(format_columns(&rows)) }
 }
 
 #[cfg(test)]

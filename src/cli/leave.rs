@@ -1,12 +1,24 @@
 //! `serf leave`: makes a running agent leave its cluster and exit.
 
-use super::connection::connect;
+use super::connection::{RPC_ADDR, RPC_AUTH, connect};
 use super::console::{Console, Failure};
+use super::format::FORMAT;
 use crate::config::Flags;
+use crate::config::options::{CommandSpec, Operands};
 use serde_json::json;
 
+pub(super) const COMMAND: CommandSpec = CommandSpec {
+    name: "leave",
+    arguments: "[options]",
+    operands: Operands::None,
+    synopsis: "Gracefully leaves the Serf cluster and shuts down",
+    about: "Makes a running agent leave the cluster and exit. The other members then list it as 'left', and \
+            not as 'failed'.",
+    options: &[FORMAT.spec, RPC_ADDR.spec, RPC_AUTH.spec],
+};
+
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
-    connect(flags)?.leave().map_err(|e| Failure::message("Error leaving", e))?;
-    console.json(&json!({ "left": true }))?;
+    connect(flags)?.leave().map_err(|e| Failure::with_context("Error leaving", e))?;
+    console.print_json(&json!({ "left": true }))?;
     console.print_line("Graceful leave complete")
 }

@@ -1,9 +1,9 @@
-//! `help -man PAGE`: prints a manual page, made from the tables and topics that `-h` and `help` print.
+//! `help -man PAGE`: prints a man page. It is generated from the same text that `-h` and `help` print.
 
 use super::console::{Console, Failure};
 use super::help::Program;
+use super::usage::{flag_with_placeholder, option_description};
 use crate::config::options::{CommandSpec, OptionSpec};
-use crate::config::usage::{explanation, flag_and_value};
 use crate::manual::roff;
 
 /// A manual page.
@@ -20,23 +20,27 @@ const PAGES: [Page; 4] = [
         name: "serf",
         section: 1,
         about: "cluster membership, failure detection and events",
-        topics: "tour cluster troubleshooting commands compatibility rpc glossary",
+        topics: "tour cluster rollouts troubleshooting commands compatibility rpc glossary",
     },
     Page { name: "serf-ctl", section: 1, about: "control a running Serf agent", topics: "" },
     Page {
         name: "serf-agent",
         section: 8,
         about: "agent that runs on every host of a Serf cluster",
-        topics: "running joining events security monitoring timings limits",
+        topics: "running joining events recipes elections dns security monitoring timings limits performance",
     },
     Page { name: "serf.json", section: 5, about: "configuration files of a Serf agent", topics: "settings" },
 ];
 
 /// Date of the last revision of the pages.
-const DATE: &str = "2026-12-22";
+const DATE: &str = "2026-12-26";
 
 /// Prints a page, or the names of all pages if no name is given.
-pub(super) fn print(program: Program, words: &[String], console: &mut Console<'_>) -> Result<(), Failure> {
+pub(super) fn print_man_page(
+    program: Program,
+    words: &[String],
+    console: &mut Console<'_>,
+) -> Result<(), Failure> {
     let names: Vec<String> = PAGES.iter().map(|page| format!("{}.{}", page.name, page.section)).collect();
     if program.topics.is_empty() {
         let program = program.name;
@@ -47,18 +51,18 @@ pub(super) fn print(program: Program, words: &[String], console: &mut Console<'_
     match words {
         [] => console.print_line(names.join("\n")),
         [word] => match PAGES.iter().zip(&names).find(|(_, name)| *name == word) {
-            Some((page, _)) => console.print_line(render(page, program)),
+            Some((page, _)) => console.print_line(render_page(page, program)),
             None => Err(Failure::Message(format!("There is no page '{word}', but {}.", names.join(", ")))),
         },
         _ => Err(Failure::Message("'serf help -man' takes one page.".into())),
     }
 }
 
-/// Returns a page in roff. It is first written in Markdown, like the topics.
-fn render(page: &Page, program: Program) -> String {
+/// Renders a manual page as roff. The page is assembled in Markdown, like the topics, and then converted.
+fn render_page(page: &Page, program: Program) -> String {
     let Page { name, section, about, topics } = page;
-    let (agent, control): (Vec<&CommandSpec>, Vec<&CommandSpec>) =
-        program.specs().partition(|command| command.name == "agent");
+    let (agent, client_commands): (Vec<&CommandSpec>, Vec<&CommandSpec>) =
+        program.command_specs().partition(|command| command.name == "agent");
     let mut text = format!("# NAME\n\n{name} - {about}\n\n# SYNOPSIS\n\n");
     match *name {
         "serf.json" => text += "    /etc/serf/*.json\n\n",
@@ -66,7 +70,7 @@ fn render(page: &Page, program: Program) -> String {
             for agent in agent {
                 text +=
                     &format!("    serf agent {}\n\n# DESCRIPTION\n\n{}\n\n", agent.arguments, agent.about);
-                text += &format!("# OPTIONS\n\n{}\n", options(agent.options));
+                text += &format!("# OPTIONS\n\n{}\n", format_option_table(agent.options));
             }
         }
         _ => {
@@ -77,10 +81,10 @@ fn render(page: &Page, program: Program) -> String {
             if *name == "serf" {
                 text += "## agent\n\nRuns an agent; see serf-agent(8).\n\n";
             }
-            for command in control {
+            for command in client_commands {
                 let (word, arguments) = (command.name, command.arguments);
                 text += &format!("## {word}\n\n    {name} {word} {arguments}\n\n{}\n\n", command.about);
-                text += &format!("{}\n", options(command.options));
+                text += &format!("{}\n", format_option_table(command.options));
             }
         }
     }
@@ -93,20 +97,21 @@ fn render(page: &Page, program: Program) -> String {
     if *section == 1 {
         text += "# ENVIRONMENT\n\n| variable | meaning |\n| --- | --- |\n\
                  | SERF_RPC_ADDR | Address of the agent to control. The flag -rpc-addr has priority. |\n\
-                 | SERF_RPC_AUTH | Token of the agent. The flag -rpc-auth has priority. |\n\n\
+                 | SERF_RPC_AUTH | Auth key of the agent. The flag -rpc-auth has priority. |\n\n\
                  # EXIT STATUS\n\n0 for success, 1 for an error, 127 if the command does not exist.\n\n";
     }
     let others = PAGES.iter().filter(|other| other.name != *name);
     let others: Vec<String> = others.map(|other| format!("{}({})", other.name, other.section)).collect();
     text += &format!("# SEE ALSO\n\n{}\n\n'serf help' lists all topics of the manual.", others.join(", "));
     let (title, version) = (name.to_uppercase(), env!("CARGO_PKG_VERSION"));
-    format!(".TH {title} {section} {DATE} \"Serf {version}\" \"Serf\"\n{}", roff::sections(&text))
+    format!(".TH {title} {section} {DATE} \"Serf {version}\" \"Serf\"\n{}", roff::render_sections(&text))
 }
 
-fn options(options: &[OptionSpec]) -> String {
+fn format_option_table(options: &[OptionSpec]) -> String {
     let mut table = String::from("| option | meaning |\n| --- | --- |\n");
     for option in options {
-        let cells = [flag_and_value(option), explanation(option)].map(|cell| cell.replace('|', "\\|"));
+        let cells =
+            [flag_with_placeholder(option), option_description(option)].map(|cell| cell.replace('|', "\\|"));
         table += &format!("| {} |\n", cells.join(" | "));
     }
     table
@@ -119,8 +124,15 @@ mod tests {
 
     #[test]
     fn pages_contain_all_topics_and_options_and_only_known_macros() {
+        for topic in crate::manual::TOPICS {
+            assert!(
+                PAGES.iter().any(|page| page.topics.split(' ').any(|name| name == topic.name)),
+                "{}",
+                topic.name
+            );
+        }
         for page in &PAGES {
-            let text = render(page, SERF);
+            let text = render_page(page, SERF);
             for topic in page.topics.split_whitespace() {
                 assert!(text.contains(&format!(".SH {}\n", topic.to_uppercase())), "{topic}");
             }
@@ -129,7 +141,7 @@ mod tests {
                 assert!("TH SH SS PP TP B br IP EX EE".split(' ').any(|known| known == name), "{line}");
             }
             let has_options = |is_agent| {
-                let commands = SERF.specs().filter(|command| (command.name == "agent") == is_agent);
+                let commands = SERF.command_specs().filter(|command| (command.name == "agent") == is_agent);
                 let mut names = commands.flat_map(|command| command.options).map(OptionSpec::name);
                 names.all(|name| text.contains(&format!("\\-{}", name.replace('-', "\\-"))))
             };

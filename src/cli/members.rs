@@ -1,95 +1,106 @@
 //! `serf members`: lists the members of the cluster.
 
 mod command;
-mod form;
+mod flags;
 mod line;
+mod list_format;
 mod output;
 mod plain;
 mod watch;
 
 use super::connection::connect;
 use super::console::{Console, Failure};
-use super::format::{OutputFormat, OutputReader, columns};
+use super::format::{OutputFormat, OutputReader, format_columns};
 use crate::config::Flags;
 use crate::model::{Status, Tags};
 use crate::rpc::record::{MemberInfo, MembersFilteredCall};
-use form::Form;
+pub(super) use flags::COMMAND;
+use flags::{DELAY, HEAD, LINE, ONLY, OUTPUT, RUN, RUN_TIMEOUT, SEPARATOR, TAIL, WATCH};
 use line::LineTemplate;
+use list_format::ListFormat;
 use output::Output;
 use std::collections::BTreeMap;
-use watch::list;
+use watch::fetch_members;
 
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
-    let mut filters = flags.texts(&["tag"]);
-    if let Some(role) = flags.text("role").filter(|role| !role.is_empty()) {
-        // On standard error, because the warning would break JSON on standard output.
+    let mut filters = flags.text_values(&flags::TAG);
+    if let Some(role) = flags.text_value(&flags::ROLE).filter(|role| !role.is_empty()) {
+        // The warning goes to standard error, because it would break JSON on standard output.
         console.print_error_line("Deprecation warning: 'Role' has been replaced with 'Tags'");
         filters.push([b"role=", role.as_bytes()].concat().into());
     }
     let filter = MembersFilteredCall {
-        tags: Tags::from_pairs(filters).map_err(|e| Failure::message("Error", e))?.0,
-        status: flags.text("status").cloned().unwrap_or_default(),
-        name: flags.text("name").cloned().unwrap_or_default(),
+        tags: Tags::from_pairs(filters).map_err(|e| Failure::with_context("Error", e))?.0,
+        status: flags.text_value(&flags::STATUS).cloned().unwrap_or_default(),
+        name: flags.text_value(&flags::NAME).cloned().unwrap_or_default(),
     };
     let usage_error = |why: String| Failure::Message(format!("Error: {why}"));
-    let is_given = |flag| if flag == "watch" { flags.switch(flag) } else { flags.text(flag).is_some() };
     for (flag, other) in [
-        ("only", "line"),
-        ("separator", "line"),
-        ("head", "output"),
-        ("tail", "output"),
-        ("run", "output"),
-        ("run-timeout", "run"),
-        ("delay", "watch"),
-        ("delay", "output"),
+        (&ONLY.spec, &LINE.spec),
+        (&SEPARATOR.spec, &LINE.spec),
+        (&HEAD.spec, &OUTPUT.spec),
+        (&TAIL.spec, &OUTPUT.spec),
+        (&RUN.spec, &OUTPUT.spec),
+        (&RUN_TIMEOUT.spec, &RUN.spec),
+        (&DELAY.spec, &WATCH.spec),
+        (&DELAY.spec, &OUTPUT.spec),
     ] {
-        if is_given(flag) && !is_given(other) {
-            return Err(usage_error(format!("-{flag} needs -{other}")));
+        if flags.is_given(flag) && !flags.is_given(other) {
+            return Err(usage_error(format!("-{} needs -{}", flag.name(), other.name())));
         }
     }
-    let form = form(flags, console.format, !filter.name.is_empty()).map_err(usage_error)?;
-    match (form, flags.text("output")) {
-        (Some(form), Some(path)) => Output::new(path, form, flags, &filter).update(console),
+    let list_format = list_format(flags, console.format, !filter.name.is_empty()).map_err(usage_error)?;
+    match (list_format, flags.text_value(&OUTPUT)) {
+        (Some(list_format), Some(path)) => {
+            Output::new(path, list_format, flags, &filter).update_file(console)
+        }
         (None, Some(_)) => {
             Err(usage_error("-output needs -line, or -format=names, addresses or hosts".into()))
         }
-        (Some(_), None) if flags.switch("watch") => Err(usage_error(
+        (Some(_), None) if flags.is_enabled(&WATCH) => Err(usage_error(
             "-watch cannot print this form; add -output, or use -format=text or -format=json".into(),
         )),
-        (None, None) if flags.switch("watch") => watch::run(flags, &filter, console),
-        (Some(form), None) => print(form, &filter, flags, console),
+        (None, None) if flags.is_enabled(&WATCH) => watch::run(flags, &filter, console),
+        (Some(list_format), None) => print_member_list(list_format, &filter, flags, console),
         (None, None) => {
-            let members = list(&mut connect(flags)?, &filter)?;
-            console.json(&json_output(&members))?;
+            let members = fetch_members(&mut connect(flags)?, &filter)?;
+            console.print_json(&json_output(&members))?;
             let (reader, has_colour) = (console.reader, console.has_colour);
-            console.print_line(format_members(&members, flags.switch("detailed"), reader, has_colour))
+            console.print_line(format_members(
+                &members,
+                flags.is_enabled(&flags::DETAILED),
+                reader,
+                has_colour,
+            ))
         }
     }
 }
 
-/// Returns the line format for `-line` or for a `-format` that other programs read, or `None` if the output is the
-/// table or JSON.
-fn form(flags: &Flags, format: OutputFormat, is_named: bool) -> Result<Option<Form>, String> {
-    match (flags.text("line"), format) {
+/// Returns the list format that `-line` or `-format=names|addresses|hosts` selects, or `None` for the table and JSON.
+fn list_format(flags: &Flags, format: OutputFormat, is_named: bool) -> Result<Option<ListFormat>, String> {
+    match (flags.text_value(&LINE), format) {
         (Some(line), OutputFormat::Text) => {
-            let line = LineTemplate::parse(line, flags.text("only"))?;
-            Ok(Some(Form::Line(line.separated_by(flags.text("separator")))))
+            let line = LineTemplate::parse(line, flags.text_value(&ONLY))?;
+            Ok(Some(ListFormat::Line(line.with_separator(flags.text_value(&SEPARATOR)))))
         }
         (Some(_), _) => Err("-line and -format exclude each other".into()),
-        (None, OutputFormat::Names) => Ok(Some(Form::Names)),
-        (None, OutputFormat::Addresses) => Ok(Some(Form::Line(LineTemplate::parse(&"{addr}".into(), None)?))),
-        (None, OutputFormat::Hosts) => Ok(Some(Form::Hosts { dots: is_named })),
+        (None, OutputFormat::Names) => Ok(Some(ListFormat::Names)),
+        (None, OutputFormat::Addresses) => {
+            Ok(Some(ListFormat::Line(LineTemplate::parse(&"{addr}".into(), None)?)))
+        }
+        (None, OutputFormat::Hosts) => Ok(Some(ListFormat::Hosts { dots: is_named })),
         (None, OutputFormat::Text | OutputFormat::Json | OutputFormat::JsonLines) => Ok(None),
     }
 }
 
-fn print(
-    mut form: Form,
+fn print_member_list(
+    mut list_format: ListFormat,
     filter: &MembersFilteredCall,
     flags: &Flags,
     console: &mut Console<'_>,
 ) -> Result<(), Failure> {
-    let (lines, warning) = form.list(&mut connect(flags)?, filter, console.error_reader)?;
+    let (lines, warning) =
+        list_format.fetch_and_format_members(&mut connect(flags)?, filter, console.error_reader)?;
     if !lines.is_empty() {
         let shown: Vec<_> = lines.into_iter().map(|line| console.reader.escape_lines(line)).collect();
         console.print_line(shown.join(&b'\n'))?;
@@ -107,14 +118,14 @@ fn json_output(members: &[MemberInfo]) -> BTreeMap<&str, Option<&[MemberInfo]>> 
 
 fn format_members(members: &[MemberInfo], detailed: bool, reader: OutputReader, has_colour: bool) -> Vec<u8> {
     let cells = |member: &MemberInfo| {
-        let mut cells = reader.member(member);
+        let mut cells = reader.member_cells(member);
         if has_colour {
             cells[2] = colour_status(&member.status);
         }
         cells
     };
     if !detailed {
-        return columns(&members.iter().map(cells).collect::<Vec<_>>());
+        return format_columns(&members.iter().map(cells).collect::<Vec<_>>());
     }
     let row = |member: &MemberInfo| {
         let [name, addr, status, tags] = cells(member);
@@ -125,7 +136,7 @@ fn format_members(members: &[MemberInfo], detailed: bool, reader: OutputReader, 
         let [version, range, dialect] = [version, range, dialect].map(String::into_bytes);
         [name, addr, status, tags, version, range, dialect]
     };
-    columns(&members.iter().map(row).collect::<Vec<_>>())
+    format_columns(&members.iter().map(row).collect::<Vec<_>>())
 }
 
 /// Colours the name of a status. The escape sequences of all colours have the same length, so that the columns stay
@@ -144,7 +155,7 @@ fn colour_status(status: &str) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::format::json;
+    use crate::cli::format::to_json_pretty;
     use crate::model::{Incarnation, Member, NodeName, Versions};
 
     fn member(name: &str, addr: &str, status: Status, tags: &[&str]) -> MemberInfo {
@@ -226,9 +237,9 @@ mod tests {
     }
   ]
 }"#;
-        assert_eq!(json(&json_output(&two_members())).unwrap(), expected);
-        assert_eq!(json(&json_output(&[])).unwrap(), "{\n  \"members\": null\n}");
-        let six = json(&json_output(&[member("n", "[::1]:7946", Status::Left, &[])])).unwrap();
+        assert_eq!(to_json_pretty(&json_output(&two_members())).unwrap(), expected);
+        assert_eq!(to_json_pretty(&json_output(&[])).unwrap(), "{\n  \"members\": null\n}");
+        let six = to_json_pretty(&json_output(&[member("n", "[::1]:7946", Status::Left, &[])])).unwrap();
         assert!(six.contains("\"addr\": \"[::1]:7946\""));
     }
 

@@ -1,29 +1,51 @@
 //! `serf monitor`: prints the agent's log messages and events as they happen.
 
-use super::connection::{connect, next_record};
+use super::connection::{RPC_ADDR, RPC_AUTH, connect, next_record};
 use super::console::{Console, Failure};
-use super::format::OutputReader;
+use super::format::{FORMAT, OutputReader};
 use super::interrupt;
 use crate::config::Flags;
-use crate::model::{Text, lossy};
+use crate::config::options::{CommandSpec, DefaultValue, Flag, Operands, SettingKind, option};
+use crate::model::{Text, decode_utf8_lossy};
 use crate::rpc::Record;
 use crate::rpc::record::MemberInfo;
 use serde::Serialize;
 use std::borrow::Cow;
 use std::fmt::Write;
 
+pub(super) const COMMAND: CommandSpec = CommandSpec {
+    name: "monitor",
+    arguments: "[options]",
+    operands: Operands::None,
+    synopsis: "Stream logs from a Serf agent",
+    about: "Prints the latest log messages of a running agent, and then all new messages and events until \
+            you press Ctrl-C. You can see more than the agent itself logs: with -log-level=debug, the \
+            command also prints debug messages of an agent that logs at the level info.",
+    options: &[LOG_LEVEL.spec, FORMAT.spec, RPC_ADDR.spec, RPC_AUTH.spec],
+};
+
+const LOG_LEVEL: Flag<Text> = option(
+    SettingKind::Choice(&["trace", "debug", "info", "warn", "err"]),
+    "--log-level",
+    "Print only messages of this severity or higher. The levels are, from lowest to highest: trace, \
+     debug, info, warn and err.",
+)
+.with_placeholder("level")
+.default(DefaultValue::Text("info"))
+.into_flag();
+
 /// Prints records until SIGINT, which ends the command with success, or until the agent closes the connection.
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
-    let level = flags.text("log-level").map_or("INFO".into(), Text::to_lossy);
+    let level = flags.text_value(&LOG_LEVEL).map_or("INFO".into(), Text::to_lossy);
     let mut client = connect(flags)?;
-    client.stream("*").map_err(|e| Failure::message("Error starting stream", e))?;
-    client.monitor(&level).map_err(|e| Failure::message("Error starting monitor", e))?;
-    interrupt::exit_on_interrupt(0, None).map_err(|e| Failure::message("Error starting monitor", e))?;
+    client.stream("*").map_err(|e| Failure::with_context("Error starting stream", e))?;
+    client.monitor(&level).map_err(|e| Failure::with_context("Error starting monitor", e))?;
+    interrupt::exit_on_interrupt(0, None).map_err(|e| Failure::with_context("Error starting monitor", e))?;
     console.use_json_lines();
     loop {
         let record = next_record(&mut client)?;
         if let Some(line) = RecordLine::from_record(&record) {
-            console.json_line(&line)?;
+            console.print_json_line(&line)?;
         }
         console.print_line(format_record(&record, console.reader))?;
     }
@@ -46,14 +68,14 @@ impl RecordLine<'_> {
             Record::User(e) => RecordLine::User {
                 r#type: &e.event,
                 name: &e.name,
-                payload: lossy(&e.payload),
+                payload: decode_utf8_lossy(&e.payload),
                 ltime: e.ltime,
                 coalesce: e.coalesce,
             },
             Record::Query(e) => RecordLine::Query {
                 r#type: &e.event,
                 name: &e.name,
-                payload: lossy(&e.payload),
+                payload: decode_utf8_lossy(&e.payload),
                 ltime: e.ltime,
                 id: e.id,
             },
@@ -73,25 +95,25 @@ fn format_record(record: &Record, reader: OutputReader) -> Vec<u8> {
     match record {
         Record::Log(line) => return reader.escape_lines(line),
         Record::User(e) => {
-            field(&mut out, "Coalesce", e.coalesce);
-            field(&mut out, "Event", &e.event);
-            field(&mut out, "LTime", e.ltime);
-            field(&mut out, "Name", &e.name);
-            field(&mut out, "Payload", format_args!("{}", go_byte_literal(&e.payload)));
+            append_field(&mut out, "Coalesce", e.coalesce);
+            append_field(&mut out, "Event", &e.event);
+            append_field(&mut out, "LTime", e.ltime);
+            append_field(&mut out, "Name", &e.name);
+            append_field(&mut out, "Payload", format_args!("{}", go_byte_literal(&e.payload)));
         }
         Record::Query(e) => {
-            field(&mut out, "Event", &e.event);
-            field(&mut out, "ID", e.id);
-            field(&mut out, "LTime", e.ltime);
-            field(&mut out, "Name", &e.name);
-            field(&mut out, "Payload", format_args!("{}", go_byte_literal(&e.payload)));
+            append_field(&mut out, "Event", &e.event);
+            append_field(&mut out, "ID", e.id);
+            append_field(&mut out, "LTime", e.ltime);
+            append_field(&mut out, "Name", &e.name);
+            append_field(&mut out, "Payload", format_args!("{}", go_byte_literal(&e.payload)));
         }
         Record::Members(e) => {
-            field(&mut out, "Event", &e.event);
-            field(&mut out, "Members", e.members.len());
+            append_field(&mut out, "Event", &e.event);
+            append_field(&mut out, "Members", e.members.len());
             for member in &e.members {
                 members.extend_from_slice(b"\n\t\t");
-                members.extend_from_slice(reader.member(member).join(&b"  "[..]).trim_ascii_end());
+                members.extend_from_slice(reader.member_cells(member).join(&b"  "[..]).trim_ascii_end());
             }
         }
         // Responses arrive only on connections that have sent a query.
@@ -100,8 +122,8 @@ fn format_record(record: &Record, reader: OutputReader) -> Vec<u8> {
     [out.into_bytes(), members].concat()
 }
 
-/// Adds a field. Texts are quoted, and control characters in them are escaped.
-fn field(out: &mut String, name: &str, value: impl std::fmt::Debug) {
+/// Appends a line `name: value`. Strings are quoted, and control characters in them are escaped.
+fn append_field(out: &mut String, name: &str, value: impl std::fmt::Debug) {
     let _ = write!(out, "\n\t{name}: {value:?}");
 }
 

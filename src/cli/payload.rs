@@ -9,7 +9,7 @@ use std::io::Read;
 const MAX_INPUT: u64 = 256 * 1024;
 
 /// Returns the name and the payload from the arguments. `what` is "An event" or "A query", for error messages.
-pub(super) fn name_and_payload<'a>(
+pub(super) fn read_name_and_payload<'a>(
     what: &str,
     arguments: &'a [Text],
     input: impl Read,
@@ -21,7 +21,7 @@ pub(super) fn name_and_payload<'a>(
             let mut payload = Vec::new();
             let read = input.take(MAX_INPUT + 1).read_to_end(&mut payload);
             match read {
-                Err(e) => Err(Failure::message("Error reading the payload", e)),
+                Err(e) => Err(Failure::with_context("Error reading the payload", e)),
                 Ok(len) if len as u64 > MAX_INPUT => {
                     Err(Failure::Message(format!("The payload is larger than {MAX_INPUT} bytes")))
                 }
@@ -41,7 +41,7 @@ mod tests {
 
     fn read(arguments: &[&str], input: &[u8]) -> Result<(String, Vec<u8>), String> {
         let arguments: Vec<Text> = arguments.iter().map(|a| Text::from(*a)).collect();
-        match name_and_payload("An event", &arguments, input) {
+        match read_name_and_payload("An event", &arguments, input) {
             Ok((name, payload)) => Ok((name.to_string(), payload)),
             Err(Failure::Misuse(text) | Failure::Message(text)) => Err(text),
             Err(other) => panic!("{other:?}"),

@@ -1,12 +1,13 @@
 //! `serf query`: sends a query to the members and prints their responses as they arrive.
 
-use super::connection::connect;
+use super::connection::{RPC_ADDR, RPC_AUTH, connect};
 use super::console::{Console, Failure};
 use super::format::OutputFormat;
 use super::interrupt;
-use super::payload::name_and_payload;
+use super::payload::read_name_and_payload;
 use crate::config::Flags;
-use crate::model::{Status, Tags, Text, lossy};
+use crate::config::options::{CommandSpec, DefaultValue, Flag, Operands, SettingKind, option};
+use crate::model::{Status, Tags, Text, decode_utf8_lossy};
 use crate::rpc::record::{MemberInfo, MembersFilteredCall, QueryCall};
 use crate::rpc::{Client, QueryAnswer};
 use serde::Serialize;
@@ -14,54 +15,135 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Maximum time without data from the agent after the query timeout. After that, the connection counts as broken.
+pub(super) const COMMAND: CommandSpec = CommandSpec {
+    name: "query",
+    arguments: "[options] name [payload]",
+    operands: Operands::Others,
+    synopsis: "Send a query to the Serf cluster",
+    about: "Sends a query to the members of the cluster and prints their responses. The responses come from \
+            the event handlers of the members. The command ends when all members have responded, or after \
+            the timeout. The payload is optional text for the handlers. If it is '-', the command reads it \
+            from standard input.",
+    options: &[
+        FORMAT.spec,
+        NODE.spec,
+        TAG.spec,
+        TIMEOUT.spec,
+        NO_ACK.spec,
+        RELAY_FACTOR.spec,
+        RPC_ADDR.spec,
+        RPC_AUTH.spec,
+    ],
+};
+
+const FORMAT: Flag<Text> = option(
+    SettingKind::Choice(&["text", "json", "jsonl"]),
+    "--format",
+    "Print the responses in this format: 'text' prints each response when it arrives, 'jsonl' does the same \
+     with one JSON object per line, and 'json' prints a single JSON object at the end.",
+)
+.default(DefaultValue::Text("text"))
+.into_flag();
+
+const NODE: Flag<Vec<Text>> = option(
+    SettingKind::MemberName,
+    "--node",
+    "Send the query only to the member with this name. Without -node and -tag, all members receive \
+     the query.",
+)
+.into_flag();
+
+const TAG: Flag<Vec<Text>> = option(
+    SettingKind::Text,
+    "--tag",
+    "Send the query only to members with a certain tag. The text after '=' is a regular expression, \
+     which can match any part of the value: 'role=web' also selects the role 'webmail', and \
+     'role=^web$' does not. If you repeat this flag for other tags, all expressions must match.",
+)
+.with_placeholder("key=regexp")
+.repeatable()
+.into_flag();
+
+const TIMEOUT: Flag<Duration> = option(
+    SettingKind::Duration,
+    "--timeout",
+    "Stop waiting for responses after this time, for example '15s'. Without this flag, the time \
+     depends on the number of members: about 3 seconds for up to 9 members, and 13 seconds for \
+     1,000.",
+)
+.into_flag();
+
+const NO_ACK: Flag<bool> = option(
+    SettingKind::Switch,
+    "--no-ack",
+    "Do not ask the members to confirm that they have received the query. The output then contains \
+     only responses.",
+)
+.into_flag();
+
+const RELAY_FACTOR: Flag<i64> = option(
+    SettingKind::Number,
+    "--relay-factor",
+    "Make the members send each response also through this number of other members, in case the \
+     direct response is lost. The value must be between 0 and 255, and values above 5 have the same \
+     effect as 5.",
+)
+.default(DefaultValue::Number(0))
+.into_flag();
+
+/// Time that the command waits for data from the agent in addition to the query timeout. After that, the connection
+/// counts as broken.
 const EXTRA_TIMEOUT: Duration = Duration::from_secs(60);
-/// Upper limit of the default query timeout, which the agent derives from the size of the cluster.
+/// Upper bound that is assumed for the agent's default query timeout, which grows with the size of the cluster.
 const MAX_DEFAULT_QUERY_TIMEOUT: Duration = Duration::from_secs(300);
 
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
     let request = parse_query(flags)?;
     let mut client = connect(flags)?;
-    interrupt::exit_on_interrupt(1, None).map_err(|e| Failure::message("Error sending query", e))?;
+    interrupt::exit_on_interrupt(1, None).map_err(|e| Failure::with_context("Error sending query", e))?;
     // The members are listed before the query is sent. Members that join later do not receive the query, and must not
     // be reported as missing.
     let reports_missing = request.request_ack && console.format != OutputFormat::Json;
     let expected = if reports_missing { expected_responders(&mut client, &request) } else { BTreeSet::new() };
     let max_silence =
-        flags.duration("timeout").unwrap_or(MAX_DEFAULT_QUERY_TIMEOUT).saturating_add(EXTRA_TIMEOUT);
-    let answers = client
+        flags.duration_value(&TIMEOUT).unwrap_or(MAX_DEFAULT_QUERY_TIMEOUT).saturating_add(EXTRA_TIMEOUT);
+    let records = client
         .ask(&request, Some(max_silence))
-        .map_err(|e| Failure::message("Error sending query", e))?
-        .map(|answer| answer.map_err(|e| Failure::message("Error reading from the agent", e)));
-    let acked = print_responses(answers, &request, console)?;
+        .map_err(|e| Failure::with_context("Error sending query", e))?
+        .map(|record| record.map_err(|e| Failure::with_context("Error reading from the agent", e)));
+    let acked = print_responses(records, &request, console)?;
     let missing: Vec<&Text> = expected.difference(&acked).collect();
     if !missing.is_empty() {
-        console.print_error_line([b"no ack from: ", &*console.error_reader.list(&missing)].concat());
+        console
+            .print_error_line([b"no ack from: ", &*console.error_reader.format_name_list(&missing)].concat());
     }
-    console.json_line(&AnswerLine::Done { missing })
+    console.print_json_line(&ResponseLine::Done { missing })
 }
 
 fn parse_query(flags: &Flags) -> Result<QueryCall, Failure> {
-    let filter_tags = Tags::from_pairs(flags.texts(&["tag"])).map_err(|e| Failure::message("Error", e))?.0;
-    let relay_factor = flags.number("relay-factor").unwrap_or(0);
+    let filter_tags =
+        Tags::from_pairs(flags.text_values(&TAG)).map_err(|e| Failure::with_context("Error", e))?.0;
+    let relay_factor = flags.number_value(&RELAY_FACTOR).unwrap_or(0);
     if !(0..=255).contains(&relay_factor) {
         return Err(Failure::Message("Relay factor must be between 0 and 255".into()));
     }
-    let (name, payload) = name_and_payload("A query", &flags.rest, std::io::stdin())?;
+    let (name, payload) = read_name_and_payload("A query", &flags.rest, std::io::stdin())?;
     Ok(QueryCall {
-        filter_nodes: flags.texts(&["node"]),
+        filter_nodes: flags.text_values(&NODE),
         filter_tags,
         name: name.clone(),
         payload: (!payload.is_empty()).then_some(payload),
         relay_factor,
-        request_ack: !flags.switch("no-ack"),
+        request_ack: !flags.is_enabled(&NO_ACK),
         // The flag accepts only durations that fit into Go's `time.Duration`, and therefore into this field.
-        timeout: flags.duration("timeout").map_or(0, |t| i64::try_from(t.as_nanos()).unwrap_or(i64::MAX)),
+        timeout: flags
+            .duration_value(&TIMEOUT)
+            .map_or(0, |t| i64::try_from(t.as_nanos()).unwrap_or(i64::MAX)),
     })
 }
 
-/// Returns the members that should acknowledge the query. Returns an empty set if the agent cannot list them, because
-/// only the list of missing members depends on it.
+/// Returns the members that should acknowledge the query. If the agent cannot list them, returns an empty set instead
+/// of an error, because the set is needed only to report missing members.
 fn expected_responders(client: &mut Client, request: &QueryCall) -> BTreeSet<Text> {
     client
         .call(&target_filter(request))
@@ -69,9 +151,8 @@ fn expected_responders(client: &mut Client, request: &QueryCall) -> BTreeSet<Tex
         .unwrap_or_default()
 }
 
-/// Returns the filter for the members whose tags match the query. The agent evaluates the filter, so that the regular
-/// expressions have the same meaning as in the query. A member filter must match the whole value, but a query filter
-/// can match any part of it; the added `.*` make up for the difference.
+/// Converts a query's tag filters into a filter for the member list, so that the agent can evaluate them. Member
+/// filters must match the whole value, but query filters may match any part, so each expression is wrapped in `.*`.
 fn target_filter(request: &QueryCall) -> MembersFilteredCall {
     let match_anywhere = |e: &Text| Text::from([b"(?s:.*)(?:", e.as_bytes(), b")(?s:.*)"].concat());
     MembersFilteredCall {
@@ -90,7 +171,7 @@ fn queried_members(members: Vec<MemberInfo>, request: &QueryCall) -> BTreeSet<Te
 /// An acknowledgement, a response or the end of the query, as one line of JSON.
 #[derive(Serialize)]
 #[serde(tag = "type", rename_all = "lowercase")]
-enum AnswerLine<'a> {
+enum ResponseLine<'a> {
     Ack { from: &'a Text },
     Response { from: &'a Text, payload: Cow<'a, str> },
     Done { missing: Vec<&'a Text> },
@@ -100,32 +181,35 @@ enum AnswerLine<'a> {
 #[derive(Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct Collected {
-    /// `None` is written as `null`, which HashiCorp's Serf prints for an empty list.
+    /// Members that acknowledged the query. `None` is written as `null`, as HashiCorp's Serf does for an empty list.
     acks: Option<Vec<Text>>,
     responses: BTreeMap<Text, Text>,
 }
 
 /// Prints acknowledgements and responses as they arrive. Returns the names of the members that acknowledged the query.
 fn print_responses(
-    answers: impl Iterator<Item = Result<QueryAnswer, Failure>>,
+    records: impl Iterator<Item = Result<QueryAnswer, Failure>>,
     request: &QueryCall,
     console: &mut Console<'_>,
 ) -> Result<BTreeSet<Text>, Failure> {
     let (mut collected, mut responses) = (Collected::default(), 0);
     let reader = console.reader;
     console.print_line([b"Query '", &*reader.escape(&request.name), b"' dispatched"].concat())?;
-    for answer in answers {
-        match answer? {
+    for record in records {
+        match record? {
             // HashiCorp's agents may send an empty record when a query ends.
             QueryAnswer::Ack { from } | QueryAnswer::Response { from, .. } if from.is_empty() => {}
             QueryAnswer::Ack { from } => {
-                console.json_line(&AnswerLine::Ack { from: &from })?;
+                console.print_json_line(&ResponseLine::Ack { from: &from })?;
                 console.print_line([b"Ack from '", &*reader.escape(&from), b"'"].concat())?;
                 collected.acks.get_or_insert_default().push(from);
             }
             QueryAnswer::Response { from, payload } => {
                 responses += 1;
-                console.json_line(&AnswerLine::Response { from: &from, payload: lossy(&payload) })?;
+                console.print_json_line(&ResponseLine::Response {
+                    from: &from,
+                    payload: decode_utf8_lossy(&payload),
+                })?;
                 let text = payload.strip_suffix(b"\n").unwrap_or(&payload);
                 let text = reader.escape_lines(text);
                 console.print_line([b"Response from '", &*reader.escape(&from), b"': ", &text].concat())?;
@@ -134,7 +218,7 @@ fn print_responses(
             QueryAnswer::Done => {}
         }
     }
-    console.json(&collected)?;
+    console.print_json(&collected)?;
     let acked = collected.acks.unwrap_or_default();
     if request.request_ack {
         console.print_line(format!("Total Acks: {}", acked.len()))?;
@@ -162,18 +246,18 @@ mod tests {
         QueryCall { name: "load".into(), request_ack: ack, ..QueryCall::default() }
     }
 
-    fn text(answers: Vec<Result<QueryAnswer, Failure>>, request: &QueryCall) -> (String, BTreeSet<Text>) {
+    fn text(records: Vec<Result<QueryAnswer, Failure>>, request: &QueryCall) -> (String, BTreeSet<Text>) {
         let (mut out, mut err) = (Vec::new(), Vec::new());
         let acked =
-            print_responses(answers.into_iter(), request, &mut Console::new(&mut out, &mut err)).unwrap();
+            print_responses(records.into_iter(), request, &mut Console::new(&mut out, &mut err)).unwrap();
         (String::from_utf8_lossy(&out).into_owned(), acked)
     }
 
-    fn json(answers: Vec<Result<QueryAnswer, Failure>>) -> String {
+    fn json(records: Vec<Result<QueryAnswer, Failure>>) -> String {
         let (mut out, mut err) = (Vec::new(), Vec::new());
         let mut console = Console::new(&mut out, &mut err);
         console.format = OutputFormat::Json;
-        print_responses(answers.into_iter(), &query(true), &mut console).unwrap();
+        print_responses(records.into_iter(), &query(true), &mut console).unwrap();
         String::from_utf8(out).unwrap()
     }
 
@@ -181,7 +265,7 @@ mod tests {
 
     #[test]
     fn text_matches_the_output_of_hashicorp_serf() {
-        let answers = || {
+        let records = || {
             vec![
                 ack("h1"),
                 response("h1", b"up h1\n"),
@@ -191,7 +275,7 @@ mod tests {
             ]
         };
         assert_eq!(
-            text(answers(), &query(true)).0,
+            text(records(), &query(true)).0,
             "Query 'load' dispatched\nAck from 'h1'\nResponse from 'h1': up h1\nAck from 'h2'\n\
              Response from 'h2': two\nlines\n\nResponse from 'h3': a\x08\x01<&>\nTotal Acks: 2\nTotal Responses: 3\n"
         );
@@ -205,8 +289,8 @@ mod tests {
         assert!(out.windows(4).any(|w| w == b" \xff\nT"), "invalid UTF-8 is printed unchanged");
         let (mut out, mut err) = (Vec::new(), Vec::new());
         let odd = QueryCall { name: b"q\xfe".as_slice().into(), ..query(true) };
-        let answers = [Ok(QueryAnswer::Ack { from: b"h\xff".as_slice().into() })];
-        print_responses(answers.into_iter(), &odd, &mut Console::new(&mut out, &mut err)).unwrap();
+        let records = [Ok(QueryAnswer::Ack { from: b"h\xff".as_slice().into() })];
+        print_responses(records.into_iter(), &odd, &mut Console::new(&mut out, &mut err)).unwrap();
         assert!(out.starts_with(b"Query 'q\xfe' dispatched\nAck from 'h\xff'\n"), "{out:?}");
     }
 
@@ -226,8 +310,8 @@ mod tests {
     #[test]
     fn connection_error_ends_the_output() {
         let (mut out, mut err) = (Vec::new(), Vec::new());
-        let answers = [ack("h1"), Err(Failure::message("x", ClientError::Closed)), ack("h2")];
-        let ended = print_responses(answers.into_iter(), &query(true), &mut Console::new(&mut out, &mut err));
+        let records = [ack("h1"), Err(Failure::with_context("x", ClientError::Closed)), ack("h2")];
+        let ended = print_responses(records.into_iter(), &query(true), &mut Console::new(&mut out, &mut err));
         assert!(matches!(ended, Err(Failure::Message(_))));
         assert!(out.ends_with(b"Ack from 'h1'\n"));
     }

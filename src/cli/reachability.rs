@@ -1,15 +1,35 @@
 //! `serf reachability`: tests whether all members that are listed as alive respond.
 
-use super::connection::connect;
+use super::connection::{RPC_ADDR, RPC_AUTH, connect};
 use super::console::{Console, Failure};
+use super::format::FORMAT;
 use super::interrupt;
 use crate::config::Flags;
+use crate::config::options::{CommandSpec, Flag, Operands, SettingKind, option};
 use crate::model::Text;
 use crate::rpc::QueryAnswer;
 use crate::rpc::record::QueryCall;
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
+
+pub(super) const COMMAND: CommandSpec = CommandSpec {
+    name: "reachability",
+    arguments: "[options]",
+    operands: Operands::None,
+    synopsis: "Test network reachability",
+    about: "Tests whether all members of the cluster can be reached. The agent sends a ping to all members, \
+            and the command compares the members that respond with those that are listed as alive. The exit \
+            status is 1 if they differ.",
+    options: &[VERBOSE.spec, FORMAT.spec, RPC_ADDR.spec, RPC_AUTH.spec],
+};
+
+const VERBOSE: Flag<bool> = option(
+    SettingKind::Switch,
+    "--verbose",
+    "Also print each ack when it arrives, and how long the test took.",
+)
+.into_flag();
 
 /// Name of the query that every member acknowledges without a response.
 const PING: &str = "_serf_ping";
@@ -18,11 +38,11 @@ const PING: &str = "_serf_ping";
 const MAX_SILENCE: Duration = Duration::from_secs(300);
 
 const DUPLICATES: &str =
-    "A member that answers twice shares its name with another one. Names must be unique.";
-const TOO_MANY: &str = "Members that are listed as failed or left have answered. The agent may have detected a \
+    "A member that responds twice shares its name with another one. Names must be unique.";
+const UNEXPECTED_ACKS: &str = "Members that are listed as failed or left have responded. The agent may have detected a \
                         failure by mistake, or may not have received the message that a member has returned.";
-const TOO_FEW: &str =
-    "Members that are listed as alive did not answer. Gossip packets to or from them may be lost.";
+const MISSING_ACKS: &str =
+    "Members that are listed as alive did not respond. Gossip packets to or from them may be lost.";
 const ADVICE: &str = "
 What to check:
 * Can all members reach the address and port that each member binds to?
@@ -43,29 +63,30 @@ struct Findings {
 
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
     let mut client = connect(flags)?;
-    let members = client.members().map_err(|e| Failure::message("Error getting members", e))?;
+    let members = client.members().map_err(|e| Failure::with_context("Error getting members", e))?;
     let alive =
         members.iter().filter(|m| m.status == "alive").map(|m| m.name.clone()).collect::<BTreeSet<_>>();
     console.print_line(format!("Total members: {}, live members: {}", members.len(), alive.len()))?;
-    interrupt::exit_on_interrupt(1, Some("Test interrupted")).map_err(|e| Failure::message("Error", e))?;
+    interrupt::exit_on_interrupt(1, Some("Test interrupted"))
+        .map_err(|e| Failure::with_context("Error", e))?;
     let ping = QueryCall { name: PING.into(), request_ack: true, ..QueryCall::default() };
-    let answers =
-        client.ask(&ping, Some(MAX_SILENCE)).map_err(|e| Failure::message("Error sending query", e))?;
+    let records =
+        client.ask(&ping, Some(MAX_SILENCE)).map_err(|e| Failure::with_context("Error sending query", e))?;
     console.print_line("Starting reachability test...")?;
     let start = Instant::now();
     let mut last = start;
     let mut findings = Findings::default();
-    for answer in answers {
-        let answer = answer.map_err(|e| Failure::message("Error reading from the agent", e))?;
-        if let QueryAnswer::Ack { from } = answer {
+    for record in records {
+        let record = record.map_err(|e| Failure::with_context("Error reading from the agent", e))?;
+        if let QueryAnswer::Ack { from } = record {
             last = Instant::now();
-            findings.record_ack(from, flags.switch("verbose"), console)?;
+            findings.record_ack(from, flags.is_enabled(&VERBOSE), console)?;
         }
     }
-    if flags.switch("verbose") {
-        let (total, answered) = (start.elapsed().as_secs_f64(), (last - start).as_secs_f64());
+    if flags.is_enabled(&VERBOSE) {
+        let (total, last_ack) = (start.elapsed().as_secs_f64(), (last - start).as_secs_f64());
         console
-            .print_line(format!("Query time: {total:.2} sec, time to last response: {answered:.2} sec"))?;
+            .print_line(format!("Query time: {total:.2} sec, time to last response: {last_ack:.2} sec"))?;
     }
     findings.print_report(&alive, console)
 }
@@ -94,7 +115,7 @@ impl Findings {
         self.unexpected = self.acked.difference(alive).cloned().collect();
         let is_complete = self.missing.is_empty() && self.unexpected.is_empty();
         self.reachable = is_complete && self.duplicates.is_empty();
-        console.json(&self)?;
+        console.print_json(&self)?;
         if !self.duplicates.is_empty() {
             console.print_line(DUPLICATES)?;
         }
@@ -103,8 +124,12 @@ impl Findings {
             return if self.reachable { Ok(()) } else { Err(Failure::Printed) };
         }
         for (names, title, explanation) in [
-            (self.unexpected, "Received more acks than live nodes! Acks from non-live nodes:", TOO_MANY),
-            (self.missing, "Received less acks than live nodes! Missing acks from:", TOO_FEW),
+            (
+                self.unexpected,
+                "Received more acks than live nodes! Acks from non-live nodes:",
+                UNEXPECTED_ACKS,
+            ),
+            (self.missing, "Received less acks than live nodes! Missing acks from:", MISSING_ACKS),
         ] {
             if !names.is_empty() {
                 console.print_line(title)?;
@@ -159,7 +184,7 @@ mod tests {
                 &["b", "a"],
                 "Received more acks than live nodes! Acks from non-live nodes:\n\tb\nMembers that are listed as failed",
             ),
-            (&["a"], &["a", "a"], "Duplicate response from 'a'\nA member that answers twice"),
+            (&["a"], &["a", "a"], "Duplicate response from 'a'\nA member that responds twice"),
             // The number of acknowledgements is right, but a name is wrong.
             (
                 &["a", "b"],

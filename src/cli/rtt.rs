@@ -1,11 +1,25 @@
 //! `serf rtt`: estimates the round-trip time between two members from their network coordinates.
 
-use super::connection::connect;
+use super::connection::{RPC_ADDR, RPC_AUTH, connect};
 use super::console::{Console, Failure};
+use super::format::FORMAT;
 use crate::config::Flags;
+use crate::config::options::{CommandSpec, Operands};
 use crate::model::{Coordinate, Text};
 use crate::rpc::Client;
 use serde_json::json;
+
+pub(super) const COMMAND: CommandSpec = CommandSpec {
+    name: "rtt",
+    arguments: "[options] node1 [node2]",
+    operands: Operands::MemberNames,
+    synopsis: "Estimates network round trip time between nodes",
+    about: "Estimates the network round-trip time between two members. The estimate is based on the \
+            measurements that agents make all the time, so the command itself sends nothing to these \
+            members. If you give only one name, the other member is the agent that you ask. 'serf members' \
+            shows the names.",
+    options: &[FORMAT.spec, RPC_ADDR.spec, RPC_AUTH.spec],
+};
 
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
     let (first, second) = match flags.rest.as_slice() {
@@ -16,30 +30,31 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     let mut client = connect(flags)?;
     let second = match second {
         Some(second) => second,
-        None => own_name(&mut client)?,
+        None => fetch_agent_name(&mut client)?,
     };
-    let distance = coordinate(&mut client, first)?.distance_to(&coordinate(&mut client, &second)?);
+    let distance =
+        fetch_coordinate(&mut client, first)?.distance_to(&fetch_coordinate(&mut client, &second)?);
     let ms = distance.as_secs_f64() * 1000.0;
     // Rounded to microseconds, like the text output.
     let rtt_ms = (ms * 1000.0).round() / 1000.0;
-    console.json(&json!({ "from": first, "to": second, "rtt_ms": rtt_ms }))?;
+    console.print_json(&json!({ "from": first, "to": second, "rtt_ms": rtt_ms }))?;
     let (reader, tail) = (console.reader, format!(" rtt: {ms:.3} ms"));
     let (first, second) = (reader.escape(first), reader.escape(&second));
     console.print_line([b"Estimated ", &*first, b" <-> ", &second, tail.as_bytes()].concat())
 }
 
-/// Returns the name of the agent that the command is connected to.
-fn own_name(client: &mut Client) -> Result<Text, Failure> {
-    let stats = client.stats().map_err(|e| Failure::message("Error querying agent", e))?;
+fn fetch_agent_name(client: &mut Client) -> Result<Text, Failure> {
+    let stats = client.stats().map_err(|e| Failure::with_context("Error querying agent", e))?;
     let name = stats.get("agent").and_then(|agent| agent.get(&b"name"[..]));
     name.cloned()
-        .ok_or_else(|| Failure::message("Error querying agent", "the response does not contain its name"))
+        .ok_or_else(|| Failure::with_context("Error querying agent", "the reply does not contain its name"))
 }
 
-fn coordinate(client: &mut Client, node: &Text) -> Result<Coordinate, Failure> {
-    let coordinate = client.coordinate(node).map_err(|e| Failure::message("Error getting coordinates", e))?;
+fn fetch_coordinate(client: &mut Client, node: &Text) -> Result<Coordinate, Failure> {
+    let coordinate =
+        client.coordinate(node).map_err(|e| Failure::with_context("Error getting coordinates", e))?;
     coordinate
         .ok_or_else(|| Failure::Message(format!("Could not find a coordinate for node {node:?}")))?
         .try_into()
-        .map_err(|e| Failure::message(&format!("The coordinate of node {node:?} is not valid"), e))
+        .map_err(|e| Failure::with_context(&format!("The coordinate of node {node:?} is not valid"), e))
 }

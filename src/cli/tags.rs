@@ -1,20 +1,52 @@
 //! `serf tags`: changes the tags of a running agent.
 
-use super::connection::connect;
+use super::connection::{RPC_ADDR, RPC_AUTH, connect};
 use super::console::{Console, Failure};
+use super::format::FORMAT;
 use crate::config::Flags;
-use crate::model::Tags;
+use crate::config::options::{CommandSpec, Flag, Operands, SettingKind, option};
+use crate::model::{Tags, Text};
 use crate::rpc::record::TagsCall;
 use serde_json::json;
 
+pub(super) const COMMAND: CommandSpec = CommandSpec {
+    name: "tags",
+    arguments: "[options]",
+    operands: Operands::None,
+    synopsis: "Modify tags of a running Serf agent",
+    about: "Changes the tags of a running agent and informs the other members. The agent keeps the change \
+            when it reloads its configuration. It keeps the change after a restart only if it runs with \
+            -tags-file.",
+    options: &[SET.spec, DELETE.spec, FORMAT.spec, RPC_ADDR.spec, RPC_AUTH.spec],
+};
+
+const SET: Flag<Vec<Text>> = option(
+    SettingKind::Text,
+    "--set",
+    "Add this tag, for example 'role=db'. If the agent has a tag with the same key, its value is \
+     replaced.",
+)
+.with_placeholder("key=value")
+.repeatable()
+.into_flag();
+
+const DELETE: Flag<Vec<Text>> = option(
+    SettingKind::Text,
+    "--delete",
+    "Remove the tag with this key. It is not an error if there is no such tag.",
+)
+.with_placeholder("key")
+.repeatable()
+.into_flag();
+
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
-    let (set, delete) = (flags.texts(&["set"]), flags.texts(&["delete"]));
+    let (set, delete) = (flags.text_values(&SET), flags.text_values(&DELETE));
     if set.is_empty() && delete.is_empty() {
         return Err(Failure::Misuse("At least one tag to set or to delete must be specified.".into()));
     }
-    let set = Tags::from_pairs(set).map_err(|e| Failure::message("Error", e))?;
+    let set = Tags::from_pairs(set).map_err(|e| Failure::with_context("Error", e))?;
     let call = TagsCall { tags: set.0, delete_tags: delete };
-    connect(flags)?.call(&call).map_err(|e| Failure::message("Error setting tags", e))?;
-    console.json(&json!({ "set": call.tags, "deleted": call.delete_tags }))?;
+    connect(flags)?.call(&call).map_err(|e| Failure::with_context("Error setting tags", e))?;
+    console.print_json(&json!({ "set": call.tags, "deleted": call.delete_tags }))?;
     console.print_line("Successfully updated agent tags")
 }

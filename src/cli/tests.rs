@@ -7,26 +7,26 @@ use proptest::prelude::*;
 use std::collections::BTreeMap;
 
 /// Flag with an address at which no agent listens.
-pub(crate) const NOBODY: &str = "-rpc-addr=127.8.2.254:1";
+pub(crate) const UNREACHABLE_AGENT: &str = "-rpc-addr=127.8.2.254:1";
 
-pub(crate) struct Ran {
+pub(crate) struct CommandOutput {
     pub(crate) code: ExitCode,
     pub(crate) out: String,
     pub(crate) err: String,
 }
 
-fn ran(program: Program, arguments: &[&str]) -> Ran {
+fn ran(program: Program, arguments: &[&str]) -> CommandOutput {
     let (mut out, mut err) = (Vec::new(), Vec::new());
     let arguments = arguments.iter().map(OsString::from).collect();
-    let code = run(program, arguments, &mut Console::new(&mut out, &mut err));
-    Ran { code, out: String::from_utf8(out).unwrap(), err: String::from_utf8(err).unwrap() }
+    let code = dispatch_command(program, arguments, &mut Console::new(&mut out, &mut err));
+    CommandOutput { code, out: String::from_utf8(out).unwrap(), err: String::from_utf8(err).unwrap() }
 }
 
-pub(crate) fn serf(arguments: &[&str]) -> Ran {
+pub(crate) fn serf(arguments: &[&str]) -> CommandOutput {
     ran(SERF, arguments)
 }
 
-fn ran_as_ctl(arguments: &[&str]) -> Ran {
+fn ran_as_ctl(arguments: &[&str]) -> CommandOutput {
     ran(SERF_CTL, arguments)
 }
 
@@ -51,7 +51,7 @@ fn closed_pipe_is_success_and_full_disk_is_an_error() {
         for command in [&["version"][..], &["-v"], &["keygen"], &["help", "limits"], &["help", "members"]] {
             let (mut out, mut err) = (FailingOutput(kind), Vec::new());
             let words = command.iter().map(OsString::from).collect();
-            let ran = run(SERF, words, &mut Console::new(&mut out, &mut err));
+            let ran = dispatch_command(SERF, words, &mut Console::new(&mut out, &mut err));
             assert_eq!((ran, String::from_utf8(err).unwrap().as_str()), (code, expected), "{command:?}");
         }
     }
@@ -60,7 +60,7 @@ fn closed_pipe_is_success_and_full_disk_is_an_error() {
 #[test]
 fn serf_ctl_has_all_commands_except_agent() {
     let names = |p: Program| p.commands().map(|c| c.spec.name).collect::<Vec<_>>();
-    let all: Vec<&str> = options::COMMANDS.iter().map(|c| c.name).collect();
+    let all: Vec<&str> = commands().iter().map(|c| c.name).collect();
     assert_eq!(names(SERF), all);
     let without: Vec<&str> = all.into_iter().filter(|n| *n != "agent").collect();
     assert_eq!(names(SERF_CTL), without);
@@ -89,7 +89,10 @@ fn unknown_or_missing_command_prints_usage_and_returns_127() {
 #[test]
 fn unknown_command_error_suggests_similar_command() {
     for (name, meant) in [("member", "members"), ("Event", "event"), ("force_leave", "force-leave")] {
-        let expected = format!("{}\nserf has no command '{name}': did you mean '{meant}'?\n", SERF.list());
+        let expected = format!(
+            "{}\nserf has no command '{name}': did you mean '{meant}'?\n",
+            SERF.format_command_list()
+        );
         assert_eq!(serf(&[name]).err, expected);
     }
 }
@@ -97,23 +100,24 @@ fn unknown_command_error_suggests_similar_command() {
 #[test]
 fn help_alone_lists_commands_and_topics() {
     let ran = serf(&["help"]);
-    let topics = help::topic_list("serf", manual::TOPICS);
+    let topics = help::format_topic_list("serf", manual::TOPICS);
     assert_eq!((ran.code, ran.err.as_str()), (ExitCode::SUCCESS, ""));
-    assert_eq!(ran.out, format!("{}\n{topics}", SERF.list()));
+    assert_eq!(ran.out, format!("{}\n{topics}", SERF.format_command_list()));
     for topic in manual::TOPICS {
-        let listed = |line: &str| line.trim_start().starts_with(topic.name) && line.ends_with(topic.about());
+        let listed =
+            |line: &str| line.trim_start().starts_with(topic.name) && line.ends_with(topic.description());
         assert!(topics.lines().any(|line| listed(line) && line.chars().count() <= 80), "{}", topic.name);
     }
     for arguments in [["help", "-h"], ["help", "--help"], ["-h", "help"]] {
         assert_eq!(serf(&arguments).out, ran.out, "{arguments:?}");
     }
-    assert_eq!(ran_as_ctl(&["help"]).out, SERF_CTL.list());
+    assert_eq!(ran_as_ctl(&["help"]).out, SERF_CTL.format_command_list());
 }
 
 #[test]
 fn help_prints_topics_and_commands() {
     for topic in manual::TOPICS {
-        assert!(options::COMMANDS.iter().all(|c| c.name != topic.name), "{} is a command", topic.name);
+        assert!(commands().iter().all(|c| c.name != topic.name), "{} is a command", topic.name);
         let ran = serf(&["help", topic.name]);
         assert_eq!((ran.code, ran.err), (ExitCode::SUCCESS, String::new()), "{}", topic.name);
         assert_eq!(ran.out, topic.plain_text() + "\n");
@@ -122,7 +126,7 @@ fn help_prints_topics_and_commands() {
             assert_eq!(serf(&["help", other]).out, ran.out, "{other}");
         }
     }
-    for command in options::COMMANDS {
+    for command in commands() {
         let ran = serf(&["help", command.name]);
         assert_eq!((ran.code, ran.err), (ExitCode::SUCCESS, String::new()), "{}", command.name);
         assert_eq!(ran.out, command_help("serf", command) + "\n");
@@ -179,7 +183,7 @@ fn version_command_and_flags_print_the_version() {
 
 #[test]
 fn every_command_has_help() {
-    for command in options::COMMANDS {
+    for command in commands() {
         for arguments in [[command.name, "-h"], [command.name, "--help"], ["-h", command.name]] {
             let ran = serf(&arguments);
             assert_eq!((ran.code, ran.err), (ExitCode::SUCCESS, String::new()), "{arguments:?}");
@@ -190,7 +194,7 @@ fn every_command_has_help() {
 
 #[test]
 fn wrong_flags_are_reported_after_the_usage() {
-    for command in options::COMMANDS {
+    for command in commands() {
         let usage = command_help("serf", command);
         let refused = serf(&[command.name, "-bogus"]);
         if command.operands == Operands::Ignored {
@@ -216,32 +220,35 @@ fn wrong_flags_are_reported_after_the_usage() {
 #[test]
 fn missing_and_invalid_arguments_are_reported() {
     for (arguments, text) in [
-        (&["join", NOBODY][..], "At least one address to join must be specified."),
+        (&["join", UNREACHABLE_AGENT][..], "At least one address to join must be specified."),
         (&["completion"], "Specify one of these shells: bash, zsh, fish."),
         (
             &["completion", "tcsh"],
             "There is no completion for 'tcsh'. Specify one of these shells: bash, zsh, fish.",
         ),
-        (&["force-leave", NOBODY], "A node name must be specified to force leave."),
-        (&["force-leave", NOBODY, "a", "b"], "A node name must be specified to force leave."),
-        (&["event", NOBODY], "An event name must be specified."),
+        (&["force-leave", UNREACHABLE_AGENT], "A node name must be specified to force leave."),
+        (&["force-leave", UNREACHABLE_AGENT, "a", "b"], "A node name must be specified to force leave."),
+        (&["event", UNREACHABLE_AGENT], "An event name must be specified."),
         (
-            &["event", NOBODY, "a", "b", "c"],
+            &["event", UNREACHABLE_AGENT, "a", "b", "c"],
             "Too many command line arguments. Only a name and payload must be specified.",
         ),
-        (&["query", NOBODY], "A query name must be specified."),
-        (&["query", NOBODY, "a", "b", "c"], "Too many command line arguments. Only a name and payload"),
-        (&["query", NOBODY, "-format=xml", "x"], "Invalid format: xml"),
-        (&["query", NOBODY, "-tag", "foo", "x"], "Error: Invalid tag: 'foo' (expected key=value)"),
-        (&["query", NOBODY, "-relay-factor=256", "x"], "Relay factor must be between 0 and 255"),
-        (&["query", NOBODY, "-relay-factor=-1", "x"], "Relay factor must be between 0 and 255"),
+        (&["query", UNREACHABLE_AGENT], "A query name must be specified."),
         (
-            &["query", NOBODY, "-timeout=-1s", "x"],
+            &["query", UNREACHABLE_AGENT, "a", "b", "c"],
+            "Too many command line arguments. Only a name and payload",
+        ),
+        (&["query", UNREACHABLE_AGENT, "-format=xml", "x"], "Invalid format: xml"),
+        (&["query", UNREACHABLE_AGENT, "-tag", "foo", "x"], "Error: Invalid tag: 'foo' (expected key=value)"),
+        (&["query", UNREACHABLE_AGENT, "-relay-factor=256", "x"], "Relay factor must be between 0 and 255"),
+        (&["query", UNREACHABLE_AGENT, "-relay-factor=-1", "x"], "Relay factor must be between 0 and 255"),
+        (
+            &["query", UNREACHABLE_AGENT, "-timeout=-1s", "x"],
             "invalid value \"-1s\" for flag -timeout: expected a duration",
         ),
-        (&["members", NOBODY, "-format=xml"], "Encoding error: Invalid output format \"xml\""),
-        (&["info", NOBODY, "-format=xml"], "Encoding error: Invalid output format \"xml\""),
-        (&["members", NOBODY, "-tag", "foo"], "Error: Invalid tag: 'foo' (expected key=value)"),
+        (&["members", UNREACHABLE_AGENT, "-format=xml"], "Encoding error: Invalid output format \"xml\""),
+        (&["info", UNREACHABLE_AGENT, "-format=xml"], "Encoding error: Invalid output format \"xml\""),
+        (&["members", UNREACHABLE_AGENT, "-tag", "foo"], "Error: Invalid tag: 'foo' (expected key=value)"),
         (&["agent", "-tag", "foo"], "==> Error: Invalid tag: 'foo' (expected key=value)"),
         (&["agent", "-encrypt=x"], "==> Invalid encryption key: it is not base64 (see 'serf keygen')"),
     ] {
@@ -280,9 +287,9 @@ fn invalid_configuration_files_have_the_expected_errors() {
 #[test]
 fn ignored_arguments_cause_only_a_warning() {
     let expected = "Warning: 'web' is ignored: members accepts only flags\nError connecting to Serf agent: ";
-    let failed = serf(&["members", NOBODY, "web"]);
+    let failed = serf(&["members", UNREACHABLE_AGENT, "web"]);
     assert!(failed.err.starts_with(expected), "{}", failed.err);
-    let as_json = serf(&["members", NOBODY, "-format=json", "--", "web"]);
+    let as_json = serf(&["members", UNREACHABLE_AGENT, "-format=json", "--", "web"]);
     assert!(as_json.err.starts_with("{\"error\":"), "{}", as_json.err);
 }
 
@@ -306,16 +313,16 @@ fn errors_describe_characters_that_look_like_others() {
 #[test]
 fn commands_fail_if_no_agent_listens() {
     for arguments in [
-        &["members", NOBODY][..],
-        &["info", NOBODY],
-        &["join", NOBODY, "127.0.0.1"],
-        &["leave", NOBODY],
-        &["force-leave", NOBODY, "n"],
-        &["monitor", NOBODY],
-        &["event", NOBODY, "x"],
-        &["query", NOBODY, "x"],
-        &["reachability", NOBODY],
-        &["rtt", NOBODY, "n"],
+        &["members", UNREACHABLE_AGENT][..],
+        &["info", UNREACHABLE_AGENT],
+        &["join", UNREACHABLE_AGENT, "127.0.0.1"],
+        &["leave", UNREACHABLE_AGENT],
+        &["force-leave", UNREACHABLE_AGENT, "n"],
+        &["monitor", UNREACHABLE_AGENT],
+        &["event", UNREACHABLE_AGENT, "x"],
+        &["query", UNREACHABLE_AGENT, "x"],
+        &["reachability", UNREACHABLE_AGENT],
+        &["rtt", UNREACHABLE_AGENT, "n"],
     ] {
         let failed = serf(arguments);
         assert_eq!((failed.code, failed.out), (ExitCode::FAILURE, String::new()), "{arguments:?}");
@@ -328,25 +335,31 @@ fn commands_fail_if_no_agent_listens() {
 /// Standard error contains exactly one JSON object.
 #[test]
 fn errors_are_json_with_format_json() {
-    let error_message = |ran: &Ran| {
+    let error_message = |ran: &CommandOutput| {
         assert_eq!((ran.code, ran.out.as_str()), (ExitCode::FAILURE, ""));
         let object: BTreeMap<String, String> = serde_json::from_str(&ran.err).expect(&ran.err);
         assert!(object.len() == 1 && ran.err.lines().count() == 1, "{}", ran.err);
         object["error"].clone()
     };
-    let has_format = |command: &&&CommandSpec| command.option("format").is_some();
-    let control = options::COMMANDS.iter().filter(has_format);
-    for command in control.clone() {
+    let has_format = |command: &&CommandSpec| command.find_option("format").is_some();
+    let client_commands = commands().into_iter().filter(has_format);
+    for command in client_commands.clone() {
         let refused = serf(&[command.name, "-format=json", "-rpc-addr"]);
         if command.operands != Operands::Ignored {
             assert_eq!(error_message(&refused), "flag -rpc-addr needs a value", "{}", command.name);
         }
     }
-    assert_eq!(control.count(), 15);
-    let no_agent = error_message(&serf(&["members", NOBODY, "--format", "json"]));
+    assert_eq!(client_commands.count(), 16);
+    let no_agent = error_message(&serf(&["members", UNREACHABLE_AGENT, "--format", "json"]));
     assert!(no_agent.starts_with("Error connecting to Serf agent: "), "{no_agent}");
-    assert_eq!(error_message(&serf(&["query", NOBODY, "-format=jsonl"])), "A query name must be specified.");
-    assert_eq!(error_message(&serf(&["event", NOBODY, "-format=json"])), "An event name must be specified.");
+    assert_eq!(
+        error_message(&serf(&["query", UNREACHABLE_AGENT, "-format=jsonl"])),
+        "A query name must be specified."
+    );
+    assert_eq!(
+        error_message(&serf(&["event", UNREACHABLE_AGENT, "-format=json"])),
+        "An event name must be specified."
+    );
     let version = serf(&["version", "-format=json"]);
     assert!(
         version.code == ExitCode::SUCCESS && version.out.contains("\n  \"version\": \""),
@@ -371,4 +384,17 @@ proptest! {
             let _ = ran(program, &arguments);
         }
     }
+}
+
+/// Returns the first cells of the table with these headings.
+fn first_cells(topic: &str, head: &str) -> Vec<String> {
+    let topic = manual::TOPICS.iter().find(|t| t.name == topic).expect("a topic");
+    let rows = topic.text.lines().skip_while(|line| *line != head).take_while(|line| line.starts_with('|'));
+    rows.skip(2).filter_map(|row| row.split('`').nth(1)).map(str::to_string).collect()
+}
+
+#[test]
+fn manual_lists_all_commands() {
+    let commands: Vec<&str> = commands().iter().map(|command| command.name).collect();
+    assert_eq!(first_cells("commands", "| command | what it does |"), commands);
 }

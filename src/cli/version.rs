@@ -1,18 +1,29 @@
 //! `serf version`: prints the version of the program and of the Serf protocol.
 
 use super::console::{Console, Failure};
+use super::format::FORMAT;
 use crate::config::Flags;
+use crate::config::options::{CommandSpec, Operands};
 use crate::model::Versions;
 use serde_json::json;
 
+pub(super) const COMMAND: CommandSpec = CommandSpec {
+    name: "version",
+    arguments: "[options]",
+    operands: Operands::Ignored,
+    synopsis: "Prints the Serf version",
+    about: "Prints the version of this program and the versions of the Serf protocol that it supports.",
+    options: &[FORMAT.spec],
+};
+
 pub(super) fn run(_flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
-    print(console)
+    print_version(console)
 }
 
 /// Prints the version. The flags `-v` and `--version` also call this function.
-pub(super) fn print(console: &mut Console<'_>) -> Result<(), Failure> {
+pub(super) fn print_version(console: &mut Console<'_>) -> Result<(), Failure> {
     let protocol = json!({ "max": Versions::SERF_PROTOCOL_MAX, "min": Versions::SERF_PROTOCOL_MIN });
-    console.json(&json!({ "version": env!("CARGO_PKG_VERSION"), "protocol": protocol }))?;
+    console.print_json(&json!({ "version": env!("CARGO_PKG_VERSION"), "protocol": protocol }))?;
     console.print_line(env!("CARGO_PKG_VERSION"))?;
     console.print_line(format!(
         "Agent Protocol: {} (Understands back to: {})",

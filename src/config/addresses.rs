@@ -1,7 +1,7 @@
 //! Parses the addresses in settings, and resolves host names that are needed when the agent starts.
 
 use super::options::SettingKind;
-use crate::model::{HostPort, canonical_addr, invalid_host_error, is_host};
+use crate::model::{HostPort, canonical_addr, invalid_host_error, is_valid_host};
 use std::fmt;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -33,24 +33,28 @@ impl fmt::Display for RpcAddress {
 
 /// Parses an address to listen at. `:port` means all addresses of the host, as in Go. If the port is missing, the
 /// default port of the setting is used. If the setting has no default port, a missing port is an error.
-pub(super) fn listen_address(option: &str, text: &str, kind: SettingKind) -> Result<SocketAddr, String> {
+pub(super) fn parse_listen_address(
+    option: &str,
+    text: &str,
+    kind: SettingKind,
+) -> Result<SocketAddr, String> {
     let text = match text.strip_prefix(':') {
         Some(port) if !port.starts_with(':') => format!("0.0.0.0:{port}"),
         _ => text.to_string(),
     };
     if let SettingKind::Listen(Some(port)) = kind {
-        return address(option, &text, port);
+        return resolve_address(option, &text, port);
     }
     let parsed = |port| HostPort::parse(&text, port).map_err(|e| format!("Invalid {option} address: {e}"));
     if parsed(0)? != parsed(1)? {
         return Err(format!("Invalid {option} address: '{text}' has no port (expected host:port)"));
     }
-    address(option, &text, 0)
+    resolve_address(option, &text, 0)
 }
 
 /// Parses the address that other members use to reach this agent.
-pub(super) fn advertise_address(text: &str, default_port: u16) -> Result<SocketAddr, String> {
-    let addr = address("advertise", text, default_port)?;
+pub(super) fn parse_advertise_address(text: &str, default_port: u16) -> Result<SocketAddr, String> {
+    let addr = resolve_address("advertise", text, default_port)?;
     if addr.ip().is_unspecified() {
         return Err(format!("Invalid advertise address: nobody can reach {addr}"));
     }
@@ -58,7 +62,7 @@ pub(super) fn advertise_address(text: &str, default_port: u16) -> Result<SocketA
 }
 
 /// Parses an address and resolves a host name. Prefers IPv4 addresses, as Go does.
-fn address(option: &str, text: &str, default_port: u16) -> Result<SocketAddr, String> {
+fn resolve_address(option: &str, text: &str, default_port: u16) -> Result<SocketAddr, String> {
     let invalid = |why: String| format!("Invalid {option} address: {why}");
     let HostPort { host, port } = HostPort::parse(text, default_port).map_err(invalid)?;
     let unresolved = |reason: String| invalid(format!("cannot resolve '{host}': {reason}"));
@@ -67,10 +71,10 @@ fn address(option: &str, text: &str, default_port: u16) -> Result<SocketAddr, St
     first.copied().ok_or_else(|| unresolved("it has no address".to_string()))
 }
 
-/// Returns all addresses of a host. Blocks until the system's resolver has answered. Numbers that are not valid IP
-/// addresses are rejected, because the resolver would interpret them in unexpected ways.
+/// Returns all addresses of a host. Blocks until the system's resolver has replied. A numeric host that is not a valid
+/// IP address is rejected, because the resolver would interpret it in unexpected ways.
 pub(crate) fn resolve_host(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
-    if !is_host(host) {
+    if !is_valid_host(host) {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, invalid_host_error(host)));
     }
     Ok((host, port).to_socket_addrs()?.map(canonical_addr).collect())

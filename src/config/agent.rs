@@ -1,22 +1,25 @@
 //! The validated configuration of an agent: its fields, how they are loaded, and which of them a reload changes.
 
 use super::addresses::RpcAddress;
-use super::checks::checks;
+use super::checks::read_checks;
 use super::cross_checks::{
-    MdnsConfig, advertise, mdns, members_to_join, node_name, protocol, rpc_addr, snapshot_path,
-    syslog_facility, tags,
+    MdnsConfig, read_advertise_addr, read_dns_ttl, read_join_addresses, read_mdns_config, read_node_name,
+    read_protocol_version, read_rpc_addr, read_snapshot_path, read_syslog_facility, read_tags,
 };
-use super::encryption::{KeySource, key_source, key_variable};
+use super::encryption::{KeySource, key_from_environment, read_key_source};
 use super::files;
 use super::flags::Flags;
-use super::handlers::{CheckState, EventScript, SHELL};
-use super::leader::elections;
-use super::options::{OptionSpec, row};
-use super::raw::RawConfig;
+use super::handlers::EventScript;
+use super::leader::read_elections;
+use super::options::{OptionSpec, setting_spec};
+use super::raw::{RawConfig, Value, ValueSource};
 use super::reading::Setting;
+use crate::dns::Domain;
 use crate::membership::Profile;
+use crate::messaging::event_filter::EventFilter;
 use crate::model::{Label, NodeName, Tags, Text};
-use crate::node::leader::ElectionConfig;
+use crate::node::scripts::{Check, ElectionConfig};
+use crate::system::shell::SHELL;
 use crate::telemetry::{Facility, Format};
 use log::LevelFilter;
 use std::net::SocketAddr;
@@ -47,7 +50,7 @@ macro_rules! agent_config {
 
         impl $config {
             /// Parses and checks all settings. Returns the first error.
-            fn read($raw: &mut RawConfig) -> Result<$config, String> {
+            fn from_raw($raw: &mut RawConfig) -> Result<$config, String> {
                 $(let $field: $type = agent_config!(@read $raw, $type, $field $(as $key)? $(= $value)?);)+
                 Ok($config { $($field),+ })
             }
@@ -57,8 +60,8 @@ macro_rules! agent_config {
             pub(crate) fn reload(&mut self, new: $config) -> Changes {
                 let mut changes = Changes::default();
                 $({
-                    const ROW: &OptionSpec = row(agent_config!(@key $field $(as $key)?));
-                    if self.$field != new.$field && changes.add(ROW) {
+                    const ROW: &OptionSpec = setting_spec(agent_config!(@key $field $(as $key)?));
+                    if self.$field != new.$field && changes.record_change(ROW) {
                         self.$field = new.$field;
                     }
                 })+
@@ -70,31 +73,31 @@ macro_rules! agent_config {
     (@key $field:ident as $key:literal) => { $key };
     (@read $raw:ident, $type:ty, $field:ident $(as $key:literal)? = $value:expr) => { $value };
     (@read $raw:ident, $type:ty, $field:ident) => {{
-        const ROW: &OptionSpec = row(stringify!($field));
+        const ROW: &OptionSpec = setting_spec(stringify!($field));
         <$type as Setting>::read($raw, ROW)?
     }};
 }
 
 agent_config! {
-    /// Validated configuration of an agent. Only a reload changes it.
+    /// Validated configuration of an agent. It changes only when the agent reloads its configuration.
     pub struct AgentConfig, read from raw {
         /// Name of this member.
-        node_name: NodeName = node_name(raw)?;
+        node_name: NodeName = read_node_name(raw)?;
         /// Address for gossip over UDP and TCP. With port 0, the system chooses a port.
         bind: SocketAddr;
         /// Address that other members use instead of `bind`.
-        advertise: Option<SocketAddr> = advertise(raw, bind)?;
-        /// Network interface whose address is used if `bind` is unspecified. Otherwise the interface must have the
-        /// address of `bind`.
+        advertise: Option<SocketAddr> = read_advertise_addr(raw, bind)?;
+        /// Network interface for gossip. If `bind` is a wildcard address, the agent uses the address of this interface.
+        /// Otherwise `bind` must be one of the interface's addresses.
         interface: Option<String>;
         /// Whether the agent waits until the configured addresses exist on this host.
         wait_for_address: bool;
         /// Address for RPC clients.
-        rpc_addr: RpcAddress = rpc_addr(raw)?;
-        /// Token that RPC clients must present. There is no flag for the token, because the process list would show it.
+        rpc_addr: RpcAddress = read_rpc_addr(raw)?;
+        /// Auth key that RPC clients must send. There is no flag for it, because flags are visible in the process list.
         rpc_auth: Option<String>;
         /// Encryption keys for gossip.
-        keys as "encrypt_key": KeySource = key_source(raw, key_variable().as_ref())?;
+        keys as "encrypt_key": KeySource = read_key_source(raw)?;
         /// Whether unencrypted gossip is rejected. Only used with encryption keys.
         encrypt_verify_incoming: bool;
         /// Whether outgoing gossip is encrypted. Only used with encryption keys.
@@ -102,13 +105,13 @@ agent_config! {
         /// Label of the cluster. Gossip with another label is rejected.
         label: Label;
         /// Tags of this member. Their encoded size fits into an `Alive` message.
-        tags: Tags = tags(raw)?;
+        tags: Tags = read_tags(raw)?;
         /// File that stores tags that were changed at run time. Cannot be combined with configured tags.
         tags_file: Option<PathBuf>;
         /// Set of protocol timings for a type of network.
         profile: Profile;
         /// Requested version of the Serf protocol. It is validated, but the agent always uses version 5.
-        protocol: u8 = protocol(raw)?;
+        protocol: u8 = read_protocol_version(raw)?;
         /// Minimum severity of log messages.
         log_level: LevelFilter;
         /// Format of log messages on standard output.
@@ -116,26 +119,26 @@ agent_config! {
         /// Whether log messages are also sent to syslog.
         enable_syslog: bool;
         /// Syslog facility of the log messages.
-        syslog_facility: Facility = syslog_facility(raw, enable_syslog)?;
+        syslog_facility: Facility = read_syslog_facility(raw, enable_syslog)?;
         /// Addresses of members to join once at the start. Host names are resolved when the agent joins.
-        start_join: Vec<String> = members_to_join(raw, const { row("start_join") })?;
+        start_join: Vec<String> = read_join_addresses(raw, const { setting_spec("start_join") })?;
         /// Whether the agent processes user events that were sent before it joined with `start_join`.
         replay_on_join: bool;
         /// Addresses of members that the agent tries to join until it succeeds.
-        retry_join: Vec<String> = members_to_join(raw, const { row("retry_join") })?;
+        retry_join: Vec<String> = read_join_addresses(raw, const { setting_spec("retry_join") })?;
         /// Time between attempts to join the members of `retry_join`; at least 1 s.
         retry_interval: Duration;
         /// Maximum number of attempts to join the members of `retry_join` before the agent exits. 0 means no limit.
-        retry_max_attempts: u64 = usize::read(raw, const { row("retry_max_attempts") })? as u64;
+        retry_max_attempts: u64 = usize::read(raw, const { setting_spec("retry_max_attempts") })? as u64;
         /// Snapshot file with known members and Lamport times, for the next start.
-        snapshot_path: Option<PathBuf> = snapshot_path(raw);
+        snapshot_path: Option<PathBuf> = read_snapshot_path(raw);
         /// Whether the agent rejoins the members of the snapshot even after a graceful leave.
         rejoin_after_leave: bool;
         /// Name under which members of a cluster find each other with multicast DNS.
         discover: Option<String>;
         /// Options of multicast DNS.
-        mdns as "mdns.interface": MdnsConfig = mdns(raw)?;
-        /// Time within which a silent host is usually reported as failed. `None` means the default of the profile.
+        mdns as "mdns.interface": MdnsConfig = read_mdns_config(raw)?;
+        /// Target time for detecting that an unresponsive member has failed. `None` selects the profile's default.
         detection_time: Option<Duration>;
         /// Time after which a member that refuses connections is reported as failed. Zero disables this rule. `None`
         /// derives the time from `detection_time`.
@@ -148,12 +151,12 @@ agent_config! {
         tombstone_timeout: Duration;
         /// Whether network coordinates are disabled.
         disable_coordinates: bool;
-        /// Whether the agent continues to run when it loses a conflict about its name.
+        /// Whether the agent keeps running when another member has the same name and wins the name conflict.
         disable_name_resolution: bool;
         /// Whether names of members may contain only letters, digits, dashes and dots, and at most 128 characters.
         validate_node_names: bool;
         /// Whether messages may be compressed for members that support compression. Messages to members that run this
-        /// program are never compressed.
+        /// implementation of Serf are never compressed.
         enable_compression: bool;
         /// Whether the agent uses only the native dialect and rejects messages from HashiCorp's agents.
         native_only: bool;
@@ -166,9 +169,9 @@ agent_config! {
         /// Scripts to run for events. Each script has its own queue.
         event_handlers: Vec<EventScript>;
         /// Scripts that run at intervals and publish their results as tags of this member.
-        checks: Vec<EventScript> = checks(raw, &tags)?;
+        checks: Vec<Check> = read_checks(raw, &tags)?;
         /// Elections in which this member takes part.
-        leader: Vec<ElectionConfig> = elections(raw, with_results(&tags, &checks))?;
+        leader: Vec<ElectionConfig> = read_elections(raw, &tags, &checks)?;
         /// Maximum run time of a script. If it is not set, scripts for queries may run until the deadline of the query,
         /// and other scripts have no limit.
         handler_timeout: Option<Duration>;
@@ -186,6 +189,12 @@ agent_config! {
         metrics_addr: Option<SocketAddr>;
         /// Address of the HTTP server that provides the status page, members, health and metrics.
         http_addr: Option<SocketAddr>;
+        /// Address of the DNS server, for UDP and TCP.
+        dns_addr: Option<SocketAddr>;
+        /// Domain for which the DNS server is authoritative.
+        dns_domain: Domain;
+        /// Time for which DNS clients may cache replies, in seconds.
+        dns_ttl: u32 = read_dns_ttl(raw)?;
     }
 }
 
@@ -196,10 +205,10 @@ impl AgentConfig {
     /// For a reload, pass the same flags and set `is_reload`.
     pub(crate) fn load(flags: &Flags, is_reload: bool) -> Result<(AgentConfig, Vec<String>), String> {
         let mut raw = RawConfig::default();
-        raw.is_reload = is_reload;
-        files::read(&flags.texts(&["config-file", "config-dir"]), &mut raw)?;
+        (raw.is_reload, raw.key_variable) = (is_reload, key_from_environment());
+        files::read_config_paths(&flags.all_values(&["config-file", "config-dir"]), &mut raw)?;
         raw.push_flags(flags);
-        let config = AgentConfig::read(&mut raw)?;
+        let config = AgentConfig::from_raw(&mut raw)?;
         let mut warnings = std::mem::take(&mut raw.warnings);
         if config.rejoin_after_leave && config.snapshot_path.is_none() {
             warnings.push("Warning: 'RejoinAfterLeave' enabled without snapshot file".to_string());
@@ -211,32 +220,44 @@ impl AgentConfig {
                 warnings.push(format!("Warning: {source} is empty and has no effect"));
             }
         }
-        let runs_scripts = !config.handlers_and_checks().is_empty() || !config.leader.is_empty();
+        let runs_scripts =
+            !config.event_handlers.is_empty() || config.check_and_election_tags().next().is_some();
         if runs_scripts && !Path::new(SHELL).exists() {
             warnings.push(format!("Warning: event handlers and checks need {SHELL}, which does not exist"));
         }
         Ok((config, warnings))
     }
 
+    /// Builds the configuration of an embedded member from the given settings and the defaults, without reading files
+    /// or the environment. A library cannot print warnings, so they are returned as errors. Empty values are errors,
+    /// too.
+    pub(crate) fn from_settings(
+        settings: impl IntoIterator<Item = (&'static str, Vec<Text>)>,
+    ) -> Result<AgentConfig, String> {
+        let mut raw = RawConfig::default();
+        for (key, texts) in settings {
+            for text in texts {
+                raw.push_value(
+                    setting_spec(key),
+                    Value { name: None, text, source: ValueSource::Program(key) },
+                );
+            }
+        }
+        if let Some(key) = raw.empty_values.keys().next() {
+            return Err(format!("Invalid {key}: the value is empty or zero"));
+        }
+        let config = AgentConfig::from_raw(&mut raw)?;
+        raw.warnings.first().map_or(Ok(config), |warning| Err(warning.replace("Warning: ", "Invalid ")))
+    }
+
+    pub(crate) fn handler_filters(&self) -> Vec<EventFilter> {
+        self.event_handlers.iter().flat_map(|script| script.filters.iter().cloned()).collect()
+    }
+
     /// Returns the names of the tags that contain results of checks and roles in elections.
-    pub(crate) fn result_tags(&self) -> impl Iterator<Item = &Text> {
-        check_names(&self.checks).chain(self.leader.iter().map(|election| &election.name))
+    pub(crate) fn check_and_election_tags(&self) -> impl Iterator<Item = &Text> {
+        self.checks.iter().map(|check| &check.name).chain(self.leader.iter().map(|election| &election.name))
     }
-
-    /// Returns all scripts: event handlers, then checks.
-    pub(crate) fn handlers_and_checks(&self) -> Vec<EventScript> {
-        [&*self.event_handlers, &self.checks].concat()
-    }
-}
-
-fn check_names(checks: &[EventScript]) -> impl Iterator<Item = &Text> {
-    checks.iter().filter_map(|script| Some(&script.check.as_ref()?.name))
-}
-
-/// Returns the configured tags together with the longest results of all checks.
-fn with_results(tags: &Tags, checks: &[EventScript]) -> Tags {
-    let results = check_names(checks).map(|name| (name.clone(), CheckState::LONGEST.into()));
-    Tags(tags.0.clone().into_iter().chain(results).collect())
 }
 
 #[cfg(test)]
@@ -253,7 +274,7 @@ pub(crate) struct Changes {
 
 impl Changes {
     /// Records a changed setting. Returns whether the change takes effect immediately.
-    pub(super) fn add(&mut self, row: &'static OptionSpec) -> bool {
+    pub(super) fn record_change(&mut self, row: &'static OptionSpec) -> bool {
         // For settings within an object, only the key of the object is listed.
         let key = row.key().split('.').next().unwrap_or_default();
         let changed = if row.is_reloadable { &mut self.applied } else { &mut self.at_restart };

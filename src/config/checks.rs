@@ -1,28 +1,28 @@
 //! Configuration of checks. A check is a script that runs at an interval and publishes its result as a tag of this
 //! member.
 //!
-//! `agent/handlers.rs` runs the scripts.
+//! `node/scripts.rs` decides when the scripts run.
 
 use super::cross_checks::tags_error;
-use super::handlers::{Check, CheckState, EventScript};
-use super::json::{NUMBER, TEXT, number, shorten};
+use super::json::{NUMBER, TEXT, parse_whole_number, shorten_for_message};
 use super::raw::{RawConfig, Value};
 use crate::model::{Tags, Text, parse_duration};
+use crate::node::scripts::{Check, CheckState};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Minimum interval of a check.
+/// Minimum interval between two runs of a check.
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Values of a check or an election in a configuration file. Each value is parsed separately, so that an error can name
-/// it.
+/// Unparsed fields of the JSON object that configures a check or an election. Each field is parsed separately, so that
+/// an error message can name the field.
 #[derive(Default)]
 pub(super) struct ObjectValues<'a>(BTreeMap<String, &'a RawValue>);
 
 impl<'a> ObjectValues<'a> {
-    /// Reads a JSON object that has only these keys.
-    pub(super) fn read(json: &'a [u8], keys: &[&str]) -> Result<ObjectValues<'a>, String> {
+    /// Parses a JSON object. Fails if it has a key that is not in `keys`.
+    pub(super) fn from_json(json: &'a [u8], keys: &[&str]) -> Result<ObjectValues<'a>, String> {
         let values: BTreeMap<String, &RawValue> =
             serde_json::from_slice(json).map_err(|why| why.to_string())?;
         match values.keys().find(|key| !keys.contains(&key.as_str())) {
@@ -31,74 +31,83 @@ impl<'a> ObjectValues<'a> {
         }
     }
 
-    /// Parses a value, or returns `None` if the object does not have it. The error names the key, the value and what was
-    /// expected.
-    pub(super) fn parse<T>(
+    /// Parses the value of `key`, or returns `None` if it is missing or `null`. The error names the key, the value and
+    /// what was expected.
+    pub(super) fn parse_value<T>(
         &self,
         key: &str,
         expected: &str,
         parse: impl FnOnce(&str) -> Option<T>,
     ) -> Result<Option<T>, String> {
-        let Some(json) = self.0.get(key).map(|value| value.get()) else { return Ok(None) };
-        let parsed = parse(json).ok_or_else(|| format!("{key}: {} (expected {expected})", shorten(json)))?;
+        let json = self.0.get(key).map(|value| value.get()).filter(|json| *json != "null");
+        let Some(json) = json else { return Ok(None) };
+        let parsed = parse(json)
+            .ok_or_else(|| format!("{key}: {} (expected {expected})", shorten_for_message(json)))?;
         Ok(Some(parsed))
     }
 
-    /// Returns a text. Fails if the object does not have it.
-    pub(super) fn text(&self, key: &str) -> Result<Text, String> {
-        let text = self.parse(key, TEXT, parse_text)?;
+    /// Returns the string value of `key`. Fails if the key is missing.
+    pub(super) fn required_text(&self, key: &str) -> Result<Text, String> {
+        let text = self.parse_value(key, TEXT, parse_json_string)?;
         text.map(Text::from).ok_or_else(|| format!("missing field `{key}`"))
     }
 
-    /// Returns a duration, or the default if the object does not have it.
-    pub(super) fn duration(&self, key: &str, default: Duration, least: Duration) -> Result<Duration, String> {
-        let text = self.parse(key, "a duration in quotes, such as \"10s\"", parse_text)?;
+    /// Returns the non-negative integer value of `key`, or `None` if the key is missing.
+    pub(super) fn optional_u32(&self, key: &str) -> Result<Option<u32>, String> {
+        self.parse_value(key, NUMBER, |json| u32::try_from(parse_whole_number(json)?).ok())
+    }
+
+    /// Returns the duration value of `key`, or `default` if the key is missing. Fails if the duration is less than
+    /// `least`.
+    pub(super) fn duration_or_default(
+        &self,
+        key: &str,
+        default: Duration,
+        least: Duration,
+    ) -> Result<Duration, String> {
+        let text = self.parse_value(key, "a duration in quotes, such as \"10s\"", parse_json_string)?;
         let read =
             text.map_or(Ok(default), |text| parse_duration(&text)).map_err(|why| format!("{key}: {why}"))?;
         if read < least { Err(format!("{key} is too short (expected {least:?} or more)")) } else { Ok(read) }
     }
 }
 
-fn parse_text(json: &str) -> Option<String> {
+pub(super) fn parse_json_string(json: &str) -> Option<String> {
     serde_json::from_str(json).ok()
 }
 
-/// Parses the JSON object of a check.
-fn parse_check(name: &Text, json: &[u8]) -> Result<EventScript, String> {
-    let values = ObjectValues::read(json, &["interval", "timeout", "failures", "successes", "script"])?;
-    build(name, values.text("script")?, &values)
+fn parse_check(name: &Text, json: &[u8]) -> Result<Check, String> {
+    let values = ObjectValues::from_json(json, &["interval", "timeout", "failures", "successes", "script"])?;
+    build_check(name, values.required_text("script")?, &values)
 }
 
-fn build(name: &Text, script: Text, values: &ObjectValues<'_>) -> Result<EventScript, String> {
-    let count = |key: &str, default| {
-        let count = values.parse(key, NUMBER, |json| u32::try_from(number(json)?).ok())?;
-        Ok::<u32, String>(count.unwrap_or(default).max(1))
-    };
-    let check = Check {
+fn build_check(name: &Text, script: Text, values: &ObjectValues<'_>) -> Result<Check, String> {
+    Ok(Check {
         name: name.clone(),
-        interval: values.duration("interval", Duration::from_secs(10), MIN_INTERVAL)?,
-        timeout: values.duration("timeout", Duration::from_secs(5), Duration::from_millis(1))?,
-        failures: count("failures", 2)?,
-        successes: count("successes", 1)?,
-        election: None,
-    };
-    Ok(EventScript { filters: Vec::new(), script, check: Some(check) })
+        script,
+        interval: values.duration_or_default("interval", Duration::from_secs(10), MIN_INTERVAL)?,
+        timeout: values.duration_or_default("timeout", Duration::from_secs(5), Duration::from_millis(1))?,
+        failures: values.optional_u32("failures")?.unwrap_or(2).max(1),
+        successes: values.optional_u32("successes")?.unwrap_or(1).max(1),
+    })
 }
 
-/// Returns the checks from files and flags. If two checks have the same name, the last one counts. Fails if the tags
-/// for the results do not fit beside the configured tags.
-pub(super) fn checks(raw: &RawConfig, tags: &Tags) -> Result<Vec<EventScript>, String> {
+/// Returns the checks from files and flags. If two checks have the same name, the last one wins. Each check publishes
+/// its result as a tag, so this fails if those tags and the configured tags together exceed the size limit.
+pub(super) fn read_checks(raw: &RawConfig, tags: &Tags) -> Result<Vec<Check>, String> {
     let (mut checks, mut all) = (BTreeMap::new(), tags.clone());
-    for Value { name, text, source } in raw.all("checks") {
+    for Value { name, text, source } in raw.all_values("checks") {
         let (name, read) = match name {
             // The JSON reader has already checked the syntax of the object.
             Some(name) => (name.clone(), parse_check(name, text.as_bytes())),
             None => {
                 let mut halves = text.as_bytes().splitn(2, |byte| *byte == b'=').map(Text::from);
                 let (Some(name), Some(script)) = (halves.next(), halves.next()) else {
-                    return Err(source.error(format!("Invalid check: '{text}' (expected name=script)")));
+                    return Err(
+                        source.error_message(format!("Invalid check: '{text}' (expected name=script)"))
+                    );
                 };
-                let check = build(&name, script, &ObjectValues::default());
+                let check = build_check(&name, script, &ObjectValues::default());
                 (name, check)
             }
         };
@@ -109,7 +118,7 @@ pub(super) fn checks(raw: &RawConfig, tags: &Tags) -> Result<Vec<EventScript>, S
             }
             read => read,
         };
-        let check = check.map_err(|why| source.error(format!("Invalid check '{name}': {why}")))?;
+        let check = check.map_err(|why| source.error_message(format!("Invalid check '{name}': {why}")))?;
         all.0.insert(name.clone(), CheckState::LONGEST.into());
         all.encode().map_err(|why| tags_error(source, &why))?;
         checks.insert(name, check);
@@ -120,15 +129,15 @@ pub(super) fn checks(raw: &RawConfig, tags: &Tags) -> Result<Vec<EventScript>, S
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::options::row;
+    use crate::config::options::setting_spec;
     use crate::config::raw::ValueSource;
 
-    fn read(name: &str, json: &str) -> Result<Vec<EventScript>, String> {
+    fn read(name: &str, json: &str) -> Result<Vec<Check>, String> {
         let mut raw = RawConfig::default();
         let file = ValueSource::File("'a.json', line 3, key 'checks'".into());
         let value = Value { name: Some(name.into()), text: json.into(), source: file };
-        raw.push(const { row("checks") }, value);
-        checks(&raw, &Tags::from_pairs(["role=web"]).unwrap())
+        raw.push_value(const { setting_spec("checks") }, value);
+        read_checks(&raw, &Tags::from_pairs(["role=web"]).unwrap())
     }
 
     #[test]
@@ -141,13 +150,14 @@ mod tests {
             timeout: Duration::from_secs(5),
             failures: 2,
             successes: 1,
-            election: None,
+            script: "true".into(),
         };
-        assert_eq!((found.len(), found[0].check.as_ref()), (1, Some(&expected)));
+        assert_eq!(found, [expected]);
         let numbers = read("web", r#"{"script": "x", "failures": 3.0, "successes": 2}"#).unwrap();
-        let counts = numbers[0].check.as_ref().map(|check| (check.failures, check.successes));
+        let counts = numbers.first().map(|check| (check.failures, check.successes));
         assert_eq!(counts, Some((3, 2)), "whole numbers may have a fraction of zero");
         for (name, json, expected) in [
+            ("web", r#"{"script": null}"#, "missing field `script`"),
             ("web", "{}", "Invalid check 'web': missing field `script`"),
             ("web", r#"{"script": "x", "intervall": "1s"}"#, "unknown field `intervall`, expected one of"),
             ("web", r#"{"script": "x", "interval": "1"}"#, "invalid duration '1'"),

@@ -1,11 +1,11 @@
 //! Finds the encryption keys of an agent: in a setting, in a file with one key, in the environment, or in a keyring
-//! file. The keyring file can change at run time, so `agent/` reads and writes it.
+//! file. The keyring file changes at run time, so it is read and written by the `agent` module instead.
 #![allow(clippy::disallowed_methods)] // Reads the file that `encrypt_key_file` names.
 
-use super::options::row;
+use super::options::setting_spec;
 use super::raw::{RawConfig, ValueSource};
 use super::text_file::{FileKind, FileProblem, TextFile, parse_key};
-use crate::model::{Text, lossy};
+use crate::model::{Text, decode_utf8_lossy};
 use crate::wire::seal::{Key, Keyring};
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
@@ -25,58 +25,60 @@ pub enum KeySource {
     File(PathBuf),
 }
 
-/// Returns the key from the environment, if it is set.
-pub(super) fn key_variable() -> Option<Text> {
+pub(super) fn key_from_environment() -> Option<Text> {
     std::env::var_os(KEY_VARIABLE).map(|value| value.into_vec().into())
 }
 
-/// Determines the source of the encryption keys. `environment` is the value of [`KEY_VARIABLE`], which is used only if
-/// no setting contains a key.
-pub(super) fn key_source(raw: &mut RawConfig, environment: Option<&Text>) -> Result<KeySource, String> {
+/// Determines the source of the encryption keys. [`KEY_VARIABLE`] is used only if no setting contains a key.
+pub(super) fn read_key_source(raw: &mut RawConfig) -> Result<KeySource, String> {
     const VARIABLE: ValueSource = ValueSource::Environment(KEY_VARIABLE);
-    let [given, file, ring] =
-        const { [row("encrypt_key"), row("encrypt_key_file"), row("keyring_file")] }.map(|row| raw.text(row));
-    let environment = environment.map(Text::to_lossy);
+    let [given, file, ring] = const {
+        [setting_spec("encrypt_key"), setting_spec("encrypt_key_file"), setting_spec("keyring_file")]
+    }
+    .map(|row| raw.text_or_default(row));
+    let environment = raw.key_variable.take();
+    let environment = environment.as_ref().map(Text::to_lossy);
     if let Some(path) = ring {
         let is_set = given.is_some() || file.is_some();
         if is_set || environment.is_some_and(|text| !text.is_empty()) {
-            let source = if is_set { raw.source("keyring_file") } else { VARIABLE };
-            return Err(source.error("Encryption key not allowed while using a keyring"));
+            let source = if is_set { raw.value_source("keyring_file") } else { VARIABLE };
+            return Err(source.error_message("Encryption key not allowed while using a keyring"));
         }
         return Ok(KeySource::File(path.as_os_str().into()));
     }
     let key = match (given, file) {
         (Some(_), Some(_)) => {
-            let source = raw.source("encrypt_key_file");
-            return Err(source.error("Only one of encrypt_key and encrypt_key_file is allowed"));
+            let source = raw.value_source("encrypt_key_file");
+            return Err(source.error_message("Only one of encrypt_key and encrypt_key_file is allowed"));
         }
-        (Some(text), None) => key(&text.to_lossy(), &raw.source("encrypt_key"))?,
+        (Some(text), None) => parse_configured_key(&text.to_lossy(), &raw.value_source("encrypt_key"))?,
         (None, Some(path)) => read_key_file(Path::new(path.as_os_str()), raw)
-            .map_err(|e| raw.source("encrypt_key_file").error(e))?,
+            .map_err(|e| raw.value_source("encrypt_key_file").error_message(e))?,
         (None, None) => match environment {
             None => return Ok(KeySource::None),
-            // An empty variable is probably a mistake, for example if its value comes from a missing file.
+            // An empty variable is probably a mistake. For example, it may have been filled from a file that is
+            // missing.
             Some(text) if text.is_empty() => {
                 raw.warnings.push(format!("Warning: {KEY_VARIABLE} is empty and has no effect"));
                 return Ok(KeySource::None);
             }
-            Some(text) => key(text.trim(), &VARIABLE)?,
+            Some(text) => parse_configured_key(text.trim(), &VARIABLE)?,
         },
     };
     Ok(KeySource::Key(Keyring::new(key)))
 }
 
-fn key(text: &str, source: &ValueSource) -> Result<Key, String> {
-    parse_key(text).map_err(|e| source.error(format!("Invalid encryption key: {e}")))
+fn parse_configured_key(text: &str, source: &ValueSource) -> Result<Key, String> {
+    parse_key(text).map_err(|e| source.error_message(format!("Invalid encryption key: {e}")))
 }
 
 fn read_key_file(path: &Path, raw: &mut RawConfig) -> Result<Key, String> {
     let file = TextFile::read(path, FileKind::Key, raw.is_reload)?;
-    raw.warnings.extend(file.exposure_warning("the key"));
-    let text = Zeroizing::new(lossy(&file.text).into_owned());
+    raw.warnings.extend(file.world_readable_warning("the key"));
+    let text = Zeroizing::new(decode_utf8_lossy(&file.text).into_owned());
     parse_key(text.trim()).map_err(|what| {
         let line = 1 + text.lines().position(|line| !line.trim().is_empty()).unwrap_or_default();
-        file.error(FileProblem::on_line(line, what))
+        file.error_message(FileProblem::on_line(line, what))
     })
 }
 
@@ -96,9 +98,13 @@ mod tests {
     ) -> Result<(KeySource, Vec<String>), String> {
         let mut raw = RawConfig::default();
         for (key, text) in settings {
-            raw.push(row(key), Value { name: None, text: (*text).into(), source: ValueSource::Flag(key) });
+            raw.push_value(
+                setting_spec(key),
+                Value { name: None, text: (*text).into(), source: ValueSource::Flag(key) },
+            );
         }
-        let found = key_source(&mut raw, environment.map(Text::from).as_ref());
+        raw.key_variable = environment.map(Text::from);
+        let found = read_key_source(&mut raw);
         found.map(|source| (source, raw.warnings))
     }
 
@@ -196,7 +202,9 @@ mod tests {
         let warning = "Warning: SERF_ENCRYPT_KEY is empty and has no effect".to_string();
         assert_eq!(source(&[], Some("")), Ok((KeySource::None, vec![warning])));
         let odd = Text::from([KEY.as_bytes(), b"\xff"].concat());
-        assert!(key_source(&mut RawConfig::default(), Some(&odd)).is_err(), "not UTF-8");
+        let mut raw = RawConfig::default();
+        raw.key_variable = Some(odd);
+        assert!(read_key_source(&mut raw).is_err(), "not UTF-8");
         let long = KeyFile::new("long-key", &"x".repeat(5000), 0o600);
         assert!(source(&[("encrypt_key_file", long.path())], None).unwrap_err().contains("too long"));
         assert!(source(&[("encrypt_key_file", "/dev/zero")], None).unwrap_err().contains("too long"));

@@ -3,18 +3,18 @@
 use crate::model::lookalike_hint;
 use crate::wire::seal::Key;
 
-/// Removes encryption keys from a message, where they appear if the user has written a key in the wrong place. Adds a
-/// hint if the message contains a character that looks like another one.
+/// Redacts encryption keys, which can end up in a message if the user has put a key in the wrong place. Also adds a
+/// hint if the message contains a Unicode character that is easily mistaken for another.
 pub(crate) fn sanitize_message(message: &str) -> String {
     redact_keys(message) + &lookalike_hint(message)
 }
 
-/// Replaces each encryption key in a text.
+/// Replaces each encryption key in the text with a placeholder.
 pub(super) fn redact_keys(text: &str) -> String {
     let pieces = text.split_inclusive(|c| !is_base64_char(c)).map(|piece| {
         let word = piece.trim_end_matches(|c| !is_base64_char(c));
-        // Encoded keys of 16 and 32 bytes have these lengths and end with '='. Keys of 24 bytes look like ordinary
-        // words and are not found.
+        // In base64, keys of 16 and 32 bytes have 24 and 44 characters and end with '='. Keys of 24 bytes have no
+        // padding, so they cannot be told from ordinary words and are not redacted.
         let key = [44, 24].into_iter().filter_map(|length| word.get(word.len().checked_sub(length)?..));
         let key = key.into_iter().find(|key| key.ends_with('=') && Key::from_base64(key).is_ok());
         key.map_or_else(|| piece.to_string(), |key| piece.replace(key, "(a key)"))

@@ -1,8 +1,8 @@
-//! Finds and loads configuration files. `json` parses their content.
+//! Finds and loads configuration files. The `json` module parses their content.
 
 use super::json;
 use super::raw::RawConfig;
-use super::text_file::{FileKind, TextFile, error_reason};
+use super::text_file::{FileKind, TextFile, io_error_text};
 use crate::model::Text;
 use std::fs::{self, Metadata};
 use std::io;
@@ -10,33 +10,33 @@ use std::path::{Path, PathBuf};
 
 /// Maximum number of files in a configuration directory.
 pub(super) const MAX_FILES: usize = 1024;
-/// Prefixes of files that editors and macOS create beside the original file.
+/// Name prefixes of the lock and metadata files that editors and macOS create. Such files are not loaded.
 const IGNORED_PREFIXES: [&[u8]; 2] = [b".#", b"._"];
 
-/// Loads configuration files and directories in this order.
-pub(super) fn read(paths: &[Text], raw: &mut RawConfig) -> Result<(), String> {
+/// Loads the configuration files and directories in the order of `paths`.
+pub(super) fn read_config_paths(paths: &[Text], raw: &mut RawConfig) -> Result<(), String> {
     for path in paths.iter().map(|path| Path::new(path.as_os_str())) {
         if !metadata(path)?.is_dir() {
-            read_file(path, raw)?;
+            read_config_file(path, raw)?;
             continue;
         }
-        let files = files_in(path)?;
+        let files = list_json_files(path)?;
         if files.is_empty() {
             let path = path.display();
             raw.warnings
                 .push(format!("Warning: no file in '{path}' ends in .json: nothing is read from there"));
         }
-        files.iter().try_for_each(|file| read_file(file, raw))?;
+        files.iter().try_for_each(|file| read_config_file(file, raw))?;
     }
     Ok(())
 }
 
 /// Returns the regular files of a directory whose names end in `.json`, sorted by name. Subdirectories are not
 /// searched.
-fn files_in(directory: &Path) -> Result<Vec<PathBuf>, String> {
+fn list_json_files(directory: &Path) -> Result<Vec<PathBuf>, String> {
     let mut files = Vec::new();
-    for entry in fs::read_dir(directory).map_err(|e| read_error(directory, &e))? {
-        let name = entry.map_err(|e| read_error(directory, &e))?.file_name();
+    for entry in fs::read_dir(directory).map_err(|e| read_error_message(directory, &e))? {
+        let name = entry.map_err(|e| read_error_message(directory, &e))?.file_name();
         let bytes = name.as_encoded_bytes();
         if bytes.ends_with(b".json") && !IGNORED_PREFIXES.iter().any(|start| bytes.starts_with(start)) {
             files.push(directory.join(name));
@@ -58,17 +58,17 @@ fn files_in(directory: &Path) -> Result<Vec<PathBuf>, String> {
     Ok(regular)
 }
 
-fn read_file(path: &Path, raw: &mut RawConfig) -> Result<(), String> {
+fn read_config_file(path: &Path, raw: &mut RawConfig) -> Result<(), String> {
     let file = TextFile::read(path, FileKind::Settings, raw.is_reload)?;
-    let secret = json::read(path, &file.text, raw).map_err(|problem| file.error(problem))?;
-    raw.warnings.extend(secret.and_then(|key| file.exposure_warning(&format!("'{key}'"))));
+    let secret = json::read_settings(path, &file.text, raw).map_err(|problem| file.error_message(problem))?;
+    raw.warnings.extend(secret.and_then(|key| file.world_readable_warning(&format!("'{key}'"))));
     Ok(())
 }
 
 fn metadata(path: &Path) -> Result<Metadata, String> {
-    fs::metadata(path).map_err(|e| read_error(path, &e))
+    fs::metadata(path).map_err(|e| read_error_message(path, &e))
 }
 
-fn read_error(path: &Path, error: &io::Error) -> String {
-    format!("Error reading '{}': {}", path.display(), error_reason(error))
+fn read_error_message(path: &Path, error: &io::Error) -> String {
+    format!("Error reading '{}': {}", path.display(), io_error_text(error))
 }

@@ -4,9 +4,9 @@
 //! This file does not interpret the values.
 
 use super::error_text::redact_keys;
-use super::nearest::nearest_flag;
-use super::options::{CommandSpec, Form, Operands, OptionSpec, SettingKind};
-use crate::model::{Text, describe_lookalike, lossy, parse_duration, parse_number};
+use super::nearest::suggest_flag;
+use super::options::{CommandSpec, DefaultValue, Flag, Operands, OptionSpec, SettingKind, Syntax};
+use crate::model::{Text, decode_utf8_lossy, describe_lookalike, parse_duration, parse_number};
 use crate::wire::seal::Key;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -24,7 +24,6 @@ pub struct Flags {
     pub(crate) rest: Vec<Text>,
 }
 
-/// Result of parsing the arguments of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Parsed {
     Run(Flags),
@@ -35,37 +34,64 @@ pub(crate) enum Parsed {
 }
 
 impl Flags {
-    /// Returns the last text of a flag, which can be empty. Returns `None` if the flag was not given.
-    pub(crate) fn text(&self, name: &str) -> Option<&Text> {
+    /// Returns the last value of a string flag, which can be empty. Returns `None` if the flag was not given.
+    pub(crate) fn text_value(&self, flag: &Flag<Text>) -> Option<&Text> {
+        self.last_value(flag.spec.name())
+    }
+
+    /// Returns all values of a repeatable flag in the order of the arguments, including empty values.
+    pub(crate) fn text_values(&self, flag: &Flag<Vec<Text>>) -> Vec<Text> {
+        self.all_values(&[flag.spec.name()])
+    }
+
+    /// Returns the value of a boolean flag, or its default.
+    pub(crate) fn is_enabled(&self, flag: &Flag<bool>) -> bool {
+        self.last_value(flag.spec.name())
+            .map_or(flag.spec.default == DefaultValue::On, |text| *text == "true")
+    }
+
+    /// Returns the last value of an integer flag, or `None` if the flag was not given.
+    pub(crate) fn number_value(&self, flag: &Flag<i64>) -> Option<i64> {
+        self.last_value(flag.spec.name())?.to_lossy().parse().ok()
+    }
+
+    /// Returns the last value of a duration flag, or `None` if the flag was not given.
+    pub(crate) fn duration_value(&self, flag: &Flag<Duration>) -> Option<Duration> {
+        parse_duration(&self.last_value(flag.spec.name())?.to_lossy()).ok()
+    }
+
+    /// Returns whether a flag was given. A boolean flag counts only if its value is true.
+    pub(crate) fn is_given(&self, flag: &OptionSpec) -> bool {
+        if flag.kind == SettingKind::Switch {
+            self.is_set_to_true(flag.name())
+        } else {
+            self.last_value(flag.name()).is_some()
+        }
+    }
+
+    pub(crate) fn num_given(&self) -> usize {
+        self.given.len()
+    }
+
+    pub(super) fn is_set_to_true(&self, name: &str) -> bool {
+        self.last_value(name).is_some_and(|text| *text == "true")
+    }
+
+    fn last_value(&self, name: &str) -> Option<&Text> {
         self.given.iter().rfind(|(given, _)| *given == name).map(|(_, text)| text)
     }
 
-    /// Returns the texts of all these flags in the order of the arguments, including empty texts.
-    pub(crate) fn texts(&self, names: &[&str]) -> Vec<Text> {
+    /// Returns the values of all flags with the given names, in command-line order.
+    pub(super) fn all_values(&self, names: &[&str]) -> Vec<Text> {
         let given = self.given.iter().filter(|(name, _)| names.contains(name));
         given.map(|(_, text)| text.clone()).collect()
-    }
-
-    /// Returns the value of a switch. The default is off.
-    pub(crate) fn switch(&self, name: &str) -> bool {
-        self.text(name).is_some_and(|text| *text == "true")
-    }
-
-    /// Returns the last number of a flag.
-    pub(crate) fn number(&self, name: &str) -> Option<i64> {
-        self.text(name)?.to_lossy().parse().ok()
-    }
-
-    /// Returns the last duration of a flag.
-    pub(crate) fn duration(&self, name: &str) -> Option<Duration> {
-        parse_duration(&self.text(name)?.to_lossy()).ok()
     }
 }
 
 /// Parses the arguments after the name of a command. Error messages do not contain values that may be secret.
-pub(crate) fn parse(command: &CommandSpec, arguments: Vec<OsString>) -> Result<Parsed, String> {
-    // As in HashiCorp's Serf, a help flag counts anywhere before `--`. Otherwise `serf join host -h` would try to join
-    // a host named "-h", and `serf agent -node -h` would start an agent with this name.
+pub(crate) fn parse_arguments(command: &CommandSpec, arguments: Vec<OsString>) -> Result<Parsed, String> {
+    // As in HashiCorp's Serf, a help flag is recognised anywhere before `--`. Otherwise `serf join host -h` would try
+    // to join a host named "-h", and `serf agent -node -h` would start an agent named "-h".
     let before_end = arguments.iter().take_while(|argument| *argument != "--").cloned().collect();
     let mut help_or_version = pico_args::Arguments::from_vec(before_end);
     if help_or_version.contains(["-v", "--version"]) {
@@ -82,7 +108,8 @@ pub(crate) fn parse(command: &CommandSpec, arguments: Vec<OsString>) -> Result<P
     while !command.options.is_empty()
         && let Some(argument) = arguments.next()
     {
-        // If a command accepts only flags, the arguments after `--` were probably meant as flags, too.
+        // `--` ends the flags. If the command takes no positional arguments, the arguments after `--` were probably
+        // meant as flags, so they are checked for misplaced flags below.
         if argument == "--" && command.operands != Operands::None {
             flags.rest.extend(arguments);
             return Ok(Parsed::Run(flags));
@@ -95,17 +122,17 @@ pub(crate) fn parse(command: &CommandSpec, arguments: Vec<OsString>) -> Result<P
         };
         let body = body.strip_prefix(b"-").unwrap_or(body);
         let mut halves = body.splitn(2, |byte| *byte == b'=');
-        let (name, inline) = (lossy(halves.next().unwrap_or_default()), halves.next());
-        let Some(option) = command.option(&name).filter(|_| !name.is_empty()) else {
+        let (name, inline) = (decode_utf8_lossy(halves.next().unwrap_or_default()), halves.next());
+        let Some(option) = command.find_option(&name).filter(|_| !name.is_empty()) else {
             match &*name {
                 "h" | "help" => return Ok(Parsed::Help),
                 "v" | "version" => return Ok(Parsed::Version),
                 _ if name.is_empty() || name.starts_with('-') => return Err(unknown_flag_error(&argument)),
                 _ if command.operands == Operands::Ignored => continue,
                 _ if name.contains(char::is_whitespace) => return Err(unknown_flag_error(&argument)),
-                _ if contains_key(&argument.to_lossy()) => return Err(STRAY_KEY.to_string()),
+                _ if contains_encryption_key(&argument.to_lossy()) => return Err(STRAY_KEY.to_string()),
                 _ => {
-                    let meant = nearest_flag(command, &name).map(|meant| format!(" (did you mean {meant}?)"));
+                    let meant = suggest_flag(command, &name).map(|meant| format!(" (did you mean {meant}?)"));
                     return Err(format!("unknown flag: -{name}{}", meant.unwrap_or_default()));
                 }
             }
@@ -116,12 +143,12 @@ pub(crate) fn parse(command: &CommandSpec, arguments: Vec<OsString>) -> Result<P
             None if option.kind == SettingKind::Switch => "true".into(),
             None => arguments.next().ok_or_else(|| format!("flag -{name} needs a value"))?,
         };
-        // A shell does not split arguments at a no-break space, so one argument may contain two flags that were copied
-        // from a document.
+        // Text copied from a document may contain no-break spaces. The shell does not split arguments at them, so this
+        // value may contain the next flag.
         let text = value.to_lossy();
         let mut words =
             text.split(|c: char| c.is_whitespace() && !c.is_ascii()).skip(inline.is_some().into());
-        if let Some(next) = words.find_map(|word| command.option(flag_name(word)?)) {
+        if let Some(next) = words.find_map(|word| command.find_option(guess_flag_name(word)?)) {
             let next = next.name();
             return Err(format!(
                 "flag -{name} needs a value, but -{next} follows (if this is the value, write -{name}=VALUE)"
@@ -130,34 +157,34 @@ pub(crate) fn parse(command: &CommandSpec, arguments: Vec<OsString>) -> Result<P
         flags.given.push((name, parse_value(option, value)?));
     }
     flags.rest.extend(arguments);
-    check_arguments(command, &flags.rest)?;
+    reject_misplaced_flags(command, &flags.rest)?;
     Ok(Parsed::Run(flags))
 }
 
-/// Returns an error if one of the remaining arguments is a flag, because flags after other arguments would have no
-/// effect. If the command accepts such arguments, only the names of existing flags are rejected.
-fn check_arguments(command: &CommandSpec, words: &[Text]) -> Result<(), String> {
+/// Returns an error if a flag follows a positional argument, where it would have no effect. If the command accepts
+/// positional arguments, a word counts as a flag only if the command has a flag of that name.
+fn reject_misplaced_flags(command: &CommandSpec, words: &[Text]) -> Result<(), String> {
     if matches!(command.operands, Operands::Ignored | Operands::Words(_)) {
         return Ok(());
     }
     let takes_none = command.operands == Operands::None;
     for (i, word) in words.iter().enumerate() {
         let text = word.to_lossy();
-        match flag_name(&text).filter(|name| takes_none || command.option(name).is_some()) {
+        match guess_flag_name(&text).filter(|name| takes_none || command.find_option(name).is_some()) {
             Some(_) if i == 0 => return Err(unknown_flag_error(word)),
             Some(flag) => {
                 return Err(format!("flag -{flag} must come before '{}'", words[0]));
             }
-            None if takes_none && contains_key(&text) => return Err(STRAY_KEY.to_string()),
+            None if takes_none && contains_encryption_key(&text) => return Err(STRAY_KEY.to_string()),
             None => {}
         }
     }
     Ok(())
 }
 
-/// Returns the name of the flag that the user probably meant. Accepts other kinds of dashes, and skips spaces and
-/// quotes before them, which may have been copied from a document.
-fn flag_name(word: &str) -> Option<&str> {
+/// Returns the name of the flag that the user probably meant. Tolerates Unicode dashes and leading spaces or quotes,
+/// which are common in text copied from a document.
+fn guess_flag_name(word: &str) -> Option<&str> {
     let is_dash = |c| matches!(c, '-' | '\u{2010}'..='\u{2015}' | '\u{2212}' | '\u{ff0d}');
     let word = word.trim_start_matches(|c| !is_dash(c) && (c == ' ' || describe_lookalike(c).is_some()));
     let name = word.trim_start_matches(is_dash).split('=').next()?;
@@ -165,13 +192,13 @@ fn flag_name(word: &str) -> Option<&str> {
 }
 
 /// Returns whether the argument contains an encryption key or seems to set one, such as `encrypt=KEY`.
-fn contains_key(word: &str) -> bool {
+fn contains_encryption_key(word: &str) -> bool {
     redact_keys(word) != word
         || word.split_once(['=', ':']).is_some_and(|(name, _)| name.ends_with("encrypt"))
 }
 
-/// Returns the error for an argument that is not a valid flag. The error does not contain the value, which may be a
-/// key.
+/// Returns the error for an argument that is not a valid flag. The error does not contain the value, which may be an
+/// encryption key.
 fn unknown_flag_error(word: &Text) -> String {
     let mut has_name = false;
     let ends = |c: char| {
@@ -183,23 +210,23 @@ fn unknown_flag_error(word: &Text) -> String {
     format!("not a flag: '{text}' (expected -name or -name=value)")
 }
 
-/// Checks the syntax of a value. Switches and numbers get the same text as in a configuration file.
+/// Checks the syntax of a value. Normalizes booleans and numbers to the notation of a configuration file.
 fn parse_value(option: &OptionSpec, text: Text) -> Result<Text, String> {
     let shown = text.to_lossy();
-    let (value, expected) = match option.kind.form() {
-        // Tags are public, so a key must not become the name of a tag.
-        Form::Pair if Key::from_base64(&shown).is_ok() => return Err(STRAY_KEY.to_string()),
-        Form::Text | Form::Pair => return Ok(text),
-        // The values that Go's `strconv.ParseBool` accepts.
-        Form::Switch => match &*shown {
+    let (value, expected) = match option.kind.syntax() {
+        // Tags are public, so an encryption key must not become the name of a tag.
+        Syntax::Pair if Key::from_base64(&shown).is_ok() => return Err(STRAY_KEY.to_string()),
+        Syntax::Text | Syntax::Pair => return Ok(text),
+        // These are the values that Go's `strconv.ParseBool` accepts.
+        Syntax::Switch => match &*shown {
             "1" | "t" | "T" | "true" | "TRUE" | "True" => return Ok("true".into()),
             "0" | "f" | "F" | "false" | "FALSE" | "False" => return Ok("false".into()),
             _ => (None, "true or false"),
         },
-        Form::Number => (parse_number(&shown).map(|number| number.to_string().into()), "a whole number"),
-        // As in HashiCorp's Serf, only durations that can also be set in a configuration file may be empty.
-        Form::Duration if text.is_empty() && option.key.is_some() => return Ok(text),
-        Form::Duration => {
+        Syntax::Number => (parse_number(&shown).map(|number| number.to_string().into()), "a whole number"),
+        // As in HashiCorp's Serf, a duration flag may be empty only if it has an equivalent in the configuration file.
+        Syntax::Duration if text.is_empty() && option.key.is_some() => return Ok(text),
+        Syntax::Duration => {
             let value = option.parse_duration(&shown).ok().map(|_| text.clone());
             (value, "a duration, such as 300ms, 30s or 1h15m")
         }
@@ -210,12 +237,35 @@ fn parse_value(option: &OptionSpec, text: Text) -> Result<Text, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::options::{AGENT, COMMANDS, EVENT, FORCE_LEAVE, JOIN, KEYGEN, LEAVE, MEMBERS};
+    use crate::config::options::{AGENT, option};
     use proptest::prelude::*;
     use std::os::unix::ffi::OsStringExt;
 
+    const REPLAY: OptionSpec = option(SettingKind::Switch, "--replay", "");
+    const RPC_ADDR: OptionSpec = option(SettingKind::Text, "--rpc-addr", "");
+    // Commands with each kind of operands, similar to those in `cli/`.
+    const JOIN: CommandSpec =
+        CommandSpec { operands: Operands::Others, options: &[REPLAY, RPC_ADDR], ..AGENT };
+    const EVENT: CommandSpec =
+        CommandSpec { options: &[option(SettingKind::Switch, "--coalesce", "")], ..JOIN };
+    const FORCE_LEAVE: CommandSpec = CommandSpec {
+        operands: Operands::MemberNames,
+        options: &[option(SettingKind::Switch, "--prune", "")],
+        ..AGENT
+    };
+    const KEYGEN: CommandSpec = CommandSpec { operands: Operands::Ignored, ..JOIN };
+    const LEAVE: CommandSpec = CommandSpec { options: &[RPC_ADDR], ..AGENT };
+    const MEMBERS: CommandSpec = CommandSpec {
+        options: &[
+            option(SettingKind::Text, "--name", ""),
+            option(SettingKind::Text, "--tag", "").repeatable(),
+        ],
+        ..AGENT
+    };
+    const COMMANDS: [&CommandSpec; 7] = [&AGENT, &JOIN, &EVENT, &FORCE_LEAVE, &KEYGEN, &LEAVE, &MEMBERS];
+
     fn read(command: &CommandSpec, arguments: &[&str]) -> Result<Parsed, String> {
-        parse(command, arguments.iter().map(OsString::from).collect())
+        parse_arguments(command, arguments.iter().map(OsString::from).collect())
     }
 
     fn flags(command: &CommandSpec, arguments: &[&str]) -> Flags {
@@ -230,25 +280,29 @@ mod tests {
         for command in COMMANDS {
             for option in command.options {
                 let name = option.name();
-                let text = match option.kind.form() {
-                    Form::Switch => "true",
-                    Form::Text | Form::Pair => "some text",
-                    Form::Number => "-4",
-                    Form::Duration => "1m30s",
+                let text = match option.kind.syntax() {
+                    Syntax::Switch => "true",
+                    Syntax::Text | Syntax::Pair => "some text",
+                    Syntax::Number => "-4",
+                    Syntax::Duration => "1m30s",
                 };
                 let inline = [format!("-{name}={text}"), format!("--{name}={text}")];
                 for argument in &inline {
-                    assert_eq!(flags(command, &[argument]).text(name), Some(&text.into()), "{argument}");
+                    assert_eq!(
+                        flags(command, &[argument]).last_value(name),
+                        Some(&text.into()),
+                        "{argument}"
+                    );
                 }
                 for flag in [format!("-{name}"), format!("--{name}")] {
-                    let given = match option.kind.form() {
-                        Form::Switch => flags(command, &[&flag]),
+                    let given = match option.kind.syntax() {
+                        Syntax::Switch => flags(command, &[&flag]),
                         _ => {
                             assert_eq!(read(command, &[&flag]), Err(format!("flag -{name} needs a value")));
                             flags(command, &[&flag, text])
                         }
                     };
-                    assert_eq!(given.text(name), Some(&text.into()), "{flag}");
+                    assert_eq!(given.last_value(name), Some(&text.into()), "{flag}");
                     assert!(given.rest.is_empty());
                 }
             }
@@ -262,40 +316,40 @@ mod tests {
         {
             for arguments in [vec!["-tag".to_string(), value.into()], vec![format!("--tag={value}")]] {
                 let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-                assert_eq!(flags(&MEMBERS, &arguments).texts(&["tag"]), [value], "{arguments:?}");
+                assert_eq!(flags(&MEMBERS, &arguments).all_values(&["tag"]), [value], "{arguments:?}");
             }
         }
-        assert_eq!(flags(&MEMBERS, &["-name", "--"]).text("name"), Some(&"--".into()));
-        assert_eq!(flags(&MEMBERS, &["-name=--name=y"]).text("name"), Some(&"--name=y".into()));
+        assert_eq!(flags(&MEMBERS, &["-name", "--"]).last_value("name"), Some(&"--".into()));
+        assert_eq!(flags(&MEMBERS, &["-name=--name=y"]).last_value("name"), Some(&"--name=y".into()));
     }
 
     #[test]
     fn last_value_counts_unless_the_flag_is_repeatable() {
         let given =
             flags(&AGENT, &["-node=a", "-join=x", "-node", "b", "-join", "y", "-replay", "-replay=f"]);
-        assert_eq!(given.text("node"), Some(&"b".into()));
-        assert_eq!(given.texts(&["join"]), ["x", "y"]);
-        assert!(given.text("replay").is_some() && !given.switch("replay"));
-        assert_eq!(flags(&AGENT, &["-node=a", "-node="]).text("node"), Some(&Text::default()));
+        assert_eq!(given.last_value("node"), Some(&"b".into()));
+        assert_eq!(given.all_values(&["join"]), ["x", "y"]);
+        assert!(given.last_value("replay").is_some() && !given.is_set_to_true("replay"));
+        assert_eq!(flags(&AGENT, &["-node=a", "-node="]).last_value("node"), Some(&Text::default()));
     }
 
     #[test]
     fn values_of_several_flags_keep_their_order() {
         let given = flags(&AGENT, &["-config-dir=d", "-config-file=b", "-node=n", "-config-dir", "c"]);
-        assert_eq!(given.texts(&["config-file", "config-dir"]), ["d", "b", "c"]);
-        assert_eq!(given.texts(&["config-file"]), ["b"]);
-        assert!(Flags::default().texts(&["config-file"]).is_empty());
+        assert_eq!(given.all_values(&["config-file", "config-dir"]), ["d", "b", "c"]);
+        assert_eq!(given.all_values(&["config-file"]), ["b"]);
+        assert!(Flags::default().all_values(&["config-file"]).is_empty());
     }
 
     #[test]
     fn switches_do_not_consume_the_next_argument() {
         let given = flags(&JOIN, &["-replay", "false"]);
-        assert!(given.switch("replay"));
+        assert!(given.is_set_to_true("replay"));
         assert_eq!(given.rest, ["false"]);
         for (text, on) in
             [("1", true), ("T", true), ("True", true), ("0", false), ("FALSE", false), ("f", false)]
         {
-            assert_eq!(flags(&JOIN, &[&format!("-replay={text}")]).switch("replay"), on, "{text}");
+            assert_eq!(flags(&JOIN, &[&format!("-replay={text}")]).is_set_to_true("replay"), on, "{text}");
         }
     }
 
@@ -420,7 +474,7 @@ mod tests {
             ),
         ) {
             for command in COMMANDS {
-                let _ = parse(command, arguments.iter().cloned().map(OsString::from_vec).collect());
+                let _ = parse_arguments(command, arguments.iter().cloned().map(OsString::from_vec).collect());
             }
         }
 
@@ -429,8 +483,8 @@ mod tests {
             values in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..12), 0..5),
         ) {
             let arguments = values.iter().flat_map(|v| ["-tag".into(), OsString::from_vec(v.clone())]).collect();
-            let Ok(Parsed::Run(given)) = parse(&AGENT, arguments) else { panic!("refused") };
-            prop_assert_eq!(given.texts(&["tag"]), values.into_iter().map(Text::from).collect::<Vec<_>>());
+            let Ok(Parsed::Run(given)) = parse_arguments(&AGENT, arguments) else { panic!("refused") };
+            prop_assert_eq!(given.all_values(&["tag"]), values.into_iter().map(Text::from).collect::<Vec<_>>());
         }
     }
 }

@@ -1,79 +1,12 @@
 //! Parses the configuration of event handlers: `[filter,…=]script`, as in HashiCorp's Serf.
 //!
-//! `messaging/filter.rs` applies the filters, and `agent/handlers.rs` runs the scripts.
+//! `messaging/event_filter.rs` applies the filters, and `node/scripts.rs` decides when the scripts run.
 
-use crate::messaging::filter::{EventFilter, MAX_EVENT_FILTERS};
-use crate::model::{Text, lossy};
-use crate::node::leader::{ElectionConfig, ElectionScript};
-use std::time::Duration;
-
-pub(crate) const SHELL: &str = "/bin/sh";
-
-/// A script that handles events, runs as a check, or belongs to an election.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct EventScript {
-    /// Filters for the events that the script handles. Empty for a check.
-    pub(crate) filters: Vec<EventFilter>,
-    /// Command that is passed to `/bin/sh -c`.
-    pub(crate) script: Text,
-    /// Schedule of a check or of the script of an election, or `None` for an event handler.
-    pub(crate) check: Option<Check>,
-}
-
-/// Schedule of a check, and the thresholds at which its tag changes.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Check {
-    /// Key of the tag with the result.
-    pub(crate) name: Text,
-    pub(crate) interval: Duration,
-    /// Maximum run time of the script.
-    pub(crate) timeout: Duration,
-    /// Number of bad results in a row after which the tag changes.
-    pub(crate) failures: u32,
-    /// Number of good results in a row after which the tag becomes `passing`.
-    pub(crate) successes: u32,
-    /// Script of the election `name`, if this is no check.
-    pub(crate) election: Option<ElectionScript>,
-}
-
-/// Result of a check. The exit statuses are the same as for Nagios plugins and Consul checks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum CheckState {
-    Passing,
-    Warning,
-    Critical,
-}
-
-impl CheckState {
-    pub(crate) const fn as_str(self) -> &'static str {
-        match self {
-            CheckState::Passing => "passing",
-            CheckState::Warning => "warning",
-            CheckState::Critical => "critical",
-        }
-    }
-
-    /// Longest value of the tag, for checking the size of the tags.
-    pub(crate) const LONGEST: &'static str = CheckState::Critical.as_str();
-}
+use crate::messaging::event_filter::{EventFilter, MAX_EVENT_FILTERS};
+use crate::model::{Text, decode_utf8_lossy};
+pub(super) use crate::node::scripts::EventScript;
 
 impl EventScript {
-    /// Returns a script of an election. `start` is repeated at the interval, and `stop` runs once.
-    pub(crate) fn for_election(config: &ElectionConfig, script: ElectionScript) -> EventScript {
-        let (text, interval) = match script {
-            ElectionScript::Start => (&config.start, config.interval),
-            ElectionScript::Stop => (&config.stop, Duration::from_secs(24 * 3600)),
-        };
-        let (name, timeout, election) = (config.name.clone(), config.timeout, Some(script));
-        let check = Check { name, interval, timeout, failures: 1, successes: 1, election };
-        EventScript { filters: Vec::new(), script: text.clone(), check: Some(check) }
-    }
-
-    /// Returns the script of an election that this is, if it is one.
-    pub(crate) fn election(&self) -> Option<ElectionScript> {
-        self.check.as_ref()?.election
-    }
-
     /// Parses `script`, `event=script` or `event,event=script`. The text before the first `=` is the filter; an empty
     /// filter matches all events. As in HashiCorp's Serf, the script may be empty. Error messages begin with the same
     /// text as in HashiCorp's Serf.
@@ -85,7 +18,7 @@ impl EventScript {
             _ => (&[][..], Text::from(text)),
         };
         if filter.is_empty() {
-            return Ok(EventScript { filters: vec![EventFilter::All], script, check: None });
+            return Ok(EventScript { filters: vec![EventFilter::All], script });
         }
         let items = || filter.split(|byte| *byte == b',');
         let count = items().count();
@@ -96,7 +29,7 @@ impl EventScript {
         }
         let parse_item = |item: &[u8]| {
             EventFilter::parse_item(item).ok_or_else(|| {
-                let (event, known) = (lossy(item), EventFilter::valid_filters());
+                let (event, known) = (decode_utf8_lossy(item), EventFilter::describe_valid_filters());
                 format!(
                     "Invalid event script: Event '{event}' invoking '{script}': '{event}' is no event (expected \
                      {known}; before a script that contains '=' write '*=')"
@@ -104,10 +37,10 @@ impl EventScript {
             })
         };
         let filters = items().map(parse_item).collect::<Result<_, _>>()?;
-        Ok(EventScript { filters, script, check: None })
+        Ok(EventScript { filters, script })
     }
 
-    /// Returns the filters as `serf info` shows them: `event:name`, with an empty name if the filter matches all names.
+    /// Returns the filters in the format of `serf info`: `event:name`, or `event:` if the filter matches all names.
     pub(crate) fn filter_names(&self) -> impl Iterator<Item = String> {
         let shown = |name: &Option<Text>| name.as_ref().map(Text::to_string).unwrap_or_default();
         self.filters.iter().map(move |filter| match filter {
@@ -122,7 +55,7 @@ impl EventScript {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::messaging::filter::any_matches;
+    use crate::messaging::event_filter::any_matches;
     use crate::model::{Event, LamportTime, MemberEventKind, MemberEvents, UserEvent};
     use EventFilter::{All, Member, Query, User};
     use MemberEventKind::{Join, Leave};
@@ -152,7 +85,7 @@ mod tests {
         ] {
             assert_eq!(
                 EventScript::parse(text),
-                Ok(EventScript { filters, script: script.into(), check: None }),
+                Ok(EventScript { filters, script: script.into() }),
                 "{text:?}"
             );
         }

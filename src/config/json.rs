@@ -3,11 +3,11 @@
 //! `serde_json` checks the syntax. Values are first kept as slices of the text ([`RawValue`]), because the start of a
 //! slice gives the line of the value. Nested objects are parsed only as deeply as the option table defines settings.
 
-use super::nearest::nearest_setting;
-use super::options::{Form, OptionSpec, SettingKind, settings};
+use super::nearest::suggest_setting;
+use super::options::{OptionSpec, SettingKind, Syntax, settings};
 use super::raw::{RawConfig, Value, ValueSource};
-use super::text_file::{FileProblem, comment_error, line_without_utf8, syntax_problem};
-use crate::model::{Text, lossy};
+use super::text_file::{FileProblem, comment_error, first_non_utf8_line, locate_syntax_error};
+use crate::model::{Text, decode_utf8_lossy};
 use serde::Deserialize;
 use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
@@ -17,23 +17,27 @@ use std::path::Path;
 
 /// Maximum number of characters of an invalid value in an error message.
 const MAX_SHOWN_CHARS: usize = 40;
-/// Description of an expected number in error messages.
+/// Description of the number type, for the "expected …" part of error messages.
 pub(super) const NUMBER: &str = "a whole number, without quotes";
-/// Description of an expected text in error messages.
+/// Description of the string type, for the "expected …" part of error messages.
 pub(super) const TEXT: &str = "text in quotes";
-/// Maximum whole number that a floating-point number such as `4.0` represents exactly.
+/// Limit up to which an `f64` represents every whole number exactly (2^53).
 const MAX_EXACT: f64 = 9_007_199_254_740_992.0;
 
-/// Adds the settings of a file to `raw`. Returns the key of a secret in the file, if there is one.
-pub fn read(path: &Path, bytes: &[u8], raw: &mut RawConfig) -> Result<Option<&'static str>, FileProblem> {
+/// Adds the settings of a file to `raw`. Returns the name of the first secret setting in the file, if there is one.
+pub fn read_settings(
+    path: &Path,
+    bytes: &[u8],
+    raw: &mut RawConfig,
+) -> Result<Option<&'static str>, FileProblem> {
     // Invalid UTF-8 is replaced by U+FFFD, as in HashiCorp's Serf.
-    let text = lossy(bytes);
+    let text = decode_utf8_lossy(bytes);
     let breaks = text.match_indices('\n').map(|(at, _)| at).collect();
     let mut reader = JsonReader { path, text: &text, breaks, raw, secret: None };
-    if let Some(line) = line_without_utf8(bytes) {
+    if let Some(line) = first_non_utf8_line(bytes) {
         reader.warn(line, "not UTF-8; each such byte is read as U+FFFD");
     }
-    reader.file()?;
+    reader.read_document()?;
     Ok(reader.secret)
 }
 
@@ -47,23 +51,23 @@ struct JsonReader<'a, 'r> {
 }
 
 impl<'a> JsonReader<'a, '_> {
-    fn file(&mut self) -> Result<(), FileProblem> {
+    fn read_document(&mut self) -> Result<(), FileProblem> {
         let start = self.text.trim_start();
         match start.chars().next() {
             Some('{') => {
-                let object = self.first_value(start)?;
+                let object = self.first_json_value(start)?;
                 self.read_object("", object)
             }
             // As in HashiCorp's Serf, `null` is an empty configuration.
             Some('n') if start.trim_end() == "null" => Ok(()),
-            Some('/' | '#') => Err(comment_error(self.line(start))),
-            _ => Err(FileProblem::on_line(self.line(start), "expected a JSON object: { ... }")),
+            Some('/' | '#') => Err(comment_error(self.line_number(start))),
+            _ => Err(FileProblem::on_line(self.line_number(start), "expected a JSON object: { ... }")),
         }
     }
 
-    /// Returns the first value of the file. HashiCorp's Serf ignores the text after it, so such text causes only a
-    /// warning.
-    fn first_value(&mut self, start: &'a str) -> Result<&'a str, FileProblem> {
+    /// Returns the first JSON value of the file. Text after the value causes only a warning, because HashiCorp's Serf
+    /// ignores such text.
+    fn first_json_value(&mut self, start: &'a str) -> Result<&'a str, FileProblem> {
         let mut values = serde_json::Deserializer::from_str(start).into_iter::<&RawValue>();
         if !matches!(values.next(), Some(Ok(_))) {
             return Ok(start);
@@ -72,20 +76,25 @@ impl<'a> JsonReader<'a, '_> {
         let rest = rest.trim_start();
         match rest.chars().next() {
             None => {}
-            Some('/' | '#') => return Err(comment_error(self.line(rest))),
-            Some(_) => self.warn(self.line(rest), "the text after the JSON object is ignored"),
+            Some('/' | '#') => return Err(comment_error(self.line_number(rest))),
+            Some(_) => self.warn(self.line_number(rest), "the text after the JSON object is ignored"),
         }
         Ok(first)
     }
 
-    /// Returns the members of an object. If a key occurs twice, the last value counts, as in HashiCorp's Serf.
-    fn members(&mut self, group: &str, text: &'a str) -> Result<Vec<(String, &'a RawValue)>, FileProblem> {
+    /// Returns the keys and values of a JSON object. If a key occurs twice, the last value counts, as in HashiCorp's
+    /// Serf.
+    fn object_entries(
+        &mut self,
+        group: &str,
+        text: &'a str,
+    ) -> Result<Vec<(String, &'a RawValue)>, FileProblem> {
         let mut members = Vec::new();
         let mut later: BTreeMap<String, usize> = BTreeMap::new();
-        for (key, value) in self.parse::<Entries<'a>>(text)?.0.into_iter().rev() {
-            let line = self.line(value.get());
+        for (key, value) in self.parse_slice::<Entries<'a>>(text)?.0.into_iter().rev() {
+            let line = self.line_number(value.get());
             if let Some(again) = later.get(&key) {
-                let shown = shorten(&qualified_key(group, &key));
+                let shown = shorten_for_message(&qualified_key(group, &key));
                 self.warn(
                     line,
                     &format!("key '{shown}' is set again on line {again}; the last value is used"),
@@ -103,13 +112,13 @@ impl<'a> JsonReader<'a, '_> {
         self.raw.warnings.push(format!("Warning: '{}', line {line}: {what}", self.path.display()));
     }
 
-    /// Adds the settings of an object. `group` is the key of the object, or empty for the whole file.
+    /// Adds the settings of a JSON object. `group` is the object's key, or empty for the top-level object.
     fn read_object(&mut self, group: &str, text: &'a str) -> Result<(), FileProblem> {
         let mut seen: BTreeMap<String, usize> = BTreeMap::new();
-        for (key, value) in self.members(group, text)? {
-            let (line, full) = (self.line(value.get()), qualified_key(group, &key));
+        for (key, value) in self.object_entries(group, text)? {
+            let (line, full) = (self.line_number(value.get()), qualified_key(group, &key));
             if let Some(first) = seen.insert(full.to_ascii_lowercase(), line) {
-                let what = format!("key '{}' is already set on line {first}", shorten(&full));
+                let what = format!("key '{}' is already set on line {first}", shorten_for_message(&full));
                 return Err(FileProblem::on_line(line, what));
             }
             // In the option table, the key `mdns.interface` stands for the key `interface` in the object `mdns`. Keys
@@ -123,7 +132,7 @@ impl<'a> JsonReader<'a, '_> {
             match (option, inner) {
                 // As in HashiCorp's Serf, `null` means that the key is not set.
                 (Some(_), _) | (_, Some(_)) if value.get() == "null" => {}
-                (Some((option, key)), _) => self.setting(option, key, value)?,
+                (Some((option, key)), _) => self.read_setting(option, key, value)?,
                 (None, Some(inner)) if value.get().starts_with('{') => {
                     self.read_object(inner, value.get())?
                 }
@@ -132,9 +141,9 @@ impl<'a> JsonReader<'a, '_> {
                     return Err(self.type_error(inner.to_string(), value, false, expected));
                 }
                 (None, None) => {
-                    let nearest = nearest_setting(&full).filter(|_| !is_dotted);
+                    let nearest = suggest_setting(&full).filter(|_| !is_dotted);
                     let meant = nearest.map(|key| format!(" (did you mean '{key}'?)")).unwrap_or_default();
-                    let what = format!("unknown key '{}'{meant}", shorten(&full));
+                    let what = format!("unknown key '{}'{meant}", shorten_for_message(&full));
                     return Err(FileProblem::on_line(line, what));
                 }
             }
@@ -142,56 +151,57 @@ impl<'a> JsonReader<'a, '_> {
         Ok(())
     }
 
-    fn setting(
+    fn read_setting(
         &mut self,
         option: &'static OptionSpec,
         key: &'static str,
         value: &'a RawValue,
     ) -> Result<(), FileProblem> {
         let json = value.get();
-        let (read, expected) = match (option.kind.form(), option.repeatable) {
-            (Form::Switch, _) => {
+        let (read, expected) = match (option.kind.syntax(), option.repeatable) {
+            (Syntax::Switch, _) => {
                 let switch = Some(json.to_string()).filter(|json| ["true", "false"].contains(&json.as_str()));
                 (switch, "true or false, without quotes")
             }
-            (Form::Number, _) => (number(json).map(|number| number.to_string()), NUMBER),
-            (Form::Duration, _) => {
+            (Syntax::Number, _) => (parse_whole_number(json).map(|number| number.to_string()), NUMBER),
+            (Syntax::Duration, _) => {
                 let is_valid = |text: &String| text.is_empty() || option.parse_duration(text).is_ok();
                 let read = self.parse_text(value)?.filter(is_valid);
                 (read, "a duration in quotes, such as \"300ms\", \"30s\" or \"1h15m\"")
             }
-            (Form::Text, false) => {
+            (Syntax::Text, false) => {
                 let text = self.parse_text(value)?;
                 let is_secret = option.secret && text.as_ref().is_some_and(|text| !text.is_empty());
                 self.secret = self.secret.or(is_secret.then_some(key));
                 (text, TEXT)
             }
-            (Form::Text, true) if json.starts_with('[') => {
-                for (i, item) in self.parse::<Vec<&'a RawValue>>(json)?.into_iter().enumerate() {
+            (Syntax::Text, true) if json.starts_with('[') => {
+                for (i, item) in self.parse_slice::<Vec<&'a RawValue>>(json)?.into_iter().enumerate() {
                     let text = self.parse_text(item)?;
                     let text =
                         text.ok_or_else(|| self.type_error(format!("{key}[{i}]"), item, false, TEXT))?;
-                    self.push(option, item, None, text);
+                    self.push_value(option, item, None, text);
                 }
                 return Ok(());
             }
-            (Form::Text, true) => (None, "a list of texts, such as [\"one\", \"two\"]"),
-            (Form::Pair, _) if json.starts_with('{') => {
-                for (name, item) in self.members(key, json)? {
+            (Syntax::Text, true) => (None, "a list of texts, such as [\"one\", \"two\"]"),
+            (Syntax::Pair, _) if json.starts_with('{') => {
+                for (name, item) in self.object_entries(key, json)? {
                     let (text, expected) = match option.kind.object_example() {
+                        Some(_) if item.get() == "null" => continue,
                         Some(example) => {
                             let object = Some(item.get()).filter(|object| object.starts_with('{'));
                             (object.map(str::to_string), format!("an object, such as {example}"))
                         }
                         None => (self.parse_text(item)?, TEXT.to_string()),
                     };
-                    let place = || shorten(&format!("{key}.{name}"));
+                    let place = || shorten_for_message(&format!("{key}.{name}"));
                     let text = text.ok_or_else(|| self.type_error(place(), item, false, &expected))?;
-                    self.push(option, item, Some(name.into()), text);
+                    self.push_value(option, item, Some(name.into()), text);
                 }
                 return Ok(());
             }
-            (Form::Pair, _) => match option.kind {
+            (Syntax::Pair, _) => match option.kind {
                 SettingKind::Check => (None, "an object, such as {\"web\": {\"script\": \"true\"}}"),
                 SettingKind::Election => {
                     (None, "an object, such as {\"vip\": {\"start\": \"…\", \"stop\": \"…\"}}")
@@ -200,15 +210,18 @@ impl<'a> JsonReader<'a, '_> {
             },
         };
         let read = read.ok_or_else(|| self.type_error(key.to_string(), value, option.secret, expected))?;
-        self.push(option, value, None, read);
+        self.push_value(option, value, None, read);
         Ok(())
     }
 
-    /// Returns the error for a value of the wrong type.
     fn type_error(&self, key: String, value: &RawValue, is_secret: bool, expected: &str) -> FileProblem {
-        let found = if is_secret { "a value that is not shown".to_string() } else { shorten(value.get()) };
+        let found = if is_secret {
+            "a value that is not shown".to_string()
+        } else {
+            shorten_for_message(value.get())
+        };
         let what = format!("{found} (expected {expected})");
-        FileProblem { key: Some(key), ..FileProblem::on_line(self.line(value.get()), what) }
+        FileProblem { key: Some(key), ..FileProblem::on_line(self.line_number(value.get()), what) }
     }
 
     /// Parses a string. As in HashiCorp's Serf, `null` is an empty string. Returns `None` if the value has another
@@ -216,32 +229,38 @@ impl<'a> JsonReader<'a, '_> {
     fn parse_text(&self, value: &'a RawValue) -> Result<Option<String>, FileProblem> {
         match value.get() {
             "null" => Ok(Some(String::new())),
-            text if text.starts_with('"') => self.parse(text).map(Some),
+            text if text.starts_with('"') => self.parse_slice(text).map(Some),
             _ => Ok(None),
         }
     }
 
-    fn push(&mut self, option: &'static OptionSpec, written: &RawValue, name: Option<Text>, text: String) {
-        let (path, line) = (self.path.display(), self.line(written.get()));
+    fn push_value(
+        &mut self,
+        option: &'static OptionSpec,
+        written: &RawValue,
+        name: Option<Text>,
+        text: String,
+    ) {
+        let (path, line) = (self.path.display(), self.line_number(written.get()));
         let source = ValueSource::File(format!("'{path}', line {line}, key '{}'", option.key()));
-        self.raw.push(option, Value { name, text: text.into(), source });
+        self.raw.push_value(option, Value { name, text: text.into(), source });
     }
 
     /// Parses a slice of the file. Errors contain the position in the file.
-    fn parse<T: Deserialize<'a>>(&self, slice: &'a str) -> Result<T, FileProblem> {
+    fn parse_slice<T: Deserialize<'a>>(&self, slice: &'a str) -> Result<T, FileProblem> {
         serde_json::from_str(slice).map_err(|e| {
-            let before = self.text.get(..self.offset(slice)).unwrap_or_default();
+            let before = self.text.get(..self.byte_offset(slice)).unwrap_or_default();
             let indent = before.len() - before.rfind('\n').map_or(0, |at| at + 1);
-            syntax_problem(&e, slice.as_bytes(), self.line(slice), indent)
+            locate_syntax_error(&e, slice.as_bytes(), self.line_number(slice), indent)
         })
     }
 
     /// Returns the number of the line on which a slice of the file begins.
-    fn line(&self, slice: &str) -> usize {
-        1 + self.breaks.partition_point(|at| *at < self.offset(slice))
+    fn line_number(&self, slice: &str) -> usize {
+        1 + self.breaks.partition_point(|at| *at < self.byte_offset(slice))
     }
 
-    fn offset(&self, slice: &str) -> usize {
+    fn byte_offset(&self, slice: &str) -> usize {
         slice.as_ptr().addr().saturating_sub(self.text.as_ptr().addr())
     }
 }
@@ -251,7 +270,7 @@ fn qualified_key(group: &str, key: &str) -> String {
 }
 
 /// Parses a whole number. Accepts the form `4.0`, which some programs write.
-pub(super) fn number(text: &str) -> Option<i64> {
+pub(super) fn parse_whole_number(text: &str) -> Option<i64> {
     let whole = |text: &str| {
         let number: f64 = text.parse().ok()?;
         (number.fract() == 0.0 && number.abs() <= MAX_EXACT).then_some(number as i64)
@@ -259,8 +278,8 @@ pub(super) fn number(text: &str) -> Option<i64> {
     text.parse().ok().or_else(|| whole(text))
 }
 
-/// Shortens a text from the file to one line for an error message.
-pub(super) fn shorten(text: &str) -> String {
+/// Shortens text from the configuration file so that it fits on one line of an error message.
+pub(super) fn shorten_for_message(text: &str) -> String {
     let mut shown: String = text.chars().take(MAX_SHOWN_CHARS).collect();
     if shown.len() < text.len() {
         shown.push('…');
@@ -268,7 +287,7 @@ pub(super) fn shorten(text: &str) -> String {
     shown.chars().map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 
-/// Members of an object in their original order, including duplicate keys.
+/// Entries of a JSON object in their original order, including duplicate keys.
 struct Entries<'a>(Vec<(String, &'a RawValue)>);
 
 impl<'de: 'a, 'a> Deserialize<'de> for Entries<'a> {

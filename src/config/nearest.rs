@@ -3,39 +3,40 @@
 use super::options::{AGENT, CommandSpec, OptionSpec, settings};
 use strsim::osa_distance;
 
-/// Returns the setting that is most similar to an unknown key, if any is similar.
-pub(super) fn nearest_setting(key: &str) -> Option<&'static str> {
+/// Returns the setting whose key is closest to an unknown key, or `None` if no key is similar.
+pub(super) fn suggest_setting(key: &str) -> Option<&'static str> {
     let key = key.to_ascii_lowercase().replace('-', "_");
     let flat = key.replace('.', "_");
     let keys = || settings().filter_map(|option| option.key);
     // The user may have written the name of a flag, which can differ from the key: the flag of `snapshot_path` is
     // `-snapshot`.
-    let flag = settings().find(|option| option.flag().is_some_and(|flag| flag.replace('-', "_") == flat));
+    let flag =
+        settings().find(|option| option.flag_name().is_some_and(|flag| flag.replace('-', "_") == flat));
     // The user may have omitted the object that contains a key, and written `disable_ipv4` instead of
     // `mdns.disable_ipv4`.
     let part = || keys().find(|k| k.split('.').any(|part| part == key));
     let inside = || keys().find(|k| key.len() > 4 && (k.contains(&key) || key.contains(k)));
-    let similar = || nearest_among(&key, keys());
+    let similar = || most_similar_word(&key, keys());
     flag.and_then(|option| option.key).or_else(similar).or_else(part).or_else(inside)
 }
 
-/// Returns the flag, or the key of a setting without a flag, that is most similar to an unknown flag.
-pub(super) fn nearest_flag(command: &CommandSpec, name: &str) -> Option<String> {
+/// Suggests a replacement for an unknown flag: a similar flag, or a setting that exists only in configuration files.
+pub(super) fn suggest_flag(command: &CommandSpec, name: &str) -> Option<String> {
     let name = name.to_ascii_lowercase().replace('_', "-");
     // The user may have written the key of a setting instead of its flag. Some settings have no flag.
     let is_key = |option: &&OptionSpec| option.key().replace(['_', '.'], "-") == name;
     let setting = settings().filter(|_| command.name == AGENT.name).find(is_key);
-    if let Some(option) = setting.filter(|option| option.flag().is_none()) {
+    if let Some(option) = setting.filter(|option| option.flag_name().is_none()) {
         return Some(format!("'{}' in a configuration file", option.key()));
     }
-    let similar = || nearest_among(&name, command.options.iter().map(OptionSpec::name));
-    setting.and_then(OptionSpec::flag).or_else(similar).map(|flag| format!("-{flag}"))
+    let similar = || most_similar_word(&name, command.options.iter().map(OptionSpec::name));
+    setting.and_then(OptionSpec::flag_name).or_else(similar).map(|flag| format!("-{flag}"))
 }
 
-/// Returns the most similar known word, if any is similar. Only words with the same first letter count, because the
-/// first letter is rarely wrong. Two swapped letters count as one mistake, because this is the most frequent typing error.
-pub(crate) fn nearest_among<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
-    // No known word is this long.
+/// Returns the known word that is closest to `word`, or `None` if none is similar. The first letter must match, because
+/// it is rarely mistyped. Swapping two letters is a common typo, so it counts as a single edit.
+pub(crate) fn most_similar_word<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+    // No known word is this long, so the edit distance need not be calculated.
     if word.len() > 64 {
         return None;
     }
@@ -66,9 +67,9 @@ mod tests {
             ("", None),
             ("x", None),
         ] {
-            assert_eq!(nearest_setting(key), meant, "{key}");
+            assert_eq!(suggest_setting(key), meant, "{key}");
         }
-        assert_eq!(nearest_setting(&"bind".repeat(1000)), Some("bind"));
+        assert_eq!(suggest_setting(&"bind".repeat(1000)), Some("bind"));
     }
 
     #[test]
@@ -76,9 +77,9 @@ mod tests {
         for (word, meant) in
             [("limts", Some("limits")), ("tag", Some("tags")), ("snapshots", None), ("", None)]
         {
-            assert_eq!(nearest_among(word, ["limits", "tags"].into_iter()), meant, "{word}");
+            assert_eq!(most_similar_word(word, ["limits", "tags"].into_iter()), meant, "{word}");
         }
-        assert_eq!(nearest_among("tuor", ["top", "tour"].into_iter()), Some("tour"));
-        assert_eq!(nearest_among("x", [].into_iter()), None);
+        assert_eq!(most_similar_word("tuor", ["top", "tour"].into_iter()), Some("tour"));
+        assert_eq!(most_similar_word("x", [].into_iter()), None);
     }
 }

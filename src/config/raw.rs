@@ -5,18 +5,20 @@
 //! count.
 
 use super::flags::Flags;
-use super::options::{AGENT, DefaultValue, Form, OptionSpec, row};
+use super::options::{AGENT, DefaultValue, OptionSpec, Syntax, setting_spec};
 use crate::model::Text;
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Values of all settings by key, in the order of their precedence.
+/// Values of all settings, by key. Later values of a setting take precedence over earlier ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RawConfig {
-    /// Whether a running agent reloads its configuration.
+    /// Whether the configuration is being loaded for a reload rather than at startup.
     pub(super) is_reload: bool,
+    /// Value of the environment variable for the encryption key.
+    pub(super) key_variable: Option<Text>,
     settings: BTreeMap<&'static str, Vec<Value>>,
-    /// Sources of values that count as not set, such as an empty text.
+    /// Settings that were given an empty or zero value, which counts as not set, with the source of each value.
     pub(super) empty_values: BTreeMap<&'static str, ValueSource>,
     /// Warnings about the configuration, one line each.
     pub(super) warnings: Vec<String>,
@@ -24,67 +26,66 @@ pub struct RawConfig {
 
 impl RawConfig {
     /// Adds a value of a setting. As in HashiCorp's Serf, an empty text counts as not set. Zero also counts as not set,
-    /// unless `zero_counts` is true for the setting. Items of a list are always added.
-    pub(super) fn push(&mut self, row: &OptionSpec, value: Value) {
-        let is_zero = || match row.kind.form() {
-            Form::Number => value.text == "0",
-            Form::Duration => row.parse_duration(&value.text.to_lossy()).is_ok_and(|time| time.is_zero()),
-            Form::Switch | Form::Text | Form::Pair => false,
+    /// unless `allows_zero` is true for the setting. Items of a list are always added.
+    pub(super) fn push_value(&mut self, row: &OptionSpec, value: Value) {
+        let is_zero = || match row.kind.syntax() {
+            Syntax::Number => value.text == "0",
+            Syntax::Duration => row.parse_duration(&value.text.to_lossy()).is_ok_and(|time| time.is_zero()),
+            Syntax::Switch | Syntax::Text | Syntax::Pair => false,
         };
-        if !row.repeatable && (value.text.is_empty() || !row.zero_counts && is_zero()) {
+        if !row.repeatable && (value.text.is_empty() || !row.allows_zero && is_zero()) {
             self.empty_values.insert(row.key(), value.source);
         } else {
             self.settings.entry(row.key()).or_default().push(value);
         }
     }
 
-    /// Adds the values of all flags.
     pub(super) fn push_flags(&mut self, flags: &Flags) {
         for option in AGENT.options.iter().filter(|option| option.key.is_some()) {
-            let given = flags.texts(&[option.name()]);
+            let given = flags.all_values(&[option.name()]);
             let counting = if option.repeatable { 0 } else { given.len().saturating_sub(1) };
             for text in given.into_iter().skip(counting) {
-                self.push(option, Value { name: None, text, source: ValueSource::Flag(option.name()) });
+                self.push_value(option, Value { name: None, text, source: ValueSource::Flag(option.name()) });
             }
         }
-        // As in HashiCorp's Serf, this flag overrides the configuration files even if it is absent.
-        let (flag, row) = ("disable-compression", const { row("enable_compression") });
-        let text = if flags.switch(flag) { "false" } else { "true" };
-        self.push(row, Value { name: None, text: text.into(), source: ValueSource::Flag(flag) });
+        // As in HashiCorp's Serf, `-disable-compression` alone decides whether compression is on. Even without the
+        // flag, `enable_compression` in a configuration file is overridden.
+        let (flag, row) = ("disable-compression", const { setting_spec("enable_compression") });
+        let text = if flags.is_set_to_true(flag) { "false" } else { "true" };
+        self.push_value(row, Value { name: None, text: text.into(), source: ValueSource::Flag(flag) });
     }
 
-    /// Returns all values of a key.
-    pub(super) fn all(&self, key: &str) -> &[Value] {
+    pub(super) fn all_values(&self, key: &str) -> &[Value] {
         self.settings.get(key).map(Vec::as_slice).unwrap_or_default()
     }
 
     /// Returns the source of the last value, which takes precedence over the others.
-    pub(super) fn source(&self, key: &str) -> ValueSource {
-        self.all(key).last().map_or(ValueSource::Default, |value| value.source.clone())
+    pub(super) fn value_source(&self, key: &str) -> ValueSource {
+        self.all_values(key).last().map_or(ValueSource::Default, |value| value.source.clone())
     }
 
     /// Returns the text of the last value, or the default. A switch is off by default.
-    pub(super) fn text(&self, row: &OptionSpec) -> Option<Text> {
+    pub(super) fn text_or_default(&self, row: &OptionSpec) -> Option<Text> {
         let default = match row.default {
-            DefaultValue::None if row.kind.form() == Form::Switch => Some("false".into()),
+            DefaultValue::None if row.kind.syntax() == Syntax::Switch => Some("false".into()),
             DefaultValue::None | DefaultValue::Words(_) => None,
             _ => Some(row.default_text().into()),
         };
-        self.all(row.key()).last().map(|value| value.text.clone()).or(default)
+        self.all_values(row.key()).last().map(|value| value.text.clone()).or(default)
     }
 }
 
-/// Returns the error message for an invalid value.
 pub(super) fn invalid_value_message(row: &OptionSpec, value: &str, expected: &str) -> String {
     format!("Invalid {}: {value} (expected {expected})", row.key())
 }
 
-/// A value whose syntax has been checked. `reading` converts its text to the type of the setting.
+/// Value of a setting whose syntax has been checked. The `reading` module converts it to the setting's type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Value {
-    /// Name of a pair in a configuration file. A pair from a flag is split later.
+    /// Name of the entry, if the value comes from a JSON object such as `tags`. `None` for a `name=value` flag, which
+    /// is split later.
     pub(super) name: Option<Text>,
-    /// `true` or `false` for a switch, and a decimal number for a number.
+    /// Value as text. Booleans are normalized to `true` or `false`, and numbers to decimal notation.
     pub(super) text: Text,
     pub(super) source: ValueSource,
 }
@@ -94,25 +95,27 @@ pub(crate) struct Value {
 pub(crate) enum ValueSource {
     /// The default value.
     Default,
-    /// This flag on the command line.
+    /// The command-line flag with this name.
     Flag(&'static str),
-    /// This environment variable.
+    /// The setting with this key, as set by a program that embeds a member.
+    Program(&'static str),
+    /// The environment variable with this name.
     Environment(&'static str),
     /// A configuration file, described by its path, the line of the value and the full key.
     File(String),
 }
 
 impl ValueSource {
-    /// Returns the error message for a problem with the value.
-    pub(super) fn error(&self, problem: impl fmt::Display) -> String {
+    /// Formats an error message about a value. For a file or an environment variable, the message names the source.
+    pub(super) fn error_message(&self, problem: impl fmt::Display) -> String {
         match self {
             // Control characters are replaced, so that the message stays on one line.
             ValueSource::File(_) | ValueSource::Environment(_) => {
                 format!("Error in {self}: {}", problem.to_string().replace(char::is_control, " "))
             }
-            // The source is omitted for flags, because the problem already names the setting and the user has just
-            // typed the flag.
-            ValueSource::Flag(_) | ValueSource::Default => problem.to_string(),
+            // The source is omitted for flags: the message already names the setting, and the user has just typed the
+            // flag.
+            ValueSource::Flag(_) | ValueSource::Program(_) | ValueSource::Default => problem.to_string(),
         }
     }
 }
@@ -122,7 +125,7 @@ impl fmt::Display for ValueSource {
         match self {
             ValueSource::Default => f.write_str("default"),
             ValueSource::Flag(flag) => write!(f, "-{flag}"),
-            ValueSource::Environment(variable) => f.write_str(variable),
+            ValueSource::Environment(name) | ValueSource::Program(name) => f.write_str(name),
             ValueSource::File(place) => f.write_str(place),
         }
     }

@@ -1,12 +1,13 @@
 //! Converts the values of settings to the types of the configuration.
 //!
-//! Fields whose type implements [`Setting`] need only the row of the setting. `cross_checks` handles settings that
-//! depend on others.
+//! A field whose type implements [`Setting`] is converted using only the `OptionSpec` of its setting. The
+//! `cross_checks` module handles settings that depend on other settings.
 
-use super::addresses::listen_address;
+use super::addresses::parse_listen_address;
 use super::handlers::EventScript;
 use super::options::{Limits, OptionSpec, SettingKind, format_short_duration};
 use super::raw::{RawConfig, invalid_value_message};
+use crate::dns::Domain;
 use crate::membership::Profile;
 use crate::model::{HostPort, Label, Text, format_duration};
 use crate::telemetry::{Facility, Format, parse_level};
@@ -15,9 +16,9 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Type of a configuration field that can be read with the row of its setting alone.
+/// Type of a configuration field that can be parsed from its `OptionSpec` alone, without looking at other settings.
 pub(super) trait Setting: Sized {
-    /// Parses one value, and checks the limits of the row.
+    /// Parses one value, and checks the limits of the setting.
     fn parse(text: &Text, row: &'static OptionSpec) -> Result<Self, String>;
 
     /// Returns the value of a setting or its default.
@@ -32,8 +33,8 @@ impl<T: Setting> Setting for Option<T> {
     }
 
     fn read(raw: &mut RawConfig, row: &'static OptionSpec) -> Result<Self, String> {
-        let parsed = raw.text(row).map(|text| T::parse(&text, row)).transpose();
-        parsed.map_err(|problem| raw.source(row.key()).error(problem))
+        let parsed = raw.text_or_default(row).map(|text| T::parse(&text, row)).transpose();
+        parsed.map_err(|problem| raw.value_source(row.key()).error_message(problem))
     }
 }
 
@@ -43,9 +44,9 @@ impl<T: Setting> Setting for Vec<T> {
     }
 
     fn read(raw: &mut RawConfig, row: &'static OptionSpec) -> Result<Self, String> {
-        let values = raw.all(row.key()).iter();
+        let values = raw.all_values(row.key()).iter();
         values
-            .map(|value| T::parse(&value.text, row).map_err(|problem| value.source.error(problem)))
+            .map(|value| T::parse(&value.text, row).map_err(|problem| value.source.error_message(problem)))
             .collect()
     }
 }
@@ -62,7 +63,7 @@ impl Setting for Duration {
         }
     }
 
-    /// Raises a duration to the minimum, with a warning, if it is too short.
+    /// Reads the duration. If it is below the setting's minimum, returns the minimum and adds a warning.
     fn read(raw: &mut RawConfig, row: &'static OptionSpec) -> Result<Duration, String> {
         let duration = Option::read(raw, row)?.unwrap_or_default();
         match row.limits {
@@ -119,7 +120,7 @@ impl Setting for PathBuf {
 
 impl Setting for SocketAddr {
     fn parse(text: &Text, row: &'static OptionSpec) -> Result<SocketAddr, String> {
-        listen_address(row.key(), &text.to_lossy(), row.kind)
+        parse_listen_address(row.key(), &text.to_lossy(), row.kind)
     }
 }
 
@@ -129,6 +130,13 @@ impl Setting for Label {
         let text = text.to_lossy();
         Label::new(&text)
             .ok_or_else(|| invalid_value_message(row, &format!("{} bytes", text.len()), &expected))
+    }
+}
+
+impl Setting for Domain {
+    fn parse(text: &Text, row: &'static OptionSpec) -> Result<Domain, String> {
+        let domain = text.to_lossy().parse();
+        domain.map_err(|expected: String| invalid_value_message(row, &format!("'{text}'"), &expected))
     }
 }
 

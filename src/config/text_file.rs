@@ -1,5 +1,6 @@
 //! Reads and parses text files: configuration, keys, keyrings and tags. Limits their size, accepts the encodings of
 //! common editors, and adds the line number to errors.
+#![allow(clippy::disallowed_methods, reason = "reads the files")]
 
 use crate::model::{describe_lookalike, lookalike_hint};
 use crate::wire::seal::Key;
@@ -28,9 +29,9 @@ pub(crate) enum FileKind {
 }
 
 impl FileKind {
-    /// Returns the name of the file in error messages, the description of its expected content, and its maximum size in
-    /// bytes.
-    fn about(self) -> (&'static str, &'static str, usize) {
+    /// Returns three properties of this kind of file: its name in error messages, a description of the expected
+    /// content, and its maximum size in bytes.
+    fn name_content_and_limit(self) -> (&'static str, &'static str, usize) {
         match self {
             FileKind::Settings => ("", "a JSON object; {} sets nothing", 1024 * 1024),
             FileKind::Key => ("encryption key file ", "a key in base64, see 'serf keygen'", 4096),
@@ -75,7 +76,6 @@ impl fmt::Display for FileProblem {
     }
 }
 
-/// Content of a text file.
 pub(crate) struct TextFile {
     kind: FileKind,
     path: PathBuf,
@@ -85,18 +85,17 @@ pub(crate) struct TextFile {
 }
 
 impl TextFile {
-    /// Reads a file. With `is_reload`, rejects pipes and devices: they can block a running agent, and can be read only
-    /// once.
+    /// Reads a file. If `is_reload` is set, pipes and devices are rejected: they could block the running agent, and
+    /// their content can be read only once.
     pub(crate) fn read(path: &Path, kind: FileKind, is_reload: bool) -> Result<TextFile, String> {
-        let (name, content, max_size) = kind.about();
+        let (name, content, max_size) = kind.name_content_and_limit();
         let unreadable = |why: &str| format!("Error reading {name}'{}': {why}", path.display());
-        let failed = |e: io::Error| unreadable(&error_reason(&e));
+        let failed = |e: io::Error| unreadable(&io_error_text(&e));
         let metadata = fs::metadata(path).map_err(failed)?;
         if is_reload && !metadata.is_file() {
             return Err(unreadable("a pipe or a device is read only when the agent starts"));
         }
-        // The buffer has its full size from the beginning, because a growing buffer would leave copies of keys in
-        // memory.
+        // The buffer is allocated at its full size, because a growing buffer would leave copies of keys in memory.
         let room = usize::try_from(metadata.len()).unwrap_or(max_size).min(max_size);
         let mut text =
             Zeroizing::new(Vec::with_capacity(1 + if metadata.is_file() { room } else { max_size }));
@@ -114,19 +113,20 @@ impl TextFile {
         let is_empty = text.trim_ascii().is_empty();
         let file = TextFile { kind, path: path.to_path_buf(), text, metadata };
         if is_utf16 {
-            return Err(file.error(FileProblem::on_line(0, "the file is saved as UTF-16; save it as UTF-8")));
+            return Err(
+                file.error_message(FileProblem::on_line(0, "the file is saved as UTF-16; save it as UTF-8"))
+            );
         }
         if is_empty {
-            return Err(
-                file.error(FileProblem::on_line(0, format!("the file is empty (expected {content})")))
-            );
+            return Err(file
+                .error_message(FileProblem::on_line(0, format!("the file is empty (expected {content})"))));
         }
         Ok(file)
     }
 
-    /// Returns the error message for a problem in the file.
-    pub(crate) fn error(&self, problem: FileProblem) -> String {
-        format!("Error in {}'{}'{problem}", self.kind.about().0, self.path.display())
+    /// Formats an error message with the kind of file, its path and the problem.
+    pub(crate) fn error_message(&self, problem: FileProblem) -> String {
+        format!("Error in {}'{}'{problem}", self.kind.name_content_and_limit().0, self.path.display())
     }
 
     /// Returns whether this is a regular file, which can be replaced by a new version.
@@ -134,13 +134,13 @@ impl TextFile {
         self.metadata.is_file()
     }
 
-    /// Returns the permissions of the group and of other users.
+    /// Returns the file's permission bits for its group and for other users.
     pub(crate) fn group_and_other_mode(&self) -> u32 {
         self.metadata.permissions().mode() & 0o077
     }
 
-    /// Returns a warning if all users of the host can read `secret` in the file.
-    pub(super) fn exposure_warning(&self, secret: &str) -> Option<String> {
+    /// Returns a warning if the file is world-readable. `secret` names the secret that the file contains.
+    pub(super) fn world_readable_warning(&self, secret: &str) -> Option<String> {
         (self.group_and_other_mode() & READABLE_BY_ALL != 0).then(|| {
             format!(
                 "Warning: everyone on this host can read {secret} in '{0}'; make the agent's user its owner, then run \
@@ -152,20 +152,24 @@ impl TextFile {
 }
 
 /// Returns the number of the first line with invalid UTF-8, starting from 1.
-pub(crate) fn line_without_utf8(text: &[u8]) -> Option<usize> {
+pub(crate) fn first_non_utf8_line(text: &[u8]) -> Option<usize> {
     let valid = std::str::from_utf8(text).err()?.valid_up_to();
     Some(1 + text[..valid].iter().filter(|byte| **byte == b'\n').count())
 }
 
-/// Parses the JSON of a whole file.
-pub(crate) fn parse<'a, T: Deserialize<'a>>(text: &'a [u8]) -> Result<T, FileProblem> {
-    serde_json::from_slice(text).map_err(|e| syntax_problem(&e, text, 1, 0))
+pub(crate) fn parse_json<'a, T: Deserialize<'a>>(text: &'a [u8]) -> Result<T, FileProblem> {
+    serde_json::from_slice(text).map_err(|e| locate_syntax_error(&e, text, 1, 0))
 }
 
-/// Converts a syntax error in a part of a file to an error with the position in the whole file. `line` is the first
-/// line of the part, and `indent` is the number of bytes before the part on this line.
-pub(super) fn syntax_problem(e: &serde_json::Error, text: &[u8], line: usize, indent: usize) -> FileProblem {
-    // The parser counts lines and columns from the start of the part.
+/// Converts an error from parsing a slice of a file into an error with a position in the whole file. The slice starts
+/// on line `line`, after `indent` bytes.
+pub(super) fn locate_syntax_error(
+    e: &serde_json::Error,
+    text: &[u8],
+    line: usize,
+    indent: usize,
+) -> FileProblem {
+    // The parser counts lines and columns from the start of the slice.
     let at = e.line().saturating_sub(1);
     let (line, column) = (line + at, if at == 0 { indent + e.column() } else { e.column() });
     let rest = text.split(|byte| *byte == b'\n').nth(at).unwrap_or_default();
@@ -200,14 +204,14 @@ pub(super) fn comment_error(line: usize) -> FileProblem {
     FileProblem::on_line(line, "JSON has no comments")
 }
 
-/// Parses an encryption key. The error does not contain the text, only hints about invisible or misleading characters
-/// in it.
+/// Parses an encryption key. To keep the key secret, the error message does not quote the input. It only points out
+/// invisible or misleading characters.
 pub(crate) fn parse_key(text: &str) -> Result<Key, String> {
     Key::from_base64(text).map_err(|e| format!("{e}{}", lookalike_hint(text)))
 }
 
 /// Returns the message of a system error without the error number.
-pub(super) fn error_reason(error: &io::Error) -> String {
+pub(super) fn io_error_text(error: &io::Error) -> String {
     let text = error.to_string();
     text.split(" (os error").next().unwrap_or_default().to_string()
 }

@@ -1,7 +1,6 @@
 //! Parses the part of Markdown that the manual uses: headings, paragraphs, lists without nesting, tables, and examples
 //! that are indented by four spaces.
 
-/// A block of a Markdown text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Block {
     /// A heading with its level, which is the number of `#`, and its text.
@@ -19,8 +18,8 @@ pub(super) enum Block {
 /// Indentation of examples.
 const INDENT: &str = "    ";
 
-/// Splits a text into blocks. Text that has no other form is a paragraph.
-pub(super) fn blocks(text: &str) -> Vec<Block> {
+/// Splits Markdown text into blocks. Anything that is not recognized as another kind of block becomes a paragraph.
+pub(super) fn parse_blocks(text: &str) -> Vec<Block> {
     let mut blocks = Vec::new();
     let mut after_blank = true;
     for line in text.lines() {
@@ -37,7 +36,7 @@ pub(super) fn blocks(text: &str) -> Vec<Block> {
             }
             Some(Block::Table(rows)) if line.starts_with('|') && !after_blank => {
                 if !is_table_separator(line) {
-                    rows.push(cells(line));
+                    rows.push(split_cells(line));
                 }
             }
             Some(Block::Paragraph(text) | Block::Item(_, text)) if !after_blank && is_continuation(line) => {
@@ -53,7 +52,7 @@ pub(super) fn blocks(text: &str) -> Vec<Block> {
 
 /// Returns whether a line continues the paragraph or item before it.
 fn is_continuation(line: &str) -> bool {
-    !line.starts_with(['#', '|']) && item(line).is_none()
+    !line.starts_with(['#', '|']) && parse_list_item(line).is_none()
 }
 
 /// Returns the block that begins with this line.
@@ -62,20 +61,20 @@ fn start_block(line: &str, after_blank: bool) -> Block {
         return Block::Example(vec![line[INDENT.len()..].to_string()]);
     }
     if line.starts_with('|') {
-        return Block::Table(vec![cells(line)]);
+        return Block::Table(vec![split_cells(line)]);
     }
     let text = line.trim_start_matches('#');
     if line.len() > text.len() && text.starts_with(' ') {
         return Block::Heading(line.len() - text.len(), text.trim().to_string());
     }
-    match item(line) {
+    match parse_list_item(line) {
         Some((mark, text)) => Block::Item(mark.to_string(), text.trim().to_string()),
         None => Block::Paragraph(line.trim().to_string()),
     }
 }
 
 /// Returns the marker and the text of a line that begins an item.
-fn item(line: &str) -> Option<(&str, &str)> {
+fn parse_list_item(line: &str) -> Option<(&str, &str)> {
     let (mark, text) = line.split_once(' ')?;
     let number =
         mark.strip_suffix('.').is_some_and(|n| !n.is_empty() && n.bytes().all(|b| b.is_ascii_digit()));
@@ -87,8 +86,8 @@ fn is_table_separator(row: &str) -> bool {
     row.contains('-') && row.chars().all(|c| matches!(c, '|' | '-' | ':' | ' '))
 }
 
-/// Splits a row into cells. `\|` is a bar within a cell.
-fn cells(row: &str) -> Vec<String> {
+/// Splits a table row into cells. `\|` stands for a literal `|` within a cell.
+fn split_cells(row: &str) -> Vec<String> {
     let mut cells = vec![String::new()];
     let mut chars = row.trim().trim_start_matches('|').chars().peekable();
     while let Some(c) = chars.next() {
@@ -99,7 +98,7 @@ fn cells(row: &str) -> Vec<String> {
             c => cells[last].push(c),
         }
     }
-    // No cell follows the last bar of a row.
+    // The `|` that ends a row does not start another cell.
     if cells.len() > 1 && cells.last().is_some_and(|cell| cell.trim().is_empty()) {
         cells.pop();
     }
@@ -135,17 +134,21 @@ mod tests {
                 vec![text("f"), text("")],
             ]),
         ];
-        assert_eq!(blocks(source), expected);
+        assert_eq!(parse_blocks(source), expected);
     }
 
     #[test]
     fn incomplete_markers_are_text() {
         for line in ["#1 of all", "**bold** text", "*one*", "1.5 s", "-flag", "    ", "1 2"] {
             let expected = if line.trim().is_empty() { vec![] } else { vec![Block::Paragraph(text(line))] };
-            assert_eq!(blocks(line), expected, "{line}");
+            assert_eq!(parse_blocks(line), expected, "{line}");
         }
-        assert_eq!(blocks("a\n    b"), [Block::Paragraph(text("a b"))], "an indented line of a paragraph");
-        assert_eq!(blocks("||"), [Block::Table(vec![vec![text("")]])]);
+        assert_eq!(
+            parse_blocks("a\n    b"),
+            [Block::Paragraph(text("a b"))],
+            "an indented line of a paragraph"
+        );
+        assert_eq!(parse_blocks("||"), [Block::Table(vec![vec![text("")]])]);
     }
 
     proptest! {
@@ -157,7 +160,7 @@ mod tests {
                 Block::Example(lines) => lines.concat(),
                 Block::Table(rows) => rows.concat().concat(),
             };
-            prop_assert_eq!(letters(&blocks(&source).into_iter().map(flat).collect::<String>()), letters(&source));
+            prop_assert_eq!(letters(&parse_blocks(&source).into_iter().map(flat).collect::<String>()), letters(&source));
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Formats Markdown as plain text with lines of at most 80 columns.
 
-use super::markdown::{Block, blocks};
+use super::markdown::{Block, parse_blocks};
 use super::table;
 use super::text::{WIDTH, strip_markup, wrap_text};
 
@@ -9,13 +9,13 @@ const EXAMPLE_INDENT: usize = 4;
 
 /// Formats a Markdown text as plain text, without a final line break.
 pub(super) fn render(markdown: &str) -> String {
-    let blocks = blocks(markdown);
+    let blocks = parse_blocks(markdown);
     let mut out: Vec<String> = Vec::new();
     for (i, block) in blocks.iter().enumerate() {
         if i > 0 && !is_same_list(&blocks[i - 1], block) {
             out.push(String::new());
         }
-        out.extend(lines(block));
+        out.extend(render_block(block));
     }
     out.join("\n")
 }
@@ -28,7 +28,7 @@ fn is_same_list(before: &Block, block: &Block) -> bool {
     }
 }
 
-fn lines(block: &Block) -> Vec<String> {
+fn render_block(block: &Block) -> Vec<String> {
     match block {
         Block::Heading(level, text) => {
             let text = wrap_text(&strip_markup(text, true), usize::MAX).concat();
@@ -49,7 +49,7 @@ fn lines(block: &Block) -> Vec<String> {
         Block::Example(lines) => {
             lines.iter().map(|l| format!("{:EXAMPLE_INDENT$}{l}", "").trim_end().to_string()).collect()
         }
-        Block::Table(rows) => table::lines(rows),
+        Block::Table(rows) => table::render_table(rows),
     }
 }
 

@@ -1,47 +1,51 @@
 //! Formats Markdown as roff with the macros of man(7).
 
-use super::markdown::{Block, blocks};
+use super::markdown::{Block, parse_blocks};
+use super::text::wrap_words;
 use super::text::{NO_BREAK_SPACE, strip_markup};
-use crate::config::usage::wrap;
 use std::fmt::Write;
 
-/// Maximum length of a line in bytes, without the escape sequence that may be added at its beginning.
+/// Maximum length of a line in bytes, not counting an escape sequence that may be prepended to it.
 const LINE: usize = 78;
 
 /// Formats the sections of a manual page. Each heading of the first level begins a section, which is named after the
 /// text before the colon.
-pub(crate) fn sections(markdown: &str) -> String {
+pub(crate) fn render_sections(markdown: &str) -> String {
     let mut out = String::new();
-    for block in blocks(markdown) {
+    for block in parse_blocks(markdown) {
         match block {
             Block::Heading(1, title) => {
                 let name = title.split(':').next().unwrap_or_default();
                 let _ = writeln!(out, ".SH {}", escape_roff(&name.to_uppercase()));
             }
-            Block::Heading(_, title) => drop(writeln!(out, ".SS {}", text(&title))),
-            Block::Paragraph(words) => drop(writeln!(out, "{}{}", paragraph(&out), wrap_text(&text(&words)))),
-            Block::Item(mark, words) if mark == "*" => {
-                let _ = writeln!(out, ".IP \\(bu 2\n{}", wrap_text(&text(&words)));
+            Block::Heading(_, title) => drop(writeln!(out, ".SS {}", render_inline(&title))),
+            Block::Paragraph(words) => {
+                let _ = writeln!(out, "{}{}", paragraph_macro(&out), wrap_text(&render_inline(&words)));
             }
-            Block::Item(mark, words) => drop(writeln!(out, ".IP {mark} 4\n{}", wrap_text(&text(&words)))),
+            Block::Item(mark, words) if mark == "*" => {
+                let _ = writeln!(out, ".IP \\(bu 2\n{}", wrap_text(&render_inline(&words)));
+            }
+            Block::Item(mark, words) => {
+                let _ = writeln!(out, ".IP {mark} 4\n{}", wrap_text(&render_inline(&words)));
+            }
             Block::Example(lines) => {
                 let lines: Vec<String> = lines.iter().map(|line| escape_roff(line)).collect();
-                let _ = writeln!(out, "{}.EX\n{}\n.EE", paragraph(&out), lines.join("\n"));
+                let _ = writeln!(out, "{}.EX\n{}\n.EE", paragraph_macro(&out), lines.join("\n"));
             }
-            Block::Table(rows) => table(&mut out, &rows),
+            Block::Table(rows) => write_table(&mut out, &rows),
         }
     }
     out
 }
 
-/// Returns the macro that begins a paragraph. It is empty after a heading, which begins a paragraph itself.
-fn paragraph(before: &str) -> &'static str {
+/// Returns the macro that begins a paragraph, or an empty string after a heading, where roff needs no such macro.
+fn paragraph_macro(before: &str) -> &'static str {
     let last = before.lines().next_back().unwrap_or_default();
     if last.starts_with(".SH ") || last.starts_with(".SS ") { "" } else { ".PP\n" }
 }
 
 /// Formats each row of a table as a list entry: the first cell, followed by the other cells with their headings.
-fn table(out: &mut String, rows: &[Vec<String>]) {
+fn write_table(out: &mut String, rows: &[Vec<String>]) {
     let Some((head, rows)) = rows.split_first() else { return };
     for row in rows {
         let Some((first, rest)) = row.split_first() else { continue };
@@ -51,22 +55,26 @@ fn table(out: &mut String, rows: &[Vec<String>]) {
         let mut lines = Vec::new();
         for (heading, cell) in head.iter().skip(1).zip(rest).filter(|(_, cell)| !cell.is_empty()) {
             let heading = strip_markup(heading, false);
-            let cell = text(cell);
-            let line = if only || heading.is_empty() { cell } else { format!("{}: {cell}", text(&heading)) };
+            let cell = render_inline(cell);
+            let line = if only || heading.is_empty() {
+                cell
+            } else {
+                format!("{}: {cell}", render_inline(&heading))
+            };
             lines.push(wrap_text(&line));
         }
         let _ = writeln!(out, "{}", if lines.is_empty() { "\\&".to_string() } else { lines.join("\n.br\n") });
     }
 }
 
-/// Converts Markdown within a line to roff.
-fn text(markdown: &str) -> String {
+/// Converts inline Markdown to roff.
+fn render_inline(markdown: &str) -> String {
     escape_roff(&strip_markup(markdown, true)).replace(NO_BREAK_SPACE, "\\~")
 }
 
 /// Wraps a text, and prevents roff from interpreting a line as a macro.
 fn wrap_text(text: &str) -> String {
-    wrap(text, LINE).join("\n").replace("\n.", "\n\\&.")
+    wrap_words(text, LINE).join("\n").replace("\n.", "\n\\&.")
 }
 
 /// Escapes all characters with a special meaning in roff.
@@ -124,6 +132,6 @@ beyond: no
 .B \"c\"
 \\&
 ";
-        assert_eq!(sections(markdown), expected);
+        assert_eq!(render_sections(markdown), expected);
     }
 }

@@ -1,33 +1,35 @@
 //! Finds the sections of the manual that contain given words, for `serf help WORD`.
 
 use super::Topic;
-use super::markdown::{Block, blocks};
+use super::markdown::{Block, parse_blocks};
 use super::text::plain_text;
 use std::cmp::Reverse;
 
-/// Weight of a word in a heading, compared with one in the text below it.
+/// Weight of a match in a heading. A match in the text of a section has the weight 1.
 const HEADING_WEIGHT: usize = 10;
 
-/// A section of a topic that contains all the words.
+/// A section of the manual that contains all search words.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Section {
     pub(crate) topic: &'static str,
     pub(crate) heading: String,
-    /// Number of occurrences of the rarest search word, then of all search words together. Occurrences in headings
-    /// count more.
+    /// Sort key: how often the rarest search word occurs, and how often all search words occur in total. Occurrences in
+    /// headings count more.
     score: (usize, usize),
 }
 
 /// Returns the sections that contain all the words, the most relevant first.
-pub(crate) fn search(topics: &[Topic], words: &[String]) -> Vec<Section> {
+pub(crate) fn search_sections(topics: &[Topic], words: &[String]) -> Vec<Section> {
     let stems: Vec<String> = words.iter().map(|word| stem(word)).collect();
     if stems.iter().any(String::is_empty) {
         return Vec::new();
     }
     let mut found: Vec<Section> = Vec::new();
-    for (mut section, text) in topics.iter().flat_map(sections) {
+    for (mut section, text) in topics.iter().flat_map(split_sections) {
         let heading = section.heading.to_lowercase();
-        let score = |stem: &String| HEADING_WEIGHT * occurrences(&heading, stem) + occurrences(&text, stem);
+        let score = |stem: &String| {
+            HEADING_WEIGHT * count_occurrences(&heading, stem) + count_occurrences(&text, stem)
+        };
         let scores: Vec<usize> = stems.iter().map(score).collect();
         let rarest = scores.iter().copied().min().unwrap_or(0);
         if rarest > 0 {
@@ -40,12 +42,12 @@ pub(crate) fn search(topics: &[Topic], words: &[String]) -> Vec<Section> {
 }
 
 /// Splits a topic into its sections, each with its text in lower case.
-fn sections(topic: &Topic) -> Vec<(Section, String)> {
+fn split_sections(topic: &Topic) -> Vec<(Section, String)> {
     let mut sections: Vec<(Section, String)> = Vec::new();
-    for block in blocks(topic.text) {
+    for block in parse_blocks(topic.text) {
         let text = match block {
             Block::Heading(level, text) => {
-                let heading = if level == 1 { topic.about().to_string() } else { plain_text(&text) };
+                let heading = if level == 1 { topic.description().to_string() } else { plain_text(&text) };
                 sections.push((Section { topic: topic.name, heading, score: (0, 0) }, String::new()));
                 continue;
             }
@@ -71,7 +73,7 @@ fn stem(word: &str) -> String {
 }
 
 /// Returns how many words of the text begin with the stem.
-fn occurrences(text: &str, stem: &str) -> usize {
+fn count_occurrences(text: &str, stem: &str) -> usize {
     let begins_word = |at: &usize| !text[..*at].ends_with(char::is_alphanumeric);
     text.match_indices(stem).map(|(at, _)| at).filter(begins_word).count()
 }
@@ -82,7 +84,7 @@ mod tests {
     use crate::manual::TOPICS;
 
     fn found(words: &[&str]) -> Vec<Section> {
-        search(TOPICS, &words.iter().map(|word| word.to_string()).collect::<Vec<_>>())
+        search_sections(TOPICS, &words.iter().map(|word| word.to_string()).collect::<Vec<_>>())
     }
 
     #[test]
@@ -111,7 +113,7 @@ mod tests {
 
     #[test]
     fn only_the_beginning_of_a_word_counts() {
-        assert_eq!(occurrences("report the port, ports", &stem("Ports")), 2);
+        assert_eq!(count_occurrences("report the port, ports", &stem("Ports")), 2);
         assert_eq!(stem("dns"), "dns");
     }
 }

@@ -7,11 +7,11 @@ use super::text::{NO_BREAK_SPACE, WIDTH, strip_markup, wrap_text};
 const GAP: usize = 2;
 /// Minimum width of a wrapped column. Sentences in narrower columns are hard to read.
 const MIN_COLUMN_WIDTH: usize = 18;
-/// Indentation of the text below the first cell of an entry.
+/// Indentation of the remaining cells below the first cell, when a table is formatted as a list.
 const INDENT: usize = 4;
 
 /// Formats a table. The first row contains the headings.
-pub(super) fn lines(rows: &[Vec<String>]) -> Vec<String> {
+pub(super) fn render_table(rows: &[Vec<String>]) -> Vec<String> {
     let count = rows.iter().map(Vec::len).max().unwrap_or(0);
     let rows: Vec<Vec<String>> = rows
         .iter()
@@ -19,32 +19,33 @@ pub(super) fn lines(rows: &[Vec<String>]) -> Vec<String> {
             (0..count).map(|i| row.get(i).map_or(String::new(), |cell| strip_markup(cell, false))).collect()
         })
         .collect();
-    match widths(&rows, count) {
-        Some(widths) => columns(&rows, &widths),
-        None => entries(&rows),
+    match column_widths(&rows, count) {
+        Some(widths) => render_as_columns(&rows, &widths),
+        None => render_as_list(&rows),
     }
 }
 
 /// Returns the widths of the columns, or `None` if the table is too wide for columns.
-fn widths(rows: &[Vec<String>], count: usize) -> Option<Vec<usize>> {
-    let natural: Vec<usize> = (0..count).map(|i| longest(rows.iter().map(|row| row[i].as_str()))).collect();
+fn column_widths(rows: &[Vec<String>], count: usize) -> Option<Vec<usize>> {
+    let natural: Vec<usize> =
+        (0..count).map(|i| max_char_count(rows.iter().map(|row| row[i].as_str()))).collect();
     let room = WIDTH.checked_sub(GAP * count.saturating_sub(1))?;
     let with = |cap: usize| natural.iter().map(|width| *width.min(&cap)).collect::<Vec<usize>>();
     // Find the largest column width at which the table fits. Only columns that are wider than this are wrapped.
     let cap = (0..=room).rev().find(|cap| with(*cap).iter().sum::<usize>() <= room)?;
     let fits = |i: usize| {
-        let word = longest(rows.iter().flat_map(|row| row[i].split_whitespace()));
+        let word = max_char_count(rows.iter().flat_map(|row| row[i].split_whitespace()));
         natural[i] <= cap || (cap >= MIN_COLUMN_WIDTH && word <= cap)
     };
     (0..count).all(fits).then(|| with(cap))
 }
 
-fn longest<'a>(texts: impl Iterator<Item = &'a str>) -> usize {
+fn max_char_count<'a>(texts: impl Iterator<Item = &'a str>) -> usize {
     texts.map(|text| text.chars().count()).max().unwrap_or(0)
 }
 
-fn columns(rows: &[Vec<String>], widths: &[usize]) -> Vec<String> {
-    let mut wrapped: Vec<Vec<String>> = rows.iter().map(|row| row_lines(row, widths)).collect();
+fn render_as_columns(rows: &[Vec<String>], widths: &[usize]) -> Vec<String> {
+    let mut wrapped: Vec<Vec<String>> = rows.iter().map(|row| render_row(row, widths)).collect();
     let rule: Vec<String> = widths.iter().map(|width| "-".repeat(*width)).collect();
     // If the first cell of a row is empty or wrapped, blank lines show where each row begins.
     let first_lines = |row: &Vec<String>| row.first().map_or(0, |cell| wrap_text(cell, widths[0]).len());
@@ -65,7 +66,7 @@ fn columns(rows: &[Vec<String>], widths: &[usize]) -> Vec<String> {
 }
 
 /// Formats a row, with each cell wrapped within its column.
-fn row_lines(row: &[String], widths: &[usize]) -> Vec<String> {
+fn render_row(row: &[String], widths: &[usize]) -> Vec<String> {
     let cells: Vec<Vec<String>> =
         row.iter().zip(widths).map(|(cell, width)| wrap_text(cell, *width)).collect();
     let height = cells.iter().map(Vec::len).max().unwrap_or(0);
@@ -80,9 +81,9 @@ fn row_lines(row: &[String], widths: &[usize]) -> Vec<String> {
     (0..height).map(line).collect()
 }
 
-/// Formats the headings, and then each row as an entry: the first cell, followed by the other cells with their
-/// headings. If the last cell is a sentence, it has no heading.
-fn entries(rows: &[Vec<String>]) -> Vec<String> {
+/// Formats a table that is too wide for columns as a list. Each row becomes an entry: the first cell, followed by the
+/// other cells with their headings. If the last cell is a sentence, it has no heading.
+fn render_as_list(rows: &[Vec<String>]) -> Vec<String> {
     let Some((head, body)) = rows.split_first() else { return Vec::new() };
     let mut out = wrap_text(&head.join("; "), WIDTH);
     out.push("-".repeat(out.iter().map(|line| line.chars().count()).max().unwrap_or(0)));
@@ -113,7 +114,7 @@ mod tests {
     #[test]
     fn small_table_has_aligned_columns() {
         let rows = table(&[&["what", "limit"], &["a `name`", "255"], &["", "1"], &["ü"]]);
-        assert_eq!(lines(&rows), ["what    limit", "------  -----", "a name  255", "        1", "ü"]);
+        assert_eq!(render_table(&rows), ["what    limit", "------  -----", "a name  255", "        1", "ü"]);
     }
 
     #[test]
@@ -129,7 +130,7 @@ mod tests {
             "",
             "b                                    1      c",
         ];
-        assert_eq!(lines(&rows), expected);
+        assert_eq!(render_table(&rows), expected);
     }
 
     #[test]
@@ -157,13 +158,13 @@ mod tests {
             "-y".to_string(),
             "    meaning: 1".to_string(),
         ];
-        assert_eq!(lines(&rows), expected);
+        assert_eq!(render_table(&rows), expected);
     }
 
     #[test]
     fn table_without_rows_is_formatted() {
-        assert_eq!(lines(&table(&[&["a", "b"]])), ["a  b", "-  -"]);
-        assert_eq!(lines(&[]), Vec::<String>::new());
+        assert_eq!(render_table(&table(&[&["a", "b"]])), ["a  b", "-  -"]);
+        assert_eq!(render_table(&[]), Vec::<String>::new());
     }
 
     proptest! {
@@ -171,7 +172,7 @@ mod tests {
         fn all_tables_fit_the_width_and_keep_their_letters(
             rows in proptest::collection::vec(proptest::collection::vec("([a-z]{0,9} ){0,6}", 1..6), 2..5),
         ) {
-            let lines = lines(&rows);
+            let lines = render_table(&rows);
             prop_assert!(lines.iter().all(|line| line.chars().count() <= WIDTH && !line.ends_with(' ')));
             let count = |texts: &[String]| texts.concat().bytes().filter(u8::is_ascii_lowercase).count();
             prop_assert!(count(&lines) >= count(&rows[1..].concat()));

@@ -11,13 +11,17 @@ pub struct Awareness {
 }
 
 impl Awareness {
+    /// Minimum score at which this agent counts as unhealthy. Such an agent misses most acks, so the failures that it
+    /// detects are probably caused by its own network or load.
+    pub const UNHEALTHY: u32 = 2;
+
     /// Creates a score of 0, which means healthy. The score always stays below `max`.
     pub fn new(max: u32) -> Self {
         Awareness { score: 0, max: max.max(1) }
     }
 
-    /// Adds `delta` to the score. The result stays between 0 and the maximum.
-    pub fn apply(&mut self, delta: i32) {
+    /// Adds `delta` to the score, and clamps the result to the range `0..max`.
+    pub fn apply_delta(&mut self, delta: i32) {
         self.score = self.score.saturating_add_signed(delta).min(self.max - 1);
     }
 
@@ -27,7 +31,7 @@ impl Awareness {
     }
 
     /// Multiplies `timeout` by the score plus one.
-    pub fn scale(&self, timeout: Duration) -> Duration {
+    pub fn scale_timeout(&self, timeout: Duration) -> Duration {
         timeout * (self.score + 1)
     }
 }
@@ -39,11 +43,11 @@ mod tests {
     #[test]
     fn score_stays_within_bounds_and_scales_timeouts() {
         let mut a = Awareness::new(8);
-        a.apply(-1);
+        a.apply_delta(-1);
         assert_eq!(a.score(), 0);
-        a.apply(100);
-        assert_eq!((a.score(), a.scale(Duration::from_secs(1))), (7, Duration::from_secs(8)));
-        a.apply(-3);
+        a.apply_delta(100);
+        assert_eq!((a.score(), a.scale_timeout(Duration::from_secs(1))), (7, Duration::from_secs(8)));
+        a.apply_delta(-3);
         assert_eq!(a.score(), 4);
     }
 }

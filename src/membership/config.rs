@@ -52,7 +52,7 @@ pub struct Config {
     pub probe_interval: Duration,
     /// Time to wait for a direct ack before sending indirect pings. Has to be less than `probe_interval`.
     pub probe_timeout: Duration,
-    /// Number of members that receive an indirect ping request for a silent member (k in SWIM §3.1).
+    /// Number of members that receive an indirect ping request for a member that sent no ack (k in SWIM §3.1).
     pub indirect_checks: usize,
     /// Upper bound of the local health score, exclusive (S + 1 in Lifeguard).
     pub awareness_max: u32,
@@ -61,24 +61,25 @@ pub struct Config {
     /// Factor by which the maximum suspicion timeout exceeds the minimum. The maximum applies as long as no other
     /// member has confirmed the suspicion.
     pub suspicion_max_timeout_mult: u32,
-    /// Time after which a member that refuses TCP connections is declared dead, if enough other members confirm the
-    /// suspicion. Zero disables this rule. memberlist has no such setting. A process that restarts within this time is
-    /// not reported as failed.
+    /// Time after which a member that refuses TCP connections is declared failed, provided that enough other members
+    /// confirm the suspicion. A process that restarts within this time is not reported as failed. Zero disables this
+    /// rule. memberlist has no such setting.
     pub crash_patience: Duration,
     /// Time between gossip ticks while broadcasts are queued.
     pub gossip_interval: Duration,
     /// Number of members that receive queued broadcasts on each gossip tick.
     pub gossip_nodes: usize,
-    /// Time for which dead members still receive gossip, so that they can refute when they return.
-    pub gossip_to_the_dead: Duration,
+    /// Time for which failed members still receive gossip, so that they can refute when they return.
+    pub gossip_to_failed_time: Duration,
     /// Multiplier of the retransmit limit: each broadcast is sent `retransmit_mult` × ⌈log10(n+1)⌉ times.
     pub retransmit_mult: u32,
     /// Minimum value of the factor ⌈log10(n+1)⌉ in the retransmit limit. If all members send a broadcast t times to
     /// random members, a given member misses the broadcast with probability e⁻ᵗ. memberlist sends each broadcast only 4
-    /// times in small clusters. With that limit, some members missed broadcasts in most tests in which 50 agents joined
-    /// at the same time.
+    /// times in small clusters. With that limit, some members usually miss a broadcast if 50 agents join at the same
+    /// time.
     pub retransmit_min_scale: u32,
-    /// Time between push/pulls with a random member, in clusters of up to 32 members.
+    /// Time between push/pulls with a random member. In clusters with HashiCorp agents, it grows with the number of
+    /// members, see [`Config::scaled_push_pull_interval`].
     pub push_pull_interval: Duration,
     /// Timeout of a TCP operation, such as a push/pull.
     pub tcp_timeout: Duration,
@@ -99,7 +100,7 @@ pub struct Config {
     pub coordinates: bool,
     /// Whether messages to HashiCorp agents may be compressed.
     pub compression: bool,
-    /// Whether only members that support the native message format are accepted.
+    /// Whether only members that support the native dialect are accepted.
     pub native_only: bool,
     /// Highest incarnations and Lamport times that are accepted from other members.
     pub ceilings: Ceilings,
@@ -120,7 +121,7 @@ impl Config {
             crash_patience: Duration::from_secs(2),
             gossip_interval: Duration::from_millis(200),
             gossip_nodes: 3,
-            gossip_to_the_dead: Duration::from_secs(30),
+            gossip_to_failed_time: Duration::from_secs(30),
             retransmit_mult: 4,
             retransmit_min_scale: 3,
             push_pull_interval: Duration::from_secs(30),
@@ -146,29 +147,28 @@ impl Config {
                 probe_interval: Duration::from_secs(5),
                 gossip_nodes: 4,
                 gossip_interval: Duration::from_millis(500),
-                gossip_to_the_dead: Duration::from_secs(60),
+                gossip_to_failed_time: Duration::from_secs(60),
                 ..lan
             },
             Profile::Local => Config {
                 tcp_timeout: Duration::from_secs(1),
                 indirect_checks: 1,
                 retransmit_mult: 2,
-                // Results in a retransmit limit of 12, as in the other profiles. With a limit of 4, one of ten
-                // HashiCorp agents misses a broadcast in most clusters, and gets the information only with the next
-                // push/pull.
+                // This value gives a retransmit limit of 12, as in the other profiles. With a limit of 4, about one in
+                // ten HashiCorp agents usually misses a broadcast, and has to wait for its next push/pull.
                 retransmit_min_scale: 6,
                 suspicion_mult: 3,
                 push_pull_interval: Duration::from_secs(15),
                 probe_timeout: Duration::from_millis(200),
                 gossip_interval: Duration::from_millis(100),
-                gossip_to_the_dead: Duration::from_secs(15),
+                gossip_to_failed_time: Duration::from_secs(15),
                 ..lan
             },
         }
     }
 
-    /// Derives all timings of failure detection from the time within which a silent host is usually reported as
-    /// failed. 5 s results in the timings of the profile `lan`.
+    /// Derives all timings of failure detection from `time`, the time within which an unresponsive host is usually
+    /// reported as failed. A time of 5 s gives the timings of the profile `lan`.
     pub fn with_detection_time(self, time: Duration) -> Config {
         let probe_interval = time / 5;
         Config {
@@ -181,10 +181,10 @@ impl Config {
         }
     }
 
-    /// Returns these parameters, adapted to `slowest`, the longest detection time that another member uses. `None`
-    /// stands for a member that announces no detection time. Another member can extend the detection time of this agent
-    /// only up to the default of the profile.
-    pub fn slowed_to(&self, slowest: Option<Duration>) -> Config {
+    /// Returns these parameters with failure detection slowed down to the longest detection time of any other member,
+    /// which is passed in `slowest`. Pass `None` if a member announces no detection time. Detection is never slowed
+    /// down beyond the default of the profile.
+    pub fn with_slowest_detection_time(&self, slowest: Option<Duration>) -> Config {
         let default = Config::for_profile(self.profile);
         let slower = slowest.map(|time| default.clone().with_detection_time(time));
         let slower =
@@ -205,8 +205,8 @@ impl Config {
     }
 
     /// Returns the time to wait for an ack before sending a TCP ping as well. It is much shorter than the probe
-    /// timeout, because a refused connection reveals a crashed process at once. The TCP ping costs nothing as long as
-    /// acks arrive in time.
+    /// timeout, because a refused connection reveals a crashed process at once. No TCP ping is sent as long as acks
+    /// arrive in time.
     pub fn tcp_ping_delay(&self) -> Duration {
         self.probe_timeout / 5
     }
@@ -228,33 +228,33 @@ impl Config {
 
     /// Returns the minimum and maximum suspicion timeout in a cluster where all members support tree broadcast. The
     /// minimum does not depend on the cluster size, because a refutation reaches all members within milliseconds.
-    /// Together with the failed probe, a member has to be silent for at least 3.5 probe intervals before it is declared
-    /// dead. The minimum is never below `crash_patience`, so that a silent host is not declared dead sooner than a host
-    /// that refuses TCP connections.
+    /// Including the duration of the failed probe, a member has to be silent for at least 3.5 probe intervals before it
+    /// is declared failed. The minimum is never below `crash_patience`, so that a silent host is not declared failed
+    /// sooner than a host that refuses TCP connections.
     pub fn tree_suspicion_timeouts(&self, members: usize) -> (Duration, Duration) {
         let min = self.probe_interval.mul_f64((f64::from(self.suspicion_mult) - 1.5).max(2.5));
         (min.max(self.crash_patience), self.suspicion_timeouts(members).1)
     }
 
-    /// Returns the minimum time between the first suspicion of a member and its death, if another member has already
-    /// declared it dead. In this time, the member can refute. A refutation takes milliseconds, or up to a second if
-    /// many datagrams are lost.
+    /// Returns the time in which a suspect can still refute after another member has declared it failed. It is measured
+    /// from the start of the suspicion. A refutation takes milliseconds, or up to a second if many datagrams are lost.
     pub fn refutation_time(&self) -> Duration {
         self.probe_interval.min(Duration::from_secs(1))
     }
 
-    /// Returns the time for which a reaped member is remembered in a cluster with `members` members. During this time,
-    /// another member may still list the reaped member as alive: gossip may have missed that member, its next push/pull
-    /// may fail, and only the one after that starts a suspicion. The time is at least `recent_intent_timeout`, because
-    /// a process that was suspended may have outdated information for longer.
+    /// Returns how long a reaped member is remembered in a cluster of the given size. Another member that has missed
+    /// the broadcast may still list the reaped member as alive. The time allows that member two push/pulls, in case the
+    /// first fails, and a full suspicion timeout. It is at least `recent_intent_timeout`, because a suspended process
+    /// may keep outdated information for longer.
     pub fn reaped_retention(&self, members: usize) -> Duration {
-        let levelled = self.push_pull_period(members) * 2 + self.suspicion_timeouts(members).1;
-        levelled.max(self.recent_intent_timeout)
+        let convergence_time =
+            self.scaled_push_pull_interval(members) * 2 + self.suspicion_timeouts(members).1;
+        convergence_time.max(self.recent_intent_timeout)
     }
 
-    /// Returns the time between push/pulls in a cluster with `members` members. It grows by one interval each time the
-    /// cluster doubles in size beyond 32 members (memberlist's `pushPullScale`).
-    pub fn push_pull_period(&self, members: usize) -> Duration {
+    /// Returns the time between push/pulls in a cluster with `members` members that contains HashiCorp agents. It grows
+    /// by one interval each time the cluster doubles in size beyond 32 members (memberlist's `pushPullScale`).
+    pub fn scaled_push_pull_interval(&self, members: usize) -> Duration {
         const THRESHOLD: f64 = 32.0;
         let n = members as f64;
         if n <= THRESHOLD {
@@ -276,7 +276,7 @@ mod tests {
         assert_eq!(Config::for_profile(Profile::Local).retransmit_limit(9), 12);
         assert_eq!(lan.suspicion_timeouts(5), (Duration::from_secs(4), Duration::from_secs(24)));
         assert_eq!(lan.suspicion_timeouts(100).0, Duration::from_secs(8));
-        let periods = [1, 32, 33, 64, 65, 128].map(|n| lan.push_pull_period(n).as_secs());
+        let periods = [1, 32, 33, 64, 65, 128].map(|n| lan.scaled_push_pull_interval(n).as_secs());
         assert_eq!(periods, [30, 30, 60, 60, 90, 90]);
         let memories = [5, 32, 1000].map(|n| lan.reaped_retention(n).as_secs());
         assert_eq!(memories, [300, 300, 432]);
@@ -301,14 +301,17 @@ mod tests {
         for profile in [Profile::Lan, Profile::Wan] {
             let default = Config::for_profile(profile);
             let fast = default.clone().with_detection_time(S(1));
-            assert_eq!(fast.slowed_to(None), default);
-            assert_eq!(fast.slowed_to(Some(S(600))), default);
-            assert_eq!(fast.slowed_to(Some(S(2))), default.clone().with_detection_time(S(2)));
-            assert_eq!(fast.slowed_to(Some(Duration::from_millis(500))), fast);
+            assert_eq!(fast.with_slowest_detection_time(None), default);
+            assert_eq!(fast.with_slowest_detection_time(Some(S(600))), default);
+            assert_eq!(
+                fast.with_slowest_detection_time(Some(S(2))),
+                default.clone().with_detection_time(S(2))
+            );
+            assert_eq!(fast.with_slowest_detection_time(Some(Duration::from_millis(500))), fast);
             let slow = default.clone().with_detection_time(S(60));
-            assert_eq!(slow.slowed_to(None), slow);
+            assert_eq!(slow.with_slowest_detection_time(None), slow);
             let patient = Config { crash_patience: S(1), ..fast };
-            assert_eq!(patient.slowed_to(None), Config { crash_patience: S(1), ..default });
+            assert_eq!(patient.with_slowest_detection_time(None), Config { crash_patience: S(1), ..default });
         }
     }
 

@@ -2,13 +2,13 @@
 //! member can have reached.
 //!
 //! If two processes use the same name, the first process keeps the name until it has failed or left (see
-//! `name_reclaims`). This agent notifies the first process about the second one, because no other member does this. Log
-//! messages and notices are limited to one per minute and name.
+//! `name_reclaims`). This agent notifies the first process about the second one, because no other member does. For each
+//! name, at most one notice is sent and one warning is logged per minute.
 //!
 //! If a member has an implausible incarnation, this agent requests the state from the member itself, because any
 //! process that can send messages can forge information about others. The response is trusted, because it arrives on a
-//! stream that this agent has opened to the stored address. The incarnation in the response replaces the stored one,
-//! even if it is lower.
+//! TCP connection that this agent has opened to the stored address. The incarnation in the response replaces the stored
+//! one, even if it is lower.
 
 use super::effects::{Effects, Rebroadcast, StreamRequest};
 use super::table::Members;
@@ -18,8 +18,8 @@ use crate::wire::message::{Alive, Message, PeerRow, PeerState, Source};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Number of probe intervals after which a claim to a name is refused if the current holder of the name is still alive.
-/// The holder is probed next, so a holder that has stopped is a suspect by then.
+/// Number of probe intervals after which a claim to a name is refused if the member that holds the name is still alive.
+/// Each claim triggers a probe of that member, so it would be suspected by then if it had stopped.
 const SUSPICION_WINDOW_INTERVALS: u32 = 3;
 
 impl Members {
@@ -33,27 +33,26 @@ impl Members {
     ) {
         counters::CONFLICTS.inc();
         let name = &msg.node;
-        if let Some(passed) = self.warning_limit.allow(name.clone(), "conflict", now)
+        if let Some(suppressed_note) = self.warning_limit.allow(name.clone(), "conflict", now)
             && let Some(row) = self.rows.get(name)
         {
             let ours = row.addr;
             log::warn!(
                 target: "serf",
                 "Name conflict for '{name}': both {ours} and {theirs} are claiming it; {ours} had it \
-                 first, and keeps it for as long as it answers{passed}"
+                 first, and keeps it for as long as it responds{suppressed_note}"
             );
-            // Notify the holder only if it is a native agent, because no other member does this. HashiCorp agents
-            // notify each other. An additional notice would make a HashiCorp agent start a second vote. If several
-            // votes take place at the same time, only one receives responses, and the agent would treat the others as
-            // lost.
+            // Notify the holder of the name only if it is a native agent. HashiCorp agents already notify each other,
+            // so an additional notice would make the holder start a second vote on who keeps the name. Only one of
+            // several simultaneous votes receives responses, and the holder would conclude that it has lost the others.
             if row.versions.supports_native_dialect() {
                 effects.send(row.target(), Message::from(Alive { addr: theirs, ..msg.clone() }));
             }
         }
-        // The holder of the name may have moved to the new address. Accusations by other members may refer to an older
-        // incarnation of the holder, and are ignored here. Therefore this agent probes the holder itself, as the next
-        // member.
-        self.rows.probe_next(name);
+        // The holder of the name may have moved to the new address, so probe its old address next. Suspect messages
+        // from other members may not reveal the move: this agent ignores them if they refer to an older incarnation of
+        // the holder.
+        self.rows.schedule_next_probe(name);
     }
 
     /// Assigns names to the processes that claim them, if the previous holders have failed or left.
@@ -61,18 +60,19 @@ impl Members {
         if self.name_reclaims.next_deadline() > now {
             return;
         }
-        let suspicion_window = self.awareness.scale(self.config.probe_interval) * SUSPICION_WINDOW_INTERVALS;
+        let suspicion_window =
+            self.awareness.scale_timeout(self.config.probe_interval) * SUSPICION_WINDOW_INTERVALS;
         let (holders_to_notify, granted) =
             self.name_reclaims.tick(&self.rows, self.config.probe_timeout, suspicion_window, now);
         for name in holders_to_notify {
-            self.notify_down_member(&name, now, effects);
+            self.notify_inactive_member(&name, now, effects);
         }
         for (claim, rebroadcast) in granted {
             self.update_member(&claim, canonical_addr(claim.addr), rebroadcast, now, effects);
         }
     }
 
-    /// Responds to another process that claims the name of this agent.
+    /// Handles an alive message from another process that claims the name of this agent.
     ///
     /// The alive message of the other process is not refuted, because it is not about this agent. Instead, this agent
     /// broadcasts an alive message of its own with a higher incarnation, so that all members are informed about the
@@ -98,19 +98,24 @@ impl Members {
         effects.broadcasts.push(Message::from(self.local_row().alive_message()));
     }
 
-    /// Requests the state from a member if the stored incarnation is higher than suspect and dead messages can raise
-    /// it.
-    pub(super) fn verify_if_implausible(&mut self, node: &NodeName, now: Moment, effects: &mut Effects) {
+    /// Requests a member's state from the member itself if its stored incarnation is implausibly high, that is, higher
+    /// than any suspect or dead message could have raised it.
+    pub(super) fn verify_implausible_incarnation(
+        &mut self,
+        node: &NodeName,
+        now: Moment,
+        effects: &mut Effects,
+    ) {
         if self
             .row(node)
             .is_some_and(|row| row.incarnation > self.config.ceilings.max_accused_incarnation(now))
         {
-            self.verify_with_member(node, now, effects);
+            self.request_member_state(node, now, effects);
         }
     }
 
-    /// Requests the state from a member after an implausible message about it.
-    pub(super) fn verify_with_member(&mut self, node: &NodeName, now: Moment, effects: &mut Effects) {
+    /// Requests a member's state from the member itself, after an implausible message about that member.
+    pub(super) fn request_member_state(&mut self, node: &NodeName, now: Moment, effects: &mut Effects) {
         if *node != self.me
             && let Some(row) = self.rows.get(node)
             && self.name_reclaims.try_start_verification(node, now)
@@ -123,8 +128,8 @@ impl Members {
         }
     }
 
-    /// Handles the response of a member that was requested to send its state. `from` is the address of the member.
-    /// `since` is the time of the member's last change of state, as stored when the request was sent.
+    /// Handles a member's response to a request for its own state. `from` is the address of the member. `since` is the
+    /// time of the member's last change of state, as stored when the request was sent.
     pub(crate) fn handle_verified_state(
         &mut self,
         node: &NodeName,
@@ -134,8 +139,8 @@ impl Members {
         effects: &mut Effects,
     ) {
         let is_here = |row: &&PeerRow| row.state == PeerState::Alive && canonical_addr(row.addr) == from;
-        // Every process lists itself. If a second member is listed at the same address, it is unclear which of the two
-        // has answered.
+        // The responding process lists itself among the rows. If two members are listed at its address, it is unclear
+        // which of them has responded.
         let mut here = rows.iter().filter(is_here);
         let (Some(alive), None) = (here.next(), here.next()) else { return };
         let alive = alive.alive_message();
@@ -143,9 +148,8 @@ impl Members {
             return;
         };
         let (stored, reported) = (row.incarnation, alive.incarnation);
-        // If the stored incarnation is plausible, the member may have reached it by itself. It may also have raised its
-        // incarnation, or left, after it sent the response. Therefore a stored state that is newer than the response is
-        // kept.
+        // Keep a stored state that is newer than the response, unless its incarnation is implausible. The member may
+        // have raised its incarnation, or left, after it sent the response.
         let is_possible = stored <= self.config.ceilings.max_accused_incarnation(now);
         let is_older = is_possible && (row.state_since != since || row.is_active() && stored > reported);
         let is_known = is_older || row.is_active() && stored == reported;
@@ -158,28 +162,28 @@ impl Members {
         log::info!(
             target: "memberlist", "{node} itself reports incarnation {reported}, stored was {stored}"
         );
-        counters::OWNERS_BELIEVED.inc();
+        counters::MEMBER_STATES_CORRECTED.inc();
         self.update_member(&alive, from, Rebroadcast::Yes, now, effects);
     }
 
     /// Returns the protocol versions of the member with this name and address. `None` if there is no such member, see
     /// [`Members::row_at`].
-    pub fn versions_at(&self, source: &Source) -> Option<Versions> {
+    pub fn member_versions(&self, source: &Source) -> Option<Versions> {
         self.row_at(&source.node, source.addr).map(|row| row.versions)
     }
 
     /// Returns the protocol versions of a process that has recently claimed the name of another member.
     ///
-    /// Only claims that this agent itself has received count, because claims are not forwarded. So an attacker has to
-    /// send a forged claim for each response that this agent sends to a third party.
-    pub fn claimant_versions_at(&self, source: &Source) -> Option<Versions> {
+    /// Only claims that this agent has received directly count, because claims are not forwarded. This prevents traffic
+    /// amplification: an attacker has to forge a separate claim for each response that it directs at a victim.
+    pub fn claimant_versions(&self, source: &Source) -> Option<Versions> {
         self.name_reclaims.claimant_versions(&source.node, source.addr)
     }
 
-    /// Returns how long this agent waits before it starts a vote about its name. The conflict may be caused by a
-    /// previous run of this agent at another address, which other members still consider alive. They detect the end of
-    /// that run within three times the minimum suspicion timeout.
+    /// Returns how long this agent waits before it starts a vote to resolve a conflict about its name. The conflict may
+    /// be caused by a previous run of this agent at another address, which other members still consider alive. They
+    /// need up to three times the minimum suspicion timeout to detect that this run has ended.
     pub fn conflict_grace_period(&self) -> Duration {
-        self.config.suspicion_timeouts(self.num_active()).0 * 3
+        self.config.suspicion_timeouts(self.num_active()).0.max(self.config.crash_patience) * 3
     }
 }

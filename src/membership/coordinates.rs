@@ -23,7 +23,7 @@ impl Members {
 
     /// Returns how often the coordinate of this agent was reset. `None` if coordinates are disabled.
     pub fn coordinate_resets(&self) -> Option<u64> {
-        self.vivaldi.as_ref().map(|vivaldi| vivaldi.resets())
+        self.vivaldi.as_ref().map(|vivaldi| vivaldi.num_resets())
     }
 
     /// Returns the payload of this agent's acks, which is empty if coordinates are disabled.
@@ -32,7 +32,7 @@ impl Members {
     }
 
     /// Updates the coordinate of this agent after a direct ack. If the received coordinate is invalid or the round-trip
-    /// time is implausible, the ack is only counted.
+    /// time is implausible, the coordinate stays unchanged and the rejection is counted.
     pub(super) fn update_coordinate(&mut self, outcome: &ProbeOutcome, rng: &mut Rng) {
         let Some(vivaldi) = &mut self.vivaldi else { return };
         let refuse = |why: &dyn std::fmt::Display| {
@@ -46,7 +46,7 @@ impl Members {
         };
         let Some(row) = self.rows.get_mut(&outcome.node) else { return };
         let mut round_trips = row.coordinate.as_ref().map(|l| l.round_trips).unwrap_or_default();
-        if let Err(e) = vivaldi.observe(&theirs, outcome.round_trip, &mut round_trips, rng) {
+        if let Err(e) = vivaldi.observe_round_trip(&theirs, outcome.round_trip, &mut round_trips, rng) {
             return refuse(&e);
         }
         let updated = MemberCoordinate { coordinate: theirs, round_trips };

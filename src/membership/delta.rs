@@ -19,7 +19,7 @@ const ROW_BYTES: usize = 40;
 /// Average number of rows per bucket.
 const ROWS_PER_BUCKET: usize = 16;
 
-/// Returns the number of buckets for a table with `rows` rows, which is a power of two.
+/// Returns the number of hash buckets for a table with the given number of rows. The result is a power of two.
 pub(crate) fn num_buckets(rows: usize) -> usize {
     (rows / ROWS_PER_BUCKET).next_power_of_two().clamp(1, MAX_BUCKETS)
 }
@@ -29,7 +29,6 @@ pub(crate) fn bucket_index(hash: u64, buckets: usize) -> usize {
     (hash >> 56) as usize & (buckets - 1)
 }
 
-/// Returns the row id that is derived from a keyed hash.
 pub(crate) fn row_id(hash: u64) -> RowId {
     let [a, b, c, d, e, ..] = hash.to_le_bytes();
     [a, b, c, d, e]
@@ -41,8 +40,8 @@ fn name_hash(name: &NodeName) -> u32 {
 }
 
 impl Members {
-    /// Calls `each` with the keyed hash and the name of every active member among the next `limit` rows after the name
-    /// `after`. Returns the last name, with which the caller continues, or `None` at the end of the table.
+    /// Visits up to `limit` rows in name order, continuing from the cursor `after`. Calls `each` with the keyed hash
+    /// and the name of every active member. Returns the cursor for the next call, or `None` at the end of the table.
     pub(crate) fn hash_rows(
         &self,
         salt: &Salt,
@@ -72,25 +71,25 @@ impl Members {
         if mentioned.is_empty() {
             return Vec::new();
         }
-        let left = self.left_rows().filter(|row| mentioned.contains(&name_hash(&row.name)));
-        left.take(MAX_FAILED_HASHES).map(Row::peer_row).collect()
+        let left = self.rows_of_left_members().filter(|row| mentioned.contains(&name_hash(&row.name)));
+        left.take(MAX_FAILED_HASHES).map(Row::to_peer_row).collect()
     }
 
-    /// Removes names from the end of `names`, and returns the rows of these members, up to the maximum size of a chunk.
-    pub(crate) fn next_chunk(&self, names: &mut Vec<NodeName>) -> Vec<PeerRow> {
+    /// Pops names from `names` until a chunk is full, and returns the rows of those members.
+    pub(crate) fn take_row_chunk(&self, names: &mut Vec<NodeName>) -> Vec<PeerRow> {
         let (mut rows, mut bytes) = (Vec::new(), 0);
         while rows.len() < CHUNK_ROWS && bytes < CHUNK_BYTES {
             let Some(name) = names.pop() else { break };
             if let Some(row) = self.row(&name) {
-                bytes += ROW_BYTES + row.text_size();
-                rows.push(row.peer_row());
+                bytes += ROW_BYTES + row.name_and_tags_size();
+                rows.push(row.to_peer_row());
             }
         }
         rows
     }
 
-    /// Merges a chunk of rows from another member. Returns rows that the other member should update in turn: members
-    /// that have failed or left according to this agent, newer intent times, and this agent's own row.
+    /// Merges a chunk of rows from another member. Returns corrections to send back: the rows of members that this
+    /// agent lists as failed or left, rows with a newer join or leave intent, and this agent's own row if it differs.
     pub(crate) fn merge_chunk(
         &mut self,
         theirs: &[PeerRow],
@@ -98,23 +97,23 @@ impl Members {
         now: Moment,
         effects: &mut Effects,
     ) -> Vec<PeerRow> {
-        let mut better = Vec::new();
+        let mut corrections = Vec::new();
         for row in theirs {
             let was_known = self.row(&row.node).is_some_and(Row::is_active);
             self.merge_row(row, budget, now, effects);
-            let Some(mine) = self.row(&row.node).or_else(|| self.reaped_members.reaped(&row.node)) else {
+            let Some(mine) = self.row(&row.node).or_else(|| self.reaped_members.reaped_row(&row.node)) else {
                 continue;
             };
             let is_present = matches!(row.state, PeerState::Alive | PeerState::Suspect);
-            let gone = matches!(mine.state, State::Dead | State::Left);
-            // If this chunk has added a member to the table, the new row can differ from the received one, because the
-            // tombstone of the member may have contained a newer intent time.
-            let is_other = PeerRow { state: row.state, ..mine.peer_row() } != *row;
+            let gone = matches!(mine.state, State::Failed | State::Left);
+            // A row that was just added can already differ from the received one, because it inherits the Lamport time
+            // of the last intent from the member's tombstone if that time is newer.
+            let is_other = PeerRow { state: row.state, ..mine.to_peer_row() } != *row;
             let was_compared = was_known && mine.name != self.me;
             if is_present && (gone || is_other && !was_compared) || mine.name == self.me && is_other {
-                better.push(mine.peer_row());
+                corrections.push(mine.to_peer_row());
             }
         }
-        better
+        corrections
     }
 }

@@ -1,11 +1,11 @@
 //! Agreement of all members on the setting `detection_time`.
 //!
-//! Members with a short detection time would report members as failed that only pause for a moment, although the rest
+//! A member with a short detection time would report other members as failed if they pause briefly, although the rest
 //! of the cluster tolerates such pauses. Therefore each member announces its detection time with its protocol versions,
 //! and all members apply the longest one. HashiCorp agents, earlier releases and members without the setting announce
 //! no detection time. As long as the cluster has such members, the default of the profile applies. HashiCorp agents
-//! need this longer time, because gossip delivers a refutation late. An agent that stops without leaving also announces
-//! none (`shutdown.rs`), so that a restart of its service is not reported as a failure.
+//! need this longer time, because their gossip delivers refutations slowly. An agent that stops without leaving
+//! withdraws its detection time (`shutdown.rs`), so that a restart of its service is not reported as a failure.
 //!
 //! Detection times above the default are not imposed on other members. Otherwise a single malicious member could stop
 //! failure detection in the whole cluster.
@@ -15,13 +15,13 @@ use super::table::Members;
 use crate::model::{Moment, Versions, format_duration};
 
 impl Members {
-    /// Applies the longest detection time that any active member uses. If it is longer than the configured one, logs
-    /// the name of that member.
+    /// Applies the longest detection time that any active member uses. Logs the name of that member if its detection
+    /// time is longer than this agent's configured one.
     pub(super) fn adapt_detection_time(&mut self, now: Moment) {
         let Some(configured) = &self.configured else { return };
         let Some(slowest) = self.slowest_detection_level() else { return };
-        let config = if slowest < self.local_row().versions.detection_level() {
-            configured.slowed_to(Versions::detection_time(slowest))
+        let config = if slowest < self.local_row().versions.detection_time_level() {
+            configured.with_slowest_detection_time(Versions::detection_time_of_level(slowest))
         } else {
             (**configured).clone()
         };
@@ -34,13 +34,13 @@ impl Members {
         if !is_limited {
             return log::info!(target: "memberlist", "The detection time is now {wanted}, as configured");
         }
-        let is_slowest = |row: &&Row| row.is_active() && row.versions.detection_level() == slowest;
+        let is_slowest = |row: &&Row| row.is_active() && row.versions.detection_time_level() == slowest;
         let Some(row) = self.rows().find(is_slowest) else { return };
         let is_native = row.versions.supports_native_dialect();
         let why =
             if is_native { "has a longer one or none" } else { "is a HashiCorp agent, or has just stopped" };
         let (name, current) = (row.name.clone(), self.config.probe_interval * 5);
-        self.warn_limited(&name, "detection time", now, |_| {
+        self.warn_rate_limited(&name, "detection time", now, |_| {
             let current = format_duration(current);
             format!("The detection time is {current} instead of {wanted}, because '{name}' {why}")
         });

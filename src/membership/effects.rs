@@ -12,21 +12,22 @@ use std::net::SocketAddr;
 /// Minimum memberlist protocol version of members that support checksums in datagrams.
 const CHECKSUM_PROTOCOL: u8 = 5;
 
-/// Receiver of messages: its address and the encoding that it supports.
+/// Address of the receiver of a message, with the encoding that the receiver supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Target {
     pub addr: SocketAddr,
-    /// Message format that the receiver supports.
     pub dialect: Dialect,
     /// Whether the receiver supports checksums in datagrams.
     pub checksum: bool,
+    /// Whether the receiver is suspected, has failed or has left, so that its host may be switched off.
+    pub may_be_down: bool,
 }
 
 impl Target {
     /// Creates the target for a member with known protocol versions.
     pub fn for_member(addr: SocketAddr, versions: &Versions) -> Self {
         let checksum = versions.protocol_max >= CHECKSUM_PROTOCOL;
-        Target { addr, dialect: Dialect::for_receiver(Some(versions)), checksum }
+        Target { addr, dialect: Dialect::for_receiver(Some(versions)), checksum, may_be_down: false }
     }
 
     /// Returns the framing options for datagrams to this receiver.
@@ -42,8 +43,8 @@ pub struct Transmit {
     pub to: Target,
     /// Messages in the order in which they are encoded.
     pub messages: Vec<Message>,
-    /// Sequence number of the probe to which the datagram belongs. If the datagram cannot be sent, the probe has
-    /// failed.
+    /// Sequence number of the probe to which the datagram belongs. If the datagram cannot be sent, the prober starts
+    /// the TCP ping and the indirect pings at once.
     pub probe_seq_no: Option<u32>,
     /// Whether queued broadcasts may be added to the datagram. This is not allowed if the receiver is unknown.
     /// Otherwise an attacker could send small pings with a forged source address, and this agent would send large
@@ -61,7 +62,7 @@ impl Transmit {
 /// TCP operation that a membership rule requests.
 #[derive(Clone, Debug, PartialEq)]
 pub enum StreamRequest {
-    /// Ping a member over TCP, because it has not answered over UDP. The result is reported to the prober with the
+    /// Ping a member over TCP, because no ack has arrived over UDP. The result is reported to the prober with the
     /// sequence number of the ping.
     Ping { to: Target, ping: Ping },
     /// Start a push/pull with a member.
@@ -78,20 +79,21 @@ pub enum StreamRequest {
         /// Time since which the member has been in its current state, as stored by this agent.
         since: Moment,
     },
-    /// Start a push/pull with a failed member, if the process at its address still has the same name. By now, the
-    /// address may belong to an agent of another cluster. Even a rejected push/pull would merge the two clusters.
+    /// Start a push/pull with a failed member, if the process at its address still has the same name. The name is
+    /// checked first, because the address may now belong to another cluster, and even a rejected push/pull would merge
+    /// the clusters.
     Reconnect {
         to: Target,
         /// Ping that checks the name before the push/pull.
         ping: Ping,
         /// Whether the member is listed as left. In this case, the push/pull takes place only if the process at the
-        /// address knows this agent.
+        /// address has this agent in its table.
         has_left: bool,
     },
-    /// Start a push/pull with any process that answers at an address. The address belongs to a seed, or to a failed
-    /// member that does not support TCP pings.
+    /// Start a push/pull with whichever process listens at an address, without checking its name. The address belongs
+    /// to a seed, or to a failed member that does not support TCP pings.
     JoinAddress {
-        /// Configured text of the seed, or name of the member, for log messages.
+        /// The seed as it was configured, or the name of the member. Used in log messages.
         display_name: String,
         to: Target,
     },
@@ -107,11 +109,11 @@ pub enum StreamRequest {
 /// Result of a TCP ping.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TcpPingResult {
-    /// The member has answered.
-    Answered,
+    /// The member has responded with an ack.
+    Acked,
     /// The host has refused the connection, so no process listens at the address.
     Refused,
-    /// No answer arrived in time, or the answer was invalid.
+    /// No ack arrived in time, or the response was invalid.
     Failed,
 }
 
@@ -124,7 +126,7 @@ pub(super) enum Rebroadcast {
     No,
 }
 
-/// Actions that a rule requests, in the order of execution within each kind.
+/// Actions that a membership rule requests from its caller. The entries of each list are executed in order.
 #[derive(Debug, Default, PartialEq)]
 pub struct Effects {
     /// Datagrams to send immediately.
@@ -140,7 +142,7 @@ pub struct Effects {
 }
 
 impl Effects {
-    /// Queues one message to a known member.
+    /// Queues a datagram with one message to a known member. Broadcasts may be piggybacked on the datagram.
     pub fn send(&mut self, to: Target, message: Message) {
         self.transmits.push(Transmit { allow_piggyback: true, ..Transmit::new(to, vec![message]) });
     }

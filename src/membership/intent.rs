@@ -1,9 +1,9 @@
-//! Serf's rules in addition to SWIM: join and leave intents ordered by Lamport time, graceful leave, `force-leave` and
+//! Rules that Serf adds to SWIM: join and leave intents ordered by Lamport time, graceful leave, `force-leave` and
 //! prune.
 //!
-//! Architecture invariant: a rule raises the status time of the member before it decides whether to broadcast the
-//! intent. So a second copy of the same intent never has an effect. Otherwise, members would send it back and forth
-//! forever.
+//! Architecture invariant: a rule stores the Lamport time of an intent in the member's row before it decides whether to
+//! broadcast the intent. A second copy of the intent is therefore ignored. Otherwise members would send it back and
+//! forth forever.
 
 use super::effects::Effects;
 use super::row::State;
@@ -14,16 +14,15 @@ use crate::wire::message::{Dead, JoinIntent, LeaveIntent, Message};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Minimum time between the last activity of a member and its prune. During this time, the member can leave or refute.
-/// Serf waits equally long (5 s broadcast timeout and 1 s propagation delay), but keeps the table locked meanwhile, and
-/// immediately removes members that are listed as failed or left. Here the delay applies to all members, because a
-/// prune can be forged, and a member that all others have removed is not found again.
+/// Minimum time for which a member has to be inactive before it is pruned (removed from the table). The delay lets the
+/// member leave or refute. Serf has the same delay (5 s broadcast timeout plus 1 s propagation delay), but keeps the
+/// table locked meanwhile, and removes failed or left members immediately. Here the delay applies to all members,
+/// because a prune request can be forged, and a member that all others have removed is never found again.
 const PRUNE_DELAY: Duration = Duration::from_secs(6);
 
-/// Maximum expected difference between the Lamport times that different members store for the same leave. In a
-/// push/pull, HashiCorp agents do not send the time of a leave, but only the names of members that have left. The
-/// receiver assumes the next Lamport time, so that the stored time grows with each push/pull. HashiCorp agents ignore a
-/// prune unless its Lamport time is higher than the stored one.
+/// Margin that is added to the Lamport time of a request to prune a member that has left. HashiCorp agents ignore the
+/// request unless it is newer than the time that they have stored for the leave, and that time drifts upwards: their
+/// push/pulls contain only the names of members that have left, so each receiver assumes the next Lamport time.
 const LEAVE_DRIFT: u64 = 64;
 
 impl Members {
@@ -49,12 +48,12 @@ impl Members {
         // While this agent is leaving, an older join intent of its own must not cancel the leave.
         let stays = msg.node != self.me || self.local_status == LocalStatus::Alive;
         // If a join and a leave intent have the same time, the join intent takes precedence, regardless of the order of
-        // arrival. Otherwise the members would permanently store different states.
+        // arrival. Otherwise members could disagree permanently about the status.
         let cancels_leave = stays && row.is_active() && row.leaving;
         if row.status_ltime > msg.ltime || (row.status_ltime == msg.ltime && !cancels_leave) {
             return false;
         }
-        self.change(&msg.node, |row| {
+        self.change_row(&msg.node, |row| {
             row.status_ltime = msg.ltime;
             if stays && row.is_active() {
                 row.leaving = false;
@@ -88,8 +87,8 @@ impl Members {
             return self.reaped_members.record_leave_intent(&msg.node, msg.ltime, now);
         };
         if msg.node == self.me && self.local_status == LocalStatus::Alive && row.status_ltime <= msg.ltime {
-            if let Some(passed) = self.warning_limit.allow(self.me.clone(), "leave intent", now) {
-                log::debug!(target: "serf", "Refuting an older leave intent{passed}");
+            if let Some(suppressed_note) = self.warning_limit.allow(self.me.clone(), "leave intent", now) {
+                log::debug!(target: "serf", "Refuting an older leave intent{suppressed_note}");
             }
             self.broadcast_join_intent(now, effects);
             return false;
@@ -97,15 +96,15 @@ impl Members {
         if row.status_ltime >= msg.ltime {
             return false;
         }
-        let last_here = if row.is_active() { now } else { row.state_since };
-        self.change_and_report(&msg.node, effects, |row| {
+        let last_active_at = if row.is_active() { now } else { row.state_since };
+        self.change_row_and_emit(&msg.node, effects, |row| {
             row.status_ltime = msg.ltime;
             match row.state {
                 State::Alive | State::Suspect(_) => {
                     row.leaving = true;
                     None
                 }
-                State::Dead => {
+                State::Failed => {
                     row.state = State::Left;
                     row.state_since = now;
                     Some(MemberEventKind::Leave)
@@ -114,7 +113,7 @@ impl Members {
             }
         });
         if msg.prune && msg.node != self.me {
-            let due = last_here + PRUNE_DELAY;
+            let due = last_active_at + PRUNE_DELAY;
             if due <= now {
                 self.prune_member(&msg.node, now, effects);
             } else {
@@ -124,21 +123,21 @@ impl Members {
         true
     }
 
-    /// Removes a member completely, without a tombstone that would be sent to others.
+    /// Removes a member from the table. Unlike a reaped member, it is no longer included in push/pulls.
     fn prune_member(&mut self, name: &NodeName, now: Moment, effects: &mut Effects) {
-        if let Some(row) = self.erase(name, effects) {
+        if let Some(row) = self.remove_member(name, effects) {
             self.reaped_members.insert_pruned(&row, now);
         }
     }
 
-    /// Prunes a member after `PRUNE_DELAY`. If the member is still active, or has only just failed or left, the prune
-    /// is postponed. This agent relies on its own probes and not on the leave intent, because the intent can be forged,
-    /// and an attacker may prevent the member from refuting it.
+    /// Removes a member that an operator wants pruned, once it has been failed or left for `PRUNE_DELAY`. Until then,
+    /// the timer is restarted. The leave intent alone is not enough to remove an active member: the intent can be
+    /// forged, and an attacker may prevent the member from refuting it.
     pub(super) fn handle_prune_timer(&mut self, name: &NodeName, now: Moment, effects: &mut Effects) {
         self.prunes.remove(name);
         let Some(row) = self.rows.get(name) else { return };
-        let last_here = if row.is_active() { now } else { row.state_since };
-        let due = last_here + PRUNE_DELAY;
+        let last_active_at = if row.is_active() { now } else { row.state_since };
+        let due = last_active_at + PRUNE_DELAY;
         if due > now {
             self.prunes.insert(name.clone(), due, ());
         } else {
@@ -146,7 +145,7 @@ impl Members {
         }
     }
 
-    /// Advances the Lamport clock to the time of a received intent. Returns false if the time is above the ceiling.
+    /// Advances the Lamport clock to the time of a received intent. Returns false if the time is implausibly high.
     pub(super) fn witness_intent_time(
         &mut self,
         what: &'static str,
@@ -156,8 +155,8 @@ impl Members {
     ) -> bool {
         let accepted = self.clock.witness(ltime, now);
         if !accepted {
-            counters::REFUSED_ABSURD.inc();
-            self.warn_limited(node, what, now, |members| {
+            counters::REFUSED_OUT_OF_RANGE.inc();
+            self.warn_rate_limited(node, what, now, |members| {
                 let here = members.lamport_time();
                 format!("Ignoring a {what} message about '{node}' with the implausible Lamport time {ltime}; the current time is {here}")
             });
@@ -167,8 +166,8 @@ impl Members {
 
     /// Broadcasts an alive message and a join intent for this agent after each join.
     ///
-    /// The contacted member broadcasts the alive message as well. But that member may exit first. A HashiCorp agent may
-    /// also reject the push/pull if the protocol versions of a third member are invalid.
+    /// The contacted member normally broadcasts the alive message too, but this is not reliable. It may exit first, or,
+    /// if it is a HashiCorp agent, reject the push/pull because a third member has invalid protocol versions.
     pub fn announce_join(&mut self, now: Moment, effects: &mut Effects) {
         effects.broadcasts.push(Message::from(self.local_row().alive_message()));
         self.broadcast_join_intent(now, effects);
@@ -181,11 +180,12 @@ impl Members {
     }
 
     /// Removes a failed member, as requested by an operator (`force-leave`). With `prune`, this agent removes the
-    /// member from its table at once. Other members wait for a few seconds first, so that the member can refute.
+    /// member from its table at once, unless the member is still active. Other members wait until it has been inactive
+    /// for `PRUNE_DELAY`, so that it can refute.
     pub fn force_leave(&mut self, node: &NodeName, prune: bool, now: Moment, effects: &mut Effects) {
         if prune && let Some(row) = self.rows.get(node).filter(|row| matches!(row.state, State::Left)) {
             let drifted = LamportTime(row.status_ltime.0.saturating_add(LEAVE_DRIFT));
-            // The clock accepts this time, because it has accepted the time of the leave, which is only slightly lower.
+            // This cannot fail: the clock has already accepted the time of the leave, which is only slightly lower.
             let _ = self.clock.witness(drifted, now);
         }
         let msg = LeaveIntent { ltime: self.clock.time(), node: node.clone(), prune };
@@ -219,7 +219,7 @@ impl Members {
         }
         self.local_status = LocalStatus::Left;
         let me = self.me.clone();
-        self.change_and_report(&me, effects, |row| {
+        self.change_row_and_emit(&me, effects, |row| {
             row.state = State::Left;
             row.leaving = true;
             row.state_since = now;
@@ -243,8 +243,8 @@ impl Members {
         self.change_local_row(|row| row.addr = addr);
     }
 
-    /// Joins the cluster again after the advertised address has changed, if the leave was long enough ago.
-    pub(super) fn set_alive_if_due(&mut self, now: Moment, effects: &mut Effects) {
+    /// Rejoins the cluster with the new advertised address, once a probe interval has passed since the leave.
+    pub(super) fn rejoin_if_due(&mut self, now: Moment, effects: &mut Effects) {
         if self.set_alive_at.take_if(|at| *at <= now).is_some() {
             self.set_alive(now, effects);
             self.announce_join(now, effects);

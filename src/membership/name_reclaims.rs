@@ -1,41 +1,41 @@
-//! Claims of names at other addresses than those of their holders.
+//! Claims to a member's name by a process at a different address.
 //!
 //! A member keeps its name as long as it is active. If a container restarts, it may get a new address before other
 //! members have detected the end of its previous run. The claim of the new run then waits until the previous run is
-//! declared dead. Leaves and failures can be forged to take over a name. Therefore the previous holder is notified, and
-//! the name moves only if the holder does not refute in time.
+//! declared failed. Leaves and failures can be forged to take over a name. Therefore the previous holder is notified,
+//! and the name moves only if the holder does not refute in time.
 //!
 //! Claims are stored for some minutes, because a process whose name was refused may ask other members which process
 //! holds the name.
 //!
-//! This module also limits how often members are requested to verify implausible information about them.
+//! This module also rate-limits the requests with which this agent verifies implausible information about a member.
 
 use super::effects::Rebroadcast;
-use super::rows::Rows;
+use super::row_store::Rows;
 use crate::model::{Moment, NodeName, Versions};
 use crate::wire::message::Alive;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Maximum number of stored claims. If there are more, the oldest is removed.
+/// Maximum number of stored claims to names. If there are more, the oldest is removed.
 pub(super) const MAX_CLAIMS: usize = 256;
-/// Time for which a claim is stored. An agent whose name was refused asks other members for the holder of the name
-/// before this time is over.
+/// Time for which a claim to a name is stored. The claim must still exist when a process whose claim was refused asks
+/// this agent who holds the name.
 const RECLAIM_RETENTION: Duration = Duration::from_secs(300);
-/// Time in which a previous holder can refute its failure or leave, in probe timeouts.
+/// Number of probe timeouts in which the previous holder of a name can refute that it has failed or left.
 const REFUTE_PROBE_TIMEOUTS: u32 = 3;
 
 /// Minimum time between two requests for the state of the same member.
 const MEMBER_VERIFY_INTERVAL: Duration = Duration::from_secs(5);
-/// Minimum time between two requests for the state of a member, even if the requests go to different members.
+/// Minimum time between any two state requests, even to different members.
 const MIN_VERIFY_SPACING: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Default)]
 pub(super) struct NameReclaims {
     /// Claims by name and claimed address.
     names: BTreeMap<(NodeName, SocketAddr), NameReclaim>,
-    /// Members that were recently requested to send their state, with the time of the request.
+    /// Recent state requests, each with its time and the name of the member.
     asked: VecDeque<(Moment, NodeName)>,
 }
 
@@ -44,13 +44,14 @@ struct NameReclaim {
     alive: Alive,
     rebroadcast: Rebroadcast,
     received_at: Moment,
-    /// Time of the next check whether the holder is gone. `Moment::NEVER` if the claim was refused.
+    /// Time at which to check again whether the holder of the name has failed or left. `Moment::NEVER` if the claim was
+    /// refused.
     due: Moment,
 }
 
 impl NameReclaims {
-    /// Stores a claim. If `is_refused` is set, the claim is never checked again.
-    pub(super) fn add(
+    /// Stores a claim to a name. If `is_refused` is set, the claim is never checked again.
+    pub(super) fn add_claim(
         &mut self,
         alive: &Alive,
         addr: SocketAddr,
@@ -102,9 +103,9 @@ impl NameReclaims {
         self.names.values().map(|claim| claim.due).min().unwrap_or(Moment::NEVER)
     }
 
-    /// Checks the holders of the claimed names. If a holder is still alive after `suspicion_window`, the claim is
-    /// refused. Returns the failed or left holders to notify, so that they can refute, and the accepted claims of names
-    /// whose holders are gone.
+    /// Processes the claims that are due. A claim is refused if the holder of the name is still alive after
+    /// `suspicion_window`. Returns two lists: the failed or left holders that have to be notified so that they can
+    /// refute, and the claims that are granted because the holder has not refuted in time.
     pub(super) fn tick(
         &mut self,
         rows: &Rows,

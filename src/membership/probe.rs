@@ -7,12 +7,12 @@
 //! second, longer probe has to fail first.
 //!
 //! Each nack confirms the suspicion, because it shows that another member received no ack either. A single failed probe
-//! can therefore reduce the suspicion timeout to its minimum. A refused connection reduces it further.
+//! can therefore reduce the suspicion timeout to its minimum. A refused TCP connection reduces the timeout further.
 
 mod round;
 
 use super::effects::{Effects, Target, TcpPingResult, Transmit};
-use super::push_pull::random_up_to;
+use super::push_pull::random_duration;
 use super::reconnect::LeaveVerifier;
 use super::row::{ProbeRecord, Row, State};
 use super::table::{LocalStatus, Members};
@@ -31,26 +31,26 @@ pub const MAX_INDIRECT_PINGS: usize = 1024;
 /// Minimum memberlist protocol version of members that send nacks.
 const NACK_PROTOCOL: u8 = 4;
 
-/// Time after a stall of this agent in which it expects further stalls, in probe intervals. During this time, it suspects
-/// a member only after a second, longer probe has failed, because members on the same host are probably slow as well.
-/// Without this rule, 2,000 agents on two cores kept suspecting each other, which used up the remaining processor time.
-/// Members on other hosts still detect failures in the meantime.
+/// Number of probe intervals for which this agent stays cautious after its process has stalled. During this time, it
+/// suspects a member only after a second, longer probe has failed, because members on the same host are probably slow
+/// as well. Otherwise agents on an overloaded host would keep suspecting each other, and use up the remaining processor
+/// time. Members on other hosts still detect failures in the meantime.
 const STALL_COOLDOWN: u32 = 30;
 
-/// Initial and maximum duration of the second probe after a stall, in probe intervals. The duration doubles if this agent
-/// stalls again within [`STALL_COOLDOWN`]. Time in which this agent does not run is not counted.
+/// Initial and maximum duration of the second probe after a stall, in probe intervals. The duration doubles if this
+/// agent stalls again within [`STALL_COOLDOWN`]. Time in which this agent does not run is not counted.
 const MIN_RETRY_TIMEOUT: u32 = 10;
 const MAX_RETRY_TIMEOUT: u32 = 80;
 
-/// Maximum probe interval with which these durations grow. Longer probe intervals tolerate stalls by themselves.
+/// Upper limit for the probe interval when `STALL_COOLDOWN` and the retry timeouts are converted to durations. Longer
+/// probe intervals tolerate stalls anyway.
 const MAX_STALL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Minimum time between two probes of random members, unless one of them has to be probed soon. It takes effect if the
-/// probe interval is short. The neighbours on the repair ring already probe each member once in two probe intervals, and
-/// each further probe takes processor time on two hosts.
+/// Minimum time between two probes of random members, unless a probe is urgent. The limit saves processor time if the
+/// probe interval is short. Each member is still probed every two probe intervals by its neighbour on the repair ring.
 const MIN_RANDOM_PROBE_INTERVAL: Duration = Duration::from_millis(1500);
 
-/// Result of a probe that the member answered directly, for network coordinates and statistics.
+/// Result of a probe that the member acked directly. It is used to update network coordinates and statistics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProbeOutcome {
     /// Member that sent the ack.
@@ -60,25 +60,26 @@ pub struct ProbeOutcome {
     pub payload: Vec<u8>,
 }
 
-/// State of the failure detector.
 #[derive(Debug)]
 pub struct Prober {
     next_round: Moment,
     round: Option<ProbeRound>,
-    /// Indirect pings for other members, by the sequence number of the ping that this agent sent.
+    /// Indirect pings that other members have requested, keyed by the sequence number of the ping that this agent sent.
     indirect_pings: BTreeMap<u32, PendingIndirectPing>,
     leave_verifier: LeaveVerifier,
-    /// Whether the previous round was the turn of the neighbour on the repair ring.
+    /// Whether the latest probe was meant for this agent's neighbour on the repair ring. Such probes alternate with
+    /// probes of random members.
     is_neighbours_turn: bool,
-    /// End of [`MIN_RANDOM_PROBE_INTERVAL`] after the last probe of a random member.
+    /// Earliest time for the next probe of a random member, see [`MIN_RANDOM_PROBE_INTERVAL`].
     next_random_probe: Moment,
-    /// End of the time in which this agent expects further stalls, and the minimum duration of a second probe until
-    /// then.
+    /// End of the cooldown after this process has stalled. Until then, a failed probe is repeated, and the second probe
+    /// lasts at least `probe_retry_timeout`.
     stalled_until: Option<Moment>,
     probe_retry_timeout: Duration,
     /// Time for which the next tick was scheduled.
     scheduled_tick: Moment,
-    /// Start of the current digest mismatch with other members, and this agent's own digest at that time.
+    /// Time since which the membership digests in received acks have differed from this agent's own digest, together
+    /// with the own digest at that time.
     digest_differs_since: Option<(Moment, u64)>,
     /// Time for which the digests have to differ before this agent requests a sync.
     digest_sync_delay: Duration,
@@ -88,7 +89,7 @@ pub struct Prober {
 struct PendingIndirectPing {
     /// Member to ping.
     node: NodeName,
-    reply_to: Target,
+    requester: Target,
     seq_no: u32,
     /// Time at which to send a nack if no ack has arrived.
     nack_at: Option<Moment>,
@@ -101,22 +102,22 @@ impl Prober {
     /// members of a cluster do not probe simultaneously.
     pub fn new(members: &Members, now: Moment, rng: &mut Rng) -> Self {
         Prober {
-            next_round: now + random_up_to(members.config().probe_interval, rng),
+            next_round: now + random_duration(members.config().probe_interval, rng),
             round: None,
             indirect_pings: BTreeMap::new(),
             is_neighbours_turn: false,
             next_random_probe: now,
             leave_verifier: LeaveVerifier::default(),
             stalled_until: None,
-            probe_retry_timeout: stall_time(MIN_RETRY_TIMEOUT, members),
+            probe_retry_timeout: stall_intervals_to_duration(MIN_RETRY_TIMEOUT, members),
             scheduled_tick: Moment::NEVER,
             digest_differs_since: None,
-            digest_sync_delay: settling_time(members),
+            digest_sync_delay: gossip_convergence_time(members),
         }
     }
 
     /// Returns a random sequence number that is not in use. If an attacker could predict it, forged acks could keep a
-    /// dead member in the cluster.
+    /// failed member in the cluster.
     fn random_seq_no(&self, rng: &mut Rng) -> u32 {
         loop {
             let seq_no = rng.u32(..);
@@ -126,18 +127,18 @@ impl Prober {
         }
     }
 
-    /// Returns the time at which to call [`Prober::tick`], but never a time before `now`. The caller has to call this
-    /// function directly before each wait, and only then, because a tick that is much later than scheduled is treated as
-    /// a stall.
+    /// Returns the time at which to call [`Prober::tick`], but never a time before `now`. The result is stored, and a
+    /// tick that comes much later is treated as a stall of this process. Therefore call this function immediately
+    /// before each wait and at no other time.
     ///
-    /// A deadline can already be over without a stall, for example if a confirmation has just shortened a suspicion
-    /// timeout. Therefore the delay is measured from `now`.
+    /// A deadline can be in the past without a stall, for example if a confirmation has just shortened a suspicion
+    /// timeout. In that case, the lateness of the tick is measured from `now`.
     pub fn schedule_tick(&mut self, members: &Members, now: Moment) -> Moment {
         self.scheduled_tick = self.next_deadline(members).max(now);
         self.scheduled_tick
     }
 
-    /// Returns the time of the next action. It may be over already.
+    /// Returns the time of the next action, which may be in the past.
     pub fn next_deadline(&self, members: &Members) -> Moment {
         let round = match &self.round {
             Some(round) => round.next_deadline(),
@@ -153,9 +154,9 @@ impl Prober {
     /// socket buffer count.
     ///
     /// If the call is later than scheduled by more than the probe timeout, this agent was suspended or got no processor
-    /// time. Missing acks prove nothing in this case. The current probe is repeated, or extended if it is already the
-    /// second one. All suspicion timeouts are extended by the delay, and this agent requests a sync for the messages
-    /// that it has missed.
+    /// time. Missing acks prove nothing in this case. The current probe is repeated, or extended if it is already a
+    /// retry. All suspicion timeouts are extended by the delay, and this agent requests a sync to catch up on missed
+    /// messages.
     pub fn tick(&mut self, members: &mut Members, now: Moment, rng: &mut Rng, effects: &mut Effects) {
         let lateness = now.since(self.scheduled_tick);
         if lateness > members.config().probe_timeout {
@@ -166,11 +167,11 @@ impl Prober {
             members.extend_suspicions(lateness);
             members.sync_after_stall(lateness, now, rng, effects);
             let extension = self.record_stall(members, now);
-            members.awareness.apply(1);
+            members.awareness.apply_delta(1);
             self.indirect_pings.clear();
             match self.round.take() {
                 Some(mut round) if round.is_retry => {
-                    round.extend(lateness + extension);
+                    round.extend_deadlines(lateness + extension);
                     self.round = Some(round);
                 }
                 Some(round) => {
@@ -184,7 +185,7 @@ impl Prober {
         members.tick(now, effects);
         self.leave_verifier.tick(members, now, rng, effects);
         self.expire_indirect_pings(now, effects);
-        // If the member has left or was declared dead, the result of the probe no longer matters.
+        // If the member has left or was declared failed, the result of the probe no longer matters.
         self.round.take_if(|round| !members.row(&round.node).is_some_and(Row::is_active));
         if let Some(round) = &mut self.round {
             if now >= round.tcp_ping_at && !round.tcp_ping_sent {
@@ -197,39 +198,45 @@ impl Prober {
             }
         }
         if self.round.is_none() && now >= self.next_round {
-            self.start_round(members, now, rng, effects);
+            self.start_probe_round(members, now, rng, effects);
         }
     }
 
-    /// Records a stall. Returns by how much the duration of second probes increases.
+    /// Records that this process has stalled. Returns by how much the timeout of retried probes has increased.
     fn record_stall(&mut self, members: &Members, now: Moment) -> Duration {
         let before = self.probe_retry_timeout;
         self.probe_retry_timeout = if self.has_stalled_recently(now) {
-            (before * 2).min(stall_time(MAX_RETRY_TIMEOUT, members))
+            (before * 2).min(stall_intervals_to_duration(MAX_RETRY_TIMEOUT, members))
         } else {
-            stall_time(MIN_RETRY_TIMEOUT, members)
+            stall_intervals_to_duration(MIN_RETRY_TIMEOUT, members)
         };
-        self.stalled_until = Some(now + stall_time(STALL_COOLDOWN, members));
+        self.stalled_until = Some(now + stall_intervals_to_duration(STALL_COOLDOWN, members));
         self.probe_retry_timeout.saturating_sub(before)
     }
 
-    /// Returns whether this agent has stalled recently.
     pub fn has_stalled_recently(&self, now: Moment) -> bool {
         self.stalled_until.is_some_and(|until| now < until)
     }
 
-    fn start_round(&mut self, members: &mut Members, now: Moment, rng: &mut Rng, effects: &mut Effects) {
+    fn start_probe_round(
+        &mut self,
+        members: &mut Members,
+        now: Moment,
+        rng: &mut Rng,
+        effects: &mut Effects,
+    ) {
         let interval = members.config().probe_interval;
         self.next_round = now + interval;
         if members.local_status() == LocalStatus::Left {
             return;
         }
         self.is_neighbours_turn = !self.is_neighbours_turn && members.all_support_tree_broadcast();
-        let neighbour = members.neighbour().filter(|_| self.is_neighbours_turn).map(|row| row.name.clone());
+        let neighbour =
+            members.next_ring_neighbour().filter(|_| self.is_neighbours_turn).map(|row| row.name.clone());
         if neighbour.is_none() {
             self.next_random_probe = now + MIN_RANDOM_PROBE_INTERVAL;
         } else if self.next_round < self.next_random_probe && !members.needs_random_probe() {
-            // Skips the round of a random member, so that the next probe goes to the neighbour again.
+            // Skip the probe of a random member, so that the next probe goes to the neighbour again.
             self.next_round += interval;
             self.is_neighbours_turn = false;
         }
@@ -238,7 +245,6 @@ impl Prober {
         self.probe_member(&node, false, members, now, rng, effects);
     }
 
-    /// Starts a probe of a member.
     fn probe_member(
         &mut self,
         node: &NodeName,
@@ -251,11 +257,11 @@ impl Prober {
         let Some(row) = members.row(node) else { return };
         let config = members.config();
         let (interval, timeout) = (config.probe_interval, config.probe_timeout);
-        let length = members.awareness().scale(interval);
+        let length = members.awareness().scale_timeout(interval);
         let deadline = now + if is_retry { length.max(self.probe_retry_timeout) } else { length };
-        let source = members.own_source();
+        let source = members.local_source();
         let degraded = members.awareness().score() > 0;
-        // An agent with health problems may be overloaded, so it opens a TCP connection only after the probe timeout.
+        // If this agent is unhealthy, it may be overloaded, so it sends the TCP ping only after the probe timeout.
         let delays_tcp_ping = degraded || config.crash_patience.is_zero();
         let tcp_ping_delay = if delays_tcp_ping { timeout } else { config.tcp_ping_delay() };
         let seq_no = self.random_seq_no(rng);
@@ -303,15 +309,15 @@ impl Prober {
     ) {
         let Some(round) = &mut self.round else { return };
         round.indirect_pings_sent = true;
-        // The members that send the indirect pings get the full response time, even if this request is late.
+        // If the requests are sent late, extend the deadline, so that the indirect pings still have their full time.
         let response_time = round.deadline.since(round.indirect_pings_at);
         round.deadline = round.deadline.max(now + response_time);
         let Some(row) = members.row(&round.node) else { return };
         log::debug!(target: "memberlist", "Failed UDP ping: {} (timeout reached)", round.node);
-        let source = members.own_source();
+        let source = members.local_source();
         let k = members.config().indirect_checks;
-        let suits = |row: &Row| row.is_alive() && row.name != round.node;
-        for peer in members.random_peers(k, rng, &suits) {
+        let is_eligible = |row: &Row| row.is_alive() && row.name != round.node;
+        for peer in members.random_peers(k, rng, &is_eligible) {
             let is_other_host = round.indirect_peers.iter().all(|other| other.addr.ip() != peer.addr.ip());
             let nack = is_other_host && peer.versions.protocol_max >= NACK_PROTOCOL;
             let ask = IndirectPing {
@@ -326,24 +332,24 @@ impl Prober {
             effects.send(peer.target(), Message::from(ask));
         }
         members.update_probe_record(&round.node, |r| {
-            (r.last_ping_answered, r.has_pinged) = (false, false);
+            (r.last_ping_acked, r.has_pinged) = (false, false);
             r.udp_failed = r.udp_failed.saturating_add(1);
         });
     }
 
-    /// Ends a probe without an ack. Suspects the member, unless it has answered over TCP.
+    /// Ends a probe without an ack. Suspects the member, unless it has responded over TCP.
     fn fail_probe(&mut self, members: &mut Members, now: Moment, rng: &mut Rng, effects: &mut Effects) {
         let Some(round) = self.round.take() else { return };
         metrics::PROBE_TIME.record_time(now.since(round.sent));
-        if round.tcp == Some(TcpPingResult::Answered) {
+        if round.tcp == Some(TcpPingResult::Acked) {
             counters::PROBES_TCP_ONLY.inc();
-            members.warn_limited(&round.node, "udp", now, |_| {
+            members.warn_rate_limited(&round.node, "udp", now, |_| {
                 format!(
                     "Was able to connect to {} over TCP but UDP probes failed, network may be misconfigured",
                     round.node
                 )
             });
-            members.awareness.apply(-1);
+            members.awareness.apply_delta(-1);
             return;
         }
         counters::PROBES_FAILED.inc();
@@ -352,13 +358,13 @@ impl Prober {
             && !crash_timeout.is_zero()
             && members.row(&round.node).is_some_and(|row| !is_tcp_blocked(&row.probes));
         members.update_probe_record(&round.node, |r| r.tcp_failed = r.tcp_failed.saturating_add(1));
-        // Missing nacks suggest that the messages of this agent do not arrive, which is a sign of bad local health.
-        // Each received nack compensates for a missing one. If no nacks were requested, the failed probe counts like
-        // one missing nack.
+        // Missing nacks suggest that this agent's own messages are being lost, so each one raises the local health
+        // score by one. Each received nack cancels one missing nack. If no nacks were requested, the score rises by
+        // one.
         let expected = round.indirect_peers.iter().filter(|peer| peer.nacks).count();
         let nacked: Vec<&IndirectPeer> = round.indirect_peers.iter().filter(|peer| peer.has_nacked).collect();
         let missing = if expected > 0 { expected.saturating_sub(2 * nacked.len()) as i32 } else { 1 };
-        members.awareness.apply(missing);
+        members.awareness.apply_delta(missing);
         let Some(row) = members.row(&round.node) else { return };
         if !row.is_active() || row.incarnation > round.incarnation {
             return;
@@ -373,15 +379,16 @@ impl Prober {
         } else if row.is_alive() {
             log::info!(target: "memberlist", "Suspect {node} has failed, no acks received");
         }
-        let from = members.me().clone();
+        let from = members.local_name().clone();
         let suspect = Suspect { incarnation: round.incarnation, node: round.node.clone(), from };
         members.handle_suspect(&suspect, now, effects);
-        // If this agent has health problems, the probe takes several intervals. Meanwhile the member may have restarted
-        // with the same incarnation, so an old refusal must not end the suspicion at once.
+        // A probe takes several intervals if this agent is unhealthy. The member may have refused the connection early
+        // in the probe and restarted since. In that case, count the refusal from now, so that the member has time to
+        // refute.
         let is_recent = now.since(round.sent) < members.config().probe_interval * 2;
         let refused_since = if is_recent { round.sent } else { now };
-        // HashiCorp agents do not count nacks as confirmations. In clusters with such agents, members get their full
-        // suspicion timeout.
+        // HashiCorp agents do not count nacks as confirmations. In clusters with such agents, nacks therefore count
+        // only if the host has refused the connection.
         if refused || members.all_support_tree_broadcast() {
             members.change_suspicion(&round.node, |suspicion| {
                 for peer in nacked {
@@ -404,7 +411,6 @@ impl Prober {
         }
     }
 
-    /// Records the result of a TCP ping.
     pub fn handle_tcp_ping_result(
         &mut self,
         seq_no: u32,
@@ -415,11 +421,11 @@ impl Prober {
         let Some(round) = self.round.as_mut().filter(|round| round.seq_no == seq_no) else { return };
         round.tcp = Some(outcome);
         match outcome {
-            TcpPingResult::Answered => {
+            TcpPingResult::Acked => {
                 members.update_probe_record(&round.node, |r| r.tcp_ok = r.tcp_ok.saturating_add(1));
             }
-            // No ack will arrive, because no process listens at the address. Other members are requested to ping the
-            // member at once, because they may still be able to reach it.
+            // No ack will arrive, because no process listens at the address. Request indirect pings at once, because
+            // other members may still be able to reach the member.
             TcpPingResult::Refused => round.indirect_pings_at = round.indirect_pings_at.min(now),
             TcpPingResult::Failed => {}
         }
@@ -434,19 +440,19 @@ impl Prober {
         rng: &mut Rng,
         effects: &mut Effects,
     ) {
-        let asker = members.row_at(&msg.source.node, msg.source.addr);
+        let requester_row = members.row_at(&msg.source.node, msg.source.addr);
         let target = members.row_at(&msg.node, msg.target);
-        let (Some(asker), Some(target)) = (asker, target) else {
+        let (Some(requester_row), Some(target)) = (requester_row, target) else {
             log::debug!(
                 target: "memberlist",
                 "Refusing to ping '{}' at {} for '{}' at {}: not the addresses of known members",
                 msg.node, msg.target, msg.source.node, msg.source.addr
             );
             counters::REFUSED_UNKNOWN_SENDER.inc();
-            // The target of the indirect ping is not in the table, which is no sign of network problems. The nack
-            // prevents the requesting member from counting a missing nack against its own health.
-            if let Some(asker) = asker.filter(|_| msg.nack) {
-                effects.send(asker.target(), Message::from(Nack { seq_no: msg.seq_no }));
+            // The target is not in the table, which does not indicate a network problem. Send a nack, so that the
+            // requesting member does not count a missing nack against its own health.
+            if let Some(requester_row) = requester_row.filter(|_| msg.nack) {
+                effects.send(requester_row.target(), Message::from(Nack { seq_no: msg.seq_no }));
             }
             return;
         };
@@ -456,21 +462,21 @@ impl Prober {
         }
         let seq_no = self.random_seq_no(rng);
         // The requesting member accepts a nack only until its probe interval ends, and has already waited for the probe
-        // timeout. memberlist sends a nack after another probe timeout, which is too late if the requesting member is
-        // healthy. Four fifths of this time, as in Lifeguard (§IV-A), are early enough.
+        // timeout. memberlist waits for another full probe timeout before the nack, which is too late if the requesting
+        // member is healthy. Send the nack after four fifths of the time, as in Lifeguard (§IV-A).
         let config = members.config();
         let response_time = config.probe_interval.saturating_sub(config.probe_timeout);
         let nack_at = msg.nack.then(|| now + response_time.min(config.probe_timeout) * 4 / 5);
         let deadline = now + config.probe_timeout;
         let pending = PendingIndirectPing {
             node: target.name.clone(),
-            reply_to: asker.target(),
+            requester: requester_row.target(),
             seq_no: msg.seq_no,
             nack_at,
             deadline,
         };
         self.indirect_pings.insert(seq_no, pending);
-        let ping = Ping { seq_no, node: target.name.clone(), source: members.own_source() };
+        let ping = Ping { seq_no, node: target.name.clone(), source: members.local_source() };
         effects.send(target.target(), Message::from(ping));
     }
 
@@ -490,19 +496,19 @@ impl Prober {
             && let Some(pending) = self.indirect_pings.remove(&msg.seq_no)
         {
             let ack = Ack { seq_no: pending.seq_no, digest: None, payload: Vec::new() };
-            effects.send(pending.reply_to, Message::from(ack));
+            effects.send(pending.requester, Message::from(ack));
             return None;
         }
         let round = self
             .round
             .take_if(|round| round.seq_no == msg.seq_no && round.accepts_ack_from(from, members))?;
         metrics::PROBE_TIME.record_time(now.since(round.sent));
-        members.awareness.apply(-1);
-        // An ack from another member does not prove that the probed member is at its address. Members that were
-        // requested to send indirect pings also have the sequence number, and could forge an ack.
+        members.awareness.apply_delta(-1);
+        // Count only a direct ack as proof that the member runs at its address. Members that were asked for an indirect
+        // ping also have the sequence number, and could forge an ack.
         if !round.indirect_pings_sent && members.is_plausible_sender(&round.node, from) {
             members.update_probe_record(&round.node, |r| {
-                r.last_ping_answered = true;
+                r.last_ping_acked = true;
                 r.udp_ok = r.udp_ok.saturating_add(1);
             });
         }
@@ -517,7 +523,7 @@ impl Prober {
         })
     }
 
-    /// Records a nack from a member that was requested to send an indirect ping.
+    /// Records a nack, with which a member reports that its indirect ping received no ack.
     pub fn handle_nack(&mut self, msg: &Nack, from: SocketAddr) {
         if let Some(round) = &mut self.round
             && round.seq_no == msg.seq_no
@@ -527,9 +533,9 @@ impl Prober {
         }
     }
 
-    /// Requests a sync if the digest of another member differs from that of this agent for longer than gossip needs to
-    /// spread a change. If one of the two members rejects a row of the other, the difference is permanent. Therefore
-    /// the delay doubles with each sync, up to the push/pull interval.
+    /// Requests a sync if the digest of another member differs from this agent's digest for longer than gossip needs to
+    /// spread a change. This waiting time doubles with each sync, up to the push/pull interval, because the difference
+    /// is permanent if one of the two members rejects a row of the other.
     fn compare_digest(
         &mut self,
         theirs: u64,
@@ -541,10 +547,10 @@ impl Prober {
         let mine = members.digest();
         if theirs == mine {
             self.digest_differs_since = None;
-            self.digest_sync_delay = settling_time(members);
+            self.digest_sync_delay = gossip_convergence_time(members);
             return;
         }
-        // While this agent's own digest changes, a difference may still disappear without a sync.
+        // Restart the wait whenever this agent's own digest changes, because gossip may still remove the difference.
         match self.digest_differs_since.filter(|(_, digest)| *digest == mine) {
             None => self.digest_differs_since = Some((now, mine)),
             Some((since, _)) if now.since(since) < self.digest_sync_delay => {}
@@ -564,7 +570,7 @@ impl Prober {
         self.indirect_pings.retain(|_, pending| {
             if pending.nack_at.take_if(|at| *at <= now).is_some() {
                 // An ack that arrives after the nack is still forwarded.
-                effects.send(pending.reply_to, Message::from(Nack { seq_no: pending.seq_no }));
+                effects.send(pending.requester, Message::from(Nack { seq_no: pending.seq_no }));
             }
             now < pending.deadline
         });
@@ -577,12 +583,12 @@ fn is_tcp_blocked(probes: &ProbeRecord) -> bool {
     probes.tcp_ok == 0 && probes.tcp_failed >= probes.udp_failed
 }
 
-/// Returns the duration of a number of probe intervals after a stall.
-fn stall_time(intervals: u32, members: &Members) -> Duration {
+/// Converts a number of probe intervals to a duration, counting each as at most [`MAX_STALL_INTERVAL`].
+fn stall_intervals_to_duration(intervals: u32, members: &Members) -> Duration {
     members.config().probe_interval.min(MAX_STALL_INTERVAL) * intervals
 }
 
 /// Returns the time in which gossip normally spreads a change to all members.
-fn settling_time(members: &Members) -> Duration {
+fn gossip_convergence_time(members: &Members) -> Duration {
     members.config().gossip_interval * 5
 }

@@ -1,5 +1,5 @@
-//! Push/pull: two members send each other their state. This corrects differences that gossip has left (memberlist's
-//! anti-entropy, which is not part of SWIM), and transfers the cluster state to a new member.
+//! Push/pull: two members send each other their state. This repairs what gossip has missed (memberlist's anti-entropy,
+//! which is not part of SWIM), and transfers the cluster state to a new member.
 
 use super::effects::Rebroadcast;
 use super::effects::{Effects, StreamRequest};
@@ -12,99 +12,104 @@ use crate::wire::message::{
 use fastrand::Rng;
 use std::time::Duration;
 
-/// Minimum and maximum delay of an additional push/pull after a join. The first push/pull returns the state of only one
-/// member. If many members join at the same time, that member may not have all of them in its table yet, and gossip may
-/// not have reached the new member either.
+/// Minimum and maximum delay of an additional push/pull after a join. The join itself provides only the view of the
+/// contacted member. If many members join at the same time, that view may be incomplete, and gossip about the missing
+/// members may not reach this agent either.
 const EXTRA_PUSH_PULL_DELAY: (Duration, Duration) =
     (Duration::from_millis(1000), Duration::from_millis(3000));
 
-/// Interval between additional push/pulls with HashiCorp agents after one of them has joined. These agents do not
-/// compare digests, and their gossip sometimes misses a member. The native members therefore share the task of syncing
-/// with each of them. Without these push/pulls, one of 10 agents that joined at the same time with the profile `local`
-/// sometimes lacked a member for more than 20 s.
+/// Interval between the additional push/pulls that follow the join of a HashiCorp agent. Gossip sometimes fails to
+/// inform a HashiCorp agent about a member. As these agents do not compare digests, the gap would remain until their
+/// next periodic push/pull. The native members therefore sync with each HashiCorp agent, and share this work.
 const HASHICORP_SYNC_INTERVAL: Duration = Duration::from_millis(500);
-/// Maximum cluster size for additional push/pulls with HashiCorp agents. In larger clusters, broadcasts are repeated
-/// more often, and members join too frequently.
+/// Maximum cluster size for additional push/pulls with HashiCorp agents. Larger clusters need them less, because
+/// broadcasts are retransmitted more often, and frequent joins would trigger too many of them.
 const MAX_HASHICORP_SYNC_MEMBERS: usize = 32;
 
-/// Maximum number of other members in the first message of a join. If the cluster has no more members than this, this
-/// message contains the complete state.
+/// Maximum number of other members that are listed in the first message of a join. In clusters up to this size, the
+/// first message contains the complete state.
 pub const PARTIAL_PUSH_PULL_ROWS: usize = 64;
-/// Number of members with which this agent syncs after a long stall. It is more than one, because a member may have
-/// failed during the stall.
+/// Number of members with which this agent syncs after its process has stalled for a long time. One is not enough,
+/// because the chosen member may have failed during the stall.
 const STALL_SYNC_PEERS: usize = 2;
-/// Maximum cluster size in which every failed sync with a member that has never answered is replaced by a sync with
-/// another member. In larger clusters, only some of these syncs are replaced.
+/// Cluster size up to which every failed sync is retried with another member, provided that the first member has never
+/// responded. In larger clusters, only some of these syncs are retried.
 const REPLACEMENT_CLUSTER_SIZE: usize = 10_000;
 /// Maximum size of the member rows in a push/pull message to a member without delta sync, in bytes. Together with the
 /// recent events, the message stays within the limits of all receivers.
 pub(crate) const MAX_PUSH_PULL_BYTES: usize = 4 << 20;
-/// Size of a row without its name and tags, in bytes, in the larger of the two message formats.
+/// Size of a row without its name and tags, in bytes, in the larger of the two dialects.
 const ROW_BYTES: usize = 110;
 
-/// Number of new members from one sync that may still be broadcast. When two clusters merge, or when a new member
-/// receives the cluster state, broadcasting every row would fill the queues of all members. Members that lack a row
-/// detect this by comparing digests.
+/// Number of alive messages that this agent may still broadcast for members that it has discovered in the current sync.
+/// Without a limit, a join or the merge of two clusters would fill the broadcast queues of all members. Members that
+/// miss a row because of the limit detect this by comparing digests.
 #[derive(Clone, Copy, Debug)]
 pub struct RebroadcastBudget(usize);
 
-/// Maximum number of new members that are broadcast after one sync.
+/// Maximum number of newly discovered members whose alive messages are broadcast after one sync.
 const MAX_REBROADCAST_ROWS: usize = 256;
 
 impl Members {
-    /// Returns how many new members from the next sync this agent may broadcast. If this agent itself has just joined,
-    /// the result is zero, because all other members already have the information. If there are HashiCorp agents, which
-    /// do not compare digests, there is no limit.
+    /// Returns for how many newly discovered members this agent may broadcast alive messages in the next sync. The
+    /// result is zero if this agent has just joined, because all other members already have the information. There is
+    /// no limit if the cluster has HashiCorp agents, because they do not compare digests.
     pub fn rebroadcast_budget(&self, is_newcomer: bool) -> RebroadcastBudget {
         RebroadcastBudget(match () {
             () if is_newcomer || self.num_active() <= 1 => 0,
-            () if self.rings().num_hashicorp() > 0 => usize::MAX,
+            () if self.rings().num_hashicorp_members() > 0 => usize::MAX,
             () => MAX_REBROADCAST_ROWS,
         })
     }
 
-    /// Returns the state of this agent for a push/pull. `event_history` contains the recent events and queries.
+    /// Returns the state of this agent for a push/pull. `event_history` contains the recent user events, and the
+    /// Lamport clocks for events and queries.
     ///
     /// If the table is too large for one message, the result contains this agent's own row and as many others as fit,
-    /// beginning with a different one each time.
-    pub fn push_pull(&self, join: bool, event_history: EventHistory) -> PushPull {
-        // In clusters with HashiCorp agents, a failed or left member is left out while its prune is pending. Agents
-        // that have already removed the member would otherwise apply the old leave to the next run of the member.
-        let all_native = self.rings().num_hashicorp() == 0;
+    /// beginning with a different row each time.
+    pub fn build_push_pull(&self, join: bool, event_history: EventHistory) -> PushPull {
+        // In clusters with HashiCorp agents, omit failed or left members that are about to be pruned. If such a member
+        // restarts, agents that have already pruned it would otherwise apply its old leave to the new process.
+        let all_native = self.rings().num_hashicorp_members() == 0;
         let is_sent = |row: &&Row| all_native || row.is_active() || self.prunes.get(&row.name).is_none();
-        let start = self.rows.next_in_round();
+        let start = self.rows.name_at_probe_cursor();
         let others =
             self.rows.rows_after(start).chain(self.rows().take_while(|row| Some(&row.name) <= start));
         let others = others.filter(|row| row.name != self.me).filter(is_sent);
         let all = [self.local_row()].into_iter().chain(others).chain(self.reaped_members.reaped_rows());
         let mut bytes = 0;
         let rows = all.take_while(|row| {
-            bytes += ROW_BYTES + row.text_size();
+            bytes += ROW_BYTES + row.name_and_tags_size();
             bytes <= MAX_PUSH_PULL_BYTES
         });
-        let rows = rows.map(Row::peer_row).collect();
-        self.push_pull_of(join, rows, event_history)
+        let rows = rows.map(Row::to_peer_row).collect();
+        self.push_pull_from_rows(join, rows, event_history)
     }
 
-    /// Returns the maximum size of the rows in [`Members::push_pull`], in bytes.
+    /// Returns an upper bound for the total size of the rows that [`Members::build_push_pull`] returns, in bytes.
     pub fn push_pull_size(&self) -> usize {
-        let [reaped, ..] = self.reaped_members.counts();
-        (self.text_size() + ROW_BYTES * (self.rows.len() + reaped)).min(MAX_PUSH_PULL_BYTES)
+        let [reaped, ..] = self.reaped_members.entry_counts();
+        (self.names_and_tags_size() + ROW_BYTES * (self.rows.len() + reaped)).min(MAX_PUSH_PULL_BYTES)
     }
 
     /// Returns the state for the first message of a join or sync: everything if the table is small, otherwise this
     /// agent's own row and some random active members.
-    pub fn partial_push_pull(&self, join: bool, event_history: EventHistory, rng: &mut Rng) -> PushPull {
-        let [reaped, ..] = self.reaped_members.counts();
+    pub fn build_partial_push_pull(
+        &self,
+        join: bool,
+        event_history: EventHistory,
+        rng: &mut Rng,
+    ) -> PushPull {
+        let [reaped, ..] = self.reaped_members.entry_counts();
         if self.rows.len() + reaped <= PARTIAL_PUSH_PULL_ROWS + 1 {
-            return self.push_pull(join, event_history);
+            return self.build_push_pull(join, event_history);
         }
         let others = self.random_rows(PARTIAL_PUSH_PULL_ROWS, rng, Row::is_active);
-        let rows = [self.local_row()].into_iter().chain(others).map(Row::peer_row).collect();
-        self.push_pull_of(join, rows, event_history)
+        let rows = [self.local_row()].into_iter().chain(others).map(Row::to_peer_row).collect();
+        self.push_pull_from_rows(join, rows, event_history)
     }
 
-    fn push_pull_of(&self, join: bool, rows: Vec<PeerRow>, event_history: EventHistory) -> PushPull {
+    fn push_pull_from_rows(&self, join: bool, rows: Vec<PeerRow>, event_history: EventHistory) -> PushPull {
         PushPull { join, ltime: self.clock.time(), rows, event_history, ..PushPull::default() }
     }
 
@@ -120,10 +125,10 @@ impl Members {
         }
     }
 
-    /// Applies a join intent from a push/pull. If the intent is about this agent and newer than its own last one, the
-    /// agent broadcasts a new join intent. Otherwise a delayed leave intent with an older time than the received intent
-    /// would have different effects: this agent would ignore it, but members without the newer join intent would apply
-    /// it and list this agent as leaving.
+    /// Applies a join intent from a push/pull. If the intent is about this agent and newer than its last one, the agent
+    /// broadcasts a new join intent, so that all members store the higher Lamport time. Otherwise a delayed leave
+    /// intent could be ignored as outdated by this agent, but accepted by other members. They would list this agent as
+    /// leaving, and the agent would never refute it.
     fn merge_join_intent(&mut self, msg: &JoinIntent, now: Moment, effects: &mut Effects) {
         if self.apply_join_intent(msg, now, effects) && msg.node == self.me {
             self.broadcast_join_intent(now, effects);
@@ -132,13 +137,12 @@ impl Members {
 
     /// Advances the Lamport clock for intents to the time of another member.
     pub fn witness_time(&mut self, ltime: LamportTime, now: Moment) {
-        // `ltime` is the time of the next message that the other member will send, so the last one in use is lower by
-        // one.
+        // `ltime` is the time of the other member's next message, so the last time that it has used is `ltime - 1`.
         let me = self.me.clone();
         self.witness_intent_time("push/pull", &me, ltime.previous(), now);
     }
 
-    /// Merges a row from another member. Broadcasts a new member only if the budget allows it.
+    /// Merges a row from another member. If the row adds a member, its alive message is broadcast if `budget` allows.
     pub fn merge_row(
         &mut self,
         row: &PeerRow,
@@ -167,25 +171,27 @@ impl Members {
         }
         match row.state {
             PeerState::Alive => {}
-            // A member that another one considers dead is only suspected here, so that it can refute.
+            // If the sender lists a member as failed, this agent only suspects the member, so that it can refute.
             PeerState::Suspect | PeerState::Dead => {
                 let from = self.me.clone();
                 self.handle_suspect(&Suspect { incarnation, node, from }, now, effects);
             }
-            PeerState::Left => self.mark_dead(&Dead { incarnation, from: node.clone(), node }, now, effects),
+            PeerState::Left => {
+                self.mark_failed_or_left(&Dead { incarnation, from: node.clone(), node }, now, effects)
+            }
         }
         self.merge_intent(row, now, effects);
     }
 
-    /// Merges the last intent of a row. The intent is not broadcast, because the member that first received it has
-    /// already done so.
+    /// Merges the last join or leave intent of a received row. The intent is not broadcast, because the member that
+    /// first received it has already done so.
     fn merge_intent(&mut self, row: &PeerRow, now: Moment, effects: &mut Effects) {
         let Some(mine) = self.rows.get(&row.node) else { return };
         let (ltime, node) = (row.status_ltime, row.node.clone());
         let leave = LeaveIntent { ltime, node: node.clone(), prune: false };
         let join = JoinIntent { ltime, node };
         if row.node == self.me {
-            // A failed member that was removed with `force-leave` is `Left` without the leaving flag.
+            // `force-leave` changes a failed member to `Left` without setting `leaving`, so check both fields.
             if row.leaving || row.state == PeerState::Left {
                 self.apply_leave_intent(&leave, now, effects);
             } else {
@@ -197,12 +203,12 @@ impl Members {
         let tied = row.status_ltime == mine.status_ltime;
         match row.state {
             PeerState::Left => {
-                // The other member lists this member as left, but here it is listed as failed. If the intent times are
-                // equal, the leave is accepted only if the received row is not from an earlier run.
-                let forced = matches!(mine.state, State::Dead)
+                // The sender lists the member as left, but this agent may list it as failed. If the intent times are
+                // equal, the leave is accepted only if the received incarnation is not older than the stored one.
+                let forced = matches!(mine.state, State::Failed)
                     && (newer || tied && row.incarnation >= mine.incarnation);
                 if (newer || forced) && self.clock.witness(row.status_ltime, now) {
-                    self.change_and_report(&row.node, effects, |mine| {
+                    self.change_row_and_emit(&row.node, effects, |mine| {
                         mine.status_ltime = mine.status_ltime.max(row.status_ltime);
                         if forced {
                             (mine.state, mine.state_since) = (State::Left, now);
@@ -216,18 +222,18 @@ impl Members {
         }
     }
 
-    /// Records the result of a sync that this agent started. If a member answers over UDP but not over TCP, it stays
-    /// alive, and these counts are the only sign of the problem.
-    pub fn record_push_pull(&mut self, node: &NodeName, succeeded: bool) {
+    /// Counts the success or failure of a sync that this agent started. A member that responds over UDP but not over
+    /// TCP stays alive, so these counts are the only sign that TCP is blocked.
+    pub fn record_sync_result(&mut self, node: &NodeName, succeeded: bool) {
         self.update_probe_record(node, |probes| {
             let count = if succeeded { &mut probes.tcp_ok } else { &mut probes.tcp_failed };
             *count = count.saturating_add(1);
         });
     }
 
-    /// Requests syncs after a stall during which other members may have declared this agent dead. The most important
-    /// result is the current Lamport time: members that have restarted would treat an event with an outdated time as a
-    /// duplicate and ignore it.
+    /// Requests syncs after this process has stalled for so long that other members may have declared it failed. Above
+    /// all, the syncs update this agent's Lamport clocks. Otherwise its next event would have an outdated time, and
+    /// members that have restarted would drop the event as a duplicate.
     pub(super) fn sync_after_stall(
         &mut self,
         lateness: Duration,
@@ -252,21 +258,21 @@ impl Members {
     }
 
     /// Picks a random live member for a push/pull.
-    pub fn random_push_pull_peer(&self, rng: &mut Rng) -> Option<StreamRequest> {
+    pub fn random_push_pull_request(&self, rng: &mut Rng) -> Option<StreamRequest> {
         self.random_rows(1, rng, Row::is_alive).first().map(|row| row.push_pull_request())
     }
 
-    /// Picks another member for a push/pull, after a push/pull with `failed` did not succeed. Returns `None` if
-    /// `failed` has answered before. If the table contains thousands of invented members, this agent would otherwise
-    /// sync with a real member only every few hours.
+    /// Picks a member that is known to respond, to retry a push/pull that has failed. Returns `None` if the first
+    /// member (`failed`) has responded before. Without this retry, an attacker could fill the table with forged
+    /// members, and this agent would sync with a real member only every few hours.
     ///
-    /// In very large clusters, only some of the failed syncs are replaced, because each sync takes longer.
-    pub fn replacement_push_pull_peer(&self, failed: &NodeName, rng: &mut Rng) -> Option<StreamRequest> {
-        let has_answered = self.row(failed).is_some_and(|row| row.probes.has_answered());
-        if has_answered || rng.usize(..self.len().max(1)) >= REPLACEMENT_CLUSTER_SIZE {
+    /// In very large clusters, only some of the failed syncs are retried, because each sync takes longer.
+    pub fn fallback_push_pull_request(&self, failed: &NodeName, rng: &mut Rng) -> Option<StreamRequest> {
+        let has_responded = self.row(failed).is_some_and(|row| row.probes.has_responded());
+        if has_responded || rng.usize(..self.len().max(1)) >= REPLACEMENT_CLUSTER_SIZE {
             return None;
         }
-        let peer = self.random_answering(rng).find(|row| row.is_alive());
+        let peer = self.random_responsive_rows(rng).find(|row| row.is_alive());
         peer.map(Row::push_pull_request)
     }
 }
@@ -276,7 +282,7 @@ impl Members {
 pub struct PushPullSchedule {
     periodic: Moment,
     extra: Moment,
-    /// HashiCorp agents for the next additional push/pulls. If there are none, the next one is with a random member.
+    /// HashiCorp agents that are waiting for an additional push/pull. If the list is empty, a random member is chosen.
     hashicorp: Vec<NodeName>,
 }
 
@@ -284,7 +290,7 @@ impl PushPullSchedule {
     /// Creates a schedule that starts at a random time within the interval, so that the members of a cluster do not
     /// sync simultaneously.
     pub fn new(members: &Members, now: Moment, rng: &mut Rng) -> Self {
-        let periodic = now + random_up_to(members.config().push_pull_interval, rng);
+        let periodic = now + random_duration(members.config().push_pull_interval, rng);
         PushPullSchedule { periodic, extra: Moment::NEVER, hashicorp: Vec::new() }
     }
 
@@ -296,12 +302,13 @@ impl PushPullSchedule {
     /// Schedules an additional push/pull after a successful join.
     pub fn schedule_after_join(&mut self, now: Moment, rng: &mut Rng) {
         let (min, max) = EXTRA_PUSH_PULL_DELAY;
-        self.extra = self.extra.min(now + min + random_up_to(max - min, rng));
+        self.extra = self.extra.min(now + min + random_duration(max - min, rng));
     }
 
-    /// Schedules push/pulls with this agent's share of the HashiCorp agents, after one of them has joined.
-    pub fn start_hashicorp_round(&mut self, members: &Members, now: Moment, rng: &mut Rng) {
-        let (all, hashicorp) = (members.num_active(), members.rings().num_hashicorp());
+    /// Schedules additional push/pulls after a HashiCorp agent has joined. The native members share this work, so this
+    /// agent picks only some of the HashiCorp agents.
+    pub fn schedule_hashicorp_syncs(&mut self, members: &Members, now: Moment, rng: &mut Rng) {
+        let (all, hashicorp) = (members.num_active(), members.rings().num_hashicorp_members());
         if all > MAX_HASHICORP_SYNC_MEMBERS {
             return;
         }
@@ -326,18 +333,18 @@ impl PushPullSchedule {
         if now >= self.periodic {
             // The cost of a delta sync depends only on the differences, so the interval does not have to grow with the
             // cluster.
-            let (config, is_native) = (members.config(), members.rings().num_hashicorp() == 0);
-            let growing = config.push_pull_period(members.num_active());
+            let (config, is_native) = (members.config(), members.rings().num_hashicorp_members() == 0);
+            let growing = config.scaled_push_pull_interval(members.num_active());
             self.periodic = now + if is_native { config.push_pull_interval } else { growing };
         }
         if members.local_status() != LocalStatus::Alive {
             return None;
         }
-        peer.map(Row::push_pull_request).or_else(|| members.random_push_pull_peer(rng))
+        peer.map(Row::push_pull_request).or_else(|| members.random_push_pull_request(rng))
     }
 }
 
 /// Returns a random duration up to `limit`.
-pub(super) fn random_up_to(limit: Duration, rng: &mut Rng) -> Duration {
+pub(super) fn random_duration(limit: Duration, rng: &mut Rng) -> Duration {
     Duration::from_nanos(rng.u64(0..=u64::try_from(limit.as_nanos()).unwrap_or(u64::MAX)))
 }

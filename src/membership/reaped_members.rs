@@ -3,9 +3,9 @@
 //!
 //! * **Reaped members** were removed from the table after the reconnect timeout, which can be as short as a few
 //!   seconds. Another member that still considers such a member alive would add it again. It would then be announced,
-//!   suspected, declared dead and removed, until the next outdated message arrives. Therefore the tombstone is kept for
-//!   longer than the row. In a push/pull, it is still sent as a dead member. Other members do not add an unknown dead
-//!   member, and the member itself can refute if it is alive.
+//!   suspected, declared failed and removed, until the next outdated message arrives. Therefore the tombstone is kept
+//!   for longer than the row. In a push/pull, the member is still sent as failed or left. Other members do not add an
+//!   unknown member in this state, and the member itself can refute if it is alive.
 //! * **Pruned members** are not sent to others.
 //! * **Recent intents** have arrived before the alive messages of their members.
 
@@ -17,19 +17,19 @@ use std::time::Duration;
 
 /// Maximum number of stored intents about unknown members, and maximum number of stored pruned members.
 pub const MAX_INTENTS: usize = 8_192;
-/// Time in which a member that was evicted from the table, but is still active, contacts this agent again. At the
-/// latest, this happens by a sync.
+/// Time within which a running member is expected to reappear after its tombstone was evicted from the table, at the
+/// latest through a sync.
 const REDISCOVERY_TIME: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
 pub(super) struct ReapedMembers {
-    /// Reaped members by the time of their failure or leave.
+    /// Reaped members, ordered by the time at which they failed or left.
     reaped: TimeIndexedMap<Box<Row>>,
-    /// Pruned members by the time of the prune.
+    /// Pruned members, ordered by the time at which they were removed.
     pruned: TimeIndexedMap<Pruned>,
-    /// Intents by the time of their arrival.
+    /// Intents about unknown members, ordered by arrival time.
     intents: TimeIndexedMap<RecentIntent>,
-    /// Last time at which a member had to be evicted early.
+    /// Last time at which a tombstone was evicted early because the table was full.
     last_eviction: Option<Moment>,
 }
 
@@ -39,8 +39,8 @@ struct Pruned {
     incarnation: Incarnation,
     /// Lamport time of the last intent about the member.
     ltime: LamportTime,
-    /// Last alive message that was ignored as outdated after the prune. If a HashiCorp agent restarts, this message
-    /// arrives before the join intent that shows that it was valid, and is not repeated.
+    /// Last alive message that was ignored as outdated after the member was pruned. It is applied if a newer join
+    /// intent follows, because a restarted HashiCorp agent sends its alive message only once, before its join intent.
     ignored_alive: Option<Box<Alive>>,
 }
 
@@ -51,8 +51,8 @@ struct RecentIntent {
 }
 
 impl ReapedMembers {
-    /// Stores a join intent of an unknown member. Returns whether the intent is new, and an ignored alive message that
-    /// has to be applied now.
+    /// Stores a join intent of an unknown member. Returns whether the intent is new. If an alive message of the member
+    /// was ignored after the member was pruned, also returns that message, which the caller has to apply.
     pub(super) fn record_join_intent(
         &mut self,
         node: &NodeName,
@@ -62,7 +62,8 @@ impl ReapedMembers {
         if self.pruned.get(node).is_some_and(|pruned| ltime <= pruned.ltime) {
             return (false, None);
         }
-        // The intent is newer than the prune, so the member has returned, possibly with its first incarnation again.
+        // The join is newer than the request to prune the member, so the member has returned, possibly with a lower
+        // incarnation.
         let returns = self.pruned.remove(node).and_then(|pruned| pruned.ignored_alive);
         (self.upsert_intent(node, false, ltime, now), returns)
     }
@@ -70,8 +71,8 @@ impl ReapedMembers {
     /// Stores a leave intent about an unknown member. Returns whether the intent is new.
     pub(super) fn record_leave_intent(&mut self, node: &NodeName, ltime: LamportTime, now: Moment) -> bool {
         if let Some(pruned) = self.pruned.get_mut(node) {
-            // The member is already pruned here, but a repeated prune has to reach the members that have missed the
-            // first one.
+            // This agent has already pruned the member. A repeated request still counts as new, so that it is forwarded
+            // to members that have missed the first one.
             let is_new = ltime > pruned.ltime;
             pruned.ltime = pruned.ltime.max(ltime);
             return is_new;
@@ -89,23 +90,28 @@ impl ReapedMembers {
             return false;
         }
         if self.intents.len() >= MAX_INTENTS && self.intents.get(node).is_none() {
-            self.intents.pop();
+            self.intents.pop_earliest();
         }
         self.intents.insert(node.clone(), now, RecentIntent { leave, ltime });
         true
     }
 
-    /// Returns whether an alive message about an unknown member is outdated, because its sender does not have the
-    /// information yet that the member has gone. If the member is alive after all, it receives its tombstone in a
-    /// push/pull and refutes with a higher incarnation.
+    /// Returns whether an alive message about an unknown member is outdated, because the member has since been reaped
+    /// or pruned. If the member is alive after all, it receives its tombstone in a push/pull and refutes with a higher
+    /// incarnation.
     ///
-    /// An alive message about a pruned member is treated as outdated only for the time `gossip_to_the_dead` after the
-    /// prune.
-    pub(super) fn is_stale_alive(&mut self, msg: &Alive, gossip_to_the_dead: Duration, now: Moment) -> bool {
-        let pruned_at = self.pruned.moment(&msg.node).unwrap_or(Moment::ZERO);
+    /// Once a member is pruned, alive messages about it count as outdated only until `gossip_to_failed_time` has
+    /// passed. The message is stored, in case a newer join intent follows.
+    pub(super) fn is_stale_alive(
+        &mut self,
+        msg: &Alive,
+        gossip_to_failed_time: Duration,
+        now: Moment,
+    ) -> bool {
+        let pruned_at = self.pruned.entry_time(&msg.node).unwrap_or(Moment::ZERO);
         if let Some(pruned) = self.pruned.get_mut(&msg.node)
             && msg.incarnation <= pruned.incarnation
-            && now.since(pruned_at) <= gossip_to_the_dead
+            && now.since(pruned_at) <= gossip_to_failed_time
         {
             pruned.ignored_alive = Some(Box::new(msg.clone()));
             return true;
@@ -113,8 +119,8 @@ impl ReapedMembers {
         self.reaped.get(&msg.node).is_some_and(|gone| msg.incarnation <= gone.incarnation)
     }
 
-    /// Removes the stored information about a member that is added to the table. Returns its leaving flag and the
-    /// Lamport time of the last intent.
+    /// Removes the stored information about a member that is being added to the table. Returns whether the member is
+    /// leaving, and the Lamport time of the last intent about it.
     pub(super) fn take_recent_intent(&mut self, node: &NodeName) -> (bool, LamportTime) {
         let before = self.reaped.remove(node).map_or(LamportTime::ZERO, |gone| gone.status_ltime);
         let intent = self.intents.remove(node).filter(|intent| intent.ltime > before);
@@ -127,14 +133,14 @@ impl ReapedMembers {
 
     pub(super) fn insert_pruned(&mut self, row: &Row, now: Moment) {
         if self.pruned.len() >= MAX_INTENTS {
-            self.pruned.pop();
+            self.pruned.pop_earliest();
         }
         let pruned = Pruned { incarnation: row.incarnation, ltime: row.status_ltime, ignored_alive: None };
         self.pruned.insert(row.name.clone(), now, pruned);
     }
 
     /// Returns the last known row of a reaped member.
-    pub(super) fn reaped(&self, name: &NodeName) -> Option<&Row> {
+    pub(super) fn reaped_row(&self, name: &NodeName) -> Option<&Row> {
         self.reaped.get(name).map(|row| &**row)
     }
 
@@ -144,28 +150,30 @@ impl ReapedMembers {
 
     /// Removes the reaped member that failed or left first. Returns false if there are no reaped members.
     pub(super) fn forget_oldest_reaped(&mut self) -> bool {
-        self.reaped.pop().is_some()
+        self.reaped.pop_earliest().is_some()
     }
 
-    /// Records that a member had to be evicted from the table early.
+    /// Records that a tombstone was evicted early because the table was full.
     pub(super) fn record_eviction(&mut self, now: Moment) {
         self.last_eviction = Some(now);
     }
 
-    /// Returns whether a new member may have the name of another one that was evicted recently.
+    /// Returns whether a tombstone was evicted recently. If so, a new member may have taken the name of the evicted
+    /// member.
     pub(super) fn has_evicted_recently(&self, now: Moment) -> bool {
         self.last_eviction.is_some_and(|at| now.since(at) < REDISCOVERY_TIME)
     }
 
-    /// Removes expired entries, but at most `limit` of each kind.
-    pub(super) fn expire(&mut self, reaped: Duration, others: Duration, limit: usize, now: Moment) {
-        self.reaped.expire(reaped, limit, now);
-        self.pruned.expire(others, limit, now);
-        self.intents.expire(others, limit, now);
+    /// Removes up to `limit` expired entries of each kind. Reaped members expire after the duration `reaped`. Pruned
+    /// members and intents expire after the duration `others`.
+    pub(super) fn remove_expired(&mut self, reaped: Duration, others: Duration, limit: usize, now: Moment) {
+        self.reaped.remove_older_than(reaped, limit, now);
+        self.pruned.remove_older_than(others, limit, now);
+        self.intents.remove_older_than(others, limit, now);
     }
 
     /// Returns the numbers of reaped members, pruned members and recent intents.
-    pub(super) fn counts(&self) -> [usize; 3] {
+    pub(super) fn entry_counts(&self) -> [usize; 3] {
         [self.reaped.len(), self.pruned.len(), self.intents.len()]
     }
 

@@ -11,8 +11,8 @@ use std::net::SocketAddr;
 
 /// Applies a batch of messages that were received together, each with its source address.
 ///
-/// Alive messages are applied before suspect messages, and these before dead messages. So a member is not declared dead
-/// if the same batch contains its refutation. Returns the results of probes that were answered directly.
+/// Alive messages are applied first, then suspect messages, then dead messages. This way, a member is not declared
+/// failed if the same batch contains its refutation. Returns the results of probes that were acked directly.
 pub fn handle_batch(
     mut batch: Vec<(SocketAddr, Message)>,
     members: &mut Members,
@@ -32,7 +32,7 @@ pub fn handle_batch(
                 }
             }
             Message::Membership(m) => handle_membership_message(m, members, now, effects),
-            // Other rules have already handled these messages.
+            // These messages are not part of the membership protocol, and were handled before this function was called.
             Message::Serf(_) | Message::Dissemination(_) => {}
         }
     }
@@ -67,8 +67,10 @@ fn handle_probe_message(
         ProbeMessage::IndirectPing(m) => prober.handle_indirect_ping(&m, members, now, rng, effects),
         ProbeMessage::Ack(m) => return prober.handle_ack(m, from, members, now, effects),
         ProbeMessage::Nack(m) => prober.handle_nack(&m, from),
-        // Sent by early agents of version 1.0.0, which detect crashed processes by another method.
+        // Only some agents of version 1.0.0 send these messages. This agent detects crashes by its own TCP pings.
         ProbeMessage::TcpProbeRequest(_) | ProbeMessage::TcpProbeRefused(_) => {}
+        // The leader election has already handled this message.
+        ProbeMessage::Ballot(_) => {}
     }
     None
 }
@@ -88,9 +90,9 @@ fn handle_membership_message(
     }
 }
 
-/// Replies to a ping with an ack.
+/// Responds to a ping with an ack.
 pub fn handle_ping(msg: &Ping, from: SocketAddr, members: &Members, effects: &mut Effects) {
-    if msg.node != *members.me() {
+    if msg.node != *members.local_name() {
         log::debug!(target: "memberlist", "Got ping for unexpected node '{}' from {from}", msg.node);
         counters::REFUSED_UNKNOWN_SENDER.inc();
         return;
@@ -101,6 +103,8 @@ pub fn handle_ping(msg: &Ping, from: SocketAddr, members: &Members, effects: &mu
     // an attacker could send pings with a forged source address to flood another host.
     match members.row_at(&msg.source.node, msg.source.addr) {
         Some(row) => effects.send(row.target(), ack(members.ack_payload())),
-        None => effects.transmits.push(Transmit::new(members.unknown_peer(from), vec![ack(Vec::new())])),
+        None => effects
+            .transmits
+            .push(Transmit::new(members.target_for_unknown_peer(from), vec![ack(Vec::new())])),
     }
 }

@@ -1,14 +1,15 @@
-//! Reconnects to failed members, which may have returned without detecting that they were declared dead.
+//! Reconnects to failed members, which may be running again without noticing that they were declared failed.
 //!
 //! The address of such a member may by now belong to an agent with another name, in another cluster. Therefore a ping
 //! over TCP first checks the name. A member that has returned with a new name joins by itself.
 //!
 //! Members that have left are contacted as well: about two seconds after the leave, and occasionally later until their
-//! host refuses the connection. Leaves can be forged, and two parts of a cluster that consider each other as left would
-//! never merge again. If the member has really left, no process answers, or only one that does not know this agent.
+//! host refuses the connection. This is necessary because leaves can be forged, and two parts of a cluster that list
+//! each other as left would never merge again. If the member has really left, no process responds at its address, or
+//! the process there does not have this agent in its table.
 
 use super::effects::{Effects, StreamRequest, Target};
-use super::push_pull::random_up_to;
+use super::push_pull::random_duration;
 use super::row::{Row, State};
 use super::table::{LocalStatus, Members};
 use crate::model::{Moment, NodeName, Versions};
@@ -19,12 +20,12 @@ use std::time::Duration;
 
 /// Average number of reconnect intervals between two attempts to contact a member that has left.
 const LEFT_RETRY_INTERVALS: u32 = 10;
-/// Time between a leave and the check whether the member has really left. By then, the process has ended, or its ack
-/// over TCP contains no digest.
+/// Time between a leave and the check whether the member has really left. By then, such a member has either exited, or
+/// signals that it has left by omitting the digest from its TCP acks.
 const LEAVE_CHECK_DELAY: Duration = Duration::from_secs(2);
-/// Approximate number of members that check each leave.
+/// Approximate number of members that verify each leave by contacting the member that has left.
 const VERIFIERS_PER_LEAVE: usize = 5;
-/// Minimum time between checks of members that have never answered this agent.
+/// Minimum time between two leave checks, counting only members that have never responded to this agent.
 const UNPROVEN_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of leaves that are processed in one tick.
 const MAX_PER_TICK: usize = 256;
@@ -39,7 +40,7 @@ impl ReconnectSchedule {
     /// Creates a schedule that starts at a random time within the interval, so that the members of a cluster do not
     /// reconnect simultaneously.
     pub fn new(members: &Members, now: Moment, rng: &mut Rng) -> Self {
-        ReconnectSchedule { next: now + random_up_to(members.config().reconnect_interval, rng) }
+        ReconnectSchedule { next: now + random_duration(members.config().reconnect_interval, rng) }
     }
 
     /// Returns the time at which [`ReconnectSchedule::tick`] has to be called next.
@@ -47,11 +48,11 @@ impl ReconnectSchedule {
         self.next
     }
 
-    /// Returns the attempts to reconnect that are due. Whether this agent makes an attempt in an interval is random,
-    /// because all live members share this task.
+    /// Returns the attempts to reconnect that are due. All live members share this work, so this agent makes an attempt
+    /// in an interval only with some probability.
     ///
-    /// Members that have answered before are selected separately from all others, so that invented members cannot
-    /// displace them.
+    /// Members that have responded before are selected separately from all others, so that forged members cannot crowd
+    /// them out.
     pub fn tick(&mut self, members: &Members, now: Moment, rng: &mut Rng) -> Vec<StreamRequest> {
         if now < self.next {
             return Vec::new();
@@ -60,22 +61,23 @@ impl ReconnectSchedule {
         if members.local_status() != LocalStatus::Alive {
             return Vec::new();
         }
-        // If an active member answers at the address of a failed one, the process there has a new name.
+        // If an active member responds at the address of a failed one, the process there has a new name.
         let is_replaced =
-            |row: &Row| members.rows_at(row.addr).any(|at| at.is_active() && at.probes.last_ping_answered);
+            |row: &Row| members.rows_at(row.addr).any(|at| at.is_active() && at.probes.last_ping_acked);
         let failed = members.failed_rows().filter(|row| !is_replaced(row));
-        let (proven, others): (Vec<&Row>, _) = failed.partition(|row| row.probes.has_answered());
+        let (proven, others): (Vec<&Row>, _) = failed.partition(|row| row.probes.has_responded());
         let mut requests = Vec::new();
-        let num_alive = [members.answering_hosts(), members.num_active()];
+        let num_alive = [members.num_responsive_hosts(), members.num_active()];
         for (gone, num_alive) in [proven, others].into_iter().zip(num_alive) {
             requests.extend(
-                pick_gone_member(gone, num_alive, rng).map(|row| reconnect_request(row, members, rng)),
+                pick_reconnect_target(gone, num_alive, rng).map(|row| reconnect_request(row, members, rng)),
             );
         }
         if members.num_active() <= 1 || rng.u32(..LEFT_RETRY_INTERVALS) == 0 {
-            let left = members.left_rows().filter(|row| row.probes.has_answered()).collect();
+            let left = members.rows_of_left_members().filter(|row| row.probes.has_responded()).collect();
             requests.extend(
-                pick_gone_member(left, num_alive[0], rng).map(|row| reconnect_request(row, members, rng)),
+                pick_reconnect_target(left, num_alive[0], rng)
+                    .map(|row| reconnect_request(row, members, rng)),
             );
         }
         requests
@@ -88,9 +90,9 @@ impl ReconnectSchedule {
 /// members. So all live members together contact each host about once per interval, regardless of the cluster size
 /// (Serf's `reconnect`).
 ///
-/// One member per host is enough, because it can provide the state of the others. This also prevents thousands of
-/// members on one host from displacing all others.
-fn pick_gone_member<'a>(mut gone: Vec<&'a Row>, num_alive: usize, rng: &mut Rng) -> Option<&'a Row> {
+/// Only one member per host is considered, because a sync with it also provides the state of the other members there.
+/// This also prevents a host with thousands of members from receiving nearly all attempts.
+fn pick_reconnect_target<'a>(mut gone: Vec<&'a Row>, num_alive: usize, rng: &mut Rng) -> Option<&'a Row> {
     let mut hosts = BTreeSet::new();
     rng.shuffle(&mut gone);
     gone.retain(|row| hosts.insert(row.addr.ip()));
@@ -98,45 +100,49 @@ fn pick_gone_member<'a>(mut gone: Vec<&'a Row>, num_alive: usize, rng: &mut Rng)
     rng.choice(gone).filter(|_| rng.f64() < chance)
 }
 
-/// Returns the request to contact a gone member. Checks its name with a TCP ping first, if the member supports this.
+/// Returns the request to reconnect to a failed or left member. The request first verifies the member's name with a TCP
+/// ping, if the member supports TCP pings.
 fn reconnect_request(row: &Row, members: &Members, rng: &mut Rng) -> StreamRequest {
     let (node, has_left) = (row.name.clone(), matches!(row.state, State::Left));
     if !has_left && !row.supports_tcp_ping() {
         return StreamRequest::JoinAddress { display_name: node.to_string(), to: row.target() };
     }
     // Only a native agent can report whether this agent is in its table, so a member that has left is contacted in the
-    // native message format. Its stored versions are ignored, because they can be forged as easily as the leave.
+    // native dialect. Its stored versions are ignored, because they can be forged as easily as the leave.
     let to = if has_left { Target::for_member(row.addr, &Versions::OURS) } else { row.target() };
-    let ping = Ping { seq_no: rng.u32(..), node, source: members.own_source() };
+    let ping = Ping { seq_no: rng.u32(..), node, source: members.local_source() };
     StreamRequest::Reconnect { to, ping, has_left }
 }
 
-/// Checks whether members that left recently are really gone.
+/// Contacts members shortly after they have left, to detect forged leaves.
 #[derive(Debug, Default)]
 pub(super) struct LeaveVerifier {
     /// Last leave that was processed.
     last: Option<(Moment, NodeName)>,
-    /// Earliest time for the next check of a member that has never answered.
+    /// Earliest time at which the next leave of a member that has never responded may be checked.
     next_unproven: Moment,
 }
 
 impl LeaveVerifier {
     /// Returns the time at which [`LeaveVerifier::tick`] has to be called next.
     pub(super) fn next_deadline(&self, members: &Members) -> Moment {
-        members.next_left(self.last.as_ref()).map_or(Moment::NEVER, |(since, _)| *since + LEAVE_CHECK_DELAY)
+        members
+            .next_left_member(self.last.as_ref())
+            .map_or(Moment::NEVER, |(since, _)| *since + LEAVE_CHECK_DELAY)
     }
 
-    /// Starts the checks that are due. Each leave is checked by a few random members. Members that have never answered
-    /// this agent are checked as well, but only one per interval: after a join, many members have not pinged each other
-    /// yet.
+    /// Starts the leave checks that are due. Each leave is checked by a few random members. Checks of members that have
+    /// never responded to this agent are rate-limited. They cannot be skipped, because shortly after a join, many
+    /// members have not pinged each other yet.
     pub(super) fn tick(&mut self, members: &Members, now: Moment, rng: &mut Rng, effects: &mut Effects) {
         for _ in 0..MAX_PER_TICK {
-            let next =
-                members.next_left(self.last.as_ref()).filter(|(since, _)| *since + LEAVE_CHECK_DELAY <= now);
+            let next = members
+                .next_left_member(self.last.as_ref())
+                .filter(|(since, _)| *since + LEAVE_CHECK_DELAY <= now);
             let Some((since, name)) = next.cloned() else { break };
-            if let Some(row) = members.row(&name).filter(|row| row.name != *members.me()) {
-                let is_proven = row.probes.has_answered();
-                let among = if is_proven { members.answering_hosts() } else { members.num_active() };
+            if let Some(row) = members.row(&name).filter(|row| row.name != *members.local_name()) {
+                let is_proven = row.probes.has_responded();
+                let among = if is_proven { members.num_responsive_hosts() } else { members.num_active() };
                 let is_asked = members.local_status() == LocalStatus::Alive
                     && rng.usize(..among.max(1)) < VERIFIERS_PER_LEAVE;
                 if is_asked && (is_proven || self.next_unproven <= now) {

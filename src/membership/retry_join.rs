@@ -3,9 +3,9 @@
 use crate::model::Moment;
 use std::time::Duration;
 
-/// Delays between additional attempts after the first one. If several hosts start at the same time, they find each
-/// other as soon as the first one listens, and not only after the retry interval. Additional attempts do not count
-/// towards the maximum.
+/// Delays of the early retries that follow the first join attempt. If several hosts start at the same time, they find
+/// each other as soon as the first one listens, and not only after the retry interval. Early retries do not count
+/// towards the maximum number of attempts.
 const EARLY_RETRY_DELAYS: [Duration; 4] =
     [Duration::from_secs(1), Duration::from_secs(2), Duration::from_secs(4), Duration::from_secs(8)];
 
@@ -13,13 +13,13 @@ const EARLY_RETRY_DELAYS: [Duration; 4] =
 #[derive(Debug)]
 pub struct RetryJoin {
     interval: Duration,
-    /// Number of additional attempts so far.
+    /// Number of early retries so far.
     early: usize,
-    /// Time of the next attempt that counts towards the maximum.
+    /// Time of the next regular attempt. Unlike early retries, regular attempts count towards `max`.
     counts_at: Moment,
     /// Start of the last attempt.
     began_at: Moment,
-    /// Number of failed attempts after which only one more is made. 0 means unlimited.
+    /// Maximum number of retries after the first attempt, not counting early retries. 0 means unlimited.
     max: u64,
     failed: u64,
     next: Moment,
@@ -46,7 +46,7 @@ impl RetryJoin {
         due
     }
 
-    /// Records a failed attempt. Returns the time until the next one, or `None` after the last one.
+    /// Records a failed attempt. Returns the delay until the next attempt, or `None` if no attempts are left.
     pub fn handle_failure(&mut self, now: Moment) -> Option<Duration> {
         if self.began_at >= self.counts_at {
             self.failed += 1;

@@ -2,8 +2,8 @@
 //! ordered by a hash of their names. The other active members have a separate ring whose positions are computed in the
 //! same way.
 //!
-//! Members with the same membership table compute the same rings, without any coordination. Tree broadcast follows the
-//! delegated intervals of Chord (El-Ansary et al. 2003), repair follows corrected gossip (Hoefler et al. 2017).
+//! Members with the same membership table compute the same rings, without any coordination. Tree broadcast is based on
+//! broadcast in Chord (El-Ansary et al. 2003), and repair on corrected gossip (Hoefler et al. 2017).
 
 use super::row::Row;
 use crate::model::NodeName;
@@ -11,14 +11,14 @@ use siphasher::sip::SipHasher24;
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
-/// Number of the ring for tree broadcast. Early agents of version 1.0.0 send a second copy on ring 1, which is handled
-/// in the same way.
+/// Index of the ring for tree broadcast. Index 1 is reserved, because some agents of version 1.0.0 send a second copy
+/// of each broadcast on that ring. Such a copy is handled like the first.
 pub const TREE_RING: u8 = 0;
-/// Number of the ring on which neighbours repair lost messages. Members that do not support tree broadcast receive
+/// Index of the ring on which neighbours repair lost messages. Members that do not support tree broadcast receive
 /// messages from the members that follow them on this ring.
 pub const REPAIR_RING: u8 = 2;
 
-/// Place of a member on the rings.
+/// Rings to which a member belongs, depending on its state and protocol version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RingMembership {
     /// The member is not active, and therefore on no ring.
@@ -26,7 +26,7 @@ pub(super) enum RingMembership {
     OnRings,
     /// The member does not support tree broadcast.
     OffRing,
-    /// The member supports neither tree broadcast nor the native message format.
+    /// The member supports neither tree broadcast nor the native dialect.
     OffRingHashicorp,
 }
 
@@ -59,7 +59,7 @@ pub fn ring_position(name: &NodeName, ring: u8) -> u64 {
 }
 
 /// Adds a member to a ring, or removes it.
-fn set_on_ring(ring: &mut Ring, at: u64, name: &NodeName, is_on_ring: bool) {
+fn set_ring_membership(ring: &mut Ring, at: u64, name: &NodeName, is_on_ring: bool) {
     if is_on_ring {
         ring.insert(at, name.clone());
     } else {
@@ -68,23 +68,21 @@ fn set_on_ring(ring: &mut Ring, at: u64, name: &NodeName, is_on_ring: bool) {
 }
 
 impl Rings {
-    /// Moves a member from its previous place to a new one on all rings.
+    /// Adds a member to the rings or removes it from them, after its state or protocol version has changed.
     pub(super) fn move_member(&mut self, name: &NodeName, from: RingMembership, to: RingMembership) {
         for (ring, members) in [(TREE_RING, &mut self.tree_ring), (REPAIR_RING, &mut self.repair_ring)] {
-            set_on_ring(members, ring_position(name, ring), name, to == RingMembership::OnRings);
+            set_ring_membership(members, ring_position(name, ring), name, to == RingMembership::OnRings);
         }
         let is_off_ring = matches!(to, RingMembership::OffRing | RingMembership::OffRingHashicorp);
-        set_on_ring(&mut self.off_ring, ring_position(name, REPAIR_RING), name, is_off_ring);
+        set_ring_membership(&mut self.off_ring, ring_position(name, REPAIR_RING), name, is_off_ring);
         self.num_hashicorp += usize::from(to == RingMembership::OffRingHashicorp);
         self.num_hashicorp -= usize::from(from == RingMembership::OffRingHashicorp);
     }
 
-    /// Returns the ring for tree broadcast.
     pub fn tree_ring(&self) -> &Ring {
         &self.tree_ring
     }
 
-    /// Returns the ring for repair.
     pub fn repair_ring(&self) -> &Ring {
         &self.repair_ring
     }
@@ -100,22 +98,22 @@ impl Rings {
     }
 
     /// Returns the number of active members that do not support tree broadcast.
-    pub fn num_off_ring(&self) -> usize {
+    pub fn num_without_tree_broadcast(&self) -> usize {
         self.off_ring.len()
     }
 
-    /// Returns the number of active members that do not support the native message format.
-    pub fn num_hashicorp(&self) -> usize {
+    /// Returns the number of active members that do not support the native dialect.
+    pub fn num_hashicorp_members(&self) -> usize {
         self.num_hashicorp
     }
 
-    /// Returns the members without tree broadcast to which `me` has to forward messages, at most `limit`, beginning
-    /// with the nearest. Each of them is served by the `servers` members that follow it on the repair ring.
-    pub fn off_ring_targets(&self, me: &NodeName, servers: usize, limit: usize) -> Vec<&NodeName> {
+    /// Returns up to `limit` members without tree broadcast support to which this agent (`me`) forwards broadcasts,
+    /// nearest first. Each of them is served by the members that follow it on the repair ring. `servers` is the number
+    /// of these forwarding members.
+    pub fn non_tree_forward_targets(&self, me: &NodeName, servers: usize, limit: usize) -> Vec<&NodeName> {
         let at = ring_position(me, REPAIR_RING);
         let before = neighbours(&self.repair_ring, at, Direction::Backward);
-        // The farthest member that `me` has to serve lies just behind the `servers`-th previous position on the repair
-        // ring.
+        // Go back `servers` members on the repair ring. This agent serves the range from there to its own position.
         let farthest = before.map(|(at, _)| *at).nth(servers - 1);
         let num_targets = match farthest {
             None => self.off_ring.len(),
@@ -150,8 +148,8 @@ pub fn neighbours(
     }
 }
 
-/// Returns the members between the positions `start` and `end`, both excluded. If the two are equal, these are all
-/// other members.
+/// Returns the members between the positions `start` and `end`, both excluded. If the positions are equal, returns the
+/// whole ring except the member at that position.
 pub fn members_between(
     ring: &Ring,
     start: u64,
@@ -164,7 +162,7 @@ pub fn members_between(
 }
 
 /// Returns the first member between the positions `start`, which is included, and `end`, which is excluded.
-pub fn first_member_from(ring: &Ring, start: u64, end: u64) -> Option<(u64, &NodeName)> {
+pub fn first_member_in_range(ring: &Ring, start: u64, end: u64) -> Option<(u64, &NodeName)> {
     let found = if start < end {
         ring.range((Included(start), Excluded(end))).next()
     } else {

@@ -13,7 +13,7 @@ use std::hash::Hasher;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::BitXorAssign;
 
-/// Minimum memberlist protocol version of members that answer TCP pings.
+/// Minimum memberlist protocol version of members that respond to TCP pings.
 const TCP_PING_PROTOCOL: u8 = 3;
 
 /// SWIM state of a member. The Serf status is derived from it and from [`Row::leaving`], so that the two cannot
@@ -21,9 +21,10 @@ const TCP_PING_PROTOCOL: u8 = 3;
 #[derive(Clone, Debug)]
 pub enum State {
     Alive,
-    /// Another member has accused this one of being dead. It can refute until the suspicion timeout expires.
+    /// This agent or another member suspects that the member has failed. The member can refute until the suspicion
+    /// timeout expires.
     Suspect(Box<Suspicion>),
-    Dead,
+    Failed,
     /// The member has left voluntarily, or was removed with `force-leave` after it had failed.
     Left,
 }
@@ -43,7 +44,7 @@ pub struct Row {
     /// Highest incarnation that was accepted, in any state.
     pub incarnation: Incarnation,
     pub state: State,
-    /// Time at which the member became active, failed or left. A suspicion does not change it.
+    /// Time at which the member last became active, failed or left. Becoming a suspect does not change this time.
     pub state_since: Moment,
     /// Time at which the member was first seen at its current address. Later failures and returns do not change it.
     pub known_since: Moment,
@@ -51,31 +52,32 @@ pub struct Row {
     pub leaving: bool,
     /// Lamport time of the last join or leave intent about the member.
     pub status_ltime: LamportTime,
-    /// Whether the member may have taken the name of another member whose row had to be evicted.
+    /// Whether the member was added shortly after a tombstone was evicted from the full table. If so, its name may
+    /// really belong to the evicted member.
     pub may_have_taken_name: bool,
     /// Results of this agent's probes of the member.
     pub probes: ProbeRecord,
     /// Network coordinate from the last ack of the member that contained a valid coordinate.
     pub coordinate: Option<Box<MemberCoordinate>>,
-    /// Earliest time for the next direct notice that the member is suspected or considered dead.
+    /// Earliest time at which this agent may send the member another direct suspect message or refutation.
     pub(super) next_notice_at: Moment,
-    /// Whether only the native message format is allowed in this cluster.
+    /// Whether only the native dialect is allowed in this cluster.
     pub(super) native_only: bool,
 }
 
-/// Results of this agent's probes of a member and syncs with it, for each transport. They reveal networks that block
-/// only UDP or only TCP, which is a common fault.
+/// Results of this agent's probes and syncs with one member, counted separately for UDP and TCP. They reveal networks
+/// that block only one of the two, which is a common fault.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ProbeRecord {
-    /// Whether the member answered the last probe over UDP.
-    pub last_ping_answered: bool,
+    /// Whether the member acked the last probe over UDP.
+    pub last_ping_acked: bool,
     /// Whether the member has pinged this agent since the last failed probe. The sender of a ping can be forged.
     pub has_pinged: bool,
-    /// Number of probes that the member itself has answered over UDP.
+    /// Number of probes that the member itself has acked over UDP.
     pub udp_ok: u32,
-    /// Number of probes without an ack over UDP in time, including those that could not be sent.
+    /// Number of UDP pings that were not acked in time or could not be sent.
     pub udp_failed: u32,
-    /// Number of probes that only succeeded over TCP, plus the number of successful syncs.
+    /// Number of probes whose TCP ping was acked before the UDP ping, plus the number of successful syncs.
     pub tcp_ok: u32,
     /// Number of probes that failed over TCP as well, plus the number of failed syncs.
     pub tcp_failed: u32,
@@ -92,7 +94,7 @@ pub struct MemberCoordinate {
 
 impl ProbeRecord {
     /// Returns whether any probe or sync has succeeded.
-    pub fn has_answered(&self) -> bool {
+    pub fn has_responded(&self) -> bool {
         self.udp_ok > 0 || self.tcp_ok > 0
     }
 
@@ -130,7 +132,7 @@ impl Row {
         match (&self.state, self.leaving) {
             (State::Alive | State::Suspect(_), false) => Status::Alive,
             (State::Alive | State::Suspect(_), true) => Status::Leaving,
-            (State::Dead, _) => Status::Failed,
+            (State::Failed, _) => Status::Failed,
             (State::Left, _) => Status::Left,
         }
     }
@@ -140,9 +142,9 @@ impl Row {
         matches!(self.state, State::Alive | State::Suspect(_))
     }
 
-    /// Returns whether the member is active, but has neither answered nor contacted this agent yet.
-    pub fn is_only_listed(&self) -> bool {
-        self.is_active() && !self.probes.has_answered() && !self.probes.has_pinged
+    /// Returns whether the member is active, but has neither responded to this agent nor pinged it yet.
+    pub fn has_had_no_contact(&self) -> bool {
+        self.is_active() && !self.probes.has_responded() && !self.probes.has_pinged
     }
 
     /// Returns whether the member is alive and not suspected.
@@ -150,30 +152,33 @@ impl Row {
         matches!(self.state, State::Alive)
     }
 
-    /// Returns the address of the member and the message format that it supports. A suspect or dead member may return
-    /// as a HashiCorp agent, so messages to it use the format that all versions can read.
+    /// Returns the address of the member and the dialect that it supports. A suspected, failed or left member may
+    /// return as a HashiCorp agent, so messages to it use the dialect that all versions can read.
     pub fn target(&self) -> Target {
         let target = Target::for_member(self.addr, &self.versions);
         match self.state {
             State::Alive => target,
-            _ if self.native_only => target,
-            _ => Target { dialect: Dialect::for_receiver(None), ..target },
+            _ if self.native_only => Target { may_be_down: true, ..target },
+            _ => Target { dialect: Dialect::for_receiver(None), may_be_down: true, ..target },
         }
     }
 
-    /// Returns a request for a push/pull with this member.
     pub(super) fn push_pull_request(&self) -> StreamRequest {
-        let differs = self.is_alive() && self.versions.supports_delta_sync();
-        StreamRequest::PushPull { node: self.name.clone(), to: self.target(), supports_delta_sync: differs }
+        let supports_delta = self.is_alive() && self.versions.supports_delta_sync();
+        StreamRequest::PushPull {
+            node: self.name.clone(),
+            to: self.target(),
+            supports_delta_sync: supports_delta,
+        }
     }
 
-    /// Returns whether the member answers TCP pings.
+    /// Returns whether the member responds to TCP pings.
     pub(super) fn supports_tcp_ping(&self) -> bool {
         self.versions.protocol_max >= TCP_PING_PROTOCOL
     }
 
-    /// Returns a copy of the data that is visible outside the table.
-    pub fn member(&self) -> Member {
+    /// Returns a copy of the member's data for use outside the membership table.
+    pub fn to_member(&self) -> Member {
         Member {
             name: self.name.clone(),
             addr: self.addr,
@@ -184,7 +189,7 @@ impl Row {
         }
     }
 
-    /// Returns the address in the notation that the member itself uses.
+    /// Returns the address in the notation that the member itself uses, which may be IPv4-mapped IPv6.
     fn wire_addr(&self) -> SocketAddr {
         match self.addr {
             SocketAddr::V4(addr) if self.is_mapped => (addr.ip().to_ipv6_mapped(), addr.port()).into(),
@@ -194,16 +199,16 @@ impl Row {
 
     /// Returns an alive message with the stored state of the member.
     pub fn alive_message(&self) -> Alive {
-        self.peer_row().alive_message()
+        self.to_peer_row().alive_message()
     }
 
     /// Returns the size of the name and the tags, in bytes.
-    pub(super) fn text_size(&self) -> usize {
+    pub(super) fn name_and_tags_size(&self) -> usize {
         self.name.as_bytes().len() + self.meta.as_bytes().len()
     }
 
-    /// Converts the row to its form in a push/pull.
-    pub fn peer_row(&self) -> PeerRow {
+    /// Converts the row to the form that is sent in a push/pull.
+    pub fn to_peer_row(&self) -> PeerRow {
         PeerRow {
             node: self.name.clone(),
             addr: self.wire_addr(),
@@ -212,7 +217,7 @@ impl Row {
             state: match self.state {
                 State::Alive => PeerState::Alive,
                 State::Suspect(_) => PeerState::Suspect,
-                State::Dead => PeerState::Dead,
+                State::Failed => PeerState::Dead,
                 State::Left => PeerState::Left,
             },
             leaving: self.leaving,

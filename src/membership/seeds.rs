@@ -1,5 +1,5 @@
-//! Seeds: addresses through which this agent can find the cluster. They are never removed, and the agent contacts them
-//! whenever members seem to be missing.
+//! Seeds: addresses through which this agent can find the cluster. Configured seeds are kept for as long as the agent
+//! runs. The agent contacts seeds whenever members seem to be missing.
 //!
 //! The module `reconnect` contacts failed members only until they are removed from the table. After a longer partition,
 //! both parts of the cluster consider themselves complete. The only sign of the other part is a seed whose address
@@ -16,10 +16,10 @@
 //!   one of the addresses that belong to no active member.
 //!
 //! If all seeds are in the same part of a partition, only the members of the other part make attempts. A seed that no
-//! longer exists causes occasional failed connections until it is removed from the configuration.
+//! longer exists causes occasional failed connections until the agent is restarted without it.
 
 use super::effects::StreamRequest;
-use super::push_pull::random_up_to;
+use super::push_pull::random_duration;
 use super::table::{LocalStatus, Members};
 use crate::model::{Moment, SeedAddress};
 use crate::telemetry::counters;
@@ -27,14 +27,14 @@ use fastrand::Rng;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Maximum number of seeds. If there are more, the oldest seeds from the snapshot are removed.
+/// Maximum number of seeds. If there are more, the oldest of the seeds that came from the snapshot are removed.
 pub const MAX_SEEDS: usize = 1024;
-/// Maximum average number of reconnect intervals between two attempts of an agent to contact a seed, while members seem
-/// to be missing.
+/// Upper limit for the average time between this agent's attempts to contact a seed while members seem to be missing,
+/// in reconnect intervals.
 pub const MAX_INTERVALS_BETWEEN_ATTEMPTS: u32 = 10;
 /// Maximum number of addresses per seed.
 const MAX_ADDRESSES: usize = 64;
-/// Maximum time to wait for the resolver.
+/// Maximum time to wait for the DNS lookup of a seed.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Source of a seed.
@@ -60,19 +60,19 @@ pub(super) struct Seed {
 pub struct Seeds {
     pub(super) known: Vec<Seed>,
     next: Moment,
-    /// Start of the lookup in progress.
-    asked: Option<Moment>,
+    /// Time at which the current DNS lookup started, if one is in progress.
+    lookup_started_at: Option<Moment>,
 }
 
 impl Seeds {
     /// Creates an empty list. The first check is at a random time within the interval, so that the members of a cluster
     /// do not contact their seeds simultaneously.
     pub fn new(members: &Members, now: Moment, rng: &mut Rng) -> Self {
-        let next = now + random_up_to(members.config().reconnect_interval, rng);
-        Seeds { known: Vec::new(), next, asked: None }
+        let next = now + random_duration(members.config().reconnect_interval, rng);
+        Seeds { known: Vec::new(), next, lookup_started_at: None }
     }
 
-    /// Adds seeds as host names or addresses. Ignores invalid texts.
+    /// Adds seeds, given as host names or addresses. Ignores those that cannot be parsed.
     pub fn add(&mut self, texts: impl IntoIterator<Item = String>, origin: SeedOrigin) {
         for text in texts {
             if SeedAddress::parse(&text, 0).is_err() {
@@ -107,16 +107,16 @@ impl Seeds {
             return None;
         }
         let interval = members.config().reconnect_interval;
-        self.next = now + interval / 2 + random_up_to(interval, rng);
+        self.next = now + interval / 2 + random_duration(interval, rng);
         if members.local_status() != LocalStatus::Alive
-            || self.asked.is_some_and(|at| now < at + LOOKUP_TIMEOUT)
+            || self.lookup_started_at.is_some_and(|at| now < at + LOOKUP_TIMEOUT)
         {
             return None;
         }
         let alone = members.num_active() <= 1;
         let is_missing = |seed: &&Seed| {
             let is_used = alone || seed.origin == SeedOrigin::Configured;
-            is_used && (seed.addrs.is_empty() || seed.addrs.iter().any(|a| !members.has_address(*a)))
+            is_used && (seed.addrs.is_empty() || seed.addrs.iter().any(|a| !members.has_active_member_at(*a)))
         };
         let missing: Vec<&Seed> = self.known.iter().filter(is_missing).collect();
         if missing.is_empty() && members.num_failed() == 0 && !alone {
@@ -127,7 +127,7 @@ impl Seeds {
             return None;
         }
         let seed = rng.choice(missing).or_else(|| rng.choice(&self.known))?;
-        self.asked = Some(now);
+        self.lookup_started_at = Some(now);
         Some(seed.text.clone())
     }
 
@@ -140,14 +140,17 @@ impl Seeds {
         members: &Members,
         rng: &mut Rng,
     ) -> Option<StreamRequest> {
-        self.asked = None;
+        self.lookup_started_at = None;
         let seed = self.known.iter_mut().find(|seed| seed.text == text)?;
         if !addrs.is_empty() {
             seed.addrs = addrs.into_iter().take(MAX_ADDRESSES).collect();
         }
         let others: Vec<SocketAddr> =
-            seed.addrs.iter().filter(|a| !members.has_address(**a)).copied().collect();
+            seed.addrs.iter().filter(|a| !members.has_active_member_at(**a)).copied().collect();
         let addr = rng.choice(others)?;
-        Some(StreamRequest::JoinAddress { display_name: seed.text.clone(), to: members.unknown_peer(addr) })
+        Some(StreamRequest::JoinAddress {
+            display_name: seed.text.clone(),
+            to: members.target_for_unknown_peer(addr),
+        })
     }
 }

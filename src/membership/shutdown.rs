@@ -1,9 +1,9 @@
 //! Last message of an agent that stops without leaving the cluster.
 //!
-//! An operator can replace this program by a HashiCorp agent before other members detect that it has stopped. They
-//! would then send messages in the native format, and the HashiCorp agent would log an error for each of them.
-//! Therefore the last alive message announces versions with which all members use HashiCorp's format. If the next
-//! process is a native agent again, it soon announces its own versions.
+//! An operator can replace this program by a HashiCorp agent before other members detect that it has stopped. The other
+//! members would then send messages in the native dialect, and the HashiCorp agent would log an error for each of them.
+//! Therefore the last alive message announces protocol versions that make all members use HashiCorp's dialect. If the
+//! next process is a native agent again, it soon announces its own versions.
 
 use super::effects::{Effects, Transmit};
 use super::table::{LocalStatus, Members};
@@ -11,7 +11,7 @@ use crate::model::{Incarnation, Moment, Versions};
 use crate::wire::message::Message;
 use fastrand::Rng;
 
-/// Maximum number of members that receive the message directly. They broadcast it to all others.
+/// Maximum number of members that receive the final alive message directly. They broadcast it to all others.
 const MAX_RECEIVERS: usize = 32;
 
 impl Members {
@@ -20,7 +20,7 @@ impl Members {
         if self.local_status() != LocalStatus::Alive || self.config().native_only {
             return;
         }
-        self.change_local_row(|row| row.versions = Versions::ANY_SUCCESSOR);
+        self.change_local_row(|row| row.versions = Versions::WITHOUT_NATIVE_DIALECT);
         self.raise_incarnation(Incarnation::default(), now, effects);
         let last = Message::from(self.local_row().alive_message());
         let receivers = self

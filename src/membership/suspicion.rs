@@ -6,7 +6,7 @@
 use crate::model::{Moment, NodeName};
 use std::time::Duration;
 
-/// Suspicion of one member, from the first accusation to its refutation or to the member's death.
+/// Suspicion of one member, from the first accusation until the member refutes it or is declared failed.
 #[derive(Clone, Debug)]
 pub struct Suspicion {
     start: Moment,
@@ -14,23 +14,23 @@ pub struct Suspicion {
     max: Duration,
     /// Number of confirmations that reduce the timeout to `min`.
     required_confirmations: u32,
-    /// Names of the first accuser and of the members that confirmed the suspicion. At most `required_confirmations` +
-    /// 1.
+    /// Names of the first accuser, and of up to `required_confirmations` members that confirmed the suspicion.
     accusers: Vec<NodeName>,
-    /// Whether the suspicion was extended before.
+    /// Whether the timeout was already extended because this process stalled.
     was_extended: bool,
-    /// Time at which this agent next sends the suspicion to the suspect. An agent that is not an accuser starts after
-    /// half the minimum timeout: by then, most members have received the refutation, and the others request it.
+    /// Time at which this agent next sends a suspect message directly to the suspect. Unless this agent is an accuser,
+    /// it first waits for half the minimum timeout, because the refutation usually arrives by then.
     next_notice_at: Moment,
     /// Time of the first TCP connection that the suspect's host refused.
     refused_since: Option<Moment>,
-    /// The member whose dead message about the suspect takes effect when the suspicion ends.
-    declared_dead_by: Option<NodeName>,
+    /// Member that has already sent a dead message about the suspect. The message is applied when the suspicion times
+    /// out.
+    dead_message_sender: Option<NodeName>,
 }
 
 impl Suspicion {
-    /// Starts a suspicion with the first accuser `from`. If no confirmations are required, the timeout is `min` from
-    /// the start.
+    /// Starts a suspicion. `from` names the first accuser. If no confirmations are required, the minimum timeout
+    /// applies from the start.
     pub fn new(from: NodeName, required: u32, min: Duration, max: Duration, now: Moment) -> Self {
         let accusers = vec![from];
         Suspicion {
@@ -42,7 +42,7 @@ impl Suspicion {
             was_extended: false,
             next_notice_at: now + min / 2,
             refused_since: None,
-            declared_dead_by: None,
+            dead_message_sender: None,
         }
     }
 
@@ -51,16 +51,17 @@ impl Suspicion {
         now.since(self.start) >= time
     }
 
-    /// Records that `by` has declared the suspect dead. The suspicion ends `time` after its start at the latest.
-    pub fn declare_dead(&mut self, by: &NodeName, time: Duration) {
+    /// Records a dead message about the suspect from the member `by`, and shortens the suspicion timeout to at most the
+    /// given time.
+    pub fn record_dead_message(&mut self, by: &NodeName, time: Duration) {
         self.min = self.min.min(time);
         self.max = self.min;
-        self.declared_dead_by.get_or_insert_with(|| by.clone());
+        self.dead_message_sender.get_or_insert_with(|| by.clone());
     }
 
-    /// Returns the member that has declared the suspect dead.
-    pub fn declared_dead_by(&self) -> Option<&NodeName> {
-        self.declared_dead_by.as_ref()
+    /// Returns the member that has sent a dead message about the suspect.
+    pub fn dead_message_sender(&self) -> Option<&NodeName> {
+        self.dead_message_sender.as_ref()
     }
 
     /// Adds a member that confirms the suspicion. Returns whether the confirmation counts and has to be broadcast. Each
@@ -83,9 +84,9 @@ impl Suspicion {
         self.accusers.len() as u32 - 1
     }
 
-    /// Records that the suspect's host has refused TCP connections since the time `since`. A refusal shows that no
-    /// process listens at the address, while missing acks can also be caused by packet loss. It reduces the minimum
-    /// timeout, so that the member is declared dead `timeout` after the refusal if the required confirmations exist.
+    /// Records that the suspect's host has been refusing TCP connections. A refusal shows that no process listens at
+    /// the address, whereas missing acks can also be caused by packet loss. The minimum timeout is therefore reduced:
+    /// with enough confirmations, the member is declared failed at `since + timeout` at the latest.
     pub fn record_refused_connection(&mut self, since: Moment, timeout: Duration) {
         self.refused_since.get_or_insert(since);
         self.min = self.min.min((since + timeout).since(self.start));
@@ -96,32 +97,32 @@ impl Suspicion {
         self.refused_since
     }
 
-    /// Returns the time at which the suspect is declared dead.
+    /// Returns the time at which the suspect is declared failed.
     pub fn deadline(&self) -> Moment {
         self.start + suspicion_timeout(self.confirmations(), self.required_confirmations, self.min, self.max)
     }
 
-    /// Returns the time of the next action: a notice to the suspect, or its death.
+    /// Returns the time of the next action: a notice to the suspect, or the end of the suspicion timeout.
     pub fn next_deadline(&self) -> Moment {
         self.deadline().min(self.next_notice_at)
     }
 
-    /// Sets the time at which this agent next sends the suspicion to the suspect.
-    pub fn schedule_notice(&mut self, at: Moment) {
+    /// Sets the time at which this agent next sends a suspect message directly to the suspect.
+    pub fn schedule_suspect_notice(&mut self, at: Moment) {
         self.next_notice_at = at;
     }
 
     /// Extends the timeout by `by`, the time for which this agent did not run and could not receive a refutation. The
     /// first extension adds `grace`, so that a refutation that is already on its way can still arrive. Later extensions
-    /// do not add `grace`. Otherwise an agent that is always late would never declare a member dead.
-    pub fn extend(&mut self, by: Duration, grace: Duration) {
+    /// do not add `grace`. Otherwise an agent that is always late would never declare a member failed.
+    pub fn extend_timeout(&mut self, by: Duration, grace: Duration) {
         self.start += if self.was_extended { by } else { by + grace };
         self.was_extended = true;
     }
 }
 
-/// Returns the suspicion timeout after `confirmations` of the `required` ones. It falls from `max` to `min` on a
-/// logarithmic scale, in whole milliseconds (memberlist's `remainingSuspicionTime`).
+/// Returns the suspicion timeout for a number of confirmations. It falls logarithmically from `max` to `min` as the
+/// number approaches `required`, and is rounded down to milliseconds (memberlist's `remainingSuspicionTime`).
 fn suspicion_timeout(confirmations: u32, required: u32, min: Duration, max: Duration) -> Duration {
     if required == 0 {
         return min;
@@ -160,9 +161,9 @@ mod tests {
         assert!(s.confirm(&name("c")));
         assert!(!s.confirm(&name("d")), "further confirmations are ignored");
         assert_eq!(s.deadline(), Moment::ZERO + S(1));
-        s.extend(S(5), S(2));
+        s.extend_timeout(S(5), S(2));
         assert_eq!(s.deadline(), Moment::ZERO + S(8));
-        s.extend(S(5), S(2));
+        s.extend_timeout(S(5), S(2));
         assert_eq!(s.deadline(), Moment::ZERO + S(13), "only the first extension includes the grace period");
     }
 }

@@ -37,12 +37,12 @@ impl Members {
             return self.handle_self_update(msg, addr, now, effects);
         }
         if self.config.validate_names
-            && let Err(why) = msg.node.check_plain()
+            && let Err(why) = msg.node.validate_strictly()
         {
             counters::REFUSED_NAME.inc();
             // All invalid names share one rate limit, so that a thousand of them cause only one warning.
             let me = self.me.clone();
-            return self.warn_limited(&me, "names", now, |_| {
+            return self.warn_rate_limited(&me, "names", now, |_| {
                 format!("Ignoring an alive message for '{}' ({addr}): {why}", msg.node)
             });
         }
@@ -56,16 +56,17 @@ impl Members {
                     return self.reject_implausible_alive(msg, now, effects);
                 }
                 if row.addr != addr {
-                    // An older incarnation may come from a message sent when the member still had that address.
-                    let is_over = msg.incarnation < row.incarnation;
-                    if row.is_active() && !is_over {
+                    // A message with an older incarnation is not a conflict: it may date from a time when the member
+                    // still had the address in the message.
+                    let is_outdated = msg.incarnation < row.incarnation;
+                    if row.is_active() && !is_outdated {
                         self.report_conflict(msg, addr, now, effects);
                     }
-                    return self.name_reclaims.add(msg, addr, rebroadcast, is_over, now);
+                    return self.name_reclaims.add_claim(msg, addr, rebroadcast, is_outdated, now);
                 }
                 if msg.incarnation <= row.incarnation {
-                    self.notify_down_member(&msg.node, now, effects);
-                    return self.verify_if_implausible(&msg.node, now, effects);
+                    self.notify_inactive_member(&msg.node, now, effects);
+                    return self.verify_implausible_incarnation(&msg.node, now, effects);
                 }
                 self.update_member(msg, addr, rebroadcast, now, effects);
             }
@@ -76,7 +77,7 @@ impl Members {
     /// the size limit. Logs a warning if it does not.
     pub(super) fn is_valid_alive(&mut self, msg: &Alive, addr: SocketAddr, now: Moment) -> bool {
         // Messages about this agent are accepted with any versions, so that the agent can refute them. Members that
-        // have stored wrong versions would otherwise send this agent messages in the wrong format, or none at all.
+        // have stored wrong versions would otherwise send this agent messages in the wrong dialect, or none at all.
         let about_me = msg.node == self.me && addr == self.local_row().addr;
         if !about_me && !self.is_compatible(&msg.node, addr, &msg.versions, now) {
             return false;
@@ -84,7 +85,7 @@ impl Members {
         if msg.meta.len() > MAX_META_LEN || addr.port() == 0 || !is_unicast(addr.ip()) {
             counters::REFUSED_MALFORMED.inc();
             let name = &msg.node;
-            self.warn_limited(name, "alive", now, |_| {
+            self.warn_rate_limited(name, "alive", now, |_| {
                 format!(
                     "Ignoring an alive message for '{name}' ({addr}): it has no usable address or more \
                      than {MAX_META_LEN} bytes of tags"
@@ -95,10 +96,10 @@ impl Members {
         true
     }
 
-    /// Sends the stored incarnation of a failed or left member to the member itself, after an alive message with an
-    /// older one. The member may have restarted without its previous incarnation, and then raises the new one. The
-    /// notice goes only to the member's own address and is rate-limited.
-    pub(super) fn notify_down_member(&mut self, node: &NodeName, now: Moment, effects: &mut Effects) {
+    /// Sends a suspect message with the stored incarnation to a failed or left member, so that the member refutes it if
+    /// it is running. The member may have restarted with a lower incarnation, in which case its alive messages are
+    /// ignored. The notice goes only to the member's own address and is rate-limited.
+    pub(super) fn notify_inactive_member(&mut self, node: &NodeName, now: Moment, effects: &mut Effects) {
         if let Some(row) = self.rows.get(node).filter(|row| !row.is_active()) {
             self.notify_suspect(node, row.incarnation, now, effects);
         }
@@ -128,19 +129,19 @@ impl Members {
         now: Moment,
         effects: &mut Effects,
     ) {
-        if self.reaped_members.is_stale_alive(msg, self.config.gossip_to_the_dead, now) {
+        if self.reaped_members.is_stale_alive(msg, self.config.gossip_to_failed_time, now) {
             return;
         }
         if msg.incarnation > self.config.ceilings.max_incarnation(now) {
             return self.reject_implausible_alive(msg, now, effects);
         }
         let text = msg.node.as_bytes().len() + msg.meta.len();
-        if self.num_active() >= MAX_ACTIVE || !self.make_room_for_text(text, now, effects) {
+        if self.num_active() >= MAX_ACTIVE || !self.evict_tombstones_to_fit(text, now, effects) {
             counters::REFUSED_FULL.inc();
-            // Uses this agent's own name as the key of the rate limit, so that a thousand refused members cause only
-            // one warning.
+            // Use this agent's own name as the key of the rate limit, so that a thousand refused members cause only one
+            // warning.
             let me = self.me.clone();
-            self.warn_limited(&me, "full", now, |members| {
+            self.warn_rate_limited(&me, "full", now, |members| {
                 format!("Refusing '{}': the table is full ({} members)", msg.node, members.num_active())
             });
             return;
@@ -152,7 +153,7 @@ impl Members {
         (row.leaving, row.status_ltime) = self.reaped_members.take_recent_intent(&msg.node);
         row.native_only = self.config.native_only;
         row.may_have_taken_name = self.reaped_members.has_evicted_recently(now);
-        let event = MemberEvent { kind: MemberEventKind::Join, member: row.member() };
+        let event = MemberEvent { kind: MemberEventKind::Join, member: row.to_member() };
         self.insert(row);
         self.rebroadcast(msg, rebroadcast, effects);
         self.emit_event(event, effects);
@@ -166,9 +167,9 @@ impl Members {
         now: Moment,
         effects: &mut Effects,
     ) {
-        let event = self.change_and_report(&msg.node, effects, |row| {
+        let event = self.change_row_and_emit(&msg.node, effects, |row| {
             let (returns, moves) = (!row.is_active(), row.addr != addr);
-            if matches!(row.state, State::Dead) && now.since(row.state_since) < FLAP_TIMEOUT {
+            if matches!(row.state, State::Failed) && now.since(row.state_since) < FLAP_TIMEOUT {
                 counters::MEMBERS_FLAPPED.inc();
             }
             if moves {
@@ -209,7 +210,7 @@ impl Members {
         });
         self.rebroadcast(msg, rebroadcast, effects);
         if event == Some(MemberEventKind::Join) {
-            // The prune was requested for the previous run of the member, not for the new one.
+            // Cancel a pending prune, because it was requested before the member returned.
             self.prunes.remove(&msg.node);
         }
     }
@@ -217,10 +218,11 @@ impl Members {
     /// Merges an alive message with the same incarnation as the row, but with other tags or versions. This happens if
     /// two runs of a member have reached the same incarnation.
     ///
-    /// Only the member itself knows which of the two is current, and raises its incarnation when it receives the other
-    /// one. Until then, all members have to store the same message, regardless of the order of arrival. They prefer the
-    /// lower protocol version, because both runs can decode messages for it, then the greater tags, and then an address
-    /// in IPv4-mapped notation, because only the member itself writes it that way.
+    /// Only the member itself can decide which message is current. It raises its incarnation when it receives the
+    /// outdated message. Until then, all members have to store the same message, regardless of the order of arrival.
+    /// The message with the lower protocol version wins, because both runs support that version. Ties are broken by the
+    /// greater encoded tags, and then in favour of an IPv4-mapped address, because only the member itself uses that
+    /// notation.
     fn merge_same_incarnation(&mut self, msg: &Alive, rebroadcast: Rebroadcast, effects: &mut Effects) {
         let rank = |versions: &Versions| Reverse((versions.protocol_max, versions.to_bytes()));
         let Some(row) = self.rows.get(&msg.node) else { return };
@@ -230,7 +232,7 @@ impl Members {
         {
             return;
         }
-        self.change_and_report(&msg.node, effects, |row| {
+        self.change_row_and_emit(&msg.node, effects, |row| {
             let differs = row.meta.as_bytes() != msg.meta;
             (row.versions, row.is_mapped) = (msg.versions, is_mapped);
             row.meta = msg.meta.as_slice().into();
@@ -247,8 +249,8 @@ impl Members {
         }
     }
 
-    /// Handles an alive message about this agent's own name. The message repeats this agent's current state, or was
-    /// sent by its previous run, or comes from another process with the same name.
+    /// Handles an alive message with this agent's own name. It can be an echo of this agent's current state, a message
+    /// from a previous run, or a message from another process with the same name.
     fn handle_self_update(&mut self, msg: &Alive, addr: SocketAddr, now: Moment, effects: &mut Effects) {
         let me = self.local_row();
         if self.local_status != LocalStatus::Alive || msg.incarnation < me.incarnation {
@@ -258,38 +260,37 @@ impl Members {
             return self.reassert_name(msg, addr, now, effects);
         }
         if msg.incarnation > self.config.ceilings.max_incarnation(now) {
-            // Other members ignore an incarnation above the ceiling, and would also ignore a refutation of it.
+            // Other members ignore an implausibly high incarnation, and would also ignore a refutation of it.
             return self.reject_implausible_alive(msg, now, effects);
         }
         let same = msg.meta == me.meta.as_bytes() && msg.versions == me.versions;
         let mine = me.incarnation;
         if msg.addr != addr {
-            // A HashiCorp agent has run at this address before, and other members have stored the address in its
-            // notation.
-            self.change(&msg.node, |row| row.is_mapped = true);
+            // A HashiCorp agent ran at this address before, so other members have stored the address in IPv4-mapped
+            // notation. Use the same notation from now on.
+            self.change_row(&msg.node, |row| row.is_mapped = true);
         }
         if msg.incarnation == mine && same {
             return;
         }
-        self.warn_limited(&msg.node, "refute alive", now, |_| {
+        self.warn_rate_limited(&msg.node, "refute alive", now, |_| {
             let Alive { node, incarnation, .. } = msg;
             format!("Refuting an alive message for '{node}' ({addr}): incarnation {incarnation}, own incarnation {mine}")
         });
         self.refute(msg.incarnation, now, effects);
     }
 
-    /// Ignores an alive message whose incarnation is above the ceiling, and requests the actual state from the member
-    /// itself.
+    /// Ignores an alive message with an implausibly high incarnation, and requests the state from the member itself.
     fn reject_implausible_alive(&mut self, msg: &Alive, now: Moment, effects: &mut Effects) {
-        counters::REFUSED_ABSURD.inc();
+        counters::REFUSED_OUT_OF_RANGE.inc();
         let Alive { node, incarnation, .. } = msg;
-        self.warn_limited(node, "alive", now, |members| {
+        self.warn_rate_limited(node, "alive", now, |members| {
             let known = members.rows.get(node).map_or(Incarnation::default(), |r| r.incarnation);
             format!(
                 "Ignoring an alive message for '{node}': implausible incarnation {incarnation}, stored is {known}"
             )
         });
-        self.verify_with_member(node, now, effects);
+        self.request_member_state(node, now, effects);
     }
 
     pub fn handle_suspect(&mut self, msg: &Suspect, now: Moment, effects: &mut Effects) {
@@ -297,14 +298,13 @@ impl Members {
         let Some(incarnation) = accused else { return };
         let active = self.num_active();
         let (min, max) = self.suspicion_timeouts();
-        // Number of confirmations that reduce the timeout to its minimum, as in memberlist: two fewer than the
-        // multiplier, because members probe at unrelated times. Without this agent and the suspect, the cluster may
-        // have too few members; then no confirmations are required.
+        // As in memberlist, `suspicion_mult - 2` confirmations reduce the timeout to its minimum. No confirmations are
+        // required if the cluster has too few members besides this agent and the suspect.
         let required = self.config.suspicion_mult.saturating_sub(2);
         let required = if active.saturating_sub(2) < required as usize { 0 } else { required };
-        let to_broadcast = self.change(&msg.node, |row| {
-            // Incarnations above the ceiling are reduced to it. Since the ceiling rises with time, a reduced value can
-            // exceed the stored one without being newer.
+        let to_broadcast = self.change_row(&msg.node, |row| {
+            // An incarnation that was clamped to `max_accused_incarnation` never counts as newer. That limit rises with
+            // time, so a repeated message would otherwise look newer each time.
             let newer = incarnation > row.incarnation && incarnation == msg.incarnation;
             match &mut row.state {
                 State::Suspect(suspicion) if !newer => {
@@ -319,7 +319,7 @@ impl Members {
                     counters::SUSPICIONS.inc();
                     Some(incarnation)
                 }
-                State::Dead | State::Left => {
+                State::Failed | State::Left => {
                     row.incarnation = incarnation;
                     None
                 }
@@ -334,12 +334,12 @@ impl Members {
         }
     }
 
-    /// Declares a suspect dead if its suspicion timeout has expired. Before that, repeats the accusation directly to
+    /// Declares a suspect failed if its suspicion timeout has expired. Before that, repeats the accusation directly to
     /// the suspect.
     ///
-    /// Only accusers send these notices, one per probe interval. Gossip about a suspicion ends after a few ticks.
-    /// Without the notices, a suspect that was unreachable during this time would be declared dead without a chance to
-    /// refute.
+    /// Accusers repeat it once per probe interval, and other members start doing so after half the minimum timeout.
+    /// This is necessary because gossip about a suspicion ends after a few ticks. A suspect that was unreachable during
+    /// those ticks would otherwise be declared failed without a chance to refute.
     pub(super) fn handle_suspicion_timer(&mut self, node: &NodeName, now: Moment, effects: &mut Effects) {
         let Some(row) = self.rows.get(node) else { return };
         let State::Suspect(suspicion) = &row.state else { return };
@@ -348,10 +348,10 @@ impl Members {
             effects.send(row.target(), Message::from(Suspect { incarnation, node: node.clone(), from }));
             return self.schedule_suspect_notice(node, now);
         }
-        if let Some(by) = suspicion.declared_dead_by() {
-            // All members send the same message, so that it is broadcast only once.
+        if let Some(by) = suspicion.dead_message_sender() {
+            // Keep the original accuser, so that all members send an identical message and duplicates are dropped.
             let from = by.clone();
-            return self.mark_dead(&Dead { incarnation, node: node.clone(), from }, now, effects);
+            return self.mark_failed_or_left(&Dead { incarnation, node: node.clone(), from }, now, effects);
         }
         if let Some(since) = suspicion.refused_since() {
             let time = now.since(since).as_secs_f64();
@@ -367,12 +367,12 @@ impl Members {
         if !suspicion.is_confirmed() {
             counters::SUSPICIONS_UNCONFIRMED.inc();
         }
-        self.mark_dead(&Dead { incarnation, node: node.clone(), from }, now, effects);
+        self.mark_failed_or_left(&Dead { incarnation, node: node.clone(), from }, now, effects);
     }
 
     fn schedule_suspect_notice(&mut self, node: &NodeName, now: Moment) {
         let next = now + self.config.probe_interval;
-        self.change_suspicion(node, |suspicion| suspicion.schedule_notice(next));
+        self.change_suspicion(node, |suspicion| suspicion.schedule_suspect_notice(next));
     }
 
     /// Handles a dead message. If a member has sent the message about itself, the member is leaving.
@@ -383,34 +383,34 @@ impl Members {
             State::Suspect(suspicion) => {
                 msg.incarnation > row.incarnation || !suspicion.has_lasted(time, now)
             }
-            State::Dead | State::Left => false,
+            State::Failed | State::Left => false,
         };
         let is_accused = msg.node != self.me && msg.node != msg.from;
         let row = self.rows.get(&msg.node).filter(|row| is_accused && !row.leaving && may_refute(row));
         if row.is_none_or(|row| msg.incarnation < row.incarnation) {
-            return self.mark_dead(msg, now, effects);
+            return self.mark_failed_or_left(msg, now, effects);
         }
         let Dead { incarnation, node, from } = msg.clone();
         self.handle_suspect(&Suspect { incarnation, node, from }, now, effects);
         self.change_suspicion(&msg.node, |suspicion| {
-            suspicion.declare_dead(&msg.from, time);
-            // The refutation may have been lost on the way to this agent. The notice makes the suspect refute again.
-            suspicion.schedule_notice(now + time / 2);
+            suspicion.record_dead_message(&msg.from, time);
+            // A refutation may have been lost on its way here. A direct suspect message makes the member refute again.
+            suspicion.schedule_suspect_notice(now + time / 2);
         });
     }
 
-    /// Marks a member as left if it has announced this itself, and as failed otherwise.
-    pub fn mark_dead(&mut self, msg: &Dead, now: Moment, effects: &mut Effects) {
+    /// Applies a dead message at once. Marks the member as left if it was leaving or has sent the message itself, and
+    /// as failed otherwise.
+    pub fn mark_failed_or_left(&mut self, msg: &Dead, now: Moment, effects: &mut Effects) {
         let accused = self.handle_accusation("dead", &msg.node, msg.incarnation, &msg.from, now, effects);
         let Some(incarnation) = accused else { return };
-        let event = self.change_and_report(&msg.node, effects, |row| {
+        let event = self.change_row_and_emit(&msg.node, effects, |row| {
             row.incarnation = incarnation;
             if !row.is_active() {
                 return None;
             }
-            // A member that has announced its leave, or sends the message itself, has left. All others have failed.
             let left = row.leaving || msg.node == msg.from;
-            row.state = if left { State::Left } else { State::Dead };
+            row.state = if left { State::Left } else { State::Failed };
             row.state_since = now;
             Some(if left { MemberEventKind::Leave } else { MemberEventKind::Failed })
         });
@@ -418,20 +418,20 @@ impl Members {
             counters::MESSAGES_DEAD.inc();
             effects.broadcasts.push(Message::from(Dead { incarnation, ..msg.clone() }));
             self.enforce_tombstone_limit(now, effects);
-            self.verify_if_implausible(&msg.node, now, effects);
+            self.verify_implausible_incarnation(&msg.node, now, effects);
         }
     }
 
     /// Validates a suspect or dead message. Refutes the message if it is about this agent. Returns the incarnation to
     /// store if it is about another member and not outdated, otherwise `None`.
     ///
-    /// Accusations are accepted up to the largest possible incarnation. Otherwise a forged message could raise a member
-    /// to an incarnation in which nobody can accuse it any more. But the stored incarnation rises only to the ceiling
-    /// for accusations, which is lower than the general one, so that all members accept the refutation even if their
-    /// clocks are slow.
+    /// No message is rejected for a high incarnation. Otherwise an attacker could raise a member's incarnation until
+    /// nobody can accuse it any more. However, the stored value is clamped to `max_accused_incarnation`. This limit is
+    /// lower than `max_incarnation`, so that the refutation is accepted even by members whose system clocks are behind.
     ///
-    /// Some members may already have stored a higher incarnation of the accused, which a refutation of the reduced
-    /// value would not exceed. Therefore the accused also receives the accusation with its original incarnation.
+    /// Some members may already have stored a higher incarnation of the accused member, and would ignore a refutation
+    /// of the clamped value. Therefore this agent also sends the accusation to the accused member with its original
+    /// incarnation.
     fn handle_accusation(
         &mut self,
         what: &'static str,
@@ -445,7 +445,7 @@ impl Members {
         let row = self.rows.get(node)?;
         if accused < row.incarnation {
             if *node == self.me {
-                self.answer_accuser(from, now, effects);
+                self.send_alive_to_accuser(from, now, effects);
             }
             return None;
         }
@@ -456,25 +456,27 @@ impl Members {
             }
             return Some(accepted);
         }
-        // Other members reduce such an accusation to the ceiling for accusations, which the current incarnation already
-        // exceeds.
-        let is_answered = accused > ceilings.max_incarnation(now)
+        // If the incarnation in the message is implausibly high, other members store only `max_accused_incarnation`. No
+        // refutation is needed if this agent's incarnation is already higher than that.
+        let is_refuted = accused > ceilings.max_incarnation(now)
             && row.incarnation > ceilings.max_accused_incarnation(now);
-        if self.local_status == LocalStatus::Alive && !is_answered {
-            self.warn_limited(node, "refute", now, |_| format!("Refuting a {what} message (from: {from})"));
+        if self.local_status == LocalStatus::Alive && !is_refuted {
+            self.warn_rate_limited(node, "refute", now, |_| {
+                format!("Refuting a {what} message (from: {from})")
+            });
             self.refute(accused, now, effects);
         }
         if self.rows.get(from).is_some_and(|row| !row.is_active()) {
-            self.answer_accuser(from, now, effects);
+            self.send_alive_to_accuser(from, now, effects);
         }
         None
     }
 
     /// Sends this agent's alive message directly to its accuser, which may not receive the broadcast. During a network
-    /// partition, refutations are lost, and each side declares the other one dead. Without this message, the accuser
-    /// would mark this agent as failed after the partition has ended. If the accuser is listed as failed here, it also
-    /// receives a suspect message, so that it can refute.
-    fn answer_accuser(&mut self, accuser: &NodeName, now: Moment, effects: &mut Effects) {
+    /// partition, refutations are lost, and each side declares the other side failed. Without this message, the accuser
+    /// would mark this agent as failed after the partition has ended. If this agent lists the accuser as failed, it
+    /// adds a suspect message, so that the accuser can refute too.
+    fn send_alive_to_accuser(&mut self, accuser: &NodeName, now: Moment, effects: &mut Effects) {
         if self.local_status != LocalStatus::Alive || *accuser == self.me {
             return;
         }
@@ -491,17 +493,17 @@ impl Members {
 
     /// Refutes an accusation by broadcasting an alive message with an incarnation above `accused`.
     pub(super) fn refute(&mut self, accused: Incarnation, now: Moment, effects: &mut Effects) {
-        // An accusation shows that other members could not reach this agent in time, so its own health is in doubt.
-        self.awareness.apply(1);
+        // An accusation shows that other members could not reach this agent in time, so the local health score rises.
+        self.awareness.apply_delta(1);
         counters::REFUTATIONS.inc();
         self.raise_incarnation(accused, now, effects);
     }
 
     /// Raises this agent's incarnation above both `than` and the current value, and broadcasts an alive message.
     ///
-    /// The incarnation never exceeds the ceiling, because other members would ignore it. The ceiling rises by one per
-    /// second, so the rest of the increase is deferred by a second. If `than` itself is above the ceiling, the ceiling
-    /// for accusations is used in its place, because other members reduce such an accusation in the same way.
+    /// The result is capped at `max_incarnation`, because other members ignore higher values. That limit rises by one
+    /// per second, so a capped increase is retried a second later. If `than` itself exceeds the limit, it is replaced
+    /// by `max_accused_incarnation`, which is the value that other members have stored instead.
     pub(super) fn raise_incarnation(&mut self, than: Incarnation, now: Moment, effects: &mut Effects) {
         let ceilings = self.config.ceilings;
         let ceiling = ceilings.max_incarnation(now);
@@ -520,7 +522,7 @@ impl Members {
         effects.broadcasts.push(Message::from(self.local_row().alive_message()));
     }
 
-    /// Continues an increase of the incarnation that was deferred because of the ceiling.
+    /// Retries an increase of this agent's incarnation that was deferred because it exceeded `max_incarnation`.
     pub(super) fn raise_incarnation_if_due(&mut self, now: Moment, effects: &mut Effects) {
         if let Some((_, than)) = self.deferred_incarnation_raise.take_if(|(at, _)| *at <= now)
             && self.local_status == LocalStatus::Alive
@@ -537,7 +539,7 @@ impl Members {
         self.change_local_row(|row| row.meta = meta.into());
         if has_changed && self.local_status != LocalStatus::Left {
             self.raise_incarnation(Incarnation::default(), now, effects);
-            let member = self.local_row().member();
+            let member = self.local_row().to_member();
             self.emit_event(MemberEvent { kind: MemberEventKind::Update, member }, effects);
         }
         Ok(())
@@ -550,7 +552,7 @@ impl Members {
         }
         self.local_status = LocalStatus::Alive;
         let me = self.me.clone();
-        self.change_and_report(&me, effects, |row| {
+        self.change_row_and_emit(&me, effects, |row| {
             let was_gone = !row.is_active();
             row.state = State::Alive;
             row.leaving = false;

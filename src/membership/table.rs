@@ -1,19 +1,21 @@
-//! The membership table. The rules in `swim`, `intent` and `push_pull` change rows only through [`Members::change`],
-//! which also updates the index.
+//! The membership table. The rules in `swim`, `intent` and `push_pull` change indexed fields of a row only through
+//! [`Members::change_row`], which also updates the index.
 
 mod addresses;
-mod due;
+mod changes;
 mod index;
 mod invariants;
+mod timers;
 mod views;
 
 use super::awareness::Awareness;
+use super::change_log::{ChangeLog, LoggedRow};
 use super::config::Config;
 use super::effects::Effects;
 use super::name_reclaims::NameReclaims;
 use super::reaped_members::ReapedMembers;
 use super::row::{ProbeRecord, Row};
-use super::rows::Rows;
+use super::row_store::Rows;
 use super::time_indexed_map::TimeIndexedMap;
 use super::vivaldi::Vivaldi;
 use crate::model::{
@@ -29,7 +31,7 @@ use std::time::Duration;
 /// only for much smaller clusters.
 pub const MAX_ACTIVE: usize = 100_000;
 /// Maximum total size of all names and tags, in bytes. It ensures that a single sync can transfer the whole table.
-pub(super) const MAX_TEXT: usize = 56 << 20;
+pub(super) const MAX_NAMES_AND_TAGS_BYTES: usize = 56 << 20;
 /// Maximum number of failed, left and reaped members. If there are more, the oldest are forgotten early. This limit
 /// keeps the table small enough for a push/pull, regardless of how often members come and go.
 pub const MAX_TOMBSTONES: usize = 8_192;
@@ -52,28 +54,32 @@ pub enum LocalStatus {
 pub struct Members {
     /// Parameters that currently apply.
     pub(super) config: Config,
-    /// Parameters as configured, if they include a detection time. Other members can extend it.
+    /// Parameters as configured, or `None` if no detection time is configured. `config` differs from them while another
+    /// member has a longer detection time.
     pub(super) configured: Option<Box<Config>>,
     pub(super) me: NodeName,
     pub(super) rows: Rows,
     index: Index,
-    /// Members to remove from the table at a given time, because an operator requested a prune while they were active.
+    /// Members that an operator wants pruned, each with the time at which to remove it. The removal is deferred if the
+    /// member is still active, or has only just failed or left.
     pub(super) prunes: TimeIndexedMap<()>,
     pub(super) reaped_members: ReapedMembers,
     pub(super) name_reclaims: NameReclaims,
     pub(super) clock: LamportClock,
     pub(super) local_status: LocalStatus,
-    /// Time of the next increase of this agent's incarnation, and the value to exceed. Set if the ceiling prevented the
-    /// full increase.
+    /// Increase of this agent's incarnation that was deferred because it exceeded `max_incarnation`: the time at which
+    /// to try again, and the incarnation to exceed.
     pub(super) deferred_incarnation_raise: Option<(Moment, Incarnation)>,
-    /// Time at which this agent joins again, after it has left because its address changed.
+    /// Time at which this agent rejoins the cluster after leaving it to change its address.
     pub(super) set_alive_at: Option<Moment>,
-    /// End of the last stall of this agent that was so long that other members may have declared it dead.
+    /// End of this agent's last long stall, during which other members may have declared it failed.
     pub(super) last_stall_end: Option<Moment>,
     pub(super) awareness: Awareness,
     /// State of this agent's network coordinate. `None` if coordinates are disabled.
     pub(super) vivaldi: Option<Box<Vivaldi>>,
     pub(super) warning_limit: RateLimit<NodeName>,
+    /// Changes for the DNS server. `None` if nobody reads them.
+    change_log: Option<Box<ChangeLog>>,
 }
 
 /// Initial name, address and tags of this agent.
@@ -97,11 +103,11 @@ impl Members {
         clock.increment();
         let addr = SocketAddr::new(canonical_ip(me.addr.ip()), me.addr.port());
         let versions =
-            config.detection_time.map_or(Versions::OURS, |time| Versions::OURS.announce_detection_time(time));
+            config.detection_time.map_or(Versions::OURS, |time| Versions::OURS.with_detection_time(time));
         let mut row = Row::new(me.name.clone(), addr, &me.tags.encode()?, versions, now);
         row.incarnation = Incarnation::FIRST;
         row.native_only = config.native_only;
-        let event = MemberEvent { kind: MemberEventKind::Join, member: row.member() };
+        let event = MemberEvent { kind: MemberEventKind::Join, member: row.to_member() };
         let mut members = Members {
             awareness: Awareness::new(config.awareness_max),
             vivaldi: config.coordinates.then(Box::default),
@@ -119,72 +125,77 @@ impl Members {
             set_alive_at: None,
             last_stall_end: None,
             warning_limit: RateLimit::new(1, WARNING_INTERVAL),
+            change_log: None,
         };
         members.insert(row);
         members.emit_event(event, effects);
         Ok(members)
     }
 
-    /// Advances the Lamport clock to `last`, the last time that the previous run of this agent recorded, so that new
-    /// intents are newer than those of that run. Ignores a time above the ceiling.
-    pub fn resume_from(&mut self, last: LamportTime, now: Moment) {
+    /// Advances the Lamport clock to the last time that the previous run of this agent recorded, so that new intents
+    /// are newer than those of that run. Ignores an implausibly high time.
+    pub fn restore_lamport_clock(&mut self, last: LamportTime, now: Moment) {
         let _ = self.clock.witness(last, now);
     }
 
     // ---- changing rows -----------------------------------------------------------------
 
     /// Changes a row, and updates everything that is derived from rows.
-    pub(super) fn change<T>(&mut self, name: &NodeName, f: impl FnOnce(&mut Row) -> T) -> Option<T> {
+    pub(super) fn change_row<T>(&mut self, name: &NodeName, f: impl FnOnce(&mut Row) -> T) -> Option<T> {
+        let logged = self.row_for_change_log(name);
         let row = self.rows.get_mut(name)?;
         let before = IndexedRow::from_row(row);
         let result = f(row);
         let after = IndexedRow::from_row(row);
         self.index.update(name, Some(before), Some(after));
+        self.log_change(name, logged);
         Some(result)
     }
 
-    /// Changes the row of this agent.
     pub(super) fn change_local_row<T>(&mut self, f: impl FnOnce(&mut Row) -> T) -> T {
         let me = self.me.clone();
-        self.change(&me, f).expect("it is never removed")
+        self.change_row(&me, f).expect("it is never removed")
     }
 
-    /// Changes a row. If `f` returns a kind of event, reports this event with the new state of the member.
-    pub(super) fn change_and_report(
+    /// Changes a row. If `f` returns an event kind, emits such an event with the new state of the member.
+    pub(super) fn change_row_and_emit(
         &mut self,
         name: &NodeName,
         effects: &mut Effects,
         f: impl FnOnce(&mut Row) -> Option<MemberEventKind>,
     ) -> Option<MemberEventKind> {
         let event =
-            self.change(name, |row| f(row).map(|kind| MemberEvent { kind, member: row.member() }))??;
+            self.change_row(name, |row| f(row).map(|kind| MemberEvent { kind, member: row.to_member() }))??;
         let kind = event.kind;
         self.emit_event(event, effects);
         Some(kind)
     }
 
     pub(super) fn insert(&mut self, row: Row) {
-        self.index.update(&row.name, None, Some(IndexedRow::from_row(&row)));
+        let name = row.name.clone();
+        self.index.update(&name, None, Some(IndexedRow::from_row(&row)));
         self.rows.insert(row);
+        self.log_change(&name, None);
     }
 
     /// Updates the statistics about probes of a member and syncs with it.
     pub(crate) fn update_probe_record(&mut self, node: &NodeName, f: impl FnOnce(&mut ProbeRecord)) {
-        // This agent can be asked to ping its own address, but its own acks prove nothing.
+        // An indirect ping can target this agent itself, but its own acks prove nothing.
         if *node != self.me {
-            self.change(node, |row| f(&mut row.probes));
+            self.change_row(node, |row| f(&mut row.probes));
         }
     }
 
     /// Removes a member from the table, unless it is this agent.
-    pub(super) fn erase(&mut self, name: &NodeName, effects: &mut Effects) -> Option<Box<Row>> {
+    pub(super) fn remove_member(&mut self, name: &NodeName, effects: &mut Effects) -> Option<Box<Row>> {
         if *name == self.me {
             return None;
         }
         let row = self.rows.remove(name)?;
         self.index.update(name, Some(IndexedRow::from_row(&row)), None);
+        self.log_change(name, Some(LoggedRow::new(&row)));
         self.prunes.remove(name);
-        self.emit_event(MemberEvent { kind: MemberEventKind::Reap, member: row.member() }, effects);
+        self.emit_event(MemberEvent { kind: MemberEventKind::Reap, member: row.to_member() }, effects);
         Some(row)
     }
 
@@ -207,15 +218,15 @@ impl Members {
 
     /// Logs a warning about a member, unless a warning of the same kind was logged recently. Otherwise a broken or
     /// malicious member could fill the log.
-    pub(super) fn warn_limited(
+    pub(super) fn warn_rate_limited(
         &mut self,
         about: &NodeName,
         kind: &'static str,
         now: Moment,
         text: impl FnOnce(&Self) -> String,
     ) {
-        if let Some(passed) = self.warning_limit.allow(about.clone(), kind, now) {
-            log::warn!(target: "memberlist", "{}{passed}", text(self));
+        if let Some(suppressed_note) = self.warning_limit.allow(about.clone(), kind, now) {
+            log::warn!(target: "memberlist", "{}{suppressed_note}", text(self));
         }
     }
 }

@@ -4,8 +4,8 @@ use crate::model::{Moment, NodeName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Map from names to values, with an index by time. Depending on the use, this is the time at which an entry is due or
-/// was created. All operations except [`TimeIndexedMap::iter`] take logarithmic time.
+/// Map from names to values, with an index by time. The time of an entry can be its deadline or its creation time. All
+/// operations except [`TimeIndexedMap::iter`] take logarithmic time.
 #[derive(Debug)]
 pub(super) struct TimeIndexedMap<T> {
     values: BTreeMap<NodeName, (Moment, T)>,
@@ -34,7 +34,6 @@ impl<T> TimeIndexedMap<T> {
         self.by_moment.insert((at, name));
     }
 
-    /// Removes and returns the value of a name.
     pub(super) fn remove(&mut self, name: &NodeName) -> Option<T> {
         let (at, value) = self.values.remove(name)?;
         self.by_moment.remove(&(at, name.clone()));
@@ -49,13 +48,12 @@ impl<T> TimeIndexedMap<T> {
         self.values.get_mut(name).map(|(_, value)| value)
     }
 
-    /// Returns the time of the entry with this name.
-    pub(super) fn moment(&self, name: &NodeName) -> Option<Moment> {
+    pub(super) fn entry_time(&self, name: &NodeName) -> Option<Moment> {
         self.values.get(name).map(|(at, _)| *at)
     }
 
     /// Returns the earliest time of all entries, or `Moment::NEVER` if the map is empty.
-    pub(super) fn earliest(&self) -> Moment {
+    pub(super) fn earliest_time(&self) -> Moment {
         self.by_moment.first().map_or(Moment::NEVER, |(at, _)| *at)
     }
 
@@ -64,18 +62,18 @@ impl<T> TimeIndexedMap<T> {
         self.by_moment.first().filter(|(at, _)| *at <= now).map(|(_, name)| name)
     }
 
-    /// Removes entries that are at least `age` old, but no more than `limit`.
-    pub(super) fn expire(&mut self, age: Duration, limit: usize, now: Moment) {
+    /// Removes up to `limit` entries that are at least `age` old.
+    pub(super) fn remove_older_than(&mut self, age: Duration, limit: usize, now: Moment) {
         for _ in 0..limit {
-            if self.earliest() + age > now {
+            if self.earliest_time() + age > now {
                 break;
             }
-            self.pop();
+            self.pop_earliest();
         }
     }
 
     /// Removes and returns the entry with the earliest time.
-    pub(super) fn pop(&mut self) -> Option<(NodeName, T)> {
+    pub(super) fn pop_earliest(&mut self) -> Option<(NodeName, T)> {
         let (_, name) = self.by_moment.pop_first()?;
         let (_, value) = self.values.remove(&name)?;
         Some((name, value))
@@ -111,12 +109,12 @@ mod tests {
         map.insert(name("a"), at(2), 3);
         map.insert(name("b"), at(3), 4);
         map.check_invariants();
-        assert_eq!((map.len(), map.earliest(), map.moment(&name("b"))), (2, at(2), Some(at(3))));
+        assert_eq!((map.len(), map.earliest_time(), map.entry_time(&name("b"))), (2, at(2), Some(at(3))));
         assert_eq!((map.next_due(at(1)), map.next_due(at(2))), (None, Some(&name("a"))));
-        assert_eq!(map.pop(), Some((name("a"), 3)));
+        assert_eq!(map.pop_earliest(), Some((name("a"), 3)));
         assert_eq!((map.get(&name("a")), map.get(&name("b"))), (None, Some(&4)));
         assert_eq!((map.remove(&name("b")), map.remove(&name("b"))), (Some(4), None));
-        assert_eq!((map.pop(), map.earliest()), (None, Moment::NEVER));
+        assert_eq!((map.pop_earliest(), map.earliest_time()), (None, Moment::NEVER));
         map.check_invariants();
     }
 }

@@ -10,8 +10,8 @@ impl Members {
     /// Returns whether a member with these versions can belong to this cluster. If not, logs a warning and counts the
     /// refusal.
     ///
-    /// In a push/pull, memberlist compares the versions of all members, so that a single incompatible one prevents all
-    /// joins and syncs. This function checks each member on its own.
+    /// Each member is checked separately. In contrast, memberlist checks all members of a push/pull together, so a
+    /// single incompatible member prevents all joins and syncs.
     pub(super) fn is_compatible(
         &mut self,
         node: &NodeName,
@@ -21,18 +21,18 @@ impl Members {
     ) -> bool {
         let Err(why) = check_compatibility(theirs, self.config.native_only) else { return true };
         match why.as_str() {
-            OTHER_DIALECT => counters::REFUSED_DIALECT.inc(),
+            NATIVE_ONLY_REASON => counters::REFUSED_DIALECT.inc(),
             _ => counters::REFUSED_MALFORMED.inc(),
         }
-        self.warn_limited(node, "versions", now, |_| {
+        self.warn_rate_limited(node, "versions", now, |_| {
             format!("Ignoring what is said of '{node}' ({addr}): {why}")
         });
         false
     }
 
-    /// Returns the reason to reject a push/pull completely: the sender lists other active members, and all of them are
-    /// incompatible. A join would have no effect, and the operator should be informed. A single compatible member is
-    /// enough to accept the push/pull.
+    /// Returns a reason to reject the whole push/pull if it lists active members other than this agent and all of them
+    /// are incompatible. Such a join would have no effect, so the operator should see an error. A single compatible
+    /// member is enough to accept the push/pull.
     pub fn incompatibility_reason(&self, theirs: &PushPull) -> Option<String> {
         let is_active = |row: &&PeerRow| matches!(row.state, PeerState::Alive | PeerState::Suspect);
         let others = theirs.rows.iter().filter(is_active).filter(|row| row.node != self.me);
@@ -46,15 +46,15 @@ impl Members {
     }
 }
 
-/// Reason to refuse a member that does not support the native message format.
-const OTHER_DIALECT: &str = "it does not speak the native dialect and native_only is set";
+/// Reason to refuse a member that does not support the native dialect.
+const NATIVE_ONLY_REASON: &str = "it does not speak the native dialect and native_only is set";
 
-/// Checks whether this agent and a member that announces the versions `theirs` support each other's protocols. Returns the
-/// reason if they do not.
+/// Checks whether this agent and a member that announces the versions `theirs` support each other's protocols. Returns
+/// the reason if they do not.
 ///
-/// An accepted member is broadcast to all others. Therefore this function also has to reject versions that memberlist's
-/// `verifyProtocol` considers incompatible. If such a member were broadcast, the HashiCorp agents in the cluster could
-/// no longer sync with each other.
+/// Versions that memberlist's `verifyProtocol` considers incompatible are rejected too. Otherwise this agent would
+/// broadcast the member's alive message, and the HashiCorp agents that add the member could no longer sync with each
+/// other.
 pub(super) fn check_compatibility(theirs: &Versions, native_only: bool) -> Result<(), String> {
     let (ours, v) = (Versions::OURS, theirs);
     let memberlist = [v.protocol_cur, v.protocol_min, v.protocol_max];
@@ -78,7 +78,7 @@ pub(super) fn check_compatibility(theirs: &Versions, native_only: bool) -> Resul
         }
     }
     if native_only && !v.supports_native_dialect() {
-        return Err(OTHER_DIALECT.to_string());
+        return Err(NATIVE_ONLY_REASON.to_string());
     }
     Ok(())
 }

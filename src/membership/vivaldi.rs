@@ -1,5 +1,5 @@
-//! Vivaldi network coordinates. Each measured round-trip time moves the coordinate of this agent slightly, as if
-//! springs with the length of the round-trip times connected the members.
+//! Vivaldi network coordinates. Each measured round-trip time moves the coordinate of this agent slightly, as if the
+//! members were connected by springs whose rest lengths are the round-trip times.
 //!
 //! The constants and extensions are those of Serf: a height for the access link (Dabek et al., §5.4), an adjustment for
 //! latencies that no Euclidean space can represent (Lee et al., "On Suitability of Euclidean Embedding for Host-Based
@@ -23,14 +23,13 @@ const LATENCY_WINDOW: usize = 3;
 /// Constant for the force of gravity, in seconds (Serf's `GravityRho`). Higher values mean a weaker force.
 const GRAVITY_RHO: f64 = 150.0;
 /// Maximum ratio of an estimated distance to the measured round-trip time. It limits how far a member with a wrong
-/// coordinate can move the coordinates of others. Serf has no such limit, and one malicious member among twenty
-/// distorts all estimates by seconds. Estimates between honest members rarely exceed this ratio, and converge in spite
-/// of the limit.
+/// coordinate can move the coordinates of others. Serf has no such limit, so one malicious member in twenty can distort
+/// all estimates by seconds. Estimates between honest members rarely exceed this ratio, and they still converge.
 const MAX_DISCREPANCY: f64 = 10.0;
 /// Smallest distance and round-trip time that are treated as different from zero, in seconds.
 const ZERO_THRESHOLD: f64 = 1.0e-6;
 
-/// Last round-trip times to one member.
+/// The most recent round-trip times to one member.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RoundTrips {
     seconds: [f64; LATENCY_WINDOW],
@@ -38,8 +37,8 @@ pub struct RoundTrips {
 }
 
 impl RoundTrips {
-    /// Adds a round-trip time in place of the oldest, and returns the median.
-    fn latency_filter(&mut self, seconds: f64) -> f64 {
+    /// Replaces the oldest round-trip time by a new one, and returns the median.
+    fn record_and_get_median(&mut self, seconds: f64) -> f64 {
         self.seconds[self.observed % LATENCY_WINDOW] = seconds;
         self.observed += 1;
         let mut known = self.seconds;
@@ -49,11 +48,11 @@ impl RoundTrips {
     }
 }
 
-/// Network coordinate of this agent, with the state that is necessary to update it.
+/// Network coordinate of this agent, and the state needed to update it.
 #[derive(Clone, Debug)]
 pub struct Vivaldi<const D: usize = DIMENSIONS> {
     coordinate: Coordinate<D>,
-    /// Differences between the last measured and estimated round-trip times, in seconds.
+    /// Measured minus estimated round-trip time for each of the most recent samples, in seconds.
     differences: [f64; ADJUSTMENT_WINDOW],
     observed: usize,
     resets: u64,
@@ -76,13 +75,13 @@ impl<const D: usize> Vivaldi<D> {
     }
 
     /// Returns how often the coordinate left the valid range and was reset to the origin.
-    pub fn resets(&self) -> u64 {
+    pub fn num_resets(&self) -> u64 {
         self.resets
     }
 
     /// Updates the coordinate after a round trip to a member with the coordinate `other`. In case of an error, the
     /// coordinate does not change.
-    pub fn observe(
+    pub fn observe_round_trip(
         &mut self,
         other: &Coordinate<D>,
         round_trip: Duration,
@@ -92,15 +91,15 @@ impl<const D: usize> Vivaldi<D> {
         if round_trip > MAX_ROUND_TRIP {
             return Err(format!("a round trip of {:.1} s is implausible", round_trip.as_secs_f64()));
         }
-        let seconds = round_trips.latency_filter(round_trip.as_secs_f64());
+        let seconds = round_trips.record_and_get_median(round_trip.as_secs_f64());
         let mut point = Point::from_coordinate(&self.coordinate);
         point.update_vivaldi(other, seconds, rng);
 
-        // Uses the distance without adjustments, because the new adjustment must not depend on the previous ones.
-        let difference = seconds - clamp_distance(point.unadjusted_seconds_to(other), seconds);
+        // Use the distance without adjustments, because the new adjustment must not depend on the previous ones.
+        let difference = seconds - clamp_distance(point.raw_distance_secs(other), seconds);
         self.differences[self.observed % ADJUSTMENT_WINDOW] = difference;
         self.observed = (self.observed + 1) % ADJUSTMENT_WINDOW;
-        // Only half of the difference, because the other member adjusts its coordinate by the other half.
+        // Apply only half of the average difference, because the other member adjusts its coordinate by the other half.
         point.adjustment = self.differences.iter().sum::<f64>() / (2 * ADJUSTMENT_WINDOW) as f64;
 
         point.update_gravity(rng);
@@ -138,25 +137,25 @@ impl<const D: usize> Point<D> {
     }
 
     /// Returns the estimated round-trip time in seconds, without adjustments.
-    fn unadjusted_seconds_to(&self, other: &Coordinate<D>) -> f64 {
-        length(&self.way_from(other)) + self.height + other.height()
+    fn raw_distance_secs(&self, other: &Coordinate<D>) -> f64 {
+        vector_length(&self.displacement_from(other)) + self.height + other.height()
     }
 
-    fn seconds_to(&self, other: &Coordinate<D>) -> f64 {
-        let raw = self.unadjusted_seconds_to(other);
+    fn distance_secs(&self, other: &Coordinate<D>) -> f64 {
+        let raw = self.raw_distance_secs(other);
         let adjusted = raw + self.adjustment + other.adjustment();
         if adjusted > 0.0 { adjusted } else { raw }
     }
 
-    fn way_from(&self, other: &Coordinate<D>) -> [f64; D] {
+    fn displacement_from(&self, other: &Coordinate<D>) -> [f64; D] {
         std::array::from_fn(|i| self.position[i] - other.position()[i])
     }
 
-    /// Moves the point like a spring between the two members. The lower the error of the other member compared to that
-    /// of this one, the larger the movement.
+    /// Moves the point as if a spring connected it to the other member. The point moves further if its own error is
+    /// large compared to the error of the other member.
     fn update_vivaldi(&mut self, other: &Coordinate<D>, round_trip: f64, rng: &mut Rng) {
         let round_trip = round_trip.max(ZERO_THRESHOLD);
-        let estimate = clamp_distance(self.seconds_to(other), round_trip);
+        let estimate = clamp_distance(self.distance_secs(other), round_trip);
         let relative_error = (estimate - round_trip).abs() / round_trip;
         let weight = self.error / (self.error + other.error()).max(ZERO_THRESHOLD);
         let share = ERROR_GAIN * weight;
@@ -168,23 +167,23 @@ impl<const D: usize> Point<D> {
     /// without this force all members could drift in the same direction.
     fn update_gravity(&mut self, rng: &mut Rng) {
         let origin = Coordinate::origin();
-        let force = -(self.seconds_to(&origin) / GRAVITY_RHO).powi(2);
+        let force = -(self.distance_secs(&origin) / GRAVITY_RHO).powi(2);
         self.apply_force(force, &origin, rng);
     }
 
-    /// Moves the point away from another one, or towards it if the force is negative. The height changes in proportion
-    /// to the distance.
+    /// Moves the point away from `other`, or towards it if the force is negative. The point's height changes too, so
+    /// that the sum of the two heights grows or shrinks by the same factor as the distance.
     fn apply_force(&mut self, force: f64, other: &Coordinate<D>, rng: &mut Rng) {
-        let way = self.way_from(other);
-        let distance = length(&way);
+        let vector = self.displacement_from(other);
+        let distance = vector_length(&vector);
         if distance > ZERO_THRESHOLD {
-            for (own, step) in self.position.iter_mut().zip(way) {
+            for (own, step) in self.position.iter_mut().zip(vector) {
                 *own += step / distance * force;
             }
             let height = self.height + (self.height + other.height()) * force / distance;
             self.height = height.max(MIN_HEIGHT);
         } else {
-            // Both points have the same position, so the direction is random.
+            // The two points coincide, so move in a random direction.
             for (own, step) in self.position.iter_mut().zip(random_direction::<D>(rng)) {
                 *own += step * force;
             }
@@ -199,15 +198,15 @@ fn clamp_distance(distance: f64, round_trip: f64) -> f64 {
 
 fn random_direction<const D: usize>(rng: &mut Rng) -> [f64; D] {
     let mut direction: [f64; D] = std::array::from_fn(|_| rng.f64() - 0.5);
-    let length = length(&direction);
+    let length = vector_length(&direction);
     if length > ZERO_THRESHOLD {
         direction.iter_mut().for_each(|part| *part /= length);
     }
     direction
 }
 
-fn length<const D: usize>(way: &[f64; D]) -> f64 {
-    way.iter().map(|part| part * part).sum::<f64>().sqrt()
+fn vector_length<const D: usize>(vector: &[f64; D]) -> f64 {
+    vector.iter().map(|part| part * part).sum::<f64>().sqrt()
 }
 
 #[cfg(test)]

@@ -1,22 +1,23 @@
 //! Coalescing of events: many events in a short time are combined into a few, so that an event handler that restarts a
-//! service runs once instead of fifty times (Serf's `coalesce_member.go` and `coalesce_user.go`, without their bugs).
+//! service runs once instead of fifty times (compare Serf's `coalesce_member.go` and `coalesce_user.go`).
 //!
 //! A burst ends when no event has arrived for [`QUIESCENT_PERIOD`], and at the latest [`COALESCE_PERIOD`] after its
 //! first event. Unlike in Serf, the first member event after a quiet period is delivered at once, and only the
 //! following ones are delayed.
 
 use crate::model::{
-    Footprint, Member, MemberEvent, MemberEventKind, MemberEvents, Moment, NodeName, Text, UserEvent,
+    Footprint, Member, MemberEvent, MemberEventKind, MemberEvents, Moment, NodeName, Status, Text, UserEvent,
 };
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
 /// Maximum time for which coalescing delays an event.
 pub const COALESCE_PERIOD: Duration = Duration::from_secs(3);
 /// Time without events after which a burst ends.
 pub const QUIESCENT_PERIOD: Duration = Duration::from_secs(1);
-/// Maximum number of members or event names in one burst. If there are more, the burst is delivered early. Otherwise
-/// the peak memory of a large burst would remain allocated to the process.
+/// Maximum number of members or event names in one burst. A larger burst is delivered early. This limits peak memory
+/// use, which matters because the process would keep that memory after the burst.
 pub const MAX_PENDING: usize = 1_000;
 /// Maximum size of the user events in one burst, in bytes. Larger bursts are delivered early.
 pub const MAX_PENDING_BYTES: usize = 512 * 1024;
@@ -43,17 +44,20 @@ impl Burst {
 #[derive(Debug)]
 struct PendingMemberEvents {
     member: Member,
-    /// Latest event other than an update.
+    /// Kind of the member's latest event, ignoring update events.
     change: Option<MemberEventKind>,
-    /// Whether an update has arrived since `change`.
+    /// Whether an update event has arrived after the event stored in `change`.
     is_updated: bool,
 }
 
 #[derive(Debug, Default)]
 pub struct MemberCoalescer {
     pending: BTreeMap<NodeName, PendingMemberEvents>,
-    /// Latest delivered event of each member. If a member fails and returns within a burst, no event is delivered.
-    delivered: BTreeMap<NodeName, MemberEventKind>,
+    /// For each member, the kind of the last event delivered (ignoring updates), and a hash of the address and tags
+    /// last delivered. New events are compared with these values, so a member that fails and comes back unchanged
+    /// within one burst causes no event.
+    delivered: BTreeMap<NodeName, (MemberEventKind, u64)>,
+    hashes: RandomState,
     burst: Burst,
     last_event: Option<Moment>,
 }
@@ -80,7 +84,8 @@ impl MemberCoalescer {
             is_updated: false,
         });
         pending.member = member;
-        // Earlier updates are obsolete after a leave or failure, and a join event includes them.
+        // Any other kind of event supersedes a pending update: a join event carries the current tags, and after a leave
+        // or failure the update no longer matters.
         pending.is_updated = kind == MemberEventKind::Update;
         if !pending.is_updated {
             pending.change = Some(kind);
@@ -97,23 +102,33 @@ impl MemberCoalescer {
         if now >= self.next_deadline() { self.flush() } else { Vec::new() }
     }
 
-    /// Returns all pending events: one for each kind, with its members ordered by name.
+    /// Removes and returns all pending events, grouped by kind. Within each group, the members are sorted by name.
     pub fn flush(&mut self) -> Vec<MemberEvents> {
         self.burst = Burst::default();
         let mut groups: BTreeMap<MemberEventKind, Vec<Member>> = BTreeMap::new();
         for (name, pending) in std::mem::take(&mut self.pending) {
-            if let Some(kind) = pending.change
-                && self.delivered.get(&name) != Some(&kind)
-            {
-                groups.entry(kind).or_default().push(pending.member.clone());
-                match kind {
-                    MemberEventKind::Reap => self.delivered.remove(&name),
-                    _ => self.delivered.insert(name, kind),
-                };
+            let PendingMemberEvents { member, change, is_updated } = pending;
+            let hash = self.hashes.hash_one((member.addr, member.meta.as_bytes()));
+            let before = self.delivered.get(&name).copied();
+            let is_repetition = change == before.map(|(kind, _)| kind);
+            let has_returned_changed = is_repetition && before.is_some_and(|(_, before)| before != hash);
+            let mut deliver = |kind, member| groups.entry(kind).or_default().push(member);
+            match change {
+                Some(kind) if !is_repetition => deliver(kind, member.clone()),
+                // During the burst, the member came back with a new address or new tags, then failed or left again.
+                Some(kind) if has_returned_changed && kind.is_departure() => {
+                    deliver(MemberEventKind::Join, Member { status: Status::Alive, ..member.clone() });
+                    deliver(kind, member.clone());
+                }
+                _ => {}
             }
-            if pending.is_updated {
-                groups.entry(MemberEventKind::Update).or_default().push(pending.member);
+            if is_updated || has_returned_changed && change == Some(MemberEventKind::Join) {
+                deliver(MemberEventKind::Update, member);
             }
+            match change.or(before.map(|(kind, _)| kind)) {
+                None | Some(MemberEventKind::Reap) => self.delivered.remove(&name),
+                Some(kind) => self.delivered.insert(name, (kind, hash)),
+            };
         }
         groups.into_iter().map(|(kind, members)| MemberEvents { kind, members }).collect()
     }
@@ -128,8 +143,7 @@ pub struct UserCoalescer {
 }
 
 impl UserCoalescer {
-    /// Adds an event. Returns the events that have to be delivered at once, for example because they must not be
-    /// coalesced.
+    /// Adds an event. Returns the events to deliver immediately, such as an event that does not allow coalescing.
     pub fn coalesce(&mut self, event: UserEvent, now: Moment) -> Vec<UserEvent> {
         if !event.coalesce {
             return vec![event];
@@ -175,7 +189,7 @@ impl UserCoalescer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::{Incarnation, LamportTime, Status, Tags, Versions};
+    use crate::model::{Incarnation, LamportTime, Tags, Versions};
 
     fn member(name: &str) -> Member {
         Member {
@@ -243,6 +257,28 @@ mod tests {
         c.coalesce(event(Update, "b"), at(50));
         c.coalesce(event(Leave, "b"), at(60));
         assert_eq!(delivered(&c.flush()), [(Leave, vec!["b".to_string()])]);
+    }
+
+    #[test]
+    fn member_that_returns_changed_within_a_burst_causes_an_event() {
+        let moved = |kind, port| {
+            let mut event = event(kind, "a");
+            event.member.addr.set_port(port);
+            event
+        };
+        let a = || vec!["a".to_string()];
+        let mut c = MemberCoalescer::default();
+        c.coalesce(moved(Join, 1), at(0));
+        for (burst, expected) in [
+            (vec![moved(Leave, 1), moved(Join, 2)], vec![(Update, a())]),
+            (vec![moved(Failed, 2), moved(Join, 2)], vec![]),
+            (vec![moved(Failed, 2)], vec![(Failed, a())]),
+            (vec![moved(Join, 2), moved(Failed, 2)], vec![]),
+            (vec![moved(Join, 3), moved(Failed, 3)], vec![(Join, a()), (Failed, a())]),
+        ] {
+            burst.into_iter().for_each(|event| assert!(c.coalesce(event, at(10)).is_empty()));
+            assert_eq!(delivered(&c.flush()), expected);
+        }
     }
 
     #[test]

@@ -1,26 +1,26 @@
 //! Regular expressions in the syntax of Go, which HashiCorp's agents use.
 //!
-//! The filters of the command `members` match complete values, and the tag filters of queries match any part of a
+//! The filters of `serf members` are enclosed in `^` and `$`, while the tag filters of queries match any part of a
 //! value. All regular expressions of the program are compiled here.
 //!
 //! The engine is `regex-lite`, which is small, takes linear time and limits its memory. It supports neither Unicode
-//! classes nor Unicode case folding. Therefore `translate` replaces them by sets of characters, with the tables in
-//! `unicode`. (The crate `regex` would make the stripped program 540 kB larger; the tables and the translation take 80
-//! kB.)
+//! classes nor Unicode case folding, so the `translate` module expands both into explicit character sets, using the
+//! tables in the `unicode` module. (The `regex` crate would add 540 kB to the stripped binary; the tables and the
+//! translation add 80 kB.)
 
 mod translate;
 mod unicode;
 
-use crate::model::lossy;
+use crate::model::decode_utf8_lossy;
 use regex_lite::{Regex, RegexBuilder};
 
 /// Maximum memory for a compiled expression, in bytes. All expressions of a query share this limit.
 pub const MAX_SIZE: usize = 256 * 1024;
 
-/// Maximum length of an expression, in bytes. A query cannot contain a longer one.
+/// Maximum length of an expression, in bytes. A longer expression would not fit into a query.
 pub const MAX_LENGTH: usize = 4 * 1024;
 
-/// Error for an expression that is invalid or too large. The message begins as in Serf.
+/// Error for an expression that is invalid or too large. The error message starts with the same words as Serf's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("Failed to compile regex: '{expression}': {problem}")]
 pub struct BadExpression {
@@ -33,8 +33,8 @@ pub struct BadExpression {
 pub struct Expression(Regex);
 
 impl Expression {
-    /// Compiles one of `count` expressions in a query, which match any part of a value. They share the limits of a
-    /// single expression, because every member compiles all of them.
+    /// Compiles the expression of a query filter, which may match any part of a value. `count` is the number of filters
+    /// in the query. The size limits are divided among the filters, because every member has to compile all of them.
     pub fn unanchored_for_query(
         expression: impl AsRef<[u8]>,
         count: usize,
@@ -42,7 +42,7 @@ impl Expression {
         Expression::compile(expression.as_ref(), "", "", count.max(1))
     }
 
-    /// Compiles an expression that matches complete values, as for the filters of `members`.
+    /// Compiles an expression enclosed in `^` and `$`, for the filters of `serf members`.
     ///
     /// As in Serf, the anchors are simply added to the text. Thus `web|db` matches values that begin with `web` or end
     /// with `db`, and `*` is valid and matches everything.
@@ -51,9 +51,10 @@ impl Expression {
     }
 
     fn compile(given: &[u8], before: &str, after: &str, count: usize) -> Result<Expression, BadExpression> {
-        let bad = |problem: String| BadExpression { expression: lossy(given).into_owned(), problem };
+        let bad =
+            |problem: String| BadExpression { expression: decode_utf8_lossy(given).into_owned(), problem };
         if given.len() > MAX_LENGTH {
-            let expression = lossy(given).chars().take(40).chain("…".chars()).collect();
+            let expression = decode_utf8_lossy(given).chars().take(40).chain("…".chars()).collect();
             let problem = format!("it is {} bytes long; at most {MAX_LENGTH} are allowed", given.len());
             return Err(BadExpression { expression, problem });
         }
@@ -69,7 +70,7 @@ impl Expression {
 
     /// Returns whether the expression matches a value. As in Go, each invalid UTF-8 byte counts as U+FFFD.
     pub fn is_match(&self, value: impl AsRef<[u8]>) -> bool {
-        self.0.is_match(&lossy(value.as_ref()))
+        self.0.is_match(&decode_utf8_lossy(value.as_ref()))
     }
 }
 

@@ -13,22 +13,23 @@ use fastrand::Rng;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Minimum time between two immediate transmissions. Broadcasts that arrive in the meantime share datagrams.
+/// Minimum time between two sends of new broadcasts outside gossip ticks. Broadcasts that arrive in the meantime are
+/// sent together.
 const BURST_SPACING: Duration = Duration::from_millis(5);
 
-/// Factor by which the gossip interval grows if gossip only supplements tree broadcast. The number of datagrams
-/// determines the cost, and with longer intervals more broadcasts share a datagram.
+/// Factor by which the gossip interval is multiplied if gossip only supplements tree broadcast. The cost of gossip
+/// depends on the number of datagrams, and a longer interval packs more broadcasts into each one.
 const SECONDARY_INTERVAL_FACTOR: u32 = 5;
 /// Maximum number of rounds on one gossip tick. In each round, a few members are sent one datagram each.
 const MAX_ROUNDS: usize = 8;
-/// A datagram with fewer free bytes counts as full, because hardly any message fits.
+/// A datagram with fewer than this many free bytes counts as full, because hardly any message would still fit.
 const MIN_FREE_BYTES: usize = 64;
 
-/// Maximum total size in bytes, and maximum number, of the broadcasts that are added to a ping or an ack.
+/// Maximum total size of the broadcasts that are added to a ping or an ack, in bytes.
 const PIGGYBACK_ROOM: usize = 1000;
+/// Maximum number of broadcasts that are added to a ping or an ack.
 const MAX_PIGGYBACKED: usize = 32;
 
-/// An encoded datagram and its receiver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Datagram {
     pub to: Target,
@@ -42,44 +43,44 @@ pub struct Gossip {
     next_tick: Option<Moment>,
     next_burst: Option<Moment>,
     last_burst: Moment,
-    /// Members that were sent broadcasts most recently, the latest last. Other members are preferred, so that the
+    /// Recent gossip targets, oldest first. Members that are not in this list are preferred as targets, so that the
     /// transmissions of a broadcast reach as many members as possible. With independent random choices, some members
     /// would get three copies and others none.
     recent_targets: VecDeque<NodeName>,
 }
 
-/// Returns whether all members support tree broadcast and repair. Gossip only supplements them in that case, and can
-/// wait to combine more messages in one datagram.
-fn is_secondary(members: &Members) -> bool {
-    members.rings().num_off_ring() == 0
+/// Returns whether all members support tree broadcast and repair. If so, gossip is only a backup, and can wait longer
+/// to pack more messages into each datagram.
+fn is_gossip_supplementary(members: &Members) -> bool {
+    members.rings().num_without_tree_broadcast() == 0
 }
 
-/// Returns the number of transmissions of each broadcast. If gossip only supplements tree broadcast, the transmissions
-/// of one gossip tick are enough. The exception is a table in which most members may be invented, because most copies
-/// would be lost.
+/// Returns how many times each broadcast is gossiped. If gossip only supplements tree broadcast, one round of gossip is
+/// enough. The regular retransmit limit still applies if an attacker may have forged most members (Sybil attack),
+/// because most copies would then go to members that do not exist.
 fn retransmit_limit(members: &Members) -> u32 {
     let config = members.config();
     let min_transmissions = config.gossip_nodes as u32;
-    if is_secondary(members) && !members.may_be_sybils() {
+    if is_gossip_supplementary(members) && !members.is_sybil_attack_likely() {
         min_transmissions
     } else {
         config.retransmit_limit(members.num_active())
     }
 }
 
-fn interval(members: &Members) -> Duration {
+fn gossip_interval(members: &Members) -> Duration {
     let interval = members.config().gossip_interval;
-    if is_secondary(members) { SECONDARY_INTERVAL_FACTOR * interval } else { interval }
+    if is_gossip_supplementary(members) { SECONDARY_INTERVAL_FACTOR * interval } else { interval }
 }
 
 impl Gossip {
-    /// Returns how long broadcasts may be collected before they are queued.
+    /// Returns how long the caller may batch new broadcasts before it passes them to the gossip queue.
     pub fn queueing_delay(members: &Members) -> Duration {
-        if is_secondary(members) { interval(members) } else { Duration::ZERO }
+        if is_gossip_supplementary(members) { gossip_interval(members) } else { Duration::ZERO }
     }
 
-    /// Queues a broadcast and schedules its first transmissions. A broadcast that does not fit into a datagram is
-    /// finished at once. It would never be sent, and would hinder the search for other broadcasts that fit.
+    /// Queues a broadcast and schedules its first transmissions. A broadcast that is too large for a datagram is
+    /// dropped and reported as finished. It could never be sent, and in the queue it would hold up smaller broadcasts.
     pub fn push(
         &mut self,
         message: EncodedMessage,
@@ -87,15 +88,15 @@ impl Gossip {
         members: &Members,
         now: Moment,
     ) {
-        let room = Packer::new(members.config().datagram_budget).room();
-        if message.bytes(members.widest_dialect()).len() > room {
-            return self.queue.finish_unqueued(notify_id);
+        let room = Packer::new(members.config().datagram_budget).remaining_bytes();
+        if message.bytes_in(members.least_compact_dialect()).len() > room {
+            return self.queue.report_dropped(notify_id);
         }
-        self.queue.push(message, notify_id, members.num_active());
-        if !is_secondary(members) {
+        self.queue.push(message, notify_id, members.num_active(), now);
+        if !is_gossip_supplementary(members) {
             self.next_burst.get_or_insert(now.max(self.last_burst + BURST_SPACING));
         }
-        self.next_tick.get_or_insert(now + interval(members));
+        self.next_tick.get_or_insert(now + gossip_interval(members));
     }
 
     /// Returns when [`Gossip::tick`] has to be called next.
@@ -109,26 +110,27 @@ impl Gossip {
         if now < self.next_deadline() {
             return out;
         }
+        self.queue.remove_expired(now);
         let config = members.config();
         let num_targets = config.gossip_nodes;
         let is_tick = self.next_tick.is_some_and(|at| at <= now);
         if self.next_burst.is_some_and(|at| at <= now) {
             self.next_burst = None;
             self.last_burst = now;
-            self.send(members, now, rng, num_targets as u32, &mut out);
-            if self.queue.any_sent_below(1) && !out.is_empty() {
+            self.send_gossip_round(members, now, rng, num_targets as u32, &mut out);
+            if self.queue.any_sent_fewer_than(1) && !out.is_empty() {
                 // There are more new broadcasts than fit into one datagram.
                 self.next_burst = Some(now + BURST_SPACING);
             }
         }
         if is_tick {
-            // If many broadcasts are queued, several full datagrams are sent on each tick, each to other members.
+            // If many broadcasts are queued, a tick runs several rounds, each with different targets.
             for _ in 0..MAX_ROUNDS {
-                if !self.send(members, now, rng, u32::MAX, &mut out) {
+                if !self.send_gossip_round(members, now, rng, u32::MAX, &mut out) {
                     break;
                 }
             }
-            self.next_tick = Some(now + interval(members));
+            self.next_tick = Some(now + gossip_interval(members));
         }
         if out.is_empty() && (is_tick || members.gossip_targets(1, now, rng, |_| true).is_empty()) {
             // There is no member to send to, or none of the queued broadcasts fits into a datagram. Members that join
@@ -144,7 +146,7 @@ impl Gossip {
 
     /// Sends one datagram to each of a few random members, with broadcasts that were sent fewer than `sent_below`
     /// times. Returns whether the datagrams were full, which means that more broadcasts are probably waiting.
-    fn send(
+    fn send_gossip_round(
         &mut self,
         members: &Members,
         now: Moment,
@@ -155,15 +157,15 @@ impl Gossip {
         let config = members.config();
         let limit = retransmit_limit(members);
         let mut is_full = false;
-        for row in self.targets(members, now, rng) {
+        for row in self.select_targets(members, now, rng) {
             let to = row.target();
             let mut packer = Packer::new(config.datagram_budget);
-            self.queue.fill(&mut packer, to.dialect, sent_below, limit);
+            self.queue.fill_datagram(&mut packer, to.dialect, sent_below, limit);
             if packer.is_empty() {
                 return false;
             }
-            is_full = packer.room() < MIN_FREE_BYTES;
-            out.push(Datagram { to, bytes: packer.finish_in(to.datagram_options(config)) });
+            is_full = packer.remaining_bytes() < MIN_FREE_BYTES;
+            out.push(Datagram { to, bytes: packer.finish_with(to.datagram_options(config)) });
             self.recent_targets.push_back(row.name.clone());
         }
         while self.recent_targets.len() > limit as usize {
@@ -173,10 +175,11 @@ impl Gossip {
     }
 
     /// Selects a few random members, and prefers members that were not selected recently.
-    fn targets<'a>(&mut self, members: &'a Members, now: Moment, rng: &mut Rng) -> Vec<&'a Row> {
+    fn select_targets<'a>(&mut self, members: &'a Members, now: Moment, rng: &mut Rng) -> Vec<&'a Row> {
         let num_targets = members.config().gossip_nodes;
-        // If most members may be invented, the few that answer are sent every datagram.
-        let allows_repeats = members.may_be_sybils();
+        // If an attacker may have forged most members (Sybil attack), recent targets may be picked again, so that every
+        // datagram goes to one of the few members that respond to pings.
+        let allows_repeats = members.is_sybil_attack_likely();
         let mut targets = members.gossip_targets(num_targets, now, rng, |row| {
             allows_repeats || !self.recent_targets.contains(&row.name)
         });
@@ -193,11 +196,20 @@ impl Gossip {
 
     /// Selects broadcasts to add to the next ping or ack, and counts a transmission for each. Returns `None` if the
     /// queue is empty.
-    pub fn piggyback(&mut self, members: &Members) -> Option<Vec<EncodedMessage>> {
+    pub fn select_piggyback_broadcasts(&mut self, members: &Members) -> Option<Vec<EncodedMessage>> {
         if self.queue.is_empty() {
             return None;
         }
-        let (dialect, limit) = (members.widest_dialect(), retransmit_limit(members));
-        Some(self.queue.select(PIGGYBACK_ROOM, MAX_PIGGYBACKED, dialect, u32::MAX, limit))
+        let (dialect, limit) = (members.least_compact_dialect(), retransmit_limit(members));
+        // Queries that can expire are never piggybacked. If this process is paused, the ping that carries them could be
+        // sent long after their timeout.
+        Some(self.queue.select_broadcasts(
+            PIGGYBACK_ROOM,
+            MAX_PIGGYBACKED,
+            dialect,
+            u32::MAX,
+            limit,
+            Moment::NEVER,
+        ))
     }
 }

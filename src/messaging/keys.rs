@@ -5,17 +5,18 @@
 //! the next step would cut off the members that lack the new key.
 
 use super::query_params::QueryParams;
-use crate::model::{NodeName, Text};
+use crate::model::{NodeName, QueryKey, Text};
 use crate::wire::base64_text::{NotBase64, decode};
 use crate::wire::payload::keys::{NodeKeyResponse, read_key_request, read_key_response, write_key_request};
 use crate::wire::seal::{Key, KeyError, Keyring};
 use std::collections::BTreeMap;
 use std::fmt;
+use std::hash::{BuildHasher, RandomState};
 use zeroize::Zeroizing;
 
-/// Response of agents without encryption to a change of keys.
+/// Response to a key change if encryption is not enabled on this agent.
 pub const NOTHING_TO_MODIFY: &str = "No keyring to modify (encryption not enabled)";
-/// Response of agents without encryption to `list-keys`.
+/// Response to `list-keys` if encryption is not enabled on this agent.
 pub const NOTHING_TO_LIST: &str = "Keyring is empty (encryption not enabled)";
 
 /// Operation on a key.
@@ -31,7 +32,11 @@ pub enum KeyOperation {
 impl KeyOperation {
     const ALL: [KeyOperation; 3] = [KeyOperation::Install, KeyOperation::Use, KeyOperation::Remove];
 
-    /// Returns the name of the internal query.
+    /// Returns the operation that a query with this name requests.
+    pub fn from_query_name(name: &str) -> Option<KeyOperation> {
+        KeyOperation::ALL.into_iter().find(|step| step.query_name() == name)
+    }
+
     pub fn query_name(self) -> &'static str {
         match self {
             KeyOperation::Install => "_serf_install-key",
@@ -71,8 +76,9 @@ impl fmt::Debug for KeyCommand {
 }
 
 impl KeyCommand {
-    /// Returns the parameters of the query. The size of the key is not checked here, but by each member.
-    pub fn params(&self) -> Result<QueryParams, NotBase64> {
+    /// Returns the parameters of the internal query for this command. The key length is not validated here, because
+    /// each receiving member validates it.
+    pub fn query_params(&self) -> Result<QueryParams, NotBase64> {
         let (name, key) = match self {
             KeyCommand::Change(step, text) => (step.query_name(), decode(text)?),
             KeyCommand::List => (LIST_KEYS_QUERY, Zeroizing::default()),
@@ -95,9 +101,9 @@ impl fmt::Debug for KeyChange {
 }
 
 impl KeyChange {
-    /// Decodes the request from a query. Returns `None` if the query has another purpose.
+    /// Decodes the key change that a query requests. Returns `None` if the query is not a key change.
     pub fn parse(name: &str, payload: &[u8]) -> Option<Result<KeyChange, String>> {
-        let step = KeyOperation::ALL.into_iter().find(|step| step.query_name() == name)?;
+        let step = KeyOperation::from_query_name(name)?;
         Some(read_key_request(payload).map(|key| KeyChange { step, key }))
     }
 
@@ -114,7 +120,46 @@ impl KeyChange {
     }
 }
 
-/// Returns the response to `list-keys`, with at most `count` keys. If there are more, a message states the total.
+/// Maximum number of changes that [`KeyOrder`] stores.
+const MAX_ORDERED_CHANGES: usize = 64;
+
+/// Recent key changes, in the order of their queries. Changes can arrive out of order, and an older change must not
+/// undo a newer one. Otherwise this member could switch back to a key that the others have removed. The order is the
+/// same on all members, even for changes that were sent at the same time.
+#[derive(Debug, Default)]
+pub struct KeyOrder {
+    /// For each change, its operation and a hash of its key. Only a hash is kept, so that a key does not stay in memory
+    /// after it is removed from the keyring.
+    changes: BTreeMap<QueryKey, (KeyOperation, u64)>,
+    hashes: RandomState,
+    /// Query of the newest change evicted from `changes`. Older changes are refused, because they can no longer be
+    /// checked against the evicted ones.
+    evicted: Option<QueryKey>,
+}
+
+impl KeyOrder {
+    /// Records a change and returns `true`. Returns `false` instead if the change would undo a later one.
+    pub fn admit_change(&mut self, query: QueryKey, change: &KeyChange) -> bool {
+        use KeyOperation::{Install, Remove, Use};
+        let key = self.hashes.hash_one(change.key.as_slice());
+        let contradicts = |(later, later_key): &(KeyOperation, u64)| match (change.step, later) {
+            (Use, Use) => key != *later_key,
+            (Install | Use, Remove) | (Remove, Install | Use) => key == *later_key,
+            (Install, Install | Use) | (Use, Install) | (Remove, Remove) => false,
+        };
+        if Some(query) < self.evicted || self.changes.range(query..).any(|(_, later)| contradicts(later)) {
+            return false;
+        }
+        self.changes.insert(query, (change.step, key));
+        if self.changes.len() > MAX_ORDERED_CHANGES {
+            self.evicted = self.changes.pop_first().map(|(query, _)| query);
+        }
+        true
+    }
+}
+
+/// Returns the response to `list-keys`, with at most `count` keys. If the keyring has more, the response's message
+/// states how many there are.
 pub fn list_keys(ring: Option<&Keyring>, count: usize) -> NodeKeyResponse {
     let Some(ring) = ring else { return NodeKeyResponse::failed(NOTHING_TO_LIST) };
     let total = ring.len();
@@ -134,9 +179,9 @@ pub fn list_keys(ring: Option<&Keyring>, count: usize) -> NodeKeyResponse {
 /// Summary of the responses of all members to a key command (Serf's `KeyResponse`).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyReport {
-    /// Whether the query listed the keys instead of changing them.
+    /// Whether the command was to list the keys rather than to change them.
     pub listing: bool,
-    /// Messages from members, by name.
+    /// The message in each member's response, by member name.
     pub messages: BTreeMap<Text, Text>,
     /// Number of members when the query was sent.
     pub nodes: usize,
@@ -153,15 +198,15 @@ pub struct KeyReport {
 const MAX_LISTED: usize = 1024;
 
 impl KeyReport {
-    /// Creates an empty report for a cluster with this number of members.
+    /// Creates an empty report for a cluster of `nodes` members.
     pub fn new(nodes: usize) -> KeyReport {
         KeyReport { nodes, ..KeyReport::default() }
     }
 
     pub fn add_response(&mut self, from: &NodeName, payload: &[u8]) {
         self.responses += 1;
-        let answer = match read_key_response(payload) {
-            Ok(answer) => answer,
+        let response = match read_key_response(payload) {
+            Ok(response) => response,
             Err(why) => {
                 self.errors += 1;
                 self.messages
@@ -169,20 +214,20 @@ impl KeyReport {
                 return;
             }
         };
-        if !answer.done {
+        if !response.done {
             self.errors += 1;
         }
-        if !answer.done || !answer.message.is_empty() {
-            self.messages.insert(from.into(), answer.message.into());
+        if !response.done || !response.message.is_empty() {
+            self.messages.insert(from.into(), response.message.into());
         }
-        answer.keys.into_iter().for_each(|key| count(&mut self.keys, key));
-        if !answer.primary.is_empty() {
-            count(&mut self.primary_keys, answer.primary);
+        response.keys.into_iter().for_each(|key| count_key(&mut self.keys, key));
+        if !response.primary.is_empty() {
+            count_key(&mut self.primary_keys, response.primary);
         }
     }
 
-    /// Returns an error message if not all members have reported success. The texts are Serf's.
-    pub fn error(&self) -> Option<String> {
+    /// Returns an error message unless all members have reported success. The messages are the same as in Serf.
+    pub fn error_message(&self) -> Option<String> {
         let KeyReport { nodes, responses, errors, .. } = self;
         match errors {
             0 if responses >= nodes => None,
@@ -192,7 +237,7 @@ impl KeyReport {
     }
 }
 
-fn count(counts: &mut BTreeMap<String, usize>, key: String) {
+fn count_key(counts: &mut BTreeMap<String, usize>, key: String) {
     if counts.len() < MAX_LISTED || counts.contains_key(&key) {
         *counts.entry(key).or_default() += 1;
     }

@@ -12,14 +12,15 @@
 //! for it, the agent with the lower address keeps the name, provided that each has more than one vote.
 //!
 //! In Serf, all members vote, and any process can respond in the names of others. Here each voter gets a direct query
-//! with a random id, which identifies its response. Voters must have answered a probe. Members that have been in the
-//! table longest are selected first, and only one per host. Hosts that have not answered a probe count as undecided. A
-//! single host can decide only if the cluster never had another member, and if it was there before this agent.
+//! with a random id, which identifies its response. Voters must have responded to a probe. Members that have been in
+//! the table longest are selected first, and only one per host. Hosts that have not responded to a probe count as
+//! undecided. A single voter can decide only if the table contains no other member, and if the voter did not join more
+//! than a minute after this agent.
 //!
-//! If there are no responses, both agents continue. Only one vote takes place at a time, and later conflicts wait for
-//! the next one.
+//! If there are no responses, both agents continue. Only one vote takes place at a time. Conflicts that are reported
+//! during a vote are only logged.
 
-use super::internal::CONFLICT_QUERY;
+use super::internal_queries::CONFLICT_QUERY;
 use super::query_params::QueryParams;
 use crate::membership::{LocalStatus, Members, Row};
 use crate::model::{Moment, NodeName, QueryKey, Status};
@@ -39,22 +40,21 @@ pub struct NameVote {
 enum VoteStage {
     /// No other process claims the name.
     Idle,
-    /// The vote starts at the time `at`. `voters` is the number of members with a vote.
+    /// The vote starts at the time `at`. `voters` is the number of members that may vote.
     Scheduled { at: Moment, claimant: SocketAddr, voters: u32 },
-    /// Responses are being collected. `asked` contains the remaining queries and their receivers.
+    /// Responses are being collected. `asked` maps each outstanding query to the member that it was sent to.
     Collecting { asked: BTreeMap<QueryKey, NodeName>, claimant: SocketAddr, tally: VoteTally },
 }
 
-/// Votes that have been received.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct VoteTally {
     /// Number of votes for each address. Each member has at most one vote.
     votes: BTreeMap<SocketAddr, u32>,
-    /// Number of members with a vote, including undecided ones and those that do not respond.
+    /// Number of members that may vote, including undecided and unresponsive members.
     voters: u32,
 }
 
-/// Error for a lost vote. The agent has to exit, because another one keeps the name.
+/// Error returned when this agent loses the vote on its name. It has to exit, because another agent keeps the name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "Name conflict for '{name}': this agent at {ours} is in the minority [{matching} / {responses}] against the one at \
@@ -90,14 +90,14 @@ impl VoteTally {
         (self.votes.get(&ours).copied().unwrap_or(0), self.votes.values().sum())
     }
 
-    /// Returns whether the agent at `ours` loses the name. Undecided voters count in its favour. Otherwise an attacker
-    /// could forge a message about this agent, which makes other members undecided for a moment, and win with a single
-    /// vote.
-    fn is_lost(&self, ours: SocketAddr) -> bool {
+    /// Returns whether the agent at the address `ours` loses the name. Undecided voters count in that agent's favour.
+    /// Otherwise an attacker could win with a single vote, by forging a message about the agent that briefly leaves all
+    /// other voters undecided.
+    fn is_lost_by(&self, ours: SocketAddr) -> bool {
         let (matching, responses) = self.count_votes(ours);
         let against = responses - matching;
         let lowest = self.votes.keys().next() == Some(&ours);
-        // In Serf, both agents exit after a tie. Here a tie of one vote each has no consequence, because a single
+        // In Serf, both agents exit after a tie. Here neither agent exits after a tie of 1:1, because a single
         // malicious member could otherwise stop every agent of a small cluster.
         let is_lost_tie = against == matching && against > 1 && !lowest;
         2 * against > self.voters || 2 * against == self.voters && is_lost_tie
@@ -105,7 +105,7 @@ impl VoteTally {
 }
 
 impl NameVote {
-    /// Creates an inactive vote. If it is not `enabled`, conflicts are only logged.
+    /// Creates the state with no vote in progress. If `enabled` is false, name conflicts are only logged.
     pub fn new(enabled: bool) -> Self {
         NameVote { enabled, stage: VoteStage::Idle }
     }
@@ -113,7 +113,7 @@ impl NameVote {
     /// Logs that another process claims the name of this agent, and schedules a vote.
     pub fn handle_conflict(&mut self, claimant: SocketAddr, members: &Members, now: Moment) {
         let wait = members.conflict_grace_period();
-        let (name, ours) = (members.me(), members.local_row().addr);
+        let (name, ours) = (members.local_name(), members.local_row().addr);
         let what_follows = match (self.enabled, &self.stage) {
             (false, _) => "Resolution enabled: false; both stay".to_string(),
             (true, VoteStage::Idle) => {
@@ -123,16 +123,16 @@ impl NameVote {
             (true, _) => "Resolution enabled: true; a vote is on its way".to_string(),
         };
         let is_new = now.since(members.local_row().known_since) < MAX_VOTER_JOIN_DELAY;
-        let hope = if is_new {
+        let restart_hint = if is_new {
             "If this agent ran there before, other members list its new address once the old one is declared \
-             dead. "
+             failed. "
         } else {
             ""
         };
         log::error!(
             target: "serf",
             "Node name conflicts with another node: '{name}' is claimed by this agent at {ours} and by \
-             another at {claimant}. {hope}Names must be unique! ({what_follows})"
+             another at {claimant}. {restart_hint}Names must be unique! ({what_follows})"
         );
     }
 
@@ -144,7 +144,7 @@ impl NameVote {
         }
     }
 
-    /// Returns the members to ask and the parameters of the query when the vote starts. The caller sends the queries
+    /// If a scheduled vote is due, returns the members to ask and the query parameters. The caller sends the queries
     /// and passes them to [`NameVote::record_queries`].
     pub fn tick(&mut self, members: &Members, now: Moment) -> Option<(Vec<NodeName>, QueryParams)> {
         let VoteStage::Scheduled { at, claimant, .. } = self.stage else { return None };
@@ -157,12 +157,12 @@ impl NameVote {
         }
         let (asked, voters) = select_voters(members, now);
         self.stage = VoteStage::Scheduled { at, claimant, voters };
-        let payload = members.me().as_bytes().to_vec();
+        let payload = members.local_name().as_bytes().to_vec();
         Some((asked, QueryParams { name: CONFLICT_QUERY.into(), payload, ..QueryParams::default() }))
     }
 
-    /// Stores the queries that were sent, with their receivers. If there are none, the next conflict schedules another
-    /// vote.
+    /// Records the queries that were sent to the voters. If no query was sent, the vote is abandoned, and the next name
+    /// conflict schedules a new one.
     pub fn record_queries(&mut self, asked: BTreeMap<QueryKey, NodeName>, members: &Members) {
         let VoteStage::Scheduled { claimant, voters, .. } = self.stage else { return };
         self.stage = if asked.is_empty() {
@@ -173,7 +173,7 @@ impl NameVote {
         };
     }
 
-    /// Counts the response of a member. It is ignored if the query was sent to another member.
+    /// Counts a member's response as its vote. The response is ignored unless the query was sent to that member.
     pub fn handle_response(&mut self, key: QueryKey, from: &NodeName, payload: &[u8]) {
         if let VoteStage::Collecting { asked, tally, .. } = &mut self.stage
             && asked.get(&key) == Some(from)
@@ -193,11 +193,11 @@ impl NameVote {
         else {
             return None;
         };
-        let (name, ours) = (members.me(), members.local_row().addr);
+        let (name, ours) = (members.local_name(), members.local_row().addr);
         let (matching, responses) = tally.count_votes(ours);
-        let is_lost = responses > 0 && tally.is_lost(ours);
-        let is_word_against_word = (matching, responses) == (1, 2);
-        if !is_lost && matching * 2 < responses || is_word_against_word || responses == 0 {
+        let is_lost = responses > 0 && tally.is_lost_by(ours);
+        let is_one_to_one = (matching, responses) == (1, 2);
+        if !is_lost && matching * 2 < responses || is_one_to_one || responses == 0 {
             log_undecided(members, claimant);
         } else if !is_lost {
             log::info!(
@@ -206,7 +206,7 @@ impl NameVote {
                  agent at {ours}"
             );
         } else if members.local_status() == LocalStatus::Alive {
-            // The address with the most votes may differ from the one that caused the vote.
+            // The address with the most votes may differ from the address of the claimant.
             let others = tally.votes.iter().filter(|(addr, _)| **addr != ours);
             let theirs = others.max_by_key(|(_, votes)| **votes).map_or(claimant, |(addr, _)| *addr);
             return Some(NameLost { name: name.clone(), ours, theirs, matching, responses });
@@ -216,7 +216,7 @@ impl NameVote {
 }
 
 fn log_undecided(members: &Members, claimant: SocketAddr) {
-    let (name, ours) = (members.me(), members.local_row().addr);
+    let (name, ours) = (members.local_name(), members.local_row().addr);
     log::warn!(
         target: "serf",
         "The vote on the name '{name}' decided nothing: too few members know an alive holder. This agent at \
@@ -226,26 +226,26 @@ fn log_undecided(members: &Members, claimant: SocketAddr) {
 
 /// Maximum number of members that are asked which process holds the name.
 pub const MAX_VOTERS: usize = 16;
-/// Maximum time between the join of this agent and the join of a voter. Members that joined later cannot confirm which
-/// process had the name first.
+/// Maximum time by which a sole voter may have joined after this agent and still decide the vote. A member that joined
+/// later cannot confirm which process had the name first.
 const MAX_VOTER_JOIN_DELAY: Duration = Duration::from_secs(60);
 /// Maximum number of voters if all members are on one host.
 const MAX_VOTERS_ON_ONE_HOST: usize = 3;
 
-/// Selects the members to ask, and returns them with the number of voters. Each host has one vote, so that an attacker
-/// cannot get more by adding names. Members that have been in the table longest come first. If all members are on one
-/// host, up to three of them vote.
+/// Selects the members to ask, and returns them with the total number of voters. Each host has one vote, so an attacker
+/// gains no votes by running many members on one host. Members that have been in the table longest are preferred. If
+/// all members are on one host, up to three of them vote.
 ///
-/// Members that have not answered a probe count as undecided voters. They are not asked, because a new agent has probed
-/// few members, and an attacker may have invented the others.
+/// Members that have never responded to a probe are not asked, because an attacker may have forged them. They still
+/// count as undecided voters, because a new agent has probed only a few of the real members.
 fn select_voters(members: &Members, now: Moment) -> (Vec<NodeName>, u32) {
-    // Members that have just failed or left count as well. Otherwise an attacker could declare all others dead and vote
-    // alone.
-    let recent = members.config().gossip_to_the_dead;
+    // Members that have just failed or left count as well. Otherwise an attacker could report all other members as
+    // failed, and vote alone.
+    let recent = members.config().gossip_to_failed_time;
     let is_recent = |row: &&Row| row.is_active() || now.since(row.state_since) <= recent;
     let mut others: Vec<&Row> =
-        members.rows().filter(|row| row.name != *members.me()).filter(is_recent).collect();
-    others.sort_by_key(|row| (!row.probes.has_answered(), row.known_since));
+        members.rows().filter(|row| row.name != *members.local_name()).filter(is_recent).collect();
+    others.sort_by_key(|row| (!row.probes.has_responded(), row.known_since));
     let mut hosts = BTreeSet::new();
     let (mut voters, same_host): (Vec<&Row>, Vec<&Row>) =
         others.into_iter().partition(|row| hosts.insert(row.addr.ip()));
@@ -255,11 +255,12 @@ fn select_voters(members: &Members, now: Moment) -> (Vec<NodeName>, u32) {
     voters.truncate(MAX_VOTERS);
     let mut count = voters.len();
     if let [voter] = voters[..] {
-        // An attacker may have waited until all other members were down, or until this agent started alone.
+        // A sole voter could be an attacker that waited until all other members were down, or that joined after this
+        // agent had started alone. In those cases, add an undecided voter so that one vote cannot decide.
         let came_later = voter.known_since > members.local_row().known_since + MAX_VOTER_JOIN_DELAY;
         count += usize::from(came_later || members.len() > 2);
     }
-    let asked = voters.into_iter().filter(|row| row.probes.has_answered());
+    let asked = voters.into_iter().filter(|row| row.probes.has_responded());
     (asked.map(|row| row.name.clone()).collect(), count as u32)
 }
 

@@ -13,16 +13,16 @@ pub use limits::{IgnoredResponse, MAX_OUTBOUND_QUERIES, QueryError, QueryLimits}
 pub use outbound::{MAX_NAME_BYTES, MAX_UNKNOWN_BYTES};
 
 use super::expression::BadExpression;
-use super::internal::CONFLICT_QUERY;
+use super::internal_queries::CONFLICT_QUERY;
 use super::query_params::{QueryParams, QueryProgress};
 use crate::membership::{Effects, Members, StreamRequest, Target, Transmit};
 use crate::model::{
     Ceilings, LamportClock, LamportTime, Moment, NodeName, QueryEvent, QueryKey, Status, Versions,
 };
 use crate::telemetry::{RateLimit, counters};
-use crate::wire::datagram::Packer;
+use crate::wire::datagram::{Packer, max_broadcast_size};
 use crate::wire::message::{Message, Query, QueryFilter, QueryResponse, Relay, ResponseKind, Source};
-use crate::wire::{self, Dialect, serf_size};
+use crate::wire::{self, Dialect, serf_encoded_size};
 use fastrand::Rng;
 use filters::CompiledFilters;
 pub use inbound::MAX_INBOUND_BYTES;
@@ -33,7 +33,8 @@ use std::hash::{BuildHasher, RandomState};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Number of Lamport times whose queries are stored to detect duplicates (Serf's `QueryBuffer`, but larger).
+/// Number of distinct Lamport times for which queries are remembered to detect duplicates (Serf's `QueryBuffer`, but
+/// larger).
 pub const QUERY_BUFFER_SIZE: usize = 4096;
 /// Maximum number of queries with the same Lamport time.
 const MAX_PER_TIME: usize = 256;
@@ -41,24 +42,27 @@ const MAX_PER_TIME: usize = 256;
 const MAX_SEEN_QUERIES: usize = 8 * QUERY_BUFFER_SIZE;
 /// Maximum memory for stored queries, in bytes.
 pub const MAX_SEEN_BYTES: usize = MAX_SEEN_QUERIES * 16;
+/// The default timeout of a query is this multiple of the gossip interval, scaled by the logarithm of the cluster size
+/// (Serf's `QueryTimeoutMult`).
 const TIMEOUT_MULT: u32 = 16;
-/// Maximum number of members that relay a response, regardless of the query. Each of them costs two datagrams.
+/// Maximum number of members that relay a response, even if the query requests more. Each relay costs two datagrams.
 pub const MAX_RELAY_FACTOR: u8 = 5;
 /// Maximum timeout of a query. Longer ones are reduced.
 pub const MAX_TIMEOUT: Duration = Duration::from_secs(3600);
-/// Maximum number of queries per second and source for which responses are relayed. Otherwise an attacker could flood
-/// an agent with responses by sending queries in its name.
+/// Maximum number of queries per second from one source whose responses are also sent through relays. Without this
+/// limit, an attacker could flood an agent with responses by forging queries from that agent.
 const MAX_RELAYED_QUERIES_PER_SECOND: u32 = 16;
-/// Maximum number of responses in [`CLAIMANT_INTERVAL`] to an agent whose name was refused.
+/// Maximum number of responses per [`CLAIMANT_INTERVAL`] to a claimant: an agent that is not a member, because another
+/// member already has its name.
 const MAX_CLAIMANT_RESPONSES: u32 = 2;
 const CLAIMANT_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Actions that follow from a received query.
+/// What the caller has to do after a query was received.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QueryAction {
     /// Event to deliver if the filters of the query match this agent.
     pub event: Option<QueryEvent>,
-    /// Invalid filter of the query. A query with an invalid filter is ignored.
+    /// Error for an invalid filter in the query, if there is one. Such a query is ignored.
     pub bad_filter: Option<BadExpression>,
 }
 
@@ -66,8 +70,8 @@ pub struct QueryAction {
 #[derive(Debug)]
 pub struct Queries {
     clock: LamportClock,
-    /// Hashes of received queries, by Lamport time. They cover the whole query. If duplicates were detected by id
-    /// alone, an attacker could suppress a query by sending another one with the same id.
+    /// Hashes of the content of received queries, by Lamport time. If duplicates were detected by id alone, an attacker
+    /// could suppress a query by sending another one with the same id.
     seen: BTreeMap<LamportTime, Vec<u32>>,
     hashes: RandomState,
     /// Total number of hashes in `seen`.
@@ -80,8 +84,8 @@ pub struct Queries {
     /// Filters that were compiled in advance, see [`Queries::compile_filters`].
     compiled_filters: Option<(Vec<QueryFilter>, Result<CompiledFilters, BadExpression>)>,
     limits: QueryLimits,
-    /// Rate limit for responses to agents whose names were refused. A forged claim must not cause more traffic than it
-    /// costs.
+    /// Rate limit for responses to agents that claim the name of another member. It keeps an attacker from using forged
+    /// claims to amplify traffic.
     claimants: RateLimit<SocketAddr>,
     /// Rate limit for relayed responses.
     relayed: RateLimit<SocketAddr>,
@@ -112,33 +116,37 @@ impl Queries {
         self.clock.time()
     }
 
+    pub fn limits(&self) -> QueryLimits {
+        self.limits
+    }
+
     /// Returns the number of queries of this agent that still collect responses.
     pub fn num_outbound(&self) -> usize {
         self.outbound.len()
     }
 
     /// Updates the Lamport clock with the clock of another member.
-    pub fn witness(&mut self, theirs: LamportTime, now: Moment) {
-        // The clock of a member is one ahead of its last query. Implausible times are ignored.
+    pub fn witness_clock(&mut self, theirs: LamportTime, now: Moment) {
+        // A member's clock is one ahead of its last query. A time above the Lamport time ceiling is ignored.
         let _ = self.clock.witness(theirs.previous(), now);
     }
 
-    /// Continues after a restart. Queries up to the Lamport time `last` have been delivered already.
+    /// Restores the Lamport clock after a restart. Queries up to the time `last` are not delivered again.
     pub fn resume_from(&mut self, last: LamportTime, now: Moment) {
         if last > LamportTime::ZERO && self.clock.witness(last, now) {
             self.floor = self.floor.max(last.next());
         }
     }
 
-    /// Compiles the filters of the next query. The compilation can take milliseconds, so call this function before the
-    /// membership table is locked.
+    /// Compiles and caches the filters of a query that is about to be handled. Compiling can take milliseconds, so call
+    /// this function before locking the membership table.
     pub fn compile_filters(&mut self, filters: Vec<QueryFilter>) {
         let compiled = CompiledFilters::compile(&filters);
         self.compiled_filters = Some((filters, compiled));
     }
 
     /// Returns the compiled filters of a query, and compiles them now if this was not done in advance.
-    fn take_compiled(&mut self, filters: &[QueryFilter]) -> Result<CompiledFilters, BadExpression> {
+    fn take_compiled_filters(&mut self, filters: &[QueryFilter]) -> Result<CompiledFilters, BadExpression> {
         match self.compiled_filters.take() {
             Some((source, compiled)) if source == filters => compiled,
             _ => CompiledFilters::compile(filters),
@@ -169,25 +177,34 @@ impl Queries {
             name: params.name,
             payload: params.payload,
         };
-        if serf_size(&query.clone().into()) > self.limits.query {
+        if serf_encoded_size(&query.clone().into()) > self.limits.query {
             return Err(QueryError::TooLarge(self.limits.query));
         }
-        let compiled_filters = self.take_compiled(&query.filters).map_err(QueryError::Filter)?;
-        self.clock.increment();
+        let compiled_filters = self.take_compiled_filters(&query.filters).map_err(QueryError::Filter)?;
         let expected =
             members.rows().filter(|row| row.status() == Status::Alive && compiled_filters.matches(row));
+        // Queries are only sent in datagrams, so a query that is too large for one would reach no other member.
+        let max_size = max_broadcast_size(members.config().datagram_budget);
+        if wire::encode(members.least_compact_dialect(), &query.clone().into()).len() > max_size
+            && members
+                .rows()
+                .any(|row| row.is_active() && row.name != me.name && compiled_filters.matches(row))
+        {
+            return Err(QueryError::TooLargeToSend(max_size));
+        }
+        self.clock.increment();
         let pending = OutboundQuery::new(expected.map(|row| row.name.clone()), query.ack, now + timeout);
-        let mut names = self.names() + pending.name_count();
+        let mut names = self.num_responder_names() + pending.num_responders();
         while (self.outbound.len() >= MAX_OUTBOUND_QUERIES || names > MAX_NAMES)
             && let Some((key, oldest)) = self.outbound.pop_first()
         {
-            // The oldest queries are ended, so that a client that sends many cannot block the others.
+            // End the oldest query to make room, so that a client that sends many queries cannot block other clients.
             counters::QUERIES_EVICTED.inc();
-            names -= oldest.name_count();
+            names -= oldest.num_responders();
             self.ended_early.push(key);
         }
         self.outbound.insert(query.key(), pending);
-        // The caller also delivers the query locally, with the same filters.
+        // Cache the compiled filters, because the caller next delivers the same query locally.
         self.compiled_filters = Some((query.filters.clone(), Ok(compiled_filters)));
         Ok(query)
     }
@@ -213,8 +230,8 @@ impl Queries {
         members: &Members,
     ) -> Result<(QueryKey, Vec<QueryProgress>), IgnoredResponse> {
         let key = msg.key();
-        // Responders that are already stored skip the admission, which examines all queries and would be too slow if
-        // thousands of members respond.
+        // Check the memory limits only for new responders. The check examines all queries, and would be too slow for
+        // thousands of responses.
         if !self.outbound.get(&key).ok_or(IgnoredResponse::NoQuery)?.has_responder(&msg.from) {
             msg.from = self.admit_responder(key, msg.from, members)?;
         }
@@ -228,8 +245,8 @@ impl Queries {
         Ok((key, progress))
     }
 
-    /// Admits a responder from which no response was expected, if the limits permit it. Returns the name to store. If
-    /// the responder is a member, the returned name shares its memory with the membership table.
+    /// Accepts an unexpected responder if the memory limits permit it. Returns the name to store. If the responder is a
+    /// member, the returned name shares its memory with the membership table.
     fn admit_responder(
         &mut self,
         key: QueryKey,
@@ -237,27 +254,27 @@ impl Queries {
         members: &Members,
     ) -> Result<NodeName, IgnoredResponse> {
         let admitted = match members.row(&from) {
-            Some(row) => (self.names() < MAX_NAMES).then(|| row.name.clone()),
+            Some(row) => (self.num_responder_names() < MAX_NAMES).then(|| row.name.clone()),
             None => {
                 let remaining = MAX_UNKNOWN_BYTES
                     .saturating_sub(self.outbound.values().map(OutboundQuery::unknown_bytes).sum());
                 let pending = self.outbound.get_mut(&key).ok_or(IgnoredResponse::NoQuery)?;
-                pending.admit_unknown(&from, remaining).then_some(from)
+                pending.admit_unknown_responder(&from, remaining).then_some(from)
             }
         };
         admitted.ok_or_else(|| {
-            counters::ANSWERS_REFUSED.inc();
+            counters::RESPONSES_REFUSED.inc();
             IgnoredResponse::TooManyUnknown
         })
     }
 
-    /// Returns the number of names that the queries of this agent store.
-    fn names(&self) -> usize {
-        self.outbound.values().map(OutboundQuery::name_count).sum()
+    /// Returns the total number of responder names stored by this agent's open queries.
+    fn num_responder_names(&self) -> usize {
+        self.outbound.values().map(OutboundQuery::num_responders).sum()
     }
 
-    /// Stops waiting for the responses of a member that has failed or left. Returns the queries that end because of
-    /// this.
+    /// Stops waiting for responses from a member that has failed or left. Returns the queries that are complete as a
+    /// result.
     pub fn handle_member_gone(&mut self, name: &NodeName) -> Vec<QueryKey> {
         for pending in self.outbound.values_mut() {
             pending.handle_member_gone(name);
@@ -281,7 +298,7 @@ impl Queries {
 
     /// Removes expired queries. Returns the queries of this agent that have ended.
     pub fn tick(&mut self, now: Moment) -> Vec<QueryKey> {
-        self.inbound.expire(now);
+        self.inbound.remove_expired(now);
         let mut finished = std::mem::take(&mut self.ended_early);
         let timed_out: Vec<QueryKey> =
             self.outbound.iter().filter(|(_, query)| query.deadline() <= now).map(|(key, _)| *key).collect();
@@ -294,10 +311,10 @@ impl Queries {
 
     // ---- inbound queries ----
 
-    /// Handles a query from this agent or another one.
+    /// Handles a query, whether it was sent by this agent or by another member.
     pub fn handle_query(&mut self, query: &Query, members: &Members, now: Moment) -> QueryAction {
         if !self.clock.witness(query.ltime, now) {
-            counters::REFUSED_ABSURD.inc();
+            counters::REFUSED_OUT_OF_RANGE.inc();
             return QueryAction::default();
         }
         if query.ltime < self.floor {
@@ -305,7 +322,7 @@ impl Queries {
             return QueryAction::default();
         }
         let Query { id, source, filters, no_broadcast, name, payload, .. } = query;
-        // Half of the hash is sufficient, because its key is secret and there are at most 256 queries with the same
+        // 32 bits of the hash are sufficient, because its key is secret and there are at most 256 queries with the same
         // Lamport time.
         let hash = self.hashes.hash_one((id, source, filters, no_broadcast, name, payload)) as u32;
         let ids = self.seen.entry(query.ltime).or_default();
@@ -321,7 +338,7 @@ impl Queries {
             self.floor = self.floor.max(time.next());
         }
         let mut action = QueryAction::default();
-        let compiled_filters = match self.take_compiled(&query.filters) {
+        let compiled_filters = match self.take_compiled_filters(&query.filters) {
             Ok(compiled_filters) => compiled_filters,
             Err(bad) => return QueryAction { bad_filter: Some(bad), ..action },
         };
@@ -330,19 +347,19 @@ impl Queries {
             let (key, deadline) = (query.key(), now + timeout);
             let source = query.source.clone();
             let mut relay_factor = query.relay_factor.min(MAX_RELAY_FACTOR);
-            let is_member = members.versions_at(&source).is_some();
+            let is_member = members.member_versions(&source).is_some();
             if relay_factor > 0 && is_member && self.relayed.allow(source.addr, "relay", now).is_none() {
                 relay_factor = 0;
             }
             let for_claimant = query.name == CONFLICT_QUERY
-                && members.claimant_versions_at(&source).is_some()
+                && members.claimant_versions(&source).is_some()
                 && self.claimants.allow(source.addr, "conflict", now).is_some();
-            let (answered, declined) = (false, false);
+            let (responded, declined) = (false, false);
             let inbound_query =
-                InboundQuery { source, deadline, relay_factor, answered, declined, for_claimant };
+                InboundQuery { source, deadline, relay_factor, responded, declined, for_claimant };
             self.inbound.insert(key, inbound_query);
             let (name, payload) = (query.name.clone(), query.payload.clone());
-            action.event = Some(QueryEvent { key, name, payload, deadline });
+            action.event = Some(QueryEvent { key, name, payload, deadline, job: None });
         }
         action
     }
@@ -359,28 +376,29 @@ impl Queries {
     ) -> Result<Option<QueryResponse>, QueryError> {
         let pending = self.inbound.get_mut(key).ok_or(QueryError::Unknown)?;
         match kind {
-            ResponseKind::Payload if pending.answered => return Err(QueryError::AlreadyAnswered),
-            // The source has already been notified.
-            ResponseKind::Declined if pending.answered || pending.declined => return Ok(None),
+            ResponseKind::Payload if pending.responded => return Err(QueryError::AlreadyResponded),
+            // This agent has already responded or declined, so the query's sender needs no further message.
+            ResponseKind::Declined if pending.responded || pending.declined => return Ok(None),
             ResponseKind::Payload | ResponseKind::Declined | ResponseKind::Ack | ResponseKind::AckOnly => {}
         }
-        let from = members.me().clone();
+        let from = members.local_name().clone();
         let response = QueryResponse { ltime: key.ltime, id: key.id, from, kind, payload, is_relayed: false };
-        if serf_size(&response.clone().into()) > self.limits.response {
+        if serf_encoded_size(&response.clone().into()) > self.limits.response {
             return Err(QueryError::ResponseTooLarge(self.limits.response));
         }
         let is_own_query =
-            pending.source.node == *members.me() && pending.source.addr == members.local_row().addr;
-        let claimant = || members.claimant_versions_at(&pending.source).filter(|_| pending.for_claimant);
-        let source_versions = members.versions_at(&pending.source).or_else(claimant);
+            pending.source.node == *members.local_name() && pending.source.addr == members.local_row().addr;
+        let claimant = || members.claimant_versions(&pending.source).filter(|_| pending.for_claimant);
+        let source_versions = members.member_versions(&pending.source).or_else(claimant);
         let budget = members.config().datagram_budget;
-        let is_large =
-            source_versions.is_some_and(|versions| !fits(&response, &versions, budget)) && !is_own_query;
+        let is_large = source_versions
+            .is_some_and(|versions| !fits_in_datagram(&response, &versions, budget))
+            && !is_own_query;
         if is_large && !source_versions.is_some_and(|versions| versions.supports_large_responses()) {
             return Err(QueryError::ExceedsDatagram(budget));
         }
         match kind {
-            ResponseKind::Payload => pending.answered = true,
+            ResponseKind::Payload => pending.responded = true,
             ResponseKind::Declined | ResponseKind::AckOnly => pending.declined = true,
             ResponseKind::Ack => {}
         }
@@ -395,7 +413,7 @@ impl Queries {
             return Err(QueryError::SourceGone);
         };
         let kind = match kind {
-            // HashiCorp agents support neither of these two kinds.
+            // HashiCorp agents support neither `AckOnly` nor `Declined`.
             ResponseKind::AckOnly if !versions.supports_native_dialect() => ResponseKind::Ack,
             ResponseKind::Declined if !versions.supports_native_dialect() => return Ok(None),
             other => other,
@@ -418,7 +436,7 @@ impl Queries {
 }
 
 /// Returns whether the response fits into a datagram to a member with these versions.
-fn fits(response: &QueryResponse, versions: &Versions, budget: usize) -> bool {
+fn fits_in_datagram(response: &QueryResponse, versions: &Versions, budget: usize) -> bool {
     let dialect = Dialect::for_receiver(Some(versions));
     Packer::new(budget).push(&wire::encode(dialect, &Message::from(response.clone())))
 }
@@ -426,11 +444,11 @@ fn fits(response: &QueryResponse, versions: &Versions, budget: usize) -> bool {
 /// Forwards a response of another member to the source of the query, which must be a member. If this agent is the
 /// source, returns the response.
 pub fn relay_response(msg: Relay, members: &Members, effects: &mut Effects) -> Option<QueryResponse> {
-    if msg.to.node == *members.me() && msg.to.addr == members.local_row().addr {
+    if msg.to.node == *members.local_name() && msg.to.addr == members.local_row().addr {
         // The responder also sends the response directly. The relayed copy is marked, because it could be forged.
         return Some(QueryResponse { is_relayed: true, ..msg.response });
     }
-    match members.versions_at(&msg.to) {
+    match members.member_versions(&msg.to) {
         Some(versions) => {
             let (to, messages) =
                 (Target::for_member(msg.to.addr, &versions), vec![Message::from(msg.response)]);

@@ -10,15 +10,15 @@ use std::time::Duration;
 pub struct QueryParams {
     pub name: Text,
     pub payload: Vec<u8>,
-    /// Names of the members that receive the query, or `None` for all. With an empty list, no member receives it.
+    /// Names of the members that handle the query, or `None` for all. With an empty list, no member handles it.
     pub nodes: Option<Vec<NodeName>>,
-    /// Regular expressions for the values of tags. Only members that match all of them receive the query.
+    /// Regular expressions for the values of tags. Only members that match all of them handle the query.
     pub tags: BTreeMap<Text, Text>,
     /// Whether each receiver acknowledges the query.
     pub request_ack: bool,
     /// Number of other members that forward a copy of each response, in case the original is lost.
     pub relay_factor: u8,
-    /// Time for which responses are collected. The default, `None`, grows with the cluster.
+    /// Time for which responses are collected. `None` selects the default timeout, which grows with the cluster.
     pub timeout: Option<Duration>,
 }
 
@@ -31,7 +31,7 @@ impl Footprint for QueryParams {
 }
 
 impl QueryParams {
-    /// Returns the filters that the query message contains.
+    /// Returns the node and tag filters in the form used in the query message.
     pub fn filters(&self) -> Vec<QueryFilter> {
         let nodes = self.nodes.iter().map(|nodes| QueryFilter::Nodes(nodes.clone()));
         let of_tag = |(tag, expression): (&Text, &Text)| QueryFilter::Tag {
@@ -42,11 +42,11 @@ impl QueryParams {
     }
 }
 
-/// Minimum size of a large response, in bytes. Smaller ones fit into a datagram.
+/// Minimum payload size at which a response counts towards the memory limits for large responses, in bytes.
 const LARGE_RESPONSE_BYTES: usize = 2048;
 
 impl QueryProgress {
-    /// Returns the size of the payload if it is too large for a datagram, and otherwise 0.
+    /// Returns the payload size if this is a response of at least [`LARGE_RESPONSE_BYTES`]. Otherwise returns 0.
     pub(crate) fn large_response_size(&self) -> usize {
         match self {
             QueryProgress::Response { payload, .. } if payload.len() >= LARGE_RESPONSE_BYTES => payload.len(),

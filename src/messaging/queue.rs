@@ -1,21 +1,24 @@
 //! Queue of broadcasts that still have to be gossiped.
 //!
 //! A new message about a member replaces the previous one. Broadcasts with the fewest transmissions are sent first, and
-//! the newest of them before the others. All operations take logarithmic time.
+//! among these the newest. Adding or removing a broadcast takes logarithmic time.
 
-use crate::model::{Footprint, NodeName};
+use super::internal_queries::INTERNAL_PREFIX;
+use super::queries::MAX_TIMEOUT;
+use crate::model::{Footprint, Moment, NodeName};
 use crate::telemetry::counters;
 use crate::wire::datagram::{PART_OVERHEAD, Packer};
 use crate::wire::message::{Message, SerfMessage};
 use crate::wire::{Dialect, EncodedMessage};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// Minimum capacity of the queue (Serf's `MaxQueueDepth`). The capacity grows with the cluster.
 pub(crate) const MIN_DEPTH: usize = 4096;
 
-/// Maximum memory for all queued broadcasts, in bytes. Most messages share their memory with the store for tree
-/// broadcast.
+/// Maximum memory for all queued broadcasts, in bytes. Most queued messages are also in the tree broadcast store, and
+/// share their memory with it.
 pub(crate) const MAX_BYTES: usize = 2560 * 1024;
 /// Memory for a queue entry, excluding the message, in bytes.
 const ENTRY_BYTES: usize = 160;
@@ -33,7 +36,7 @@ pub enum BroadcastKind {
     Event,
 }
 
-/// Identifies a broadcast whose sender is notified of its end. The sender chooses the id.
+/// Id that the sender of a broadcast chooses, and gets back as a notification when the broadcast is finished.
 pub type NotifyId = u64;
 
 /// Order of transmission: broadcasts with the fewest transmissions come first, then the newest.
@@ -43,13 +46,15 @@ type Rank = (u32, Reverse<u64>);
 struct QueuedBroadcast {
     message: EncodedMessage,
     notify_id: Option<NotifyId>,
+    expires_at: Moment,
 }
 
 /// All broadcasts that still have to be gossiped.
 #[derive(Debug, Default)]
 pub struct BroadcastQueue {
     entries: BTreeMap<Rank, QueuedBroadcast>,
-    /// Latest message about the state of each member, and latest intent about each member. A new one replaces it.
+    /// For each member, the rank of the queued state message and of the queued intent about it. Used to find the
+    /// message that a newer one replaces.
     subjects: BTreeMap<(BroadcastKind, NodeName), Rank>,
     /// Number of broadcasts of each kind.
     lengths: [usize; KINDS],
@@ -64,7 +69,7 @@ fn kind_of(message: &Message) -> BroadcastKind {
         Message::Membership(message) if message.is_intent() => BroadcastKind::Intent,
         Message::Serf(SerfMessage::Query(_)) => BroadcastKind::Query,
         Message::Serf(SerfMessage::UserEvent(_)) => BroadcastKind::Event,
-        // The other messages have a single receiver and are never queued.
+        // Of the remaining messages, only alive, suspect and dead messages are ever queued.
         Message::Membership(_)
         | Message::Serf(SerfMessage::QueryResponse(_) | SerfMessage::Relay(_))
         | Message::Probe(_)
@@ -80,6 +85,18 @@ fn subject_of(message: &EncodedMessage) -> Option<(BroadcastKind, NodeName)> {
     }
 }
 
+/// Returns the time after which a broadcast must not be sent. Only ordinary queries expire: gossip does not carry a
+/// query's age, so a late receiver would start the full timeout again. Internal queries, such as key changes, are
+/// needed even if they are late.
+fn expiry_time(message: &Message, now: Moment) -> Moment {
+    match message {
+        Message::Serf(SerfMessage::Query(query)) if !query.name.starts_with(INTERNAL_PREFIX) => {
+            now + Duration::from_millis(query.timeout_ms).min(MAX_TIMEOUT)
+        }
+        _ => Moment::NEVER,
+    }
+}
+
 fn memory_size(message: &EncodedMessage) -> usize {
     ENTRY_BYTES + message.memory_size()
 }
@@ -87,7 +104,13 @@ fn memory_size(message: &EncodedMessage) -> usize {
 impl BroadcastQueue {
     /// Queues a message. `members` is the size of the cluster, which determines the capacity: if there are more than
     /// max(4096, 2 × members) messages, the one with the most transmissions is dropped.
-    pub fn push(&mut self, message: EncodedMessage, notify_id: Option<NotifyId>, members: usize) {
+    pub fn push(
+        &mut self,
+        message: EncodedMessage,
+        notify_id: Option<NotifyId>,
+        members: usize,
+        now: Moment,
+    ) {
         self.next_id += 1;
         let rank = (0, Reverse(self.next_id));
         let subject = subject_of(&message);
@@ -98,7 +121,8 @@ impl BroadcastQueue {
         self.subjects.extend(subject.map(|subject| (subject, rank)));
         self.bytes += memory_size(&message);
         self.lengths[kind_of(message.message()) as usize] += 1;
-        self.entries.insert(rank, QueuedBroadcast { message, notify_id });
+        let expires_at = expiry_time(message.message(), now);
+        self.entries.insert(rank, QueuedBroadcast { message, notify_id, expires_at });
         counters::BROADCASTS_QUEUED.inc();
         while (self.entries.len() > MIN_DEPTH.max(2 * members) || self.bytes > MAX_BYTES)
             && let Some((most_sent, _)) = self.entries.last_key_value()
@@ -110,7 +134,7 @@ impl BroadcastQueue {
 
     /// Removes a broadcast and reports it as finished.
     fn remove(&mut self, rank: Rank) {
-        let Some(QueuedBroadcast { message, notify_id }) = self.entries.remove(&rank) else { return };
+        let Some(QueuedBroadcast { message, notify_id, .. }) = self.entries.remove(&rank) else { return };
         if let Some(subject) = subject_of(&message) {
             self.subjects.remove(&subject);
         }
@@ -119,8 +143,16 @@ impl BroadcastQueue {
         self.finished.extend(notify_id);
     }
 
-    /// Reports a broadcast as finished that was dropped before it was queued.
-    pub fn finish_unqueued(&mut self, notify_id: Option<NotifyId>) {
+    /// Removes the queries whose timeout has passed.
+    pub fn remove_expired(&mut self, now: Moment) {
+        if self.len(BroadcastKind::Query) > 0 {
+            let expired = self.entries.iter().filter(|(_, broadcast)| broadcast.expires_at <= now);
+            expired.map(|(rank, _)| *rank).collect::<Vec<_>>().into_iter().for_each(|rank| self.remove(rank));
+        }
+    }
+
+    /// Counts a broadcast that was dropped without being queued, and reports it as finished.
+    pub fn report_dropped(&mut self, notify_id: Option<NotifyId>) {
         counters::BROADCASTS_DROPPED.inc();
         self.finished.extend(notify_id);
     }
@@ -134,39 +166,44 @@ impl BroadcastQueue {
     }
 
     /// Returns whether any broadcast was sent fewer than `times` times.
-    pub fn any_sent_below(&self, times: u32) -> bool {
+    pub fn any_sent_fewer_than(&self, times: u32) -> bool {
         self.entries.first_key_value().is_some_and(|(rank, _)| rank.0 < times)
     }
 
-    /// Adds broadcasts to a datagram until it is full. See [`BroadcastQueue::select`].
-    pub fn fill(&mut self, packer: &mut Packer, dialect: Dialect, sent_below: u32, limit: u32) {
-        let parts = packer.parts_left();
-        for message in self.select(packer.room(), parts, dialect, sent_below, limit) {
+    /// Adds broadcasts to a datagram until it is full. See [`BroadcastQueue::select_broadcasts`].
+    pub fn fill_datagram(&mut self, packer: &mut Packer, dialect: Dialect, sent_below: u32, limit: u32) {
+        let parts = packer.remaining_parts();
+        for message in
+            self.select_broadcasts(packer.remaining_bytes(), parts, dialect, sent_below, limit, Moment::ZERO)
+        {
             let fits = message.append_to(packer, dialect);
             debug_assert!(fits, "the selected broadcasts fit");
         }
     }
 
-    /// Selects up to `parts` broadcasts for one datagram whose first message may have `room` bytes, and counts a
-    /// transmission for each. Only broadcasts that were sent fewer than `sent_below` times are selected. After `limit`
-    /// transmissions, a broadcast is removed from the queue.
-    pub fn select(
+    /// Selects up to `parts` broadcasts for one datagram, and counts a transmission for each. `room` is the number of
+    /// bytes available for the next message in the datagram. Broadcasts are skipped if they were already sent
+    /// `sent_below` times, or if they expire before `sent_by`. A broadcast is removed from the queue after `limit`
+    /// transmissions.
+    pub fn select_broadcasts(
         &mut self,
         room: usize,
         parts: usize,
         dialect: Dialect,
         sent_below: u32,
         limit: u32,
+        sent_by: Moment,
     ) -> Vec<EncodedMessage> {
-        /// Number of broadcasts that did not fit, after which the search for smaller ones ends.
+        /// Maximum number of broadcasts that are skipped in the search for broadcasts that fit.
         const MAX_MISSES: usize = 8;
-        // `room` excludes the overhead of the first part.
+        // The caller has already subtracted the overhead of the first part from `room`.
         let (mut room, mut misses, mut chosen) = (room + PART_OVERHEAD, 0, Vec::new());
         for (rank, broadcast) in &self.entries {
             if rank.0 >= sent_below || misses >= MAX_MISSES || chosen.len() == parts {
                 break;
             }
-            match room.checked_sub(broadcast.message.bytes(dialect).len() + PART_OVERHEAD) {
+            match room.checked_sub(broadcast.message.bytes_in(dialect).len() + PART_OVERHEAD) {
+                Some(_) if broadcast.expires_at < sent_by => misses += 1,
                 Some(remaining) => {
                     room = remaining;
                     chosen.push((*rank, broadcast.message.clone()));
@@ -179,7 +216,7 @@ impl BroadcastQueue {
         messages
     }
 
-    /// Counts a transmission, and removes the broadcast after the last one.
+    /// Counts a transmission, and removes the broadcast once it has been sent `limit` times.
     fn count_transmission(&mut self, rank: Rank, limit: u32) {
         if rank.0 + 1 >= limit {
             return self.remove(rank);
@@ -230,7 +267,7 @@ mod tests {
 
     fn drain(queue: &mut BroadcastQueue, budget: usize, limit: u32) -> Vec<Message> {
         let mut packer = Packer::new(budget);
-        queue.fill(&mut packer, Dialect::Native, u32::MAX, limit);
+        queue.fill_datagram(&mut packer, Dialect::Native, u32::MAX, limit);
         if packer.is_empty() {
             return Vec::new();
         }
@@ -243,8 +280,8 @@ mod tests {
     fn new_message_about_a_member_replaces_the_previous_one() {
         let mut q = BroadcastQueue::default();
         let suspect = Suspect { incarnation: Incarnation(1), node: name("a"), from: name("x") };
-        q.push(EncodedMessage::new(Message::from(suspect)), Some(7), 5);
-        q.push(EncodedMessage::new(dead("a", 1)), Some(8), 5);
+        q.push(EncodedMessage::new(Message::from(suspect)), Some(7), 5, Moment::ZERO);
+        q.push(EncodedMessage::new(dead("a", 1)), Some(8), 5, Moment::ZERO);
         assert_eq!(q.len(BroadcastKind::Membership), 1);
         assert_eq!(q.take_finished(), [7], "the sender of the replaced message is not notified");
         assert_eq!(drain(&mut q, 1400, 2), [dead("a", 1)]);
@@ -258,21 +295,21 @@ mod tests {
     #[test]
     fn broadcasts_with_fewest_transmissions_come_first_then_the_newest() {
         let mut q = BroadcastQueue::default();
-        q.push(EncodedMessage::new(dead("old", 1)), None, 5);
+        q.push(EncodedMessage::new(dead("old", 1)), None, 5, Moment::ZERO);
         drain(&mut q, 1400, 9);
-        q.push(EncodedMessage::new(dead("a", 1)), None, 5);
-        q.push(EncodedMessage::new(dead("b", 1)), None, 5);
+        q.push(EncodedMessage::new(dead("a", 1)), None, 5, Moment::ZERO);
+        q.push(EncodedMessage::new(dead("b", 1)), None, 5, Moment::ZERO);
         assert_eq!(drain(&mut q, 1400, 9), [dead("b", 1), dead("a", 1), dead("old", 1)]);
-        assert!(!q.any_sent_below(1) && q.any_sent_below(2));
+        assert!(!q.any_sent_fewer_than(1) && q.any_sent_fewer_than(2));
     }
 
     #[test]
     fn full_queue_drops_the_broadcast_with_most_transmissions() {
         let mut q = BroadcastQueue::default();
-        q.push(EncodedMessage::new(dead("sent", 1)), Some(1), 5);
+        q.push(EncodedMessage::new(dead("sent", 1)), Some(1), 5, Moment::ZERO);
         drain(&mut q, 1400, 9);
         for i in 0..MIN_DEPTH {
-            q.push(EncodedMessage::new(dead(&format!("m{i}"), 1)), None, 5);
+            q.push(EncodedMessage::new(dead(&format!("m{i}"), 1)), None, 5, Moment::ZERO);
         }
         assert_eq!(q.len(BroadcastKind::Membership), MIN_DEPTH);
         assert_eq!(q.take_finished(), [1]);
@@ -282,8 +319,8 @@ mod tests {
     #[test]
     fn what_is_too_large_does_not_block_what_fits() {
         let mut q = BroadcastQueue::default();
-        q.push(EncodedMessage::new(dead("small", 1)), None, 5);
-        q.push(EncodedMessage::new(dead(&"x".repeat(200), 1)), None, 5);
+        q.push(EncodedMessage::new(dead("small", 1)), None, 5, Moment::ZERO);
+        q.push(EncodedMessage::new(dead(&"x".repeat(200), 1)), None, 5, Moment::ZERO);
         assert_eq!(drain(&mut q, 100, 9), [dead("small", 1)]);
     }
 }

@@ -38,6 +38,32 @@ fn messages(datagram: &Datagram) -> Vec<Message> {
 }
 
 #[test]
+fn query_is_not_gossiped_after_its_timeout_unless_it_changes_keys() {
+    use crate::wire::message::{Query, Source};
+    for (name, pause, is_sent) in
+        [("deploy", MS(900), true), ("deploy", S(5), false), ("_serf_use-key", S(5), true)]
+    {
+        let (mut b, mut g) = (TestMember::without_tree_broadcast(20), Gossip::default());
+        let query = Query {
+            ltime: Default::default(),
+            id: 1,
+            source: Source { node: b.members.local_name().clone(), addr: addr("me") },
+            filters: Vec::new(),
+            ack: false,
+            no_broadcast: false,
+            relay_factor: 0,
+            timeout_ms: 1000,
+            name: name.into(),
+            payload: Vec::new(),
+        };
+        push(&mut g, &b, query.into());
+        assert_eq!(g.select_piggyback_broadcasts(&b.members).unwrap().is_empty(), name == "deploy");
+        b.now += pause;
+        assert_eq!(!run(&mut g, &mut b).is_empty(), is_sent, "{name} after {pause:?}");
+    }
+}
+
+#[test]
 fn broadcast_is_sent_at_once_then_on_ticks_up_to_the_retransmit_limit() {
     let (mut b, mut g) = (TestMember::without_tree_broadcast(20), Gossip::default());
     push(&mut g, &b, Message::from(dead("m0", 1, "me")));
@@ -150,7 +176,7 @@ fn piggybacked_broadcasts_count_as_transmissions() {
     let (mut b, mut g) = (TestMember::without_tree_broadcast(1), Gossip::default());
     push(&mut g, &b, Message::from(dead("x", 1, "me")));
     for _ in 0..12 {
-        assert_eq!(g.piggyback(&b.members).map(|messages| messages.len()), Some(1));
+        assert_eq!(g.select_piggyback_broadcasts(&b.members).map(|messages| messages.len()), Some(1));
     }
     assert_eq!(run(&mut g, &mut b), []);
 }
@@ -201,10 +227,10 @@ proptest! {
         for (message, fill, budget, sent_below, limit) in steps {
             if fill {
                 let mut packer = Packer::new(budget);
-                queue.fill(&mut packer, crate::wire::Dialect::Native, sent_below, limit);
+                queue.fill_datagram(&mut packer, crate::wire::Dialect::Native, sent_below, limit);
                 prop_assert!(packer.is_empty() || packer.finish().len() <= budget);
             } else {
-                queue.push(EncodedMessage::new(message), Some(next_id), 5);
+                queue.push(EncodedMessage::new(message), Some(next_id), 5, Moment::ZERO);
                 next_id += 1;
             }
             queue.check_invariants(5);

@@ -6,37 +6,41 @@
 use crate::model::{Ceilings, Footprint, LamportClock, LamportTime, Moment, Text, UserEvent};
 use crate::telemetry::counters;
 use crate::wire::message::EventHistory;
-use crate::wire::serf_size;
+use crate::wire::serf_encoded_size;
 use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Number of events that are always stored, so that members that were unreachable can get them by push/pull (Serf's
-/// `EventBuffer`).
+/// Number of most recent events that are kept regardless of age, so that members that were unreachable can get them by
+/// push/pull (Serf's `EventBuffer`).
 pub const EVENT_BUFFER_SIZE: usize = 512;
-/// Maximum number of events that are stored while they are recent.
+/// Maximum number of stored events. A burst can fill the store up to this limit until its events expire.
 pub const MAX_EVENTS: usize = 16_384;
 /// Maximum memory for stored events, in bytes. The same limit applies to the events in one push/pull.
 pub const MAX_BYTES: usize = crate::wire::MAX_EVENT_BYTES;
-/// Time for which events beyond [`EVENT_BUFFER_SIZE`] are stored. Gossip needs much less to reach all members.
+/// Time after which an event expires, unless it is among the latest [`EVENT_BUFFER_SIZE`] events. Gossip reaches all
+/// members in much less time.
 const EVENT_RETENTION: Duration = Duration::from_secs(45);
-/// Maximum memory for events older than [`EVENT_RETENTION`], in bytes. This is twice the memory for 512 events of 512
-/// bytes, which is the usual maximum size of an event.
+/// Maximum memory for events older than [`EVENT_RETENTION`], in bytes. This is twice what 512 events need if each has
+/// the usual maximum size of 512 bytes.
 const MAX_STALE_BYTES: usize = MAX_BYTES / 2;
-/// Number of events, and their size in bytes, by which expired events may exceed the limits until the next event
-/// arrives. If there are more, the agent wakes up after `EXPIRY_DELAY` and removes all expired events at once.
+/// Number of events by which the store may exceed [`EVENT_BUFFER_SIZE`] before a cleanup is scheduled. A smaller excess
+/// is cleaned up when the next event arrives.
 const SLACK_EVENTS: usize = 128;
+/// Number of bytes by which the store may exceed [`MAX_STALE_BYTES`] before a cleanup is scheduled.
 const SLACK_BYTES: usize = 64 * 1024;
+/// How long cleanup is postponed after the oldest event expires, so that one wake-up can remove a whole burst.
 const EXPIRY_DELAY: Duration = Duration::from_secs(2);
 /// Maximum number of events with the same Lamport time. Events that several members send at the same moment can have
 /// the same Lamport time.
 const MAX_PER_TIME: usize = 1024;
 
-/// Maximum total size of name and payload that any configuration permits, in bytes (Serf's `UserEventSizeLimit`).
+/// Hard limit on the combined size of an event's name and payload, in bytes. The configuration cannot raise it (Serf's
+/// `UserEventSizeLimit`).
 pub const EVENT_SIZE_CEILING: usize = 9 * 1024;
 
-/// Error for a user event that is too large. Contains the limit in bytes; the texts are Serf's.
+/// Error for a user event that is too large. Each variant holds the limit in bytes. The messages match Serf's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EventTooLarge {
     /// The name and the payload exceed the limit.
@@ -47,9 +51,9 @@ pub enum EventTooLarge {
     Encoded(usize),
 }
 
-/// User events that this agent has received or sent, and their Lamport clock. All clones share the state: `serf-probe`
-/// adds the events in datagrams, `serf-events` adds those of push/pulls and of this agent, and `serf-sync` copies the
-/// events for other members.
+/// User events that this agent has received or sent, and their Lamport clock. Three threads share this state through
+/// clones: `serf-probe` adds events received in datagrams, `serf-events` adds local events and events received by
+/// push/pull, and `serf-sync` reads the events to send them to other members.
 #[derive(Clone, Debug)]
 pub struct UserEvents(Arc<Mutex<State>>);
 
@@ -59,9 +63,9 @@ struct State {
     store: EventStore,
     /// Whether an event handler or an RPC stream receives user events.
     has_receivers: bool,
-    /// Minimum Lamport time of delivered events. Earlier events are not delivered, because they were delivered before a
-    /// restart or the agent has joined without replay. They are stored nevertheless, because this agent may be the only
-    /// one that can send them to other members.
+    /// Minimum Lamport time of the events to deliver. Earlier events were either delivered before a restart, or predate
+    /// a join that did not ask for a replay. They are still stored, because other members may be unable to get them
+    /// from anywhere else.
     min_time: LamportTime,
     size_limit: usize,
 }
@@ -72,14 +76,14 @@ struct EventStore {
     /// Events, each with the time at which it was received.
     events: VecDeque<(Moment, Arc<UserEvent>)>,
     bytes: usize,
-    /// Minimum Lamport time of accepted events. Earlier events are rejected, because some of them have been evicted,
-    /// and duplicates could not be detected.
+    /// Minimum Lamport time of the events to accept. Some earlier events have been evicted, so an earlier event could
+    /// be an undetectable duplicate.
     floor: LamportTime,
 }
 
 impl UserEvents {
     /// Creates an empty store. `size_limit` is the maximum size of events that this agent sends, in bytes (see
-    /// [`serf_size`]).
+    /// [`serf_encoded_size`]).
     pub fn new(size_limit: usize, ceilings: Ceilings) -> Self {
         let mut clock = LamportClock::new(ceilings);
         clock.increment();
@@ -93,7 +97,7 @@ impl UserEvents {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        // A panic ends the process, so that other threads do not continue with a poisoned lock.
+        // Poisoning is ignored, because a panic stops the whole member anyway.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -102,14 +106,14 @@ impl UserEvents {
         self.lock().clock.time()
     }
 
-    /// Returns the history for another member. `query_ltime` is the Lamport clock for queries.
+    /// Returns the stored events and both Lamport clocks, to send to another member. `query_ltime` is the query clock.
     pub fn history(&self, query_ltime: LamportTime) -> EventHistory {
         let state = self.lock();
         let events = state.store.events.iter().map(|(_, event)| Arc::clone(event)).collect();
         EventHistory { event_ltime: state.clock.time(), query_ltime, events }
     }
 
-    /// Returns the memory of the events in bytes.
+    /// Returns the memory used by the stored events, in bytes.
     pub fn memory_size(&self) -> usize {
         self.lock().store.bytes
     }
@@ -127,7 +131,7 @@ impl UserEvents {
             return Err(EventTooLarge::Text(state.size_limit));
         }
         let event = UserEvent { ltime: state.clock.time(), name, payload, coalesce };
-        if serf_size(&event.clone().into()) > state.size_limit {
+        if serf_encoded_size(&event.clone().into()) > state.size_limit {
             return Err(EventTooLarge::Encoded(state.size_limit));
         }
         state.clock.increment();
@@ -136,19 +140,19 @@ impl UserEvents {
     }
 
     /// Stores a received event. Returns the stored event if it is new.
-    pub fn receive(&self, event: Cow<'_, UserEvent>, now: Moment) -> Option<Arc<UserEvent>> {
+    pub fn store_received(&self, event: Cow<'_, UserEvent>, now: Moment) -> Option<Arc<UserEvent>> {
         let mut state = self.lock();
         if event.name.len() + event.payload.len() > EVENT_SIZE_CEILING
             || !state.clock.witness(event.ltime, now)
         {
-            counters::REFUSED_ABSURD.inc();
+            counters::REFUSED_OUT_OF_RANGE.inc();
             return None;
         }
         state.store.insert(event, now)
     }
 
     /// Removes a new event that could not be delivered, so that a push/pull can deliver it later.
-    pub fn forget(&self, event: &Arc<UserEvent>) {
+    pub fn remove_undelivered_event(&self, event: &Arc<UserEvent>) {
         self.lock().store.remove(event);
     }
 
@@ -157,20 +161,19 @@ impl UserEvents {
         event.ltime >= self.lock().min_time
     }
 
-    /// Sets whether an event handler or an RPC stream receives user events.
     pub fn set_has_receivers(&self, has_receivers: bool) {
         self.lock().has_receivers = has_receivers;
     }
 
-    /// Returns whether an event handler or an RPC stream receives user events. If not, the delivery can wait for further
-    /// events, which saves wake-ups.
+    /// Returns whether any event handler or RPC stream is subscribed to user events. If none is, events can be
+    /// processed in batches, which saves wake-ups.
     pub fn has_receivers(&self) -> bool {
         self.lock().has_receivers
     }
 
     /// Updates the Lamport clock with the clock of another member.
-    pub fn witness(&self, theirs: LamportTime, now: Moment) {
-        // The clock of a member is one ahead of its last event. Implausible times are ignored.
+    pub fn witness_clock(&self, theirs: LamportTime, now: Moment) {
+        // A member's clock is one ahead of its last event. A time above the Lamport time ceiling is ignored.
         let _ = self.lock().clock.witness(theirs.previous(), now);
     }
 
@@ -192,22 +195,22 @@ impl UserEvents {
     pub fn tick(&self, now: Moment) {
         let store = &mut self.lock().store;
         let before = store.bytes;
-        store.expire(now);
+        store.remove_expired(now);
         if before - store.bytes > SLACK_BYTES {
             store.compact();
         }
     }
 
-    /// Excludes events before `time` from delivery, because the agent joins without replay.
+    /// Stops the delivery of events before `time`. Used when the agent joins a cluster without replaying past events.
     pub fn set_min_time(&self, time: LamportTime, now: Moment) {
         let mut state = self.lock();
         // The clock of a member is one ahead of its last event.
-        if state.clock.is_acceptable(time.previous(), now) {
+        if state.clock.is_within_ceiling(time.previous(), now) {
             state.min_time = state.min_time.max(time);
         }
     }
 
-    /// Continues after a restart. Events up to the Lamport time `last` have been delivered already.
+    /// Restores the Lamport clock after a restart. Events up to the time `last` are not delivered again.
     pub fn resume_from(&self, last: LamportTime, now: Moment) {
         let mut state = self.lock();
         if last > LamportTime::ZERO && state.clock.witness(last, now) {
@@ -235,11 +238,11 @@ impl EventStore {
         if same_time.clone().any(is_same) || same_time.count() >= MAX_PER_TIME {
             return None;
         }
-        // A copy has memory of its own, so that the memory of a received push/pull can be released.
+        // Copy a borrowed event, so that the push/pull message that contains it can be freed.
         let event = Arc::new(event.into_owned());
         self.bytes += event.memory_size();
         self.events.insert(end, (now, Arc::clone(&event)));
-        self.expire(now);
+        self.remove_expired(now);
         Some(event)
     }
 
@@ -252,7 +255,7 @@ impl EventStore {
         }
     }
 
-    fn expire(&mut self, now: Moment) {
+    fn remove_expired(&mut self, now: Moment) {
         while let Some((since, _)) = self.events.front() {
             let is_much = self.events.len() > EVENT_BUFFER_SIZE || self.bytes > MAX_STALE_BYTES;
             let is_stale = is_much && now.since(*since) > EVENT_RETENTION;
@@ -265,11 +268,11 @@ impl EventStore {
         }
     }
 
-    /// Copies the remaining events after a burst has expired. The originals lie between the removed ones, and would
-    /// each prevent the release of a memory page.
+    /// Copies the remaining events to new memory after a burst has expired. The originals are scattered across the
+    /// heap, and would keep mostly empty pages allocated.
     fn compact(&mut self) {
-        // All events are copied before the originals are dropped. Otherwise the copies would reuse the gaps between
-        // them.
+        // Copy all events before dropping any original. Otherwise the allocator would put the copies into the freed
+        // slots, and they would be just as scattered.
         let copy = |(since, event): &(Moment, Arc<UserEvent>)| (*since, Arc::new(UserEvent::clone(event)));
         self.events = self.events.iter().map(copy).collect();
     }
@@ -288,7 +291,7 @@ mod tests {
 
     /// Receives an event, and returns whether it has to be delivered.
     fn is_delivered(events: &UserEvents, event: &UserEvent, now: Moment) -> bool {
-        events.receive(Cow::Borrowed(event), now).is_some_and(|event| events.is_deliverable(&event))
+        events.store_received(Cow::Borrowed(event), now).is_some_and(|event| events.is_deliverable(&event))
     }
 
     /// Returns the number of stored events.
@@ -316,10 +319,10 @@ mod tests {
     fn forgotten_event_is_new_again() {
         let e = UserEvents::new(512, Ceilings::default());
         let events = [(1, "a"), (2, "a"), (2, "b"), (3, "a")].map(|(time, name)| event(time, name, ""));
-        let stored = events.each_ref().map(|event| e.receive(Cow::Borrowed(event), NOW).unwrap());
+        let stored = events.each_ref().map(|event| e.store_received(Cow::Borrowed(event), NOW).unwrap());
         let bytes = e.memory_size();
-        e.forget(&stored[2]);
-        e.forget(&stored[2]);
+        e.remove_undelivered_event(&stored[2]);
+        e.remove_undelivered_event(&stored[2]);
         assert_eq!(e.memory_size(), bytes - stored[2].memory_size());
         assert_eq!(events.each_ref().map(|event| is_delivered(&e, event, NOW)), [false, false, true, false]);
         assert_eq!(e.memory_size(), bytes);

@@ -20,12 +20,12 @@ pub(crate) fn invalid_host_error(text: &str) -> String {
 impl HostPort {
     /// Parses `host`, `host:port`, `v6`, `[v6]` or `[v6]:port`.
     pub fn parse(text: &str, default_port: u16) -> Result<HostPort, String> {
-        HostPort::parse_in(text.trim(), text.trim(), default_port)
+        HostPort::parse_substring(text.trim(), text.trim(), default_port)
     }
 
     /// Parses `text`, which is a part of the user's input `whole`. The suggestion in an error message is based on the
     /// whole input, such as 10.0.0.5/24, and not only on the invalid part.
-    fn parse_in(whole: &str, text: &str, default_port: u16) -> Result<HostPort, String> {
+    fn parse_substring(whole: &str, text: &str, default_port: u16) -> Result<HostPort, String> {
         let bad_brackets = || format!("'{text}' has unbalanced brackets (expected [v6]:port)");
         if text.is_empty() {
             return Err("address is empty".into());
@@ -53,7 +53,7 @@ impl HostPort {
         if host.is_empty() {
             return Err(format!("'{text}' has no host"));
         }
-        if !is_host(host) {
+        if !is_valid_host(host) {
             return Err(invalid_host_error(whole));
         }
         Ok(HostPort { host: host.to_string(), port })
@@ -73,10 +73,10 @@ impl HostPort {
     }
 }
 
-/// Returns whether a text can be a host name or an IP address. Resolvers also accept numbers by the rules of C, in
-/// which `010` is 8 and `2130706433` is 127.0.0.1. Such numbers are rejected, because the user probably meant another
-/// host.
-pub(crate) fn is_host(host: &str) -> bool {
+/// Returns whether a text is a valid host name or IP address. The C resolver also accepts other numeric forms, in which
+/// `010` means 8 and `2130706433` means 127.0.0.1. These forms are rejected, because the user probably meant a
+/// different host.
+pub(crate) fn is_valid_host(host: &str) -> bool {
     // Link-local addresses may have a zone, as in fe80::1%eth0.
     let (ip, zone) = host.split_once('%').unwrap_or((host, "-"));
     if host.parse::<Ipv4Addr>().is_ok() || ip.parse::<Ipv6Addr>().is_ok() {
@@ -107,8 +107,8 @@ fn parse_numeric_host(host: &str) -> Option<Ipv4Addr> {
     Some(first.iter().zip([24, 16, 8]).fold(*last, |ip, (byte, shift)| ip | byte << shift).into())
 }
 
-/// Returns the IP address that the user probably meant, for an error message. The text may be a URL or a network that
-/// contains the address, or an address with leading zeros.
+/// Returns the IP address that the user probably meant, for an error message. Recognizes an address inside a URL or a
+/// CIDR range, and an address written with leading zeros.
 fn suggest_address(text: &str) -> Option<IpAddr> {
     let parse_decimal = |host: &str| {
         let bytes: Option<Vec<u8>> = host.split('.').map(|part| part.parse().ok()).collect();
@@ -127,25 +127,24 @@ fn suggest_address(text: &str) -> Option<IpAddr> {
         .or_else(|| numeric_host().map(IpAddr::V4))
 }
 
-/// Returns whether a name, which must not end with a dot, is a valid DNS name.
+/// Returns whether `name` is a valid DNS name. The caller has to remove a trailing dot first.
 pub(crate) fn is_dns_name(name: &str) -> bool {
     let is_label =
         |label: &str| (1..=63).contains(&label.len()) && label.bytes().all(|byte| byte.is_ascii_graphic());
     name.len() <= 253 && name.split('.').all(is_label)
 }
 
-/// Location of members to join.
+/// Address through which the agent finds members to join.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SeedAddress {
-    /// A host with a member.
+    /// A host on which a member runs.
     Host(HostPort),
     /// A DNS name whose SRV records list the members.
     Service(String),
 }
 
 impl SeedAddress {
-    /// Parses a seed: an address, an address after the name of a member (`name/host:port`), or `srv:` and the name of a
-    /// service.
+    /// Parses a seed in one of three forms: `host:port`, `member-name/host:port` or `srv:service-name`.
     pub fn parse(text: &str, default_port: u16) -> Result<SeedAddress, String> {
         match text.trim().strip_prefix("srv:") {
             // If only digits follow `srv:`, the text is a host with the name `srv` and a port.
@@ -157,7 +156,7 @@ impl SeedAddress {
             }
             _ => {
                 let address = text.rsplit_once('/').map_or(text, |(_, address)| address);
-                HostPort::parse_in(text, address.trim(), default_port).map(SeedAddress::Host)
+                HostPort::parse_substring(text, address.trim(), default_port).map(SeedAddress::Host)
             }
         }
     }
@@ -195,9 +194,9 @@ pub fn canonical_addr(addr: SocketAddr) -> SocketAddr {
     }
 }
 
-/// Returns whether an address can belong to a single host. Unspecified, multicast and broadcast addresses cannot. A
-/// message to a multicast or broadcast address reaches many hosts, so that a malicious member could respond for any
-/// number of invented ones.
+/// Returns whether an address can belong to a single host. Unspecified, multicast and broadcast addresses cannot.
+/// Messages to a multicast or broadcast address reach many hosts, so an attacker could forge any number of members at
+/// such an address, receive their pings and respond for all of them.
 pub fn is_unicast(ip: IpAddr) -> bool {
     let ip = canonical_ip(ip);
     !(ip.is_unspecified() || ip.is_multicast() || ip == IpAddr::V4(Ipv4Addr::BROADCAST))

@@ -1,10 +1,11 @@
 //! Incarnations and Lamport times, and the ceilings that limit them.
 //!
 //! Any process that can send valid messages can claim any incarnation or Lamport time. Without a limit, a single
-//! message could raise a counter to its maximum. A limit on the size of each jump would not help: an attacker can send
-//! many messages, and a member that was away for long would be rejected. Instead there is a ceiling that rises with the
-//! wall clock. It is the same on all members, and far above the values that occur without an attack. Since it rises, a
-//! counter at the ceiling can be increased again a second later. Wall clocks may differ by up to an hour.
+//! message could raise a counter to its maximum. Limiting the size of each jump would not help: an attacker can make
+//! many small jumps, and a member that returns after a long absence needs a large one. Instead there is a ceiling that
+//! rises with the wall clock. It is the same on all members, and far above the values that occur without an attack.
+//! Because it rises, a counter at the ceiling can be increased again a second later. The members' wall clocks may
+//! differ by up to an hour.
 
 use super::moment::Moment;
 use serde::{Deserialize, Serialize};
@@ -60,18 +61,19 @@ impl fmt::Display for LamportTime {
     }
 }
 
-/// Time from which the ceilings rise: the start of 2026, in Unix time. A wall clock before that date, for example on a
-/// small host that has not synchronized its clock yet, counts as that date.
+/// Unix time at which the ceilings on incarnations and Lamport times start to rise: the start of 2026. An earlier wall
+/// clock, for example on a host that has not synchronized its clock yet, is treated as this date.
 const CEILING_EPOCH: Duration = Duration::from_secs(1_767_225_600);
 /// Ceiling of incarnations at [`CEILING_EPOCH`]. It rises by one per second.
 const INCARNATION_BASE: u64 = 1 << 31;
-/// Difference between the ceiling of a member's own incarnation and the ceiling for accusations by others. It
-/// corresponds to an hour, so that all members accept the refutation even if their wall clocks differ.
+/// Suspect and dead messages have an incarnation limit that is this much lower than the limit for alive messages, which
+/// leaves room for a refutation. Both limits rise by this amount in an hour, so all members accept the refutation even
+/// if their wall clocks differ by that long.
 const ACCUSATION_MARGIN: u64 = 3600;
 /// Ceiling of Lamport times at [`CEILING_EPOCH`]: three quarters of the maximum. It rises by one per nanosecond.
 const LAMPORT_TIME_BASE: u64 = 3 << 62;
 
-/// Maximum incarnations and Lamport times that are accepted, depending on the wall clock.
+/// Upper limits for the incarnations and Lamport times in received messages. The limits rise with the wall clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Ceilings {
     /// Time between [`CEILING_EPOCH`] and [`Moment::ZERO`].
@@ -84,28 +86,28 @@ impl Ceilings {
         Ceilings { start: unix_time.saturating_sub(CEILING_EPOCH) }
     }
 
-    fn since(self, now: Moment) -> Duration {
+    fn time_since_epoch(self, now: Moment) -> Duration {
         self.start.saturating_add(now.since_start())
     }
 
     /// Returns the maximum incarnation that a member may announce for itself.
     pub fn max_incarnation(self, now: Moment) -> Incarnation {
-        let ceiling = INCARNATION_BASE.saturating_add(self.since(now).as_secs());
+        let ceiling = INCARNATION_BASE.saturating_add(self.time_since_epoch(now).as_secs());
         Incarnation(u32::try_from(ceiling).unwrap_or(u32::MAX))
     }
 
-    /// Returns the maximum incarnation to which suspect and dead messages can raise the stored one.
+    /// Returns the maximum incarnation to which suspect and dead messages can raise a member's stored incarnation.
     pub fn max_accused_incarnation(self, now: Moment) -> Incarnation {
         Incarnation(self.max_incarnation(now).0 - ACCUSATION_MARGIN as u32)
     }
 
     /// Returns the maximum Lamport time that is accepted.
     ///
-    /// After a message at the ceiling, the clock of the receiver is one above it. Other members accept the next message
-    /// of the receiver nevertheless, because the ceiling has risen when it arrives. If the wall clock of the receiver
-    /// is ahead of the clocks of other members, they accept its messages only after this difference has passed.
+    /// A member that receives a message at the ceiling advances its Lamport clock beyond the ceiling. Other members
+    /// still accept its next message, because the ceiling has risen by the time that message arrives. If the member's
+    /// wall clock is ahead of theirs, they accept its messages only once their wall clocks have caught up.
     pub fn max_lamport_time(self, now: Moment) -> LamportTime {
-        let risen = u64::try_from(self.since(now).as_nanos()).unwrap_or(u64::MAX);
+        let risen = u64::try_from(self.time_since_epoch(now).as_nanos()).unwrap_or(u64::MAX);
         LamportTime(LAMPORT_TIME_BASE.saturating_add(risen))
     }
 }
@@ -123,7 +125,7 @@ impl LamportClock {
         LamportClock { time: LamportTime::ZERO, ceilings }
     }
 
-    /// Returns the current time, which the next message of this member contains.
+    /// Returns the Lamport time for the next message of this member.
     pub fn time(&self) -> LamportTime {
         self.time
     }
@@ -134,13 +136,13 @@ impl LamportClock {
         self.time
     }
 
-    /// Advances the clock beyond the time `seen` of a received message.
+    /// Advances the clock past `seen`, the Lamport time of a received message.
     ///
     /// Returns `false` and does not change the clock if `seen` is above the ceiling. The message has to be rejected in
     /// that case.
     #[must_use]
     pub fn witness(&mut self, seen: LamportTime, now: Moment) -> bool {
-        if !self.is_acceptable(seen, now) {
+        if !self.is_within_ceiling(seen, now) {
             return false;
         }
         if seen >= self.time {
@@ -149,8 +151,8 @@ impl LamportClock {
         true
     }
 
-    /// Returns whether `seen` is not above the ceiling.
-    pub fn is_acceptable(&self, seen: LamportTime, now: Moment) -> bool {
+    /// Returns whether `seen`, a received Lamport time, is at or below the highest time that is currently accepted.
+    pub fn is_within_ceiling(&self, seen: LamportTime, now: Moment) -> bool {
         seen <= self.ceilings.max_lamport_time(now)
     }
 }
@@ -211,7 +213,10 @@ mod tests {
         assert_eq!(c.time(), LamportTime::ZERO);
         assert!(c.witness(ceiling, NOW));
         // The next message is accepted when it arrives.
-        assert!(!c.is_acceptable(c.time(), NOW) && c.is_acceptable(c.time(), NOW + Duration::from_nanos(1)));
+        assert!(
+            !c.is_within_ceiling(c.time(), NOW)
+                && c.is_within_ceiling(c.time(), NOW + Duration::from_nanos(1))
+        );
         // A second later, the clock can advance by a billion.
         let later = NOW + Duration::from_secs(1);
         let ticked = LamportTime(c.time().0 + 999_999_999);

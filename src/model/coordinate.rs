@@ -9,17 +9,17 @@ use std::time::Duration;
 /// Number of dimensions of the Euclidean part (Serf's `Dimensionality`). More dimensions do not improve the estimates
 /// (J. Ledlie et al., "Network Coordinates in the Wild", NSDI 2007, §4).
 pub const DIMENSIONS: usize = 8;
-/// Maximum absolute value of each component, in seconds. Longer round-trip times are ignored as errors. Serf only
-/// rejects values that are not finite.
+/// Maximum absolute value of each component of a coordinate, in seconds. It equals the longest round-trip time that is
+/// accepted as a measurement. Serf has no such limit, and only rejects components that are not finite.
 pub const MAX_EXTENT: f64 = 10.0;
-/// Maximum error, which is also the initial one (Serf's `VivaldiErrorMax`).
+/// Maximum and initial error estimate of a coordinate (Serf's `VivaldiErrorMax`).
 pub const MAX_ERROR: f64 = 1.5;
-/// Minimum height, which is also the initial one, in seconds (Serf's `HeightMin`).
+/// Minimum and initial height of a coordinate, in seconds (Serf's `HeightMin`).
 pub const MIN_HEIGHT: f64 = 10.0e-6;
 
 /// A valid coordinate: all components are finite and within [`MAX_EXTENT`] and [`MAX_ERROR`].
 ///
-/// `D` is the number of dimensions. Experiments with the algorithm can use another number than Serf.
+/// `D` is the number of dimensions. It is a parameter so that experiments can try values other than Serf's.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Coordinate<const D: usize = DIMENSIONS> {
     position: [f64; D],
@@ -32,10 +32,10 @@ impl<const D: usize> Coordinate<D> {
     /// Creates a coordinate, or returns an error that names the component that is out of range. All arguments are in
     /// seconds, except `error`, which has no unit.
     ///
-    /// `height` is the time between the host and the core of the network. `adjustment` is the average difference
+    /// `height` is the latency between the host and the core of the network. `adjustment` is the average difference
     /// between observed and estimated round-trip times. `error` states how uncertain the coordinate is.
     pub fn new(position: [f64; D], error: f64, adjustment: f64, height: f64) -> Result<Self, String> {
-        // NaN is in no range.
+        // The range check also rejects NaN.
         let check = |part: &str, value: f64, min, max| {
             let is_valid = (min..=max).contains(&value);
             is_valid.then_some(()).ok_or_else(|| format!("its {part} {value} is out of range"))
@@ -54,7 +54,7 @@ impl<const D: usize> Coordinate<D> {
         Coordinate { position: [0.0; D], error: MAX_ERROR, adjustment: 0.0, height: MIN_HEIGHT }
     }
 
-    /// Creates a coordinate from received numbers. See [`Coordinate::new`].
+    /// Like [`Coordinate::new`], but takes the position as a slice and checks its number of dimensions.
     pub fn from_parts(position: &[f64], error: f64, adjustment: f64, height: f64) -> Result<Self, String> {
         let position =
             position.try_into().map_err(|_| format!("{} dimensions instead of {D}", position.len()))?;
@@ -66,7 +66,7 @@ impl<const D: usize> Coordinate<D> {
         &self.position
     }
 
-    /// Returns the estimated error. Smaller values are more certain.
+    /// Returns the error estimate. The smaller it is, the more reliable the coordinate.
     pub fn error(&self) -> f64 {
         self.error
     }
@@ -76,25 +76,26 @@ impl<const D: usize> Coordinate<D> {
         self.adjustment
     }
 
-    /// Returns the time between the host and the core of the network, in seconds.
+    /// Returns the latency between the host and the core of the network, in seconds.
     pub fn height(&self) -> f64 {
         self.height
     }
 
     /// Returns the estimated round-trip time between two members.
     pub fn distance_to(&self, other: &Self) -> Duration {
-        Duration::from_secs_f64(self.seconds_to(other))
+        Duration::from_secs_f64(self.distance_secs(other))
     }
 
-    /// Returns the estimated round-trip time in seconds. Ignores the adjustments if the result would not be positive.
-    pub fn seconds_to(&self, other: &Self) -> f64 {
-        let raw = self.unadjusted_seconds_to(other);
+    /// Returns the estimated round-trip time in seconds. The adjustments of the two coordinates are left out if they
+    /// would make the estimate zero or negative.
+    pub fn distance_secs(&self, other: &Self) -> f64 {
+        let raw = self.raw_distance_secs(other);
         let adjusted = raw + self.adjustment + other.adjustment;
         if adjusted > 0.0 { adjusted } else { raw }
     }
 
     /// Returns the estimated round-trip time without adjustments, in seconds.
-    pub fn unadjusted_seconds_to(&self, other: &Self) -> f64 {
+    pub fn raw_distance_secs(&self, other: &Self) -> f64 {
         let squares = self.position.iter().zip(&other.position).map(|(a, b)| (a - b).powi(2));
         squares.sum::<f64>().sqrt() + self.height + other.height
     }

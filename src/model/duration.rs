@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 const UNITS: [(&str, u64); 8] = [
-    // Longer units come first, so that `ms` is not parsed as `m`.
+    // Two-letter units come first, so that `ms` is not parsed as `m`.
     ("ns", 1),
     ("us", 1_000),
     ("µs", 1_000),
@@ -53,11 +53,11 @@ pub fn format_duration(d: Duration) -> String {
     match nanos {
         0 => "0s".to_string(),
         1..=999 => format!("{nanos}ns"),
-        1_000..=999_999 => format!("{}µs", decimal(nanos, 1_000)),
-        1_000_000..=999_999_999 => format!("{}ms", decimal(nanos, 1_000_000)),
+        1_000..=999_999 => format!("{}µs", format_decimal(nanos, 1_000)),
+        1_000_000..=999_999_999 => format!("{}ms", format_decimal(nanos, 1_000_000)),
         _ => {
             let minutes = d.as_secs() / 60;
-            let seconds = decimal(nanos % 60_000_000_000, 1_000_000_000);
+            let seconds = format_decimal(nanos % 60_000_000_000, 1_000_000_000);
             match (minutes / 60, minutes % 60) {
                 (0, 0) => format!("{seconds}s"),
                 (0, m) => format!("{m}m{seconds}s"),
@@ -68,7 +68,7 @@ pub fn format_duration(d: Duration) -> String {
 }
 
 /// Returns `nanos / scale` as an exact decimal number without trailing zeros. `scale` is a power of ten.
-fn decimal(nanos: u128, scale: u128) -> String {
+fn format_decimal(nanos: u128, scale: u128) -> String {
     let text = format!("{}.{:0width$}", nanos / scale, nanos % scale, width = scale.ilog10() as usize);
     text.trim_end_matches('0').trim_end_matches('.').to_string()
 }

@@ -1,6 +1,7 @@
 //! Events that are delivered to event handlers, streams and the log.
 
 use super::clocks::LamportTime;
+use super::job::JobKind;
 use super::member::Member;
 use super::moment::Moment;
 use super::text::Text;
@@ -9,20 +10,20 @@ use std::fmt;
 
 /// Kind of a member event.
 ///
-/// A new kind needs a name here, a rule in `membership/` that detects it, and a counter (`telemetry/counters.rs` and
-/// `Members::emit_event`). The compiler reports the other places that depend on it. The simulator's observer checks
-/// when each kind may occur.
+/// To add a kind, give it a name here, detect it in `membership/`, and add a counter (`telemetry/counters.rs` and
+/// `Members::emit_event`). The compiler reports the other places to update. The simulator checks that each kind of
+/// event occurs only when it is allowed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum MemberEventKind {
     /// The member is alive: it is new, or has returned after it left or failed.
     Join,
     /// The member has left, or was removed with `force-leave` after it failed.
     Leave,
-    /// The failure detector has declared the member dead.
+    /// The failure detector has declared the member failed.
     Failed,
-    /// The tags, address or versions of the member have changed.
+    /// The tags of the member have changed.
     Update,
-    /// The member was removed from the table: it had failed or left too long ago, or was pruned.
+    /// The member was removed from the table, because it failed or left long ago, or by `force-leave -prune`.
     Reap,
 }
 
@@ -49,7 +50,7 @@ impl MemberEventKind {
     }
 
     /// Returns whether the member has left, has failed or was removed.
-    pub fn is_gone(self) -> bool {
+    pub fn is_departure(self) -> bool {
         match self {
             MemberEventKind::Join | MemberEventKind::Update => false,
             MemberEventKind::Leave | MemberEventKind::Failed | MemberEventKind::Reap => true,
@@ -70,7 +71,7 @@ pub struct MemberEvent {
     pub member: Member,
 }
 
-/// Several members with the same kind of event, delivered together.
+/// Events of the same kind for several members, delivered as one event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberEvents {
     pub kind: MemberEventKind,
@@ -105,9 +106,11 @@ pub struct QueryEvent {
     pub payload: Vec<u8>,
     /// Time after which responses are ignored.
     pub deadline: Moment,
+    /// Set if the query is a job of `serf run`. A job goes only to event handlers whose filter has the job's exact
+    /// name.
+    pub job: Option<JobKind>,
 }
 
-/// An event for event handlers and streams.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     Members(MemberEvents),

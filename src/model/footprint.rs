@@ -1,5 +1,5 @@
-//! Estimates of the memory that values occupy. Everything that the agent stores for other members is limited in bytes
-//! of memory, because a small message can occupy many times its encoded size.
+//! Estimates of the memory that values occupy. Limits on stored data from other members are based on these estimates,
+//! because a decoded message can occupy many times its encoded size.
 
 use super::event::{Event, MemberEvent, QueryEvent, UserEvent};
 use super::member::Member;
@@ -8,9 +8,9 @@ use super::text::Text;
 use std::sync::Arc;
 
 /// Approximate overhead of the allocator for each allocation, in bytes.
-pub const ALLOCATION: usize = 24;
+pub const ALLOC_OVERHEAD: usize = 24;
 
-/// A type whose memory can be estimated.
+/// A type that can estimate how much memory its values occupy.
 pub trait Footprint: Sized {
     /// Returns the approximate heap memory that belongs to the value, in bytes.
     fn heap_size(&self) -> usize;
@@ -23,28 +23,28 @@ pub trait Footprint: Sized {
 
 impl Footprint for Text {
     fn heap_size(&self) -> usize {
-        ALLOCATION + self.len()
+        ALLOC_OVERHEAD + self.len()
     }
 }
 
 /// All clones of a name share their memory, but the full size is counted for each clone.
 impl Footprint for NodeName {
     fn heap_size(&self) -> usize {
-        // The shared memory contains a reference count.
-        size_of::<usize>() + ALLOCATION + self.as_bytes().len()
+        // The `usize` is the reference count in the shared allocation.
+        size_of::<usize>() + ALLOC_OVERHEAD + self.as_bytes().len()
     }
 }
 
 impl<T: Footprint> Footprint for Arc<T> {
     fn heap_size(&self) -> usize {
-        // The shared memory contains two reference counts.
-        2 * size_of::<usize>() + ALLOCATION + T::memory_size(self)
+        // An `Arc` allocation also holds the strong and the weak reference count.
+        2 * size_of::<usize>() + ALLOC_OVERHEAD + T::memory_size(self)
     }
 }
 
 impl Footprint for Member {
     fn heap_size(&self) -> usize {
-        self.name.heap_size() + ALLOCATION + self.meta.as_bytes().len()
+        self.name.heap_size() + ALLOC_OVERHEAD + self.meta.as_bytes().len()
     }
 }
 
@@ -56,13 +56,13 @@ impl Footprint for MemberEvent {
 
 impl Footprint for UserEvent {
     fn heap_size(&self) -> usize {
-        self.name.heap_size() + ALLOCATION + self.payload.len()
+        self.name.heap_size() + ALLOC_OVERHEAD + self.payload.len()
     }
 }
 
 impl Footprint for QueryEvent {
     fn heap_size(&self) -> usize {
-        self.name.heap_size() + ALLOCATION + self.payload.len()
+        self.name.heap_size() + ALLOC_OVERHEAD + self.payload.len()
     }
 }
 

@@ -4,7 +4,7 @@ use std::fmt;
 
 /// A cluster label of up to 255 bytes. If it is empty, the cluster has no label.
 ///
-/// Received labels may contain invalid UTF-8, which is escaped in messages.
+/// Received labels may contain invalid UTF-8, which is escaped when the label is displayed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Label(Box<[u8]>);
 
@@ -17,12 +17,11 @@ impl Label {
         (text.len() <= Label::MAX_LEN).then(|| Label(text.as_bytes().into()))
     }
 
-    /// Returns whether the cluster has no label.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Creates a label from received bytes. The header limits their number to [`Label::MAX_LEN`].
+    /// Creates a label from received bytes. The packet header limits their length to [`Label::MAX_LEN`].
     pub fn from_bytes(bytes: &[u8]) -> Label {
         debug_assert!(bytes.len() <= Label::MAX_LEN);
         Label(bytes.into())

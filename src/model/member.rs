@@ -1,4 +1,4 @@
-//! A member of the cluster, as shown outside of the membership table.
+//! A member of the cluster, as seen by code outside the membership table.
 
 use super::clocks::Incarnation;
 use super::name::NodeName;
@@ -11,7 +11,7 @@ use std::time::Duration;
 /// Serf status of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Status {
-    /// The member responds to probes, or has not been declared dead yet.
+    /// The member responds to probes, or has not been declared failed yet.
     Alive,
     /// The member has announced that it will leave.
     Leaving,
@@ -45,14 +45,14 @@ impl fmt::Display for Status {
     }
 }
 
-/// Supported and current protocol versions of a member, for the protocols of memberlist and Serf ("delegate"). In
-/// messages they are memberlist's vector of six bytes.
+/// Supported and current versions of the memberlist protocol and of the Serf ("delegate") protocol of a member.
+/// Messages encode them as six bytes, as memberlist does.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Versions {
     /// Minimum supported version of the memberlist protocol.
     pub protocol_min: u8,
-    /// Maximum supported version of the memberlist protocol. Values from [`Versions::NATIVE_BASE`] on mean that the
-    /// member supports the native message format.
+    /// Maximum supported version of the memberlist protocol. Values of at least [`Versions::NATIVE_BASE`] mean that the
+    /// member supports the native dialect.
     pub protocol_max: u8,
     /// Current version of the memberlist protocol.
     pub protocol_cur: u8,
@@ -65,8 +65,8 @@ pub struct Versions {
 }
 
 impl Versions {
-    /// Minimum `protocol_max` of members that support the native message format. HashiCorp agents use the minimum of
-    /// all members' `protocol_max`, so they ignore larger values. Their own maximum has been 5 since 2016.
+    /// Minimum `protocol_max` of members that support the native dialect. A high value is harmless to HashiCorp agents,
+    /// because they only use the lowest `protocol_max` in the cluster. Their own value has been 5 since 2016.
     pub const NATIVE_BASE: u8 = 64;
     /// Minimum `protocol_max` of members that support tree broadcast (`messaging/dissemination`).
     pub const TREE_BROADCAST: u8 = Versions::NATIVE_BASE + 2;
@@ -75,15 +75,19 @@ impl Versions {
     /// Minimum `protocol_max` of members that accept query responses over TCP
     /// (`node/stream_protocol/large_responses.rs`).
     pub const LARGE_RESPONSES: u8 = Versions::NATIVE_BASE + 4;
-    /// Difference in `protocol_max` between two consecutive entries of [`Versions::DETECTION_TIMES`]. All members that
-    /// announce a detection time support the features above. A check for a later feature, from
-    /// [`Versions::NATIVE_BASE`] + 5 on, has to use the remainder of the division by this step.
+    /// Minimum `protocol_max` of members that send and accept the ages of queries
+    /// (`messaging/dissemination/query_age.rs`).
+    pub const QUERY_AGES: u8 = Versions::NATIVE_BASE + 5;
+    /// `protocol_max` encodes both a member's features and its failure detection time: this step is added once for each
+    /// detection level (see [`Versions::DETECTION_TIMES`]). All members that announce a detection time support the
+    /// features up to [`Versions::LARGE_RESPONSES`]. To test for a later feature, compare `protocol_max` modulo this
+    /// step.
     const DETECTION_STEP: u8 = 16;
-    /// Detection times that a member can announce in `protocol_max`, in milliseconds. Earlier releases and HashiCorp
-    /// agents ignore them. Members without such a setting announce none.
+    /// Failure detection times that a member can announce in `protocol_max`, in milliseconds. Earlier releases and
+    /// HashiCorp agents ignore the announcement. A member announces a time only if `detection_time` is configured.
     const DETECTION_TIMES: [u64; Versions::MAX_DETECTION_LEVEL] =
         [20_000, 15_000, 10_000, 7_000, 5_000, 3_000, 2_000, 1_500, 1_000, 700, 500];
-    /// Maximum of [`Versions::detection_level`].
+    /// Maximum of [`Versions::detection_time_level`].
     pub const MAX_DETECTION_LEVEL: usize = 11;
     /// Latest version of memberlist's own protocol. The versions between this one and [`Versions::NATIVE_BASE`] are
     /// undefined.
@@ -95,16 +99,16 @@ impl Versions {
 
     pub const OURS: Versions = Versions {
         protocol_min: 1,
-        protocol_max: Versions::LARGE_RESPONSES,
+        protocol_max: Versions::QUERY_AGES,
         protocol_cur: 2,
         delegate_min: Versions::SERF_PROTOCOL_MIN,
         delegate_max: Versions::SERF_PROTOCOL_MAX,
         delegate_cur: Versions::SERF_PROTOCOL_MAX,
     };
 
-    /// Versions that every later agent at the same address supports as well: those of this program without the native
-    /// message format.
-    pub const ANY_SUCCESSOR: Versions = Versions { protocol_max: 5, ..Versions::OURS };
+    /// Versions that this agent announces when it shuts down without leaving. They omit the native dialect, so they
+    /// remain valid for any agent that later starts at the same address, even a HashiCorp agent.
+    pub const WITHOUT_NATIVE_DIALECT: Versions = Versions { protocol_max: 5, ..Versions::OURS };
 
     /// Encodes the versions in memberlist's order.
     pub fn to_bytes(self) -> [u8; 6] {
@@ -119,21 +123,22 @@ impl Versions {
         Versions { protocol_min, protocol_max, protocol_cur, delegate_min, delegate_max, delegate_cur }
     }
 
-    /// Returns these versions with the announcement of a detection time, which is rounded up.
-    pub fn announce_detection_time(self, time: Duration) -> Versions {
+    /// Returns these versions with a detection time encoded in `protocol_max`. The time is rounded up to the next value
+    /// that can be encoded.
+    pub fn with_detection_time(self, time: Duration) -> Versions {
         let level =
             Versions::DETECTION_TIMES.iter().take_while(|ms| u128::from(**ms) >= time.as_millis()).count();
         Versions { protocol_max: self.protocol_max + Versions::DETECTION_STEP * level as u8, ..self }
     }
 
-    /// Returns the rank of the announced detection time. It is 0 if the member announces none, and higher for shorter
-    /// times.
-    pub fn detection_level(&self) -> usize {
+    /// Returns the level that encodes the member's failure detection time: 0 if the member announces no detection time,
+    /// and higher levels for shorter times.
+    pub fn detection_time_level(&self) -> usize {
         usize::from(self.protocol_max.saturating_sub(Versions::NATIVE_BASE) / Versions::DETECTION_STEP)
     }
 
-    /// Returns the detection time that members of a level announce.
-    pub fn detection_time(level: usize) -> Option<Duration> {
+    /// Returns the failure detection time that a level encodes, or `None` for level 0.
+    pub fn detection_time_of_level(level: usize) -> Option<Duration> {
         Versions::DETECTION_TIMES.get(level.checked_sub(1)?).map(|ms| Duration::from_millis(*ms))
     }
 
@@ -150,7 +155,23 @@ impl Versions {
         self.protocol_max >= Versions::LARGE_RESPONSES
     }
 
-    /// Returns whether the member supports the native message format.
+    pub fn supports_query_ages(&self) -> bool {
+        let feature = |version: u8| version.saturating_sub(Versions::NATIVE_BASE) % Versions::DETECTION_STEP;
+        feature(self.protocol_max) >= feature(Versions::QUERY_AGES)
+    }
+
+    /// Returns whether the member can vote in elections. Votes were added in the same protocol version as query ages.
+    pub fn supports_votes(&self) -> bool {
+        self.supports_query_ages()
+    }
+
+    /// Returns whether the member runs the jobs of `serf run`. Jobs were added in the same protocol version as query
+    /// ages.
+    pub fn supports_jobs(&self) -> bool {
+        self.supports_query_ages()
+    }
+
+    /// Returns whether the member supports the native dialect.
     pub fn supports_native_dialect(&self) -> bool {
         self.protocol_max >= Versions::NATIVE_BASE
     }
@@ -177,19 +198,19 @@ mod tests {
     #[test]
     fn announced_detection_times_are_rounded_up_and_keep_all_features() {
         let announced = |ms| {
-            let versions = Versions::OURS.announce_detection_time(Duration::from_millis(ms));
+            let versions = Versions::OURS.with_detection_time(Duration::from_millis(ms));
             assert!(
                 versions.supports_large_responses() && versions.supports_tree_broadcast(),
                 "{versions:?}"
             );
-            Versions::detection_time(versions.detection_level()).map(|time| time.as_millis())
+            Versions::detection_time_of_level(versions.detection_time_level()).map(|time| time.as_millis())
         };
         assert_eq!([500, 501, 1000, 1001, 20_000].map(announced), [500, 700, 1000, 1500, 20_000].map(Some));
         assert_eq!([20_001, 600_000].map(announced), [None, None]);
-        for versions in [Versions::OURS, Versions::ANY_SUCCESSOR, Versions::default()] {
-            assert_eq!(versions.detection_level(), 0);
+        for versions in [Versions::OURS, Versions::WITHOUT_NATIVE_DIALECT, Versions::default()] {
+            assert_eq!(versions.detection_time_level(), 0);
         }
         let max = Versions { protocol_max: u8::MAX, ..Versions::OURS };
-        assert_eq!(max.detection_level(), Versions::MAX_DETECTION_LEVEL);
+        assert_eq!(max.detection_time_level(), Versions::MAX_DETECTION_LEVEL);
     }
 }

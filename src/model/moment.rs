@@ -1,4 +1,4 @@
-//! Monotonic time for protocol rules.
+//! Monotonic time for the protocol logic.
 
 use std::fmt;
 use std::ops::{Add, AddAssign};
@@ -6,8 +6,8 @@ use std::time::Duration;
 
 /// A time on a monotonic clock, in nanoseconds since an arbitrary start.
 ///
-/// Protocol rules never read a clock. Their caller, which is a thread of the agent or the simulator, passes the current
-/// time. This allows tests in virtual time.
+/// The protocol logic never reads a clock. Its caller, either a thread of the agent or the simulator, passes in the
+/// current time. This allows tests in virtual time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Moment(u64);
 
@@ -17,7 +17,7 @@ impl Moment {
     /// A time that is later than any real deadline.
     pub const NEVER: Moment = Moment(u64::MAX);
 
-    /// Returns the time `since_start` after the start of the clock. Saturates after 584 years.
+    /// Returns the moment at the given offset from the start of the clock. Saturates after 584 years.
     pub fn from_start(since_start: Duration) -> Self {
         Moment(u64::try_from(since_start.as_nanos()).unwrap_or(u64::MAX))
     }
@@ -38,7 +38,7 @@ impl Moment {
     }
 
     /// Returns the duration from `now` to `self`, or zero if `self` has passed.
-    pub fn until(self, now: Moment) -> Duration {
+    pub fn remaining_at(self, now: Moment) -> Duration {
         self.since(now)
     }
 }

@@ -1,6 +1,6 @@
 //! Name of a member, which is unique in its cluster.
 
-use super::text::{Text, lossy};
+use super::text::{Text, decode_utf8_lossy};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::borrow::{Borrow, Cow};
 use std::fmt;
@@ -9,9 +9,9 @@ use triomphe::ThinArc;
 
 /// Maximum length of a node name, in bytes.
 ///
-/// In Serf, only the size of a datagram limits names, unless `validate_node_names` is set. With this limit, two names
-/// fit into a datagram with all headers, as in pings and suspect messages, and so does one name with tags of the
-/// maximum size, as in alive messages.
+/// Serf limits names only by the size of a datagram, unless `validate_node_names` is set. This limit ensures that a
+/// datagram, with all headers, can hold two names (pings and suspect messages), or one name and tags of the maximum
+/// size (alive messages).
 pub const MAX_NAME_LEN: usize = 512;
 
 /// A node name of 1 to [`MAX_NAME_LEN`] bytes, which is usually but not necessarily UTF-8. All clones share their
@@ -20,7 +20,7 @@ pub const MAX_NAME_LEN: usize = 512;
 pub struct NodeName(ThinArc<(), u8>);
 
 /// Maximum length of a name if `validate_node_names` is set, in bytes (Serf's `MaxNodeNameLength`).
-pub const MAX_PLAIN_NAME_LEN: usize = 128;
+pub const MAX_STRICT_NAME_LEN: usize = 128;
 
 impl NodeName {
     /// Creates a name. Returns an error if it is empty or too long.
@@ -28,21 +28,21 @@ impl NodeName {
         let name = name.as_ref();
         match name.len() {
             0 => Err("node name is empty".into()),
-            n if n > MAX_NAME_LEN => Err(too_long(n, MAX_NAME_LEN)),
+            n if n > MAX_NAME_LEN => Err(too_long_error(n, MAX_NAME_LEN)),
             _ => Ok(NodeName(ThinArc::from_header_and_slice((), name))),
         }
     }
 
-    /// Checks a name as `validate_node_names` requires: ASCII letters, digits, dashes and dots, and at most
-    /// [`MAX_PLAIN_NAME_LEN`] bytes.
-    pub fn check_plain(&self) -> Result<(), String> {
+    /// Checks the name against the rules of the setting `validate_node_names`: only ASCII letters, digits, dashes and
+    /// dots, and at most [`MAX_STRICT_NAME_LEN`] bytes.
+    pub fn validate_strictly(&self) -> Result<(), String> {
         if !self.as_bytes().iter().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'.')) {
             return Err(format!(
                 "node name contains invalid characters: '{self}'; only letters, digits, dashes and dots are allowed"
             ));
         }
         match self.as_bytes().len() {
-            n if n > MAX_PLAIN_NAME_LEN => Err(too_long(n, MAX_PLAIN_NAME_LEN)),
+            n if n > MAX_STRICT_NAME_LEN => Err(too_long_error(n, MAX_STRICT_NAME_LEN)),
             _ => Ok(()),
         }
     }
@@ -51,9 +51,9 @@ impl NodeName {
         &self.0.slice
     }
 
-    /// Returns the name for display (see [`lossy`]).
+    /// Returns the name for display (see [`decode_utf8_lossy`]).
     pub fn to_lossy(&self) -> Cow<'_, str> {
-        lossy(self.as_bytes())
+        decode_utf8_lossy(self.as_bytes())
     }
 }
 
@@ -63,7 +63,7 @@ impl Hash for NodeName {
     }
 }
 
-fn too_long(len: usize, max: usize) -> String {
+fn too_long_error(len: usize, max: usize) -> String {
     format!("node name is {len} bytes long; at most {max} are allowed")
 }
 
@@ -117,15 +117,15 @@ mod tests {
     #[test]
     fn length_is_limited() {
         assert_eq!(NodeName::new(""), Err("node name is empty".into()));
-        assert_eq!(NodeName::new("x".repeat(513)), Err(too_long(513, 512)));
+        assert_eq!(NodeName::new("x".repeat(513)), Err(too_long_error(513, 512)));
         assert_eq!(NodeName::new("x".repeat(512)).unwrap().as_bytes().len(), 512);
         assert_eq!(NodeName::new(b"a\xff").unwrap().to_string(), "a\u{fffd}");
     }
 
     #[test]
     fn plain_names_contain_only_letters_digits_dashes_and_dots() {
-        let check = |name: &str| NodeName::new(name).unwrap().check_plain();
-        let longest = "x".repeat(MAX_PLAIN_NAME_LEN);
+        let check = |name: &str| NodeName::new(name).unwrap().validate_strictly();
+        let longest = "x".repeat(MAX_STRICT_NAME_LEN);
         for name in ["a", "web-1.example.org", "0", longest.as_str()] {
             assert_eq!(check(name), Ok(()), "{name}");
         }
@@ -135,6 +135,6 @@ mod tests {
                 "{name}"
             );
         }
-        assert_eq!(check(&"x".repeat(129)), Err(too_long(129, 128)));
+        assert_eq!(check(&"x".repeat(129)), Err(too_long_error(129, 128)));
     }
 }

@@ -27,9 +27,9 @@ impl Text {
         self.0.is_empty()
     }
 
-    /// Returns the text for display (see [`lossy`]).
+    /// Returns the text for display (see [`decode_utf8_lossy`]).
     pub fn to_lossy(&self) -> Cow<'_, str> {
-        lossy(&self.0)
+        decode_utf8_lossy(&self.0)
     }
 
     /// Returns the text for the operating system: as a path, an argument or an environment variable.
@@ -44,7 +44,7 @@ impl Text {
 
 /// Returns bytes as text for display. Like Go, replaces each invalid byte by U+FFFD. (Rust's `from_utf8_lossy` replaces
 /// several bytes by one character.)
-pub fn lossy(bytes: &[u8]) -> Cow<'_, str> {
+pub fn decode_utf8_lossy(bytes: &[u8]) -> Cow<'_, str> {
     if let Ok(text) = std::str::from_utf8(bytes) {
         return text.into();
     }
@@ -54,6 +54,11 @@ pub fn lossy(bytes: &[u8]) -> Cow<'_, str> {
         out.extend(chunk.invalid().iter().map(|_| char::REPLACEMENT_CHARACTER));
     }
     out.into()
+}
+
+/// Returns whether a character can end a line, control a terminal or reorder text.
+pub fn is_unsafe_to_print(c: char) -> bool {
+    c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 /// Describes a character that is invisible or easily confused with another one. Text from web pages and word processors
@@ -80,14 +85,15 @@ pub fn describe_lookalike(c: char) -> Option<String> {
     Some(format!("a {name}, U+{:04X}", u32::from(c)))
 }
 
-/// Returns an addition to an error message that names the first misleading character in the message.
+/// Returns a hint to append to an error message. The hint names the first invisible or easily confused character in the
+/// message, and is empty if there is no such character.
 pub fn lookalike_hint(message: &str) -> String {
     let lookalike = message.chars().filter(|c| !c.is_control()).find_map(describe_lookalike);
     let lookalike = lookalike.filter(|lookalike| !message.contains(lookalike));
     lookalike.map_or_else(String::new, |lookalike| format!(" (it has {lookalike})"))
 }
 
-/// Converts strings and bytes, borrowed or owned.
+/// Creates a text from a string or from bytes, either borrowed or owned.
 impl<T: Into<Vec<u8>>> From<T> for Text {
     fn from(text: T) -> Text {
         Text(text.into().into())
@@ -121,7 +127,7 @@ impl PartialEq<&str> for Text {
 
 impl fmt::Display for Text {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // The width of the formatter refers to the displayed characters.
+        // `pad` applies the formatter's width to the decoded characters rather than to the raw bytes.
         f.pad(&self.to_lossy())
     }
 }
@@ -133,7 +139,7 @@ impl fmt::Debug for Text {
     }
 }
 
-/// Binary formats contain the original bytes, and formats such as JSON the displayed text.
+/// Serializes the original bytes in binary formats, and the displayed text in formats such as JSON.
 impl Serialize for Text {
     fn serialize<S: Serializer>(&self, s: S) -> Result<S::Ok, S::Error> {
         if s.is_human_readable() { s.serialize_str(&self.to_lossy()) } else { s.serialize_bytes(&self.0) }
@@ -155,8 +161,8 @@ impl<'de> Deserialize<'de> for Text {
                 Ok(bytes.into())
             }
         }
-        // With MessagePack and JSON, the visitor gets a text or bytes, depending on the input. Bincode encodes both in
-        // the same way.
+        // The self-describing formats MessagePack and JSON pass the visitor either a string or bytes, whichever the
+        // input contains. Bincode encodes strings and bytes identically, so requesting bytes works for both.
         d.deserialize_bytes(Visitor)
     }
 }
@@ -188,7 +194,7 @@ mod tests {
             (b"\xed\xa0\x80", "\u{fffd}\u{fffd}\u{fffd}"),
             (b"\xe2\x82", "\u{fffd}\u{fffd}"),
         ] {
-            assert_eq!(lossy(bytes), text, "{bytes:x?}");
+            assert_eq!(decode_utf8_lossy(bytes), text, "{bytes:x?}");
         }
     }
 

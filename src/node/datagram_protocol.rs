@@ -1,8 +1,8 @@
 //! State machine for datagrams: probes, broadcasts, and the order in which received messages are handled.
 
 use super::inputs::{DatagramInput, EventInput, HistorySource};
-use super::leader::SharedElections;
-use super::output::Output;
+use super::leader::{Elections, SharedElections};
+use super::output::DatagramOutput;
 use super::table::Table;
 use crate::membership::{Effects, Members, Prober, TcpPingResult, handle_batch, handle_ping};
 use crate::messaging::dissemination::{DisseminationContext, Disseminator, ReceivedPacket};
@@ -14,13 +14,16 @@ use fastrand::Rng;
 use std::borrow::Cow;
 use std::net::SocketAddr;
 
-/// State of the prober, the disseminator and the elections.
+/// State machine for received datagrams. It combines failure detection, tree broadcast and leader elections.
 #[derive(Debug)]
 pub struct DatagramProtocol {
     pub prober: Prober,
     pub disseminator: Disseminator,
     pub elections: SharedElections,
     user_events: UserEvents,
+    /// Time by which [`DatagramProtocol::handle_inputs`] has to be called. If the call comes much later, the process
+    /// was stalled.
+    planned_tick: Moment,
 }
 
 /// Messages and results that change the membership table, and therefore need its write lock.
@@ -28,7 +31,7 @@ pub struct DatagramProtocol {
 pub struct PendingUpdates {
     messages: Vec<(SocketAddr, Message)>,
     tcp_ping_results: Vec<(u32, TcpPingResult)>,
-    /// Members that have contacted this agent for the first time, by a ping.
+    /// Members whose first direct contact with this agent was a ping that has just arrived.
     pinged_by: Vec<NodeName>,
 }
 
@@ -49,20 +52,28 @@ pub struct DatagramContext<'a> {
 
 impl DatagramProtocol {
     pub fn new(members: &Members, user_events: UserEvents, now: Moment, rng: &mut Rng) -> DatagramProtocol {
-        let (disseminator, elections) = Default::default();
-        DatagramProtocol { prober: Prober::new(members, now, rng), disseminator, elections, user_events }
+        DatagramProtocol {
+            prober: Prober::new(members, now, rng),
+            disseminator: Disseminator::new(now),
+            elections: SharedElections::new(Elections::new(members.config().probe_interval, now)),
+            user_events,
+            planned_tick: Moment::NEVER,
+        }
     }
 
     /// Returns when [`DatagramProtocol::handle_inputs`] has to be called next, even without new inputs.
     pub fn schedule_tick(&mut self, members: &Members, now: Moment) -> Moment {
         let elections = self.elections.lock().next_deadline(members);
-        self.prober.schedule_tick(members, now).min(self.disseminator.next_deadline()).min(elections)
+        let deadline =
+            self.prober.schedule_tick(members, now).min(self.disseminator.next_deadline()).min(elections);
+        self.planned_tick = deadline.max(now);
+        deadline
     }
 
-    /// Handles received datagrams and inputs of other state machines, as far as a read lock on the membership table is
-    /// sufficient: answers pings, and forwards broadcasts before they are processed any further.
+    /// Handles received datagrams and inputs from other state machines, doing only the work that needs no more than a
+    /// read lock on the membership table. It responds to pings, and forwards broadcasts before they are applied.
     ///
-    /// Returns the inputs that change the table. Pass them to [`DatagramProtocol::apply_updates`]. This call can be
+    /// Returns the inputs that change the table. Pass them to [`DatagramProtocol::apply_updates`]. That call can be
     /// omitted if no inputs are returned and the prober has nothing to do.
     pub fn handle_inputs(
         &mut self,
@@ -70,12 +81,13 @@ impl DatagramProtocol {
         inputs: Vec<DatagramInput>,
         members: &Members,
         context: &mut DatagramContext,
-        output: &mut Output,
+        output: &mut DatagramOutput,
     ) -> PendingUpdates {
         let mut updates = PendingUpdates::default();
-        let mut replies = Effects::default();
+        let mut effects = Effects::default();
         let mut elections = self.elections.lock();
         let now = context.now;
+        self.disseminator.record_wake_up(std::mem::replace(&mut self.planned_tick, Moment::NEVER), now);
         let mut dissemination = dissemination_context(members, context, &mut output.datagrams);
         for input in inputs {
             match input {
@@ -99,7 +111,7 @@ impl DatagramProtocol {
             for message in self.disseminator.handle_packet(from, packet, &mut dissemination) {
                 match message {
                     Message::Serf(SerfMessage::UserEvent(event)) => {
-                        let event = self.user_events.receive(Cow::Owned(event), now);
+                        let event = self.user_events.store_received(Cow::Owned(event), now);
                         output.event_inputs.extend(event.map(EventInput::UserEvent));
                     }
                     Message::Serf(SerfMessage::Query(query)) => {
@@ -112,26 +124,29 @@ impl DatagramProtocol {
                     Message::Serf(SerfMessage::Relay(relay)) => {
                         output.event_inputs.push(EventInput::Relay(relay));
                     }
-                    // Answer pings immediately, without waiting for the write lock: other members judge the health of
-                    // this agent by the delay.
+                    // Respond to pings immediately, without waiting for the write lock. A late ack could make other
+                    // members suspect this agent.
                     Message::Probe(ProbeMessage::Ping(ping)) => {
-                        handle_ping(&ping, from, members, &mut replies);
+                        handle_ping(&ping, from, members, &mut effects);
+                        elections.handle_ping(&ping, now);
                         let sender =
-                            members.row_at(&ping.source.node, from).filter(|row| row.is_only_listed());
+                            members.row_at(&ping.source.node, from).filter(|row| row.has_had_no_contact());
                         updates.pinged_by.extend(sender.map(|row| row.name.clone()));
                     }
-                    Message::Probe(ProbeMessage::Ack(ack))
-                        if elections.handle_ack(ack.seq_no, from, members) => {}
+                    Message::Probe(ProbeMessage::Ack(ack)) if elections.handle_ack(&ack, from, members) => {}
+                    Message::Probe(ProbeMessage::Ballot(ballot)) => {
+                        elections.handle_ballot(ballot, from, members, now, &mut effects);
+                    }
                     message => updates.messages.push((from, message)),
                 }
             }
         }
         self.disseminator.tick(&mut dissemination);
-        output.elections_changed = elections.tick(members, now, context.rng, &mut replies);
+        output.elections_changed = elections.tick(members, now, context.rng, &mut effects);
         drop(elections);
         self.take_dissemination_output(members, output);
-        self.attach_digests(members, context.clocks, &mut replies);
-        output.outgoing.transmits = replies.transmits;
+        self.attach_digests(members, context.clocks, &mut effects);
+        output.outgoing.transmits = effects.transmits;
         updates
     }
 
@@ -144,7 +159,7 @@ impl DatagramProtocol {
         updates: PendingUpdates,
         table: &mut Table,
         context: &mut DatagramContext,
-        output: &mut Output,
+        output: &mut DatagramOutput,
     ) {
         let mut effects = Effects::default();
         let now = context.now;
@@ -158,26 +173,26 @@ impl DatagramProtocol {
         handle_batch(updates.messages, members, &mut self.prober, now, context.rng, &mut effects);
         self.prober.tick(members, now, context.rng, &mut effects);
         self.attach_digests(members, context.clocks, &mut effects);
-        output.outgoing.append(table.post_effects(effects, None));
+        output.outgoing.append(table.queue_effects(effects, None));
         self.broadcast_outbox(table, context, output);
     }
 
-    /// Broadcasts the messages in the outbox of the table.
+    /// Broadcasts the messages that the membership table has queued for sending.
     pub fn broadcast_outbox(
         &mut self,
         table: &mut Table,
         context: &mut DatagramContext,
-        output: &mut Output,
+        output: &mut DatagramOutput,
     ) {
-        let broadcasts = table.broadcasts.take();
+        let broadcasts = table.broadcasts.take_all();
         let mut dissemination = dissemination_context(&table.members, context, &mut output.datagrams);
         self.disseminator.broadcast(broadcasts, &mut dissemination);
         self.disseminator.tick(&mut dissemination);
         self.take_dissemination_output(&table.members, output);
     }
 
-    fn take_dissemination_output(&mut self, members: &Members, output: &mut Output) {
-        output.gossip.extend(self.disseminator.take_gossip());
+    fn take_dissemination_output(&mut self, members: &Members, output: &mut DatagramOutput) {
+        output.gossip.extend(self.disseminator.take_gossip_broadcasts());
         output.gossip_delay = Gossip::queueing_delay(members);
         output.finished_broadcasts.extend(self.disseminator.take_finished());
         let clocks_ahead = self.disseminator.take_clocks_ahead().into_iter();
@@ -187,10 +202,10 @@ impl DatagramProtocol {
     }
 
     /// Adds digests of the recent events and queries to pings and acks, if the receiver supports these digests. The
-    /// receiver compares the digests with its own to detect missed messages. Without digests, a query that was sent during
-    /// a network failure reaches only one side, and one in a hundred events is late if 40 % of the datagrams are lost.
+    /// receiver compares the digests with its own to detect missed messages. Without digests, a query sent during a
+    /// network partition would never reach the other side, and at 40 % packet loss, 1 % of events would arrive late.
     fn attach_digests(&self, members: &Members, clocks: [LamportTime; 2], effects: &mut Effects) {
-        // Most calls send neither pings nor acks, and computing the digests takes time.
+        // Computing the digests takes time, so skip it in the common case that there is nothing to send.
         if effects.transmits.is_empty() {
             return;
         }
@@ -200,7 +215,7 @@ impl DatagramProtocol {
                 matches!(message, Message::Probe(ProbeMessage::Ping(_) | ProbeMessage::Ack(_)))
             };
             let supports_digests =
-                |addr| members.active_at(addr).is_some_and(|row| row.versions.supports_tree_broadcast());
+                |addr| members.active_row_at(addr).is_some_and(|row| row.versions.supports_tree_broadcast());
             if transmit.messages.iter().any(is_probe) && supports_digests(transmit.to.addr) {
                 transmit.messages.extend_from_slice(&digests);
             }

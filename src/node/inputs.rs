@@ -1,11 +1,12 @@
-//! Inputs of the state machines, apart from received datagrams and streams. Other state machines create them
-//! ([`Output`](super::output::Output)), or the agent on behalf of its users.
+//! Inputs of the state machines, apart from received datagrams and streams. They come from other state machines
+//! ([`output`](super::output)), or from the users of the agent.
 
 use crate::membership::TcpPingResult;
 use crate::messaging::QueryParams;
-use crate::messaging::filter::EventFilter;
+use crate::messaging::event_filter::EventFilter;
 use crate::messaging::keys::{KeyCommand, KeyOperation};
-use crate::model::{Footprint, QueryKey, RequestId, Text, UserEvent};
+use crate::messaging::runs::RunParams;
+use crate::model::{Footprint, JobOutcome, QueryKey, Text, UserEvent};
 use crate::wire::message::{EventHistory, Message, Query, QueryResponse, Relay, SerfMessage};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -15,17 +16,17 @@ use std::sync::Arc;
 pub enum DatagramInput {
     /// Result of a TCP ping, with the sequence number of the ping.
     TcpPingResult(u32, TcpPingResult),
-    /// Message of this agent to broadcast to all members. The message does not change the membership table.
+    /// Message that this agent broadcasts to all members. The message does not change the membership table.
     Broadcast(Message),
-    /// User events received by a push/pull or delta sync that were new to this agent. Neighbours may lack these events
-    /// as well.
+    /// New user events that this agent has received in a push/pull or delta sync. Its neighbours may have missed these
+    /// events as well.
     MergedEvents(Vec<Message>),
     /// User event or query that was received over TCP, with the address of the sender.
     ReceivedOnStream(SocketAddr, SerfMessage),
 }
 
 impl DatagramInput {
-    /// Returns the approximate memory of the messages in the input, in bytes.
+    /// Returns the approximate memory usage of the messages in the input, in bytes.
     pub fn memory_size(&self) -> usize {
         match self {
             DatagramInput::Broadcast(message) => message.memory_size(),
@@ -40,10 +41,15 @@ impl DatagramInput {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StreamId(pub usize);
 
+/// Id of a request of an RPC client or a library user. Each reply contains the id of its request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RequestId(pub u64);
+
 /// Input for [`EventProtocol`](super::EventProtocol).
 #[derive(Debug)]
 pub enum EventInput {
-    /// New user event from a datagram. It is already stored in [`UserEvents`](crate::messaging::user_events::UserEvents).
+    /// New user event from a datagram. It is already stored in
+    /// [`UserEvents`](crate::messaging::user_events::UserEvents).
     UserEvent(Arc<UserEvent>),
     Query(Query),
     QueryResponse(QueryResponse),
@@ -54,23 +60,25 @@ pub enum EventInput {
     /// Lamport clocks and recent user events of another member.
     RemoteEventHistory {
         theirs: EventHistory,
-        occasion: HistorySource,
+        source: HistorySource,
     },
-    /// A control client sends a message to all members. The id identifies the client's request in the replies.
+    /// Request of an RPC client or a library user. The replies contain the same id.
     Request(RequestId, EventRequest),
-    /// A control client responds to a query.
+    /// Response of an RPC client or a library user to a query.
     Respond {
         query: QueryKey,
         payload: Vec<u8>,
-        /// Id of the client's request, for the reply with the result.
+        /// Id of the client's request. The reply that reports the result carries this id.
         request_id: RequestId,
     },
-    /// The event handlers have responded to a query, or have ended without a response.
+    /// The event handlers have responded to a query, or have exited without responding.
     HandlerResponse {
         query: QueryKey,
         /// Output of the handler. `None` if no handler responds.
         response: Option<Vec<u8>>,
     },
+    /// A job of `serf run` has ended on this member.
+    JobFinished(QueryKey, Box<JobOutcome>),
     /// The agent has tried to change the keyring.
     KeyChangeFinished {
         /// Query that requested the change.
@@ -82,11 +90,11 @@ pub enum EventInput {
     },
     /// The filters of the event handlers have changed.
     SetHandlerFilters(Vec<EventFilter>),
-    /// The filters of the control clients that stream events have changed.
+    /// The filters of the RPC clients that stream events have changed.
     SetStreamFilters(Vec<EventFilter>),
 }
 
-/// Request of a control client that results in a message to all members.
+/// Request of an RPC client or a library user that results in messages to other members.
 #[derive(Debug)]
 pub enum EventRequest {
     SendUserEvent {
@@ -97,10 +105,23 @@ pub enum EventRequest {
     },
     StartQuery(Box<QueryParams>),
     StartKeyQuery(KeyCommand),
+    StartRun(Box<RunParams>),
+}
+
+impl EventRequest {
+    /// Returns the approximate memory usage of the message in the request, in bytes.
+    pub fn memory_size(&self) -> usize {
+        match self {
+            EventRequest::SendUserEvent { name, payload, .. } => name.memory_size() + payload.len(),
+            EventRequest::StartQuery(params) => params.memory_size(),
+            EventRequest::StartRun(params) => params.memory_size(),
+            EventRequest::StartKeyQuery(_) => 0,
+        }
+    }
 }
 
 impl EventInput {
-    /// Returns the approximate memory of the messages in the input, in bytes.
+    /// Returns the approximate memory usage of the messages in the input, in bytes.
     pub fn memory_size(&self) -> usize {
         match self {
             EventInput::UserEvent(event) => event.memory_size(),
@@ -110,47 +131,50 @@ impl EventInput {
                 response.payload.len()
             }
             EventInput::RemoteEventHistory { theirs, .. } => theirs.memory_size(),
-            EventInput::Request(_, EventRequest::SendUserEvent { name, payload, .. }) => {
-                name.memory_size() + payload.len()
-            }
-            EventInput::Request(_, EventRequest::StartQuery(params)) => params.memory_size(),
+            EventInput::Request(_, request) => request.memory_size(),
             EventInput::Respond { payload, .. } => payload.len(),
             EventInput::HandlerResponse { response, .. } => response.as_ref().map_or(0, Vec::len),
-            // These inputs count as 0 bytes. They come from the configuration, or their size is already limited by the
-            // code that creates them.
-            EventInput::Request(_, EventRequest::StartKeyQuery(_))
-            | EventInput::KeyChangeFinished { .. }
+            EventInput::JobFinished(_, outcome) => outcome.output.len(),
+            // The remaining inputs count as 0 bytes. They come from the configuration, or their size is already limited
+            // by the code that creates them.
+            EventInput::KeyChangeFinished { .. }
             | EventInput::SetHandlerFilters(_)
             | EventInput::SetStreamFilters(_) => 0,
         }
     }
 }
 
-/// Occasion on which another member has sent its event history.
+/// Situation in which another member has sent its event history. It determines which of the events are delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HistorySource {
     /// The other member has started a push/pull or delta sync. If this process was stalled, the request may have waited
     /// in the socket, and the clocks in it may be outdated.
     Request,
-    /// The other member has replied to a push/pull or delta sync of this agent.
-    Reply,
-    /// This agent joins without replay, so the events are ignored. Only the clocks are adopted.
+    /// The other member has responded to a push/pull or delta sync of this agent.
+    Response,
+    /// This agent joins its first cluster with replay, so earlier events are delivered.
+    JoinWithReplay,
+    /// This agent joins its first cluster without replay. Events older than the other member's Lamport clock are not
+    /// delivered.
     JoinWithoutReplay,
-    /// A ping or an ack contains the clocks, but no events.
+    /// This agent already belongs to a cluster, and joins a second one without replay. The second cluster's past events
+    /// are not delivered. Events that the agent has missed in its own cluster are still delivered.
+    OtherCluster,
+    /// The Lamport clocks come from a ping or an ack, which carries no events.
     Ping,
 }
 
-/// Maximum number of events in an [`EventInput::RemoteEventHistory`]. The output for an event takes many times the
-/// memory of the event itself.
+/// Maximum number of events in one [`EventInput::RemoteEventHistory`]. The number is limited because handling an event
+/// produces output that is many times larger than the event itself.
 const MAX_HISTORY_EVENTS: usize = 64;
 
 impl EventInput {
-    /// Creates the inputs from the event history of another member.
+    /// Splits the event history of another member into inputs of a limited size.
     pub fn from_remote_history(
         theirs: EventHistory,
-        occasion: HistorySource,
+        source: HistorySource,
     ) -> impl Iterator<Item = EventInput> {
         let chunks = theirs.into_chunks(MAX_HISTORY_EVENTS);
-        chunks.map(move |theirs| EventInput::RemoteEventHistory { theirs, occasion })
+        chunks.map(move |theirs| EventInput::RemoteEventHistory { theirs, source })
     }
 }

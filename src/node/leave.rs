@@ -29,7 +29,6 @@ enum LeaveStep {
     Finished,
 }
 
-/// State of a graceful leave.
 #[derive(Debug)]
 pub struct GracefulLeave {
     step: LeaveStep,
@@ -66,8 +65,9 @@ impl GracefulLeave {
         self.step == LeaveStep::Finished
     }
 
-    /// Handles the end of a broadcast: neighbours have confirmed it, or it has been sent as often as required.
-    pub fn broadcast_finished(&mut self, notify_id: NotifyId, now: Moment) {
+    /// Records that a broadcast has finished, because neighbours have confirmed it or it was retransmitted often
+    /// enough.
+    pub fn handle_broadcast_finished(&mut self, notify_id: NotifyId, now: Moment) {
         let current = match self.step {
             LeaveStep::BroadcastingIntent => INTENT_BROADCAST,
             LeaveStep::BroadcastingLeave => LEAVE_BROADCAST,
@@ -96,7 +96,7 @@ impl GracefulLeave {
                 return out;
             }
             LeaveStep::BroadcastingLeave => {
-                let is_confirmed = self.confirmed && table.members.rings().num_off_ring() == 0;
+                let is_confirmed = self.confirmed && table.members.rings().num_without_tree_broadcast() == 0;
                 let delay = if is_confirmed { CONFIRMED_PROPAGATE_DELAY } else { LEAVE_PROPAGATE_DELAY };
                 (self.step, self.deadline) = (LeaveStep::Propagating, now + delay);
             }
@@ -115,9 +115,9 @@ fn broadcast_change(
     change: impl FnOnce(&mut Members, &mut Effects),
 ) -> (Outgoing, bool) {
     let mut effects = Effects::default();
-    let has_receivers = table.members.any_alive();
+    let has_receivers = table.members.has_alive_peers();
     change(&mut table.members, &mut effects);
-    (table.post_effects(effects, Some(notify_id)), has_receivers)
+    (table.queue_effects(effects, Some(notify_id)), has_receivers)
 }
 
 #[cfg(test)]
@@ -144,10 +144,10 @@ mod tests {
             let mut table = Table::new(TestMember::with(&["a", "b"]).members);
             let (mut leave, _) = GracefulLeave::begin(S(5), &mut table, start);
             assert_eq!(table.members.local_status(), LocalStatus::Leaving);
-            let intent = table.broadcasts.take().pop_back().and_then(|(_, notify_id)| notify_id);
+            let intent = table.broadcasts.take_all().pop_back().and_then(|(_, notify_id)| notify_id);
             let mut now = start;
             if is_broadcast_finished {
-                leave.broadcast_finished(intent.unwrap(), now);
+                leave.handle_broadcast_finished(intent.unwrap(), now);
             } else {
                 assert_eq!(leave.deadline(), start + S(5));
                 now += S(5);
@@ -156,7 +156,7 @@ mod tests {
             assert!(!table.broadcasts.is_empty(), "the leave is broadcast");
             assert_eq!(table.members.local_status(), LocalStatus::Left);
             // The end of the previous broadcast does not affect the current step.
-            leave.broadcast_finished(intent.unwrap(), now);
+            leave.handle_broadcast_finished(intent.unwrap(), now);
             assert_eq!(leave.deadline(), now + S(5));
             let _ = leave.advance(&mut table, now + S(5));
             assert!(!leave.is_complete() && leave.deadline() == now + S(6));

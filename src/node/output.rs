@@ -1,68 +1,86 @@
 //! Output of the state machines: everything that they send to each other, to other members, and to the users of the
-//! agent. The owner of a state machine delivers the output of a call after the membership table has been unlocked.
+//! agent. Each state machine has its own output type, with one field for each receiver.
+//!
+//! The code that drives a state machine unlocks the membership table, and then delivers the fields in declaration
+//! order. It destructures the output without `..` and denies unused variables, so a forgotten field is a compile error.
 
 use super::inputs::{DatagramInput, EventInput};
 use crate::membership::{StreamRequest, Transmit};
 use crate::messaging::keys::{KeyChange, KeyReport};
 use crate::messaging::name_vote::NameLost;
 use crate::messaging::queries::QueryError;
+use crate::messaging::runs::RunProgress;
 use crate::messaging::user_events::EventTooLarge;
 use crate::messaging::{Datagram, NotifyId, QueryProgress};
-use crate::model::{Event, Moment, QueryKey, RequestId};
+use crate::model::{Event, Moment, QueryKey};
+use crate::node::inputs::RequestId;
 use crate::node::snapshot::line::Line;
 use crate::wire::EncodedMessage;
 use std::time::Duration;
 
-/// Output of a state machine, with one list for each receiver. Deliver the lists in this order.
+/// Output of `DatagramProtocol`.
 #[derive(Debug, Default)]
-pub struct Output {
-    /// Lines for the snapshot. They are written before the events are delivered, so that an event is not delivered
-    /// again after a crash.
-    pub snapshot_lines: Vec<Line>,
+pub struct DatagramOutput {
+    /// Whether the result of an election has changed for this member. `Scripts` then has to be notified.
+    pub elections_changed: bool,
     /// Encoded datagrams for other members.
     pub datagrams: Vec<Datagram>,
-    /// Messages and TCP operations that result from changes of the membership table, or from queries.
-    pub outgoing: Outgoing,
-    /// Inputs for `DatagramProtocol`.
-    pub datagram_inputs: Vec<DatagramInput>,
-    /// Inputs for `EventProtocol`.
     pub event_inputs: Vec<EventInput>,
     /// Broadcasts for the gossip queue. The [`NotifyId`] is set if the sender waits for the end of the broadcast.
     pub gossip: Vec<(EncodedMessage, Option<NotifyId>)>,
-    /// Maximum time for which the broadcasts may be collected before they are queued.
+    /// Maximum time that these broadcasts may wait to be batched with others before they enter the gossip queue.
     pub gossip_delay: Duration,
     /// Broadcasts that have ended. `GracefulLeave` waits for them.
     pub finished_broadcasts: Vec<NotifyId>,
+    pub outgoing: Outgoing,
+}
+
+/// Output of `EventProtocol`.
+#[derive(Debug, Default)]
+pub struct EventOutput {
+    /// Lines for the snapshot. They are written before the events are delivered, so that an event is not delivered
+    /// again after a crash.
+    pub snapshot_lines: Vec<Line>,
+    pub datagram_inputs: Vec<DatagramInput>,
     /// Whether a HashiCorp agent has joined. `StreamProtocol` then schedules push/pulls with HashiCorp agents, because
-    /// these may have missed earlier broadcasts.
+    /// those agents may have missed earlier broadcasts.
     pub hashicorp_joined: bool,
-    /// Replies to RPC clients.
+    /// Acks and responses to queries.
+    pub outgoing: Outgoing,
+    /// Replies to requests.
     pub replies: Vec<(RequestId, EventReply)>,
-    /// Events for the event handlers and RPC streams.
+    /// Events to deliver to the daemon, or to the program that embeds the member.
     pub events: Vec<Event>,
     /// Changes of the keyring and its file, each with the query that has requested the change.
     /// [`EventInput::KeyChangeFinished`] reports the result.
     pub key_changes: Vec<(KeyChange, QueryKey)>,
-    /// Whether the scripts or tags of an election have changed.
-    pub elections_changed: bool,
-    /// Set if this agent has lost the vote on its name: another agent with the same name keeps the name.
+    /// Set if another agent uses the same name as this agent, and the cluster has voted that the other agent keeps it.
     pub name_lost: Option<NameLost>,
 }
 
-/// Datagrams and TCP operations that result from changes of the membership table. Execute them after the table has been
-/// unlocked. Events and broadcasts are in the outboxes of the table instead.
+/// Output of `StreamProtocol`, apart from its actions on streams.
 #[derive(Debug, Default)]
+pub struct StreamOutput {
+    pub datagram_inputs: Vec<DatagramInput>,
+    pub event_inputs: Vec<EventInput>,
+    pub outgoing: Outgoing,
+}
+
+/// Datagrams and TCP operations that result from changes to the membership table. Execute them after unlocking the
+/// table. The resulting events and broadcasts are not included: they are queued in the table's outboxes.
+#[derive(Debug, Default)]
+#[must_use]
 pub struct Outgoing {
     /// Datagrams to send immediately.
     pub transmits: Vec<Transmit>,
     /// TCP operations to start.
     pub streams: Vec<StreamRequest>,
-    /// Whether, and how soon, `EventProtocol` has to read the outbox for events.
+    /// Whether, and how soon, `EventProtocol` has to fetch the member events that are queued in the table.
     pub fetch_events: FetchUrgency,
 }
 
 impl Outgoing {
-    /// Adds the actions of a later change.
+    /// Appends the actions that result from a later change to the membership table.
     pub fn append(&mut self, later: Outgoing) {
         let Outgoing { transmits, streams, fetch_events } = later;
         self.transmits.extend(transmits);
@@ -71,15 +89,15 @@ impl Outgoing {
     }
 }
 
-/// Urgency with which `EventProtocol` has to read the outbox for events.
+/// How soon `EventProtocol` has to fetch the member events that are queued in the table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FetchUrgency {
     #[default]
     Nothing,
     /// Members have joined or changed. These events are coalesced anyway, so they can wait a moment for further events.
     Soon,
-    /// Members have failed or left, and queries may be waiting for their responses. Or another process claims the name
-    /// of this agent.
+    /// Used when members have failed or left, because queries may be waiting for their responses. Also used when
+    /// another process claims the name of this agent.
     Now,
 }
 
@@ -91,7 +109,7 @@ pub struct StartedQuery {
     pub deadline: Moment,
 }
 
-/// Reply to an RPC client.
+/// Reply to a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EventReply {
     /// Result of sending a user event.
@@ -104,4 +122,17 @@ pub enum EventReply {
     Responded(Result<(), QueryError>),
     /// Responses of all members to a key command, or the reason why the query was not sent.
     Keys(Result<Box<KeyReport>, String>),
+    Run(RunProgress),
+}
+
+impl EventReply {
+    /// Returns whether this is the last reply to its request.
+    pub fn is_last(&self) -> bool {
+        match self {
+            EventReply::QueryStarted(result) => result.is_err(),
+            EventReply::Progress(progress) => *progress == QueryProgress::Done,
+            EventReply::Run(progress) => matches!(progress, RunProgress::Started(Err(_)) | RunProgress::Done),
+            EventReply::EventSent(_) | EventReply::Responded(_) | EventReply::Keys(_) => true,
+        }
+    }
 }

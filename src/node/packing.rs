@@ -5,8 +5,8 @@ use crate::telemetry::metrics;
 use crate::wire::datagram::Packer;
 use crate::wire::{self, EncodedMessage};
 
-/// Returns the encoded datagram for `transmit`. It contains all of its messages, and as many of the `broadcasts` as fit
-/// into the remaining space. Returns an error if the messages alone exceed the size limit.
+/// Encodes a datagram with all messages of `transmit`, plus as many `broadcasts` as fit into the remaining space.
+/// Returns an error if the messages alone exceed the size limit.
 pub fn pack_datagram(
     transmit: &Transmit,
     broadcasts: &[EncodedMessage],
@@ -27,5 +27,5 @@ pub fn pack_datagram(
         // Broadcasts that do not fit are sent again with later datagrams.
         let _ = broadcast.append_to(&mut packer, to.dialect);
     }
-    Ok(packer.finish_in(to.datagram_options(config)))
+    Ok(packer.finish_with(to.datagram_options(config)))
 }

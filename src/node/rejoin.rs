@@ -1,7 +1,7 @@
-//! Rejoin after a crash. The agent contacts the members of its snapshot in random order until one of them answers.
+//! Rejoin after a crash. The agent contacts the members of its snapshot in random order until one of them responds.
 //!
 //! The number of parallel attempts doubles each time (1, 2, 4, …), so that a reachable member is found soon even if
-//! most of the stored members no longer exist. If no member answers, some addresses are kept as seeds, to which the
+//! most of the stored members no longer exist. If no member responds, some addresses are kept as seeds, to which the
 //! agent reconnects periodically while it is alone.
 
 use crate::model::NodeName;
@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::net::SocketAddr;
 
-/// Maximum number of previous members that are kept as seeds if none of them answers.
+/// Maximum number of previous members that are kept as seeds if none of them responds.
 const MAX_SEEDS: usize = 32;
 /// Maximum number of members that are contacted in parallel.
 const MAX_PARALLEL_JOINS: usize = 64;
@@ -21,24 +21,24 @@ pub struct Rejoin {
     /// Members that have not been contacted yet. The next member to contact is the last entry.
     untried: Vec<(NodeName, SocketAddr)>,
     trying: Vec<(NodeName, SocketAddr)>,
-    /// Addresses that have not answered, at most [`MAX_SEEDS`].
+    /// Addresses that have not responded, at most [`MAX_SEEDS`].
     tried: Vec<String>,
 }
 
 /// Next step after an attempt to rejoin.
 #[derive(Debug)]
 pub enum NextAttempt {
-    /// A member has answered, so the rejoin is complete.
+    /// A member has responded, so the rejoin is complete.
     Rejoined,
-    /// Contact the next members, see [`Rejoin::addresses`].
+    /// Contact the next members, see [`Rejoin::addresses_to_join`].
     Join(Rejoin),
-    /// No member has answered. Keep these addresses as seeds, because after a power failure the other members may still
-    /// be starting.
+    /// No member has responded. Keep these addresses as seeds, because after a power failure the other members may
+    /// still be starting.
     KeepSeeds(Vec<String>),
 }
 
 impl Rejoin {
-    /// Starts a rejoin. Returns `None` if `previous` contains no other member than `me`.
+    /// Starts a rejoin. Returns `None` if this agent is the only member in `previous`.
     pub fn begin(
         mut previous: Vec<(NodeName, SocketAddr)>,
         me: (&NodeName, SocketAddr),
@@ -56,15 +56,15 @@ impl Rejoin {
 
     /// Returns the addresses to join now. Join them with replay, so that this agent delivers the user events that were
     /// sent while it was down. Older events are not delivered again, because the clocks in the snapshot exclude them.
-    pub fn addresses(&self) -> Vec<SocketAddr> {
+    pub fn addresses_to_join(&self) -> Vec<SocketAddr> {
         for (name, addr) in &self.trying {
             log::info!(target: "serf", "Attempting re-join to previously known node: {name}: {addr}");
         }
         self.trying.iter().map(|(_, addr)| *addr).collect()
     }
 
-    /// Handles the result of joining the addresses from [`Rejoin::addresses`]. The attempt has succeeded if at least
-    /// one member has answered.
+    /// Handles the result of joining the addresses from [`Rejoin::addresses_to_join`]. The attempt has succeeded if at
+    /// least one member has responded.
     pub fn handle_join_result(mut self, result: Result<(), impl fmt::Display>) -> NextAttempt {
         let Err(error) = result else {
             let names: Vec<String> =
@@ -100,13 +100,13 @@ mod tests {
         let mut rejoin = Rejoin::begin(previous, (&me.0, me.1), &mut rng).unwrap();
         let (mut tried, mut attempt_sizes) = (BTreeSet::new(), Vec::new());
         let seeds = loop {
-            let addrs = rejoin.addresses();
+            let addrs = rejoin.addresses_to_join();
             attempt_sizes.push(addrs.len());
             assert!(addrs.into_iter().all(|addr| tried.insert(addr)));
-            match rejoin.handle_join_result(Err("no answer")) {
+            match rejoin.handle_join_result(Err("no response")) {
                 NextAttempt::Join(next) => rejoin = next,
                 NextAttempt::KeepSeeds(seeds) => break seeds,
-                NextAttempt::Rejoined => panic!("no member has answered"),
+                NextAttempt::Rejoined => panic!("no member has responded"),
             }
         };
         assert_eq!((tried.len(), seeds.len()), (39, MAX_SEEDS));
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn one_answer_completes_rejoin_and_snapshot_without_others_causes_none() {
+    fn one_response_completes_rejoin_and_snapshot_without_others_causes_none() {
         let (me, mut rng) = (member(1), Rng::with_seed(1));
         let rejoin = Rejoin::begin(vec![member(1), member(2), member(3)], (&me.0, me.1), &mut rng).unwrap();
         assert!(matches!(rejoin.handle_join_result(Ok::<(), &str>(())), NextAttempt::Rejoined));

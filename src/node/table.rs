@@ -39,11 +39,11 @@ impl BroadcastOutbox {
             && let Some((dropped, _)) = self.queue.pop_front()
         {
             self.bytes -= dropped.memory_size();
-            counters::NEWS_DROPPED.inc();
+            counters::MESSAGES_DROPPED.inc();
         }
     }
 
-    pub fn take(&mut self) -> VecDeque<(Message, Option<NotifyId>)> {
+    pub fn take_all(&mut self) -> VecDeque<(Message, Option<NotifyId>)> {
         std::mem::take(self).queue
     }
 
@@ -69,7 +69,7 @@ pub struct Table {
     pub claimant: Option<SocketAddr>,
 }
 
-/// Table that is locked by the current thread, while other threads may wait for the lock.
+/// Lock guard for the table that can temporarily release the lock to other threads.
 pub trait YieldingTable: DerefMut<Target = Table> {
     /// Releases the lock for waiting threads and acquires it again. The table may have changed afterwards.
     fn yield_lock(&mut self);
@@ -83,21 +83,20 @@ impl YieldingTable for &mut Table {
 /// Returns how soon `EventProtocol` has to handle the events that a change has caused.
 fn fetch_urgency(effects: &Effects) -> FetchUrgency {
     let urgency =
-        |event: &MemberEvent| if event.kind.is_gone() { FetchUrgency::Now } else { FetchUrgency::Soon };
+        |event: &MemberEvent| if event.kind.is_departure() { FetchUrgency::Now } else { FetchUrgency::Soon };
     let claimant = if effects.claimant.is_some() { FetchUrgency::Now } else { FetchUrgency::Nothing };
     effects.events.iter().map(urgency).max().unwrap_or_default().max(claimant)
 }
 
 impl Table {
-    /// Creates a table with empty outboxes.
     pub fn new(members: Members) -> Self {
         let (broadcasts, events, claimant) = Default::default();
         Table { members, broadcasts, events, claimant }
     }
 
-    /// Moves events and broadcasts to the outboxes, and returns the remaining actions. If `notify_id` is set, the last
-    /// broadcast carries it.
-    pub fn post_effects(&mut self, mut effects: Effects, notify_id: Option<NotifyId>) -> Outgoing {
+    /// Moves the events and broadcasts in `effects` to the outboxes, and returns the remaining actions. If `notify_id`
+    /// is set, it is attached to the last broadcast.
+    pub fn queue_effects(&mut self, mut effects: Effects, notify_id: Option<NotifyId>) -> Outgoing {
         let out = Outgoing {
             fetch_events: fetch_urgency(&effects),
             transmits: effects.transmits,
@@ -112,16 +111,16 @@ impl Table {
         self.events.extend(effects.events);
         while self.events.len() > MAX_WAITING_EVENTS {
             self.events.pop_front();
-            counters::NEWS_DROPPED.inc();
+            counters::MESSAGES_DROPPED.inc();
         }
         out
     }
 
     /// Applies a change to the membership table, and stores the resulting events and broadcasts in the outboxes.
-    pub fn change(&mut self, change: impl FnOnce(&mut Members, &mut Effects)) -> Outgoing {
+    pub fn apply_change(&mut self, change: impl FnOnce(&mut Members, &mut Effects)) -> Outgoing {
         let mut effects = Effects::default();
         change(&mut self.members, &mut effects);
-        self.post_effects(effects, None)
+        self.queue_effects(effects, None)
     }
 }
 
@@ -140,7 +139,7 @@ mod tests {
         }
         assert!(outbox.bytes <= MAX_BROADCAST_BYTES);
         assert!(outbox.len() > 2_000, "{}", outbox.len());
-        let last = outbox.take().pop_back().map(|(message, _)| message);
+        let last = outbox.take_all().pop_back().map(|(message, _)| message);
         assert_eq!((last, outbox.bytes), (Some(event(9_999).into()), 0));
     }
 }

@@ -1,13 +1,13 @@
 //! Encoding and decoding of the records of the RPC protocol.
 //!
 //! Records are encoded as by HashiCorp's agent: as maps with string keys in alphabetical order, text as `str`
-//! (including `str8`), and byte strings as `bin`. Like HashiCorp's decoder, this one accepts other forms as well: text
-//! and byte strings as raw, `str`, `bin` or a list of numbers; nil for any value; 0 and 1 for booleans; fields in any
-//! order; a list instead of a record, and a map instead of a list. Unknown fields are ignored, and missing fields are
-//! empty. `model/frame.rs` finds the end of a value before it is decoded here.
+//! (including `str8`), and byte strings as `bin`. Like HashiCorp's decoder, this decoder accepts other forms as well:
+//! text and byte strings as raw, `str`, `bin` or a list of numbers; nil for any value; 0 and 1 for booleans; fields in
+//! any order; a list instead of a record, and a map instead of a list. Unknown fields are ignored, and missing fields
+//! are empty. `wire/frame.rs` finds the end of a value before it is decoded here.
 
 use crate::model::Text;
-use crate::model::msgpack::{DecodeError, Reader};
+use crate::wire::msgpack::{DecodeError, Reader};
 use std::collections::BTreeMap;
 
 /// Error that explains why a value is not the expected record.
@@ -17,11 +17,11 @@ pub struct RecordError(pub String);
 
 /// Value that can be encoded: a field of a record, a record, or the body of a request or reply.
 pub(crate) trait Field: Sized {
-    /// Whether the value is transmitted at all. False for requests and responses without a body.
+    /// Whether the value is transmitted at all. False for requests and replies without a body.
     const PRESENT: bool = true;
     /// Names of the fields if the value is a record, in alphabetical order.
     const NAMES: &[&str] = &[];
-    /// MessagePack type of a simple value, for the test that guards the compatibility of the protocol.
+    /// MessagePack type of a scalar value. Used only by the protocol compatibility test.
     #[cfg(test)]
     const KIND: &str = "";
 
@@ -30,14 +30,14 @@ pub(crate) trait Field: Sized {
 
     fn write(&self, out: &mut Vec<u8>);
 
-    /// Adds a description of the encoding to `lines`, with a line for each part.
+    /// Appends a description of the encoding to `lines`, with one line for each nested value.
     #[cfg(test)]
-    fn wire(at: &str, lines: &mut Vec<String>) {
+    fn describe_encoding(at: &str, lines: &mut Vec<String>) {
         lines.push(format!("{at} {}", Self::KIND));
     }
 }
 
-/// Response of commands that are answered only by a header.
+/// Empty body, for commands whose reply consists only of a header.
 impl Field for () {
     const PRESENT: bool = false;
 
@@ -48,7 +48,7 @@ impl Field for () {
     fn write(&self, _: &mut Vec<u8>) {}
 
     #[cfg(test)]
-    fn wire(_: &str, _: &mut Vec<String>) {}
+    fn describe_encoding(_: &str, _: &mut Vec<String>) {}
 }
 
 /// Encodes a value.
@@ -66,7 +66,7 @@ pub(crate) fn decode<T: Field>(bytes: &[u8]) -> Result<T, RecordError> {
 // The following functions ignore the results of `rmp`, because writing to memory cannot fail. Lengths of more than
 // 4 GiB do not occur.
 
-fn write_str(out: &mut Vec<u8>, bytes: &[u8]) {
+pub(super) fn write_str(out: &mut Vec<u8>, bytes: &[u8]) {
     let _ = rmp::encode::write_str_len(out, bytes.len() as u32);
     out.extend_from_slice(bytes);
 }
@@ -84,7 +84,7 @@ impl Field for bool {
     const KIND: &str = "bool";
 
     fn read(r: &mut Reader) -> Result<bool, DecodeError> {
-        r.flag()
+        r.read_bool()
     }
 
     fn write(&self, out: &mut Vec<u8>) {
@@ -99,7 +99,7 @@ macro_rules! number {
             const KIND: &str = "int";
 
             fn read(r: &mut Reader) -> Result<$type, DecodeError> {
-                r.number()
+                r.read_int()
             }
 
             fn write(&self, out: &mut Vec<u8>) {
@@ -122,7 +122,7 @@ impl Field for f64 {
     const KIND: &str = "float";
 
     fn read(r: &mut Reader) -> Result<f64, DecodeError> {
-        r.float()
+        r.read_float()
     }
 
     fn write(&self, out: &mut Vec<u8>) {
@@ -143,7 +143,7 @@ impl Field for Text {
     }
 }
 
-/// For text that is always UTF-8, such as the names of commands. Invalid bytes are replaced.
+/// Text that is expected to be UTF-8, such as the name of a command. The decoder replaces invalid bytes.
 impl Field for String {
     #[cfg(test)]
     const KIND: &str = "str";
@@ -167,10 +167,10 @@ impl Field for Vec<u8> {
     const KIND: &str = "bin";
 
     fn read(r: &mut Reader) -> Result<Vec<u8>, DecodeError> {
-        if r.at_list() {
-            (0..r.list_len()?).map(|_| r.number()).collect()
+        if r.is_next_a_list() {
+            (0..r.read_list_len()?).map(|_| r.read_int()).collect()
         } else {
-            r.bytes().map(<[u8]>::to_vec)
+            r.read_bytes().map(<[u8]>::to_vec)
         }
     }
 
@@ -186,10 +186,10 @@ impl Item for f64 {}
 impl Item for Text {}
 
 impl<T: Item> Field for Vec<T> {
-    /// Decodes a list. Memory is allocated for each item as it is read, because the length in the header may be false.
+    /// Decodes a list. Memory is not reserved in advance, because the length in the header cannot be trusted.
     fn read(r: &mut Reader) -> Result<Vec<T>, DecodeError> {
         let mut items = Vec::new();
-        for _ in 0..r.list_len()? {
+        for _ in 0..r.read_list_len()? {
             items.push(T::read(r)?);
         }
         Ok(items)
@@ -201,15 +201,15 @@ impl<T: Item> Field for Vec<T> {
     }
 
     #[cfg(test)]
-    fn wire(at: &str, lines: &mut Vec<String>) {
-        T::wire(&format!("{at}[]"), lines);
+    fn describe_encoding(at: &str, lines: &mut Vec<String>) {
+        T::describe_encoding(&format!("{at}[]"), lines);
     }
 }
 
 impl<K: Field + Ord, V: Field> Field for BTreeMap<K, V> {
     fn read(r: &mut Reader) -> Result<Self, DecodeError> {
         let mut map = BTreeMap::new();
-        for _ in 0..r.map_len()? {
+        for _ in 0..r.read_map_len()? {
             map.insert(K::read(r)?, V::read(r)?);
         }
         Ok(map)
@@ -224,8 +224,8 @@ impl<K: Field + Ord, V: Field> Field for BTreeMap<K, V> {
     }
 
     #[cfg(test)]
-    fn wire(at: &str, lines: &mut Vec<String>) {
-        V::wire(&format!("{at}.*"), lines);
+    fn describe_encoding(at: &str, lines: &mut Vec<String>) {
+        V::describe_encoding(&format!("{at}.*"), lines);
     }
 }
 
@@ -245,27 +245,27 @@ impl<T: Field> Field for Option<T> {
     }
 
     #[cfg(test)]
-    fn wire(at: &str, lines: &mut Vec<String>) {
-        T::wire(at, lines);
+    fn describe_encoding(at: &str, lines: &mut Vec<String>) {
+        T::describe_encoding(at, lines);
     }
 }
 
 /// Function that reads the value of the field with the given name. Returns false if the record has no such field.
 type ReadField<'f> = dyn FnMut(&str, &mut Reader) -> Result<bool, DecodeError> + 'f;
 
-/// Reads a record field by field. If the client has sent a list instead of a map, `listed` contains the names of the
-/// fields in the order of the struct in HashiCorp's Go code.
+/// Reads a record field by field. A client may send a record as a list instead of a map. For this case, `listed` gives
+/// the field names in list order, which is the order of the struct in HashiCorp's Go code.
 pub(super) fn read_record(r: &mut Reader, listed: &[&str], field: &mut ReadField) -> Result<(), DecodeError> {
-    if r.at_list() {
-        for at in 0..r.list_len()? {
+    if r.is_next_a_list() {
+        for at in 0..r.read_list_len()? {
             match listed.get(at) {
                 Some(name) if field(name, r)? => {}
-                _ => r.skip()?,
+                _ => r.skip_value()?,
             }
         }
         return Ok(());
     }
-    r.each_field(|r, name| field(std::str::from_utf8(name).unwrap_or_default(), r))
+    r.for_each_field(|r, name| field(std::str::from_utf8(name).unwrap_or_default(), r))
 }
 
 pub(super) fn write_field<T: Field>(name: &str, value: &T, out: &mut Vec<u8>) {
@@ -288,7 +288,7 @@ macro_rules! record {
         impl crate::rpc::codec::Field for $name {
             const NAMES: &[&str] = &[$($wire),*];
 
-            fn read(r: &mut crate::model::msgpack::Reader) -> Result<Self, crate::model::msgpack::DecodeError> {
+            fn read(r: &mut crate::wire::msgpack::Reader) -> Result<Self, crate::wire::msgpack::DecodeError> {
                 let mut record = $name::default();
                 crate::rpc::codec::read_record(r, &[$($($listed),*)?], &mut |name, r| {
                     match name {
@@ -309,9 +309,9 @@ macro_rules! record {
             }
 
             #[cfg(test)]
-            fn wire(at: &str, lines: &mut Vec<String>) {
+            fn describe_encoding(at: &str, lines: &mut Vec<String>) {
                 $( lines.push(format!("{at} or a list: {}", [$($listed),*].join(" "))); )?
-                $( <$type as crate::rpc::codec::Field>::wire(&format!("{at}.{}", $wire), lines); )*
+                $( <$type as crate::rpc::codec::Field>::describe_encoding(&format!("{at}.{}", $wire), lines); )*
             }
         }
     };
@@ -323,14 +323,14 @@ macro_rules! record {
         impl crate::rpc::codec::Field for $name {
             const PRESENT: bool = false;
 
-            fn read(_: &mut crate::model::msgpack::Reader) -> Result<Self, crate::model::msgpack::DecodeError> {
+            fn read(_: &mut crate::wire::msgpack::Reader) -> Result<Self, crate::wire::msgpack::DecodeError> {
                 Ok($name)
             }
 
             fn write(&self, _: &mut Vec<u8>) {}
 
             #[cfg(test)]
-            fn wire(_: &str, _: &mut Vec<String>) {}
+            fn describe_encoding(_: &str, _: &mut Vec<String>) {}
         }
     };
 }

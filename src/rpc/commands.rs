@@ -2,42 +2,43 @@
 //! on these rows.
 //!
 //! A row contains the description of the command, its name in the protocol, the Rust name, the record of the request
-//! (the *call*), the record of the response (`()` if there is none), and the time that a client waits for the reply.
+//! (the *call*), the body of the reply (`()` if there is none), and the time that a client waits for the reply.
 //!
 //! # To add a command
 //!
-//! 1. Add its call and its response to the file of `record/` that fits the subject.
+//! 1. Add the records of its call and its reply to the file of `record/` that fits the subject.
 //! 2. Add its row here, and a variant to [`AgentRequest`].
 //! 3. In `connection/requests.rs`, convert the call into the [`AgentRequest`].
-//! 4. Execute the request in `agent/control.rs`. If this takes longer, send a message from `agent/channels.rs` to the
-//!    thread that executes it. The thread replies with `RpcSender::reply` and the `request_id` of the request.
-//! 5. For a command of the program, add a file to `cli/` that uses `Client::call`, a row in `cli/mod.rs`, and the flags
-//!    and the help in `config/options/control.rs`.
+//! 4. Execute the request in `daemon/requests.rs`, with the handle of the member. If this takes longer, reply later
+//!    with `RpcSender::reply` and the `call_id` of the request.
+//! 5. For a command of the program, add a file to `cli/` that uses `Client::call`, a row in `cli.rs`, and the flags
+//!    and the help in that file.
 
 use super::codec::Field;
 use super::filter::MemberFilter;
 use super::member_list::MemberList;
 use super::record::*;
+use super::run_request::RunRequest;
 use crate::messaging::QueryParams;
 use crate::messaging::keys::KeyCommand;
 use crate::model::{QueryKey, Text};
 use log::Level;
 use std::fmt::Display;
 
-/// Generates the enum of the commands, their properties, and the link from each call to its command.
+/// Generates the `Command` enum, the properties of each command, and the `Call` implementation for each request type.
 macro_rules! commands {
     ($( $(#[doc = $help:literal])+ $word:literal $name:ident($call:ty) -> $reply:ty, $timeout:ident; )*) => {
         /// Command of the RPC protocol.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub enum RpcCommand { $( $(#[doc = $help])+ $name, )* }
+        pub(crate) enum Command { $( $(#[doc = $help])+ $name, )* }
 
-        impl RpcCommand {
+        impl Command {
             /// All commands.
-            pub(crate) const ALL: &[RpcCommand] = &[$( RpcCommand::$name, )*];
+            pub(crate) const ALL: &[Command] = &[$( Command::$name, )*];
 
-            pub(super) fn row(self) -> CommandRow {
+            pub(super) fn properties(self) -> CommandProperties {
                 match self { $(
-                    RpcCommand::$name => CommandRow {
+                    Command::$name => CommandProperties {
                         word: $word,
                         timeout: ReplyTimeout::$timeout,
                         has_request_body: <$call>::PRESENT,
@@ -46,62 +47,62 @@ macro_rules! commands {
                 )* }
             }
 
-            /// Returns the empty response that follows an error, or `None` if the command has no response.
-            pub(super) fn empty_reply(self) -> Option<Vec<u8>> {
+            /// Returns the empty body that follows an error header, or `None` if replies to the command have no body.
+            pub(super) fn empty_reply_body(self) -> Option<Vec<u8>> {
                 let mut body = Vec::new();
-                match self { $( RpcCommand::$name => <$reply>::default().write(&mut body), )* }
-                self.row().has_reply_body.then_some(body)
+                match self { $( Command::$name => <$reply>::default().write(&mut body), )* }
+                self.properties().has_reply_body.then_some(body)
             }
 
-            /// Returns the description, and the names of the fields in the request and in the response.
+            /// Returns the description, and the names of the fields in the request and in the reply.
             #[cfg(test)]
             fn documentation(self) -> (&'static str, &'static [&'static str], &'static [&'static str]) {
-                match self { $( RpcCommand::$name => (concat!($($help),+), <$call>::NAMES, <$reply>::NAMES), )* }
+                match self { $( Command::$name => (concat!($($help),+), <$call>::NAMES, <$reply>::NAMES), )* }
             }
 
-            /// Describes the encoding of the request and the response, for the test that guards compatibility.
+            /// Describes the encoding of the request and the reply, for the test that guards compatibility.
             #[cfg(test)]
-            pub(crate) fn wire(self) -> Vec<String> {
+            pub(crate) fn describe_encoding(self) -> Vec<String> {
                 let mut lines = Vec::new();
-                match self { $( RpcCommand::$name => {
+                match self { $( Command::$name => {
                     lines.push($word.to_string());
-                    <$call>::wire(concat!($word, " request"), &mut lines);
-                    <$reply>::wire(concat!($word, " reply"), &mut lines);
+                    <$call>::describe_encoding(concat!($word, " request"), &mut lines);
+                    <$reply>::describe_encoding(concat!($word, " reply"), &mut lines);
                 } )* }
                 lines
             }
         }
 
         $( impl Call for $call {
-            const COMMAND: RpcCommand = RpcCommand::$name;
-            type Response = $reply;
+            const COMMAND: Command = Command::$name;
+            type ReplyBody = $reply;
         } )*
     };
 }
 
 commands! {
     /// Starts the session. Must be the first command.
-    "handshake" Handshake(HandshakeCall) -> (), Usual;
-    /// Authenticates the client with the key, if the agent requires one.
+    "handshake" Handshake(ExtendedHandshakeCall) -> (), Usual;
+    /// Authenticates the client with the auth key, if the agent requires one.
     "auth" Auth(AuthCall) -> (), Usual;
     /// Streams new events that match a filter.
     "stream" Stream(StreamCall) -> (), Usual;
-    /// Streams the most recent log lines from a level on, and all new ones.
+    /// Streams recent and new log lines of the given level or higher.
     "monitor" Monitor(MonitorCall) -> (), Usual;
-    /// Ends a stream or a monitor.
+    /// Ends a stream or a monitor, or cancels a run.
     "stop" Stop(StopCall) -> (), Usual;
     /// Lists the members.
-    "members" Members(MembersCall) -> MembersResponse, Usual;
+    "members" Members(MembersCall) -> MembersReply, Usual;
     /// Lists the members that match regular expressions.
-    "members-filtered" MembersFiltered(MembersFilteredCall) -> MembersResponse, Usual;
+    "members-filtered" MembersFiltered(MembersFilteredCall) -> MembersReply, Usual;
     /// Returns information about the agent and its counters, in groups.
     "stats" Stats(StatsCall) -> Stats, Usual;
     /// Returns the network coordinate of a member.
-    "get-coordinate" GetCoordinate(CoordinateCall) -> CoordinateResponse, Usual;
+    "get-coordinate" GetCoordinate(CoordinateCall) -> CoordinateReply, Usual;
     /// Marks a failed member as left, or removes it from the list of members.
     "force-leave" ForceLeave(ForceLeaveCall) -> (), Long;
     /// Joins a cluster through the given addresses.
-    "join" Join(JoinCall) -> JoinResponse, Long;
+    "join" Join(JoinCall) -> JoinReply, Long;
     /// Leaves the cluster and stops the agent.
     "leave" Leave(LeaveCall) -> (), Long;
     /// Deletes and sets tags of the agent.
@@ -120,27 +121,61 @@ commands! {
     "remove-key" RemoveKey(RemoveKeyCall) -> KeyResponse, Long;
     /// Lists the keys of all members.
     "list-keys" ListKeys(ListKeysCall) -> KeyResponse, Long;
+    /// Runs a handler on members and streams the results.
+    "run" Run(RunCall) -> RunReply, Usual;
+}
+
+#[cfg(test)]
+impl Call for HandshakeCall {
+    const COMMAND: Command = Command::Handshake;
+    type ReplyBody = ();
+}
+
+/// Generates the public `RpcCommand` enum. Adding a variant would break programs that match on it exhaustively.
+macro_rules! public_commands {
+    ($($name:ident)*) => {
+        /// Command of the RPC protocol that [`Client`](super::Client) can send.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum RpcCommand { $( #[doc = concat!("The command `", stringify!($name), "`.")] $name, )* }
+
+        impl RpcCommand {
+            pub(super) fn protocol_name(self) -> &'static str {
+                match self { $( RpcCommand::$name => Command::$name.protocol_name(), )* }
+            }
+        }
+
+        impl Command {
+            /// Returns the public [`RpcCommand`] that error messages show for this command.
+            pub(super) fn to_public_command(self) -> RpcCommand {
+                match self { $( Command::$name => RpcCommand::$name, )* Command::Run => RpcCommand::Query }
+            }
+        }
+    };
+}
+
+public_commands! {
+    Handshake Auth Stream Monitor Stop Members MembersFiltered Stats GetCoordinate ForceLeave Join Leave Tags Event
+    Query Respond InstallKey UseKey RemoveKey ListKeys
 }
 
 /// Request of a command.
 pub(crate) trait Call: Field {
     /// Command that the request belongs to.
-    const COMMAND: RpcCommand;
-    /// Response of the command.
-    type Response: Field + Default;
+    const COMMAND: Command;
+    type ReplyBody: Field + Default;
 }
 
 /// Time that a client waits for the reply to a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ReplyTimeout {
-    /// For commands that the agent executes without other members.
+    /// For commands that the agent can execute without waiting for other members.
     Usual,
-    /// For commands that wait for other members, for example for addresses that do not respond.
+    /// For commands that wait for other members, such as a join to an address that does not respond.
     Long,
 }
 
 /// Properties of a command.
-pub(super) struct CommandRow {
+pub(super) struct CommandProperties {
     pub(super) word: &'static str,
     pub(super) timeout: ReplyTimeout,
     /// Whether the request header is followed by a body.
@@ -149,25 +184,24 @@ pub(super) struct CommandRow {
     pub(super) has_reply_body: bool,
 }
 
-impl RpcCommand {
+impl Command {
     /// Returns the name of the command in the protocol.
-    pub(crate) fn word(self) -> &'static str {
-        self.row().word
+    pub(crate) fn protocol_name(self) -> &'static str {
+        self.properties().word
     }
 
-    /// Returns the command with this name.
-    pub(super) fn parse(word: &str) -> Option<RpcCommand> {
-        RpcCommand::ALL.iter().copied().find(|command| command.word() == word)
+    pub(super) fn parse(word: &str) -> Option<Command> {
+        Command::ALL.iter().copied().find(|command| command.protocol_name() == word)
     }
 }
 
-/// Request that the connection passes on, because it cannot answer the request itself.
+/// Request that the connection cannot execute itself, and therefore returns to the calling code.
 #[derive(Clone, Debug)]
 #[allow(missing_docs, reason = "hidden from the documentation")]
 pub enum Request {
     Agent(AgentRequest),
-    /// Start a monitor for log lines up to this level. The thread that serves the connection starts with the most
-    /// recent lines. See `Connection::start_monitor`.
+    /// Start a monitor for log lines up to this level. The thread that serves the connection supplies the recent log
+    /// lines. See `Connection::start_monitor`.
     Monitor(Level),
 }
 
@@ -189,13 +223,14 @@ pub enum AgentRequest {
     /// Respond to this query.
     Respond(QueryKey, Vec<u8>),
     Keys(KeyCommand),
+    Run(Box<RunRequest>),
 }
 
-/// Returns the table of commands in Markdown.
+/// Returns the manual's table of RPC commands, as Markdown lines.
 #[cfg(test)]
-pub(crate) fn reference() -> Vec<String> {
-    let line = |command: &RpcCommand| {
-        let (row, (help, request, reply)) = (command.row(), command.documentation());
+pub(crate) fn markdown_table() -> Vec<String> {
+    let line = |command: &Command| {
+        let (row, (help, request, reply)) = (command.properties(), command.documentation());
         let fields = |present: bool, fields: &[&str]| match fields {
             _ if !present => String::new(),
             [] => "groups of texts by key".to_string(),
@@ -204,40 +239,40 @@ pub(crate) fn reference() -> Vec<String> {
         let (request, reply) = (fields(row.has_request_body, request), fields(row.has_reply_body, reply));
         format!("| `{}` | {request} | {reply} | {} |", row.word, help.trim()).replace("  ", " ")
     };
-    let mut rows: Vec<String> = RpcCommand::ALL.iter().map(line).collect();
+    let mut rows: Vec<String> = Command::ALL.iter().map(line).collect();
     rows.sort();
     let head = ["| command | request | reply | meaning |", "| --- | --- | --- | --- |"];
     head.into_iter().map(str::to_string).chain(rows).collect()
 }
 
-/// Reply to a request: the error, if any, and the encoded response.
+/// Reply to a request: the error, if any, and the encoded body.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RpcReply {
     /// Error message for the client, or empty if the request was successful.
     pub(super) error: String,
-    /// Encoded response, or `None` if the command has none. After an error, the connection adds an empty response.
+    /// Encoded body, or `None` if the reply has none. After an error, the connection adds an empty body if the command
+    /// needs one.
     pub(super) body: Option<Vec<u8>>,
-    /// Response that consists of a member list.
+    /// Member list to send as the body. It is encoded incrementally, as the client reads it.
     pub(super) list: Option<MemberList>,
 }
 
 impl RpcReply {
-    /// Creates a reply from the result of a request.
-    pub(crate) fn from_result<C: Call>(result: Result<C::Response, impl Display>) -> RpcReply {
+    pub(crate) fn from_result<C: Call>(result: Result<C::ReplyBody, impl Display>) -> RpcReply {
         match result {
-            Ok(response) => RpcReply::from_response::<C>(&response),
+            Ok(reply_body) => RpcReply::from_body::<C>(&reply_body),
             Err(why) => RpcReply::from_error(why),
         }
     }
 
     /// Creates a successful reply.
-    pub(crate) fn from_response<C: Call>(response: &C::Response) -> RpcReply {
+    pub(crate) fn from_body<C: Call>(reply_body: &C::ReplyBody) -> RpcReply {
         let mut body = Vec::new();
-        response.write(&mut body);
-        RpcReply { error: String::new(), body: C::Response::PRESENT.then_some(body), list: None }
+        reply_body.write(&mut body);
+        RpcReply { error: String::new(), body: C::ReplyBody::PRESENT.then_some(body), list: None }
     }
 
-    /// Creates a reply from a member list, or from the reason why there is none.
+    /// Creates a reply with a member list, or an error reply if the list could not be produced.
     pub(crate) fn from_member_list(list: Result<MemberList, impl Display>) -> RpcReply {
         match list {
             Ok(list) => RpcReply { error: String::new(), body: None, list: Some(list) },
@@ -245,7 +280,7 @@ impl RpcReply {
         }
     }
 
-    /// Adds an error to a response. This is used for requests that were partly successful.
+    /// Adds an error to a reply that has a body. This is used for requests that were partly successful.
     pub(crate) fn with_error(mut self, error: Option<impl Display>) -> RpcReply {
         self.error = error.map(|why| why.to_string()).unwrap_or_default();
         self
@@ -262,33 +297,33 @@ mod tests {
 
     #[test]
     fn command_names_are_parsed() {
-        for command in RpcCommand::ALL {
-            assert_eq!(RpcCommand::parse(command.word()), Some(*command));
+        for command in Command::ALL {
+            assert_eq!(Command::parse(command.protocol_name()), Some(*command));
         }
-        assert_eq!(RpcCommand::parse("Members"), None);
-        assert_eq!(RpcCommand::parse(""), None);
+        assert_eq!(Command::parse("Members"), None);
+        assert_eq!(Command::parse(""), None);
     }
 
     #[test]
     fn commands_have_same_bodies_as_in_hashicorp_serf() {
-        let pick = |which: fn(RpcCommand) -> bool| {
-            let picked = RpcCommand::ALL.iter().filter(|command| which(**command));
-            picked.map(|command| command.word()).collect::<Vec<_>>().join(" ")
+        let pick = |which: fn(Command) -> bool| {
+            let picked = Command::ALL.iter().filter(|command| which(**command));
+            picked.map(|command| command.protocol_name()).collect::<Vec<_>>().join(" ")
         };
-        assert_eq!(pick(|c| !c.row().has_request_body), "members stats leave list-keys");
+        assert_eq!(pick(|c| !c.properties().has_request_body), "members stats leave list-keys");
         assert_eq!(
-            pick(|c| c.row().has_reply_body),
-            "members members-filtered stats get-coordinate join install-key use-key remove-key list-keys"
+            pick(|c| c.properties().has_reply_body),
+            "members members-filtered stats get-coordinate join install-key use-key remove-key list-keys run"
         );
         assert_eq!(
-            pick(|c| c.row().timeout == ReplyTimeout::Long),
+            pick(|c| c.properties().timeout == ReplyTimeout::Long),
             "force-leave join leave install-key use-key remove-key list-keys"
         );
     }
 
     #[test]
     fn reference_contains_field_names_of_protocol() {
-        let reference = reference();
+        let reference = markdown_table();
         for line in [
             "| `join` | `Existing`, `Replay` | `Num` | Joins a cluster through the given addresses. |",
             "| `leave` | | | Leaves the cluster and stops the agent. |",
@@ -297,6 +332,6 @@ mod tests {
         ] {
             assert!(reference.iter().any(|row| row == line), "{line}\n{}", reference.join("\n"));
         }
-        assert_eq!(reference.len(), 2 + RpcCommand::ALL.len());
+        assert_eq!(reference.len(), 2 + Command::ALL.len());
     }
 }

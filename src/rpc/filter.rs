@@ -6,7 +6,7 @@ use crate::model::{Member, Text};
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
-/// Maximum number of tag expressions in a request. The agent has to compile each expression.
+/// Maximum number of tag filters in a request. The number is limited because compiling regular expressions is costly.
 const MAX_TAG_EXPRESSIONS: usize = 64;
 
 /// Returns an error if a request has too many tag expressions.
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn expressions_must_match_whole_values() {
+    fn expressions_are_anchored_as_in_hashicorp_serf() {
         let web = member("web-1", Status::Alive, &["role=web", "dc=eu"]);
         for (name, status, tags, expected) in [
             ("", "", &[][..], true),

@@ -1,5 +1,5 @@
-//! Member list in a reply. The list is encoded in parts while the client reads it, and the memory of all lists together
-//! is limited.
+//! Member list in an RPC reply. The list is encoded piece by piece while the client reads it. All lists share one
+//! memory limit.
 
 use super::codec::{Field, write_list_head, write_map_head};
 use super::record::MemberInfo;
@@ -7,16 +7,15 @@ use crate::model::{Member, Moment};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Maximum memory of all lists together, in bytes. This is enough for two lists of twenty thousand members. A single
-/// list may exceed the limit if no other list exists. Names and tags are not included, because the lists share them
-/// with the membership table.
+/// Maximum total memory of all member lists, in bytes, which is enough for two lists of 20,000 members. A list may
+/// exceed the limit if it is the only one. Names and tags do not count, because the lists share them with the
+/// membership table.
 pub(crate) const MAX_LIST_BYTES: usize = 3 << 20;
 
-/// Memory that all lists together use, in bytes.
+/// Shared counter of the memory that all member lists use, in bytes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ListBudget(Arc<AtomicUsize>);
 
-/// Error message if the memory limit is exceeded.
 const TOO_MANY_LISTS: &str = "Too many lists of members are being read; try again";
 
 /// Part of the memory budget, released on drop.
@@ -32,20 +31,19 @@ impl Drop for BudgetReservation {
     }
 }
 
-/// List of members that is being sent to a client.
+/// Member list that is being sent to an RPC client. It is encoded piece by piece while the client reads it.
 #[derive(Clone, Debug)]
 pub(crate) struct MemberList {
     /// Members, each with the time of its last status change.
     members: Arc<Vec<(Member, Moment)>>,
-    /// Time at which the list was created.
     created: Moment,
-    /// Number of members that have been encoded, or `None` before the header of the list.
+    /// Number of members that have been encoded, or `None` if the header of the list has not been written yet.
     written: Option<usize>,
     _reservation: Arc<BudgetReservation>,
 }
 
 impl MemberList {
-    /// Creates a list of members. Each entry contains the time of the last status change.
+    /// Creates a list and reserves its memory in `budget`. Each member comes with the time of its last status change.
     pub(crate) fn new(
         members: Vec<(Member, Moment)>,
         now: Moment,
@@ -69,7 +67,8 @@ impl MemberList {
         })
     }
 
-    /// Returns the next members, at most `max_count`, for output in another format. Returns an empty slice at the end.
+    /// Returns up to `max_count` further members, for callers that encode the list in a format other than MessagePack.
+    /// Returns an empty slice at the end of the list.
     pub(crate) fn next_members(&mut self, max_count: usize) -> &[(Member, Moment)] {
         let start = self.written.unwrap_or(0);
         let end = start.saturating_add(max_count).min(self.members.len());
@@ -77,9 +76,9 @@ impl MemberList {
         self.members.get(start..end).unwrap_or_default()
     }
 
-    /// Appends the next part of the encoded `MembersResponse`, until `out` has at least `min_bytes` bytes. Returns
-    /// whether the list continues.
-    pub(super) fn write(&mut self, out: &mut Vec<u8>, min_bytes: usize) -> bool {
+    /// Appends the next part of the encoded `MembersReply`, until `out` has at least `min_bytes` bytes. Returns whether
+    /// members remain to be encoded.
+    pub(super) fn encode_next_part(&mut self, out: &mut Vec<u8>, min_bytes: usize) -> bool {
         let written = self.written.get_or_insert_with(|| {
             write_map_head(out, 1);
             "Members".to_string().write(out);
@@ -102,13 +101,13 @@ pub(super) mod tests {
     use super::*;
     use crate::model::{Incarnation, NodeName, Status, Tags, Versions};
     use crate::rpc::codec::encode;
-    use crate::rpc::record::MembersResponse;
+    use crate::rpc::record::MembersReply;
 
     pub(crate) fn now() -> Moment {
         Moment::ZERO + std::time::Duration::from_secs(10)
     }
 
-    /// Returns members whose status has not changed for ten seconds at the time [`now`].
+    /// Returns `count` members whose status last changed ten seconds before [`now`].
     pub(crate) fn members(count: usize) -> Vec<(Member, Moment)> {
         let meta = Tags::from_pairs(["role=web"]).unwrap().encode().unwrap();
         let member = |i| Member {
@@ -127,13 +126,13 @@ pub(super) mod tests {
         for count in [0, 1, 15, 16, 300, 70_000] {
             let members = members(count);
             let info = |(member, _): &_| MemberInfo { status_age: Some(10), ..MemberInfo::from(member) };
-            let whole = encode(&MembersResponse { members: members.iter().map(info).collect() });
+            let whole = encode(&MembersReply { members: members.iter().map(info).collect() });
             for piece in [1, 1_000, usize::MAX] {
                 let mut list = MemberList::new(members.clone(), now(), &ListBudget::default()).unwrap();
                 let mut all = Vec::new();
                 loop {
                     let mut out = Vec::new();
-                    let more = list.write(&mut out, piece);
+                    let more = list.encode_next_part(&mut out, piece);
                     assert!(out.len() < piece.saturating_add(400));
                     all.extend(out);
                     if !more {

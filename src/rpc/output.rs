@@ -2,84 +2,84 @@
 
 use super::codec::Field;
 use super::member_list::MemberList;
-use super::record::ResponseHeader;
+use super::record::ReplyHeader;
 
-/// Number of bytes of a member list that are encoded in advance.
+/// Number of bytes of a member list that are encoded ahead of what the client has read.
 const PIECE: usize = 64 * 1024;
 /// Maximum capacity that an empty buffer keeps, in bytes.
 const MAX_IDLE_CAPACITY: usize = 16 * 1024;
 
-/// Queue of bytes. Replies and records are added as a whole, and the socket takes as many bytes as it can.
+/// Send buffer of an RPC connection. Replies and records are added whole, but the socket may accept them in pieces.
 #[derive(Debug, Default)]
 pub(super) struct Output {
     bytes: Vec<u8>,
     /// Number of bytes at the start of `bytes` that have already been sent.
     num_sent: usize,
-    /// Member list that is being sent, and the bytes that follow it.
+    /// Member list that is being sent, and the output that is queued behind it.
     list: Option<(MemberList, Vec<u8>)>,
 }
 
 impl Output {
-    /// Returns the bytes that have not been sent yet.
+    /// Returns the bytes that are ready to be sent. This excludes the part of a member list that has not been encoded
+    /// yet, and all output that is queued behind the list.
     pub(super) fn unsent_bytes(&self) -> &[u8] {
         self.bytes.get(self.num_sent..).unwrap_or_default()
     }
 
-    /// Returns the number of unsent bytes.
+    /// Returns the number of unsent bytes, without the part of a member list that has not been encoded yet.
     pub(super) fn num_unsent_bytes(&self) -> usize {
         self.unsent_bytes().len() + self.list.as_ref().map_or(0, |(_, following)| following.len())
     }
 
-    /// Returns the memory of the buffers, in bytes.
+    /// Returns the allocated capacity of the buffers, in bytes.
     pub(super) fn buffered_bytes(&self) -> usize {
         self.bytes.capacity() + self.list.as_ref().map_or(0, |(_, following)| following.capacity())
     }
 
-    /// Returns whether a member list is being sent.
-    pub(super) fn is_listing(&self) -> bool {
+    pub(super) fn is_sending_member_list(&self) -> bool {
         self.list.is_some()
     }
 
     /// Removes `count` bytes that the socket has accepted.
-    pub(super) fn advance(&mut self, count: usize) {
+    pub(super) fn consume(&mut self, count: usize) {
         self.num_sent += count.min(self.bytes.len() - self.num_sent);
         if self.num_sent == self.bytes.len() {
             self.num_sent = 0;
             self.bytes.clear();
             self.bytes.shrink_to(MAX_IDLE_CAPACITY);
         } else if self.num_sent > self.bytes.len() / 2 {
-            // The bytes are moved only when more than half have been sent, so each byte is moved at most once on
-            // average.
+            // Sent bytes are removed only once they fill more than half of the buffer. This keeps the cost of moving
+            // the remaining bytes low: on average, each byte is moved at most once.
             self.bytes.drain(..self.num_sent);
             self.num_sent = 0;
         }
-        self.refill();
+        self.encode_more_members();
     }
 
-    /// Encodes the next part of the member list if less than half of the previous one is left.
-    fn refill(&mut self) {
+    /// Encodes the next part of the member list if fewer than half of [`PIECE`] bytes are unsent.
+    fn encode_more_members(&mut self) {
         if self.unsent_bytes().len() < PIECE / 2
             && let Some((list, following)) = &mut self.list
-            && !list.write(&mut self.bytes, self.num_sent + PIECE)
+            && !list.encode_next_part(&mut self.bytes, self.num_sent + PIECE)
         {
             self.bytes.append(following);
             self.list = None;
         }
     }
 
-    /// Appends a header and, if there is one, an encoded body.
+    /// Appends a reply header, followed by the already encoded `body` if there is one.
     pub(super) fn push(&mut self, seq: u64, error: &str, body: Option<&[u8]>) {
         let bytes = self.list.as_mut().map_or(&mut self.bytes, |(_, following)| following);
-        ResponseHeader { error: error.to_string(), seq }.write(bytes);
+        ReplyHeader { error: error.to_string(), seq }.write(bytes);
         bytes.extend_from_slice(body.unwrap_or_default());
     }
 
-    /// Appends a header and a member list, which is encoded while the client reads. Only one list at a time is
-    /// possible.
-    pub(super) fn push_list(&mut self, seq: u64, list: MemberList) {
+    /// Appends a header and a member list, which is encoded while the client reads. Must not be called while another
+    /// list is being sent.
+    pub(super) fn push_member_list(&mut self, seq: u64, list: MemberList) {
         self.push(seq, "", None);
         self.list = Some((list, Vec::new()));
-        self.refill();
+        self.encode_more_members();
     }
 }
 
@@ -97,14 +97,14 @@ mod tests {
             let mut seen = Vec::new();
             for seq in 0..20 {
                 output.push(seq, "", Some(b"\x81\xa1k\xa1v"));
-                ResponseHeader { error: String::new(), seq }.write(&mut all);
+                ReplyHeader { error: String::new(), seq }.write(&mut all);
                 all.extend_from_slice(b"\x81\xa1k\xa1v");
                 let n = step.min(output.unsent_bytes().len());
                 seen.extend_from_slice(&output.unsent_bytes()[..n]);
-                output.advance(n);
+                output.consume(n);
             }
             seen.extend_from_slice(output.unsent_bytes());
-            output.advance(usize::MAX);
+            output.consume(usize::MAX);
             assert!(output.unsent_bytes().is_empty());
             assert_eq!(seen, all);
         }
@@ -114,22 +114,22 @@ mod tests {
     fn list_is_encoded_while_client_reads_and_later_data_follows() {
         let list = || MemberList::new(members(20_000), now(), &ListBudget::default()).unwrap();
         let mut whole = Vec::new();
-        assert!(!list().write(&mut whole, usize::MAX));
+        assert!(!list().encode_next_part(&mut whole, usize::MAX));
         for step in [1_000, 50_000, usize::MAX] {
             let mut output = Output::default();
             output.push(1, "", None);
-            output.push_list(2, list());
+            output.push_member_list(2, list());
             output.push(3, "", Some(b"\xa1x"));
             output.push(4, "", None);
-            assert!(output.is_listing());
+            assert!(output.is_sending_member_list());
             let mut read = Vec::new();
             while !output.unsent_bytes().is_empty() {
                 assert!(output.num_unsent_bytes() < PIECE + 1_000, "{}", output.num_unsent_bytes());
                 let count = step.min(output.unsent_bytes().len());
                 read.extend_from_slice(&output.unsent_bytes()[..count]);
-                output.advance(count);
+                output.consume(count);
             }
-            assert!(!output.is_listing());
+            assert!(!output.is_sending_member_list());
             assert!(read.windows(whole.len()).any(|part| part == whole), "the list is not interrupted");
             assert!(read.ends_with(b"\xa5Error\xa0\xa3Seq\x04"), "{:x?}", &read[read.len() - 20..]);
         }

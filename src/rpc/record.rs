@@ -1,11 +1,12 @@
-//! Records of the RPC protocol, with the field names of HashiCorp's Serf. Each command has a *call*, which is the
-//! request of a client, and some have a *response*. `codec` encodes the records.
+//! Records of the RPC protocol, with the field names of HashiCorp's Serf. The request that a client sends for a command
+//! is named a *call*. Some replies also have a body. The module `codec` encodes the records.
 //!
 //! | file | content |
 //! | --- | --- |
 //! | `session` | headers, handshake, authentication, streams of events and log lines |
 //! | `members` | list of members, join, leave, tags, information about an agent |
 //! | `messages` | user events and queries |
+//! | `runs` | the command `run` |
 //! | `keys` | encryption keys of the cluster |
 //! | `coordinates` | network coordinates |
 
@@ -13,24 +14,27 @@ mod coordinates;
 mod keys;
 mod members;
 mod messages;
+mod runs;
 mod session;
 
 pub use coordinates::*;
 pub use keys::*;
 pub use members::*;
 pub use messages::*;
+pub(crate) use runs::*;
 pub use session::*;
 
-/// Describes the encoding of streamed records, as `RpcCommand::wire` does for requests and responses.
+/// Describes the encoding of streamed records, as `Command::describe_encoding` does for requests and replies.
 #[cfg(test)]
-pub(crate) fn streamed() -> Vec<String> {
+pub(crate) fn describe_streamed_records() -> Vec<String> {
     use crate::rpc::codec::Field;
     let mut lines = Vec::new();
-    MemberEventRecord::wire("stream of member events", &mut lines);
-    UserEventRecord::wire("stream of user events", &mut lines);
-    QueryEventRecord::wire("stream of queries", &mut lines);
-    LogRecord::wire("monitor", &mut lines);
-    QueryRecord::wire("query", &mut lines);
+    MemberEventRecord::describe_encoding("stream of member events", &mut lines);
+    UserEventRecord::describe_encoding("stream of user events", &mut lines);
+    QueryEventRecord::describe_encoding("stream of queries", &mut lines);
+    LogRecord::describe_encoding("monitor", &mut lines);
+    QueryRecord::describe_encoding("query", &mut lines);
+    RunRecord::describe_encoding("run", &mut lines);
     lines
 }
 

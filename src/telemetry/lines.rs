@@ -1,13 +1,15 @@
-//! Processing of log lines by the thread that logs them.
+//! Filters, formats and stores log lines. This code runs in the thread that logs the line.
 //!
-//! Two filters apply. Lines down to the level DEBUG are stored for monitors, which can show more than the terminal. The
-//! terminal shows the lines of the configured level (`-log-level`). Directives in the syntax of `env_logger` can change
-//! it (`SERF_LOG=memberlist=debug,serf=warn`): a directive with a target sets the level for this target, and one
-//! without a target replaces the configured level. TRACE lines are dropped unless the terminal shows them.
+//! Monitors (`serf monitor`) and the terminal are filtered separately. All lines except TRACE are stored for monitors.
+//! The terminal shows only lines at or above the configured level (`-log-level`). Directives in the syntax of
+//! `env_logger` override this level (`SERF_LOG=memberlist=debug,serf=warn`): a directive with a target sets the level
+//! for this target, and one without a target replaces the configured level. TRACE lines are dropped unless the terminal
+//! shows them.
 
 use super::counters;
 use super::rate_limit::TokenBucket;
-use super::zone::Zone;
+use super::timestamps::TimeFormatter;
+use crate::model::is_unsafe_to_print;
 use log::{Level, LevelFilter, Log, Record};
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -16,17 +18,15 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Maximum length of a message, in bytes. Longer messages are cut and end with `…`.
 pub(super) const MAX_MESSAGE_LEN: usize = 4096;
-/// Maximum number of recent lines that are stored for new monitors.
+/// Maximum number of recent lines that are stored, so that `serf monitor` can show them when it connects.
 pub(super) const RECENT_LINES: usize = 512;
-/// Maximum total size of the recent lines that are stored for new monitors, in bytes.
+/// Maximum total size of the recent lines that are stored for `serf monitor`, in bytes.
 pub(crate) const MAX_RECENT_BYTES: usize = 256 * 1024;
 
-/// Line of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogLine {
     /// Number of the line since the start of the process, beginning with 0.
     pub number: u64,
-    /// Level of the line.
     pub level: Level,
     /// Text in the format of HashiCorp's Serf, without indentation and line feed: `2026/11/22 15:41:34 [INFO] serf:
     /// EventMemberJoin: a 127.9.9.1`.
@@ -36,15 +36,15 @@ pub struct LogLine {
 pub(super) type Monitor = Box<dyn Fn(&Arc<LogLine>) + Send>;
 
 /// State shared by the thread `serf-log` and the threads that log.
-pub(super) struct Lines {
-    pub(super) zone: Zone,
+pub(super) struct LogBuffer {
+    pub(super) zone: TimeFormatter,
     state: Mutex<State>,
     /// Number of dropped lines that the log has not reported yet.
     pub(super) dropped: AtomicUsize,
 }
 
-/// State of the log. No thread writes to the terminal while this is locked, so that other threads can log without
-/// waiting for the terminal.
+/// Mutable state of the log. No thread writes to the terminal while it holds the lock on this state, so a blocked
+/// terminal cannot stall other threads that log.
 pub(super) struct State {
     /// Filter for the lines that the terminal shows.
     pub(super) filter: env_logger::Logger,
@@ -55,16 +55,16 @@ pub(super) struct State {
     pub(super) recent: VecDeque<Arc<LogLine>>,
     recent_bytes: usize,
     next_number: u64,
-    /// Function that receives each line up to a level. It is called by the thread that logs the line.
+    /// Callback for `serf monitor`, with the most verbose level that it receives. It runs in the thread that logs the
+    /// line.
     pub(super) monitor: Option<(LevelFilter, Monitor)>,
     /// Time of the last line, in seconds since 1970, and its timestamp as text. Log lines in the same second reuse this
     /// text.
     last_timestamp: (u64, String),
 }
 
-impl Lines {
-    /// Creates the state of a new log.
-    pub(super) fn new(level: LevelFilter, directives: Option<&str>) -> Lines {
+impl LogBuffer {
+    pub(super) fn new(level: LevelFilter, directives: Option<&str>) -> LogBuffer {
         let state = State {
             filter: build_filter(level, directives),
             token_buckets: [TokenBucket::FULL; 3],
@@ -74,26 +74,30 @@ impl Lines {
             monitor: None,
             last_timestamp: (0, String::new()),
         };
-        Lines { zone: Zone::for_process(), state: Mutex::new(state), dropped: AtomicUsize::new(0) }
+        LogBuffer {
+            zone: TimeFormatter::from_environment(),
+            state: Mutex::new(state),
+            dropped: AtomicUsize::new(0),
+        }
     }
 
-    pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        // A poisoned lock cannot occur, because a panic aborts the process.
+    pub(super) fn lock_state(&self) -> MutexGuard<'_, State> {
+        // Lock poisoning is ignored, so that logging still works during a panic.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn count_drop(&self) {
+    pub(super) fn count_dropped_line(&self) {
         counters::LOG_LINES_DROPPED.inc();
         self.dropped.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Stores a line and passes it to the monitor. Returns the line if the terminal should show it.
-    pub(super) fn record(&self, record: &Record<'_>, at: SystemTime) -> Option<Arc<LogLine>> {
+    /// Stores a line and passes it to the `serf monitor` callback. Returns the line if the terminal should show it.
+    pub(super) fn store_line(&self, record: &Record<'_>, at: SystemTime) -> Option<Arc<LogLine>> {
         let (level, message) = (record.level(), escape_control_chars(&record.args().to_string()));
         // Use only the name of the crate if the target is a module path, because users do not know the modules.
         let component = record.target().split("::").next().unwrap_or_default();
         let unix = at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        let state = &mut *self.state();
+        let state = &mut *self.lock_state();
         let is_shown = state.filter.enabled(record.metadata());
         if level == Level::Trace && !is_shown {
             return None;
@@ -121,7 +125,7 @@ impl Lines {
         }
         let token_bucket = state.token_buckets.get_mut(level as usize - 1);
         if token_bucket.is_some_and(|token_bucket| !token_bucket.try_take(unix)) {
-            self.count_drop();
+            self.count_dropped_line();
             return None;
         }
         Some(line)
@@ -130,8 +134,8 @@ impl Lines {
 
 /// Escapes the control characters in a message, and cuts it at the maximum length.
 ///
-/// Messages can contain names and errors from the network. A line feed in them must not create a false log line, and an
-/// escape sequence must not control the operator's terminal.
+/// Messages can contain names and errors from the network. A line feed in them must not create a forged log line, and
+/// an escape sequence must not control the operator's terminal.
 fn escape_control_chars(message: &str) -> String {
     let mut text = String::with_capacity(message.len().min(MAX_MESSAGE_LEN));
     for c in message.chars() {
@@ -139,13 +143,13 @@ fn escape_control_chars(message: &str) -> String {
             text.push('…');
             break;
         }
-        if c.is_control() && c != '\t' { text.extend(c.escape_default()) } else { text.push(c) }
+        if is_unsafe_to_print(c) && c != '\t' { text.extend(c.escape_default()) } else { text.push(c) }
     }
     text
 }
 
-/// Creates the filter for the terminal from the level and the directives. Also sets the maximum level of the `log`
-/// crate, which has to include the levels of monitors.
+/// Creates the filter for the terminal from the level and the directives. Also sets the global maximum level of the
+/// `log` crate, which must let through the more verbose lines that `serf monitor` can show.
 pub(super) fn build_filter(level: LevelFilter, directives: Option<&str>) -> env_logger::Logger {
     let mut builder = env_logger::Builder::new();
     // At the level TRACE, mio would log each time a thread waits.

@@ -8,7 +8,7 @@
     reason = "a line has its time, for people to read; no rule ever sees it"
 )]
 
-use super::lines::{Lines, LogLine, build_filter};
+use super::lines::{LogBuffer, LogLine, build_filter};
 use super::syslog::{Facility, SYSLOG_SOCKET, Syslog};
 use super::writer::{Command, Format, Writer};
 use crate::channel::{self, Parking, Sender};
@@ -23,18 +23,17 @@ use std::time::{Duration, Instant, SystemTime};
 pub(super) const QUEUE_LINES: usize = 1024;
 /// Maximum total size of the lines that wait for the log thread, in bytes.
 pub(crate) const MAX_QUEUE_BYTES: usize = 512 * 1024;
-/// Maximum number of waiting lines at which DEBUG and TRACE lines are still accepted for the terminal. The rest of the
-/// queue is reserved for more important lines.
+/// Queue length at which the logger starts to drop DEBUG and TRACE lines for the terminal. The rest of the queue is
+/// reserved for more important lines.
 const QUEUE_LINES_FOR_DEBUG: usize = QUEUE_LINES / 2;
 /// Stack size of the log thread, in bytes.
 const STACK: usize = 256 * 1024;
 /// Maximum time that [`Logger::print`] waits for free space in the queue.
 const PRINT_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// Settings of a logger.
 #[derive(Clone, Debug)]
 pub struct LogOptions {
-    /// Level of the terminal. It can be changed later with [`Logger::set_level`].
+    /// Log level for the terminal. It can be changed later with [`Logger::set_level`].
     pub level: LevelFilter,
     /// Directives in the syntax of `env_logger`, normally the value of `SERF_LOG`.
     pub directives: Option<String>,
@@ -46,18 +45,18 @@ pub struct LogOptions {
 /// Logger of this process. All clones refer to the same log.
 #[derive(Clone)]
 pub struct Logger {
-    lines: Arc<Lines>,
+    lines: Arc<LogBuffer>,
     directives: Option<String>,
     /// Queue of the log thread.
     queue: Sender<Command>,
     parking: Arc<Parking>,
-    /// Closed when the log thread has ended. Never contains a message.
+    /// Channel that carries no messages and disconnects when the log thread has ended.
     ended: Receiver<()>,
 }
 
 impl Logger {
-    /// Starts the log on standard output, as HashiCorp's Serf does, and registers it with the `log` crate. Other output
-    /// has to use [`Logger::print`] from then on.
+    /// Starts logging to standard output, as HashiCorp's Serf does, and registers the logger with the `log` crate. From
+    /// then on, all other text for standard output has to go through [`Logger::print`].
     pub fn install(options: LogOptions) -> io::Result<Logger> {
         let syslog =
             options.syslog.map(|facility| Syslog::connect(SYSLOG_SOCKET.as_ref(), facility)).transpose();
@@ -73,11 +72,12 @@ impl Logger {
         terminal: impl Write + Send + 'static,
         syslog: Option<Syslog>,
     ) -> io::Result<Logger> {
-        let (queue, commands) = channel::with_byte_limit(QUEUE_LINES, MAX_QUEUE_BYTES, Command::memory_size);
+        let (queue, commands) =
+            channel::bounded_with_byte_limit(QUEUE_LINES, MAX_QUEUE_BYTES, Command::memory_size);
         let (ended_sender, ended) = bounded(0);
         let LogOptions { level, directives, format, .. } = options;
         let (lines, parking) =
-            (Arc::new(Lines::new(level, directives.as_deref())), Arc::<Parking>::default());
+            (Arc::new(LogBuffer::new(level, directives.as_deref())), Arc::<Parking>::default());
         let writer = Writer {
             commands,
             parking: Arc::clone(&parking),
@@ -101,52 +101,54 @@ impl Logger {
 
     /// Sends a command to the log thread, and waits up to `timeout` for free space in the queue. Returns whether the
     /// command was sent.
-    fn send(&self, command: Command, timeout: Duration) -> bool {
-        let sent = self.queue.send_within(command, timeout).is_ok();
+    fn send_command(&self, command: Command, timeout: Duration) -> bool {
+        let sent = self.queue.send_timeout(command, timeout).is_ok();
         self.parking.wake();
         sent
     }
 
-    /// Writes `text` to the terminal without a timestamp, in order with the log lines, even while they are held back.
+    /// Writes `text` to the terminal without a timestamp. The text goes through the same queue as log lines, but is not
+    /// held back during startup.
     ///
     /// Used for the lines that the agent prints when it starts. Only the log thread may write to the terminal, because
     /// the terminal can be a pipe that nobody reads. Waits for up to a quarter of a second if the queue is full.
     pub fn print(&self, text: impl Into<String>) {
-        if !self.send(Command::Print(text.into()), PRINT_TIMEOUT) {
-            self.lines.count_drop();
+        if !self.send_command(Command::Print(text.into()), PRINT_TIMEOUT) {
+            self.lines.count_dropped_line();
         }
     }
 
-    /// Shows the lines that were held back, and all following ones.
+    /// Writes the lines that were held back during startup, and stops holding lines back.
     pub fn release_held_lines(&self) {
-        self.send(Command::ReleaseHeldLines, PRINT_TIMEOUT);
+        self.send_command(Command::ReleaseHeldLines, PRINT_TIMEOUT);
     }
 
-    /// Changes the level of the terminal. The directives still apply.
+    /// Changes the log level for the terminal. The directives from `SERF_LOG` still override it.
     pub fn set_level(&self, level: LevelFilter) {
-        self.lines.state().filter = build_filter(level, self.directives.as_deref());
+        self.lines.lock_state().filter = build_filter(level, self.directives.as_deref());
     }
 
-    /// Replaces the monitor: a function that receives each line up to a level, called by the thread that logs the line.
+    /// Sets the callback that receives all log lines that are at least as severe as `up_to`. The callback runs in the
+    /// thread that logs the line.
     ///
-    /// The function must not block, log, or call this logger.
+    /// The callback must not block, log, or call this logger.
     pub fn set_monitor(&self, up_to: LevelFilter, monitor: impl Fn(&Arc<LogLine>) + Send + 'static) {
-        self.lines.state().monitor = Some((up_to, Box::new(monitor)));
+        self.lines.lock_state().monitor = Some((up_to, Box::new(monitor)));
     }
 
-    /// Returns the most recent lines down to the level DEBUG, oldest first.
-    pub fn recent(&self) -> Vec<Arc<LogLine>> {
-        self.lines.state().recent.iter().cloned().collect()
+    /// Returns the most recent log lines, including DEBUG lines, oldest first.
+    pub fn recent_lines(&self) -> Vec<Arc<LogLine>> {
+        self.lines.lock_state().recent.iter().cloned().collect()
     }
 
     /// Writes all lines that were logged before this call, including those that were held back, and stops the thread.
     ///
-    /// Returns whether the thread has ended within `timeout`. If the terminal blocks, the process can therefore still
-    /// exit. Lines that are logged later are dropped.
+    /// Returns whether the thread has ended within `timeout`. The timeout lets the process exit even if the terminal
+    /// blocks. Lines that are logged later are dropped.
     pub fn stop(&self, timeout: Duration) -> bool {
         let deadline = Instant::now() + timeout;
         // If the logger has already been stopped, sending fails. This is not an error.
-        self.send(Command::Stop, timeout);
+        self.send_command(Command::Stop, timeout);
         self.ended.recv_deadline(deadline) == Err(RecvTimeoutError::Disconnected)
     }
 
@@ -165,10 +167,10 @@ impl Log for Logger {
 
     fn log(&self, record: &Record<'_>) {
         let at = SystemTime::now();
-        let Some(line) = self.lines.record(record, at) else { return };
+        let Some(line) = self.lines.store_line(record, at) else { return };
         let has_room = record.level() < Level::Debug || self.queue.len() < QUEUE_LINES_FOR_DEBUG;
-        if !has_room || !self.send(Command::Line(at, line), Duration::ZERO) {
-            self.lines.count_drop();
+        if !has_room || !self.send_command(Command::Line(at, line), Duration::ZERO) {
+            self.lines.count_dropped_line();
         }
     }
 

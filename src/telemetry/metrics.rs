@@ -1,45 +1,45 @@
-//! All metrics of this process: the counters from `counters`, and the gauges, timers, samples and named counters
-//! declared here. `report` converts them to text.
+//! All metrics of this process. Plain counters are declared in the module `counters`. Gauges, timers, samples and
+//! counter families are declared here. The module `report` converts the metrics to text.
 
 use super::counters;
-use super::metric::{Family, Gauge, Metric, Sample, Value, metrics};
+use super::metric_types::{CounterFamily, Gauge, Metric, Sample, Value, metrics};
 
 /// Prefix of all names that are sent to statsd and statsite, as in HashiCorp's Serf.
 pub const SERVICE: &str = "serf-agent";
 
 metrics! { GAUGES, Gauge(Gauge):
-    MEMBERS_ALIVE = "members_alive" as "memberlist.node.instances.alive", "Members that are alive or leaving.";
-    MEMBERS_DEAD = "members_dead" as "memberlist.node.instances.dead", "Members that have failed.";
-    MEMBERS_GONE = "members_gone" as "memberlist.node.instances.left", "Members that have left.";
+    ALIVE_MEMBERS = "members_alive" as "memberlist.node.instances.alive", "Members that are alive or leaving.";
+    FAILED_MEMBERS = "members_dead" as "memberlist.node.instances.dead", "Members that have failed.";
+    LEFT_MEMBERS = "members_gone" as "memberlist.node.instances.left", "Members that have left.";
     HEALTH_SCORE = "health_score" as "memberlist.health.score", "Health score of this agent. 0 is healthy; with higher values, the agent waits longer before it suspects others.";
     THREADS = "threads" as "runtime.num_goroutines", "Threads of this process.";
-    RESIDENT_BYTES = "resident_bytes" as "runtime.sys_bytes", "Memory that this process holds.";
+    RESIDENT_BYTES = "resident_bytes" as "runtime.sys_bytes", "Resident memory of this process.";
     SNAPSHOT_BYTES = "snapshot_bytes", "Size of the snapshot; 0 without one.";
     LOCAL_STATE_BYTES = "local_state_bytes" as "memberlist.size.local", "Size of the last state sent in a push/pull.";
 }
 
 metrics! { TIMERS, Timer(Sample):
-    GOSSIP_TIME = "gossip_seconds" as "memberlist.gossip", "Time that a turn of gossip takes.";
-    PROBE_TIME = "probe_seconds" as "memberlist.probeNode", "Time from a probe to its answer, or to giving up.";
-    PUSH_PULL_TIME = "push_pull_seconds" as "memberlist.pushPullNode", "Time that a push/pull which we began takes.";
+    GOSSIP_TIME = "gossip_seconds" as "memberlist.gossip", "Duration of a gossip round.";
+    PROBE_TIME = "probe_seconds" as "memberlist.probeNode", "Time from a probe to its ack or its timeout.";
+    PUSH_PULL_TIME = "push_pull_seconds" as "memberlist.pushPullNode", "Duration of a push/pull that this agent started.";
     SCRIPT_TIME = "script_seconds" as "agent.invoke", "Time that an event handler script runs.";
-    SNAPSHOT_APPEND_TIME = "snapshot_append_seconds" as "serf.snapshot.appendLine", "Time that it takes to append to the snapshot.";
-    SNAPSHOT_COMPACT_TIME = "snapshot_compact_seconds" as "serf.snapshot.compact", "Time that it takes to replace the snapshot by a whole one.";
+    SNAPSHOT_APPEND_TIME = "snapshot_append_seconds" as "serf.snapshot.appendLine", "Duration of an append to the snapshot.";
+    SNAPSHOT_COMPACT_TIME = "snapshot_compact_seconds" as "serf.snapshot.compact", "Duration of a rewrite of the snapshot.";
 }
 
 metrics! { SAMPLES, Sample(Sample):
     REMOTE_STATE_BYTES = "remote_state_bytes" as "memberlist.size.remote", "Size of a state received in a push/pull.";
-    SERF_BYTES_RECEIVED = "serf_bytes_received" as "serf.msgs.received", "Size of an intent, event, query or answer received in a datagram.";
-    SERF_BYTES_SENT = "serf_bytes_sent" as "serf.msgs.sent", "Size of an intent, event, query or answer sent in a datagram.";
-    MEMBERSHIP_QUEUE = "membership_queue" as "memberlist.queue.broadcasts", "Membership broadcasts in the queue after a turn of gossip.";
-    INTENT_QUEUE = "intent_queue" as "serf.queue.Intent", "Intents in the queue after a turn of gossip.";
-    EVENT_QUEUE = "event_queue" as "serf.queue.Event", "User events in the queue after a turn of gossip.";
-    QUERY_QUEUE = "query_queue" as "serf.queue.Query", "Queries in the queue after a turn of gossip.";
+    SERF_BYTES_RECEIVED = "serf_bytes_received" as "serf.msgs.received", "Size of an intent, event, query or response received in a datagram.";
+    SERF_BYTES_SENT = "serf_bytes_sent" as "serf.msgs.sent", "Size of an intent, event, query or response sent in a datagram.";
+    MEMBERSHIP_QUEUE = "membership_queue" as "memberlist.queue.broadcasts", "Membership broadcasts in the queue after a gossip round.";
+    INTENT_QUEUE = "intent_queue" as "serf.queue.Intent", "Intents in the queue after a gossip round.";
+    EVENT_QUEUE = "event_queue" as "serf.queue.Event", "User events in the queue after a gossip round.";
+    QUERY_QUEUE = "query_queue" as "serf.queue.Query", "Queries in the queue after a gossip round.";
 }
 
-metrics! { FAMILIES, Family(Family):
-    USER_EVENTS_BY_NAME = "user_events_by_name" as "serf.events", "User events that were new here, by name.";
-    QUERIES_BY_NAME = "queries_by_name" as "serf.queries", "Queries that were new here, by name.";
+metrics! { FAMILIES, CounterFamily(CounterFamily):
+    USER_EVENTS_BY_NAME = "user_events_by_name" as "serf.events", "User events seen for the first time, by name.";
+    QUERIES_BY_NAME = "queries_by_name" as "serf.queries", "Queries seen for the first time, by name.";
 }
 
 /// Processor time of this process, in milliseconds.
@@ -52,53 +52,53 @@ pub static PROCESS_MAX_FILES: Gauge = Gauge::new();
 pub static PROCESS_START: Gauge = Gauge::new();
 
 static PROCESS: [Metric; 6] = [
-    for_prometheus("serf_build_info", Value::Version, "1; the label says which version this is."),
-    for_prometheus(
+    prometheus_only_metric("serf_build_info", Value::Version, "Always 1. The label contains the version."),
+    prometheus_only_metric(
         "process_cpu_seconds_total",
         Value::Process(&PROCESS_CPU, 1000.0),
-        "Processor time that this process has taken.",
+        "Processor time that this process has used.",
     ),
-    for_prometheus(
+    prometheus_only_metric(
         "process_resident_memory_bytes",
         Value::Process(&RESIDENT_BYTES, 1.0),
-        "Memory that this process holds.",
+        "Resident memory of this process.",
     ),
-    for_prometheus(
+    prometheus_only_metric(
         "process_open_fds",
         Value::Process(&PROCESS_FILES, 1.0),
         "Files and sockets that are open.",
     ),
-    for_prometheus(
+    prometheus_only_metric(
         "process_max_fds",
         Value::Process(&PROCESS_MAX_FILES, 1.0),
         "Files and sockets that may be open.",
     ),
-    for_prometheus(
+    prometheus_only_metric(
         "process_start_time_seconds",
         Value::Process(&PROCESS_START, 1.0),
         "When this process started, in seconds since 1970.",
     ),
 ];
 
-const fn for_prometheus(name: &'static str, value: Value, help: &'static str) -> Metric {
+const fn prometheus_only_metric(name: &'static str, value: Value, help: &'static str) -> Metric {
     Metric { name, serf_name: "", help, value }
 }
 
-/// Returns all metrics, in the order of the reference.
+/// Returns all metrics, in the order in which the manual lists them.
 pub fn all() -> impl Iterator<Item = &'static Metric> {
     [counters::ALL, FAMILIES, GAUGES, TIMERS, SAMPLES, &PROCESS].into_iter().flatten()
 }
 
 /// Returns a table of all metrics in Markdown.
-pub fn table() -> Vec<String> {
+pub fn markdown_table() -> Vec<String> {
     let head = ["| Prometheus | statsd, statsite, SIGUSR1 | kind | meaning |", "| --- | --- | --- | --- |"];
     let rows = all().flat_map(|metric| {
-        let suffix = if let Value::Family(_) = metric.value { ".NAME" } else { "" };
-        let mut dotted = metric.dotted_names().into_iter();
+        let suffix = if let Value::CounterFamily(_) = metric.value { ".NAME" } else { "" };
+        let mut dotted = metric.statsd_names().into_iter();
         let row = |(name, help)| {
             let dotted =
                 dotted.next().map_or_else(String::new, |name| format!("`{SERVICE}.{name}{suffix}` "));
-            format!("| `{name}` | {dotted}| {} | {help} |", metric.kind())
+            format!("| `{name}` | {dotted}| {} | {help} |", metric.type_name())
         };
         metric.prometheus_names().into_iter().map(row).collect::<Vec<_>>()
     });
@@ -115,9 +115,9 @@ mod tests {
     fn names_are_unique_and_valid() {
         let names: Vec<_> = all().flat_map(Metric::prometheus_names).map(|(name, _)| name).collect();
         assert_eq!(names.iter().collect::<BTreeSet<_>>().len(), names.len());
-        let is_family = |metric: &Metric| matches!(metric.value, Value::Family(_));
+        let is_family = |metric: &Metric| matches!(metric.value, Value::CounterFamily(_));
         let dotted: Vec<_> =
-            all().flat_map(|m| m.dotted_names().into_iter().map(|name| (name, is_family(m)))).collect();
+            all().flat_map(|m| m.statsd_names().into_iter().map(|name| (name, is_family(m)))).collect();
         assert_eq!(dotted.iter().collect::<BTreeSet<_>>().len(), dotted.len());
         for Metric { name, help, .. } in all() {
             assert!(name.bytes().all(|b| b.is_ascii_lowercase() || b == b'_'), "{name}");
@@ -131,6 +131,6 @@ mod tests {
         let metric = all().find(|metric| metric.name == "events_delivered").unwrap();
         let help = "Older name of serf_events_delivered_total.";
         assert!(metric.prometheus_names().contains(&(format!("serf_{old_name}_total"), help.to_string())));
-        assert!(metric.dotted_names().contains(&format!("serf.{old_name}")));
+        assert!(metric.statsd_names().contains(&format!("serf.{old_name}")));
     }
 }

@@ -1,5 +1,5 @@
-//! Names of metrics and of values in `serf info` from earlier releases. They are still reported in addition to the
-//! current names, so that alerts and scripts continue to work.
+//! Names that earlier releases used for metrics and for values in `serf info`. The old names are still reported
+//! alongside the current ones, so that alerts and scripts continue to work.
 
 /// Pairs of the old and the current name. Values in `serf info` are written as `group.name`.
 const OLDER_NAMES: &[(&str, &str)] = &[
@@ -20,7 +20,7 @@ pub(crate) fn old_metric_names(name: &str) -> impl Iterator<Item = &'static str>
     OLDER_NAMES.iter().filter(move |(_, current)| *current == name).map(|(old_name, _)| *old_name)
 }
 
-/// Returns the renamed values of `serf info`: the old group and name, and the current ones.
+/// Returns the old and the current `[group, name]` of each renamed value in `serf info`.
 pub(crate) fn renamed_stats() -> impl Iterator<Item = ([&'static str; 2], [&'static str; 2])> {
     let parts = |name: &'static str| name.split_once('.').map(|(group, key)| [group, key]);
     OLDER_NAMES.iter().filter_map(move |(old_name, current)| parts(old_name).zip(parts(current)))

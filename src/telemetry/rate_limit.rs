@@ -1,5 +1,5 @@
-//! Rate limits for log messages about peers, and for all lines on the terminal and in syslog. They do not read a clock:
-//! the caller passes the current time.
+//! Two rate limits for the log: one for messages about a peer, and one for all lines on the terminal and in syslog.
+//! Neither reads a clock: the caller passes the current time.
 
 use super::counters;
 use crate::model::Moment;
@@ -15,8 +15,8 @@ const MAX_KEYS: usize = 256;
 
 /// Rate limit that allows `limit` messages per `interval` for each peer and type of message.
 ///
-/// A broken or malicious peer can cause the same warning thousands of times per second. The next message after an
-/// interval contains the number of suppressed ones.
+/// A broken or malicious peer can cause the same warning thousands of times per second. The next message that is
+/// allowed reports how many were suppressed.
 #[derive(Debug)]
 pub struct RateLimit<P> {
     limit: u32,
@@ -36,8 +36,8 @@ struct Count {
     suppressed: u64,
 }
 
-/// Permit to log a message. Has to be appended to the message: it displays as an empty text, or as ` (7 similar
-/// messages suppressed)`.
+/// Permission to log a message. The caller appends the permit to the message. It is displayed as a note such as
+/// `(7 similar messages suppressed)`, or as nothing if no messages were suppressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogPermit {
     /// Number of messages suppressed since the last allowed message.
@@ -55,7 +55,6 @@ impl fmt::Display for LogPermit {
 }
 
 impl<P: Hash + Eq> RateLimit<P> {
-    /// Creates a rate limit of `limit` messages per `interval`.
     pub fn new(limit: u32, interval: Duration) -> Self {
         RateLimit { limit, interval, ends: Moment::ZERO, counts: HashMap::new(), others: Count::default() }
     }
@@ -89,8 +88,8 @@ impl<P: Hash + Eq> RateLimit<P> {
         Some(LogPermit { suppressed: std::mem::take(&mut count.suppressed) })
     }
 
-    /// Starts a new interval. Keeps only the counters of peers whose messages were suppressed in the last interval.
-    /// Suppressed messages of all others are added to the shared counter, so that they are still reported.
+    /// Starts a new interval. A peer keeps its counter only if it had suppressed messages in the last interval. If a
+    /// removed counter has unreported suppressions, they move to the shared counter, so that they are still reported.
     fn begin_interval(&mut self) {
         let others = &mut self.others;
         others.passed = 0;
@@ -104,16 +103,16 @@ impl<P: Hash + Eq> RateLimit<P> {
     }
 }
 
-/// Maximum number of lines in a burst. It is high, because tens of thousands of members can join or fail at the same
-/// time.
+/// Maximum number of log lines in a burst. The limit is high, because tens of thousands of members can join or fail at
+/// the same time, and each causes a line.
 const MAX_TOKENS: u32 = 20_000;
-/// Number of log lines that are allowed per minute after the maximum burst.
+/// Number of log lines that are allowed per minute once the burst allowance is used up.
 const TOKENS_PER_MINUTE: u32 = 600;
 
 /// Token bucket for the lines of one level on the terminal and in syslog.
 ///
-/// Each member that joins or fails causes a line, and a malicious member can invent members at any rate. Without a
-/// limit, the log could fill the disk, which would have consequences even after the attack.
+/// Each member that joins or fails causes a log line, and an attacker can forge members at any rate. Without a limit,
+/// the log could fill the disk, and the disk would stay full after the attack.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TokenBucket {
     tokens: u32,

@@ -1,31 +1,34 @@
 //! Converts the metrics to text: for SIGUSR1 in the format of go-metrics, for statsd and statsite, and for Prometheus.
 //! Does not send anything.
 
-use super::metric::{SampleSummary, Value};
+use super::metric_types::{SampleSummary, Value};
 use super::metrics::{SERVICE, all};
-use super::zone::Zone;
+use super::timestamps::TimeFormatter;
 use std::collections::HashMap;
 use std::fmt::Write;
 use std::time::SystemTime;
 
-/// Returns all metrics since the start of the process, one per line, in the format in which go-metrics prints an
-/// interval. Counters and samples without a value are omitted.
-pub fn dump(now: SystemTime) -> String {
-    let timestamp = Zone::for_process().go_stamp(now);
+/// Returns all metrics, accumulated since the start of the process, one per line in the dump format of go-metrics.
+/// Counters and samples that have recorded nothing are omitted.
+pub fn format_dump(now: SystemTime) -> String {
+    let timestamp = TimeFormatter::from_environment().go_timestamp(now);
     let [mut gauges, mut counters, mut samples] = [const { String::new() }; 3];
-    for (value, dotted) in dotted_metrics() {
+    for (value, dotted) in statsd_metrics() {
         let name = format!("{SERVICE}.{dotted}");
         match value {
             Value::Gauge(gauge) => gauges += &format!("[{timestamp}][G] '{name}': {}.000\n", gauge.value()),
-            Value::Counter(counter) => counters += &count_line(&timestamp, &name, counter.value()),
-            Value::Family(family) => {
+            Value::Counter(counter) => counters += &format_counter_line(&timestamp, &name, counter.value()),
+            Value::CounterFamily(family) => {
                 for (label, count) in family.counts() {
-                    counters +=
-                        &count_line(&timestamp, &format!("{name}.{}", quote_name(&label)), count as u64);
+                    counters += &format_counter_line(
+                        &timestamp,
+                        &format!("{name}.{}", sanitize_name(&label)),
+                        count as u64,
+                    );
                 }
             }
             Value::Timer(sample) | Value::Sample(sample) => {
-                samples += &sample_line(&timestamp, &name, &sample.total())
+                samples += &format_sample_line(&timestamp, &name, &sample.total_summary())
             }
             Value::Process(..) | Value::Version => {}
         }
@@ -33,20 +36,20 @@ pub fn dump(now: SystemTime) -> String {
     gauges + &counters + &samples
 }
 
-/// Returns the values and names of the metrics for statsd, statsite and SIGUSR1. Metrics with several names occur
-/// several times.
-fn dotted_metrics() -> impl Iterator<Item = (Value, String)> {
-    all().flat_map(|metric| metric.dotted_names().into_iter().map(|name| (metric.value, name)))
+/// Returns the value and the name of each metric for statsd, statsite and the dump on SIGUSR1. A metric with several
+/// names is returned once per name.
+fn statsd_metrics() -> impl Iterator<Item = (Value, String)> {
+    all().flat_map(|metric| metric.statsd_names().into_iter().map(|name| (metric.value, name)))
 }
 
-fn count_line(timestamp: &str, name: &str, count: u64) -> String {
+fn format_counter_line(timestamp: &str, name: &str, count: u64) -> String {
     match count {
         0 => String::new(),
         n => format!("[{timestamp}][C] '{name}': Count: {n} Sum: {n}.000\n"),
     }
 }
 
-fn sample_line(timestamp: &str, name: &str, summary: &SampleSummary) -> String {
+fn format_sample_line(timestamp: &str, name: &str, summary: &SampleSummary) -> String {
     let SampleSummary { count, sum, min, max, .. } = summary;
     let spread = match summary.stddev() {
         _ if *count == 0 => return String::new(),
@@ -60,26 +63,32 @@ fn sample_line(timestamp: &str, name: &str, summary: &SampleSummary) -> String {
 /// without a limit.
 const MAX_SAMPLE_LINES: u64 = 100;
 
-/// Calculates the changes between two reports to statsd and statsite.
+/// State for calculating the increase of counters between two reports to statsd and statsite.
 #[derive(Debug, Default)]
-pub struct Deltas {
+pub struct StatsdReporter {
     /// Values of the counters in the last report, by name.
     reported: HashMap<String, usize>,
 }
 
-impl Deltas {
+impl StatsdReporter {
     /// Returns the lines of a report, without line feeds: the increase of each counter since the last report, all
     /// gauges, and the measurements since the last report. As in HashiCorp's Serf, the names of gauges contain the host
     /// name.
     pub fn next_report(&mut self, host: &str) -> Vec<String> {
         let mut lines = Vec::new();
-        for (value, dotted) in dotted_metrics() {
+        for (value, dotted) in statsd_metrics() {
             let name = format!("{SERVICE}.{dotted}");
             match value {
-                Value::Counter(counter) => self.count(name, counter.value() as usize, &mut lines),
-                Value::Family(family) => {
+                Value::Counter(counter) => {
+                    self.push_counter_increase(name, counter.value() as usize, &mut lines)
+                }
+                Value::CounterFamily(family) => {
                     for (label, count) in family.counts() {
-                        self.count(format!("{name}.{}", escape_statsd(&label)), count, &mut lines);
+                        self.push_counter_increase(
+                            format!("{name}.{}", escape_statsd(&label)),
+                            count,
+                            &mut lines,
+                        );
                     }
                 }
                 Value::Gauge(gauge) => {
@@ -87,7 +96,7 @@ impl Deltas {
                     lines.push(format!("{SERVICE}.{host}.{dotted}:{}.000000|g", gauge.value()));
                 }
                 Value::Timer(sample) | Value::Sample(sample) => {
-                    sample_lines(&name, &sample.take_interval(), &mut lines);
+                    push_sample_lines(&name, &sample.take_interval_summary(), &mut lines);
                 }
                 Value::Process(..) | Value::Version => {}
             }
@@ -95,7 +104,7 @@ impl Deltas {
         lines
     }
 
-    fn count(&mut self, name: String, count: usize, lines: &mut Vec<String>) {
+    fn push_counter_increase(&mut self, name: String, count: usize, lines: &mut Vec<String>) {
         let reported = self.reported.get(&name).copied().unwrap_or(0);
         // The wrapping subtraction is also correct if a 32-bit counter has restarted at zero.
         let increase = count.wrapping_sub(reported);
@@ -106,13 +115,13 @@ impl Deltas {
     }
 }
 
-/// Adds the lines of a timer or sample.
+/// Appends the statsd lines of a timer or sample.
 ///
-/// statsd and statsite calculate the mean and the sum from the lines. The sample rate of a line only changes the number
-/// of measurements. Therefore each measurement has a line: one for the smallest value, one for the largest, and the
-/// others with a value that results in the correct mean. If there are more than [`MAX_SAMPLE_LINES`] measurements, each
-/// line stands for several. Their number is an integer, because statsite ignores fractions.
-fn sample_lines(name: &str, summary: &SampleSummary, lines: &mut Vec<String>) {
+/// statsd and statsite expect single measurements, but the agent keeps only a summary. The function therefore generates
+/// values with the same count, minimum, maximum and mean. If there are more than [`MAX_SAMPLE_LINES`] measurements,
+/// each line stands for n of them and has the sample rate 1/n. The number n is an integer, because statsite cannot
+/// count fractions of a measurement.
+fn push_sample_lines(name: &str, summary: &SampleSummary, lines: &mut Vec<String>) {
     let SampleSummary { count, min, max, .. } = *summary;
     let measurements_per_line = count.div_ceil(MAX_SAMPLE_LINES).max(1);
     let number = count.div_ceil(measurements_per_line);
@@ -131,24 +140,24 @@ fn sample_lines(name: &str, summary: &SampleSummary, lines: &mut Vec<String>) {
     }
 }
 
-/// Replaces the characters of a name that have a special meaning for statsd.
+/// Replaces control characters and statsd's separator characters in a name with underscores.
 fn escape_statsd(text: &str) -> String {
     let plain = |c: char| if c.is_control() || ": |@#,".contains(c) { '_' } else { c };
     text.chars().map(plain).collect()
 }
 
-/// Replaces control characters and quotes in a name.
-fn quote_name(text: &str) -> String {
+/// Replaces control characters and single quotes in a name with underscores.
+fn sanitize_name(text: &str) -> String {
     text.chars().map(|c| if c.is_control() || c == '\'' { '_' } else { c }).collect()
 }
 
-/// Returns all metrics in the text format 0.0.4 of Prometheus.
+/// Returns all metrics in the Prometheus text format, version 0.0.4.
 pub fn format_prometheus() -> String {
     let mut out = String::with_capacity(16 * 1024);
     for metric in all() {
         let kind = match metric.value {
             Value::Timer(_) | Value::Sample(_) => "summary",
-            _ => metric.kind(),
+            _ => metric.type_name(),
         };
         for (name, help) in metric.prometheus_names() {
             // Writing to a `String` cannot fail.
@@ -158,11 +167,11 @@ pub fn format_prometheus() -> String {
                 Value::Gauge(gauge) => writeln!(out, "{name} {}", gauge.value()),
                 Value::Process(gauge, parts) => writeln!(out, "{name} {}", gauge.value() as f64 / parts),
                 Value::Version => writeln!(out, "{name}{{version=\"{}\"}} 1", env!("CARGO_PKG_VERSION")),
-                Value::Family(family) => family.counts().iter().try_for_each(|(label, count)| {
+                Value::CounterFamily(family) => family.counts().iter().try_for_each(|(label, count)| {
                     writeln!(out, "{name}{{name=\"{}\"}} {count}", escape_label(label))
                 }),
-                Value::Timer(sample) => write_summary(&mut out, &name, &sample.total(), 1000.0),
-                Value::Sample(sample) => write_summary(&mut out, &name, &sample.total(), 1.0),
+                Value::Timer(sample) => write_summary(&mut out, &name, &sample.total_summary(), 1000.0),
+                Value::Sample(sample) => write_summary(&mut out, &name, &sample.total_summary(), 1.0),
             };
         }
     }
@@ -173,7 +182,7 @@ fn write_summary(out: &mut String, name: &str, summary: &SampleSummary, parts: f
     writeln!(out, "{name}_sum {}\n{name}_count {}", summary.sum / parts, summary.count)
 }
 
-/// Escapes the value of a label.
+/// Escapes a label value as the Prometheus text format requires.
 fn escape_label(text: &str) -> String {
     text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }
@@ -181,7 +190,7 @@ fn escape_label(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::telemetry::metric::Metric;
+    use crate::telemetry::metric_types::Metric;
     use crate::telemetry::{counters, metrics};
     use std::time::{Duration, UNIX_EPOCH};
 
@@ -194,7 +203,7 @@ mod tests {
         for ms in [1, 2, 4] {
             metrics::PROBE_TIME.record_time(Duration::from_millis(ms));
         }
-        let text = dump(UNIX_EPOCH + Duration::from_secs(1_795_362_094));
+        let text = format_dump(UNIX_EPOCH + Duration::from_secs(1_795_362_094));
         let line = |part: &str| {
             let found = text.lines().find(|line| line.contains(part));
             found.unwrap_or_else(|| panic!("no {part} in:\n{text}")).to_string()
@@ -212,16 +221,16 @@ mod tests {
 
     #[test]
     fn statsd_receives_changes_since_last_report() {
-        let mut deltas = Deltas::default();
+        let mut deltas = StatsdReporter::default();
         let mut lines = Vec::new();
         for count in [3, 3, 5, usize::MAX, 1] {
-            deltas.count("x".to_string(), count, &mut lines);
+            deltas.push_counter_increase("x".to_string(), count, &mut lines);
         }
         let big = usize::MAX - 5;
         assert_eq!(lines, ["x:3.000000|c", "x:2.000000|c", &format!("x:{big}.000000|c"), "x:2.000000|c"]);
 
         counters::CONFLICTS.inc();
-        let lines = Deltas::default().next_report("a host");
+        let lines = StatsdReporter::default().next_report("a host");
         assert!(lines.iter().any(|l| l.starts_with("serf-agent.serf.conflicts:") && l.ends_with("|c")));
         assert!(lines.iter().any(|l| l.starts_with("serf-agent.a_host.runtime.num_goroutines:")));
         assert!(lines.iter().all(|l| !l.contains([' ', '\n']) && l.len() < 300), "{lines:?}");
@@ -245,14 +254,14 @@ mod tests {
     #[test]
     fn receivers_calculate_correct_summary_of_samples() {
         let mut lines = Vec::new();
-        sample_lines("t", &SampleSummary::default(), &mut lines);
+        push_sample_lines("t", &SampleSummary::default(), &mut lines);
         assert!(lines.is_empty());
         for count in (1..1000_u64).chain([99_999, 7_654_321]) {
             // All measurements except one are small.
             let (min, max) = (0.25, if count == 1 { 0.25 } else { 8.0 });
             let sum = min + max * f64::from(count > 1) + 0.5 * count.saturating_sub(2) as f64;
             let mut lines = Vec::new();
-            sample_lines(
+            push_sample_lines(
                 "t",
                 &SampleSummary { count, sum, min, max, ..SampleSummary::default() },
                 &mut lines,

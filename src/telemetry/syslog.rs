@@ -14,7 +14,6 @@ use std::str::FromStr;
 /// Path of the syslog socket on Linux.
 pub(super) const SYSLOG_SOCKET: &str = "/dev/log";
 
-/// Connection to syslog.
 #[derive(Debug)]
 pub(super) struct Syslog {
     path: PathBuf,
@@ -37,7 +36,7 @@ impl Syslog {
     /// Sends a line in the format of HashiCorp's Serf: priority, time, program and process id. If this fails, the line
     /// is counted as dropped.
     pub(super) fn write(&mut self, timestamp: &str, level: Level, message: &str) {
-        // HashiCorp's Serf uses the severity NOTICE for INFO lines.
+        // Map the level to a syslog severity. As in HashiCorp's Serf, INFO becomes NOTICE.
         let severity = 2 + level as usize;
         let priority = usize::from(self.facility.0) * 8 + severity;
         let line = format!("<{priority}>{timestamp} serf[{}]: {message}\n", std::process::id());
@@ -75,7 +74,7 @@ impl Socket {
             Socket::Datagram(socket) => socket.send(line.as_bytes())?,
             Socket::Stream(socket) => socket.write(line.as_bytes())?,
         };
-        // After a partial write, the rest of the line would have to wait, and would be mixed with the next line.
+        // A partial write counts as an error, because the next line would be appended to the incomplete one.
         if sent == line.len() { Ok(()) } else { Err(io::ErrorKind::WriteZero.into()) }
     }
 }
@@ -84,7 +83,7 @@ impl Socket {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Facility(pub(super) u8);
 
-/// Names in the order of their codes. The codes 12 to 15 have no name.
+/// Names of the syslog facilities, indexed by their codes. The codes 12 to 15 have no name.
 const NAMES: [&str; 24] = [
     "KERN", "USER", "MAIL", "DAEMON", "AUTH", "SYSLOG", "LPR", "NEWS", "UUCP", "CRON", "AUTHPRIV", "FTP", "",
     "", "", "", "LOCAL0", "LOCAL1", "LOCAL2", "LOCAL3", "LOCAL4", "LOCAL5", "LOCAL6", "LOCAL7",

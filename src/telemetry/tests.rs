@@ -90,7 +90,7 @@ fn start_on(options: LogOptions, terminal: impl Write + Send + 'static) -> Logge
 /// Waits until a line has been logged.
 fn wait_for(logger: &Logger, text: &str) {
     let start = Instant::now();
-    while !texts(&logger.recent()).iter().any(|line| line == text) {
+    while !texts(&logger.recent_lines()).iter().any(|line| line == text) {
         assert!(start.elapsed() < TIMEOUT, "never: {text}");
         std::thread::sleep(Duration::from_millis(1));
     }
@@ -160,7 +160,10 @@ fn monitors_receive_debug_lines_that_terminal_does_not_show() {
     logger.set_level(LevelFilter::Error);
     log_message(&logger, Level::Warn, "serf", "four");
     assert!(logger.stop(TIMEOUT));
-    assert_eq!(texts(&logger.recent()), ["[DEBUG] serf: one", "[TRACE] serf: three", "[WARN] serf: four"]);
+    assert_eq!(
+        texts(&logger.recent_lines()),
+        ["[DEBUG] serf: one", "[TRACE] serf: three", "[WARN] serf: four"]
+    );
     assert!(screen.lines().contains(&"    [TRACE] serf: three".to_string()));
     assert!(!screen.lines().contains(&"    [WARN] serf: four".to_string()));
 }
@@ -189,7 +192,7 @@ fn monitor_receives_each_line_once() {
     let (sender, received) = unbounded();
     logger.set_monitor(LevelFilter::Trace, move |line| drop(sender.send(line.clone())));
     log_message(&logger, Level::Info, "serf", "between");
-    let recent = logger.recent();
+    let recent = logger.recent_lines();
     log_message(&logger, Level::Info, "serf", "after");
     let lines = received.try_iter().collect::<Vec<_>>();
     assert_eq!(texts(&lines), ["[INFO] serf: between", "[INFO] serf: after"]);
@@ -227,7 +230,7 @@ fn blocked_terminal_drops_lines_without_delay() {
         log_message(&logger, Level::Error, "serf", "important");
     }
     assert_eq!(
-        texts(&logger.recent()),
+        texts(&logger.recent_lines()),
         vec!["[ERR] serf: important"; RECENT_LINES],
         "recent lines are stored"
     );
@@ -267,7 +270,7 @@ fn hidden_lines_are_stored_without_waking_thread() {
     }
     assert!(logger.queue_is_empty());
     assert!(received.is_empty(), "the monitor receives only lines of its level");
-    assert_eq!(texts(&logger.recent()), vec!["[DEBUG] serf: not shown"; RECENT_LINES]);
+    assert_eq!(texts(&logger.recent_lines()), vec!["[DEBUG] serf: not shown"; RECENT_LINES]);
     drop(release);
     assert!(logger.stop(TIMEOUT));
 }
@@ -327,12 +330,17 @@ fn printed_text_is_json_in_json_format() {
 #[test]
 fn control_characters_in_messages_are_escaped() {
     let (logger, _) = start(options());
-    log_message(&logger, Level::Info, "serf", "a\n2026/11/22 00:00:00 [ERR] serf: \x1b[2Jgone\u{9b}31m\tü");
+    log_message(
+        &logger,
+        Level::Info,
+        "serf",
+        "a\n2026/11/22 00:00:00 [ERR] serf: \x1b[2Jgone\u{9b}31m\t\u{202e}ü",
+    );
     log_message(&logger, Level::Info, "serf::wire::native", "a module path stands for its crate");
     assert_eq!(
-        texts(&logger.recent()),
+        texts(&logger.recent_lines()),
         [
-            "[INFO] serf: a\\n2026/11/22 00:00:00 [ERR] serf: \\u{1b}[2Jgone\\u{9b}31m\tü",
+            "[INFO] serf: a\\n2026/11/22 00:00:00 [ERR] serf: \\u{1b}[2Jgone\\u{9b}31m\t\\u{202e}ü",
             "[INFO] serf: a module path stands for its crate"
         ]
     );
@@ -344,7 +352,7 @@ fn length_of_messages_is_limited() {
     // Escaped control characters are longer, so the last one can exceed the limit.
     for (text, max_length) in [("ü", MAX_MESSAGE_LEN + '…'.len_utf8()), ("\x01", MAX_MESSAGE_LEN + 16)] {
         log_message(&logger, Level::Info, "", &text.repeat(MAX_MESSAGE_LEN));
-        let text = texts(&logger.recent()).pop().unwrap();
+        let text = texts(&logger.recent_lines()).pop().unwrap();
         let message = text.strip_prefix("[INFO] : ").unwrap();
         assert!(message.ends_with('…') && (MAX_MESSAGE_LEN..=max_length).contains(&message.len()), "{text}");
     }

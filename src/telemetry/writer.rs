@@ -1,14 +1,14 @@
 //! The thread `serf-log`, the only one that writes to the terminal and to syslog.
 //!
-//! Writing can block for a long time, for example if the terminal is a pipe that is not read. Other threads do not wait
-//! for this one. Lines that do not fit into its queue are counted, and the thread logs their number when it can write
-//! again.
+//! Writing can block for a long time, for example if the terminal is a pipe that is not read. Other threads never wait
+//! for the log thread. Lines that do not fit into its queue are dropped, and the log thread reports their number once
+//! it can write again.
 #![allow(clippy::disallowed_methods, reason = "the time of a line is a fact for people to read")]
 
 use super::counters;
-use super::lines::{Lines, LogLine, level_name};
+use super::lines::{LogBuffer, LogLine, level_name};
 use super::syslog::Syslog;
-use super::zone::utc_time;
+use super::timestamps::format_rfc3339;
 use crate::channel::{Parking, Receiver};
 use crate::model::Moment;
 use log::{Level, Record};
@@ -19,7 +19,7 @@ use std::time::SystemTime;
 
 /// Maximum number of lines that are held back while the agent starts. Further lines are dropped and counted.
 pub(super) const HELD_LINES: usize = 4096;
-/// Size from which collected lines are written to the terminal, in bytes.
+/// Number of buffered bytes at which the output is flushed to the terminal.
 const WRITE_SIZE: usize = 16 * 1024;
 
 /// Format of the lines on the terminal. Monitors always receive the format of HashiCorp's Serf.
@@ -38,7 +38,7 @@ pub(super) enum Command {
     Line(SystemTime, Arc<LogLine>),
     /// Write text to the terminal only.
     Print(String),
-    /// Write the lines that were held back, and do not hold back any more.
+    /// Write the lines that were held back during startup, and stop holding lines back.
     ReleaseHeldLines,
     /// Write all lines and end the thread.
     Stop,
@@ -58,7 +58,7 @@ impl Command {
 pub(super) struct Writer {
     pub(super) commands: Receiver<Command>,
     pub(super) parking: Arc<Parking>,
-    pub(super) lines: Arc<Lines>,
+    pub(super) lines: Arc<LogBuffer>,
     pub(super) terminal: Box<dyn Write + Send>,
     pub(super) format: Format,
     pub(super) syslog: Option<Syslog>,
@@ -78,14 +78,14 @@ impl Writer {
             while !is_stopping && let Ok(command) = self.commands.try_recv() {
                 match command {
                     Command::Line(at, line) => match &mut self.held {
-                        None => self.line(at, &line),
+                        None => self.write_log_line(at, &line),
                         Some(held) if held.len() < HELD_LINES => held.push((at, line)),
-                        Some(_) => self.lines.count_drop(),
+                        Some(_) => self.lines.count_dropped_line(),
                     },
-                    Command::Print(text) => self.print(&text),
+                    Command::Print(text) => self.print_text(&text),
                     Command::ReleaseHeldLines => self.release_held_lines(),
                     Command::Stop => {
-                        // The agent may have stopped before it released the lines.
+                        // If the agent stops during startup, some lines are still held back. Write them now.
                         self.release_held_lines();
                         is_stopping = true;
                     }
@@ -94,50 +94,53 @@ impl Writer {
                     self.write_pending_output();
                 }
             }
-            self.report_drops();
+            self.report_dropped_lines();
             self.write_pending_output();
         }
     }
 
     fn release_held_lines(&mut self) {
         let held = self.held.take().unwrap_or_default();
-        held.iter().for_each(|(at, line)| self.line(*at, line));
+        held.iter().for_each(|(at, line)| self.write_log_line(*at, line));
     }
 
     /// Prints text that is not a log line. In the JSON format, the text is converted to a JSON object, without the
     /// `==>` at its start.
-    fn print(&mut self, text: &str) {
+    fn print_text(&mut self, text: &str) {
         match self.format {
-            Format::Serf => self.put("", text),
+            Format::Serf => self.buffer_output("", text),
             Format::Json => {
                 let trimmed = text.trim_start_matches("==>").trim();
                 if !trimmed.is_empty() {
-                    self.put("", &json(SystemTime::now(), Level::Info, "agent", trimmed));
+                    self.buffer_output(
+                        "",
+                        &format_json_line(SystemTime::now(), Level::Info, "agent", trimmed),
+                    );
                 }
             }
         }
     }
 
-    fn line(&mut self, at: SystemTime, line: &LogLine) {
-        // The text after the time and the level.
+    fn write_log_line(&mut self, at: SystemTime, line: &LogLine) {
+        // Strip the timestamp and the level from the line.
         let (_, content) = line.text.split_once("] ").unwrap_or_default();
         if let Some(syslog) = &mut self.syslog {
-            syslog.write(&self.lines.zone.syslog_stamp(at), line.level, content);
+            syslog.write(&self.lines.zone.syslog_timestamp(at), line.level, content);
         }
         match self.format {
-            Format::Serf => self.put("    ", &line.text),
+            Format::Serf => self.buffer_output("    ", &line.text),
             Format::Json => {
                 let (target, message) = content.split_once(": ").unwrap_or_default();
-                self.put("", &json(at, line.level, target, message));
+                self.buffer_output("", &format_json_line(at, line.level, target, message));
             }
         }
     }
 
-    fn put(&mut self, indent: &str, text: &str) {
+    fn buffer_output(&mut self, indent: &str, text: &str) {
         self.pending.extend([indent, text, "\n"].concat().into_bytes());
     }
 
-    fn report_drops(&mut self) {
+    fn report_dropped_lines(&mut self) {
         if self.held.is_some() {
             return;
         }
@@ -148,10 +151,11 @@ impl Writer {
             record.level(Level::Warn).target("agent");
             match self
                 .lines
-                .record(&record.args(format_args!("{dropped} log lines were dropped")).build(), at)
+                .store_line(&record.args(format_args!("{dropped} log lines were dropped")).build(), at)
             {
-                Some(line) => self.line(at, &line),
-                // The rate limit suppresses this line as well. Try again later.
+                Some(line) => self.write_log_line(at, &line),
+                // The log level or the rate limit suppressed the warning about dropped lines. Restore the count, so
+                // that a later warning can report it.
                 None => drop(self.lines.dropped.fetch_add(dropped, Ordering::Relaxed)),
             }
         }
@@ -173,9 +177,8 @@ impl Writer {
     }
 }
 
-/// Encodes a log line as a JSON object.
-fn json(at: SystemTime, level: Level, target: &str, message: &str) -> String {
+fn format_json_line(at: SystemTime, level: Level, target: &str, message: &str) -> String {
     let level = level_name(level);
-    serde_json::json!({ "time": utc_time(at), "level": level, "target": target, "message": message })
+    serde_json::json!({ "time": format_rfc3339(at), "level": level, "target": target, "message": message })
         .to_string()
 }

@@ -6,7 +6,7 @@ use base64::alphabet;
 use base64::engine::{GeneralPurpose, GeneralPurposeConfig};
 use zeroize::Zeroizing;
 
-/// Like Go, the decoder ignores the unused bits of the last character.
+/// Base64 codec. As in Go, the decoder ignores the unused bits of the last character.
 const ENGINE: GeneralPurpose = GeneralPurpose::new(
     &alphabet::STANDARD,
     GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true),
@@ -17,12 +17,11 @@ const ENGINE: GeneralPurpose = GeneralPurpose::new(
 #[error("illegal base64 data at input byte {0}")]
 pub struct NotBase64(pub usize);
 
-/// Decodes a text in base64.
 pub fn decode(text: &str) -> Result<Zeroizing<Vec<u8>>, NotBase64> {
     if let Some(at) = find_invalid_byte(text.as_bytes()) {
         return Err(NotBase64(at));
     }
-    // Allocate the full capacity at once. If the buffer grew, copies of the key would remain in memory.
+    // Allocate the full capacity at once. A reallocation would leave a copy of the key in memory that is never erased.
     let mut characters = Zeroizing::new(Vec::with_capacity(text.len()));
     characters.extend(text.bytes().filter(|byte| !matches!(byte, b'\r' | b'\n')));
     let mut bytes = Zeroizing::new(Vec::with_capacity(text.len() + 3));

@@ -1,8 +1,8 @@
-//! Lists with a limit for their memory. The decoder skips and counts all entries above the limit, and continues with
-//! the rest of the message.
+//! Memory limits for the lists in received messages. Once a list has reached its limit, the decoder skips and counts
+//! the remaining entries, and continues with the rest of the message.
 //!
-//! A message over TCP can have up to 8 MiB, and an entry of a few bytes can take a hundred bytes in memory. Valid
-//! messages stay far below these limits.
+//! The limit on the message size is not enough: a message over TCP can be 8 MiB long, and an entry of a few bytes can
+//! take a hundred bytes once it is decoded. Legitimate messages stay far below the limits.
 
 use super::message::PeerRow;
 use crate::model::{Footprint, UserEvent};
@@ -13,13 +13,13 @@ use std::sync::Arc;
 
 /// Maximum memory of the user events in a message, in bytes. Equal to the maximum size of a member's event history.
 pub const MAX_EVENT_BYTES: usize = 1536 * 1024;
-/// Maximum memory of the rows in a message, in bytes. Sufficient for a complete state of this agent with tags of
-/// maximum length, and for almost 40,000 rows with short tags.
+/// Maximum memory of the decoded member rows in a message, in bytes. Sufficient for the full state that this agent
+/// sends, even with tags of maximum length, or for almost 40,000 rows with short tags.
 pub const MAX_ROW_BYTES: usize = 7 << 20;
 /// Maximum memory of the row ids in a message, in bytes. Sufficient for the largest possible membership table.
 const MAX_ID_BYTES: usize = 1 << 20;
 
-/// List with a limit for its memory.
+/// List that drops further items once its memory limit is reached.
 #[derive(Debug)]
 pub(super) struct BoundedList<T> {
     items: Vec<T>,
@@ -32,7 +32,7 @@ impl<T> BoundedList<T> {
         BoundedList { items: Vec::new(), remaining: budget, cost }
     }
 
-    /// Adds an item if there is room for it. Otherwise, counts it as skipped.
+    /// Adds an item if it fits into the memory limit. Otherwise drops the item, and increments a counter.
     pub(super) fn push(&mut self, item: T) {
         match self.remaining.checked_sub((self.cost)(&item)) {
             Some(remaining) => {

@@ -1,11 +1,11 @@
 //! memberlist's compression: LZW with 8-bit literals, least significant bit first. The compressed data is a field of a
 //! MessagePack record.
 //!
-//! Compressed messages are always accepted, but only sent to HashiCorp agents, because the native format is compact
-//! anyway.
+//! This agent always accepts compressed messages. It compresses only messages for HashiCorp agents, because the native
+//! dialect is already compact.
 
 use super::error::WireError;
-use crate::model::msgpack::{DecodeError, Reader, Writer};
+use crate::wire::msgpack::{DecodeError, Reader, Writer};
 use weezl::{BitOrder, LzwStatus};
 
 pub const COMPRESSED: u8 = 9;
@@ -15,7 +15,7 @@ const LITERAL_BITS: u8 = 8;
 
 /// Maximum size of a decompressed datagram in bytes: more than ten times the usual size of a datagram, and sufficient
 /// for a user event of the maximum size (9 KiB).
-pub const MAX_INFLATED_DATAGRAM: usize = 16 * 1024;
+pub const MAX_DECOMPRESSED_DATAGRAM: usize = 16 * 1024;
 
 /// Compresses the content if this makes it smaller. Otherwise returns it unchanged.
 pub fn compress(plain: Vec<u8>) -> Vec<u8> {
@@ -25,29 +25,30 @@ pub fn compress(plain: Vec<u8>) -> Vec<u8> {
     if compressed.len() >= plain.len() {
         return plain;
     }
-    let mut w = Writer::message(COMPRESSED, 2);
-    w.field("Algo").unsigned(LZW);
-    w.field("Buf").raw(&compressed);
+    let mut w = Writer::start_message(COMPRESSED, 2);
+    w.field("Algo").write_uint(LZW);
+    w.field("Buf").write_bytes(&compressed);
     if w.out.len() < plain.len() { w.out } else { plain }
 }
 
 /// Reads the algorithm and the compressed data from the record.
-fn read<'a>(r: &mut Reader<'a>) -> Result<(u64, &'a [u8]), DecodeError> {
+fn read_record<'a>(r: &mut Reader<'a>) -> Result<(u64, &'a [u8]), DecodeError> {
     let (mut algorithm, mut compressed) = (LZW, &[][..]);
-    for _ in 0..r.map_len()? {
-        match r.bytes()? {
-            b"Algo" => algorithm = r.number()?,
-            b"Buf" => compressed = r.bytes()?,
+    for _ in 0..r.read_map_len()? {
+        match r.read_bytes()? {
+            b"Algo" => algorithm = r.read_int()?,
+            b"Buf" => compressed = r.read_bytes()?,
             _ => return Err(DecodeError::UnexpectedType("known field")),
         }
     }
     Ok((algorithm, compressed))
 }
 
-/// Decompresses a message, including its type byte. Returns an error if the result exceeds `limit` bytes.
+/// Decompresses a message that begins with its type byte. Returns an error if the result exceeds `limit` bytes.
 pub fn decompress(message: &[u8], limit: usize) -> Result<Vec<u8>, WireError> {
     let mut r = Reader::new(message.get(1..).unwrap_or_default());
-    let (algorithm, mut compressed) = read(&mut r).map_err(WireError::malformed("compressed message"))?;
+    let (algorithm, mut compressed) =
+        read_record(&mut r).map_err(WireError::malformed("compressed message"))?;
     if algorithm != LZW {
         return Err(WireError::Malformed { what: "compressed message", why: "unknown algorithm".into() });
     }
@@ -80,10 +81,10 @@ mod tests {
     fn decompression_stops_at_the_size_limit() {
         let bomb = compress(vec![0; 10 << 20]);
         assert!(bomb.len() < 100_000, "{} bytes", bomb.len());
-        let result = decompress(&bomb, MAX_INFLATED_DATAGRAM);
-        assert!(matches!(result, Err(WireError::TooLong { limit: MAX_INFLATED_DATAGRAM, .. })));
-        let full = compress(vec![0; MAX_INFLATED_DATAGRAM]);
-        assert_eq!(decompress(&full, MAX_INFLATED_DATAGRAM).unwrap().len(), MAX_INFLATED_DATAGRAM);
+        let result = decompress(&bomb, MAX_DECOMPRESSED_DATAGRAM);
+        assert!(matches!(result, Err(WireError::TooLong { limit: MAX_DECOMPRESSED_DATAGRAM, .. })));
+        let full = compress(vec![0; MAX_DECOMPRESSED_DATAGRAM]);
+        assert_eq!(decompress(&full, MAX_DECOMPRESSED_DATAGRAM).unwrap().len(), MAX_DECOMPRESSED_DATAGRAM);
     }
 
     #[test]
@@ -116,8 +117,8 @@ mod tests {
         fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
             let _ = decompress(&bytes, 1000);
             let mut w = Writer::with_type(COMPRESSED);
-            w.map(1);
-            w.field("Buf").raw(&bytes);
+            w.write_map_len(1);
+            w.field("Buf").write_bytes(&bytes);
             let _ = decompress(&w.out, 1000);
         }
     }

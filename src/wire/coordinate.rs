@@ -2,7 +2,7 @@
 //! map, so that HashiCorp agents and native members can use each other's coordinates.
 
 use crate::model::Coordinate;
-use crate::model::msgpack::{DecodeError, Reader, Record, Writer};
+use crate::wire::msgpack::{DecodeError, Reader, Record, Writer};
 
 /// Version of the payload (`PingVersion` in Serf).
 const VERSION: u8 = 1;
@@ -11,16 +11,17 @@ pub const MAX_PAYLOAD: usize = 256;
 
 /// Encodes a coordinate as the payload of an ack.
 pub fn encode(coordinate: &Coordinate) -> Vec<u8> {
-    let mut w = Writer::message(VERSION, 4);
-    w.field("Adjustment").float(coordinate.adjustment());
-    w.field("Error").float(coordinate.error());
-    w.field("Height").float(coordinate.height());
-    w.field("Vec").list(coordinate.position().len());
-    coordinate.position().iter().for_each(|part| w.float(*part));
+    let mut w = Writer::start_message(VERSION, 4);
+    w.field("Adjustment").write_float(coordinate.adjustment());
+    w.field("Error").write_float(coordinate.error());
+    w.field("Height").write_float(coordinate.height());
+    w.field("Vec").write_list_len(coordinate.position().len());
+    coordinate.position().iter().for_each(|part| w.write_float(*part));
     w.out
 }
 
-/// Decodes the payload of an ack. Returns `None` if the payload is empty, because the sender does not use coordinates.
+/// Decodes the coordinate in the payload of an ack. Returns `None` for an empty payload, which means that the sender
+/// does not use coordinates.
 pub fn decode(payload: &[u8]) -> Result<Option<Coordinate>, String> {
     match payload {
         [] => Ok(None),
@@ -29,10 +30,10 @@ pub fn decode(payload: &[u8]) -> Result<Option<Coordinate>, String> {
         }
         [VERSION, body @ ..] => {
             let mut r = Reader::new(body);
-            let fields = r.record().and_then(|record| read(&record));
+            let fields = r.read_record().and_then(|record| read_coordinate_fields(&record));
             let (position, error, adjustment, height) = fields.map_err(|error| error.to_string())?;
-            if !r.rest().is_empty() {
-                return Err(format!("{} bytes too many", r.rest().len()));
+            if !r.remaining_input().is_empty() {
+                return Err(format!("{} bytes too many", r.remaining_input().len()));
             }
             Coordinate::from_parts(&position, error, adjustment, height).map(Some)
         }
@@ -40,10 +41,15 @@ pub fn decode(payload: &[u8]) -> Result<Option<Coordinate>, String> {
     }
 }
 
-fn read(r: &Record) -> Result<(Vec<f64>, f64, f64, f64), DecodeError> {
+fn read_coordinate_fields(r: &Record) -> Result<(Vec<f64>, f64, f64, f64), DecodeError> {
     let mut position = r.field("Vec");
-    let position = (0..position.list_len()?).map(|_| position.float()).collect::<Result<_, _>>()?;
-    Ok((position, r.field("Error").float()?, r.field("Adjustment").float()?, r.field("Height").float()?))
+    let position = (0..position.read_list_len()?).map(|_| position.read_float()).collect::<Result<_, _>>()?;
+    Ok((
+        position,
+        r.field("Error").read_float()?,
+        r.field("Adjustment").read_float()?,
+        r.field("Height").read_float()?,
+    ))
 }
 
 #[cfg(test)]
@@ -99,10 +105,10 @@ mod tests {
 
         let with = |position: &[f64], error: f64| {
             let mut w = Writer::with_type(VERSION);
-            w.map(2);
-            w.field("Error").float(error);
-            w.field("Vec").list(position.len());
-            position.iter().for_each(|part| w.float(*part));
+            w.write_map_len(2);
+            w.field("Error").write_float(error);
+            w.field("Vec").write_list_len(position.len());
+            position.iter().for_each(|part| w.write_float(*part));
             w.out
         };
         assert!(matches!(decode(&with(&[0.0; 8], 1.0)), Ok(Some(_))));

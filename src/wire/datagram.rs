@@ -1,13 +1,13 @@
 //! Encoding and decoding of datagrams, which contain one or more messages.
 //!
-//! The layout is memberlist's, for both message formats. Several messages are combined into a compound message, and a
-//! checksum precedes the content:
+//! The layout is memberlist's, for both dialects. Several messages are combined into a compound message, and a checksum
+//! precedes the content:
 //!
 //! ```text
 //! 12  crc32(rest), big-endian   rest = message | 7  count  count × u16 length  messages
 //! ```
 //!
-//! In HashiCorp's format, the content may be compressed, and old agents do not support the checksum.
+//! In HashiCorp's dialect, the content may be compressed, and old HashiCorp agents do not support the checksum.
 //!
 //! The size limit for datagrams includes all headers.
 
@@ -15,12 +15,12 @@ use super::compression::{self, COMPRESSED};
 use super::error::WireError;
 use super::message::{BroadcastId, Message, ProbeMessage};
 use super::{coordinate, hashicorp, native};
-use crate::model::{ALLOCATION, Footprint, Versions};
+use crate::model::{ALLOC_OVERHEAD, Footprint, Versions};
 use crate::telemetry::metrics;
 use siphasher::sip::SipHasher24;
 use std::sync::{Arc, OnceLock};
 
-/// First message type of the native format. All lower values belong to memberlist.
+/// First message type of the native dialect. All lower values belong to memberlist.
 pub(crate) const FIRST_NATIVE_TAG: u8 = 0x80;
 const CHECKSUM: u8 = 12;
 const COMPOUND: u8 = 7;
@@ -33,26 +33,26 @@ pub const COMPOUND_OVERHEAD: usize = 2;
 pub const PART_OVERHEAD: usize = 2;
 /// Maximum number of parts in a compound message, because the number is stored in one byte.
 pub const MAX_PARTS: usize = 255;
-/// Maximum size of a received datagram in bytes, which is the limit of UDP.
+/// Maximum size of a received datagram in bytes. This is the largest payload that UDP allows.
 pub const MAX_DATAGRAM: usize = 65_507;
 
 // ---- single messages ----
 
-/// Message format.
+/// Encoding of the messages between members: HashiCorp's or the native one.
 ///
-/// The first byte of a message identifies its format: memberlist's message types are below 0x80, and those of the
-/// native format start at 0x80.
+/// The first byte of a message identifies its dialect: memberlist's message types are below 0x80, and those of the
+/// native dialect start at 0x80.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dialect {
-    /// Format of native members: bincode with little-endian varints.
+    /// Dialect of native members: bincode with little-endian varints.
     Native,
-    /// Format of memberlist and Serf, based on MessagePack. Native members can read it as well.
+    /// Dialect of memberlist and Serf, based on MessagePack. Native members can read it as well.
     Hashicorp,
 }
 
 impl Dialect {
-    /// Returns the format for a receiver. If its versions are unknown, this is HashiCorp's format, which all members
-    /// can read.
+    /// Returns the dialect for a receiver. If the receiver's versions are unknown, this is HashiCorp's dialect, which
+    /// all members can read.
     pub fn for_receiver(versions: Option<&Versions>) -> Dialect {
         match versions {
             Some(versions) if versions.supports_native_dialect() => Dialect::Native,
@@ -60,13 +60,13 @@ impl Dialect {
         }
     }
 
-    /// Returns the format of a message with this first byte.
+    /// Returns the dialect of a message with this first byte.
     pub fn from_first_byte(first: u8) -> Dialect {
         if first >= FIRST_NATIVE_TAG { Dialect::Native } else { Dialect::Hashicorp }
     }
 }
 
-/// Returns an error if `only` is set and the message has another format.
+/// Returns an error if `only` is set and the message is in another dialect.
 pub(super) fn check_dialect(bytes: &[u8], only: Option<Dialect>) -> Result<(), WireError> {
     match (bytes.first(), only) {
         (Some(&first), Some(only)) if Dialect::from_first_byte(first) != only => Err(WireError::Dialect),
@@ -81,8 +81,8 @@ pub fn encode(dialect: Dialect, message: &Message) -> Vec<u8> {
     }
 }
 
-/// Decodes a message in either format. Payloads of acks are truncated to one byte more than the maximum size, which
-/// still identifies them as too long.
+/// Decodes a message in either dialect. If the payload of an ack is too large, it is truncated to save memory. The
+/// truncated payload is one byte over the limit, so that the coordinate decoder still rejects it.
 pub fn decode(bytes: &[u8]) -> Result<Message, WireError> {
     let mut message = match bytes.first().map(|first| Dialect::from_first_byte(*first)) {
         None => Err(WireError::Empty),
@@ -97,68 +97,68 @@ pub fn decode(bytes: &[u8]) -> Result<Message, WireError> {
     Ok(message)
 }
 
-/// Returns whether the message has the native format and a type that can be broadcast. A query is not a broadcast if
-/// its `no_broadcast` flag is set.
+/// Returns whether the message is in the native dialect and has a type that can be broadcast. Only the type is checked,
+/// so the result is also true for a query with the `no_broadcast` flag.
 pub fn may_be_broadcast(bytes: &[u8]) -> bool {
     bytes.first().is_some_and(|tag| {
         Dialect::from_first_byte(*tag) == Dialect::Native && native::may_be_broadcast(*tag)
     })
 }
 
-/// Returns the id of a broadcast, a hash of its encoding in the native format. All hosts and versions compute the same
-/// id. An attacker cannot create a different message with the id of a future broadcast. Otherwise, members that have
-/// received the attacker's message would drop the real broadcast as a duplicate.
+/// Returns the id of a broadcast: a hash of its native encoding, which is the same on all hosts and in all versions.
+/// The hash has to resist forgery. If an attacker could send a different message with the id of a future broadcast, its
+/// receivers would later drop the real broadcast as a duplicate.
 pub fn broadcast_id(bytes: &[u8]) -> BroadcastId {
     SipHasher24::new().hash(bytes)
 }
 
-/// Part of a datagram to decode.
+/// Selects which messages of a datagram are decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Portion {
+pub enum MessageSelection {
     Whole,
-    /// Only pings, acks and nacks.
+    /// Only pings, acks, nacks and ballots.
     Probes,
-    /// All other messages.
+    /// All messages except pings, acks, nacks and ballots.
     Rest,
 }
 
-impl Portion {
+impl MessageSelection {
     fn includes(self, part: &[u8]) -> bool {
         let is_probe = || match part.first() {
-            Some(&tag) if Dialect::from_first_byte(tag) == Dialect::Native => native::is_probe(tag),
-            Some(&tag) => hashicorp::is_probe(tag),
+            Some(&tag) if Dialect::from_first_byte(tag) == Dialect::Native => native::is_probe_type(tag),
+            Some(&tag) => hashicorp::is_probe_type(tag),
             None => false,
         };
         match self {
-            Portion::Whole => true,
-            Portion::Probes => is_probe(),
-            Portion::Rest => !is_probe(),
+            MessageSelection::Whole => true,
+            MessageSelection::Probes => is_probe(),
+            MessageSelection::Rest => !is_probe(),
         }
     }
 }
 
-/// Decodes a datagram, and calls `each` with every message and its encoding. If a message is invalid, the ones before
-/// it have already been passed to `each`. If `only` is set, messages in another format are rejected.
-pub fn read_datagram(
+/// Decodes a datagram, and calls `each` with every message and its encoding. Stops at the first invalid message, and
+/// returns its error. If `only` is set, messages in another dialect are rejected.
+pub fn decode_datagram(
     bytes: &[u8],
     only: Option<Dialect>,
     mut each: impl FnMut(Message, &[u8]),
 ) -> Result<(), WireError> {
     let decode_part = |part: &[u8]| decode(part).map(|message| each(message, part));
-    read_portion(bytes, only, Portion::Whole, decode_part).map(drop)
+    for_each_encoded_message(bytes, only, MessageSelection::Whole, decode_part).map(drop)
 }
 
-/// Splits a datagram, and calls `each` with the encoding of every message that belongs to `portion`. Returns whether
-/// the datagram contains other messages as well.
-pub fn read_portion(
+/// Splits a datagram, and calls `each` with the bytes of every message that belongs to `selection`. Returns whether any
+/// message was skipped because it does not belong to `selection`.
+pub fn for_each_encoded_message(
     bytes: &[u8],
     only: Option<Dialect>,
-    portion: Portion,
+    selection: MessageSelection,
     mut each: impl FnMut(&[u8]) -> Result<(), WireError>,
 ) -> Result<bool, WireError> {
     let mut has_more = false;
     let mut read = |part: &[u8]| -> Result<(), WireError> {
-        if portion.includes(part) {
+        if selection.includes(part) {
             each(part)?;
         } else {
             has_more = true;
@@ -168,7 +168,7 @@ pub fn read_portion(
     for part in split_datagram(bytes)? {
         check_dialect(part, only)?;
         if part.first() == Some(&COMPRESSED) {
-            let plain = compression::decompress(part, compression::MAX_INFLATED_DATAGRAM)?;
+            let plain = compression::decompress(part, compression::MAX_DECOMPRESSED_DATAGRAM)?;
             for part in split_decompressed(&plain)? {
                 read(part)?;
             }
@@ -179,24 +179,28 @@ pub fn read_portion(
     Ok(has_more)
 }
 
-/// Message for several receivers, which is encoded at most once in each format. Clones share the encoding.
+/// Message for several receivers, which is encoded at most once in each dialect. Clones share the encoding.
 #[derive(Clone, Debug)]
-pub struct EncodedMessage(Arc<SharedInner>);
+pub struct EncodedMessage(Arc<MessageEncodings>);
 
 #[derive(Debug)]
-struct SharedInner {
+struct MessageEncodings {
     message: Message,
     native: OnceLock<Box<[u8]>>,
     hashicorp: OnceLock<Box<[u8]>>,
 }
 
 impl EncodedMessage {
-    /// Creates a message without encoding it yet.
+    /// Wraps a message. It is not encoded until its bytes are needed.
     pub fn new(message: Message) -> Self {
-        EncodedMessage(Arc::new(SharedInner { message, native: OnceLock::new(), hashicorp: OnceLock::new() }))
+        EncodedMessage(Arc::new(MessageEncodings {
+            message,
+            native: OnceLock::new(),
+            hashicorp: OnceLock::new(),
+        }))
     }
 
-    /// Wraps a decoded message. If it was received in the native format, the received bytes are stored and reused when
+    /// Wraps a decoded message. If it was received in the native dialect, the received bytes are stored and reused when
     /// the message is sent.
     pub fn from_received(message: Message, bytes: &[u8]) -> Self {
         let shared = EncodedMessage::new(message);
@@ -213,7 +217,7 @@ impl EncodedMessage {
     /// Adds the message to a datagram if there is room for it. Returns whether it was added.
     #[must_use]
     pub fn append_to(&self, packer: &mut Packer, dialect: Dialect) -> bool {
-        let bytes = self.bytes(dialect);
+        let bytes = self.bytes_in(dialect);
         let fits = packer.push(bytes);
         if fits && self.0.message.is_serf_message() {
             metrics::SERF_BYTES_SENT.record_size(bytes.len());
@@ -221,8 +225,8 @@ impl EncodedMessage {
         fits
     }
 
-    /// Returns the message in the given format, and encodes it on the first call.
-    pub fn bytes(&self, dialect: Dialect) -> &[u8] {
+    /// Returns the message in the given dialect, and encodes it on the first call.
+    pub fn bytes_in(&self, dialect: Dialect) -> &[u8] {
         let bytes = match dialect {
             Dialect::Native => &self.0.native,
             Dialect::Hashicorp => &self.0.hashicorp,
@@ -232,12 +236,12 @@ impl EncodedMessage {
 }
 
 impl Footprint for EncodedMessage {
-    /// Returns the approximate memory of the message and one encoding, in bytes. Few clusters need the encodings in
-    /// both formats.
+    /// Returns the approximate memory of the message plus one encoding, in bytes. The second encoding is not counted,
+    /// because few clusters use both dialects.
     fn heap_size(&self) -> usize {
         /// Approximate size of the reference counter and the pointers, in bytes.
-        const PLACES: usize = 64;
-        PLACES + 2 * ALLOCATION + size_of::<Message>() + 2 * self.message().heap_size()
+        const POINTER_BYTES: usize = 64;
+        POINTER_BYTES + 2 * ALLOC_OVERHEAD + size_of::<Message>() + 2 * self.message().heap_size()
     }
 }
 
@@ -246,10 +250,17 @@ impl Footprint for EncodedMessage {
 /// Options for the framing of a datagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DatagramOptions {
-    /// Whether to add a checksum, because the receiver supports it.
+    /// Whether to add a checksum. Old HashiCorp agents do not support checksums.
     pub checksum: bool,
     /// Whether to compress the content if this makes it smaller.
     pub compress: bool,
+}
+
+/// Returns the maximum size of an encoded broadcast in a datagram of `budget` bytes.
+pub fn max_broadcast_size(budget: usize) -> usize {
+    /// Maximum size of the `Forward` message that accompanies a tree broadcast, in bytes.
+    const FORWARD_OVERHEAD: usize = 16;
+    Packer::new(budget).remaining_bytes().saturating_sub(FORWARD_OVERHEAD)
 }
 
 /// Collects messages for a datagram, up to a size limit.
@@ -267,7 +278,7 @@ impl Packer {
     }
 
     /// Returns the maximum size of the next message in bytes.
-    pub fn room(&self) -> usize {
+    pub fn remaining_bytes(&self) -> usize {
         if self.lengths.len() >= MAX_PARTS {
             return 0;
         }
@@ -279,21 +290,21 @@ impl Packer {
     }
 
     /// Returns how many more messages can be added, regardless of their size.
-    pub fn parts_left(&self) -> usize {
+    pub fn remaining_parts(&self) -> usize {
         MAX_PARTS - self.lengths.len()
     }
 
     /// Adds an encoded message if there is room for it. Returns whether it was added.
     ///
-    /// A message without an encoding in the receiver's format is empty. It is skipped, because an empty part would make
-    /// the whole datagram invalid.
+    /// `message` is empty if the receiver's dialect cannot express it. An empty message is skipped but reported as
+    /// added, because an empty part would make the whole datagram invalid.
     #[must_use]
     pub fn push(&mut self, message: &[u8]) -> bool {
         if message.is_empty() {
             return true;
         }
         let Ok(len) = u16::try_from(message.len()) else { return false };
-        if message.len() > self.room() {
+        if message.len() > self.remaining_bytes() {
             return false;
         }
         self.lengths.push(len);
@@ -307,12 +318,12 @@ impl Packer {
 
     /// Returns the datagram with a checksum and without compression.
     pub fn finish(self) -> Vec<u8> {
-        self.finish_in(DatagramOptions { checksum: true, compress: false })
+        self.finish_with(DatagramOptions { checksum: true, compress: false })
     }
 
-    /// Returns the datagram. The datagram stays within the size limit, regardless of the options.
-    pub fn finish_in(self, options: DatagramOptions) -> Vec<u8> {
-        let mut content = self.content();
+    /// Returns the finished datagram, which stays within the size limit, regardless of the options.
+    pub fn finish_with(self, options: DatagramOptions) -> Vec<u8> {
+        let mut content = self.into_content();
         if options.compress {
             content = compression::compress(content);
         }
@@ -323,7 +334,7 @@ impl Packer {
         content
     }
 
-    fn content(self) -> Vec<u8> {
+    fn into_content(self) -> Vec<u8> {
         let room = CHECKSUM_OVERHEAD + COMPOUND_OVERHEAD + PART_OVERHEAD * self.lengths.len();
         let mut out = Vec::with_capacity(self.parts.len() + room);
         if self.lengths.len() != 1 {

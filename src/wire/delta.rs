@@ -1,5 +1,5 @@
 //! Messages of a delta sync, in which two native members find and transfer the rows that differ between their tables.
-//! They are sent over TCP, and each message is the reply to the previous one.
+//! They are sent over TCP, and each message is the response to the previous one.
 //!
 //! ```text
 //! initiator                               responder
@@ -13,49 +13,49 @@
 //! Done                            →
 //! ```
 //!
-//! Checksums and row ids are hashes with a random key, which the responder generates for each sync. An attacker can
-//! therefore not invent rows whose hashes cancel each other out.
+//! Checksums and row ids are hashes with a random key, which the responder generates for each sync. This prevents an
+//! attacker from forging rows whose hashes cancel each other out.
 
 use super::message::{EventHistory, PeerRow};
 use crate::model::{LamportTime, NodeName};
 use serde::{Deserialize, Serialize};
 
-/// Maximum number of buckets. Large tables always have this number of buckets.
+/// Maximum number of buckets into which a delta sync divides the membership table. Large tables always use the maximum.
 pub const MAX_BUCKETS: usize = 256;
 /// Maximum number of failed members in a [`Hello`].
 pub const MAX_FAILED_HASHES: usize = 8;
 
-/// Key of all hashes in a sync.
+/// Random key for all hashes in a delta sync.
 pub type Salt = [u8; 16];
 
-/// Id of a row: the lowest 40 bits of its keyed hash, little-endian. The id changes if any field that a sync transfers
-/// changes.
+/// Id of a row in the membership table: the lowest 40 bits of the row's keyed hash, little-endian. The hash covers all
+/// fields that a delta sync transfers.
 pub type RowId = [u8; 5];
 
-/// Summary of a member's state.
+/// First message of a delta sync, with a summary of the sender's state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
     pub node: NodeName,
-    /// Digest of all active rows, see `Row::fingerprint`. If the digests of two members are equal, their tables are
-    /// equal, unless an attacker has prepared the rows.
+    /// Digest of the rows of all alive and suspect members, see `Row::fingerprint`. Equal digests mean equal rows,
+    /// unless an attacker has crafted a collision.
     pub full_digest: u64,
-    /// Digest that the member sends in its acks.
+    /// Digest that the sender also includes in its acks. It covers fewer fields than `full_digest`.
     pub digest: u64,
-    /// Whether to compare the rows even if the digests are equal. An attacker can prepare rows for which the digests,
-    /// which have no secret key, are equal.
+    /// Whether to compare the rows even if the digests are equal. The digests have no secret key, so an attacker can
+    /// craft different rows with equal digests.
     pub force_compare: bool,
-    /// Lamport clock for intents.
+    /// Sender's Lamport clock for join and leave intents.
     pub ltime: LamportTime,
     /// Lamport clock for user events.
     pub event_ltime: LamportTime,
     pub query_ltime: LamportTime,
     /// Digest of the recent user events.
     pub events_hash: u64,
-    /// Hashes of the names of some failed members. The receiver reports which of them have left.
+    /// Hashed names of some members that the sender lists as failed. The receiver reports which of them have left.
     pub failed_hashes: Vec<u32>,
 }
 
-/// Reply to a [`Hello`].
+/// Response to a [`Hello`], with the checksums of the responder's rows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Compare {
     pub hello: Hello,
@@ -64,23 +64,23 @@ pub struct Compare {
     /// Checksum of the rows in each bucket: the lowest 32 bits of the XOR of their hashes. The number of buckets is a
     /// power of two, or zero if the tables are equal.
     pub sums: Vec<u32>,
-    /// Members that the other side has listed as failed, but that have left.
+    /// Rows of members that the receiver's `Hello` listed as failed, but that have actually left.
     #[serde(deserialize_with = "super::bounded::deserialize_rows")]
     pub rows: Vec<PeerRow>,
-    /// Recent user events of the sender, if the other side has different ones.
+    /// Recent user events of the sender. Included only if the receiver's recent events differ.
     pub event_history: Option<EventHistory>,
 }
 
-/// Row ids in the buckets that differ.
+/// Message with the ids of the sender's rows in all buckets whose checksums differ between the two members.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ids {
     /// Index of each bucket that differs, and the ids of the sender's rows in it.
     #[serde(deserialize_with = "super::bounded::deserialize_ids")]
     pub buckets: Vec<(u8, Vec<RowId>)>,
-    /// Members that the other side has listed as failed, but that have left.
+    /// Rows of members that the receiver's `Hello` listed as failed, but that have actually left.
     #[serde(deserialize_with = "super::bounded::deserialize_rows")]
     pub rows: Vec<PeerRow>,
-    /// Recent user events of the sender, if the other side has different ones.
+    /// Recent user events of the sender. Included only if the receiver's recent events differ.
     pub event_history: Option<EventHistory>,
 }
 
@@ -91,13 +91,12 @@ pub struct Rows {
     pub rows: Vec<PeerRow>,
     /// Ids of the rows that the sender requests. Set only in the first chunk from this sender.
     pub requested: Vec<RowId>,
-    /// Recent user events of the sender, if the other side has different ones.
+    /// Recent user events of the sender. Included only if the receiver's recent events differ.
     pub event_history: Option<EventHistory>,
     /// Whether the sender has no more rows to send, unless the other side requests some.
     pub last: bool,
 }
 
-/// Message of a delta sync.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DeltaMessage {
     Hello(Hello),

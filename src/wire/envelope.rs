@@ -23,7 +23,7 @@ use crate::model::Label;
 use std::borrow::Cow;
 
 const LABEL: u8 = 244;
-/// Type of encrypted streams (`encryptMsg` in memberlist).
+/// Type byte of an encrypted message on a TCP stream (`encryptMsg` in memberlist).
 const SEALED: u8 = 10;
 /// Size of the type and length before a label, in bytes.
 const LABEL_HEADER: usize = 2;
@@ -32,12 +32,12 @@ const SEALED_HEADER: usize = 5;
 /// Highest type of an unencrypted memberlist message (`errMsg`).
 const LAST_TYPE: u8 = 13;
 
-/// Returns the size of the label and its header in bytes.
-fn header_len(label: &Label) -> usize {
+/// Returns the size of the label plus its header in bytes, or 0 if the label is empty.
+fn label_header_len(label: &Label) -> usize {
     if label.is_empty() { 0 } else { LABEL_HEADER + label.as_bytes().len() }
 }
 
-fn write_header(label: &Label, out: &mut Vec<u8>) {
+fn write_label_header(label: &Label, out: &mut Vec<u8>) {
     if !label.is_empty() {
         // The length fits into a byte, see [`Label::MAX_LEN`].
         out.extend_from_slice(&[LABEL, label.as_bytes().len() as u8]);
@@ -46,7 +46,7 @@ fn write_header(label: &Label, out: &mut Vec<u8>) {
 }
 
 /// Returns the label at the start of `bytes` and its total size with the header, or `None` if the label is incomplete.
-fn read_header(bytes: &[u8]) -> Result<Option<(Label, usize)>, WireError> {
+fn read_label_header(bytes: &[u8]) -> Result<Option<(Label, usize)>, WireError> {
     match *bytes {
         [] | [LABEL] => Ok(None),
         [LABEL, 0, ..] => Err(WireError::Header("the label is empty")),
@@ -61,7 +61,7 @@ fn read_header(bytes: &[u8]) -> Result<Option<(Label, usize)>, WireError> {
 /// Label and encryption settings of this agent, for sent and received messages.
 #[derive(Clone, Debug)]
 pub struct Envelope {
-    /// Label of the cluster, or an empty one.
+    /// Label of the cluster. Empty if no label is configured.
     pub label: Label,
     /// Keyring, or `None` without encryption.
     pub keyring: Option<SharedKeyring>,
@@ -81,23 +81,23 @@ impl Default for Envelope {
 /// Error of the kernel's random number generator, which is required for encryption.
 pub type NoEntropy = getrandom::Error;
 
-/// Sender of a message on a stream.
+/// Side of a TCP connection that sent a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Side {
     /// Process that has opened the stream.
     Opener,
     /// Process that has accepted the stream.
-    Answerer,
+    Acceptor,
 }
 
 impl Envelope {
     /// Returns the number of bytes that the label and the encryption add to a datagram.
     pub fn datagram_overhead(&self) -> usize {
-        header_len(&self.label) + if self.sealing_keyring().is_some() { seal::OVERHEAD } else { 0 }
+        label_header_len(&self.label) + if self.outgoing_keyring().is_some() { seal::OVERHEAD } else { 0 }
     }
 
     /// Returns the keyring if sent messages are encrypted.
-    fn sealing_keyring(&self) -> Option<&SharedKeyring> {
+    fn outgoing_keyring(&self) -> Option<&SharedKeyring> {
         self.keyring.as_ref().filter(|_| self.verify_outgoing)
     }
 
@@ -107,9 +107,9 @@ impl Envelope {
             return Ok(Cow::Borrowed(content));
         }
         let mut out = Vec::with_capacity(content.len() + self.datagram_overhead());
-        write_header(&self.label, &mut out);
-        match self.sealing_keyring() {
-            Some(keyring) => keyring.load().primary().seal(self.label.as_bytes(), content, &mut out)?,
+        write_label_header(&self.label, &mut out);
+        match self.outgoing_keyring() {
+            Some(keyring) => keyring.load().primary().encrypt(self.label.as_bytes(), content, &mut out)?,
             None => out.extend_from_slice(content),
         }
         Ok(Cow::Owned(out))
@@ -117,9 +117,9 @@ impl Envelope {
 
     /// Checks the label of a datagram, decrypts it in place, and returns its content.
     ///
-    /// For datagrams of other clusters, the decryption is tried once with each key.
+    /// If the label matches, the keys are tried in turn until one of them decrypts the datagram.
     pub fn unwrap_datagram<'a>(&self, datagram: &'a mut [u8]) -> Result<&'a [u8], WireError> {
-        let (label, len) = match read_header(datagram)? {
+        let (label, len) = match read_label_header(datagram)? {
             Some(header) => header,
             None if datagram.is_empty() => return Err(WireError::Empty),
             None => return Err(WireError::Header("the label is incomplete")),
@@ -127,10 +127,10 @@ impl Envelope {
         let content = datagram.get_mut(len..).unwrap_or_default();
         self.check_label(label, content)?;
         let Some(keyring) = &self.keyring else {
-            let sealed = seal::is_sealed(content) && !is_plain_ping(content);
+            let sealed = seal::looks_encrypted(content) && !is_plain_ping(content);
             return if sealed { Err(WireError::NoKey) } else { Ok(content) };
         };
-        if !seal::is_sealed(content) {
+        if !seal::looks_encrypted(content) {
             return match content.first() {
                 Some(&first) if first > LAST_TYPE && first < FIRST_NATIVE_TAG && self.verify_incoming => {
                     Err(WireError::Header("unknown encryption version"))
@@ -140,9 +140,10 @@ impl Envelope {
                 None => Err(WireError::Empty),
             };
         }
-        match seal::open(keyring.load().keys(), self.label.as_bytes(), content) {
-            Ok(range) => check_single_layer(content.get(range).unwrap_or_default()),
-            // The versions of the encryption have the same values as memberlist's unencrypted pings.
+        match seal::decrypt_in_place(keyring.load().keys(), self.label.as_bytes(), content) {
+            Ok(range) => reject_nested_envelope(content.get(range).unwrap_or_default()),
+            // The datagram may be an unencrypted ping that only looks encrypted: memberlist's type bytes for pings (0
+            // and 1) are also the version bytes of encrypted messages.
             Err(WireError::Undecryptable | WireError::Truncated) if !self.verify_incoming => Ok(content),
             Err(error) => Err(error),
         }
@@ -159,29 +160,29 @@ impl Envelope {
     /// configured.
     pub fn wrap_request(&self, frame: Vec<u8>) -> Result<Vec<u8>, NoEntropy> {
         let mut out = Vec::new();
-        write_header(&self.label, &mut out);
-        self.seal_frame(&self.label, frame, out)
+        write_label_header(&self.label, &mut out);
+        self.encrypt_frame(&self.label, frame, out)
     }
 
-    /// Encrypts the reply on a stream that another process has opened, if encryption is configured. Replies have no
-    /// label.
-    pub fn wrap_reply(&self, frame: Vec<u8>) -> Result<Vec<u8>, NoEntropy> {
-        self.seal_frame(&self.label, frame, Vec::new())
+    /// Encrypts the response on a stream that another process has opened, if encryption is configured. Responses have
+    /// no label.
+    pub fn wrap_response(&self, frame: Vec<u8>) -> Result<Vec<u8>, NoEntropy> {
+        self.encrypt_frame(&self.label, frame, Vec::new())
     }
 
-    /// Encrypts the message with which this agent rejects a stream. If the other process uses a different label, the
-    /// message is authenticated with that label, so that the other process can decrypt the message.
+    /// Encrypts the error message with which this agent rejects a stream. If the peer uses a different label, the
+    /// peer's label is used as the authenticated data. Otherwise the peer could not decrypt the error.
     pub fn wrap_error(&self, frame: Vec<u8>, error: &WireError) -> Result<Vec<u8>, NoEntropy> {
         match error {
-            WireError::Label(remote_label) => self.seal_frame(remote_label, frame, Vec::new()),
-            _ => self.wrap_reply(frame),
+            WireError::Label(remote_label) => self.encrypt_frame(remote_label, frame, Vec::new()),
+            _ => self.wrap_response(frame),
         }
     }
 
-    fn seal_frame(&self, label: &Label, frame: Vec<u8>, mut out: Vec<u8>) -> Result<Vec<u8>, NoEntropy> {
-        let Some(keyring) = self.sealing_keyring() else {
+    fn encrypt_frame(&self, label: &Label, frame: Vec<u8>, mut out: Vec<u8>) -> Result<Vec<u8>, NoEntropy> {
+        let Some(keyring) = self.outgoing_keyring() else {
             if out.is_empty() {
-                // Return large messages without copying them.
+                // There is no label to prepend, so return the frame without copying it.
                 return Ok(frame);
             }
             out.extend(frame);
@@ -193,23 +194,23 @@ impl Envelope {
         out.push(SEALED);
         out.extend_from_slice(&len.to_be_bytes());
         let data = [&out[start..], label.as_bytes()].concat();
-        keyring.load().primary().seal(&data, &frame, &mut out)?;
+        keyring.load().primary().encrypt(&data, &frame, &mut out)?;
         Ok(out)
     }
 
     /// Decodes the message that `from` has sent on a stream, or returns `None` if it is still incomplete. Returns an
     /// error as soon as the message is known to be invalid. Encrypted messages are decrypted only after they are
     /// complete. Use the same `reader` for all calls on a stream.
-    pub fn read_stream(
+    pub fn read_stream_message(
         &self,
         from: Side,
         reader: &mut stream::StreamReader,
         buffer: &mut [u8],
     ) -> Result<Option<StreamMessage>, WireError> {
         let content = match from {
-            Side::Answerer => buffer,
+            Side::Acceptor => buffer,
             Side::Opener => {
-                let Some((label, len)) = read_header(buffer)? else { return Ok(None) };
+                let Some((label, len)) = read_label_header(buffer)? else { return Ok(None) };
                 let content = buffer.get_mut(len..).unwrap_or_default();
                 self.check_label(label, content)?;
                 content
@@ -218,13 +219,13 @@ impl Envelope {
         match (content.first(), &self.keyring) {
             (None, _) => Ok(None),
             (Some(&SEALED), None) => Err(WireError::NoKey),
-            (Some(&SEALED), Some(keyring)) => self.read_sealed(content, reader, keyring),
+            (Some(&SEALED), Some(keyring)) => self.read_encrypted_frame(content, reader, keyring),
             (Some(_), Some(_)) if self.verify_incoming => Err(WireError::NotEncrypted),
-            (Some(_), _) => reader.read(content),
+            (Some(_), _) => reader.read_message(content),
         }
     }
 
-    fn read_sealed(
+    fn read_encrypted_frame(
         &self,
         content: &mut [u8],
         reader: &mut stream::StreamReader,
@@ -243,21 +244,21 @@ impl Envelope {
             _ => {}
         }
         let data = [&header[..], self.label.as_bytes()].concat();
-        let range = seal::open(keyring.load().keys(), &data, sealed)?;
-        let frame = check_single_layer(sealed.get(range).unwrap_or_default())?;
-        reader.read(frame)?.map(Some).ok_or(WireError::Truncated)
+        let range = seal::decrypt_in_place(keyring.load().keys(), &data, sealed)?;
+        let frame = reject_nested_envelope(sealed.get(range).unwrap_or_default())?;
+        reader.read_message(frame)?.map(Some).ok_or(WireError::Truncated)
     }
 }
 
-/// Returns whether content that seems to be encrypted may be an unencrypted ping of memberlist. The type of a ping has
-/// the same value as a version of the encryption. In a ping, a MessagePack map follows the type, but one in sixteen
-/// nonces of encrypted messages starts like a map.
+/// Returns whether the content may be an unencrypted memberlist ping. The first byte cannot tell a ping from an
+/// encrypted message, so this function checks whether the second byte starts a MessagePack map. In an encrypted message
+/// that byte is random, so one in sixteen encrypted messages is mistaken for a ping.
 fn is_plain_ping(content: &[u8]) -> bool {
     matches!(content.get(1), Some(0x80..=0x8f))
 }
 
-/// Returns an error if the decrypted content has another label or is encrypted again.
-fn check_single_layer(content: &[u8]) -> Result<&[u8], WireError> {
+/// Returns an error if the decrypted content itself starts with a label or with another layer of encryption.
+fn reject_nested_envelope(content: &[u8]) -> Result<&[u8], WireError> {
     match content.first() {
         None => Err(WireError::Empty),
         Some(&LABEL) => Err(WireError::Header("a label inside the encrypted content")),

@@ -1,9 +1,10 @@
 //! Errors of the decoders.
 
-use crate::model::{Label, msgpack::DecodeError};
+use super::msgpack::DecodeError;
+use crate::model::Label;
 
-/// Reason for which received bytes are rejected. The texts about encryption are those of memberlist, so that one search
-/// finds the log lines of both programs.
+/// Reason why received bytes are rejected. Errors about encryption use memberlist's wording, so that the same search
+/// finds them in the logs of both programs.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
     #[error("empty message")]
@@ -16,25 +17,21 @@ pub enum WireError {
         /// Maximum size in bytes.
         limit: usize,
     },
-    /// The checksum does not match the content.
     #[error("checksum does not match")]
     Checksum,
-    /// The first byte is not a known message type.
     #[error("unknown message type {0}")]
     UnknownType(u8),
     /// A compound or compressed message contains another compound or compressed message.
     #[error("nested compound or compressed message")]
     Nested,
-    /// The message is shorter or longer than announced.
     #[error("message is shorter or longer than announced")]
     Truncated,
     /// The header of a label or of an encrypted message is invalid. Contains a description.
     #[error("malformed header: {0}")]
     Header(&'static str),
-    /// The label belongs to another cluster. Empty if the message has no label.
-    #[error("{}", wrong_label(.0))]
+    /// The message has the label of another cluster. Contains that label, which is empty if the message has none.
+    #[error("{}", describe_wrong_label(.0))]
     Label(Label),
-    /// The message is encrypted, but encryption is not configured.
     #[error("it is encrypted and encryption is not configured")]
     NoKey,
     /// The message is encrypted with a key that is not in the keyring.
@@ -43,7 +40,6 @@ pub enum WireError {
     /// The message is not encrypted, although this is required.
     #[error("encryption is configured but it is not encrypted")]
     NotEncrypted,
-    /// The message has HashiCorp's format, but only the native format is allowed.
     #[error("it is in HashiCorp's dialect and native_only is set")]
     Dialect,
     /// The body of the message cannot be decoded.
@@ -55,7 +51,7 @@ pub enum WireError {
     },
 }
 
-fn wrong_label(label: &Label) -> String {
+fn describe_wrong_label(label: &Label) -> String {
     match label.is_empty() {
         true => "it has no label, but this cluster has one".into(),
         false => format!("its label '{label}' is not the label of this cluster"),
@@ -63,7 +59,7 @@ fn wrong_label(label: &Label) -> String {
 }
 
 impl WireError {
-    /// Converts an error of the MessagePack decoder. `what` is the name of the message.
+    /// Returns a function for `map_err` that converts an error of the MessagePack decoder. `what` names the message.
     pub(super) fn malformed(what: &'static str) -> impl FnOnce(DecodeError) -> WireError {
         move |error| WireError::Malformed { what, why: error.to_string() }
     }
@@ -79,8 +75,8 @@ impl WireError {
     }
 
     /// Returns whether the message probably comes from another cluster, or from a member with different keys or a
-    /// different message format.
-    pub fn is_other_cluster(&self) -> bool {
+    /// different dialect.
+    pub fn indicates_other_cluster(&self) -> bool {
         use WireError::*;
         matches!(self, Label(_) | NoKey | Undecryptable | NotEncrypted | Dialect)
     }

@@ -1,28 +1,35 @@
-//! Types of all messages. They correspond to the messages of the same name in memberlist and Serf. Their encoding
-//! depends on the message format, see [`super::Dialect`].
+//! Types of the messages in datagrams. Some correspond to messages of memberlist and Serf; others, such as those of
+//! tree broadcast, exist only in the native dialect (see [`super::Dialect`]). Messages for push/pull, elections and
+//! delta sync are defined in the modules `push_pull`, [`super::ballot`] and [`super::delta`].
 //!
 //! A [`Message`] can be sent in a datagram. It belongs to one of four groups, according to the module that handles it.
 //! Each module matches only on its own group, so that the compiler reports all places that have to handle a new
 //! message.
 
+mod push_pull;
+
+pub use push_pull::{EventHistory, PeerIntent, PeerRow, PeerState, PushPull, SkippedEntries};
+
+use super::ballot::Ballot;
 use crate::model::{
-    ALLOCATION, Footprint, Incarnation, LamportTime, NodeName, QueryKey, Text, UserEvent, Versions,
+    ALLOC_OVERHEAD, Footprint, Incarnation, LamportTime, NodeName, QueryKey, Text, UserEvent, Versions,
 };
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::time::Duration;
 
-/// Sender of a message.
+/// Name and address of a member, usually the sender of a message.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Source {
     pub node: NodeName,
-    /// Gossip address of the sender, to which responses are sent.
+    /// Gossip address of the member, to which responses are sent.
     pub addr: SocketAddr,
 }
 
 impl Source {
-    /// Returns the placeholder for the name of a sender that omits its name, as old agents do. No member has this name.
-    pub fn nameless() -> NodeName {
+    /// Returns the name that stands in for a sender whose message has no name. HashiCorp agents from before 2020 do not
+    /// send their name.
+    pub fn placeholder_name() -> NodeName {
         NodeName::new("?").unwrap_or_else(|_| unreachable!("it is not empty"))
     }
 }
@@ -31,14 +38,14 @@ impl Source {
 pub struct Ping {
     /// Sequence number, which the [`Ack`] repeats.
     pub seq_no: u32,
-    /// Name of the pinged member. Members with other names do not answer. Otherwise, a new agent could answer for a
-    /// former member at the same address.
+    /// Name of the pinged member. A receiver with a different name does not respond, so that a new agent cannot ack
+    /// pings meant for a former member at the same address.
     pub node: NodeName,
     /// Sender of the ping.
     pub source: Source,
 }
 
-/// Requests that the receiver pings another member on behalf of the sender.
+/// Asks the receiver to ping another member on behalf of the sender.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IndirectPing {
     /// Sequence number, which the [`Ack`] or [`Nack`] repeats.
@@ -46,7 +53,7 @@ pub struct IndirectPing {
     /// Address of the member to ping.
     pub target: SocketAddr,
     pub node: NodeName,
-    /// Whether the receiver sends a [`Nack`] if the member does not answer (Lifeguard §IV-A).
+    /// Whether the receiver sends a [`Nack`] if the pinged member does not respond (Lifeguard §IV-A).
     pub nack: bool,
     /// Sender of the request.
     pub source: Source,
@@ -58,33 +65,34 @@ pub struct Ack {
     /// Sequence number of the [`Ping`] or [`IndirectPing`].
     pub seq_no: u32,
     /// Digest of the sender's membership table. If the digests of two members differ for some time, the members
-    /// synchronize their tables. Native format only.
+    /// synchronize their tables. Native dialect only.
     pub digest: Option<u64>,
     /// Additional data: the network coordinate of the sender.
     #[serde(with = "serde_bytes")]
     pub payload: Vec<u8>,
 }
 
-/// Response to an [`IndirectPing`] if the pinged member has not answered. The nack proves that its sender is reachable.
+/// Response to an [`IndirectPing`] if the pinged member has not responded. The nack proves that its sender is
+/// reachable.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Nack {
     /// Sequence number of the [`IndirectPing`].
     pub seq_no: u32,
 }
 
-/// Requests that the receiver tries to connect to another member over TCP. Sent by early agents of version 1.0.0, and
-/// version ignores them.
+/// Asks the receiver to try a TCP connection to another member. This agent neither sends nor handles the request. It
+/// decodes the request only because some agents of version 1.0.0 send it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TcpProbeRequest {
     pub seq_no: u32,
-    /// Address of the other member.
+    /// Address of the member to connect to.
     pub target: SocketAddr,
     pub node: NodeName,
     /// Sender of the request.
     pub source: Source,
 }
 
-/// Response to a [`TcpProbeRequest`] if the host has refused the connection. Ignored, like the request.
+/// Response to a [`TcpProbeRequest`] if the host has refused the connection. This agent ignores the message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TcpProbeRefused {
     /// Sequence number of the [`TcpProbeRequest`].
@@ -102,12 +110,11 @@ pub struct Suspect {
     pub from: NodeName,
 }
 
-/// Description of an alive member. Only the member itself creates this message; others forward it.
+/// States that a member is alive, with its address, tags and protocol versions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alive {
-    /// Incarnation number, which the member increases with each new description.
+    /// Incarnation number, which the member increases to refute a suspicion or to announce a change.
     pub incarnation: Incarnation,
-    /// Name of the alive member.
     pub node: NodeName,
     pub addr: SocketAddr,
     #[serde(with = "serde_bytes")]
@@ -115,7 +122,7 @@ pub struct Alive {
     pub versions: Versions,
 }
 
-/// States that a member has failed. If the member itself is the sender, it leaves the cluster.
+/// States that a member has failed. If `from` equals `node`, the member has left the cluster voluntarily instead.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Dead {
     /// Incarnation that has failed. A higher incarnation of the member refutes the message.
@@ -126,11 +133,10 @@ pub struct Dead {
     pub from: NodeName,
 }
 
-/// States that a member has joined the cluster. The Lamport time determines the order of this message and a
-/// [`LeaveIntent`].
+/// States that a member has joined the cluster. The Lamport time decides whether this intent is newer than a
+/// [`LeaveIntent`] for the same member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinIntent {
-    /// Lamport time of the intent.
     pub ltime: LamportTime,
     /// Name of the joining member.
     pub node: NodeName,
@@ -139,11 +145,11 @@ pub struct JoinIntent {
 /// States that a member is about to leave the cluster, or is removed with `force-leave`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaveIntent {
-    /// Lamport time of the intent.
     pub ltime: LamportTime,
     /// Name of the leaving member.
     pub node: NodeName,
-    /// Whether to remove the member from the list immediately.
+    /// Whether receivers remove the member from their membership tables. A receiver does so only after it has listed
+    /// the member as failed or left for a few seconds.
     pub prune: bool,
 }
 
@@ -151,29 +157,28 @@ pub struct LeaveIntent {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum QueryFilter {
     Nodes(Vec<NodeName>),
-    /// Matches members that have a tag whose value matches a regular expression completely.
+    /// Matches members for which the regular expression matches any part of the tag's value. A missing tag counts as an
+    /// empty value.
     Tag {
         tag: Text,
         expression: Text,
     },
 }
 
-/// Query to the members of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Query {
-    /// Lamport time of the query.
     pub ltime: LamportTime,
     /// Random number. Together with the Lamport time, it identifies the query.
     pub id: u32,
     /// Sender of the query, to which the responses are sent.
     pub source: Source,
-    /// Conditions for the receivers.
+    /// Conditions that a member has to meet to handle the query.
     pub filters: Vec<QueryFilter>,
     /// Whether each receiver sends an ack.
     pub ack: bool,
-    /// Whether receivers do not forward the query.
+    /// If set, receivers do not forward the query.
     pub no_broadcast: bool,
-    /// Number of other members through which each response is sent additionally.
+    /// Number of other members that relay a copy of each response.
     pub relay_factor: u8,
     /// Time during which responses are accepted, in milliseconds.
     pub timeout_ms: u64,
@@ -183,9 +188,14 @@ pub struct Query {
 }
 
 impl Query {
-    /// Returns the key that identifies the query.
     pub fn key(&self) -> QueryKey {
         QueryKey { ltime: self.ltime, id: self.id }
+    }
+
+    /// Reduces the timeout by the time that has already passed. A timeout of zero means that the query has expired.
+    pub fn shorten_timeout(&mut self, passed: Duration) {
+        self.timeout_ms =
+            self.timeout_ms.saturating_sub(u64::try_from(passed.as_millis()).unwrap_or(u64::MAX));
     }
 }
 
@@ -194,9 +204,9 @@ impl Query {
 pub enum ResponseKind {
     /// The query has arrived, and a response may follow.
     Ack,
-    /// The query has arrived, and no response will follow. Native format only.
+    /// The query has arrived, and no response will follow. Native dialect only.
     AckOnly,
-    /// No response will follow, although one was possible before. Native format only.
+    /// The member has received the query, but will not respond to it. Native dialect only.
     Declined,
     Payload,
 }
@@ -206,36 +216,38 @@ pub enum ResponseKind {
 pub struct QueryResponse {
     /// Lamport time of the query.
     pub ltime: LamportTime,
-    /// Random number of the query.
+    /// Random id of the query.
     pub id: u32,
     /// Name of the member that responds.
     pub from: NodeName,
     pub kind: ResponseKind,
     #[serde(with = "serde_bytes")]
     pub payload: Vec<u8>,
-    /// Whether another member has forwarded the response. The receiver determines this by the address of the sender.
+    /// Whether another member has relayed the response. The flag is not transmitted: the receiver derives it from the
+    /// source address.
     #[serde(skip)]
     pub is_relayed: bool,
 }
 
 impl QueryResponse {
-    /// Returns the key of the query.
+    /// Returns the key of the query that this response belongs to.
     pub fn key(&self) -> QueryKey {
         QueryKey { ltime: self.ltime, id: self.id }
     }
 }
 
-/// Requests that the receiver forwards a query response, in case the response that was sent directly is lost.
+/// Asks the receiver to forward a copy of a query response, in case the direct response is lost.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Relay {
     pub to: Source,
     pub response: QueryResponse,
 }
 
-/// Id of a broadcast: a hash of its encoding in the native format.
+/// Id of a broadcast: a hash of its encoding in the native dialect.
 pub type BroadcastId = u64;
 
-/// Instructs the receiver to forward the broadcasts in the same datagram to all members between itself and `end`.
+/// Message of a tree broadcast. It tells the receiver to forward the broadcasts in the same datagram to a range of
+/// members on a ring, from the receiver's own position up to `end`.
 ///
 /// The range always starts at the receiver, so that a forged message cannot choose the start of the range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -245,16 +257,16 @@ pub struct Forward {
     pub end: u64,
 }
 
-/// States that the sender has these broadcasts (IHAVE).
+/// States that the sender has the broadcasts with these ids (IHAVE).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IHave {
     pub ids: Vec<BroadcastId>,
-    /// Whether the receiver replies with the ids of the listed broadcasts that it has as well. Broadcasts in the same
-    /// datagram are processed first, so that the reply contains their ids.
-    pub wants_reply: bool,
+    /// Whether the receiver has to respond with an IHAVE that lists which of these broadcasts it has too. Broadcasts in
+    /// the same datagram are processed first, so that the response includes their ids.
+    pub wants_response: bool,
 }
 
-/// Requests these broadcasts (IWANT).
+/// Requests the broadcasts with these ids (IWANT).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IWant {
     pub ids: Vec<BroadcastId>,
@@ -267,8 +279,17 @@ pub struct IdRequest {
     pub max_ids: u32,
 }
 
-/// Digest of the user events or queries in a range of Lamport times. If the range is empty, `from` is the current
-/// Lamport clock of the sender.
+/// States how long ago a query in the same datagram was first sent. The age is a separate message because a broadcast's
+/// id is a hash of its content, so the query itself must not change in transit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueryAge {
+    pub id: BroadcastId,
+    /// Total time for which members have held the query before forwarding it, in milliseconds.
+    pub age_ms: u32,
+}
+
+/// Digest of the user events or queries in a range of Lamport times. A digest with an empty range only announces the
+/// sender's current Lamport clock, in the field `from`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BroadcastDigest {
     /// First Lamport time of the range.
@@ -291,12 +312,12 @@ pub struct Digests {
 ///
 /// To add a message, define its type and add it to one of the four groups below. Add a row to the table in
 /// `wire/native.rs` and the encoding for HashiCorp agents in `wire/hashicorp/`. Then handle the message: probe and
-/// membership messages in `membership/receive.rs`, Serf messages in `node/event_protocol`. Broadcasts also need a rank
-/// in `messaging/queue.rs`. The compiler reports all of these places. For tests, add a random generator in
-/// `wire/native.rs`.
+/// membership messages in `membership/receive.rs`, Serf messages in `node/event_protocol`. Broadcasts also need a kind
+/// in `messaging/queue.rs`. The compiler reports all of these places. It does not check `is_probe_type` and
+/// `may_be_broadcast` in `wire/native.rs`, so update them by hand. Also add a proptest strategy to that file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message {
-    /// Pings and their responses.
+    /// Pings and their responses, and the votes of elections.
     Probe(ProbeMessage),
     /// States and intents of members.
     Membership(MembershipMessage),
@@ -305,7 +326,7 @@ pub enum Message {
     Dissemination(DisseminationMessage),
 }
 
-/// Defines a group of messages: an enum with one variant for each message, and the conversions to it and to
+/// Defines a group of messages: an enum with one variant per message type, and the conversions into that enum and into
 /// [`Message`].
 macro_rules! kind_of_message {
     ($(#[$about:meta])* $kind:ident, $variant:ident: $($payload:ident)*) => {
@@ -336,8 +357,9 @@ macro_rules! kind_of_message {
 }
 
 kind_of_message! {
-    /// Pings and their responses, handled by the prober.
-    ProbeMessage, Probe: Ping IndirectPing Ack Nack TcpProbeRequest TcpProbeRefused
+    /// Pings and their responses, handled by the prober. The group also contains the ballots of elections, because they
+    /// are as urgent as pings.
+    ProbeMessage, Probe: Ping IndirectPing Ack Nack TcpProbeRequest TcpProbeRefused Ballot
 }
 
 kind_of_message! {
@@ -351,8 +373,8 @@ kind_of_message! {
 }
 
 kind_of_message! {
-    /// Messages that control tree broadcasts and repair, handled by the disseminator.
-    DisseminationMessage, Dissemination: Forward IHave IWant IdRequest Digests
+    /// Messages that control tree broadcasts and the recovery of missed broadcasts, handled by the disseminator.
+    DisseminationMessage, Dissemination: Forward IHave IWant IdRequest Digests QueryAge
 }
 
 impl Message {
@@ -379,7 +401,6 @@ impl Message {
 }
 
 impl MembershipMessage {
-    /// Returns whether the message is a join or leave intent.
     pub fn is_intent(&self) -> bool {
         use MembershipMessage::*;
         match self {
@@ -401,34 +422,8 @@ impl MembershipMessage {
     }
 }
 
-/// State of a member in a [`PushPull`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum PeerState {
-    Alive,
-    Suspect,
-    Dead,
-    Left,
-}
-
-/// Row of a [`PushPull`]: everything that the sender has stored about a member.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PeerRow {
-    pub node: NodeName,
-    pub addr: SocketAddr,
-    #[serde(with = "serde_bytes")]
-    pub meta: Vec<u8>,
-    /// Latest known incarnation.
-    pub incarnation: Incarnation,
-    pub state: PeerState,
-    /// Whether the member has announced that it will leave.
-    pub leaving: bool,
-    /// Lamport time of the latest join or leave intent about the member.
-    pub status_ltime: LamportTime,
-    pub versions: Versions,
-}
-
 impl PeerRow {
-    /// Returns the alive message of the member that corresponds to the row.
+    /// Converts the row to an alive message about the same member.
     pub fn alive_message(&self) -> Alive {
         Alive {
             incarnation: self.incarnation,
@@ -440,87 +435,7 @@ impl PeerRow {
     }
 }
 
-/// Latest intent about a member that has no row.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PeerIntent {
-    /// Name of the member.
-    pub node: NodeName,
-    /// Lamport time of the intent.
-    pub ltime: LamportTime,
-    /// Whether the member has left.
-    pub left: bool,
-}
-
-/// State of a member for a push/pull. Both members send their state to each other over TCP.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PushPull {
-    /// Whether the sender is joining. Otherwise this is a periodic push/pull.
-    pub join: bool,
-    /// Lamport clock of the sender for intents.
-    pub ltime: LamportTime,
-    /// All members that the sender has stored, including itself.
-    #[serde(deserialize_with = "super::bounded::deserialize_rows")]
-    pub rows: Vec<PeerRow>,
-    /// Intents about members without a row. HashiCorp agents remove failed members from memberlist's table earlier than
-    /// from Serf's table. Always empty in the native format.
-    #[serde(skip)]
-    pub intents: Vec<PeerIntent>,
-    /// Lamport clocks and recent user events of the sender.
-    pub event_history: EventHistory,
-    /// Invalid entries that were skipped during decoding. Always empty in the native format.
-    #[serde(skip)]
-    pub skipped: SkippedEntries,
-}
-
-/// Invalid entries of a message. They are skipped, so that the valid ones can be used.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SkippedEntries {
-    pub count: usize,
-    /// Description of the first invalid entry.
-    pub first: String,
-}
-
-/// Lamport clocks and recent user events of a member, for a [`PushPull`].
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct EventHistory {
-    /// Lamport clock for user events.
-    pub event_ltime: LamportTime,
-    /// Lamport clock for queries.
-    pub query_ltime: LamportTime,
-    /// Recent user events, ordered by Lamport time. The memory of the events is shared with the sender's own history.
-    #[serde(deserialize_with = "super::bounded::deserialize_events")]
-    pub events: Vec<Arc<UserEvent>>,
-}
-
-impl EventHistory {
-    /// Splits the history into chunks of up to `max_events` events, ordered by Lamport time. Returns at least one
-    /// chunk, because the clocks are needed even without events.
-    pub fn into_chunks(self, max_events: usize) -> impl Iterator<Item = EventHistory> {
-        let EventHistory { event_ltime, query_ltime, mut events } = self;
-        events.sort_by_key(|event| event.ltime);
-        let num_chunks = events.len().div_ceil(max_events.max(1)).max(1);
-        let mut events = events.into_iter();
-        (0..num_chunks).map(move |_| EventHistory {
-            event_ltime,
-            query_ltime,
-            events: events.by_ref().take(max_events.max(1)).collect(),
-        })
-    }
-}
-
 // ---- memory of decoded messages ----
-
-impl Footprint for PeerRow {
-    fn heap_size(&self) -> usize {
-        self.node.heap_size() + ALLOCATION + self.meta.len()
-    }
-}
-
-impl Footprint for EventHistory {
-    fn heap_size(&self) -> usize {
-        self.events.iter().map(Footprint::memory_size).sum()
-    }
-}
 
 impl Footprint for QueryFilter {
     fn heap_size(&self) -> usize {
@@ -533,14 +448,14 @@ impl Footprint for QueryFilter {
 
 impl Footprint for QueryResponse {
     fn heap_size(&self) -> usize {
-        self.from.heap_size() + ALLOCATION + self.payload.len()
+        self.from.heap_size() + ALLOC_OVERHEAD + self.payload.len()
     }
 }
 
 impl Footprint for Query {
     fn heap_size(&self) -> usize {
         let filters: usize = self.filters.iter().map(Footprint::memory_size).sum();
-        self.source.node.heap_size() + self.name.heap_size() + filters + ALLOCATION + self.payload.len()
+        self.source.node.heap_size() + self.name.heap_size() + filters + ALLOC_OVERHEAD + self.payload.len()
     }
 }
 
@@ -566,18 +481,20 @@ impl Footprint for Message {
         match self {
             Message::Serf(message) => message.heap_size(),
             Message::Membership(MembershipMessage::Alive(alive)) => {
-                alive.node.heap_size() + ALLOCATION + alive.meta.len()
+                alive.node.heap_size() + ALLOC_OVERHEAD + alive.meta.len()
             }
-            // The names in these messages usually share their memory with the table.
+            // The member names in these messages usually share their allocation with the membership table.
             Message::Membership(message) => message.subject().heap_size(),
-            Message::Probe(ProbeMessage::Ack(ack)) => ALLOCATION + ack.payload.len(),
+            Message::Probe(ProbeMessage::Ack(ack)) => ALLOC_OVERHEAD + ack.payload.len(),
             Message::Probe(
                 ProbeMessage::Ping(Ping { node, source, .. })
                 | ProbeMessage::IndirectPing(IndirectPing { node, source, .. })
                 | ProbeMessage::TcpProbeRequest(TcpProbeRequest { node, source, .. }),
             ) => node.heap_size() + source.node.heap_size(),
-            // Messages without additional memory, or that are never stored.
-            Message::Probe(ProbeMessage::Nack(_) | ProbeMessage::TcpProbeRefused(_))
+            // These messages have no heap memory, or are never stored.
+            Message::Probe(
+                ProbeMessage::Nack(_) | ProbeMessage::TcpProbeRefused(_) | ProbeMessage::Ballot(_),
+            )
             | Message::Dissemination(_) => 0,
         }
     }

@@ -1,8 +1,9 @@
-//! Native message format: a type byte, followed by the fields in bincode with little-endian varints.
+//! Native dialect: a type byte, followed by the fields in bincode with little-endian varints.
 //!
-//! This is the only file that uses bincode, so that the library can be replaced here. Messages are decoded from slices,
-//! with a size limit, and trailing bytes are an error.
+//! This is the only file that uses bincode, so replacing that library would affect no other file. Messages are decoded
+//! from slices, with a size limit, and trailing bytes are an error.
 
+use super::ballot::Ballot;
 use super::error::WireError;
 use super::message::*;
 use crate::model::UserEvent;
@@ -30,16 +31,16 @@ macro_rules! messages {
         pub(crate) fn decode(bytes: &[u8]) -> Result<Message, WireError> {
             let (&tag, body) = bytes.split_first().ok_or(WireError::Empty)?;
             match tag {
-                $($($tag => read::<$payload>($what, body).map(Message::from),)*)*
+                $($($tag => read_body::<$payload>($what, body).map(Message::from),)*)*
                 other => Err(WireError::UnknownType(other)),
             }
         }
     };
 }
 
-/// Returns whether `tag` is the type of a ping, an ack or a nack.
-pub(crate) fn is_probe(tag: u8) -> bool {
-    matches!(tag, PING | INDIRECT_PING | ACK | NACK)
+/// Returns whether `tag` is the type of a ping, an ack, a nack or a ballot.
+pub(crate) fn is_probe_type(tag: u8) -> bool {
+    matches!(tag, PING | INDIRECT_PING | ACK | NACK | BALLOT)
 }
 
 /// Returns whether messages of this type can be broadcasts.
@@ -53,8 +54,9 @@ messages! {
         INDIRECT_PING = 0x81, IndirectPing, "indirect ping";
         ACK = 0x82, Ack, "ack";
         NACK = 0x83, Nack, "nack";
-        KNOCK = 0x8d, TcpProbeRequest, "knock";
-        REFUSED = 0x8e, TcpProbeRefused, "refused";
+        TCP_PROBE_REQUEST = 0x8d, TcpProbeRequest, "TCP probe request";
+        TCP_PROBE_REFUSED = 0x8e, TcpProbeRefused, "TCP probe refused";
+        BALLOT = 0x8f, Ballot, "ballot";
     }
     Membership(MembershipMessage): {
         SUSPECT = 0x84, Suspect, "suspect";
@@ -71,14 +73,15 @@ messages! {
     }
     Dissemination(DisseminationMessage): {
         FORWARD = 0x90, Forward, "forward";
-        HAVE = 0x91, IHave, "have";
-        WANT = 0x92, IWant, "want";
-        ASK = 0x93, IdRequest, "ask";
+        IHAVE = 0x91, IHave, "offer of broadcasts";
+        IWANT = 0x92, IWant, "request for broadcasts";
+        ID_REQUEST = 0x93, IdRequest, "request for ids";
         DIGESTS = 0x94, Digests, "digests";
+        QUERY_AGE = 0x95, QueryAge, "query age";
     }
 }
 
-fn options(limit: u64) -> impl Options {
+fn bincode_options(limit: u64) -> impl Options {
     bincode::DefaultOptions::new()
         .with_little_endian()
         .with_varint_encoding()
@@ -87,29 +90,29 @@ fn options(limit: u64) -> impl Options {
 }
 
 /// Appends the encoding of `body` to `out`.
-pub(super) fn write<T: Serialize>(out: &mut Vec<u8>, body: &T) {
+pub(super) fn write_body<T: Serialize>(out: &mut Vec<u8>, body: &T) {
     // Writing to a `Vec` cannot fail, and all message types can be serialized.
-    let result = options(u64::MAX).serialize_into(out, body);
+    let result = bincode_options(u64::MAX).serialize_into(out, body);
     debug_assert!(result.is_ok(), "native encoding failed: {result:?}");
 }
 
 /// Decodes a message body. Trailing bytes are an error. The allocated memory is limited to a small multiple of the size
 /// of the input.
-pub(super) fn read<T: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> Result<T, WireError> {
-    options(bytes.len() as u64)
+pub(super) fn read_body<T: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> Result<T, WireError> {
+    bincode_options(bytes.len() as u64)
         .deserialize(bytes)
-        .map_err(|e| WireError::Malformed { what, why: describe(&e) })
+        .map_err(|e| WireError::Malformed { what, why: describe_error(&e) })
 }
 
 /// Returns a description of the error that an operator can understand without knowledge of bincode.
-fn describe(error: &bincode::ErrorKind) -> String {
+fn describe_error(error: &bincode::ErrorKind) -> String {
     use bincode::ErrorKind;
     match error {
         ErrorKind::Io(_) | ErrorKind::SizeLimit => "it ends too early".into(),
         ErrorKind::InvalidUtf8Encoding(_) => "a text is not UTF-8".into(),
         ErrorKind::InvalidBoolEncoding(value) => format!("{value} is neither true nor false"),
         ErrorKind::InvalidTagEncoding(tag) => format!("{tag} is not a valid variant"),
-        // This is the only custom error of bincode itself; it reports trailing bytes. All others come from this crate.
+        // bincode reports trailing bytes with a custom error that begins with "Slice".
         ErrorKind::Custom(why) if why.starts_with("Slice") => "bytes follow its end".into(),
         ErrorKind::Custom(why) => why.clone(),
         _ => "invalid encoding".into(),
@@ -118,7 +121,7 @@ fn describe(error: &bincode::ErrorKind) -> String {
 
 fn write_tagged<T: Serialize>(out: &mut Vec<u8>, tag: u8, body: &T) {
     out.push(tag);
-    write(out, body);
+    write_body(out, body);
 }
 
 #[cfg(test)]

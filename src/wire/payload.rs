@@ -1,71 +1,76 @@
-//! Payloads of internal queries. They have HashiCorp's format even between native members, because both kinds of agents
-//! respond to each other: the type byte of Serf's message, and a MessagePack map with Go's field names.
+//! Payloads of internal queries. A payload consists of Serf's type byte and a MessagePack map with Go's field names.
+//! Even native members use this format, because they exchange these queries with HashiCorp agents as well.
 
+pub mod job;
 pub mod keys;
 
-use crate::model::msgpack::{DecodeError, Reader, Record, Writer};
 use crate::model::{Member, Status, canonical_ip};
+use crate::wire::msgpack::{DecodeError, Reader, Record, Writer};
 use std::net::SocketAddr;
 
 const CONFLICT_RESPONSE: u8 = 6;
 
-/// Values of `MemberStatus` in Serf, starting at 1.
+/// Member statuses in the order of Serf's `MemberStatus`, whose numeric values start at 1.
 const STATUSES: [Status; 4] = [Status::Alive, Status::Leaving, Status::Left, Status::Failed];
 
 /// Member that uses the disputed name, according to a response to `_serf_conflict`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Holder {
+pub struct NameHolder {
     pub addr: SocketAddr,
-    /// Status of the member, or `None` if the value is unknown.
+    /// Status of the member, or `None` if the response contains an unknown status code.
     pub status: Option<Status>,
 }
 
 /// Decodes a payload of the type `kind`.
-fn read<T>(
+fn read_payload<T>(
     kind: u8,
     bytes: &[u8],
     read: impl FnOnce(&Record) -> Result<T, DecodeError>,
 ) -> Result<T, String> {
     match bytes.split_first() {
-        Some((&actual, body)) if actual == kind => {
-            Reader::new(body).record().and_then(|record| read(&record)).map_err(|error| error.to_string())
-        }
+        Some((&actual, body)) if actual == kind => Reader::new(body)
+            .read_record()
+            .and_then(|record| read(&record))
+            .map_err(|error| error.to_string()),
         Some((actual, _)) => Err(format!("it is of type {actual}")),
         None => Err("it is empty".into()),
     }
 }
 
-/// Encodes the response to `_serf_conflict`: Serf's `Member` with the data stored by this agent, or nil if the member
-/// is unknown. The fields have the same order as in Serf.
+/// Encodes the response to `_serf_conflict`: this agent's data about the member as Serf's `Member` struct, or nil if
+/// the member is unknown. The fields have the same order as in Serf.
 pub fn write_conflict_response(member: Option<&Member>) -> Vec<u8> {
     let mut w = Writer::with_type(CONFLICT_RESPONSE);
     let Some(member) = member else {
-        w.slice(&[]);
+        w.write_bytes_or_nil(&[]);
         return w.out;
     };
-    w.map(11);
-    w.field("Name").raw(member.name.as_bytes());
-    w.field("Addr").ip(canonical_ip(member.addr.ip()));
-    w.field("Port").unsigned(member.addr.port());
-    w.field("Tags").texts(&member.meta.tags().0);
+    w.write_map_len(11);
+    w.field("Name").write_bytes(member.name.as_bytes());
+    w.field("Addr").write_ip(canonical_ip(member.addr.ip()));
+    w.field("Port").write_uint(member.addr.port());
+    w.field("Tags").write_text_map(&member.meta.tags().0);
     let status = STATUSES.iter().position(|status| *status == member.status);
-    w.field("Status").unsigned(status.map_or(0, |at| at as u64 + 1));
+    w.field("Status").write_uint(status.map_or(0, |at| at as u64 + 1));
     let versions = ["ProtocolMin", "ProtocolMax", "ProtocolCur", "DelegateMin", "DelegateMax", "DelegateCur"];
     for (name, version) in versions.into_iter().zip(member.versions.to_bytes()) {
-        w.field(name).unsigned(version);
+        w.field(name).write_uint(version);
     }
     w.out
 }
 
 /// Decodes a response to `_serf_conflict`. Returns `None` if the sender does not know the member.
-pub fn read_conflict_response(bytes: &[u8]) -> Result<Option<Holder>, String> {
+pub fn read_conflict_response(bytes: &[u8]) -> Result<Option<NameHolder>, String> {
     if bytes == write_conflict_response(None) {
         return Ok(None);
     }
-    read(CONFLICT_RESPONSE, bytes, |r| {
-        let ip = canonical_ip(r.field("Addr").ip()?);
-        let status = r.field("Status").number::<usize>()?.checked_sub(1).and_then(|at| STATUSES.get(at));
-        Ok(Some(Holder { addr: SocketAddr::new(ip, r.field("Port").number()?), status: status.copied() }))
+    read_payload(CONFLICT_RESPONSE, bytes, |r| {
+        let ip = canonical_ip(r.field("Addr").read_ip()?);
+        let status = r.field("Status").read_int::<usize>()?.checked_sub(1).and_then(|at| STATUSES.get(at));
+        Ok(Some(NameHolder {
+            addr: SocketAddr::new(ip, r.field("Port").read_int()?),
+            status: status.copied(),
+        }))
     })
 }
 
@@ -91,7 +96,7 @@ mod tests {
         let bytes = write_conflict_response(Some(&member("10.0.0.9:7946", Status::Failed)));
         let expected = b"\x06\x8b\xa4Name\xa1x\xa4Addr\xa4\x0a\x00\x00\x09\xa4Port\xcd\x1f\x0a\
             \xa4Tags\x81\xa4role\xa3web\xa6Status\x04\
-            \xabProtocolMin\x01\xabProtocolMax\x44\xabProtocolCur\x02\
+            \xabProtocolMin\x01\xabProtocolMax\x45\xabProtocolCur\x02\
             \xabDelegateMin\x02\xabDelegateMax\x05\xabDelegateCur\x05";
         assert_eq!(bytes, expected);
         assert_eq!(write_conflict_response(None), b"\x06\xc0");
@@ -103,7 +108,7 @@ mod tests {
             for addr in ["10.0.0.9:7946", "[fd00::9]:80"] {
                 let member = member(addr, status);
                 let read = read_conflict_response(&write_conflict_response(Some(&member)));
-                assert_eq!(read, Ok(Some(Holder { addr: member.addr, status: Some(status) })));
+                assert_eq!(read, Ok(Some(NameHolder { addr: member.addr, status: Some(status) })));
             }
         }
         assert_eq!(read_conflict_response(b"\x06\xc0"), Ok(None));
@@ -114,7 +119,7 @@ mod tests {
         let mapped =
             b"\x06\x83\xa4Addr\xb0\0\0\0\0\0\0\0\0\0\0\xff\xff\x0a\0\0\x09\xa4Port\x07\xa6Status\x01";
         let modern = b"\x06\x83\xa4Addr\xc4\x04\x0a\0\0\x09\xa4Port\x07\xa6Status\x01";
-        let expected = Holder { addr: SocketAddr::from(([10, 0, 0, 9], 7)), status: Some(Status::Alive) };
+        let expected = NameHolder { addr: SocketAddr::from(([10, 0, 0, 9], 7)), status: Some(Status::Alive) };
         assert_eq!(read_conflict_response(mapped), Ok(Some(expected)));
         assert_eq!(read_conflict_response(modern), Ok(Some(expected)));
     }

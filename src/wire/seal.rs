@@ -8,7 +8,7 @@
 //! sent. `envelope` decides which messages are encrypted.
 //!
 //! Encryption does not prevent replay attacks, as in memberlist: a recorded message can be decrypted again later.
-//! Replayed messages have no effect, because their incarnations and Lamport times are outdated.
+//! Replayed broadcasts have no effect, because their incarnations and Lamport times are outdated.
 //!
 //! A [`Keyring`] contains the primary key, which encrypts messages, and other keys for decryption. All threads use the
 //! same [`SharedKeyring`], whose content is replaced as a whole. To rotate keys, install the new key on all members,
@@ -27,20 +27,20 @@ use zeroize::Zeroizing;
 
 /// Version of the format that this agent sends.
 const VERSION: u8 = 1;
-/// Version of the format with padding, which is only accepted.
+/// Version of the format with padding, which this agent accepts but never sends.
 const PADDED_VERSION: u8 = 0;
 const VERSION_SIZE: usize = 1;
 const NONCE_SIZE: usize = 12;
 const TAG_SIZE: usize = 16;
 const BLOCK_SIZE: usize = 16;
 
-/// Size that the encryption adds to a message, in bytes.
+/// Number of bytes that encryption adds to a message.
 pub const OVERHEAD: usize = VERSION_SIZE + NONCE_SIZE + TAG_SIZE;
-/// Maximum size that the encryption adds to a message in any accepted version, in bytes.
+/// Maximum number of bytes that encryption adds to a message, in any format version that this agent accepts.
 pub const MAX_OVERHEAD: usize = OVERHEAD + BLOCK_SIZE;
 
-/// Maximum number of keys in a keyring. A key rotation needs only two keys, but some users never remove old keys, and
-/// Serf has no limit. All keys are tried for each message of another cluster.
+/// Maximum number of keys in a keyring. The limit is high because Serf has none, and some users never remove old keys.
+/// A limit is still needed, because a message from another cluster is tried with every key.
 pub const MAX_KEYS: usize = 1024;
 
 /// Encryption key. Erased from memory when dropped, and never contained in debug output.
@@ -70,7 +70,7 @@ impl<C: AeadInOut<NonceSize = U12, TagSize = U16> + Send + Sync> Cipher for C {
     }
 }
 
-/// Reason for which a key is invalid, or a keyring cannot be created or changed. The keyring stays unchanged.
+/// Reason why a key is invalid, or a keyring cannot be created or changed. The keyring stays unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
     /// The key has a size that AES does not support.
@@ -79,13 +79,11 @@ pub enum KeyError {
     /// The text is not valid base64. The message omits the invalid character, because it may be part of a secret.
     #[error("it is not base64 (see 'serf keygen')")]
     Base64,
-    /// The keyring has no keys.
     #[error("no keys")]
     Empty,
     /// The new primary key is not in the keyring.
     #[error("requested key is not in the keyring")]
     Unknown,
-    /// The primary key cannot be removed.
     #[error("removing the primary key is not allowed")]
     Primary,
     /// The keyring already contains [`MAX_KEYS`] keys.
@@ -105,21 +103,19 @@ impl Key {
         Ok(Key { bytes: Zeroizing::new(bytes.to_vec()), cipher })
     }
 
-    /// Decodes a key in base64.
     pub fn from_base64(text: &str) -> Result<Key, KeyError> {
         Key::new(&base64_text::decode(text).map_err(|_| KeyError::Base64)?)
     }
 
-    /// Encodes the key in base64.
     pub fn to_base64(&self) -> Zeroizing<String> {
         base64_text::encode(&self.bytes)
     }
 
-    /// Encrypts `plain` and appends the result to `out`. `data` is authenticated, but not included.
+    /// Encrypts `plain` and appends the result to `out`. `data` is authenticated, but not written to `out`.
     ///
-    /// The nonce always comes from the kernel's random number generator. Two messages with the same key and nonce would
-    /// reveal their content. Returns an error if the kernel has no random numbers.
-    pub fn seal(&self, data: &[u8], plain: &[u8], out: &mut Vec<u8>) -> Result<(), getrandom::Error> {
+    /// The nonce always comes from the kernel's random number generator. Reusing a nonce with the same key would reveal
+    /// the plaintext. Returns an error if the kernel cannot provide random numbers.
+    pub fn encrypt(&self, data: &[u8], plain: &[u8], out: &mut Vec<u8>) -> Result<(), getrandom::Error> {
         let mut nonce = [0; NONCE_SIZE];
         getrandom::fill(&mut nonce)?;
         out.reserve(plain.len() + OVERHEAD);
@@ -147,14 +143,14 @@ impl fmt::Debug for Key {
     }
 }
 
-/// Returns whether the first byte is a version of the encryption.
-pub fn is_sealed(bytes: &[u8]) -> bool {
+/// Returns whether the first byte is one of the version bytes that start an encrypted message.
+pub fn looks_encrypted(bytes: &[u8]) -> bool {
     matches!(bytes.first(), Some(&(PADDED_VERSION | VERSION)))
 }
 
-/// Decrypts `sealed` in place with the first matching key, and returns the range of the text. If no key matches,
-/// `sealed` stays unchanged. Each tried key takes time in proportion to the size of the message.
-pub fn open<'k>(
+/// Decrypts `sealed` in place with the first matching key, and returns the range of the plaintext. If no key matches,
+/// `sealed` stays unchanged. Each key that is tried costs one pass over the whole message.
+pub fn decrypt_in_place<'k>(
     keys: impl IntoIterator<Item = &'k Key>,
     data: &[u8],
     sealed: &mut [u8],
@@ -182,7 +178,7 @@ pub fn open<'k>(
     Ok(start..start + len)
 }
 
-/// Returns the length of the text without its padding. Each byte of the padding contains its length.
+/// Returns the length of the text without its padding. Each byte of the padding contains the length of the padding.
 fn len_without_padding(text: &[u8]) -> Result<usize, WireError> {
     const BAD: WireError = WireError::Header("invalid padding");
     let count = usize::from(*text.last().ok_or(BAD)?);
@@ -194,7 +190,7 @@ fn len_without_padding(text: &[u8]) -> Result<usize, WireError> {
 
 // ---- keyring ----
 
-/// Encryption keys of a cluster, at least one. Clones share the keys.
+/// Non-empty set of a cluster's encryption keys. Clones share the keys.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Keyring {
     primary: Arc<Key>,
@@ -202,7 +198,6 @@ pub struct Keyring {
 }
 
 impl Keyring {
-    /// Creates a keyring with one key.
     pub fn new(primary: Key) -> Keyring {
         Keyring { primary: Arc::new(primary), others: Vec::new() }
     }
@@ -227,7 +222,7 @@ impl Keyring {
         Ok(())
     }
 
-    /// Makes a key of the keyring the primary key.
+    /// Makes `key` the primary key. Returns an error if the key is not in the keyring.
     pub fn make_primary(&mut self, key: &Key) -> Result<(), KeyError> {
         if *self.primary == *key {
             return Ok(());
@@ -258,7 +253,6 @@ impl Keyring {
         std::iter::once(&*self.primary).chain(self.others.iter().map(|key| &**key))
     }
 
-    /// Returns the number of keys.
     #[allow(clippy::len_without_is_empty, reason = "it never is")]
     pub fn len(&self) -> usize {
         1 + self.others.len()

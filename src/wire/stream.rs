@@ -1,12 +1,12 @@
-//! Framing of messages over TCP. In the native format, a message has this layout:
+//! Framing of messages over TCP. In the native dialect, a message has this layout:
 //!
 //! ```text
 //! tag   length of body, u32 little-endian   crc32(tag, body), little-endian   body
 //! ```
 //!
-//! The tag belongs to the native message types, so that the first byte distinguishes the format from HashiCorp's, which
-//! uses memberlist's framing. The buffer for a message grows with the received bytes and not according to the announced
-//! length, up to [`MAX_FRAME`].
+//! The tag is a native message type, so the first byte distinguishes this dialect from HashiCorp's, which uses
+//! memberlist's framing. The buffer for a message grows only as bytes arrive, up to [`MAX_FRAME`]. The announced length
+//! allocates no memory.
 
 use super::datagram::{Dialect, check_dialect};
 use super::delta::DeltaMessage;
@@ -31,8 +31,8 @@ const DONE: u8 = 0xa9;
 
 const HEADER: usize = 9;
 
-/// Maximum size of an encrypted message in bytes. The limits for the individual message types can only be checked after
-/// decryption.
+/// Maximum size of an encrypted message in bytes. One limit applies to all message types, because the type is known
+/// only after decryption.
 pub const MAX_SEALED_FRAME: usize = HEADER + MAX_FRAME + super::seal::MAX_OVERHEAD;
 pub fn encode(dialect: Dialect, message: &StreamMessage) -> Vec<u8> {
     let is_native = matches!(message, StreamMessage::Delta(_));
@@ -40,19 +40,19 @@ pub fn encode(dialect: Dialect, message: &StreamMessage) -> Vec<u8> {
         Dialect::Native => {
             let mut out = vec![0; HEADER];
             let tag = match message {
-                StreamMessage::PushPull(m) => write(&mut out, PUSH_PULL, m),
-                StreamMessage::Ping(m) => write(&mut out, PING, m),
-                StreamMessage::Ack(m) => write(&mut out, ACK, m),
-                StreamMessage::Error(m) => write(&mut out, ERROR, m),
+                StreamMessage::PushPull(m) => write_body_returning_tag(&mut out, PUSH_PULL, m),
+                StreamMessage::Ping(m) => write_body_returning_tag(&mut out, PING, m),
+                StreamMessage::Ack(m) => write_body_returning_tag(&mut out, ACK, m),
+                StreamMessage::Error(m) => write_body_returning_tag(&mut out, ERROR, m),
                 StreamMessage::User(m) => {
                     out.extend(native::encode(m));
                     USER
                 }
                 StreamMessage::Delta(m) => match m {
-                    DeltaMessage::Hello(m) => write(&mut out, HELLO, m),
-                    DeltaMessage::Compare(m) => write(&mut out, COMPARE, m),
-                    DeltaMessage::Ids(m) => write(&mut out, IDS, m),
-                    DeltaMessage::Rows(m) => write(&mut out, ROWS, m),
+                    DeltaMessage::Hello(m) => write_body_returning_tag(&mut out, HELLO, m),
+                    DeltaMessage::Compare(m) => write_body_returning_tag(&mut out, COMPARE, m),
+                    DeltaMessage::Ids(m) => write_body_returning_tag(&mut out, IDS, m),
+                    DeltaMessage::Rows(m) => write_body_returning_tag(&mut out, ROWS, m),
                     DeltaMessage::Done => DONE,
                 },
             };
@@ -68,8 +68,8 @@ pub fn encode(dialect: Dialect, message: &StreamMessage) -> Vec<u8> {
     }
 }
 
-fn write<T: serde::Serialize>(out: &mut Vec<u8>, tag: u8, body: &T) -> u8 {
-    native::write(out, body);
+fn write_body_returning_tag<T: serde::Serialize>(out: &mut Vec<u8>, tag: u8, body: &T) -> u8 {
+    native::write_body(out, body);
     tag
 }
 
@@ -89,18 +89,18 @@ pub struct StreamReader {
 }
 
 impl StreamReader {
-    /// Creates a reader. If `only` is set, messages in another format are rejected.
+    /// Creates a reader. If `only` is set, messages in another dialect are rejected.
     pub fn new(only: Option<Dialect>) -> Self {
         StreamReader { only, ..StreamReader::default() }
     }
 
-    /// Returns the format of the received message, even if the message was rejected.
+    /// Returns the dialect of the received message, even if the message was rejected.
     pub fn dialect(&self) -> Option<Dialect> {
         self.dialect
     }
 
     /// Returns the total size of the message at the start of `buffer`, or `None` if the size is not known yet. On each
-    /// call, pass the same buffer with the bytes received since then.
+    /// call, pass all bytes that have been received so far.
     ///
     /// Returns an error as soon as the message is known to be invalid.
     pub fn frame_len(&mut self, buffer: &[u8]) -> Result<Option<usize>, WireError> {
@@ -114,8 +114,8 @@ impl StreamReader {
     }
 
     /// Decodes the message in `buffer`, or returns `None` if it is still incomplete. Trailing bytes are an error,
-    /// because a stream contains only one message in each direction.
-    pub fn read(&mut self, buffer: &[u8]) -> Result<Option<StreamMessage>, WireError> {
+    /// because each side of a stream waits for a response before it sends another message.
+    pub fn read_message(&mut self, buffer: &[u8]) -> Result<Option<StreamMessage>, WireError> {
         let Some(len) = self.frame_len(buffer)? else { return Ok(None) };
         if buffer.len() < len {
             return Ok(None);
@@ -130,9 +130,9 @@ impl StreamReader {
     }
 }
 
-/// Decodes a message, or returns `None` if it is incomplete, see [`StreamReader::read`].
+/// Decodes a message, or returns `None` if it is incomplete. See [`StreamReader::read_message`].
 pub fn decode(buffer: &[u8]) -> Result<Option<StreamMessage>, WireError> {
-    StreamReader::default().read(buffer)
+    StreamReader::default().read_message(buffer)
 }
 
 fn native_frame_len(buffer: &[u8]) -> Result<Option<usize>, WireError> {
@@ -160,21 +160,21 @@ fn decode_native(frame: &[u8]) -> Result<StreamMessage, WireError> {
         return Err(WireError::Checksum);
     }
     Ok(match tag {
-        PUSH_PULL => StreamMessage::PushPull(native::read("push/pull", body)?),
-        PING => StreamMessage::Ping(native::read("ping", body)?),
-        ACK => StreamMessage::Ack(native::read("ack", body)?),
-        USER => StreamMessage::User(decode_user(body)?),
-        HELLO => StreamMessage::Delta(DeltaMessage::Hello(native::read("hello", body)?)),
-        COMPARE => StreamMessage::Delta(DeltaMessage::Compare(native::read("comparison", body)?)),
-        IDS => StreamMessage::Delta(DeltaMessage::Ids(native::read("ids", body)?)),
-        ROWS => StreamMessage::Delta(DeltaMessage::Rows(native::read("rows", body)?)),
+        PUSH_PULL => StreamMessage::PushPull(native::read_body("push/pull", body)?),
+        PING => StreamMessage::Ping(native::read_body("ping", body)?),
+        ACK => StreamMessage::Ack(native::read_body("ack", body)?),
+        USER => StreamMessage::User(decode_user_message(body)?),
+        HELLO => StreamMessage::Delta(DeltaMessage::Hello(native::read_body("hello", body)?)),
+        COMPARE => StreamMessage::Delta(DeltaMessage::Compare(native::read_body("comparison", body)?)),
+        IDS => StreamMessage::Delta(DeltaMessage::Ids(native::read_body("ids", body)?)),
+        ROWS => StreamMessage::Delta(DeltaMessage::Rows(native::read_body("rows", body)?)),
         DONE => StreamMessage::Delta(DeltaMessage::Done),
-        _ => StreamMessage::Error(native::read("error", body)?),
+        _ => StreamMessage::Error(native::read_body("error", body)?),
     })
 }
 
-/// Decodes a message that is normally sent in a datagram. Only query responses may exceed [`MAX_SMALL_FRAME`].
-fn decode_user(body: &[u8]) -> Result<Message, WireError> {
+/// Decodes a datagram message that was received over TCP. Only query responses may exceed [`MAX_SMALL_FRAME`].
+fn decode_user_message(body: &[u8]) -> Result<Message, WireError> {
     let message = native::decode(body)?;
     let is_response = matches!(message, Message::Serf(SerfMessage::QueryResponse(_)));
     if !is_response && body.len() > MAX_SMALL_FRAME {

@@ -71,7 +71,7 @@ fn agent_sends_nothing_to_addresses_that_are_not_members() {
     let attacker = UdpSocket::bind((net.ip(13), 0)).unwrap();
     let name = |text: &str| NodeName::new(text).unwrap();
     let source = Source { node: name("stranger"), addr: net.gossip(12) };
-    let answer = |payload: &[u8]| QueryResponse {
+    let response = |payload: &[u8]| QueryResponse {
         ltime: LamportTime(1),
         id: 1,
         from: name("n2"),
@@ -103,7 +103,7 @@ fn agent_sends_nothing_to_addresses_that_are_not_members() {
                 nack: true,
                 source: source.clone(),
             }),
-            Message::from(Relay { to: source.clone(), response: answer(&[b'x'; 500]) }),
+            Message::from(Relay { to: source.clone(), response: response(&[b'x'; 500]) }),
             query(u64::from(round)),
         ];
         for message in &messages {

@@ -1,27 +1,27 @@
 //! Validation of configurations with `serf agent -check-config`.
 
-use crate::harness::{Answer, Scratch, run, serf};
+use crate::harness::{CommandOutput, Scratch, run, serf};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 /// Runs `serf agent -check-config` with these arguments.
-fn check(args: &[&str]) -> Answer {
+fn check(args: &[&str]) -> CommandOutput {
     run(&serf(), ["agent", "-check-config", "-node=n"].iter().chain(args))
 }
 
 /// Returns the error message for an invalid configuration, without the path of the temporary directory. Fails unless
 /// the message is a single line on standard error.
 fn error_message(scratch: &Scratch, args: &[&str]) -> String {
-    let answer = check(args);
+    let output = check(args);
     let directory = format!("{}/", scratch.path().display());
-    answer.expect_failure();
-    assert_eq!(answer.stdout, "", "errors are printed on standard error: {answer}");
-    let said = answer.stderr.replace(&directory, "");
+    output.expect_failure();
+    assert_eq!(output.stdout, "", "errors are printed on standard error: {output}");
+    let said = output.stderr.replace(&directory, "");
     let line = said.strip_suffix('\n').expect("the message is a line");
-    assert!(!line.contains('\n'), "the message is a single line: {answer}");
+    assert!(!line.contains('\n'), "the message is a single line: {output}");
     line.strip_prefix("==> ")
-        .unwrap_or_else(|| panic!("the message has the same prefix as that of an agent: {answer}"))
+        .unwrap_or_else(|| panic!("the message has the same prefix as that of an agent: {output}"))
         .to_string()
 }
 
@@ -128,13 +128,15 @@ fn errors_name_the_last_file_that_sets_the_value() {
 #[test]
 fn valid_configuration_is_confirmed() {
     let scratch = Scratch::new("valid");
-    assert_eq!(check(&[]).expect_success(), "Configuration is valid\n");
+    let without_files = run(&serf(), ["agent", "-check-config"]);
+    assert_eq!(without_files.expect_success(), "Configuration is valid\n");
+    assert!(without_files.stderr.starts_with("No file was checked."), "{}", without_files.stderr);
     let path = scratch
         .file("c.json", "{\"rpc_auth\": \"token\", \"role\": \"web\", \"broadcast_timeout\": \"1ms\"}");
     fs::set_permissions(&path, fs::Permissions::from_mode(0o644)).unwrap();
-    let answer = check(&["-config-file", &path]);
+    let output = check(&["-config-file", &path]);
     assert_eq!(
-        answer.expect_success(),
+        output.expect_success(),
         format!(
             "==> Warning: everyone on this host can read 'rpc_auth' in '{path}'; make the agent's user its owner, \
              then run 'chmod 600 {path}'\n\
@@ -143,7 +145,7 @@ fn valid_configuration_is_confirmed() {
              Configuration is valid\n"
         )
     );
-    assert_eq!(answer.stderr, "");
+    assert_eq!(output.stderr, "");
     // The check does not bind the addresses, so even an address of another host is accepted.
     check(&["-bind=203.0.113.1", "-rpc-addr=203.0.113.1"]).expect_success();
 }
@@ -186,15 +188,15 @@ fn invalid_files_are_reported_without_starting_an_agent() {
     // A tags file that is not UTF-8 only causes a warning.
     let latin = scratch.path().join("latin.json");
     fs::write(&latin, b"{\"city\": \"K\xf6ln\"}").expect("the directory exists");
-    let answer = check(&["-tags-file", latin.to_str().expect("the path is UTF-8")]);
-    let said = answer.expect_success();
+    let output = check(&["-tags-file", latin.to_str().expect("the path is UTF-8")]);
+    let said = output.expect_success();
     assert!(said.contains("line 1: not UTF-8") && said.ends_with("\nConfiguration is valid\n"), "{said}");
     for (args, expected) in [
         (["-discover", "a..b"], "the cluster name 'a..b' does not fit"),
         (["-keyring-file", "/nonexistent/keyring"], "Error reading keyring file '/nonexistent/keyring'"),
         (["-keyring-file", &junk], "Error in keyring file 'keyring.json', line 1"),
         (["-tags-file", &list], "Error in tags file 'tags.json', line 1"),
-        (["-snapshot", &junk], "has something else in it than a snapshot"),
+        (["-snapshot", &junk], "is not a snapshot"),
     ] {
         let said = error_message(&scratch, &args);
         assert!(said.contains(expected), "{args:?}: {said}");

@@ -75,8 +75,8 @@ fn name_can_be_reused_immediately_after_a_leave() {
     let all_alive = [("n1", "alive"), ("n2", "alive"), ("n3", "alive")];
     wait_until(soon(), "three agents agree", || check_exact_members(&[&n1, &n2, &n3], &all_alive));
 
-    let answer = n3.ctl(&["leave"]);
-    assert_eq!(answer.expect_success().trim(), "Graceful leave complete");
+    let output = n3.ctl(&["leave"]);
+    assert_eq!(output.expect_success().trim(), "Graceful leave complete");
     wait_until(promised_within(3), "the others see that n3 left", || {
         check_statuses(&[&n1, &n2], &[("n3", "left")])
     });
@@ -157,8 +157,8 @@ fn running_member_refutes_force_leave() {
     for (name, why) in
         [("n2", "counts as alive, and stays a member if it is"), ("n3", "is unknown to this agent")]
     {
-        let answer = n1.ctl(&["force-leave", name]);
-        assert_eq!((answer.expect_success(), &*answer.stderr), ("", &*format!("Warning: '{name}' {why}\n")));
+        let output = n1.ctl(&["force-leave", name]);
+        assert_eq!((output.expect_success(), &*output.stderr), ("", &*format!("Warning: '{name}' {why}\n")));
     }
     wait_until(soon(), "n2 is still a member", || check_exact_members(&[&n1, &n2], &all_alive));
 }

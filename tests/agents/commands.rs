@@ -1,4 +1,4 @@
-//! Control commands, as used by people and scripts.
+//! Client commands, as used by people and scripts.
 
 use crate::harness::{
     Agent, Network, RunningCommand, check_exact_members, run, serf, serf_ctl, soon, wait_until, within,
@@ -51,12 +51,12 @@ fn every_command_has_help() {
 fn unknown_commands_and_flags_are_rejected_with_the_usage() {
     for program in [serf(), serf_ctl()] {
         for args in [vec!["bogus"], vec![]] {
-            let answer = run(&program, &args);
-            assert_eq!(answer.code(), Some(127), "exit code for an unknown command; {answer}");
-            assert!(answer.stderr.contains("Usage: serf"), "{answer}");
+            let result = run(&program, &args);
+            assert_eq!(result.code(), Some(127), "exit code for an unknown command; {result}");
+            assert!(result.stderr.contains("Usage: serf"), "{result}");
         }
-        let answer = run(&program, ["members", "-bogus"]);
-        assert!(answer.expect_failure().contains("bogus"), "{answer}");
+        let result = run(&program, ["members", "-bogus"]);
+        assert!(result.expect_failure().contains("bogus"), "{result}");
     }
     assert!(run(&serf(), ["version"]).expect_success().lines().count() >= 1);
     assert!(run(&serf(), ["--version"]).expect_success().lines().count() >= 1);
@@ -98,7 +98,7 @@ fn members_prints_serfs_json() {
     let net = Network::claim();
     let [zoe, _adam] = start_zoe_and_adam(&net);
     for program in [serf(), serf_ctl()] {
-        let answer = zoe.ctl_with(&program, &["members", "-format=json", "-name=zoe"]);
+        let result = zoe.ctl_with(&program, &["members", "-format=json", "-name=zoe"]);
         let expected = serde_json::json!({
             "members": [{
                 "name": "zoe",
@@ -109,7 +109,7 @@ fn members_prints_serfs_json() {
                 "protocol": { "max": 5, "min": 2, "version": 5 },
             }]
         });
-        let seen: Value = serde_json::from_str(answer.expect_success()).expect("the output is JSON");
+        let seen: Value = serde_json::from_str(result.expect_success()).expect("the output is JSON");
         assert_eq!(seen, expected);
     }
 }
@@ -152,8 +152,8 @@ fn members_filters_by_anchored_expressions() {
     let names = |args: &[&str]| {
         let mut all = vec!["members"];
         all.extend(args);
-        let answer = zoe.ctl(&all);
-        let mut names: Vec<String> = answer
+        let result = zoe.ctl(&all);
+        let mut names: Vec<String> = result
             .expect_success()
             .lines()
             .filter_map(|l| l.split_whitespace().next())
@@ -278,8 +278,8 @@ fn commands_log_their_requests_and_report_a_wrong_port() {
         String::from_utf8(command.output().expect("the command starts").stderr).expect("text")
     };
     let said = ask(agent.rpc().to_string());
-    assert!(said.contains("Asked 2: members-filtered"), "{said}");
+    assert!(said.contains("Request 2: members-filtered"), "{said}");
     let said = ask(agent.gossip().to_string());
-    let expected = format!("what answers at {} is not the control port of an agent", agent.gossip());
+    let expected = format!("the program at {} is not the RPC port of an agent", agent.gossip());
     assert!(said.contains(&expected), "{said}");
 }

@@ -66,8 +66,8 @@ fn process_1_reaps_orphans_and_reports_exit_codes_of_scripts() {
     let pid = contained_pid(&n1);
     for round in 0..ROUNDS {
         n1.ctl(&["event", "-coalesce=false", "fail", &round.to_string()]).expect_success();
-        let answer = n1.ctl(&["query", "-timeout=20s", "ask"]);
-        assert!(answer.expect_success().contains("Response from 'n1': answer"), "{answer}");
+        let result = n1.ctl(&["query", "-timeout=20s", "ask"]);
+        assert!(result.expect_success().contains("Response from 'n1': answer"), "{result}");
     }
     wait_until(soon(), "the exit codes of all scripts are logged", || {
         match n1.log_count("exit 3': exit status 3") {

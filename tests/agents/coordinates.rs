@@ -1,19 +1,21 @@
 //! Network coordinates and the `rtt` command, with Rust agents and HashiCorp's agents.
 
 use crate::harness::peers::hashicorp_serf;
-use crate::harness::{Agent, Answer, Network, check_exact_members, serf, serf_ctl, soon, wait_until, within};
+use crate::harness::{
+    Agent, CommandOutput, Network, check_exact_members, serf, serf_ctl, soon, wait_until, within,
+};
 use std::path::Path;
 
 /// Returns the estimated round-trip time in milliseconds from the output of `serf rtt`, for example `Estimated n1 <->
 /// n2 rtt: 0.420 ms`. Returns an error if the output contains anything else.
-fn round_trip_ms(answer: &Answer, first: &str, second: &str) -> Result<f64, String> {
-    let number = answer
+fn round_trip_ms(output: &CommandOutput, first: &str, second: &str) -> Result<f64, String> {
+    let number = output
         .stdout
         .strip_prefix(&format!("Estimated {first} <-> {second} rtt: "))
         .and_then(|rest| rest.strip_suffix(" ms\n"))
         .filter(|number| number.split_once('.').is_some_and(|(_, decimals)| decimals.len() == 3));
     let parsed = number.and_then(|number| number.parse().ok());
-    parsed.filter(|_| answer.code() == Some(0)).ok_or_else(|| answer.to_string())
+    parsed.filter(|_| output.code() == Some(0)).ok_or_else(|| output.to_string())
 }
 
 /// Repeats `rtt` until the estimate is a plausible round-trip time for a loopback connection on a busy machine.

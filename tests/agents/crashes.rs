@@ -1,5 +1,5 @@
 //! Crash detection: a crashed process is recognised because its host refuses connections. A process that merely does
-//! not answer is not considered crashed.
+//! not respond is not considered crashed.
 
 use crate::harness::mixed_cluster::MixedCluster;
 use crate::harness::peers::hashicorp_serf;

@@ -121,8 +121,9 @@ fn hashicorps_agents_are_found_beside_other_programs_that_use_multicast_dns() {
     others.wait().unwrap();
 }
 
-/// Asks 40 times within 2 s from port 5353, then once from a port of its own. Prints the number of multicast replies, the
-/// number of these that are less than a second apart, and the number of replies to the own port, with the id of the query.
+/// Asks 40 times within 2 s from port 5353, then once from a port of its own. Prints the number of multicast replies,
+/// the number of these that are less than a second apart, and the number of replies to the own port, with the id of the
+/// query.
 const CLIENT: &str = "\
 import socket, struct, sys, time
 me = sys.argv[1]
@@ -177,8 +178,8 @@ fn invalid_mdns_settings_prevent_the_start() {
         (&["-discover=a..b"], "the cluster name 'a..b'"),
     ] {
         let spec = flags.iter().fold(net.agent("n", 1), |spec, flag| spec.flag(*flag));
-        let answer = spec.run();
-        assert_eq!(answer.code(), Some(1), "{answer}");
-        assert!(answer.expect_failure().contains(text), "{answer}");
+        let result = spec.run();
+        assert_eq!(result.code(), Some(1), "{result}");
+        assert!(result.expect_failure().contains(text), "{result}");
     }
 }

@@ -47,8 +47,8 @@ fn encrypted_cluster_works_like_an_unencrypted_one() {
             counts => Err(format!("{counts:?}")),
         }
     });
-    let answer = n2.ctl(&["query", "load"]);
-    assert!(answer.expect_success().contains("Total Acks: 3"), "{answer}");
+    let output = n2.ctl(&["query", "load"]);
+    assert!(output.expect_success().contains("Total Acks: 3"), "{output}");
 
     n3.kill();
     wait_until(promised_within(20), "the other agents detect the crash", || {
@@ -182,8 +182,8 @@ fn agents_with_another_key_or_label_are_rejected_with_a_reason() {
     for (host, (flags, target, printed, logged, counter)) in (11..).zip(cases) {
         let spec = flags.iter().fold(net.agent("stranger", 3), |spec, flag| spec.flag(flag));
         let before = (counter_value(target, counter), target.log_count(logged));
-        let answer = spec.clone().join(target.gossip()).run();
-        assert!(answer.expect_failure().contains(printed), "{flags:?}: {answer}");
+        let output = spec.clone().join(target.gossip()).run();
+        assert!(output.expect_failure().contains(printed), "{flags:?}: {output}");
         assert!(counter_value(target, counter) > before.0, "{counter} for {flags:?}");
         wait_until(soon(), "the rejection is logged", || match target.log_count(logged) > before.1 {
             true => Ok(()),
@@ -271,8 +271,8 @@ fn record_traffic(adjust: impl Fn(AgentSpec) -> AgentSpec) -> String {
     let alive = [("name-first", "alive"), ("name-second", "alive")];
     wait_until(soon(), "both agents agree", || check_exact_members(&[&n1, &n2], &alive));
     n1.ctl(&["event", "event-deploy", "payload-words"]).expect_success();
-    let answer = n1.ctl(&["query", "question", "asked-words"]);
-    assert!(answer.expect_success().contains("answer-words"), "{answer}");
+    let output = n1.ctl(&["query", "question", "asked-words"]);
+    assert!(output.expect_success().contains("answer-words"), "{output}");
     wait_until(soon(), "the event arrives", || n2.logged("user-event: event-deploy"));
     wait_until(soon(), "the relays have recorded enough data", || {
         match relays.each_ref().map(|relay| (relay.datagrams().len(), relay.all_data().len())) {

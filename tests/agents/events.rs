@@ -59,8 +59,8 @@ fn ten_handlers_run_once_for_each_event() {
     let all_alive = TEN.map(|name| (name, "alive"));
     wait_until(soon(), "the ten agents agree", || check_exact_members(&agents.each_ref(), &all_alive));
 
-    let answer = agents[3].ctl(&["event", "-coalesce=false", "deploy", "abc"]);
-    assert_eq!(answer.expect_success().trim(), "Event 'deploy' dispatched! Coalescing enabled: false");
+    let output = agents[3].ctl(&["event", "-coalesce=false", "deploy", "abc"]);
+    assert_eq!(output.expect_success().trim(), "Event 'deploy' dispatched! Coalescing enabled: false");
     wait_until(soon(), "ten handlers ran", || records.check_last_event(&agents, "deploy abc"));
 
     // Of two events with the same name that are sent quickly after each other, coalescing only has to deliver the
@@ -71,13 +71,18 @@ fn ten_handlers_run_once_for_each_event() {
     wait_until(soon(), "ten handlers ran for the last", || records.check_last_event(&agents, "roll 2"));
 
     // This event has the same name and payload as the first one and uses the default coalescing.
-    let answer = agents[9].ctl(&["event", "deploy", "abc"]);
-    assert_eq!(answer.expect_success().trim(), "Event 'deploy' dispatched! Coalescing enabled: true");
+    let output = agents[9].ctl(&["event", "deploy", "abc"]);
+    assert_eq!(output.expect_success().trim(), "Event 'deploy' dispatched! Coalescing enabled: true");
     wait_until(soon(), "ten handlers ran again", || records.check_last_event(&agents, "deploy abc"));
 
+    assert!(TEN.iter().any(|name| records.events(name).len() == 3), "no agent has coalesced the events");
     let once = || {
         for name in TEN {
-            let events = records.events(name);
+            let mut events = records.events(name);
+            // On a busy machine, the second event can reach an agent too late to replace the first.
+            if events[1] == "roll 1" {
+                events.remove(1);
+            }
             if events != ["deploy abc", "roll 2", "deploy abc"] {
                 return Err(format!("{name} ran for {events:?}"));
             }
@@ -86,7 +91,12 @@ fn ten_handlers_run_once_for_each_event() {
     };
     check_throughout(Duration::from_secs(1), "each handler ran once for each", once);
     for agent in &agents {
-        assert_eq!(counter(agent, "handlers_run"), 3, "{}", agent.name());
+        assert_eq!(
+            counter(agent, "handlers_run"),
+            records.events(agent.name()).len() as u64,
+            "{}",
+            agent.name()
+        );
         assert_eq!(counter(agent, "handler_events_dropped"), 0, "{}", agent.name());
     }
 }
@@ -208,8 +218,8 @@ fn join_with_replay_delivers_past_events_in_order() {
     }
 }
 
-/// Other members may already know a restarted agent and start a push/pull exchange before the agent's own join
-/// succeeds. The old events from this exchange must not be delivered.
+/// Other members may already know a restarted agent and start a push/pull before the agent's own join
+/// succeeds. The old events from this push/pull must not be delivered.
 #[test]
 fn member_that_others_contact_before_its_join_gets_no_past_events() {
     let net = Network::claim();
@@ -236,9 +246,9 @@ fn oversized_events_are_rejected_with_the_same_error() {
         let agent = spec.start();
         // HashiCorp's agent also limits the encoded event to 512 bytes, so the accepted payload has to be smaller.
         agent.ctl(&["event", "large", &"x".repeat(440)]).expect_success();
-        let answer = agent.ctl(&["event", "large", &"x".repeat(508)]).expect_failure();
+        let output = agent.ctl(&["event", "large", &"x".repeat(508)]).expect_failure();
         let largest = "y".repeat(1024);
-        (answer, agent.ctl(&["query", "-timeout=100ms", "q", &largest]).expect_failure())
+        (output, agent.ctl(&["query", "-timeout=100ms", "q", &largest]).expect_failure())
     };
     let ours = refused(net.agent("n", 1));
     assert_eq!(

@@ -1,9 +1,9 @@
-//! The first steps of a new user work exactly as they are written: the first command of the README, the topics `tour` and
-//! `cluster`, and the scripts that send notifications.
+//! The first steps of a new user work exactly as they are written: the first command of the README, the topics `tour`
+//! and `cluster`, and the scripts that send notifications.
 
 use crate::harness::netns::Hosts;
 use crate::harness::peers::tool;
-use crate::harness::{Answer, RunningCommand, Scratch, run, run_command, serf, soon, wait_until};
+use crate::harness::{CommandOutput, RunningCommand, Scratch, run, run_command, serf, soon, wait_until};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
@@ -12,7 +12,7 @@ use std::thread;
 use std::time::Duration;
 
 /// Runs a bash script on a virtual host, where all ports are free, with `serf` in the search path.
-fn run_script(hosts: &Hosts, folder: &Path, text: &str) -> Answer {
+fn run_script(hosts: &Hosts, folder: &Path, text: &str) -> CommandOutput {
     let path = format!("{}:{}", serf().parent().unwrap().display(), std::env::var("PATH").unwrap());
     let mut command = hosts.command("bash", 1);
     command.args(["-c", text]).env("PATH", path).current_dir(folder);
@@ -21,7 +21,7 @@ fn run_script(hosts: &Hosts, folder: &Path, text: &str) -> Answer {
 
 #[test]
 fn first_command_of_the_readme_starts_a_cluster() {
-    let Some(hosts) = Hosts::claim(1) else { return };
+    let (Some(hosts), Some(_)) = (Hosts::claim(1), crate::harness::peers::tool("dig")) else { return };
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let readme = std::fs::read_to_string(root.join("README.md")).unwrap();
     let shown: Vec<&str> =
@@ -33,7 +33,10 @@ fn first_command_of_the_readme_starts_a_cluster() {
         until serf members > before 2> /dev/null; do sleep 0.1; done
         coproc TRY { exec "$ROOT/scripts/try" "$(command -v serf)"; }
         try=$TRY_PID
-        while read -r line; do echo "$line"; case $line in Ctrl-C*) break ;; esac; done <&"${TRY[0]}"
+        while read -r line; do
+            echo "$line"
+            case $line in Ctrl-C*) break ;; *' run '* | dig*) $line < /dev/null ;; esac
+        done <&"${TRY[0]}"
         "$ROOT/scripts/try" "$(command -v serf)" 2> second && exit 1
         grep -q 'scripts/try cannot start' second || { cat second; exit 1; }
         kill -TERM "$try"; wait "$try"
@@ -41,10 +44,14 @@ fn first_command_of_the_readme_starts_a_cluster() {
         [ "$(grep -c EventMember own.log)" -eq 1 ] || { cat own.log; exit 1; }
         ! serf members -rpc-addr=127.46.0.1:17373 2> /dev/null"#;
     let (scratch, set_root) = (Scratch::new("try"), format!("ROOT='{}'\n", root.display()));
-    let answer = run_script(&hosts, scratch.path(), &(set_root + "set -e\n" + text));
-    for line in shown {
-        assert!(answer.expect_success().contains(line.trim()), "{answer}");
+    let output = run_script(&hosts, scratch.path(), &(set_root + "set -e\n" + text));
+    for line in shown.into_iter().chain(["2 of 2 members succeeded"]) {
+        assert!(output.expect_success().contains(line.trim()), "{output}");
     }
+    assert!(
+        output.stdout.lines().any(|line| line == "127.46.0.3"),
+        "dig prints the address of db-1: {output}"
+    );
 }
 
 /// Shell functions that run a command and compare its output with the manual. Commands that only display information
@@ -137,15 +144,16 @@ fn the_configuration_for_two_hosts_makes_an_encrypted_cluster() {
     let expected = example("cluster", "$ serf members", "alive").replace("10.0.0.", "10.99.0.");
     let (_, expected) = expected.split_once('\n').unwrap();
     wait_until(soon(), "both hosts are members", || {
-        let answer = run_script(&hosts, scratch.path(), "serf members");
-        if answer.stdout == expected { Ok(()) } else { Err(answer.to_string()) }
+        let output = run_script(&hosts, scratch.path(), "serf members");
+        if output.stdout == expected { Ok(()) } else { Err(output.to_string()) }
     });
     for agent in &agents {
         agent.shows("Encrypted: true").unwrap();
     }
 }
 
-/// Runs a notification script of the manual like an event handler of the packaged service, which cannot gain privileges.
+/// Runs a notification script of the manual like an event handler of the packaged service, which cannot gain
+/// privileges.
 fn notify(script: &str, server: &TcpListener) {
     let address = server.local_addr().unwrap().to_string();
     let script = script

@@ -1,6 +1,6 @@
 //! Hostile input: random data, damaged packets, floods, and connections that never send or never read.
 //!
-//! After each attack, the agent must answer commands, its memory must be within a limit, and no failure may have been
+//! After each attack, the agent must reply to commands, its memory must be within a limit, and no failure may have been
 //! reported.
 
 use crate::harness::hostile_packets::{Mutator, truncated_stream};
@@ -120,13 +120,13 @@ impl Memory {
     }
 }
 
-/// Checks that the agent answers commands.
+/// Checks that the agent replies to commands.
 #[track_caller]
-fn check_answers(agent: &Agent) {
+fn check_replies_to_commands(agent: &Agent) {
     assert_eq!(agent.info("agent", "name").as_deref(), Ok(agent.name()));
 }
 
-/// Sends hostile datagrams as fast as the agent reads them, and regularly checks its memory and its answers.
+/// Sends hostile datagrams as fast as the agent reads them, and regularly checks its memory and its replies.
 fn flood_datagrams(
     target: &Agent,
     from: SocketAddr,
@@ -143,7 +143,7 @@ fn flood_datagrams(
         }
         if sent % 10_000 == 0 {
             memory.check(target);
-            check_answers(target);
+            check_replies_to_commands(target);
         }
     }
     memory.check(target);
@@ -165,7 +165,7 @@ fn flood_streams(target: &Agent, to: SocketAddr, count: usize, packets: &mut Mut
         }
         if sent % 2_000 == 0 {
             memory.check(target);
-            check_answers(target);
+            check_replies_to_commands(target);
         }
     }
     memory.check(target);
@@ -214,7 +214,7 @@ fn agent_survives_damaged_packets_with_correct_checksums() {
     flood_datagrams(n1, net.gossip(15), REPAIRED_DATAGRAMS, &mut packets, &mut memory);
     let mut packets = Mutator::new(seed, targets.streams.clone()).repairing_checksums();
     flood_streams(n1, n1.gossip(), REPAIRED_STREAMS, &mut packets, &mut memory);
-    check_answers(n1);
+    check_replies_to_commands(n1);
     wait_until(soon(), "the running members are listed as alive", || {
         check_statuses(&[n1, &targets.n2], &BOTH_ALIVE)
     });
@@ -257,14 +257,14 @@ fn agent_survives_connections_that_never_send_or_never_read() {
     }
     memory.check(n1);
 
-    check_answers(n1);
+    check_replies_to_commands(n1);
     wait_until(soon(), "both agents still agree", || check_exact_members(&[n1, &targets.n2], &BOTH_ALIVE));
     let n3 = net.agent("n3", 3).join(net.gossip(1)).start();
     let three_alive = [("n1", "alive"), ("n2", "alive"), ("n3", "alive")];
     wait_until(soon(), "a new agent can still join", || check_exact_members(&[n1, &n3], &three_alive));
 
     check_throughout(Duration::from_secs(6), "no failure is reported", || targets.check_no_failures());
-    check_answers(n1);
+    check_replies_to_commands(n1);
     memory.check(n1);
     memory.print("connections that never send or never read");
     drop(held);
@@ -293,12 +293,12 @@ fn memory_for_unfinished_messages_is_limited() {
         memory.check(n1);
     }
 
-    check_answers(n1);
+    check_replies_to_commands(n1);
     // While the limit is reached, the agent may refuse a join until the unfinished messages time out.
     let n3 = net.agent("n3", 3).start();
     wait_until(within(30), "a new agent joins despite the unfinished messages", || {
-        let answer = n3.ctl(&["join", &net.gossip(1).to_string()]);
-        if answer.code() == Some(0) { Ok(()) } else { Err(answer.to_string()) }
+        let output = n3.ctl(&["join", &net.gossip(1).to_string()]);
+        if output.code() == Some(0) { Ok(()) } else { Err(output.to_string()) }
     });
     let three_alive = [("n1", "alive"), ("n2", "alive"), ("n3", "alive")];
     wait_until(soon(), "the three agents agree", || check_exact_members(&[n1, &n3], &three_alive));

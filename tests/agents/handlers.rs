@@ -308,10 +308,10 @@ fn leaving_agent_waits_for_its_handlers() {
     assert_eq!(fs::read_to_string(&done).expect("the handler has finished"), "member-leave\n");
 }
 
-/// While handlers are still running, the stopping agent answers probes. If it is restarted soon, the other members do
-/// not report a failure.
+/// While handlers are still running, the stopping agent responds to probes. If it is restarted soon, the other members
+/// do not report a failure.
 #[test]
-fn stopping_agent_answers_probes_while_handlers_run() {
+fn stopping_agent_responds_to_probes_while_handlers_run() {
     let net = Network::claim();
     let scratch = Scratch::new("busy");
     let n1 = net.agent("n1", 1).settings(&scratch, r#"{ "crash_patience": "1s" }"#).start();
@@ -324,8 +324,15 @@ fn stopping_agent_answers_probes_while_handlers_run() {
     busy.ctl(&["event", "work"]).expect_success();
     wait_until(soon(), "the handler runs", || begun.exists().then_some(()).ok_or(busy.log()));
     busy.signal(Signal::Terminate);
-    busy.wait_exit(within(20));
-    assert_eq!(n1.failures_reported("busy"), 0, "{}", n1.log());
+    wait_until(within(20), "the agent exits", || {
+        // The log is read first, because it is correct to report a failure after the exit.
+        let failures = n1.failures_reported("busy");
+        if !busy.is_running() {
+            return Ok(());
+        }
+        assert_eq!(failures, 0, "{}", n1.log());
+        Err("the agent is still running".to_string())
+    });
 }
 
 #[test]
@@ -361,7 +368,7 @@ fn stopped_agent_terminates_its_handlers() {
         fs::read_to_string(&pids).map_err(|e| format!("{}: {e}", pids.display()))
     });
     assert!(agent.thread_names().iter().any(|name| name == "serf-handlers"));
-    check_answers(&agent);
+    check_replies_to_commands(&agent);
     agent.signal(Signal::Terminate);
     agent.wait_exit(soon());
     // After the agent has exited, the kernel may need a moment to end the killed processes.
@@ -374,8 +381,8 @@ fn stopped_agent_terminates_its_handlers() {
     agent.wait_logged(1, "was ended because the agent stops");
 }
 
-/// Checks that a running script does not prevent the agent from answering commands.
-fn check_answers(agent: &Agent) {
+/// Checks that a running script does not prevent the agent from replying to commands.
+fn check_replies_to_commands(agent: &Agent) {
     check_exact_members(&[agent], &[("n", "alive")]).expect("the agent lists itself");
 }
 

@@ -88,7 +88,8 @@ fn agent_that_cannot_write_files_continues() {
     let file = |name: &str| scratch.path().join(name).display().to_string();
     let spec = net.agent("n1", 1).flag(format!("-snapshot={}", file("snapshot")));
     let spec = spec.flag(format!("-tags-file={}", file("tags")));
-    let mut n1 = with_ulimit(spec, "-f 0").start();
+    let mut n1 = with_ulimit(spec, "-f 0").spawn();
+    n1.wait_ready();
     let refused = n1.ctl(&["tags", "-set", "role=web"]).expect_failure();
     assert!(refused.contains("Failed to write tags file") && refused.contains("File too large"), "{refused}");
     n1.ctl(&["event", "deploy"]).expect_success();
@@ -138,7 +139,7 @@ fn connections_are_accepted_when_file_descriptors_are_free_again() {
     limit(before);
     n2.wait_ready();
     client.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
-    client.read_exact(&mut [0; 4]).expect("the agent answers the request");
+    client.read_exact(&mut [0; 4]).expect("the agent replies to the request");
 }
 
 #[test]

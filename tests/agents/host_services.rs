@@ -126,11 +126,11 @@ fn every_line_of_a_json_log_is_json() {
 fn unknown_syslog_facility_is_rejected_with_the_valid_ones() {
     let net = Network::claim();
     let scratch = Scratch::new("facility");
-    let answer = net
+    let result = net
         .agent("n1", 1)
         .settings(&scratch, r#"{"enable_syslog": true, "syslog_facility": "local8"}"#)
         .run();
-    assert!(answer.expect_failure().contains("Valid facilities are: [KERN USER "), "{answer}");
+    assert!(result.expect_failure().contains("Valid facilities are: [KERN USER "), "{result}");
 }
 
 /// Checks all keys of HashiCorp's `info` that apply to this program.
@@ -167,8 +167,8 @@ fn agent_with_syslog_enabled_fails_without_syslog() {
         return;
     }
     let net = Network::claim();
-    let answer = net.agent("n1", 1).flag("-syslog").run();
-    assert!(answer.expect_failure().contains("Syslog setup failed: "), "{answer}");
+    let result = net.agent("n1", 1).flag("-syslog").run();
+    assert!(result.expect_failure().contains("Syslog setup failed: "), "{result}");
 }
 
 /// Runs an agent with its own `/dev/log` in a new mount namespace.

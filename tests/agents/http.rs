@@ -1,7 +1,7 @@
 //! The HTTP interface of an agent, tested with plain sockets, a browser and Prometheus's `promtool`.
 
 use crate::harness::notes::note;
-use crate::harness::{Agent, Network, Scratch, promised_within, soon, wait_until, within};
+use crate::harness::{Agent, Network, Scratch, Signal, promised_within, soon, wait_until, within};
 use serde_json::Value;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -85,7 +85,7 @@ fn members_are_served_as_json() {
 fn requests_get_the_correct_http_status() {
     let net = Network::claim();
     let (n1, addr) = start_with_http(&net, "n1", 1);
-    for (request, answer) in [
+    for (request, status) in [
         ("GET /nothing HTTP/1.0\r\n\r\n", "404 Not Found"),
         ("POST /members HTTP/1.0\r\n\r\n", "405 Method Not Allowed"),
         ("OPTIONS /healthz HTTP/1.0\r\n\r\n", "200 OK"),
@@ -103,7 +103,7 @@ fn requests_get_the_correct_http_status() {
         ("GET /members HTTP/1.1\r\n\r\n", "400 Bad Request"),
     ] {
         let response = send(addr, request);
-        assert!(response.starts_with(&format!("HTTP/1.1 {answer}\r\nDate: ")), "{request}: {response}");
+        assert!(response.starts_with(&format!("HTTP/1.1 {status}\r\nDate: ")), "{request}: {response}");
     }
     for path in ["/", "/healthz", "/members", "/metrics"] {
         let response = send(addr, &format!("HEAD {path} HTTP/1.0\r\n\r\n"));
@@ -137,6 +137,26 @@ fn configured_key_is_required() {
     wait_until(soon(), "the agent warns about the public address", || {
         n1.logged("HTTP is served at 0.0.0.0:7375, beyond")
     });
+}
+
+#[test]
+fn reload_adds_replaces_and_removes_the_auth_key() {
+    let (net, scratch) = (Network::claim(), Scratch::new("http-reload"));
+    let mut n1 =
+        net.agent("n1", 1).flag(format!("-http-addr={}", net.ip(1))).settings(&scratch, "{}").start();
+    let addr = SocketAddr::new(net.ip(1).into(), PORT);
+    let is_accepted = |key: &&str| {
+        let request = format!("GET /members HTTP/1.0\r\nAuthorization: Bearer {key}\r\n\r\n");
+        send(addr, &request).starts_with("HTTP/1.1 200 ")
+    };
+    for (auth_key, expected) in [("one", &["one"][..]), ("two", &["two"]), ("", &["one", "two"])] {
+        scratch.file("serf.json", &format!(r#"{{"rpc_auth": "{auth_key}"}}"#));
+        n1.signal(Signal::Hangup);
+        wait_until(soon(), &format!("only {expected:?} is accepted"), || {
+            let accepted: Vec<&str> = ["one", "two"].into_iter().filter(is_accepted).collect();
+            if accepted == expected { Ok(()) } else { Err(format!("{accepted:?}")) }
+        });
+    }
 }
 
 /// Returns the first of these programs that is installed. Otherwise, the test is skipped even in CI, because the
@@ -173,6 +193,28 @@ fn status_page_escapes_member_names() {
     });
 }
 
+#[test]
+fn status_page_highlights_failing_checks_and_leaders() {
+    let Some(chromium) = chromium() else { return };
+    let net = Network::claim();
+    let (n1, addr) = start_with_http(&net, "n1", 1);
+    n1.ctl(&["tags", "-set=web=passing", "-set=primary=active", "-set=state=active"]).expect_success();
+    let n2 = net.agent("n2", 2).flag("-check=web=exit 2").tag("primary", "witness").tag("state", "active");
+    let _n2 = n2.join(net.gossip(1)).start();
+    wait_until(within(60), "the page shows the check and the leader", || {
+        let page = rendered_page(&chromium, addr).replace("<bdi>", "").replace("</bdi>", "");
+        assert!(!page.contains("tag badge leader\">state"), "an ordinary tag is no election: {page}");
+        let expected = [
+            "<title>1 member has a failing check",
+            "\"badge critical\">web critical on n2<",
+            "\"badge leader\">n1 leads primary<",
+            "\"tag badge critical\">web=",
+            "\"tag badge leader\">primary=",
+        ];
+        expected.iter().find(|text| !page.contains(**text)).map_or(Ok(()), |text| Err(format!("no {text}")))
+    });
+}
+
 fn chromium() -> Option<String> {
     installed(&["chromium", "chromium-browser", "google-chrome"])
 }
@@ -193,9 +235,9 @@ fn rendered_page(chromium: &str, addr: SocketAddr) -> String {
     String::from_utf8_lossy(&dumped.stdout).into_owned()
 }
 
-/// Serves the status page from a fake agent, which answers a limited number of requests and then stops answering.
+/// Serves the status page from a fake agent, which responds only to a limited number of requests.
 #[test]
-fn the_page_says_how_many_failed_and_when_its_agent_was_last_heard_of() {
+fn page_shows_the_number_of_failed_members_and_the_last_response_of_its_agent() {
     let Some(chromium) = chromium() else { return };
     let net = Network::claim();
     let (_n1, addr) = start_with_http(&net, "n1", 1);
@@ -203,7 +245,7 @@ fn the_page_says_how_many_failed_and_when_its_agent_was_last_heard_of() {
     let members = [member("n1", "alive"), member("db-1", "failed"), member("db-2", "failed")];
     let event = serde_json::json!({ "kind": "member-join", "name": "db-1", "names": ["db-1", "db-2"], "more": 1, "at": 1_795_362_094 });
     let status = serde_json::json!({ "me": "n1", "version": "1", "events": [event], "members": members });
-    for (answers, title, icon) in [
+    for (max_responses, title, icon) in [
         (usize::MAX, "<title>2 of 3 members have failed – Serf", "path"),
         (1, "<title>No response from this agent since ", "stroke"),
         (0, "<title>This agent does not respond – Serf", "stroke"),
@@ -212,14 +254,14 @@ fn the_page_says_how_many_failed_and_when_its_agent_was_last_heard_of() {
         let (page, status) = (send(addr, "GET / HTTP/1.0\r\n\r\n"), status.to_string());
         let fake_agent = listener.local_addr().unwrap();
         std::thread::spawn(move || {
-            let mut answered = 0;
+            let mut responses = 0;
             for mut stream in listener.incoming().flatten() {
                 let mut request = [0; 4096];
                 let len = stream.read(&mut request).unwrap_or(0);
                 if request[..len].starts_with(b"GET / ") {
                     let _ = stream.write_all(page.as_bytes());
-                } else if answered < answers {
-                    answered += 1;
+                } else if responses < max_responses {
+                    responses += 1;
                     let _ = write!(stream, "HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n{status}");
                 }
             }
@@ -227,7 +269,7 @@ fn the_page_says_how_many_failed_and_when_its_agent_was_last_heard_of() {
         wait_until(within(60), "the page says so", || {
             let rendered_page = rendered_page(&chromium, fake_agent);
             let (head, body) = rendered_page.split_once("<style").expect("there is a style");
-            if answers > 0 {
+            if max_responses > 0 {
                 assert!(!body.contains("and 1 more"), "{body}");
                 // The list of members comes before everything else that the page shows.
                 let first = |text: &str| body.find(text).unwrap_or(usize::MAX);

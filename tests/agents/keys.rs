@@ -4,7 +4,7 @@
 use crate::harness::peers::hashicorp_serf;
 use crate::harness::rpc::{Listener, client};
 use crate::harness::{
-    Agent, Answer, Network, Scratch, Signal, check_exact_members, soon, wait_until, within,
+    Agent, CommandOutput, Network, Scratch, Signal, check_exact_members, soon, wait_until, within,
 };
 use std::collections::BTreeMap;
 use std::fs;
@@ -39,21 +39,21 @@ fn wait_for_all(agents: &[Agent]) {
 
 /// Runs one step of a key rotation until it succeeds on all members. On a busy machine, responses can be lost; each
 /// step may be repeated.
-fn run_key_command(agent: &Agent, what: &str, key: &str) -> Answer {
+fn run_key_command(agent: &Agent, what: &str, key: &str) -> CommandOutput {
     wait_until(within(60), &format!("keys {what}"), || {
-        let answer = agent.ctl(&["keys", &format!("-{what}={key}")]);
-        if answer.code() == Some(0) { Ok(answer) } else { Err(answer.to_string()) }
+        let output = agent.ctl(&["keys", &format!("-{what}={key}")]);
+        if output.code() == Some(0) { Ok(output) } else { Err(output.to_string()) }
     })
 }
 
 /// Returns the lines of `keys -list` that describe keys.
 fn list_keys(agent: &Agent) -> Vec<String> {
-    let answer = wait_until(within(60), "all keys are listed", || {
-        let answer = agent.ctl(&["keys", "-list"]);
-        if answer.code() == Some(0) { Ok(answer) } else { Err(answer.to_string()) }
+    let output = wait_until(within(60), "all keys are listed", || {
+        let output = agent.ctl(&["keys", "-list"]);
+        if output.code() == Some(0) { Ok(output) } else { Err(output.to_string()) }
     });
     let words = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
-    answer.expect_success().lines().filter(|line| line.contains('[')).map(words).collect()
+    output.expect_success().lines().filter(|line| line.contains('[')).map(words).collect()
 }
 
 #[test]
@@ -71,9 +71,9 @@ fn keys_can_be_rotated_and_survive_a_restart() {
     };
 
     assert_eq!(list_keys(&agents[2]), [format!("{OLD} [5/5] primary [5/5]")]);
-    let answer = run_key_command(&agents[0], "install", NEW);
+    let output = run_key_command(&agents[0], "install", NEW);
     assert_eq!(
-        answer.expect_success(),
+        output.expect_success(),
         "==> Installing key on all members...\n==> Successfully installed key!\n",
         "the output is the same as that of HashiCorp's program"
     );
@@ -81,9 +81,9 @@ fn keys_can_be_rotated_and_survive_a_restart() {
     run_key_command(&agents[0], "install", NEW);
     assert_eq!(list_keys(&agents[1]), [format!("{NEW} [5/5]"), format!("{OLD} [5/5] primary [5/5]")]);
 
-    let answer = run_key_command(&agents[1], "use", NEW);
+    let output = run_key_command(&agents[1], "use", NEW);
     assert_eq!(
-        answer.expect_success(),
+        output.expect_success(),
         "==> Changing primary key on all members...\n==> Successfully changed primary key!\n"
     );
     check_keyrings(&[NEW, OLD]);
@@ -113,9 +113,9 @@ fn keys_can_be_rotated_and_survive_a_restart() {
     assert!(agents[0].ctl(&["keys"]).expect_failure().contains("Usage: serf-ctl keys [options]"));
     check_keyrings(&[NEW, OLD]);
 
-    let answer = run_key_command(&agents[4], "remove", OLD);
+    let output = run_key_command(&agents[4], "remove", OLD);
     assert_eq!(
-        answer.expect_success(),
+        output.expect_success(),
         "==> Removing key on all members...\n==> Successfully removed key!\n"
     );
     check_keyrings(&[NEW]);
@@ -184,11 +184,11 @@ fn truncated_key_list_is_reported() {
     wait_until(soon(), "it warns that no file keeps them", || {
         n1.logged("The keys have changed in memory only")
     });
-    let answer = n1.ctl(&["keys", "-list"]);
-    let shown = answer.expect_success().lines().filter(|line| line.contains("[1/1]")).count();
-    assert!((1..5).contains(&shown), "{answer}");
+    let output = n1.ctl(&["keys", "-list"]);
+    let shown = output.expect_success().lines().filter(|line| line.contains("[1/1]")).count();
+    assert!((1..5).contains(&shown), "{output}");
     let warning = format!("truncated key list response, showing first {shown} of 5 keys");
-    assert!(answer.stderr.contains(&warning), "{answer}");
+    assert!(output.stderr.contains(&warning), "{output}");
     // A separate thread writes the log, so the line may appear later.
     wait_until(soon(), "the warning is logged once", || match n1.log_count(&warning) {
         1 => Ok(()),
@@ -208,14 +208,14 @@ fn hashicorps_command_can_rotate_keys() {
         (format!("-use={NEW}"), "Successfully changed primary key!"),
         (format!("-remove={OLD}"), "Successfully removed key!"),
     ] {
-        let answer = keys(&flag);
-        assert!(answer.expect_success().contains(said), "{answer}");
+        let output = keys(&flag);
+        assert!(output.expect_success().contains(said), "{output}");
     }
-    let answer = keys("-list");
+    let output = keys("-list");
     let line = format!("{NEW}  [3/3]");
     assert!(
-        answer.expect_success().lines().any(|l| l == line) && !answer.expect_success().contains(OLD),
-        "{answer}"
+        output.expect_success().lines().any(|l| l == line) && !output.expect_success().contains(OLD),
+        "{output}"
     );
     let refused = keys(&format!("-remove={NEW}"));
     assert!(refused.expect_failure().contains("removing the primary key is not allowed"), "{refused}");
@@ -312,4 +312,24 @@ fn no_event_is_lost_during_a_key_rotation() {
     fs::write(&ring, format!("[\"{NEW}\"]")).unwrap();
     agents.push(returning.start());
     wait_for_all(&agents);
+}
+
+/// Follows the steps of `serf help security` that exclude a member.
+#[test]
+fn member_is_excluded_by_new_keyring_files() {
+    let (net, scratch) = (Network::claim(), Scratch::new("exclusion"));
+    let mut agents = start_with_keyrings(&net, &scratch, 3);
+    wait_for_all(&agents);
+    let excluded = agents.pop().unwrap();
+    for (host, agent) in (1..).zip(&mut agents) {
+        agent.signal(Signal::Interrupt);
+        agent.wait_exit(soon());
+        scratch.file(&format!("ring{host}"), &format!("[\"{NEW}\"]"));
+        *agent = agent.spec().start();
+    }
+    wait_for_all(&agents);
+    excluded.ctl(&["join", &net.gossip(1).to_string(), &net.gossip(2).to_string()]).expect_failure();
+    run_key_command(&agents[0], "install", UNKNOWN);
+    wait_for_all(&agents);
+    assert_eq!(fs::read_to_string(scratch.path().join("ring3")).unwrap(), format!("[\"{OLD}\"]"));
 }

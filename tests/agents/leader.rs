@@ -1,13 +1,14 @@
-//! Elections with real agents. The simulation tests splits and failures of many clusters (`tests/simulation/leader.rs`),
-//! and `recipes` tests a floating address.
+//! Elections with real agents. The simulation tests splits and failures of many clusters
+//! (`tests/simulation/leader.rs`), and `recipes` tests a floating address.
 
+use crate::harness::peers::hashicorp_serf;
 use crate::harness::{
     Agent, Network, Scratch, Signal, check_throughout, promised_within, run, serf, soon, wait_until,
 };
 use std::fs;
 use std::time::Duration;
 
-/// Returns the configuration of an election whose scripts list the acting members in a directory.
+/// Returns the configuration of an election whose scripts list the leaders in a directory.
 fn election(directory: &Scratch) -> String {
     let file = format!("{}/$SERF_SELF_NAME", directory.path().display());
     format!(
@@ -15,16 +16,16 @@ fn election(directory: &Scratch) -> String {
     )
 }
 
-/// Checks which members act, by the effect of their scripts and by the answers of all agents.
-fn check_acting(directory: &Scratch, agents: &[&Agent], expected: &str) -> Result<(), String> {
-    let mut acting: Vec<String> = fs::read_dir(directory.path())
+/// Checks which members lead, by the effect of their scripts and by the replies of all agents.
+fn check_leader(directory: &Scratch, agents: &[&Agent], expected: &str) -> Result<(), String> {
+    let mut leaders: Vec<String> = fs::read_dir(directory.path())
         .unwrap()
         .map(|entry| entry.unwrap().file_name().into_string().unwrap())
         .filter(|name| !name.contains('.'))
         .collect();
-    acting.sort();
-    if acting != [expected] {
-        return Err(format!("{acting:?} act"));
+    leaders.sort();
+    if leaders != [expected] {
+        return Err(format!("{leaders:?} lead"));
     }
     for agent in agents {
         let shown = agent.ctl(&["leader", "job"]);
@@ -37,8 +38,17 @@ fn check_acting(directory: &Scratch, agents: &[&Agent], expected: &str) -> Resul
     Ok(())
 }
 
+/// Waits until the description of the election in `serf info` begins with this text.
+#[track_caller]
+fn wait_for_state(agent: &Agent, expected: &str) {
+    wait_until(soon(), &format!("{} is {expected}", agent.name()), || match agent.info("leader", "job")? {
+        state if state.starts_with(expected) => Ok(()),
+        state => Err(state),
+    });
+}
+
 #[test]
-fn task_moves_when_the_acting_member_stops_or_is_excluded() {
+fn task_moves_when_the_leader_stops_or_is_excluded() {
     let (net, directory) = (Network::claim(), Scratch::new("election"));
     let config = directory.file("election.json", &election(&directory));
     let spec = |name, host| net.agent(name, host).flag(format!("-config-file={config}"));
@@ -46,21 +56,21 @@ fn task_moves_when_the_acting_member_stops_or_is_excluded() {
     let n2 = spec("n2", 2).join(net.gossip(1)).start();
     let witness = net.agent("n3", 3).tag("job", "witness").join(net.gossip(1)).start();
     let wait_for = |agents: &[&Agent], expected: &str| {
-        wait_until(promised_within(10), &format!("{expected} acts"), || {
-            check_acting(&directory, agents, expected)
+        wait_until(promised_within(10), &format!("{expected} leads"), || {
+            check_leader(&directory, agents, expected)
         });
     };
-    wait_until(soon(), "a member acts", || {
-        check_acting(&directory, &[&n1, &n2], "n1").or_else(|_| check_acting(&directory, &[&n1, &n2], "n2"))
+    wait_until(soon(), "a member leads", || {
+        check_leader(&directory, &[&n1, &n2], "n1").or_else(|_| check_leader(&directory, &[&n1, &n2], "n2"))
     });
     // Either member can be first, because one has to wait until it knows the other.
     n2.ctl(&["tags", "-set=job=maintenance"]).expect_success();
     wait_for(&[&n1, &n2], "n1");
-    assert_eq!(n1.info("leader", "job").unwrap(), "active: 3 of 3 voters answer");
-    assert!(n2.info("leader", "job").unwrap().starts_with("maintenance: "));
+    wait_for_state(&n1, "active: 3 of 3 voters respond");
+    wait_for_state(&n2, "maintenance: ");
     n2.ctl(&["tags", "-delete=job"]).expect_success();
     check_throughout(Duration::from_secs(2), "a member that returns does not take over", || {
-        check_acting(&directory, &[&n1, &n2], "n1")
+        check_leader(&directory, &[&n1, &n2], "n1")
     });
     let refusal = n1.ctl(&["tags", "-set=job=active"]).expect_failure();
     assert!(refusal.contains("result of a check or election"), "{refusal}");
@@ -80,8 +90,8 @@ fn task_moves_when_the_acting_member_stops_or_is_excluded() {
     // Only n1 and the witness remain, and then the witness alone.
     assert!(witness.ctl(&["leader", "-self", "job"]).expect_failure().contains("takes no part"));
     n1.kill();
-    wait_until(promised_within(10), "no member acts", || match witness.ctl(&["leader", "job"]) {
-        shown if shown.code() == Some(1) && shown.stderr.contains("No member acts") => Ok(()),
+    wait_until(promised_within(10), "no member leads", || match witness.ctl(&["leader", "job"]) {
+        shown if shown.code() == Some(1) && shown.stderr.contains("has no leader") => Ok(()),
         shown => Err(shown.to_string()),
     });
 }
@@ -95,7 +105,7 @@ fn reload_adds_changes_and_removes_elections() {
     let mut agent = spec.join(net.gossip(2)).start();
     fs::write(&config, election(&directory)).unwrap();
     agent.signal(Signal::Hangup);
-    wait_until(soon(), "the only candidate acts", || check_acting(&directory, &[&agent], "n1"));
+    wait_until(soon(), "the only candidate leads", || check_leader(&directory, &[&agent], "n1"));
     fs::write(&config, election(&directory).replace("$SERF_SELF_NAME", "other")).unwrap();
     agent.signal(Signal::Hangup);
     wait_until(soon(), "the old script has been undone", || {
@@ -120,10 +130,15 @@ fn task_moves_if_a_script_fails_or_hangs() {
     let hanging = directory.file("hanging.json", hanging);
     let n1 = net.agent("n1", 1).flag(format!("-config-file={hanging}")).start();
     let witness = net.agent("n2", 2).tag("job", "witness").join(net.gossip(1)).start();
-    n1.wait_logged(1, "the script 'start' has failed: it takes too long");
+    wait_until(soon(), "the script is ended", || {
+        n1.logged("the script 'start' has failed: it takes too long")
+    });
     let n3 = net.agent("n3", 3).flag(format!("-config-file={good}")).join(net.gossip(1)).start();
-    wait_until(soon(), "the next member acts", || check_acting(&directory, &[&n3], "n3"));
-    assert_eq!(witness.ctl(&["members", "-tag=job=failed", "-format=names"]).expect_success(), "n1\n");
+    wait_until(soon(), "the next member leads", || check_leader(&directory, &[&n3], "n3"));
+    wait_until(soon(), "the witness lists the role of n1", || {
+        let listed = witness.ctl(&["members", "-tag=job=failed", "-format=names"]);
+        if listed.stdout == "n1\n" { Ok(()) } else { Err(listed.to_string()) }
+    });
     let checked = run(&serf(), ["agent", "-check-config", &format!("-config-file={good}"), "-tag=job=x"]);
     assert!(checked.expect_failure().contains("Invalid election 'job'"), "{checked}");
 }
@@ -145,4 +160,162 @@ fn stop_undoes_a_start_that_is_still_running() {
     check_throughout(Duration::from_secs(3), "the first script has ended", || {
         exists().err().map(drop).ok_or("the file exists again".to_string())
     });
+}
+
+/// Returns the configuration of [`election`] for a group of three, with further keys of the election.
+fn group_of_three(directory: &Scratch, keys: &str) -> String {
+    election(directory).replace(r#""interval""#, &format!(r#""voters": 3, {keys} "interval""#))
+}
+
+fn start_group(net: &Network, directory: &Scratch, config: impl Fn(u8) -> String) -> [Agent; 3] {
+    [1, 2, 3].map(|host| {
+        let file = directory.file(&format!("n{host}.json"), &config(host));
+        let spec = net.agent(&format!("n{host}"), host).flag(format!("-config-file={file}"));
+        if host == 1 { spec.start() } else { spec.join(net.gossip(1)).start() }
+    })
+}
+
+/// Waits until one of the agents is the leader, and returns its index.
+fn wait_for_leader(directory: &Scratch, agents: &[&Agent]) -> usize {
+    wait_until(soon(), "there is one leader", || {
+        let is_leader = |agent: &&Agent| check_leader(directory, agents, agent.name()).is_ok();
+        agents.iter().position(is_leader).ok_or("none".to_string())
+    })
+}
+
+#[test]
+fn healthy_member_with_the_highest_priority_leads() {
+    let (net, directory) = (Network::claim(), Scratch::new("election-check"));
+    let at = directory.path().display().to_string();
+    let agents = start_group(&net, &directory, |host| {
+        let check =
+            format!(r#"{{"script": "test ! -e {at}/n{host}.down", "interval": "1s", "failures": 1}}"#);
+        let election = group_of_three(&directory, &format!(r#""check": "web", "priority": {host},"#));
+        election.replacen('{', &format!(r#"{{"checks": {{"web": {check}}}, "#), 1)
+    });
+    let wait_for = |name| {
+        wait_until(soon(), "the leader changes", || check_leader(&directory, &agents.each_ref(), name))
+    };
+    wait_for("n3");
+    let down = directory.file("n3.down", "");
+    wait_for("n2");
+    assert!(agents[2].info("leader", "job").unwrap().ends_with("the check is not passing"));
+    fs::remove_file(down).unwrap();
+    wait_for("n3");
+    assert!(!agents[0].log().contains("can have two leaders"));
+}
+
+#[test]
+fn leader_stays_during_reloads_and_its_successor_waits_for_a_slow_stop() {
+    let (net, directory) = (Network::claim(), Scratch::new("election-in-place"));
+    let stops = directory.path().join("stops.log");
+    let slow = format!(
+        "[ ! -e {0}/$SERF_SELF_NAME ] || {{ echo >> {1}; sleep 4; }}; rm -f",
+        directory.path().display(),
+        stops.display()
+    );
+    let config = group_of_three(&directory, r#""timeout": "60s","#).replace("rm -f", &slow);
+    let mut agents = start_group(&net, &directory, |_| config.clone());
+    let first = wait_for_leader(&directory, &agents.each_ref());
+    for round in 1..=4 {
+        for agent in &mut agents {
+            let changed =
+                config.replace("touch", &format!(": {round}; touch")).replace("1s", &format!("{round}s"));
+            directory.file(&format!("{}.json", agent.name()), &changed);
+            agent.signal(Signal::Hangup);
+            agent.wait_logged(round, "Reloaded configuration; changed: leader");
+        }
+    }
+    assert_eq!((wait_for_leader(&directory, &agents.each_ref()), stops.exists()), (first, false));
+    directory.file(&format!("{}.json", agents[first].name()), "{}");
+    agents[first].signal(Signal::Hangup);
+    let has_effect = |at: usize| directory.path().join(format!("n{}", at + 1)).exists();
+    wait_until(soon(), "another member takes over", || {
+        let has_successor = (0..3).any(|at| at != first && has_effect(at));
+        assert!(!(has_successor && has_effect(first)), "two leaders");
+        if has_successor { Ok(()) } else { Err("not yet".to_string()) }
+    });
+}
+
+#[test]
+fn job_that_is_due_during_a_takeover_runs_once() {
+    let (net, directory) = (Network::claim(), Scratch::new("election-cron"));
+    let mut agents = Vec::from(start_group(&net, &directory, |_| group_of_three(&directory, "")));
+    let statuses = |agents: &[Agent]| {
+        let ask = |agent: &Agent| agent.ctl(&["leader", "-self", "-wait=20s", "job"]);
+        let outputs = std::thread::scope(|scope| {
+            let threads: Vec<_> = agents.iter().map(|agent| scope.spawn(move || ask(agent))).collect();
+            threads.into_iter().map(|thread| thread.join().unwrap()).collect::<Vec<_>>()
+        });
+        assert!(outputs.iter().all(|output| output.all_output().is_empty()), "cron sends all output by mail");
+        outputs.iter().map(|output| output.code().unwrap()).collect::<Vec<_>>()
+    };
+    let first = statuses(&agents);
+    assert_eq!(first.iter().sum::<i32>(), 2, "{first:?}");
+    agents.remove(first.iter().position(|status| *status == 0).unwrap()).kill();
+    let second = statuses(&agents);
+    assert_eq!(second.iter().sum::<i32>(), 1, "{second:?}");
+    agents.remove(second.iter().position(|status| *status == 0).unwrap()).kill();
+    let refusal = agents[0].ctl(&["leader", "-self", "-wait=1s", "job"]).expect_failure();
+    assert!(refusal.contains("The election 'job' has no leader after 1s"), "{refusal}");
+}
+
+#[test]
+fn job_waits_for_an_agent_that_is_still_setting_up_its_election() {
+    let (net, directory) = (Network::claim(), Scratch::new("election-startup"));
+    // This configuration keeps the agent in the state in which it starts: it has the tag, but no election yet.
+    let config = directory.file("election.json", r#"{"tags": {"job": "changing"}}"#);
+    let agent = net.agent("n1", 1).flag(format!("-config-file={config}")).start();
+    let refusal = agent.ctl(&["leader", "-self", "-wait=200ms", "job"]).expect_failure();
+    assert!(refusal.contains("has no leader after 200ms"), "{refusal}");
+    let refusal = agent.ctl(&["leader", "-self", "-wait=1h", "other"]).expect_failure();
+    assert!(refusal.contains("takes no part"), "{refusal}");
+}
+
+#[test]
+fn agent_of_hashicorp_is_a_witness() {
+    let Some(theirs) = hashicorp_serf() else { return };
+    let (net, directory) = (Network::claim(), Scratch::new("election-hashicorp"));
+    let config = format!("-config-file={}", directory.file("election.json", &group_of_three(&directory, "")));
+    let _witness = net.agent("w", 3).program(&theirs).tag("job", "witness").start();
+    let mut agents = Vec::from(
+        [1, 2].map(|host| net.agent(&format!("n{host}"), host).flag(&config).join(net.gossip(3)).start()),
+    );
+    let first = wait_for_leader(&directory, &[&agents[0], &agents[1]]);
+    let mut leader = agents.remove(first);
+    leader.kill();
+    wait_for_state(&agents[0], "active: 2 of 3 voters respond");
+}
+
+#[test]
+fn configuration_without_voters_causes_a_warning() {
+    let directory = Scratch::new("election-warning");
+    let check = |config: String| {
+        let file = directory.file("election.json", &config);
+        let output = run(&serf(), ["agent", "-check-config", &format!("-config-file={file}")]);
+        output.expect_success();
+        output.all_output().contains("election 'job' can have two leaders")
+    };
+    assert!(check(election(&directory)) && !check(group_of_three(&directory, "")));
+}
+
+#[test]
+fn failure_of_the_leader_causes_one_notification() {
+    let (net, directory) = (Network::claim(), Scratch::new("election-notification"));
+    let mails = directory.file("mails.log", "");
+    let agents = start_group(&net, &directory, |host| {
+        let is_leader =
+            format!("{} leader -rpc-addr={} -self -wait=30s job", serf().display(), net.rpc(host));
+        let handler = format!("member-failed=if {is_leader}; then cut -f1 >> {mails}; fi");
+        group_of_three(&directory, "").replacen('{', &format!(r#"{{"event_handlers": ["{handler}"], "#), 1)
+    });
+    let first = wait_for_leader(&directory, &agents.each_ref());
+    let mut agents = Vec::from(agents);
+    agents.remove(first).kill();
+    let has_one_mail = || match fs::read_to_string(&mails).unwrap() {
+        text if text == format!("n{}\n", first + 1) => Ok(()),
+        text => Err(text),
+    };
+    wait_until(soon(), "the new leader reports the failure", has_one_mail);
+    check_throughout(Duration::from_secs(2), "no other member reports it", has_one_mail);
 }

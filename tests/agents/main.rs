@@ -20,45 +20,51 @@ mod snapshot;
 mod tags;
 
 // Messages
-mod answers;
+mod embedded;
 mod encryption;
 mod events;
 mod keys;
+mod late_messages;
 mod queries;
+mod query_responses;
+mod run;
 
 // The agent and its host
 mod addresses;
 mod check_config;
-mod checks;
-mod children;
+mod child_processes;
 mod containers;
+mod dns;
 mod handlers;
+mod health_checks;
 mod host_limits;
 mod host_services;
 mod http;
 mod leader;
+mod members_output;
 mod metrics;
-mod outputs;
 mod recipes;
+mod released_client;
 mod reload;
+mod service_manager;
 mod startup;
 mod wakeups;
 
-// Commands and control clients
+// Commands and RPC clients
 mod command_lines;
 mod commands;
-mod control_clients;
+mod completion_and_man_pages;
 mod first_steps;
-mod json;
-mod library;
-mod rpc_answers;
-mod shells;
+mod json_output;
+mod rpc_clients;
+mod rpc_library;
+mod rpc_replies;
 mod slow_consumers;
 mod top;
 
-// Attacks: small requests that cause large replies, and large amounts of invalid input
+// Attacks: small requests that cause large responses, and large amounts of invalid input
 mod amplification;
-#[path = "../attacks/mod.rs"]
+#[path = "../attacks/attacks.rs"]
 mod attacks;
 mod floods;
 mod large_tables;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 /// Returns the names in one column of the table of metrics in `man serf-agent`.
 fn documented(column: usize) -> BTreeSet<String> {
-    let table = serf::telemetry::metrics::table();
+    let table = serf::telemetry::metrics::markdown_table();
     let rows = table.iter().filter(|line| line.starts_with("| `"));
     let names = rows.filter_map(|row| row.split('`').nth(2 * column + 1));
     let names: BTreeSet<String> = names.map(str::to_string).collect();
@@ -151,10 +151,10 @@ fn prometheus_can_scrape_all_documented_metrics() {
     wait_until(within(30), "the silent connections have timed out", || {
         let mut stream = TcpStream::connect(addr).map_err(|e| e.to_string())?;
         stream.set_read_timeout(Some(Duration::from_secs(1))).unwrap();
-        let mut answer = String::new();
+        let mut result = String::new();
         let asked = stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n");
-        let read = asked.and_then(|()| stream.read_to_string(&mut answer));
-        if answer.contains(" 200 OK") { Ok(()) } else { Err(format!("{read:?}")) }
+        let read = asked.and_then(|()| stream.read_to_string(&mut result));
+        if result.contains(" 200 OK") { Ok(()) } else { Err(format!("{read:?}")) }
     });
     drop(silent);
 
@@ -176,8 +176,8 @@ fn public_metrics_cause_a_warning_and_a_used_port_is_named() {
     });
     let occupied = TcpListener::bind((net.ip(2), 0)).unwrap();
     let addr = occupied.local_addr().unwrap();
-    let answer = net.agent("n1", 2).settings(&scratch, &format!(r#"{{"metrics_addr": "{addr}"}}"#)).run();
-    assert!(answer.expect_failure().contains(&format!("metrics listener on {addr}")), "{answer}");
+    let result = net.agent("n1", 2).settings(&scratch, &format!(r#"{{"metrics_addr": "{addr}"}}"#)).run();
+    assert!(result.expect_failure().contains(&format!("metrics listener on {addr}")), "{result}");
 }
 
 #[test]

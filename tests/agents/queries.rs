@@ -30,13 +30,13 @@ fn quoted_names<'a>(output: &'a str, start: &str) -> BTreeSet<&'a str> {
 }
 
 #[test]
-fn query_ends_when_the_last_member_has_answered() {
+fn query_ends_when_the_last_member_has_responded() {
     let net = Network::claim();
     let mut agents = start_ten_agents(&net);
     let start = Instant::now();
-    let answer = agents[2].ctl(&["query", "load"]);
+    let result = agents[2].ctl(&["query", "load"]);
     let took = start.elapsed();
-    let output = answer.expect_success();
+    let output = result.expect_success();
     assert!(output.starts_with("Query 'load' dispatched\n"), "{output}");
     let all = BTreeSet::from(TEN);
     assert_eq!(quoted_names(output, "Ack from "), all, "{output}");
@@ -45,20 +45,20 @@ fn query_ends_when_the_last_member_has_answered() {
         output.lines().filter(|line| line.starts_with("Response from ") && line.contains("load average"));
     assert_eq!(loads.count(), 10, "{output}");
     assert!(output.ends_with("Total Acks: 10\nTotal Responses: 10\n"), "{output}");
-    assert_eq!(answer.stderr, "");
-    eprintln!("ten answered after {:.2} s of {:.2} s", took.as_secs_f64(), DEFAULT_TIMEOUT.as_secs_f64());
+    assert_eq!(result.stderr, "");
+    eprintln!("ten responded after {:.2} s of {:.2} s", took.as_secs_f64(), DEFAULT_TIMEOUT.as_secs_f64());
     assert!(took < DEFAULT_TIMEOUT, "{took:?}");
 
-    // If a member does not answer, the query ends after the requested timeout.
+    // If a member does not respond, the query ends after the requested timeout.
     agents[6].signal(Signal::Stop);
     let start = Instant::now();
-    let answer = agents[2].ctl(&["query", "-timeout=3s", "load"]);
+    let result = agents[2].ctl(&["query", "-timeout=3s", "load"]);
     let took = start.elapsed();
     agents[6].signal(Signal::Continue);
     let others: BTreeSet<&str> = TEN.into_iter().filter(|name| *name != "n07").collect();
-    assert_eq!(quoted_names(answer.expect_success(), "Ack from "), others, "{answer}");
-    assert_eq!(quoted_names(answer.expect_success(), "Response from "), others, "{answer}");
-    assert_eq!(answer.stderr, "no ack from: n07\n");
+    assert_eq!(quoted_names(result.expect_success(), "Ack from "), others, "{result}");
+    assert_eq!(quoted_names(result.expect_success(), "Response from "), others, "{result}");
+    assert_eq!(result.stderr, "no ack from: n07\n");
     assert!(took >= Duration::from_secs(3) && took < DEFAULT_TIMEOUT, "{took:?}");
 }
 
@@ -76,15 +76,15 @@ fn query(name: &str) -> QueryCall {
 /// Sends a query. Returns the members that acknowledged it, and the responses.
 fn send_query(client: &mut Client, query: &QueryCall) -> (BTreeSet<String>, BTreeSet<(String, String)>) {
     let (mut acks, mut responses) = (BTreeSet::new(), BTreeSet::new());
-    for answer in client.ask(query, Some(2 * QUERY_TIMEOUT)).expect("the agent accepts the query") {
-        let new = match answer.expect("the query continues") {
+    for result in client.ask(query, Some(2 * QUERY_TIMEOUT)).expect("the agent accepts the query") {
+        let new = match result.expect("the query continues") {
             QueryAnswer::Ack { from } => acks.insert(from.to_string()),
             QueryAnswer::Response { from, payload } => {
                 responses.insert((from.to_string(), String::from_utf8_lossy(&payload).into_owned()))
             }
             QueryAnswer::Done => true,
         };
-        assert!(new, "no member answers twice");
+        assert!(new, "no member responds twice");
     }
     (acks, responses)
 }
@@ -123,11 +123,11 @@ fn output_of_successful_handlers_is_the_response() {
 #[test]
 fn clients_can_respond_once_to_a_received_query() {
     let net = Network::claim();
-    let [asker, answerer] = net.cluster(["asker", "answerer"]);
+    let [asker, responding_agent] = net.cluster(["asker", "responder"]);
     wait_until(soon(), "both agents agree", || {
-        check_exact_members(&[&asker, &answerer], &[("asker", "alive"), ("answerer", "alive")])
+        check_exact_members(&[&asker, &responding_agent], &[("asker", "alive"), ("responder", "alive")])
     });
-    let mut responder = client(&answerer);
+    let mut responder = client(&responding_agent);
     let stream = responder.stream("query:q").expect("queries can be streamed");
     let error = responder.respond(17, b"x").expect_err("there is no such query");
     assert_eq!(error.to_string(), "No pending queries matching ID");
@@ -143,7 +143,7 @@ fn clients_can_respond_once_to_a_received_query() {
     let error = responder.respond(received.id, &[b'x'; 1024]).expect_err("the response is too large");
     assert_eq!(error.to_string(), "failed to respond to key query: response exceeds limit of 1024 bytes");
     responder.respond(received.id, b"so").expect("the response is accepted");
-    let error = responder.respond(received.id, b"again").expect_err("the query has been answered");
+    let error = responder.respond(received.id, b"again").expect_err("the query already has a response");
     assert_eq!(error.to_string(), "failed to respond to key query: response already sent");
 
     let mut responses = Vec::new();
@@ -154,10 +154,10 @@ fn clients_can_respond_once_to_a_received_query() {
             }
             Ok(Some(Record::Answer(QueryAnswer::Ack { .. }))) => {}
             Ok(Some(Record::Answer(QueryAnswer::Done))) => break,
-            other => panic!("not an answer: {other:?}"),
+            other => panic!("not a record of the query: {other:?}"),
         }
     }
-    assert_eq!(responses, [("answerer".into(), b"so".to_vec())]);
+    assert_eq!(responses, [("responder".into(), b"so".to_vec())]);
     assert_eq!(other_listener.count(), 0, "the filter selects a different query");
 }
 
@@ -186,7 +186,7 @@ fn invalid_filters_are_rejected() {
 fn large_responses_reach_a_slow_client_completely() {
     const SIZE: usize = 1_000_000;
     const NAMES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
-    let (net, directory) = (Network::claim(), Scratch::new("large-answers"));
+    let (net, directory) = (Network::claim(), Scratch::new("large-responses"));
     let settings = directory.file("serf.json", r#"{"query_response_size_limit": 1048576}"#);
     let agents = net.cluster_with(NAMES, |spec| {
         let handler = format!("-event-handler=query:large=head -c {SIZE} /dev/zero | tr '\\0' x");
@@ -204,8 +204,8 @@ fn large_responses_reach_a_slow_client_completely() {
         _ => Ok(()),
     });
     let mut from = BTreeSet::new();
-    for answer in &mut answers {
-        match answer.unwrap() {
+    for result in &mut answers {
+        match result.unwrap() {
             QueryAnswer::Response { from: name, payload } => {
                 assert!(
                     payload.len() == SIZE && payload.iter().all(|byte| *byte == b'x'),

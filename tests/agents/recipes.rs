@@ -1,41 +1,18 @@
 //! Runs the recipes of the manual (`serf help recipes`) with the shells and programs for which they are written.
-//!
-//! Each virtual host has its own network, host name, processes and files. Its `/etc` is a copy of this machine's.
 
+use crate::harness::machine::{stall_since, start_stall_detector};
 use crate::harness::netns::Hosts;
 use crate::harness::notes::{note, skip};
 use crate::harness::peers::tool;
+use crate::harness::virtual_host::{MAX_LINES, Machine, boot, examples, responding_hosts};
 use crate::harness::{
-    Agent, RunningCommand, Scratch, check_throughout, command, promised_within, run, run_command, serf, soon,
-    wait_until,
+    Agent, Scratch, check_throughout, command, last_logs, promised_within, run, run_command, serf, soon,
+    wait_until, within,
 };
 use std::fs;
 use std::path::Path;
-use std::process::{Child, Stdio};
-use std::time::Duration;
-
-/// Maximum number of lines of an example.
-const MAX_LINES: usize = 18;
-
-/// Returns the indented examples below a heading of the manual.
-fn examples(heading: &str) -> Vec<String> {
-    let printed = run(&serf(), ["help", "recipes"]);
-    let text = format!("{}\n", printed.expect_success());
-    let (_, section) =
-        text.split_once(&format!("\n{heading}\n---")).unwrap_or_else(|| panic!("no {heading}: {text}"));
-    let section = section.split("\n---").next().unwrap();
-    let mut examples = vec![String::new()];
-    for line in section.lines() {
-        match line.starts_with("    ") {
-            true => *examples.last_mut().unwrap() += &format!("{line}\n"),
-            false if examples.last().unwrap().is_empty() => {}
-            false => examples.push(String::new()),
-        }
-    }
-    examples.retain(|example| !example.is_empty());
-    assert!(examples.iter().all(|example| example.lines().count() <= MAX_LINES), "{examples:?}");
-    examples
-}
+use std::process::Stdio;
+use std::time::{Duration, Instant};
 
 /// Returns the only example below a heading.
 fn recipe(heading: &str) -> String {
@@ -45,127 +22,19 @@ fn recipe(heading: &str) -> String {
 
 /// Returns the examples below a heading: the preparation, then the script.
 fn steps<const N: usize>(heading: &str) -> [String; N] {
-    examples(heading).try_into().unwrap_or_else(|found| panic!("{heading}: {found:?}"))
-}
-
-/// Virtual host that behaves like a separate machine.
-struct Machine {
-    /// Process 1 of the host. All other processes of the host end with it.
-    init: Child,
-    name: String,
-    path: String,
-    files: Scratch,
-}
-
-impl Machine {
-    /// Starts the host with this number, which is called `n` followed by the number. The programs under test are in
-    /// its search path.
-    fn boot(hosts: &Hosts, number: u8) -> Machine {
-        const SETUP: &str = "hostname $1
-            mkdir $2/etc && cp -a /etc/. $2/etc && mount --bind $2/etc /etc
-            for directory in /run /var/log /var/lib/nginx /var/lib/serf /usr/local/bin; do
-                mkdir -p $directory && mount -t tmpfs none $directory
-            done
-            mkdir -p /run/dnsmasq /var/log/nginx /etc/dnsmasq.d /etc/wireguard /etc/serf $2/bin
-            ln -s $3 $2/bin/serf
-            echo nameserver 127.0.0.1 > $2/etc/resolv.conf
-            touch $2/ready
-            exec sleep infinity";
-        let (name, files) = (format!("n{number}"), Scratch::new("machine"));
-        let directory = files.path().to_str().unwrap().to_string();
-        let mut init = hosts.command("unshare", number);
-        init.args(["--mount", "--uts", "--pid", "--fork", "--kill-child", "--mount-proc"]);
-        init.args(["sh", "-ec", SETUP, "sh", &name, &directory]).arg(serf());
-        let init = init.spawn().unwrap();
-        wait_until(soon(), "the virtual host has started", || {
-            if files.path().join("ready").exists() { Ok(()) } else { Err(String::new()) }
-        });
-        let path = format!("{directory}/bin:/usr/sbin:/usr/bin:/sbin:/bin");
-        Machine { init, name, path, files }
-    }
-
-    /// Returns the command prefix that runs a command on this host. `nsenter` runs the command in a child process,
-    /// which is killed when `nsenter` ends.
-    fn command_prefix(&self) -> Vec<String> {
-        let (pid, path) = (self.init.id(), &self.path);
-        let enter = format!("nsenter -m -u -n -t {pid} --pid=/proc/{pid}/ns/pid_for_children");
-        let run = format!("{enter} setpriv --pdeathsig KILL env PATH={path}");
-        run.split(' ').map(str::to_string).collect()
-    }
-
-    fn agent(&self, hosts: &Hosts, number: u8, flags: &[&str]) -> Agent {
-        let spec = hosts.agent(&self.name, number).run_through(self.command_prefix());
-        let spec = if number == 1 { spec } else { spec.flag(format!("-retry-join={}", hosts.ip(1))) };
-        flags.iter().fold(spec, |spec, flag| spec.flag(*flag)).start()
-    }
-
-    /// Runs a shell script on this host and returns its output.
-    fn try_run(&self, script: &str) -> Result<String, String> {
-        let command_prefix = self.command_prefix();
-        let mut command = command(Path::new(&command_prefix[0]));
-        command.args(&command_prefix[1..]).args(["sh", "-ec", script]);
-        let answer = run_command(command, Duration::from_secs(30));
-        if answer.code() == Some(0) { Ok(answer.stdout) } else { Err(answer.to_string()) }
-    }
-
-    #[track_caller]
-    fn run(&self, script: &str) -> String {
-        self.try_run(script).unwrap_or_else(|why| panic!("{why}"))
-    }
-
-    /// Starts a recipe that runs until it is stopped.
-    fn start_recipe(&self, recipe: &str) -> RunningCommand {
-        let command_prefix = self.command_prefix();
-        let rest = command_prefix[1..].iter().map(String::as_str);
-        RunningCommand::watch(
-            Path::new(&command_prefix[0]),
-            &rest.chain(["sh", "-ec", recipe]).collect::<Vec<_>>(),
-        )
-    }
-
-    /// Writes a file there.
-    fn write(&self, path: &str, text: &str) {
-        fs::write(self.files.path().join(path), text).unwrap();
-    }
-
-    /// Serves its name at port 80, and a page about its health.
-    fn serve_pages(&self) {
-        let pages = self.files.path().join("pages");
-        fs::create_dir(&pages).unwrap();
-        fs::write(pages.join("name"), &self.name).unwrap();
-        fs::write(pages.join("health"), "well").unwrap();
-        self.run(&format!("python3 -m http.server 80 -d {} > /dev/null 2>&1 &", pages.display()));
-        wait_until(soon(), "the pages are served", || self.try_run("curl -fs localhost/health"));
-    }
-}
-
-impl Drop for Machine {
-    fn drop(&mut self) {
-        let _ = self.init.kill();
-        let _ = self.init.wait();
-    }
-}
-
-fn boot<const N: usize>(hosts: &Hosts) -> [Machine; N] {
-    std::array::from_fn(|i| Machine::boot(hosts, i as u8 + 1))
-}
-
-/// Sends several requests to a load balancer and returns the names of the hosts that answered.
-fn answering_hosts(balancer: &Machine, port: u16) -> Result<String, String> {
-    let names = balancer.try_run(&format!(
-        "for i in 1 2 3 4 5 6; do curl -fs -m 2 localhost:{port}/name; echo; done | sort -u"
-    ))?;
-    Ok(names.split_whitespace().collect::<Vec<_>>().join(" "))
+    examples("recipes", heading).try_into().unwrap_or_else(|found| panic!("{heading}: {found:?}"))
 }
 
 #[track_caller]
 fn wait_for(balancer: &Machine, port: u16, expected: &str) {
-    wait_until(promised_within(15), &format!("{expected} answer at port {port}"), || match answering_hosts(
-        balancer, port,
-    )? {
-        names if names == expected => Ok(()),
-        names => Err(names),
-    });
+    wait_until(
+        promised_within(15),
+        &format!("{expected} respond at port {port}"),
+        || match responding_hosts(balancer, port)? {
+            names if names == expected => Ok(()),
+            names => Err(names),
+        },
+    );
 }
 
 #[test]
@@ -227,7 +96,7 @@ fn load_balancers_and_name_server_follow_healthy_members() {
         Ok(found) => Err(found),
     });
 
-    // Both configurations are valid while no web server is left.
+    // The configurations of haproxy and nginx are valid even without any web server.
     fs::remove_file(&health).unwrap();
     n2.ctl(&["tags", "-delete", "role"]).expect_success();
     wait_until(promised_within(15), "no server is left", || {
@@ -235,8 +104,8 @@ fn load_balancers_and_name_server_follow_healthy_members() {
     });
     balancer.run("haproxy -c -f /etc/haproxy/haproxy.cfg; nginx -t");
     for (port, status) in [(8080, "503"), (8081, "502")] {
-        let answer = format!("curl -s -o /dev/null -w '%{{http_code}}' localhost:{port}/name");
-        wait_until(soon(), "the load balancer answers", || match balancer.try_run(&answer) {
+        let result = format!("curl -s -o /dev/null -w '%{{http_code}}' localhost:{port}/name");
+        wait_until(soon(), "the load balancer responds", || match balancer.try_run(&result) {
             Ok(found) if found == status => Ok(()),
             other => Err(format!("{other:?}")),
         });
@@ -257,7 +126,7 @@ fn a_proxy_serves_the_status_page_and_checks_the_agent() {
     let set_host = "http-request set-header Host localhost";
     assert!(printed.expect_success().contains(set_host));
     let balancer = format!(
-        "defaults\n mode http\n timeout connect 5s\n timeout client 5s\n timeout server 5s\n\
+        "defaults\n mode http\n timeout connect 5s\n timeout client 5s\n timeout server 5s\n timeout check 5s\n\
          listen status\n bind :8083\n {set_host}\n option httpchk\n server n1 127.0.0.1:7374 check inter 100\n"
     );
     machine.write("etc/haproxy/haproxy.cfg", &balancer);
@@ -265,9 +134,9 @@ fn a_proxy_serves_the_status_page_and_checks_the_agent() {
     for port in [8082, 8083] {
         let get =
             |path: &str| machine.try_run(&format!("curl -fsS -H 'Host: example.com' localhost:{port}{path}"));
-        wait_until(soon(), "the proxy answers", || get("/healthz"));
-        // The proxy runs several health checks in this time. If they failed, it would no longer answer.
-        check_throughout(Duration::from_secs(1), "the proxy answers", || get("/healthz").map(drop));
+        wait_until(soon(), "the proxy responds", || get("/healthz"));
+        // The proxy runs several health checks in this time. If they failed, it would no longer respond.
+        check_throughout(Duration::from_secs(1), "the proxy responds", || get("/healthz").map(drop));
         assert!(get("/members").unwrap().contains("\"n1\""));
     }
 }
@@ -279,52 +148,75 @@ fn floating_address_belongs_to_one_host_and_never_to_both_sides_of_a_split() {
     }
     let Some(hosts) = Hosts::claim(3) else { return };
     let machines: [Machine; 3] = boot(&hosts);
-    let [_rights, script, config, _ipv6] = steps("A floating address");
+    let [_rights, script, config, check, _ipv6] = steps("A floating address");
     for machine in &machines {
         machine.write("etc/serf/vip.sh", &script);
-        machine.write("etc/serf/vip.json", &config);
+        machine.write("etc/serf/vip.json", &config.replace(r#""voters""#, r#""check": "web", "voters""#));
+        machine.write("etc/serf/web.json", &check.replace("pidof nginx", "test ! -e /run/down"));
     }
+    let holders = hosts.watch_address(hosts.ip(100));
     let mut agents: Vec<Agent> = (1..)
         .zip(&machines)
         .map(|(number, machine)| machine.agent(&hosts, number, &["-config-dir=/etc/serf"]))
         .collect();
-    let owners = || {
-        let has_address =
-            |machine: &&Machine| machine.run("ip -4 addr show dev eth0").contains("10.99.0.100/32");
-        machines.iter().filter(has_address).map(|machine| machine.name.as_str()).collect::<Vec<_>>().join(" ")
+    let holder = || {
+        let history = holders.history();
+        assert!(history.iter().all(|hosts| hosts.len() < 2), "two holders: {history:?}\n{}", last_logs());
+        history.last().and_then(|hosts| hosts.first().copied())
     };
-    let wait_for = |expected: &[&str]| {
-        wait_until(promised_within(15), &format!("one of {expected:?} has the address"), || match owners() {
-            found if expected.contains(&found.as_str()) => Ok(found),
-            found if found.contains(' ') => panic!("{found} have the address"),
-            found => Err(found),
+    let wait_for = |expected: &[u8]| {
+        wait_until(promised_within(15), &format!("one of the hosts {expected:?} has the address"), || {
+            let found = holder();
+            found.filter(|host| expected.contains(host)).ok_or(format!("{found:?}"))
         })
     };
-    wait_for(&["n1", "n2", "n3"]);
+    wait_for(&[1, 2, 3]);
     // The task moves to the host that will be separated from the others.
     for other in &agents[1..] {
         other.ctl(&["tags", "-set=vip=maintenance"]).expect_success();
     }
-    wait_for(&["n1"]);
+    wait_for(&[1]);
     for other in &agents[1..] {
         other.ctl(&["tags", "-delete=vip"]).expect_success();
     }
+    let changes = holders.history().len();
     machines[0].run("ip addr flush dev eth0 to 10.99.0.100");
-    wait_for(&["n1"]);
+    wait_until(promised_within(2), "the leader adds the address again", || match holders.history() {
+        history if history.len() >= changes + 2 => Ok(()),
+        history => Err(format!("{history:?}")),
+    });
+    wait_for(&[1]);
+    start_stall_detector();
+    let start = Instant::now();
     hosts.disconnect_switches();
-    let next = wait_for(&["n2", "n3"]);
+    let next = wait_for(&[2, 3]);
+    let changes = holders.history().len();
     hosts.reconnect_switches();
-    check_throughout(Duration::from_secs(8), "the address stays where it is", || match owners() {
-        found if found == next => Ok(()),
-        found => Err(found),
+    check_throughout(Duration::from_secs(8), "the address stays where it is", || {
+        let later = holders.history().split_off(changes);
+        // The address expires if a stall delays its renewal by a second.
+        let has_only_expired =
+            stall_since(start).is_some() && later.iter().flatten().all(|host| *host == next);
+        if later.is_empty() || has_only_expired { Ok(()) } else { Err(format!("{later:?}")) }
     });
-    // The kernel removes the address if the agent no longer renews it.
-    let index = if next == "n2" { 1 } else { 2 };
-    agents[index].kill();
-    wait_until(promised_within(20), "another host has the address", || match owners() {
-        found if found != next && !found.contains(' ') && !found.is_empty() => Ok(()),
-        found => Err(found),
+    // The kernel removes the address before another host takes it, if the agent no longer renews it.
+    let other = if next == 2 { 3 } else { 2 };
+    agents[usize::from(next) - 1].kill();
+    let unhealthy = wait_for(&[1, other]);
+    machines[usize::from(unhealthy) - 1].run("touch /run/down");
+    wait_for(&[if unhealthy == 1 { other } else { 1 }]);
+    // The script fails on an interface without a link, and the address is never a source address.
+    let on_spare = |script: &str| format!("set -- start; {}", script.replace("eth0", "spare"));
+    machines[0].run("ip link add spare up type veth peer name plug");
+    assert!(machines[0].try_run(&on_spare(&script)).is_err());
+    machines[0].run("ip link set plug up; ip addr add fd00::1/64 dev spare nodad");
+    let ipv6 = on_spare(&script)
+        .replace("10.99.0.100 prefix=32", "fd00::100 prefix=128")
+        .replace("arping ", "true ");
+    wait_until(soon(), "the IPv6 address is usable", || {
+        machines[0].try_run(&format!("{ipv6}\nip addr show dev spare -tentative | grep fd00::100"))
     });
+    assert!(machines[0].run("ip route get fd00::101").contains("src fd00::1 "));
 }
 
 #[test]
@@ -354,95 +246,107 @@ fn members_become_wireguard_peers() {
     });
 }
 
+/// Sends requests to haproxy until `/run/stop` exists, and writes each response or error to `/run/responses`.
+const CLIENT: &str = "import os, time, urllib.request
+with open('/run/responses', 'w', buffering=1) as log:
+    while not os.path.exists('/run/stop'):
+        try: print(urllib.request.urlopen('http://127.0.0.1:8080/name', timeout=20).read().decode(), file=log)
+        except Exception as error: print('lost:', error, file=log)
+        time.sleep(0.01)
+";
+
 #[test]
-fn deployment_updates_one_host_after_the_other() {
-    let Some(hosts) = Hosts::claim(3) else { return };
-    let machines: [Machine; 3] = boot(&hosts);
-    let directory = Scratch::new("deploys");
-    let steps = directory.file("steps", "");
-    let mut agents = Vec::new();
-    for (number, machine) in (1..).zip(&machines) {
-        machine.write("etc/serf/deploy.sh", &recipe("A deploy, one host after the other"));
-        let install = format!(
-            "#!/bin/sh\necho $(hostname) begins $1 >> {steps}; sleep 0.3; [ $1$(hostname) != v2n2 ] || exit 1\n\
-             echo $(hostname) ends >> {steps}"
-        );
-        fs::write(machine.files.path().join("install"), install).unwrap();
-        machine.run(&format!(
-            "cp {}/install /usr/local/bin/install-version; chmod +x /usr/local/bin/*",
-            machine.files.path().display()
-        ));
-        let handler = "-event-handler=user:deploy=sh /etc/serf/deploy.sh";
-        agents.push(machine.agent(&hosts, number, &["-tag=role=web", handler]));
+fn deploy_behind_haproxy_loses_no_request_and_stops_at_a_bad_version() {
+    if ["haproxy", "curl", "python3"].iter().any(|program| tool(program).is_none()) {
+        return;
     }
-    let wait_for =
-        |expected: &str| {
-            wait_until(promised_within(20), "the hosts run the deployment in order", || {
-                match fs::read_to_string(&steps).unwrap().replace('\n', ",") {
-                    done if done == expected => Ok(()),
-                    done => Err(done),
-                }
-            });
-        };
-    wait_until(soon(), "all agents are members", || {
-        crate::harness::check_statuses(
-            &agents.iter().collect::<Vec<_>>(),
-            &[("n3", "alive"), ("n1", "alive")],
-        )
+    let Some(hosts) = Hosts::claim(6) else { return };
+    let machines: [Machine; 6] = boot(&hosts);
+    let [balancer, servers @ ..] = &machines;
+    let [script, handler, deploy] = steps("A deploy, one host after the other");
+    let mut agents = vec![balancer.agent(&hosts, 1, &[])];
+    for (number, server) in (2..).zip(servers) {
+        server.write("etc/serf/deploy.sh", &script);
+        server.write("etc/serf/deploy.json", &handler);
+        server.write("etc/serf/check.json", &recipe("A check takes a host out of rotation"));
+        // The server is gone for a moment, and the version `bad` has no pages.
+        let install = "#!/bin/sh\n[ ! -e /run/pid ] || kill $(cat /run/pid)\nmkdir -p /run/$1; cd /run/$1\n\
+                       [ $1 = bad ] || { printf $1 > name; echo well > health; }\n\
+                       (sleep 0.3; exec python3 -m http.server 80) > /dev/null 2>&1 &\necho $! > /run/pid";
+        server.write("etc/install", install);
+        server.run("install /etc/install /usr/local/bin/install-version; /usr/local/bin/install-version v1");
+        wait_until(soon(), "the pages are served", || server.try_run("curl -fs localhost/health"));
+        agents.push(server.agent(&hosts, number, &["-tag=role=web", "-config-dir=/etc/serf"]));
+    }
+    let [prepare, watch] = steps("haproxy");
+    balancer.run(&format!("{prepare}\nservice haproxy start"));
+    let _haproxy = balancer.start_recipe(&watch.replace("-tag=role=web", "-tag=web=passing"));
+    wait_until(soon(), "haproxy has five servers", || {
+        balancer.try_run("[ $(grep -c 10.99 /etc/haproxy/haproxy.cfg) = 5 ]")
     });
-    agents[2].ctl(&["event", "deploy", "v1"]).expect_success();
-    let first = "n1 begins v1,n1 ends,n2 begins v1,n2 ends,n3 begins v1,n3 ends,";
-    wait_for(first);
-    agents[0].ctl(&["event", "deploy", "v2"]).expect_success();
-    let failed = format!("{first}n1 begins v2,n1 ends,n2 begins v2,");
-    wait_for(&failed);
-    check_throughout(Duration::from_secs(3), "the remaining host does not start the deployment", || {
-        match fs::read_to_string(&steps).unwrap() {
-            done if done.replace('\n', ",") == failed => Ok(()),
-            done => Err(done),
-        }
-    });
-    // The next version reaches every host, also those that wait for the failed one.
-    agents[0].ctl(&["event", "deploy", "v3"]).expect_success();
-    let third = "n1 begins v3,n1 ends,n2 begins v3,n2 ends,n3 begins v3,n3 ends,";
-    wait_for(&format!("{failed}{third}"));
+    wait_for(balancer, 8080, "v1");
+    balancer.write("etc/client.py", CLIENT);
+    let client = balancer.start_recipe("python3 /etc/client.py; echo ended");
+    wait_until(soon(), "the client runs", || balancer.try_run("grep -q v1 /run/responses"));
+
+    let report = |version: &str| {
+        let command = balancer.start_recipe(&format!("{} || true", deploy.trim().replace("v1.2", version)));
+        wait_until(within(200), "the deploy ends", || command.shows("members succeeded"));
+        command.text()
+    };
+    let good = report("v2");
+    assert!(good.starts_with("n2, n3, n4, n5, n6: ok\n"), "{good}");
+    wait_for(balancer, 8080, "v2");
+    let bad = report("bad");
+    assert!(bad.starts_with("n4, n5, n6: skipped\nn2, n3: failed with status 22\n"), "{bad}");
+    balancer.run("touch /run/stop");
+    wait_until(soon(), "the client ends", || client.shows("ended"));
+    let counts = balancer.run("sort /run/responses | uniq -c");
+    note(&format!("responses during the deploys: {counts}"));
+    assert_eq!(balancer.run("sort -u /run/responses"), "v1\nv2\n", "{counts}");
 }
 
 #[test]
-fn a_host_that_misses_a_deploy_stops_neither_the_next_one_nor_the_others_for_good() {
-    let Some(hosts) = Hosts::claim(2) else { return };
-    let machines: [Machine; 2] = boot(&hosts);
-    let script = recipe("A deploy, one host after the other");
-    let limit = "seq 600";
-    assert!(script.contains(limit));
-    for machine in &machines {
-        machine.write("etc/serf/deploy.sh", &script.replace(limit, "seq 5"));
-        machine.run("ln -s /bin/true /usr/local/bin/install-version");
-    }
-    let flags = ["-tag=role=web", "-event-handler=user:deploy=sh /etc/serf/deploy.sh"];
-    let both_are_there = |agents: [&Agent; 2]| {
-        wait_until(soon(), "both are there", || {
-            crate::harness::check_statuses(&agents, &[("n1", "alive"), ("n2", "alive")])
-        });
+fn leader_reboots_one_host_after_the_other_and_itself_last() {
+    let Some(hosts) = Hosts::claim(3) else { return };
+    let machines: [Machine; 3] = boot(&hosts);
+    let directory = Scratch::new("reboots");
+    let reboots = directory.file("reboots", "");
+    let [handler, election, job] = steps("Nightly reboots, one host after the other");
+    let seeds = [2, 3].map(|host| format!("-retry-join={}", hosts.ip(host)));
+    let start = |at: usize| {
+        machines[at].agent(&hosts, at as u8 + 1, &["-config-dir=/etc/serf", &seeds[0], &seeds[1]])
     };
-    // Without a handler the first host misses the event, as if it restarted at that moment.
-    let n1 = machines[0].agent(&hosts, 1, &flags[..1]);
-    let n2 = machines[1].agent(&hosts, 2, &flags);
-    both_are_there([&n1, &n2]);
-    n2.ctl(&["event", "deploy", "v1"]).expect_success();
-    wait_until(promised_within(20), "n2 gives up", || {
-        machines[1].try_run("grep 'v1: .* in time' /var/lib/serf/deploy-n2.log")
-    });
-    drop(n1);
-    let n1 = machines[0].agent(&hosts, 1, &flags);
-    both_are_there([&n1, &n2]);
-    n2.ctl(&["event", "deploy", "v2"]).expect_success();
-    wait_until(promised_within(20), "both have the next version", || {
-        match n2.ctl(&["members", "-line={name} {tag:version}"]).expect_success().trim() {
-            "n1 v2\nn2 v2" => Ok(()),
-            found => Err(found.to_string()),
+    for machine in &machines {
+        machine.write("etc/serf/reboot.json", &handler);
+        machine.write("etc/serf/cron.json", &election);
+        machine.write("bin/systemctl", &format!("#!/bin/sh\nhostname >> {reboots}"));
+        machine.run(&format!("chmod +x {}/bin/systemctl", machine.files.path().display()));
+    }
+    let mut agents = [0, 1, 2].map(start);
+    let leader = wait_until(soon(), "all have the same leader", || {
+        let leaders = machines.each_ref().map(|machine| machine.try_run("serf leader cron"));
+        if leaders.iter().all(|leader| *leader == leaders[0]) {
+            leaders[0].clone()
+        } else {
+            Err(format!("{leaders:?}"))
         }
     });
+    let jobs = machines.each_ref().map(|machine| machine.start_recipe(&job));
+    let mut order = [0, 1, 2];
+    order.sort_by_key(|at| machines[*at].name == leader.trim());
+    let mut expected = String::new();
+    for at in order {
+        expected += &format!("{}\n", machines[at].name);
+        let check = || {
+            Some(fs::read_to_string(&reboots).unwrap()).filter(|done| *done != expected).map_or(Ok(()), Err)
+        };
+        wait_until(soon(), &format!("these have rebooted: {expected}"), check);
+        check_throughout(Duration::from_secs(1), "the next host waits", check);
+        agents[at].kill();
+        agents[at] = start(at);
+    }
+    wait_until(soon(), "the leader reports", || jobs[order[2]].shows("2 of 3 members succeeded"));
 }
 
 #[test]
@@ -483,7 +387,7 @@ fn systemd_unit_for_recipes_is_valid() {
         .map(|line| format!("{line}\n"))
         .collect();
     assert!(unit.lines().count() <= MAX_LINES && unit.contains("ExecStart"), "{unit}");
-    // By default systemd gives up on a service that starts more than five times within ten seconds.
+    // By default, systemd refuses to start a service more than five times within ten seconds.
     let pause = unit.lines().find_map(|line| line.trim().strip_prefix("RestartSec=")?.parse::<u32>().ok());
     assert!(
         pause.is_some_and(|pause| 5 * pause > 10),
@@ -497,6 +401,6 @@ fn systemd_unit_for_recipes_is_valid() {
     let unit = directory.file("serf-recipe@.service", &unit);
     let mut command = command(verify);
     command.args(["verify", "--man=no", "--recursive-errors=no", &unit]).stdin(Stdio::null());
-    let answer = run_command(command, Duration::from_secs(30));
-    assert!(answer.code() == Some(0) && answer.stderr.is_empty(), "{answer}");
+    let result = run_command(command, Duration::from_secs(30));
+    assert!(result.code() == Some(0) && result.stderr.is_empty(), "{result}");
 }

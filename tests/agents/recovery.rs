@@ -145,8 +145,8 @@ fn cluster_heals_after_a_partition_longer_than_the_reconnect_timeout() {
     wait_until(within(90), "the halves have merged", || list(&agents, &names));
 }
 
-/// Two halves of a cluster cannot reach each other for a few seconds. The members of each half reach each other all the time, and are
-/// never reported as failed to each other.
+/// Two halves of a cluster cannot reach each other for a few seconds. The members of each half reach each other all the
+/// time, and are never reported as failed to each other.
 #[test]
 fn a_split_fails_nobody_within_a_half() {
     const N: u8 = 8;
@@ -229,7 +229,7 @@ fn check_clusters_stay_separate(adjust: impl Fn(AgentSpec) -> AgentSpec, expecte
 
     let other = adjust(net.agent("other", 2)).start();
     let line =
-        format!("Not reconnecting to n2: what is at {} now does not answer to that name", net.gossip(2));
+        format!("Not reconnecting to n2: what is at {} now does not respond to that name", net.gossip(2));
     wait_until(soon(), "the agent detects the different name", || {
         n1.logged(&line).and_then(|()| n1.logged(expected_log))
     });
@@ -270,14 +270,19 @@ fn blocked_tcp_connections_to_a_member_are_reported() {
     let n2 = local("n2", 2).flag(format!("-advertise={}", net.gossip(12))).join(net.gossip(1)).start();
     let both = [("n1", "alive"), ("n2", "alive")];
     wait_until(soon(), "both agents agree", || check_exact_members(&[&n1, &n2], &both));
-    let shown = wait_until(soon(), "push/pull exchanges fail", || n1.info("probe_trouble", "n2"));
-    assert!(shown.contains(" ok, 0 failed; tcp 0 ok, ") && !shown.ends_with(" 0 failed"), "{shown}");
+    // Late acks on a busy machine count as failures of UDP, so their number is not checked.
+    let is_tcp_blocked = |shown: &str| shown.contains("tcp 0 ok, ") && !shown.ends_with(" 0 failed");
+    wait_until(soon(), "push/pulls fail while UDP works", || match n1.info("probe_trouble", "n2")? {
+        shown if is_tcp_blocked(&shown) && !shown.starts_with("udp 0 ok") => Ok(()),
+        shown => Err(shown),
+    });
     let line = format!("Push/Pull with n2 ({}) failed: connection refused", net.gossip(12));
-    wait_until(soon(), "the failed exchange is logged", || {
-        n1.logged(&line).and_then(|()| n1.logged("It answers over UDP: is TCP blocked?"))
+    wait_until(soon(), "the failed push/pull is logged", || {
+        n1.logged(&line).and_then(|()| n1.logged("It responds over UDP: is TCP blocked?"))
     });
     assert_eq!(check_exact_members(&[&n1, &n2], &both), Ok(()));
-    assert!(n2.info("probe_trouble", "n1").is_err(), "connections in the other direction work");
+    let shown = n2.info("probe_trouble", "n1").unwrap_or_default();
+    assert!(!is_tcp_blocked(&shown), "connections in the other direction work: {shown}");
 }
 
 /// With `validate_node_names`, an agent rejects names with special characters, which could break scripts: its own

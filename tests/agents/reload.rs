@@ -35,13 +35,13 @@ fn wait_for_tag(viewer: &Agent, member: &str, key: &str, expected: Option<&str>)
     });
 }
 
-/// Sends SIGHUP and waits until the agent logs `answer` once more.
+/// Sends SIGHUP and waits until the agent logs `expected_line` once more.
 #[track_caller]
-fn reload(agent: &mut Agent, answer: &str) {
-    let before = agent.log_count(answer);
+fn reload(agent: &mut Agent, expected_line: &str) {
+    let before = agent.log_count(expected_line);
     agent.signal(Signal::Hangup);
-    wait_until(soon(), &format!("{} logs '{answer}'", agent.name()), || {
-        if agent.log_count(answer) > before { Ok(()) } else { Err(agent.log()) }
+    wait_until(soon(), &format!("{} logs '{expected_line}'", agent.name()), || {
+        if agent.log_count(expected_line) > before { Ok(()) } else { Err(agent.log()) }
     });
 }
 
@@ -77,8 +77,8 @@ fn reload_applies_changes_and_names_those_that_need_a_restart() {
     assert!(!first.exists(), "the old handler does not run");
     // The activity of the handler is logged shortly after it has finished.
     wait_until(soon(), "the log level changed", || one.logged("[DEBUG]"));
-    let without_token = one.ctl(&["members"]);
-    assert!(without_token.expect_failure().contains("Authentication required"), "{without_token}");
+    let without_auth_key = one.ctl(&["members"]);
+    assert!(without_auth_key.expect_failure().contains("Authentication required"), "{without_auth_key}");
     let info = one.ctl(&["info", "-rpc-auth=secret"]);
     assert!(info.expect_success().contains(&second.display().to_string()), "{info}");
     one.signal(Signal::Terminate);

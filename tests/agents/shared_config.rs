@@ -14,7 +14,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::path::Path;
 
 const KEY: &str = "HvY8ubRZMgafUOWvrOadwOckVa1wN3QWAo46FVKbVN8=";
-const TOKEN: &str = "-rpc-auth=token";
+const AUTH_KEY_FLAG: &str = "-rpc-auth=token";
 /// Settings that HashiCorp's agent in Debian supports.
 const HASHICORP_SETTINGS: &str = "advertise bind broadcast_timeout disable_coordinates disable_name_resolution discover \
                        enable_compression enable_syslog encrypt_key event_handlers interface keyring_file \
@@ -167,8 +167,8 @@ fn observe_all_settings(program: &Path, net: &Network) -> Observations {
 /// Returns name, address, status and tags of each member. The protocol version is omitted, because the Rust agent
 /// always uses version 5.
 fn members(agent: &Agent) -> Vec<String> {
-    let answer = agent.ctl(&["members", TOKEN, "-format=json"]);
-    let list: Value = serde_json::from_str(answer.expect_success()).expect("members prints JSON");
+    let output = agent.ctl(&["members", AUTH_KEY_FLAG, "-format=json"]);
+    let list: Value = serde_json::from_str(output.expect_success()).expect("members prints JSON");
     let shown = |m: &Value| format!("{} {} {} {}", m["name"], m["addr"], m["status"], m["tags"]);
     let mut members: Vec<String> = list["members"].as_array().expect("a list").iter().map(shown).collect();
     members.sort();
@@ -176,8 +176,8 @@ fn members(agent: &Agent) -> Vec<String> {
 }
 
 fn observe_info(agent: &Agent, observed: &mut Observations) {
-    let answer = agent.ctl(&["info", TOKEN, "-format=json"]);
-    let info: Value = serde_json::from_str(answer.expect_success()).expect("info prints JSON");
+    let output = agent.ctl(&["info", AUTH_KEY_FLAG, "-format=json"]);
+    let info: Value = serde_json::from_str(output.expect_success()).expect("info prints JSON");
     observed.insert("info: name", info["agent"]["name"].to_string());
     observed.insert("info: tags", info["tags"].to_string());
     observed.insert("info: handlers", info["event_handlers"].to_string());
@@ -190,12 +190,12 @@ fn observe_info(agent: &Agent, observed: &mut Observations) {
 /// Records the results of events and queries, their size limits, and the input of event handlers.
 fn observe_events_and_queries(agent: &Agent, out: &Path, observed: &mut Observations) {
     let long = "x".repeat(400);
-    let event = agent.ctl(&["event", TOKEN, "deploy", &long]);
+    let event = agent.ctl(&["event", AUTH_KEY_FLAG, "deploy", &long]);
     observed.insert("an event that is too long", event.expect_failure());
-    let query = agent.ctl(&["query", TOKEN, "small", &long]);
+    let query = agent.ctl(&["query", AUTH_KEY_FLAG, "small", &long]);
     observed.insert("a query that is too long", query.expect_failure());
 
-    agent.ctl(&["event", TOKEN, "-coalesce=false", "deploy", "v1"]).expect_success();
+    agent.ctl(&["event", AUTH_KEY_FLAG, "-coalesce=false", "deploy", "v1"]).expect_success();
     for (what, name) in [("the first handler", "first"), ("the second handler", "second")] {
         let path = out.join(name);
         let text = wait_until(soon(), what, || match fs::read_to_string(&path) {
@@ -205,20 +205,21 @@ fn observe_events_and_queries(agent: &Agent, out: &Path, observed: &mut Observat
         });
         observed.insert(what, text);
     }
-    for (what, name) in [("a short answer", "small"), ("an answer that is too long", "large")] {
+    for (what, name) in [("a short response", "small"), ("a response that is too long", "large")] {
         // HashiCorp's gossip occasionally misses a member, so the query may have to be repeated.
-        let answer = wait_until(soon(), what, || {
-            let answer = agent.ctl(&["query", TOKEN, "-timeout=2s", "-format=json", "-node=n1", name]);
-            let answer: Value = serde_json::from_str(answer.expect_success()).map_err(|e| e.to_string())?;
-            if answer["Acks"] == json!(["n1"]) { Ok(answer) } else { Err(answer.to_string()) }
+        let output = wait_until(soon(), what, || {
+            let output =
+                agent.ctl(&["query", AUTH_KEY_FLAG, "-timeout=2s", "-format=json", "-node=n1", name]);
+            let output: Value = serde_json::from_str(output.expect_success()).map_err(|e| e.to_string())?;
+            if output["Acks"] == json!(["n1"]) { Ok(output) } else { Err(output.to_string()) }
         });
-        observed.insert(what, answer["Responses"].to_string());
+        observed.insert(what, output["Responses"].to_string());
     }
 }
 
 fn observe_authentication(agent: &Agent, observed: &mut Observations) {
-    observed.insert("no token", agent.ctl(&["members"]).expect_failure());
-    observed.insert("a wrong token", agent.ctl(&["members", "-rpc-auth=guess"]).expect_failure());
+    observed.insert("no auth key", agent.ctl(&["members"]).expect_failure());
+    observed.insert("a wrong auth key", agent.ctl(&["members", "-rpc-auth=guess"]).expect_failure());
 }
 
 #[test]

@@ -28,7 +28,7 @@ const UNREAD_STREAMS: usize = 64;
 /// Maximum growth of the agent's resident memory in KiB.
 const MAX_GROWTH_KIB: u64 = 24 * 1024;
 
-/// Maximum response time of a command on a busy machine.
+/// Maximum duration of a command on a busy machine.
 const MAX_RESPONSE_TIME: Duration = Duration::from_secs(2);
 
 fn duration() -> usize {
@@ -156,7 +156,7 @@ fn stuck_consumers_do_not_affect_others() {
     agents[0].wait_exit(soon());
 }
 
-/// Sends the events at a constant rate and observes the cluster. Returns the response time of the slowest command.
+/// Sends the events at a constant rate and observes the cluster. Returns the duration of the slowest command.
 fn send_events(agents: &[Agent; 3], total: usize, children: usize, good: &Path) -> Duration {
     let n1 = &agents[0];
     let mut sender = client(n1);

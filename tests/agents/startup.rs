@@ -62,15 +62,15 @@ fn is_timestamped(line: &str) -> bool {
 /// Runs an agent that is expected to fail at startup. Returns the single line with the reason.
 #[track_caller]
 fn startup_error(spec: &AgentSpec) -> String {
-    let answer = spec.run();
-    let said = answer.expect_failure();
+    let output = spec.run();
+    let said = output.expect_failure();
     // Progress messages, log lines and the usage may precede the reason.
     let said = if said.contains("Usage:") { said.rsplit("\n\n").next().unwrap_or_default() } else { &said };
     let is_other_output = |line: &&str| {
         line.starts_with("==> Starting Serf agent") || is_timestamped(line) || line.trim().is_empty()
     };
     let reasons: Vec<&str> = said.lines().filter(|line| !is_other_output(line)).collect();
-    assert_eq!(reasons.len(), 1, "the error is a single line; {answer}");
+    assert_eq!(reasons.len(), 1, "the error is a single line; {output}");
     reasons[0].to_string()
 }
 
@@ -121,10 +121,10 @@ fn invalid_value_is_named() {
 
 #[test]
 fn unknown_flag_is_named() {
-    let answer = run(&serf(), ["agent", "-bogus"]);
-    let said = answer.expect_failure();
+    let output = run(&serf(), ["agent", "-bogus"]);
+    let said = output.expect_failure();
     let naming: Vec<&str> = said.lines().filter(|line| line.contains("bogus")).collect();
-    assert_eq!(naming.len(), 1, "one line names the unknown flag; {answer}");
+    assert_eq!(naming.len(), 1, "one line names the unknown flag; {output}");
 }
 
 /// Empty addresses, for example from unset variables, do not prevent the start. The agent retries them and joins the
@@ -142,8 +142,8 @@ fn empty_join_address_does_not_prevent_the_start() {
         check_exact_members(&[&waiting, &joined], &[("alone", "alive"), ("joined", "alive")])
     });
     // If all addresses of `-join` are empty, the start fails as with unreachable addresses.
-    let answer = net.agent("lost", 3).flag("-join=").run();
-    assert!(answer.expect_failure().contains("Failed to resolve : address is empty"), "{answer}");
+    let output = net.agent("lost", 3).flag("-join=").run();
+    assert!(output.expect_failure().contains("Failed to resolve : address is empty"), "{output}");
 }
 
 /// An RPC address without a host means all IPv4 and IPv6 addresses, as in Go. The commands interpret the same text in
@@ -155,8 +155,8 @@ fn rpc_address_without_host_means_all_addresses() {
     let rpc = SocketAddr::from(([127, 0, 0, 1], port));
     let _n1 = AgentSpec::new("n1", net.gossip(1), rpc).flag(format!("-rpc-addr=:{port}")).start();
     for addr in [format!("127.0.0.1:{port}"), format!("[::1]:{port}"), format!(":{port}")] {
-        let answer = run(&serf_ctl(), ["members".to_string(), format!("-rpc-addr={addr}")]);
-        assert!(answer.expect_success().starts_with("n1 "), "{addr}: {answer}");
+        let output = run(&serf_ctl(), ["members".to_string(), format!("-rpc-addr={addr}")]);
+        assert!(output.expect_success().starts_with("n1 "), "{addr}: {output}");
     }
 }
 
@@ -164,10 +164,10 @@ fn rpc_address_without_host_means_all_addresses() {
 #[test]
 fn start_fails_if_no_join_address_is_reachable() {
     let net = Network::claim();
-    let answer = net.agent("n1", 1).join(net.gossip(8)).join(net.gossip(9)).run();
-    let said = answer.expect_failure();
+    let output = net.agent("n1", 1).join(net.gossip(8)).join(net.gossip(9)).run();
+    let said = output.expect_failure();
     for host in [8, 9] {
-        assert!(said.contains(&net.ip(host).to_string()), "the error names every address; {answer}");
+        assert!(said.contains(&net.ip(host).to_string()), "the error names every address; {output}");
     }
     // A single reachable address is sufficient.
     let n2 = net.agent("n2", 2).start();

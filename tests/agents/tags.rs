@@ -32,8 +32,8 @@ fn tags_can_be_changed_while_the_agent_runs() {
     let two = two.join(net.gossip(1)).start();
     wait_for_tags("one", &two, "rack=7,role=web");
 
-    let answer = one.ctl(&["tags", "-set", "role=db", "-set=odd= a=b ", "-delete", "rack", "-delete=none"]);
-    assert_eq!(answer.expect_success(), "Successfully updated agent tags\n");
+    let output = one.ctl(&["tags", "-set", "role=db", "-set=odd= a=b ", "-delete", "rack", "-delete=none"]);
+    assert_eq!(output.expect_success(), "Successfully updated agent tags\n");
     wait_for_tags("one", &one, "odd= a=b ,role=db");
     wait_for_tags("one", &two, "odd= a=b ,role=db");
     wait_until(soon(), "the handler receives the update", || {
@@ -81,8 +81,8 @@ fn tags_file_preserves_tags_across_restarts() {
     fs::write(&file, "{\"role\": \"db\"}").unwrap();
     let one = spec.start();
     fs::remove_dir_all(scratch.path()).unwrap();
-    let answer = one.ctl(&["tags", "-set=role=web"]);
-    assert!(answer.expect_failure().contains("Error setting tags: Failed to write tags file: "), "{answer}");
+    let output = one.ctl(&["tags", "-set=role=web"]);
+    assert!(output.expect_failure().contains("Error setting tags: Failed to write tags file: "), "{output}");
     wait_for_tags("one", &one, "role=web");
 }
 
@@ -113,9 +113,9 @@ fn commands_can_use_a_unix_socket() {
     let spec = net.agent("one", 1).flag(format!("-rpc-addr={address}"));
     let mut one = spec.spawn();
     let members = || run(&serf_ctl(), ["members", &format!("-rpc-addr={address}")]);
-    wait_until(soon(), "the socket answers", || {
-        let answer = members();
-        if answer.code() == Some(0) { Ok(()) } else { Err(answer.to_string()) }
+    wait_until(soon(), "the agent replies at the socket", || {
+        let output = members();
+        if output.code() == Some(0) { Ok(()) } else { Err(output.to_string()) }
     });
     assert!(members().expect_success().starts_with("one "));
     assert_eq!(fs::metadata(&socket).unwrap().permissions().mode() & 0o777, 0o600);
@@ -125,11 +125,32 @@ fn commands_can_use_a_unix_socket() {
     one.kill();
     assert!(socket.exists());
     let mut one = spec.spawn();
-    wait_until(soon(), "the socket answers again", || {
-        let answer = run_with_env(&serf_ctl(), ["members"], &[("SERF_RPC_ADDR", &address)]);
-        if answer.code() == Some(0) { Ok(()) } else { Err(answer.to_string()) }
+    wait_until(soon(), "the agent replies at the socket again", || {
+        let output = run_with_env(&serf_ctl(), ["members"], &[("SERF_RPC_ADDR", &address)]);
+        if output.code() == Some(0) { Ok(()) } else { Err(output.to_string()) }
     });
     one.signal(Signal::Terminate);
     one.wait_exit(soon());
     assert!(!socket.exists(), "the agent removes the socket when it exits");
+}
+
+#[test]
+fn member_that_returns_with_other_tags_during_other_events_causes_an_event() {
+    let (net, scratch) = (Network::claim(), Scratch::new("returning"));
+    let seen = scratch.path().join("seen");
+    let handler = format!("-event-handler=member-join,member-update=cat >> {}", seen.display());
+    let n1 = net.agent("n1", 1).flag(handler).start();
+    let start = |port| net.agent("n2", 2).tag("port", port).join(net.gossip(1)).start();
+    let has_seen = |tag: &str| {
+        let text = std::fs::read_to_string(&seen).unwrap_or_default();
+        if text.contains(tag) { Ok(()) } else { Err(text) }
+    };
+    let mut n2 = start("80");
+    wait_until(soon(), "the handler receives the join", || has_seen("port=80\n"));
+    // This event begins a burst, in which the leave and the return are coalesced.
+    n1.ctl(&["tags", "-set", "x=1"]).expect_success();
+    n2.signal(Signal::Interrupt);
+    n2.wait_exit(soon());
+    let _n2 = start("8080");
+    wait_until(soon(), "the handler receives the new tag", || has_seen("port=8080\n"));
 }

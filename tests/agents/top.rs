@@ -93,7 +93,7 @@ fn top_restores_the_terminal() {
     let ended_by_signal = format!("sh -c 'echo $$ > pid; exec {top}'");
     terminal.type_line(&format!("cd {}; stty -a > before", terminal.scratch.path().display()));
     for (start, end) in [(&top, "q"), (&top, "C-c"), (&ended_by_signal, "")] {
-        terminal.type_line(start);
+        terminal.type_line(&format!("{start}; echo en''ded"));
         terminal.wait_for_texts(&["n1   1 member   1 alive", "q quit"]);
         if end.is_empty() {
             let pid = std::fs::read_to_string(terminal.scratch.path().join("pid"))
@@ -106,6 +106,8 @@ fn top_restores_the_terminal() {
             let screen = terminal.tmux_command(&["capture-pane", "-p"]);
             if screen.contains("q quit") { Err(screen) } else { Ok(()) }
         });
+        // `top` reads the keyboard until its process has ended, and would consume the next command.
+        terminal.wait_for_texts(&["ended"]);
         terminal.type_line("stty -a | cmp - before && echo the sa''me");
         terminal.wait_for_texts(&["the same"]);
         terminal.type_line("clear");

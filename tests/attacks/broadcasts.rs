@@ -4,7 +4,7 @@ use super::attack_time;
 use super::cluster::Cluster;
 use super::health;
 use super::insider::{invented_name, member, name, pack_datagrams, repeat_at_rate};
-use super::watch::Watch;
+use super::measurements::Watch;
 use crate::harness::fake_member::FakeMember;
 use crate::harness::notes::note;
 use crate::harness::{Network, check_alive_at, wait_until, within};
@@ -53,7 +53,7 @@ fn queries_reach_all_agents_although_most_members_do_not_forward_them() {
             let member = member(&format!("silent-{number}"), addr);
             member.set_handler(Box::new(|from, message| match message {
                 Message::Dissemination(DisseminationMessage::IHave(have)) => {
-                    vec![(from, IHave { wants_reply: false, ..have.clone() }.into())]
+                    vec![(from, IHave { wants_response: false, ..have.clone() }.into())]
                 }
                 _ => vec![],
             }));

@@ -4,16 +4,16 @@
 use super::cluster::Cluster;
 use super::health;
 use super::insider::{Insider, max_entries_per_push_pull, name, row};
-use super::watch::Watch;
-use crate::harness::Network;
+use super::measurements::Watch;
 use crate::harness::notes::note;
-use serf::model::{Incarnation, LamportTime, UserEvent};
+use crate::harness::{Agent, Network, soon, wait_until};
+use serf::model::{Ceilings, Incarnation, LamportTime, Moment, UserEvent};
 use serf::wire::Dialect;
 use serf::wire::message::{EventHistory, PeerRow, PushPull, Suspect};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 /// Largest increase of an incarnation in one message that any version of the agent has accepted.
 const INCARNATION_STEP: u32 = 1 << 23;
@@ -41,8 +41,18 @@ fn crash_is_detected_after_the_incarnation_was_raised_to_its_maximum() {
         }
         thread::sleep(SPACING);
     }
-    let row = insider.row_of("n2", cluster.agents[0].gossip());
-    note(&format!("n1 lists n2 as {:?} with incarnation {}", row.state, row.incarnation));
+    // The steps miss the exact maximum, which rises with the wall clock.
+    let ceilings = || Ceilings::new(SystemTime::UNIX_EPOCH.elapsed().unwrap());
+    let highest_accusation = ceilings().max_accused_incarnation(Moment::ZERO);
+    wait_until(soon(), "n2 has refuted the highest accusation that agents accept", || {
+        for agent in &cluster.agents {
+            let suspect = Suspect { incarnation: highest_accusation, node: name("n2"), from: name("n3") };
+            insider.send_message(agent.gossip(), Dialect::Native, suspect);
+        }
+        let row = insider.row_of("n2", cluster.agents[0].gossip());
+        assert!(row.incarnation <= ceilings().max_incarnation(Moment::ZERO), "{row:?}");
+        if row.incarnation > highest_accusation { Ok(()) } else { Err(format!("{row:?}")) }
+    });
     watch.end();
     health::check(&mut cluster);
 }
@@ -50,6 +60,10 @@ fn crash_is_detected_after_the_incarnation_was_raised_to_its_maximum() {
 /// Returns Lamport times up to the maximum. The difference between two of them is small enough to be accepted.
 fn rising_times() -> impl Iterator<Item = LamportTime> {
     (1..=u64::MAX / LAMPORT_STEP + 1).map(|step| LamportTime(step.saturating_mul(LAMPORT_STEP)))
+}
+
+fn lamport_ceiling() -> LamportTime {
+    Ceilings::new(SystemTime::UNIX_EPOCH.elapsed().unwrap()).max_lamport_time(Moment::ZERO)
 }
 
 /// Sends push/pulls to an agent that together contain an entry for each of the Lamport times.
@@ -61,15 +75,29 @@ fn send_push_pulls(
 ) {
     let (start, all_times) = (Instant::now(), rising_times().collect::<Vec<_>>());
     let mut count = 0;
-    for chunk in all_times.chunks(entries_per_push_pull) {
-        let answer = insider.push_pull(agent, Dialect::Native, state(chunk));
+    // An agent decodes only the first entries of a large push/pull, so the highest valid time is also sent alone.
+    let ceiling = lamport_ceiling();
+    let highest = [all_times[all_times.partition_point(|time| *time <= ceiling) - 1]];
+    for chunk in all_times.chunks(entries_per_push_pull).chain([&highest[..]]) {
+        let response = insider.push_pull(agent, Dialect::Native, state(chunk));
         // The agent may refuse a push/pull.
-        if let Err(why) = answer {
+        if let Err(why) = response {
             note(&format!("push/pull {count}: {why}"));
         }
         count += 1;
     }
     note(&format!("{count} push/pulls took {:.1} s", start.elapsed().as_secs_f64()));
+}
+
+/// Waits until a clock in `serf info` has reached the last of the [`rising_times`] below the ceiling.
+#[track_caller]
+fn wait_for_maximum(agent: &Agent, clock: &str) {
+    // The ceiling has risen since the attack began, by one step in 18 minutes.
+    let ceiling = lamport_ceiling();
+    wait_until(soon(), &format!("{clock} of {} is at its maximum", agent.name()), || {
+        let time: u64 = agent.info("serf", clock)?.parse().expect("a Lamport time is a number");
+        if time >= ceiling.0 - 2 * LAMPORT_STEP { Ok(()) } else { Err(format!("{time} of {}", ceiling.0)) }
+    });
 }
 
 fn send_events(cluster: &Cluster, agent: usize) {
@@ -96,6 +124,7 @@ fn events_are_delivered_once_after_the_event_clock_was_raised_to_its_maximum() {
     let watch = Watch::start("events with rising Lamport times", &cluster, 3);
     send_events(&cluster, 0);
     watch.end();
+    wait_for_maximum(&cluster.agents[0], "event_time");
     health::check(&mut cluster);
 }
 
@@ -110,6 +139,9 @@ fn events_are_delivered_once_after_all_event_clocks_were_raised_to_their_maximum
         }
     });
     watch.end();
+    for agent in &cluster.agents {
+        wait_for_maximum(agent, "event_time");
+    }
     health::check(&mut cluster);
 }
 
@@ -128,5 +160,6 @@ fn force_leave_works_after_the_intent_clock_was_raised_to_its_maximum() {
         },
     );
     watch.end();
+    wait_for_maximum(&cluster.agents[0], "member_time");
     health::check(&mut cluster);
 }

@@ -90,8 +90,11 @@ fn hundreds_of_push_pulls_at_once_all_succeed() {
         let mut streams: Vec<TcpStream> = (0..400).map(send_request).collect();
         cluster.agents[0].signal(Signal::Continue);
         for (number, stream) in streams.iter_mut().enumerate() {
-            let answer = insider.read(stream);
-            assert!(matches!(answer, Ok(StreamMessage::PushPull(_))), "{dialect:?}, {number}: {answer:?}");
+            let response = insider.read(stream);
+            assert!(
+                matches!(response, Ok(StreamMessage::PushPull(_))),
+                "{dialect:?}, {number}: {response:?}"
+            );
         }
     }
     health::check(&mut cluster);

@@ -2,7 +2,7 @@
 
 use super::cluster::Cluster;
 use super::health;
-use super::watch::Watch;
+use super::measurements::Watch;
 use crate::harness::notes::note;
 use crate::harness::rpc::client;
 use crate::harness::{Agent, AgentSpec, Network, wait_until, within};

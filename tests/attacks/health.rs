@@ -143,18 +143,18 @@ fn check_key_rotation(cluster: &Cluster) {
     for (step, key) in [("install", new.as_str()), ("use", &new), ("remove", KEY)] {
         wait_until(within(TIMEOUT), &format!("all agents {step} a key"), || {
             // The command exits with an error if invented members are listed.
-            let answer = cluster.agents[0].ctl(&["keys", &format!("-{step}={key}"), "-format=json"]);
+            let result = cluster.agents[0].ctl(&["keys", &format!("-{step}={key}"), "-format=json"]);
             let report: Value =
-                serde_json::from_str(&answer.stdout).map_err(|why| format!("{why}: {answer}"))?;
+                serde_json::from_str(&result.stdout).map_err(|why| format!("{why}: {result}"))?;
             let is_done = report["answered"] == cluster.agents.len() && report["failed"] == 0;
-            if is_done { Ok(()) } else { Err(answer.to_string()) }
+            if is_done { Ok(()) } else { Err(result.to_string()) }
         });
     }
     check_events(cluster);
 }
 
-/// Checks that the agents with these names acknowledge and answer a query. Missing responses of other members are
-/// ignored.
+/// Checks that the agents with these names acknowledge a query and respond to it. Missing responses of other members
+/// are ignored.
 pub(super) fn check_query(agent: &Agent, names: &BTreeSet<String>) -> Result<(), String> {
     let timeout = i64::try_from(QUERY_TIMEOUT.as_nanos()).expect("15 seconds fit into 64 bits");
     // Members relay the responses as well, because some datagrams may be lost.
@@ -165,19 +165,19 @@ pub(super) fn check_query(agent: &Agent, names: &BTreeSet<String>) -> Result<(),
         relay_factor: 3,
         ..QueryCall::default()
     };
-    let (mut acks, mut answers) = (BTreeSet::new(), BTreeSet::new());
+    let (mut acks, mut responses) = (BTreeSet::new(), BTreeSet::new());
     let mut client = client(agent);
-    for answer in client.ask(&call, Some(2 * QUERY_TIMEOUT)).map_err(|e| e.to_string())? {
-        match answer.map_err(|e| e.to_string())? {
+    for result in client.ask(&call, Some(2 * QUERY_TIMEOUT)).map_err(|e| e.to_string())? {
+        match result.map_err(|e| e.to_string())? {
             QueryAnswer::Ack { from } => drop(acks.insert(from.to_lossy().into_owned())),
-            QueryAnswer::Response { from, .. } => drop(answers.insert(from.to_lossy().into_owned())),
+            QueryAnswer::Response { from, .. } => drop(responses.insert(from.to_lossy().into_owned())),
             QueryAnswer::Done => {}
         }
-        if names.is_subset(&acks) && names.is_subset(&answers) {
+        if names.is_subset(&acks) && names.is_subset(&responses) {
             return Ok(());
         }
     }
-    Err(format!("{} received acks from {acks:?} and responses from {answers:?}", agent.name()))
+    Err(format!("{} received acks from {acks:?} and responses from {responses:?}", agent.name()))
 }
 
 /// Checks that all other agents list an agent as left after it has left, and as alive after it has restarted.

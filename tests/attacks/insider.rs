@@ -1,4 +1,4 @@
-//! Sends valid messages in both wire formats, encrypted with the key of the cluster, from an address of its own.
+//! Sends valid messages in both dialects, encrypted with the key of the cluster, from an address of its own.
 //!
 //! An [`Insider`] is not a member of the cluster. To simulate a member that responds to pings, use [`member`], which
 //! returns a [`FakeMember`].
@@ -18,7 +18,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Both wire formats.
+/// Both dialects.
 pub(super) const DIALECTS: [Dialect; 2] = [Dialect::Native, Dialect::Hashicorp];
 
 /// Maximum size of a datagram that an agent sends, in bytes.
@@ -141,14 +141,14 @@ impl Insider {
 
     /// Reads the agent's response from a stream.
     pub(super) fn read(&self, stream: &mut TcpStream) -> io::Result<StreamMessage> {
-        read_message(stream, &self.envelope, Side::Answerer).map(|(_, message)| message)
+        read_message(stream, &self.envelope, Side::Acceptor).map(|(_, message)| message)
     }
 
     /// Returns the row of a member in an agent's table.
     pub(super) fn row_of(&self, member: &str, agent: SocketAddr) -> PeerRow {
-        let answer = self.push_pull(agent, Dialect::Native, PushPull::default());
-        let Ok(StreamMessage::PushPull(state)) = answer else {
-            panic!("the agent responded with {answer:?} instead of its state")
+        let response = self.push_pull(agent, Dialect::Native, PushPull::default());
+        let Ok(StreamMessage::PushPull(state)) = response else {
+            panic!("the agent responded with {response:?} instead of its state")
         };
         let mut rows = state.rows.into_iter();
         rows.find(|row| row.node == name(member))
@@ -159,8 +159,8 @@ impl Insider {
     pub(super) fn push_rows(&self, agent: SocketAddr, rows: &[PeerRow]) {
         for rows in rows.chunks(10_000) {
             let state = PushPull { ltime: LamportTime(1), rows: rows.to_vec(), ..PushPull::default() };
-            let answer = self.push_pull(agent, Dialect::Native, state);
-            assert!(matches!(answer, Ok(StreamMessage::PushPull(_))), "{answer:?}");
+            let response = self.push_pull(agent, Dialect::Native, state);
+            assert!(matches!(response, Ok(StreamMessage::PushPull(_))), "{response:?}");
         }
     }
 }

@@ -5,7 +5,7 @@ use super::attack_time;
 use super::cluster::{ACCEPT_UNENCRYPTED, Cluster};
 use super::health;
 use super::insider::{DIALECTS, Insider, envelope, invented_rows, max_entries_per_push_pull};
-use super::watch::Watch;
+use super::measurements::Watch;
 use crate::harness::notes::note;
 use crate::harness::raw_rpc::{RpcBody, rpc_request};
 use crate::harness::{Agent, Network, Scratch, wait_until, within};
@@ -25,7 +25,7 @@ const STREAMS: usize = 128;
 const INVENTED: u32 = 28_000;
 /// Size of the tags of each invented member, in bytes.
 const TAG_BYTES: usize = 500;
-/// Maximum response time of a command during an attack, on a busy machine.
+/// Maximum duration of a command during an attack, on a busy machine.
 const MAX_RESPONSE_TIME: Duration = Duration::from_secs(30);
 
 /// Returns an event without payload, whose short name contains its number.
@@ -142,7 +142,7 @@ fn is_broken(stream: &TcpStream) -> bool {
     !matches!(stream.take_error(), Ok(None))
 }
 
-/// Checks that the `members` command succeeds, and records its maximum response time.
+/// Checks that the `members` command succeeds, and records its maximum duration.
 #[track_caller]
 fn assert_members_command_works(agent: &Agent, slowest: &mut Duration) {
     let start = Instant::now();
@@ -179,12 +179,12 @@ fn unread_push_pulls_use_limited_memory() {
 }
 
 #[test]
-fn unread_push_pulls_in_hashicorps_format_use_limited_memory() {
+fn unread_push_pulls_in_hashicorps_dialect_use_limited_memory() {
     check_unread_push_pulls(Dialect::Hashicorp);
 }
 
 #[test]
-fn unread_rpc_responses_use_limited_memory() {
+fn unread_rpc_replies_use_limited_memory() {
     let (mut cluster, insider) = start_with_invented_members();
     let to = cluster.agents[0].rpc();
     let mut request = rpc_request(0, "handshake", Some(RpcBody::Handshake { version: 1 }));
@@ -239,6 +239,6 @@ fn incomplete_encrypted_messages_use_limited_memory() {
     }
     note(&format!("the agent received {written} bytes"));
     drop(open);
-    watch.end_bounded();
+    watch.end_released();
     health::check(&mut cluster);
 }

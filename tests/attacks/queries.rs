@@ -1,9 +1,9 @@
-//! Queries with a timeout of an hour. They must not fill the store of queries that an agent may still answer.
+//! Queries with a timeout of an hour. They must not fill the store of queries that an agent may still respond to.
 
 use super::cluster::Cluster;
 use super::health;
 use super::insider::{name, pack_datagrams};
-use super::watch::Watch;
+use super::measurements::Watch;
 use crate::harness::Network;
 use crate::harness::notes::note;
 use crate::harness::rpc::client;

@@ -4,7 +4,7 @@
 use super::cluster::Cluster;
 use super::health;
 use super::insider::member;
-use super::watch::Watch;
+use super::measurements::Watch;
 use crate::harness::fake_member::FakeMember;
 use crate::harness::notes::note;
 use crate::harness::{Network, check_statuses, check_throughout, wait_until, within};

@@ -299,8 +299,8 @@ impl Soak {
         let flag =
             [format!("-install={new}"), format!("-use={new}"), format!("-remove={old}")][*step].clone();
         self.retry("all agents change a key", |agents| {
-            let answer = agents[at].ctl(&["keys", &flag]);
-            if answer.code() == Some(0) { Ok(()) } else { Err(answer.to_string()) }
+            let output = agents[at].ctl(&["keys", &flag]);
+            if output.code() == Some(0) { Ok(()) } else { Err(output.to_string()) }
         });
         self.keys.0 = (self.keys.0 + 1) % 3;
         if self.keys.0 == 0 {

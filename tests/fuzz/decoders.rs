@@ -10,7 +10,9 @@ pub(crate) mod node;
 mod simulated;
 
 use serf::config::raw::RawConfig;
-use serf::model::{Label, Moment, Tags};
+use serf::dns::{Responder, Transport, ZoneConfig};
+use serf::membership::{Config, Effects, Members, Profile, SelfDescription};
+use serf::model::{Label, Moment, NodeName, Tags};
 use serf::node::snapshot::SnapshotReader;
 use serf::rpc::Connection;
 use serf::rpc::frame::FrameScanner;
@@ -18,7 +20,7 @@ use serf::wire::envelope::{Envelope, Side};
 use serf::wire::seal::{self, Key, Keyring, SharedKeyring};
 use serf::wire::stream::{self, StreamMessage};
 use serf::wire::{
-    Dialect, WireError, compression, coordinate, datagram, decode, encode, payload, read_datagram,
+    Dialect, WireError, compression, coordinate, datagram, decode, decode_datagram, encode, payload,
 };
 use std::path::Path;
 
@@ -43,6 +45,7 @@ pub(crate) const DECODERS: &[(&str, Decoder)] = &[
     ("sealed", sealed),
     ("keyring", keyring),
     ("key_payloads", key_payloads),
+    ("dns_query", dns_query),
     ("node", node::node),
 ];
 
@@ -52,11 +55,11 @@ pub(crate) fn datagram(bytes: &[u8]) {
         assert!(parts.iter().map(|part| part.len()).sum::<usize>() <= bytes.len());
     }
     let mut total = 0;
-    let _ = read_datagram(bytes, None, |_, part| total += part.len());
-    assert!(total <= bytes.len().max(compression::MAX_INFLATED_DATAGRAM));
+    let _ = decode_datagram(bytes, None, |_, part| total += part.len());
+    assert!(total <= bytes.len().max(compression::MAX_DECOMPRESSED_DATAGRAM));
 }
 
-/// A gossip message in the native format.
+/// A gossip message in the native dialect.
 pub(crate) fn message(bytes: &[u8]) {
     if bytes.first().map(|b| Dialect::from_first_byte(*b)) != Some(Dialect::Native) {
         return;
@@ -66,7 +69,7 @@ pub(crate) fn message(bytes: &[u8]) {
     }
 }
 
-/// A gossip message in HashiCorp's format. A decoded message must still be valid after it was encoded again.
+/// A gossip message in HashiCorp's dialect. A decoded message must still be valid after it was encoded again.
 pub(crate) fn hashicorp_message(bytes: &[u8]) {
     if let Some((first, rest)) = bytes.split_first() {
         let bytes = [&[first % 16], rest].concat();
@@ -77,14 +80,14 @@ pub(crate) fn hashicorp_message(bytes: &[u8]) {
     }
 }
 
-/// Data from a gossip stream in HashiCorp's format, received at once and in pieces.
+/// Data from a gossip stream in HashiCorp's dialect, received at once and in pieces.
 pub(crate) fn hashicorp_stream(bytes: &[u8]) {
     if let Some((first, rest)) = bytes.split_first() {
         let bytes = [&[first % 16], rest].concat();
         let _ = stream::decode(&bytes);
         let mut reader = stream::StreamReader::new(None);
         for length in (0..=bytes.len()).step_by(bytes.len() / 16 + 1) {
-            if reader.read(&bytes[..length]).is_err() {
+            if reader.read_message(&bytes[..length]).is_err() {
                 break;
             }
         }
@@ -102,16 +105,16 @@ pub(crate) fn sealed(bytes: &[u8]) {
     };
     let _ = envelope.unwrap_datagram(&mut bytes.to_vec());
     let _ = Envelope::default().unwrap_datagram(&mut bytes.to_vec());
-    for side in [Side::Opener, Side::Answerer] {
-        let _ = envelope.read_stream(side, &mut stream::StreamReader::new(None), &mut bytes.to_vec());
+    for side in [Side::Opener, Side::Acceptor] {
+        let _ = envelope.read_stream_message(side, &mut stream::StreamReader::new(None), &mut bytes.to_vec());
     }
     if bytes.is_empty() {
         return;
     }
     let request = envelope.wrap_request(bytes.to_vec()).expect("there is entropy");
     sealed_stream(&envelope, Side::Opener, &request, bytes);
-    let reply = envelope.wrap_reply(bytes.to_vec()).expect("there is entropy");
-    sealed_stream(&envelope, Side::Answerer, &reply, bytes);
+    let reply = envelope.wrap_response(bytes.to_vec()).expect("there is entropy");
+    sealed_stream(&envelope, Side::Acceptor, &reply, bytes);
     let mut wrapped = envelope.wrap_datagram(bytes).expect("there is entropy").into_owned();
     match envelope.unwrap_datagram(&mut wrapped) {
         Ok(content) => assert_eq!(content, bytes),
@@ -125,14 +128,14 @@ pub(crate) fn sealed(bytes: &[u8]) {
 /// was changed.
 fn sealed_stream(envelope: &Envelope, side: Side, sealed: &[u8], content: &[u8]) {
     let read = |reader: &mut stream::StreamReader, bytes: &[u8]| {
-        envelope.read_stream(side, reader, &mut bytes.to_vec())
+        envelope.read_stream_message(side, reader, &mut bytes.to_vec())
     };
     let mut reader = stream::StreamReader::new(None);
     for length in (0..sealed.len()).step_by(sealed.len() / 8 + 1).chain([sealed.len() - 1]) {
         assert_eq!(read(&mut reader, &sealed[..length]), Ok(None));
     }
     let opened = read(&mut reader, sealed);
-    match stream::StreamReader::new(None).read(content) {
+    match stream::StreamReader::new(None).read_message(content) {
         Ok(Some(message)) => assert_eq!(opened, Ok(Some(message))),
         // The content is incomplete or invalid.
         Ok(None) | Err(_) => assert!(opened.is_err(), "{opened:?}"),
@@ -151,7 +154,7 @@ fn sealed_stream(envelope: &Envelope, side: Side, sealed: &[u8], content: &[u8])
 
 /// The contents of a keyring file.
 pub(crate) fn keyring(bytes: &[u8]) {
-    let _ = serf::agent::keys::parse(bytes);
+    let _ = serf::agent::keys::parse_keyring(bytes);
 }
 
 /// The payloads of internal queries about keys.
@@ -160,7 +163,7 @@ pub(crate) fn key_payloads(bytes: &[u8]) {
     let _ = payload::keys::read_key_response(bytes);
 }
 
-/// Data from a gossip stream in the native format. The input is also tested with a valid checksum, because the fuzzer
+/// Data from a gossip stream in the native dialect. The input is also tested with a valid checksum, because the fuzzer
 /// hardly finds one by chance.
 pub(crate) fn stream(bytes: &[u8]) {
     check_stream(bytes);
@@ -202,10 +205,10 @@ pub(crate) fn rpc_request(bytes: &[u8]) {
         let (first, second) = bytes.split_at(bytes.len() / 2);
         for part in [first, second] {
             connection.receive(part);
-            while let Some((token, _)) = connection.next_request(now) {
-                connection.reply_error(token, "fuzzed");
+            while let Some((request_id, _)) = connection.next_request(now) {
+                connection.reply_error(request_id, "fuzzed");
             }
-            let written = connection.output().len();
+            let written = connection.unsent_output().len();
             connection.handle_sent(written, now);
         }
         connection.handle_peer_closed();
@@ -226,7 +229,7 @@ pub(crate) fn rpc_frame(bytes: &[u8]) {
 /// The filter of an event stream, and a regular expression.
 pub(crate) fn event_filter(bytes: &[u8]) {
     if let Ok(text) = std::str::from_utf8(bytes) {
-        let _ = serf::messaging::filter::EventFilter::parse(text);
+        let _ = serf::messaging::event_filter::EventFilter::parse(text);
         let _ = serf::messaging::expression::Expression::unanchored_for_query(text, 1);
     }
 }
@@ -241,12 +244,14 @@ pub(crate) fn snapshot(bytes: &[u8]) {
     };
     let (whole, pieces) = (read(&[bytes]), read(&[first, second]));
     assert_eq!((whole.length, whole.skipped), (pieces.length, pieces.skipped));
-    assert!(whole.state.alive().eq(pieces.state.alive()));
+    assert!(whole.state.alive_members().eq(pieces.state.alive_members()));
 }
 
 /// A configuration file.
 pub(crate) fn config(bytes: &[u8]) {
-    if let Err(problem) = serf::config::json::read(Path::new("fuzz.json"), bytes, &mut RawConfig::default()) {
+    if let Err(problem) =
+        serf::config::json::read_settings(Path::new("fuzz.json"), bytes, &mut RawConfig::default())
+    {
         assert!(!problem.what.is_empty());
     }
 }
@@ -261,4 +266,41 @@ pub(crate) fn coordinate(bytes: &[u8]) {
 /// The response to a query for the holder of a name.
 pub(crate) fn conflict_response(bytes: &[u8]) {
     let _ = payload::read_conflict_response(bytes);
+}
+
+/// A message to the DNS server. A reply has the id of the query, fits into the size that the query allows, and gets no
+/// reply itself.
+pub(crate) fn dns_query(bytes: &[u8]) {
+    thread_local!(static RESPONDER: Responder = dns_responder());
+    RESPONDER.with(|responder| {
+        let (mut rng, mut buffer) = (fastrand::Rng::with_seed(1), Vec::new());
+        for transport in [Transport::Udp, Transport::Tcp] {
+            let Some(reply) = responder.handle_query(bytes, transport, &mut rng, &mut buffer) else {
+                return assert!(bytes.len() < 12 || bytes[2] & 0x80 != 0, "every query gets a reply");
+            };
+            let may_be_large = transport == Transport::Tcp || bytes[10..12] != [0, 0];
+            assert!(reply[..2] == bytes[..2] && (reply.len() <= 512 || may_be_large));
+            assert_eq!(responder.handle_query(reply, transport, &mut rng, &mut Vec::new()), None);
+        }
+    });
+}
+
+/// Returns a DNS server that knows more members than fit into a small reply.
+fn dns_responder() -> Responder {
+    let tags = Tags::from_pairs(["web=passing", "port=80", "role=db", "v=1.2", "primary=active"]).unwrap();
+    let me =
+        SelfDescription { name: NodeName::new("me").unwrap(), addr: "[fd00::1]:7946".parse().unwrap(), tags };
+    let (now, effects) = (Moment::ZERO, &mut Effects::default());
+    let mut members = Members::new(Config::for_profile(Profile::Lan), me, now, effects).unwrap();
+    for number in 1..50 {
+        let mut alive = members.local_row().alive_message();
+        alive.node = NodeName::new(format!("web-{number}.east")).unwrap();
+        alive.addr = ([10, 0, 0, number], 7946).into();
+        members.handle_alive(&alive, now, effects);
+    }
+    members.enable_change_log();
+    let mut responder =
+        Responder::new(ZoneConfig { domain: "serf".parse().unwrap(), ttl: 0, has_seeds: true });
+    responder.apply_changes(members.take_changes());
+    responder
 }

@@ -41,7 +41,7 @@ pub(crate) struct Scene {
     /// Sequence numbers of pings and ids of queries that wait for a response.
     pub numbers: Vec<u32>,
     /// Ids of broadcast messages.
-    pub news: Vec<u64>,
+    pub broadcast_ids: Vec<u64>,
 }
 
 impl Scene {
@@ -98,9 +98,9 @@ impl<C: Choices> Liar<'_, C> {
                     (self.number(), self.any_addr(), self.name(), self.source());
                 TcpProbeRequest { seq_no, target, node, source }.into()
             }
-            21 => self.reply(),
+            21 => self.ping_response(),
             22 => Forward { ring: self.choices.below(4) as u8, end: self.word() }.into(),
-            23 => IHave { ids: self.ids(), wants_reply: self.coin() }.into(),
+            23 => IHave { ids: self.ids(), wants_response: self.coin() }.into(),
             _ => match self.choices.below(3) {
                 0 => IWant { ids: self.ids() }.into(),
                 1 => IdRequest { max_ids: self.word() as u32 }.into(),
@@ -110,7 +110,7 @@ impl<C: Choices> Liar<'_, C> {
     }
 
     /// Returns a response to a ping.
-    fn reply(&mut self) -> Message {
+    fn ping_response(&mut self) -> Message {
         let seq_no = self.number();
         match self.choices.below(4) {
             0 => Nack { seq_no }.into(),
@@ -273,7 +273,7 @@ impl<C: Choices> Liar<'_, C> {
 
     fn name(&mut self) -> NodeName {
         let scene = self.scene;
-        self.one_of(&scene.names).unwrap_or_else(Source::nameless)
+        self.one_of(&scene.names).unwrap_or_else(Source::placeholder_name)
     }
 
     /// Returns an address for a member.
@@ -324,7 +324,7 @@ impl<C: Choices> Liar<'_, C> {
 
     fn word(&mut self) -> u64 {
         let scene = self.scene;
-        match self.one_of(&scene.news).filter(|_| self.coin()) {
+        match self.one_of(&scene.broadcast_ids).filter(|_| self.coin()) {
             Some(known) => known,
             None => (0..8).fold(0, |word, _| word << 8 | self.choices.below(256) as u64),
         }
@@ -355,7 +355,7 @@ impl<C: Choices> Liar<'_, C> {
         match self.choices.below(8) {
             0 => Versions::default(),
             1 => Versions { protocol_max: self.choices.below(256) as u8, ..Versions::OURS },
-            2 => Versions::ANY_SUCCESSOR,
+            2 => Versions::WITHOUT_NATIVE_DIALECT,
             _ => Versions::OURS,
         }
     }

@@ -9,13 +9,14 @@ use serf::membership::{Config, Profile, SelfDescription};
 use serf::messaging::queries::QueryLimits;
 use serf::messaging::user_events::UserEvents;
 use serf::messaging::{BroadcastKind, QueryParams};
-use serf::model::{Ceilings, Moment, NodeName, RequestId, Status, Tags};
+use serf::model::{Ceilings, Moment, NodeName, Status, Tags};
 use serf::node::event_protocol::EventSettings;
+use serf::node::inputs::RequestId;
 use serf::node::snapshot::Clocks;
 use serf::node::stream_protocol::{StreamFailure, StreamId, StreamPurpose};
 use serf::wire::datagram::Packer;
 use serf::wire::message::{DisseminationMessage, Message, ProbeMessage, SerfMessage};
-use serf::wire::{Dialect, encode, read_datagram};
+use serf::wire::{Dialect, decode_datagram, encode};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -159,12 +160,12 @@ impl Environment {
 
     /// Runs a command of an operator.
     fn run_command(&mut self, script: &mut Script, out: &mut Outbox) {
-        let (now, token) = (self.now, RequestId { connection: 1, seq: 1 });
+        let (now, request_id) = (self.now, RequestId(1));
         match script.below(6) {
-            0 => self.node.send_user_event("deploy", b"x", script.below(2) == 0, token, now, out),
+            0 => self.node.send_user_event("deploy", b"x", script.below(2) == 0, request_id, now, out),
             1 => {
                 let params = QueryParams { name: "load".into(), relay_factor: 2, ..QueryParams::default() };
-                self.node.start_query(params, token, now, out);
+                self.node.start_query(params, request_id, now, out);
             }
             2 => {
                 let tags = Tags::from_pairs([format!("version={}", script.below(4))]).expect("a small tag");
@@ -211,11 +212,11 @@ impl Environment {
         let budget = self.node.members().config().datagram_budget;
         for datagram in &out.datagrams {
             assert!(datagram.bytes.len() <= budget, "a datagram of {} bytes", datagram.bytes.len());
-            let _ = read_datagram(&datagram.bytes, None, |message, _| match message {
+            let _ = decode_datagram(&datagram.bytes, None, |message, _| match message {
                 Message::Probe(ProbeMessage::Ping(ping)) => remember(&mut self.scene.numbers, ping.seq_no),
                 Message::Serf(SerfMessage::Query(query)) => remember(&mut self.scene.numbers, query.id),
                 Message::Dissemination(DisseminationMessage::IHave(have)) => {
-                    have.ids.into_iter().for_each(|id| remember(&mut self.scene.news, id));
+                    have.ids.into_iter().for_each(|id| remember(&mut self.scene.broadcast_ids, id));
                 }
                 _ => {}
             });

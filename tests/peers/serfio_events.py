@@ -65,7 +65,7 @@ async def main():
         assert responses, "no response within the timeout"
         # The response and the error arrive at the same time, so print them in a fixed order.
         for response in responses:
-            print("answered:", response["From"], response["Payload"])
+            print("responded:", response["From"], response["Payload"])
         if refused:
             print("refused:", refused)
         # The payload is larger than the limit of 512 bytes, so the agent returns an error.

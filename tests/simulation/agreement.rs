@@ -157,20 +157,21 @@ impl World {
 /// 4. Steps 2 and 3 can happen twice: a delayed message with a later incarnation can clear the first suspicion,
 ///    although the member is gone.
 ///
-/// 5. A member that changed its address is accepted after its old address was declared dead. Members that missed this
-///    message learn about the conflict and probe the address next, so steps 2 and 3 cover this case as well.
+/// 5. A member that changed its address is accepted after its old address was declared failed. Members that missed
+///    this message learn about the conflict and probe the address next, so steps 2 and 3 cover this case as well.
 ///
 /// 6. Push/pull distributes the updates that gossip has missed. This takes one period until every member has
-///    synchronized with another one, and a second period for the updates received meanwhile. After each, gossip needs its
-///    remaining transmissions (limit ÷ fan-out ticks). Digests make this faster, but the bound does not rely on them.
+///    synchronized with another one, and a second period for the updates received meanwhile. After each, gossip needs
+///    its remaining transmissions (limit ÷ fan-out ticks). Digests make this faster, but the bound does not rely on
+///    them.
 ///
-/// 7. Two groups that have declared each other dead need two contacts: one to learn about it, and one to refute it.
+/// 7. Two groups that have declared each other failed need two contacts: one to learn about it, and one to refute it.
 ///    Members within each group need the same. Separated groups are joined every [`REJOIN_EVERY`].
 pub(crate) fn settling_bound(config: &Config, n: usize) -> Duration {
     let health = config.probe_interval * (config.awareness_max * (config.awareness_max + 1) / 2);
     let probed = config.probe_interval * 20;
     let suspected = config.suspicion_timeouts(n).1;
     let ticks = config.retransmit_limit(n) / config.gossip_nodes as u32 + 1;
-    let levelled = config.push_pull_period(n) + config.gossip_interval * ticks;
+    let levelled = config.scaled_push_pull_interval(n) + config.gossip_interval * ticks;
     health + (probed + suspected) * 2 + config.probe_interval * 3 + levelled * 2 + REJOIN_EVERY * 4
 }

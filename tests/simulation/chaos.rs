@@ -68,7 +68,11 @@ fn run_one(seed: u64, sizes: RangeInclusive<usize>) -> (Tally, Duration) {
     scenario.run(&mut world);
     world.calm();
     // Delayed datagrams can still contain forged messages, so all of them have to arrive first.
-    world.run_for(scenario.config.probe_interval * (MAX_DELAY + 1));
+    scenario.key_operator.work_for(
+        &mut world,
+        scenario.config.probe_interval * (MAX_DELAY + 1),
+        World::run_for,
+    );
     world.tally.count(if scenario.kind == Kind::Mild { "mild scenarios" } else { "wild scenarios" });
     let bound = settling_bound(&scenario.config, world.names());
     let before = world.tally.get("rejoins");
@@ -77,7 +81,13 @@ fn run_one(seed: u64, sizes: RangeInclusive<usize>) -> (Tally, Duration) {
         world.tally.count("scenarios without separated groups");
     }
     world.trace(|| format!("agreement after {took:?}, bound {bound:?}"));
+    let end = world.now + bound;
+    while !scenario.key_operator.is_idle() {
+        assert!(world.now < end, "the key rotation never ends");
+        scenario.key_operator.work_for(&mut world, Duration::from_secs(1), World::run_for);
+    }
     check_stability(&mut world, &scenario);
+    world.wait_for_all_events(bound);
     for process in &world.processes {
         if process.node.is_some() {
             world.tally.add_seen(&process.observer.seen);
@@ -97,7 +107,10 @@ fn check_stability(world: &mut World, scenario: &Scenario) {
         panic!("agreement did not last: {who} {why:?}");
     }
     for (at, pid, kind, subject) in world.log.take().unwrap_or_default() {
-        assert!(!(kind.is_gone() && live.contains(&subject)), "at {at}, process {pid}: {kind} of {subject}");
+        assert!(
+            !(kind.is_departure() && live.contains(&subject)),
+            "at {at}, process {pid}: {kind} of {subject}"
+        );
     }
 }
 
@@ -129,6 +142,7 @@ const NOT_VACUOUS: &[&str] = &[
     "force-leaves",
     "hostile datagrams",
     "joins done",
+    "joins of members",
     "joins without replay",
     "member-failed",
     "member-join",
@@ -139,7 +153,7 @@ const NOT_VACUOUS: &[&str] = &[
     "members that left",
     "mild scenarios",
     "pauses",
-    "pings over TCP answered",
+    "pings over TCP acknowledged",
     "pings over TCP failed",
     "prunes",
     "queries started",
@@ -148,9 +162,11 @@ const NOT_VACUOUS: &[&str] = &[
     "refutations",
     "restarts",
     "restarts at another address",
+    "restarts with a snapshot",
     "returns from failed or left",
     "sends refused",
     "streams failed",
+    "successful key commands",
     "suspicions",
     "tag changes",
     "wild scenarios",
@@ -168,6 +184,14 @@ fn random_faults_in_small_clusters() {
 #[test]
 fn more_random_faults_in_small_clusters() {
     small("more_random_faults_in_small_clusters", 1_000, runs(40));
+}
+
+/// These clusters are small enough for hundreds of seeds, which the laws in `script_checks` need to meet rare orders.
+#[test]
+fn random_faults_in_tiny_clusters() {
+    run("random_faults_in_tiny_clusters", 30_000..30_000 + runs(40), NOT_VACUOUS, |seed| {
+        run_one(seed, 3..=8)
+    });
 }
 
 #[test]

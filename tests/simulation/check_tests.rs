@@ -14,8 +14,8 @@ use serf::model::{
     Incarnation, LamportTime, Member, MemberEvent, MemberEventKind, Meta, Moment, NodeName, Status, Tags,
     Versions,
 };
+use serf::wire::decode_datagram;
 use serf::wire::message::{LeaveIntent, Message, SerfMessage};
-use serf::wire::read_datagram;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -266,7 +266,7 @@ fn simulation_detects_table_change_without_event() {
     world.with_node(0, |node, _, _| {
         let dead =
             serf::wire::message::Dead { incarnation: Incarnation(1), node: name("b"), from: name("x") };
-        node.table.members.mark_dead(&dead, now, &mut swallowed);
+        node.table.members.mark_failed_or_left(&dead, now, &mut swallowed);
     });
     world.inspect_all();
 }
@@ -292,7 +292,7 @@ fn simulation_detects_datagram_to_unknown_address() {
 /// Makes the first of two members report the other one as failed.
 fn report_failure(world: &mut World) {
     world.with_node(0, |node, _, out| {
-        let member = node.members().row("b").expect("the two know each other").member();
+        let member = node.members().row("b").expect("the two know each other").to_member();
         out.member_events
             .push(MemberEvent { kind: Failed, member: Member { status: Status::Failed, ..member } });
     });
@@ -333,7 +333,7 @@ fn cluster_without_faults_is_healthy() {
 /// Drops a datagram if it contains a matching message.
 fn without(bytes: Vec<u8>, is_lost: fn(&SerfMessage) -> bool) -> Vec<u8> {
     let mut lost = false;
-    let _ = read_datagram(&bytes, None, |message, _| {
+    let _ = decode_datagram(&bytes, None, |message, _| {
         lost |= matches!(message, Message::Serf(message) if is_lost(&message));
     });
     if lost { Vec::new() } else { bytes }
@@ -348,7 +348,7 @@ fn health_check_detects_lost_events() {
 }
 
 #[test]
-#[should_panic = "acks and answers to"]
+#[should_panic = "acks and responses to"]
 fn health_check_detects_lost_query_responses() {
     check_health_with_rewriter(|bytes, _| {
         without(bytes, |message| matches!(message, SerfMessage::QueryResponse(_)))

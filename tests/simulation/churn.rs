@@ -52,18 +52,18 @@ fn table_size_is_limited_with_100_000_short_lived_members() {
                 members.handle_leave_intent(&intent, now, &mut effects);
             }
             let from = name(if leaves { gone } else { i });
-            members.mark_dead(&Dead { incarnation, node: name(gone), from }, now, &mut effects);
+            members.mark_failed_or_left(&Dead { incarnation, node: name(gone), from }, now, &mut effects);
         }
         members.tick(now, &mut effects);
         events += effects.events.len();
         for message in effects.broadcasts {
-            queue.push(EncodedMessage::new(message), None, members.num_active());
+            queue.push(EncodedMessage::new(message), None, members.num_active(), Moment::ZERO);
         }
         most_rows = most_rows.max(members.len());
         if i % 5000 == 0 {
             members.check_invariants();
             queue.check_invariants(members.num_active());
-            let state = StreamMessage::PushPull(members.push_pull(false, Default::default()));
+            let state = StreamMessage::PushPull(members.build_push_pull(false, Default::default()));
             most_bytes = most_bytes.max(stream::encode(Dialect::Native, &state).len());
         }
     }
@@ -88,10 +88,10 @@ fn memory_and_push_pull_size_stay_constant_when_tombstones_expire() {
     let (mut rng, mut now) = (Rng::with_seed(2), Moment::ZERO + Duration::from_secs(1));
     let mut members = member(config.clone(), now);
     let bytes = |members: &Members| {
-        let state = StreamMessage::PushPull(members.push_pull(false, Default::default()));
+        let state = StreamMessage::PushPull(members.build_push_pull(false, Default::default()));
         stream::encode(Dialect::Native, &state).len()
     };
-    let (entries, size) = (members.entries(), bytes(&members));
+    let (entries, size) = (members.num_stored_entries(), bytes(&members));
     let meta = Tags::from_pairs(["role=batch", "zone=a"]).and_then(|t| t.encode()).expect("small tags");
     let name = |i: u32| NodeName::new(format!("batch-{i:06}")).expect("a short name");
     let (mut figures, mut effects) = (Vec::new(), Effects::default());
@@ -118,7 +118,7 @@ fn memory_and_push_pull_size_stay_constant_when_tombstones_expire() {
                 members.handle_leave_intent(&intent, now, &mut effects);
             }
             let from = name(if leaves { gone } else { i });
-            members.mark_dead(&Dead { incarnation, node: name(gone), from }, now, &mut effects);
+            members.mark_failed_or_left(&Dead { incarnation, node: name(gone), from }, now, &mut effects);
             // A member with an outdated table reports a removed member as alive. Pruned members are excluded, because
             // the table ignores such reports about them only for a short time.
             if let Some(ghost) = gone.checked_sub(1500).filter(|ghost| ghost % 20 != 0) {
@@ -135,7 +135,7 @@ fn memory_and_push_pull_size_stay_constant_when_tombstones_expire() {
         members.tick(now, &mut effects);
         if i % 10_000 == 9_999 {
             members.check_invariants();
-            figures.push((members.entries(), bytes(&members)));
+            figures.push((members.num_stored_entries(), bytes(&members)));
         }
     }
     println!("{NAMES} names, forgotten after {timeout:?}: (entries, push/pull bytes) {figures:?}");
@@ -147,14 +147,14 @@ fn memory_and_push_pull_size_stay_constant_when_tombstones_expire() {
     // After the last members have failed and expired, no entries remain.
     for gone in NAMES - 20..NAMES {
         let (incarnation, node) = (Incarnation(1), name(gone));
-        members.mark_dead(&Dead { incarnation, from: node.clone(), node }, now, &mut effects);
+        members.mark_failed_or_left(&Dead { incarnation, from: node.clone(), node }, now, &mut effects);
     }
     now += timeout * 2;
     settle(&mut members, now);
     assert_eq!(members.len(), 1);
     now += config.reaped_retention(1).max(config.recent_intent_timeout) + Duration::from_secs(1);
     settle(&mut members, now);
-    assert_eq!(members.entries(), entries);
+    assert_eq!(members.num_stored_entries(), entries);
     // The encoded Lamport time is a few bytes longer than at the start.
     assert!((size..size + 8).contains(&bytes(&members)));
 }

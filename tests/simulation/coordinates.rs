@@ -42,7 +42,7 @@ fn addr(world: &World, pid: Pid) -> SocketAddr {
 /// Returns the coordinate that a process has calculated for itself.
 fn place(world: &World, pid: Pid) -> Coordinate {
     let members = world.node(pid).members();
-    *members.coordinate(members.me()).expect("it takes part")
+    *members.coordinate(members.local_name()).expect("it takes part")
 }
 
 /// Returns the mean and the maximum relative error of the estimated round-trip times between members of different
@@ -81,7 +81,7 @@ fn estimated_round_trip_times_converge() {
 /// Replaces the payloads of all acks in a datagram.
 fn replace_ack_payloads(bytes: Vec<u8>, payload: impl Fn() -> Vec<u8>) -> Vec<u8> {
     let mut messages = Vec::new();
-    if wire::read_datagram(&bytes, None, |message, _| messages.push(message)).is_err() {
+    if wire::decode_datagram(&bytes, None, |message, _| messages.push(message)).is_err() {
         return bytes;
     }
     let mut packer = Packer::new(1400);

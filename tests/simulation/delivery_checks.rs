@@ -9,11 +9,12 @@ use serf::messaging::keys::KeyReport;
 use serf::messaging::name_vote::MAX_VOTERS;
 use serf::messaging::queries::MAX_OUTBOUND_QUERIES;
 use serf::messaging::user_events::{MAX_BYTES, MAX_EVENTS};
-use serf::model::{LamportTime, Moment, NodeName, QueryKey, RequestId, Text, UserEvent};
+use serf::model::{LamportTime, Moment, NodeName, QueryKey, Text, UserEvent};
 use serf::node::event_protocol::StartedQuery;
+use serf::node::inputs::RequestId;
 use serf::node::snapshot::Clocks;
+use serf::wire::decode_datagram;
 use serf::wire::message::{Message, QueryResponse, SerfMessage};
-use serf::wire::read_datagram;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
@@ -71,7 +72,7 @@ struct Open {
     deadline: Moment,
     acks: bool,
     acked: BTreeSet<NodeName>,
-    answered: BTreeSet<NodeName>,
+    responded: BTreeSet<NodeName>,
 }
 
 /// Checks all deliveries to one process.
@@ -127,12 +128,16 @@ impl DeliveryChecker {
                 }
             }
             DeliveredEvent::QueryStarted { key, deadline, acks } => {
-                let (acked, answered) = Default::default();
-                self.open.insert(*key, Open { deadline: *deadline, acks: *acks, acked, answered });
+                let (acked, responded) = Default::default();
+                self.open.insert(*key, Open { deadline: *deadline, acks: *acks, acked, responded });
             }
             DeliveredEvent::Progress(key, progress) => self.progress(*key, progress)?,
         }
         Ok(())
+    }
+
+    pub(crate) fn has_delivered(&self, event: &UserEvent) -> bool {
+        self.delivered.contains(&(event.ltime, event.name.clone(), event.payload.clone()))
     }
 
     /// Returns the number of delivered events with this name.
@@ -158,8 +163,8 @@ impl DeliveryChecker {
     }
 
     /// Records that an RPC client is starting a query.
-    pub(crate) fn record_query(&mut self, token: RequestId, acks: bool) {
-        self.requests.insert(token, (QueryKey { ltime: LamportTime::ZERO, id: 0 }, acks));
+    pub(crate) fn record_query(&mut self, request_id: RequestId, acks: bool) {
+        self.requests.insert(request_id, (QueryKey { ltime: LamportTime::ZERO, id: 0 }, acks));
     }
 
     /// Records that an RPC client is starting a key command.
@@ -168,16 +173,20 @@ impl DeliveryChecker {
     }
 
     /// Records that a query has started, and returns the delivery for the client.
-    pub(crate) fn record_query_started(&mut self, token: RequestId, started: StartedQuery) -> DeliveredEvent {
+    pub(crate) fn record_query_started(
+        &mut self,
+        request_id: RequestId,
+        started: StartedQuery,
+    ) -> DeliveredEvent {
         let StartedQuery { key, deadline } = started;
-        let request = self.requests.get_mut(&token).expect("a client asked");
+        let request = self.requests.get_mut(&request_id).expect("a client asked");
         request.0 = key;
         DeliveredEvent::QueryStarted { key, deadline, acks: request.1 }
     }
 
     /// Returns the delivery for an ack, a response or the end of a query.
-    pub(crate) fn progress_of(&self, token: RequestId, progress: QueryProgress) -> DeliveredEvent {
-        DeliveredEvent::Progress(self.requests[&token].0, progress)
+    pub(crate) fn progress_of(&self, request_id: RequestId, progress: QueryProgress) -> DeliveredEvent {
+        DeliveredEvent::Progress(self.requests[&request_id].0, progress)
     }
 
     /// Records the report of a key command.
@@ -195,7 +204,7 @@ impl DeliveryChecker {
                 return Err(DeliveryViolation::UnrequestedAck { key, from: from.clone() });
             }
             QueryProgress::Ack { from } => (from, open.acked.insert(from.clone())),
-            QueryProgress::Response { from, .. } => (from, open.answered.insert(from.clone())),
+            QueryProgress::Response { from, .. } => (from, open.responded.insert(from.clone())),
             QueryProgress::Done => {
                 self.open.remove(&key);
                 return Ok(());
@@ -274,7 +283,7 @@ impl World {
         let (Some(delivery_log), name) = (&mut self.delivery_log, &self.processes[pid].name) else { return };
         let mut messages = Vec::new();
         // Messages before an invalid one are handled as well.
-        let _ = read_datagram(bytes, None, |message, _| messages.push(message));
+        let _ = decode_datagram(bytes, None, |message, _| messages.push(message));
         for message in messages {
             match message {
                 Message::Serf(SerfMessage::QueryResponse(response)) => {
@@ -326,6 +335,7 @@ impl World {
         let verdict =
             process.listener.step([events, queries], node.event_protocol.num_outbound_queries(), now);
         self.assert_valid(pid, verdict);
+        self.record_step(pid, events);
     }
 }
 

@@ -33,7 +33,7 @@ fn send_random_event(world: &mut World, number: usize) {
 /// but after a second push/pull this is very unlikely. Each push/pull takes at most the TCP timeout.
 fn delivery_bound(config: &Config, n: usize) -> Duration {
     let ticks = config.retransmit_limit(n) / config.gossip_nodes as u32 + 1;
-    config.gossip_interval * ticks + config.push_pull_period(n) * 2 + config.tcp_timeout
+    config.gossip_interval * ticks + config.scaled_push_pull_interval(n) * 2 + config.tcp_timeout
 }
 
 #[test]
@@ -133,7 +133,7 @@ struct QueryResult {
     deadline: Moment,
     done: Option<Moment>,
     acks: Vec<NodeName>,
-    answers: Vec<NodeName>,
+    responses: Vec<NodeName>,
 }
 
 /// Returns the results of all queries that a process has started.
@@ -142,15 +142,15 @@ fn query_results(world: &World, origin: Pid) -> BTreeMap<QueryKey, QueryResult> 
     for (at, _, delivered) in delivery_log(world).delivered.iter().filter(|(_, pid, _)| *pid == origin) {
         match delivered {
             DeliveredEvent::QueryStarted { key, deadline, .. } => {
-                let (acks, answers) = Default::default();
-                let result = QueryResult { asked: *at, deadline: *deadline, done: None, acks, answers };
+                let (acks, responses) = Default::default();
+                let result = QueryResult { asked: *at, deadline: *deadline, done: None, acks, responses };
                 results.insert(*key, result);
             }
             DeliveredEvent::Progress(key, progress) => {
                 let Some(result) = results.get_mut(key) else { continue };
                 match progress {
                     QueryProgress::Ack { from } => result.acks.push(from.clone()),
-                    QueryProgress::Response { from, .. } => result.answers.push(from.clone()),
+                    QueryProgress::Response { from, .. } => result.responses.push(from.clone()),
                     QueryProgress::Done => result.done = Some(*at),
                 }
             }
@@ -173,9 +173,11 @@ fn check_result(
     let in_time = arrived.iter().filter(|(at, ..)| *at <= done);
     let from = |(_, from, _): &(Moment, NodeName, ResponseKind)| from.clone();
     let acks: BTreeSet<NodeName> = in_time.clone().map(from).collect();
-    let answers: BTreeSet<NodeName> =
-        in_time.filter(|(_, _, answer)| *answer == ResponseKind::Payload).map(from).collect();
-    for (what, delivered, arrived) in [("acks", &result.acks, acks), ("answers", &result.answers, answers)] {
+    let responses: BTreeSet<NodeName> =
+        in_time.filter(|(_, _, kind)| *kind == ResponseKind::Payload).map(from).collect();
+    for (what, delivered, arrived) in
+        [("acks", &result.acks, acks), ("responses", &result.responses, responses)]
+    {
         // The process does not send its own response over the network.
         let others: BTreeSet<NodeName> = delivered.iter().filter(|from| *from != me).cloned().collect();
         let once: BTreeSet<&NodeName> = delivered.iter().collect();
@@ -211,7 +213,7 @@ fn set_query_behaviours(world: &mut World) -> usize {
     let n = world.processes.len();
     for pid in 0..n {
         let behaviour =
-            [QueryBehaviour::Answers(MS(20)), QueryBehaviour::Declines(MS(30)), QueryBehaviour::Silent]
+            [QueryBehaviour::Responds(MS(20)), QueryBehaviour::Declines(MS(30)), QueryBehaviour::Silent]
                 [pid % 3];
         world.set_query_behaviour(pid, behaviour);
     }
@@ -232,7 +234,7 @@ fn query_ends_early_after_all_members_responded() {
         let mut took = Vec::new();
         for seed in 0..3 {
             let mut world = start_recorded_cluster(n, seed, lan());
-            let answering = set_query_behaviours(&mut world);
+            let responders = set_query_behaviours(&mut world);
             let origin = world.rng.usize(0..n);
             for _ in 0..4 {
                 start_query(&mut world, origin, query_params(0, None));
@@ -241,7 +243,11 @@ fn query_ends_early_after_all_members_responded() {
             let results = checked_results(&world, origin);
             assert_eq!(results.len(), 4);
             for result in results.values() {
-                assert_eq!((result.acks.len(), result.answers.len()), (n, answering), "n {n}, seed {seed}");
+                assert_eq!(
+                    (result.acks.len(), result.responses.len()),
+                    (n, responders),
+                    "n {n}, seed {seed}"
+                );
                 let done = result.done.filter(|done| *done < result.deadline).expect("it ends early");
                 took.push(done.since(result.asked).as_millis());
             }
@@ -268,13 +274,13 @@ fn query_results_are_exact_with_packet_loss_and_relays_help() {
         let sum = |f: fn(&QueryResult) -> usize| results.values().map(f).sum::<usize>();
         let early = results.values().filter(|a| a.done < Some(a.deadline)).count();
         let share = |n: usize, of: usize| 100.0 * n as f64 / (QUERIES * of) as f64;
-        let (acks, answers) =
-            (share(sum(|a| a.acks.len()), N), share(sum(|a| a.answers.len()), N.div_ceil(3)));
+        let (acks, responses) =
+            (share(sum(|a| a.acks.len()), N), share(sum(|a| a.responses.len()), N.div_ceil(3)));
         println!(
-            "20 % loss, relay factor {relay_factor}: {acks:.1} % acks, {answers:.1} % answers, {early} of \
+            "20 % loss, relay factor {relay_factor}: {acks:.1} % acks, {responses:.1} % responses, {early} of \
              {QUERIES} end early"
         );
-        shares.push(answers);
+        shares.push(responses);
     }
     assert!(shares[2] > shares[0] && shares[3] > shares[0], "relays do not help: {shares:?}");
     assert!(shares[0] < 100.0, "nothing was lost");
@@ -286,14 +292,14 @@ fn query_does_not_wait_for_failed_member() {
     let mut took = Vec::new();
     for seed in 0..5 {
         let mut world = start_recorded_cluster(N, seed, lan());
-        let answering = set_query_behaviours(&mut world);
+        let responders = set_query_behaviours(&mut world);
         world.crash(19);
         start_query(&mut world, 1, query_params(0, Some(S(600))));
         world.run_for(S(120));
         let results = checked_results(&world, 1);
         let result = results.values().next().expect("a query was asked");
         // The handler of member 19 would have finished without a response.
-        assert_eq!((result.acks.len(), result.answers.len()), (N - 1, answering), "seed {seed}");
+        assert_eq!((result.acks.len(), result.responses.len()), (N - 1, responders), "seed {seed}");
         took.push(result.done.expect("checked").since(result.asked).as_millis());
     }
     println!("a member of {N} fails: a query is over after (ms) {}", percentiles(took));
@@ -328,7 +334,7 @@ fn wrong_query_results_are_detected() {
         deadline: at(6),
         done: Some(at(5)),
         acks: vec![name("me"), name("a"), name("b")],
-        answers: vec![name("a")],
+        responses: vec![name("a")],
     };
     assert_eq!(check_result(&good, &arrived, &name("me")), Ok(()));
     for bad in [
@@ -337,9 +343,9 @@ fn wrong_query_results_are_detected() {
         QueryResult { acks: vec![name("a")], ..good.clone() },
         QueryResult { acks: vec![name("a"), name("b"), name("b")], ..good.clone() },
         QueryResult { acks: vec![name("a"), name("b"), name("c")], ..good.clone() },
-        QueryResult { answers: vec![], ..good.clone() },
-        QueryResult { answers: vec![name("a"), name("a")], ..good.clone() },
-        QueryResult { answers: vec![name("a"), name("b")], ..good.clone() },
+        QueryResult { responses: vec![], ..good.clone() },
+        QueryResult { responses: vec![name("a"), name("a")], ..good.clone() },
+        QueryResult { responses: vec![name("a"), name("b")], ..good.clone() },
     ] {
         assert!(check_result(&bad, &arrived, &name("me")).is_err(), "{bad:?}");
     }

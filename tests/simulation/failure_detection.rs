@@ -13,7 +13,7 @@ use std::time::Duration;
 
 const S: fn(u64) -> Duration = Duration::from_secs;
 
-/// A process that is paused for 3 s is suspected. It refutes the suspicion in time, because a member is declared dead
+/// A process that is paused for 3 s is suspected. It refutes the suspicion in time, because a member is declared failed
 /// after 3.5 s at the earliest. The paused process does not report failures of others either.
 #[test]
 fn pause_of_3_seconds_causes_no_failure() {
@@ -83,7 +83,7 @@ fn kill_with_host(world: &mut World, pid: Pid) {
 }
 
 /// A disconnected host does not refuse connections. All members still detect the failure within seconds, independent
-/// of the cluster size. No member is declared dead that has answered a probe within the last three intervals.
+/// of the cluster size. No member is declared failed that has responded to a probe within the last three intervals.
 #[test]
 fn disconnected_host_is_detected_quickly_by_all_members() {
     for (n, seeds) in [(3, 30), (5, 30), (20, 30), (50, 20), (200, 3)] {

@@ -20,7 +20,7 @@ pub(crate) fn send(world: &mut World, kind: Kind, rng: &mut Rng) {
             0 => noise(rng),
             1 => datagram(&forged_ping(world, outsider, rng)),
             _ if kind == Kind::Wild => datagram(&forged_accusation(world, rng)),
-            _ => datagram(&unexpected_reply(rng)),
+            _ => datagram(&unexpected_ack_or_nack(rng)),
         };
         world.trace(|| format!("{} hostile bytes to {to}", bytes.len()));
         world.tally.count("hostile datagrams");
@@ -48,7 +48,7 @@ fn random_process(world: &World, rng: &mut Rng) -> (NodeName, SocketAddr) {
     (process.name.clone(), process.addr)
 }
 
-/// Returns a ping whose reply would be sent to a third party.
+/// Returns a ping whose ack would be sent to a third party.
 fn forged_ping(world: &World, outsider: SocketAddr, rng: &mut Rng) -> Message {
     let ((node, target), (origin, _)) = (random_process(world, rng), random_process(world, rng));
     let (seq_no, source) = (rng.u32(..), Source { node: origin, addr: outsider });
@@ -64,7 +64,7 @@ fn forged_ping(world: &World, outsider: SocketAddr, rng: &mut Rng) -> Message {
 }
 
 /// Returns an ack or nack for a probe that was never sent.
-fn unexpected_reply(rng: &mut Rng) -> Message {
+fn unexpected_ack_or_nack(rng: &mut Rng) -> Message {
     let seq_no = rng.u32(..);
     match rng.bool() {
         true => Message::from(Ack { seq_no, digest: Some(rng.u64(..)), payload: Vec::new() }),

@@ -1,8 +1,8 @@
 //! Check of tree broadcast: a process forwards each event and query at most once to the same member on a ring, and
 //! only to a limited number of members.
 
+use serf::wire::decode_datagram;
 use serf::wire::message::{DisseminationMessage, Message};
-use serf::wire::read_datagram;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -43,7 +43,7 @@ impl ForwardingLog {
     ) -> Result<(), ForwardingViolation> {
         let (mut on, mut said) = (None, Vec::new());
         // Encrypted datagrams cannot be decoded. Encryption comes after this check.
-        let _ = read_datagram(datagram, None, |message, bytes| match message {
+        let _ = decode_datagram(datagram, None, |message, bytes| match message {
             Message::Dissemination(DisseminationMessage::Forward(forward)) => on = Some(forward.ring),
             Message::Serf(_) => {
                 let mut hasher = DefaultHasher::new();

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Maximum time for a broadcast to reach all members when their tables agree.
-const NEWS: Duration = Duration::from_secs(10);
+const BROADCAST_TIME: Duration = Duration::from_secs(10);
 
 /// Waits until all tables agree, and checks events, queries, tag changes, failure detection and joins. Returns the
 /// time until the tables agreed.
@@ -40,23 +40,23 @@ fn check_events_and_queries(world: &mut World) {
     let living = living(world);
     world.delivery_log = Some(DeliveryLog::default());
     for &pid in &living {
-        world.set_query_behaviour(pid, QueryBehaviour::Answers(Duration::ZERO));
+        world.set_query_behaviour(pid, QueryBehaviour::Responds(Duration::ZERO));
     }
     for &pid in &living {
         world.send_user_event(pid, "health", format!("{pid} at {}", world.now).as_bytes(), false);
         let (name, params) = ("health".into(), QueryParams::default());
-        let timeout = Some(NEWS);
+        let timeout = Some(BROADCAST_TIME);
         world.start_query(pid, QueryParams { name, request_ack: true, timeout, ..params });
         world.run_for(Duration::from_millis(20));
     }
-    world.run_for(NEWS + Duration::from_secs(1));
+    world.run_for(BROADCAST_TIME + Duration::from_secs(1));
     if let Err(why) = check_all_delivered(&deliveries(world), living.len(), living.len()) {
         panic!("at {}: {why}", world.now);
     }
     let delivery_log = world.delivery_log.take().expect("deliveries are logged");
-    let mut answers: BTreeMap<Pid, (usize, usize)> = BTreeMap::new();
+    let mut counts: BTreeMap<Pid, (usize, usize)> = BTreeMap::new();
     for (_, pid, delivered) in &delivery_log.delivered {
-        let (acks, responses) = answers.entry(*pid).or_default();
+        let (acks, responses) = counts.entry(*pid).or_default();
         match delivered {
             DeliveredEvent::Progress(_, QueryProgress::Ack { .. }) => *acks += 1,
             DeliveredEvent::Progress(_, QueryProgress::Response { .. }) => *responses += 1,
@@ -65,7 +65,7 @@ fn check_events_and_queries(world: &mut World) {
     }
     for pid in &living {
         let n = living.len();
-        assert_eq!(answers.get(pid), Some(&(n, n)), "acks and answers to {pid} at {}", world.now);
+        assert_eq!(counts.get(pid), Some(&(n, n)), "acks and responses to {pid} at {}", world.now);
     }
 }
 
@@ -74,7 +74,7 @@ fn check_tag_changes(world: &mut World, bound: Duration) {
         let tags = Tags::from_pairs([format!("health={pid}")]).expect("a small tag");
         world.with_node(pid, |node, now, out| node.set_tags(tags, now, out));
     }
-    world.settle_within(bound.min(NEWS));
+    world.settle_within(bound.min(BROADCAST_TIME));
 }
 
 /// Checks that a killed member is reported as failed, and that `force-leave` removes it.
@@ -85,7 +85,7 @@ fn check_failure_detection(world: &mut World, bound: Duration) {
     world.settle_within(bound);
     assert_status(world, &name, Status::Failed);
     world.with_node(remover, |node, now, out| node.force_leave(&name, false, now, out));
-    world.run_for(NEWS);
+    world.run_for(BROADCAST_TIME);
     // In some scenarios, failed members are removed immediately.
     for pid in living(world) {
         let seen = world.node(pid).members().row(&name).map(|row| row.status());

@@ -9,12 +9,12 @@ use serf::model::NodeName;
 use serf::wire::datagram::Packer;
 use serf::wire::message::{DisseminationMessage, Message, ProbeMessage, SerfMessage};
 use serf::wire::stream;
-use serf::wire::{Dialect, encode, read_datagram};
+use serf::wire::{Dialect, decode_datagram, encode};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Number of steps in which insiders read, answer and attack during one probe interval.
+/// Number of steps in which insiders read, respond and attack during one probe interval.
 const PACE: u32 = 20;
 /// Maximum number of datagrams that insiders keep for replay.
 const KEPT: usize = 64;
@@ -94,7 +94,7 @@ impl Insiders {
         while world.now < end {
             world.run_until((world.now + self.reaction).min(end));
             self.update_scene(world);
-            self.answer(world);
+            self.respond_to_messages(world);
             for _ in 0..self.rng.usize(0..4) {
                 self.attack(world);
             }
@@ -112,12 +112,12 @@ impl Insiders {
     /// Collects the current names, addresses, clocks and incarnations for use in forged messages, and excludes these
     /// names from checks that would report false information.
     fn update_scene(&mut self, world: &mut World) {
-        let Scene { numbers, news, .. } = std::mem::take(&mut self.scene);
+        let Scene { numbers, broadcast_ids, .. } = std::mem::take(&mut self.scene);
         let mut scene = Scene {
             names: self.invented.clone(),
             addrs: self.addrs.clone(),
             numbers,
-            news,
+            broadcast_ids,
             ..Scene::default()
         };
         scene.outsiders.push(SocketAddr::from(([203, 0, 113, 7], 7946)));
@@ -132,24 +132,24 @@ impl Insiders {
         }
         scene.limits(world.now);
         scene.numbers.drain(..scene.numbers.len().saturating_sub(KEPT));
-        scene.news.drain(..scene.news.len().saturating_sub(KEPT));
+        scene.broadcast_ids.drain(..scene.broadcast_ids.len().saturating_sub(KEPT));
         world.mark_unreliable(&scene.names, &scene.addrs);
         self.scene = scene;
     }
 
-    /// Answers most pings, so that invented members appear to be alive, and sends arbitrary replies to all other
+    /// Responds to most pings, so that invented members appear to be alive, and sends arbitrary responses to all other
     /// messages.
-    fn answer(&mut self, world: &mut World) {
+    fn respond_to_messages(&mut self, world: &mut World) {
         for received in std::mem::take(&mut world.insiders.received) {
             match received {
                 InterceptedPacket::Datagram { from, to, bytes } => {
                     let mut pings = Vec::new();
-                    let _ = read_datagram(&bytes, None, |message, _| match message {
+                    let _ = decode_datagram(&bytes, None, |message, _| match message {
                         Message::Probe(ProbeMessage::Ping(ping)) => pings.push(ping.seq_no),
                         Message::Probe(ProbeMessage::IndirectPing(ping)) => pings.push(ping.seq_no),
                         Message::Serf(SerfMessage::Query(query)) => self.scene.numbers.push(query.id),
                         Message::Dissemination(DisseminationMessage::IHave(have)) => {
-                            self.scene.news.extend(have.ids)
+                            self.scene.broadcast_ids.extend(have.ids)
                         }
                         _ => {}
                     });
@@ -165,7 +165,7 @@ impl Insiders {
                 InterceptedPacket::Request { id } => {
                     let bytes = self.stream_bytes();
                     let arrival = world.now + self.reaction;
-                    world.calendar.enter(arrival, Event::Stream(StreamEvent::Answer { id, bytes }));
+                    world.calendar.enter(arrival, Event::Stream(StreamEvent::Reply { id, bytes }));
                 }
             }
         }
@@ -217,7 +217,7 @@ impl Insiders {
         world.calendar.enter(arrival, Event::Stream(StreamEvent::Request { id, at, from, bytes }));
     }
 
-    /// Returns a random stream message that can be decoded. Some messages cannot be encoded in both formats.
+    /// Returns a random stream message that can be decoded. Some messages cannot be encoded in both dialects.
     fn stream_bytes(&mut self) -> Vec<u8> {
         loop {
             let message = self.liar().stream_message();

@@ -42,7 +42,7 @@ fn repeat_until_all_succeed(world: &mut World, origin: Pid, command: &KeyCommand
         world.start_key_query(origin, command);
         world.run_for(S(15));
         let report = world.processes[origin].listener.key_reports.last().expect("it ended").clone();
-        if report.error().is_none() {
+        if report.error_message().is_none() {
             assert_eq!((report.responses, report.errors), (report.nodes, 0));
             return times;
         }
@@ -98,7 +98,7 @@ fn primary_key_cannot_be_removed() {
     world.run_for(S(15));
     let report = world.processes[0].listener.key_reports.last().expect("it ended").clone();
     assert_eq!(report.errors, N, "{report:?}");
-    assert!(report.error().is_some());
+    assert!(report.error_message().is_some());
     check(&world);
 }
 

@@ -12,7 +12,6 @@ use std::net::SocketAddr;
 pub(crate) enum Phase {
     Alive,
     Suspect,
-    /// Declared dead.
     Failed,
     /// Left the cluster gracefully.
     Left,
@@ -38,7 +37,7 @@ impl From<&Row> for ObservedRow {
         let phase = match row.state {
             State::Alive => Phase::Alive,
             State::Suspect(_) => Phase::Suspect,
-            State::Dead => Phase::Failed,
+            State::Failed => Phase::Failed,
             State::Left => Phase::Left,
         };
         ObservedRow { name: row.name.clone(), incarnation: row.incarnation, phase }
@@ -293,9 +292,9 @@ pub(crate) fn check_datagram_size(len: usize, members: &Members) -> Result<(), M
 pub(crate) fn check_destination(
     to: SocketAddr,
     members: &BTreeSet<SocketAddr>,
-    answering: &[SocketAddr],
+    request_addrs: &[SocketAddr],
 ) -> Result<(), MembershipViolation> {
-    if members.contains(&to) || answering.contains(&to) {
+    if members.contains(&to) || request_addrs.contains(&to) {
         return Ok(());
     }
     Err(MembershipViolation::SentToOutsider { to })

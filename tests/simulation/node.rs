@@ -13,9 +13,10 @@ use serf::messaging::keys::KeyChange;
 use serf::messaging::name_vote::NameLost;
 use serf::messaging::user_events::UserEvents;
 use serf::messaging::{Gossip, QueryParams};
-use serf::model::{Event, MemberEvent, Moment, NodeName, QueryKey, RequestId, Tags, TagsError};
+use serf::model::{Event, MemberEvent, Moment, NodeName, QueryKey, Tags, TagsError};
 use serf::node::datagram_protocol::DatagramProtocol;
 use serf::node::event_protocol::{EventReply, EventSettings};
+use serf::node::inputs::RequestId;
 use serf::node::inputs::{EventInput, EventRequest};
 use serf::node::snapshot::{Line, SnapshotBuffer, SnapshotState};
 use serf::node::stream_protocol::{
@@ -25,7 +26,7 @@ use serf::node::{EventProtocol, GracefulLeave, Rejoin, StreamProtocol, Table};
 use serf::wire::delta::DeltaMessage;
 use serf::wire::message::EventHistory;
 use serf::wire::stream::StreamMessage;
-use serf::wire::{EncodedMessage, Portion, read_portion};
+use serf::wire::{EncodedMessage, MessageSelection, for_each_encoded_message};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -57,7 +58,7 @@ pub(crate) struct Outbox {
     /// Events for event handlers and monitors, after coalescing.
     pub delivered: Vec<Event>,
     /// Replies to RPC clients.
-    pub answers: Vec<(RequestId, EventReply)>,
+    pub client_replies: Vec<(RequestId, EventReply)>,
     pub joins: Vec<(JoinId, Result<usize, JoinError>)>,
     /// Seeds to resolve. The addresses are passed to [`Node::handle_seed_resolved`].
     pub lookups: Vec<String>,
@@ -65,7 +66,7 @@ pub(crate) struct Outbox {
     pub key_changes: Vec<(KeyChange, QueryKey)>,
     /// Lines to append to the snapshot file.
     pub snapshot: Vec<u8>,
-    /// Source addresses of the received datagrams. The member may send replies to them.
+    /// Source addresses of the received datagrams. The member may send responses to them.
     pub request_addrs: Vec<SocketAddr>,
     /// Number of datagrams that could not be decoded.
     pub undecodable: u64,
@@ -127,11 +128,11 @@ impl Node {
     ) -> Result<Node, TagsError> {
         let known = settings.snapshot.unwrap_or_else(|| SnapshotState::new(false));
         let previous: Vec<(NodeName, SocketAddr)> =
-            known.alive().map(|(name, addr)| (name.clone(), addr)).collect();
+            known.alive_members().map(|(name, addr)| (name.clone(), addr)).collect();
         let (name, addr) = (me.name.clone(), me.addr);
         let mut effects = Effects::default();
         let mut members = Members::new(settings.rules, me, now, &mut effects)?;
-        members.resume_from(known.clocks().member, now);
+        members.restore_lamport_clock(known.clocks().member, now);
         let user_events = settings.events.user_events.clone();
         let datagram_protocol = DatagramProtocol::new(&members, user_events.clone(), now, &mut rng);
         let stream_protocol = StreamProtocol::new(&members, now, &mut rng);
@@ -151,7 +152,7 @@ impl Node {
             broadcast_timeout: settings.broadcast_timeout,
             rngs: Rngs { datagrams: rng.fork(), gossip: rng.fork(), streams: rng.fork(), events: rng.fork() },
         };
-        let outgoing = node.table.post_effects(effects, None);
+        let outgoing = node.table.queue_effects(effects, None);
         node.execute_outgoing(outgoing, now, out);
         if let Some(rejoin) = rejoin {
             node.start_rejoin(rejoin, now, out);
@@ -215,10 +216,10 @@ impl Node {
             out.datagrams.push(OutgoingDatagram { to: datagram.to.addr, bytes: datagram.bytes, probe: None });
         }
         if self.piggyback.is_none() {
-            self.piggyback = self.gossip.piggyback(&self.table.members);
+            self.piggyback = self.gossip.select_piggyback_broadcasts(&self.table.members);
         }
-        for ticket in self.gossip.queue.take_finished() {
-            self.finish_broadcast(ticket, now);
+        for broadcast_id in self.gossip.queue.take_finished() {
+            self.finish_broadcast(broadcast_id, now);
         }
     }
 
@@ -231,8 +232,9 @@ impl Node {
         for (from, bytes) in arrived {
             let mut content = ReceivedPacket::default();
             let disseminator = &self.datagram_protocol.disseminator;
-            let read =
-                read_portion(&bytes, None, Portion::Whole, |part| disseminator.read(part, &mut content));
+            let read = for_each_encoded_message(&bytes, None, MessageSelection::Whole, |part| {
+                disseminator.decode_into_packet(part, &mut content)
+            });
             packets.push((from, content));
             out.undecodable += u64::from(read.is_err());
             out.request_addrs.push(from);
@@ -264,7 +266,7 @@ impl Node {
         out: &mut Outbox,
     ) {
         self.run_stream_protocol(now, out, |protocol, ctx| {
-            protocol.handle_reply(purpose, peer, message, ctx)
+            protocol.handle_response(purpose, peer, message, ctx)
         });
     }
 
@@ -325,23 +327,23 @@ impl Node {
         name: &str,
         payload: &[u8],
         coalesce: bool,
-        token: RequestId,
+        request_id: RequestId,
         now: Moment,
         out: &mut Outbox,
     ) {
         let request = EventRequest::SendUserEvent { name: name.into(), payload: payload.into(), coalesce };
-        self.handle_event_input(EventInput::Request(token, request), now, out);
+        self.handle_event_input(EventInput::Request(request_id, request), now, out);
     }
 
     pub(crate) fn start_query(
         &mut self,
         params: QueryParams,
-        token: RequestId,
+        request_id: RequestId,
         now: Moment,
         out: &mut Outbox,
     ) {
         let request = EventRequest::StartQuery(Box::new(params));
-        self.handle_event_input(EventInput::Request(token, request), now, out);
+        self.handle_event_input(EventInput::Request(request_id, request), now, out);
     }
 
     /// Returns the Lamport clocks and recent user events, as they are sent to other members.
@@ -365,7 +367,8 @@ impl Node {
 
     /// Marks a failed member as left, or removes it if `prune` is set.
     pub(crate) fn force_leave(&mut self, name: &NodeName, prune: bool, now: Moment, out: &mut Outbox) {
-        let outgoing = self.table.change(|members, effects| members.force_leave(name, prune, now, effects));
+        let outgoing =
+            self.table.apply_change(|members, effects| members.force_leave(name, prune, now, effects));
         self.execute_outgoing(outgoing, now, out);
     }
 
@@ -373,7 +376,7 @@ impl Node {
     pub(crate) fn set_tags(&mut self, tags: Tags, now: Moment, out: &mut Outbox) -> Result<(), TagsError> {
         let mut effects = Effects::default();
         self.table.members.set_tags(tags, now, &mut effects)?;
-        let outgoing = self.table.post_effects(effects, None);
+        let outgoing = self.table.queue_effects(effects, None);
         self.execute_outgoing(outgoing, now, out);
         Ok(())
     }

@@ -8,7 +8,7 @@ use serf::model::Moment;
 use serf::node::datagram_protocol::{DatagramContext, DatagramProtocol};
 use serf::node::event_protocol::{EventContext, EventProtocol};
 use serf::node::inputs::{DatagramInput, EventInput};
-use serf::node::output::Output;
+use serf::node::output::{DatagramOutput, EventOutput, StreamOutput};
 use serf::node::packing::pack_datagram;
 use serf::node::rejoin::NextAttempt;
 use serf::node::snapshot::Line;
@@ -38,13 +38,13 @@ impl Node {
         &mut self,
         now: Moment,
         out: &mut Outbox,
-        step: impl FnOnce(&mut DatagramProtocol, &mut Table, &mut DatagramContext, &mut Output),
+        step: impl FnOnce(&mut DatagramProtocol, &mut Table, &mut DatagramContext, &mut DatagramOutput),
     ) {
         let (events, queries) = self.event_protocol.lamport_times();
         let mut context = DatagramContext { clocks: [events, queries], now, rng: &mut self.rngs.datagrams };
-        let mut output = Output::default();
+        let mut output = DatagramOutput::default();
         step(&mut self.datagram_protocol, &mut self.table, &mut context, &mut output);
-        self.deliver(output, now, out);
+        self.deliver_datagram_output(output, now, out);
     }
 
     /// Runs a step of the event protocol.
@@ -54,10 +54,10 @@ impl Node {
         out: &mut Outbox,
         step: impl FnOnce(&mut EventProtocol, &mut EventContext),
     ) {
-        let mut output = Output::default();
+        let mut output = EventOutput::default();
         let (members, rng) = (&self.table.members, &mut self.rngs.events);
         step(&mut self.event_protocol, &mut EventContext { members, now, rng, output: &mut output });
-        self.deliver(output, now, out);
+        self.deliver_event_output(output, now, out);
     }
 
     pub(super) fn run_stream_protocol(
@@ -66,64 +66,100 @@ impl Node {
         out: &mut Outbox,
         step: impl FnOnce(&mut StreamProtocol, &mut StreamContext),
     ) {
-        let (mut output, mut effects) = (Output::default(), Vec::new());
+        let (mut output, mut effects) = (StreamOutput::default(), Vec::new());
         let (mut table, rng) = (&mut self.table, &mut self.rngs.streams);
         let mut context =
             StreamContext { table: &mut table, now, rng, output: &mut output, effects: &mut effects };
         step(&mut self.stream_protocol, &mut context);
-        self.deliver(output, now, out);
+        self.deliver_stream_output(output, now, out);
         self.execute_stream_effects(effects, now, out);
     }
 
-    /// Passes the output of a state machine to the others, and adds the rest to `out`.
-    pub(super) fn deliver(&mut self, output: Output, now: Moment, out: &mut Outbox) {
-        output.snapshot_lines.iter().for_each(|line| self.write_snapshot(line, now));
-        out.snapshot.extend(self.snapshot_buffer.take_lines());
-        for datagram in output.datagrams {
+    #[deny(unused_variables)]
+    fn deliver_datagram_output(&mut self, output: DatagramOutput, now: Moment, out: &mut Outbox) {
+        let DatagramOutput {
+            // The scripts read the election results after each step.
+            elections_changed: _,
+            datagrams,
+            event_inputs,
+            gossip,
+            // The delay only saves wake-ups of a thread.
+            gossip_delay: _,
+            finished_broadcasts,
+            outgoing,
+        } = output;
+        for datagram in datagrams {
             out.datagrams.push(OutgoingDatagram { to: datagram.to.addr, bytes: datagram.bytes, probe: None });
         }
-        for input in output.datagram_inputs {
-            self.process_batch(Vec::new(), vec![input], now, out);
-        }
-        for input in output.event_inputs {
-            self.handle_event_input(input, now, out);
-        }
-        for (broadcast, notify_id) in output.gossip {
+        event_inputs.into_iter().for_each(|input| self.handle_event_input(input, now, out));
+        for (broadcast, notify_id) in gossip {
             self.gossip.push(broadcast, notify_id, &self.table.members, now);
         }
-        for notify_id in output.finished_broadcasts {
-            self.finish_broadcast(notify_id, now);
-        }
-        if output.hashicorp_joined {
+        finished_broadcasts.into_iter().for_each(|notify_id| self.finish_broadcast(notify_id, now));
+        self.execute_outgoing(outgoing, now, out);
+    }
+
+    #[deny(unused_variables)]
+    fn deliver_event_output(&mut self, output: EventOutput, now: Moment, out: &mut Outbox) {
+        let EventOutput {
+            snapshot_lines,
+            datagram_inputs,
+            hashicorp_joined,
+            outgoing,
+            replies,
+            events,
+            key_changes,
+            name_lost,
+        } = output;
+        snapshot_lines.iter().for_each(|line| self.write_snapshot(line, now));
+        out.snapshot.extend(self.snapshot_buffer.take_lines());
+        datagram_inputs.into_iter().for_each(|input| self.process_batch(Vec::new(), vec![input], now, out));
+        if hashicorp_joined {
             let (members, rng) = (&self.table.members, &mut self.rngs.streams);
-            self.stream_protocol.push_pull_schedule.start_hashicorp_round(members, now, rng);
+            self.stream_protocol.push_pull_schedule.schedule_hashicorp_syncs(members, now, rng);
         }
-        out.answers.extend(output.replies);
-        out.delivered.extend(output.events);
-        out.key_changes.extend(output.key_changes);
-        out.name_lost = output.name_lost.or(out.name_lost.take());
-        self.execute_outgoing(output.outgoing, now, out);
+        self.send_outgoing(outgoing, now, out);
+        out.client_replies.extend(replies);
+        out.delivered.extend(events);
+        out.key_changes.extend(key_changes);
+        out.name_lost = name_lost.or(out.name_lost.take());
+        self.process_outboxes(now, out);
+    }
+
+    #[deny(unused_variables)]
+    fn deliver_stream_output(&mut self, output: StreamOutput, now: Moment, out: &mut Outbox) {
+        let StreamOutput { datagram_inputs, event_inputs, outgoing } = output;
+        datagram_inputs.into_iter().for_each(|input| self.process_batch(Vec::new(), vec![input], now, out));
+        event_inputs.into_iter().for_each(|input| self.handle_event_input(input, now, out));
+        self.execute_outgoing(outgoing, now, out);
     }
 
     /// Handles the end of a broadcast, for which a graceful leave may be waiting.
     pub(super) fn finish_broadcast(&mut self, notify_id: NotifyId, now: Moment) {
         if let Some(leave) = &mut self.leave {
-            leave.broadcast_finished(notify_id, now);
+            leave.handle_broadcast_finished(notify_id, now);
         }
     }
 
     /// Executes the actions that result from a change of the table, and handles the new events and broadcasts in the
     /// outboxes of the table.
     pub(super) fn execute_outgoing(&mut self, outgoing: Outgoing, now: Moment, out: &mut Outbox) {
-        for transmit in &outgoing.transmits {
+        self.send_outgoing(outgoing, now, out);
+        self.process_outboxes(now, out);
+    }
+
+    #[deny(unused_variables)]
+    fn send_outgoing(&mut self, outgoing: Outgoing, now: Moment, out: &mut Outbox) {
+        // The callers read the outbox for events at once.
+        let Outgoing { transmits, streams, fetch_events: _ } = outgoing;
+        for transmit in &transmits {
             self.transmit(transmit, out);
         }
-        for request in outgoing.streams {
+        for request in streams {
             let mut effects = Vec::new();
             self.stream_protocol.start_request(request, &mut effects);
             self.execute_stream_effects(effects, now, out);
         }
-        self.process_outboxes(now, out);
     }
 
     fn transmit(&mut self, transmit: &Transmit, out: &mut Outbox) {
@@ -181,7 +217,7 @@ impl Node {
                     out.delta_messages.push((session_id, message, last))
                 }
                 StreamEffect::EndSession(session_id) => out.ended_sessions.push(session_id),
-                StreamEffect::Reply(stream, message) => out.replies.push((stream, message)),
+                StreamEffect::Response(stream, message) => out.replies.push((stream, message)),
                 StreamEffect::Close(stream) => out.closes.push(stream),
                 StreamEffect::DeliverQueryResponse(stream, response) => {
                     self.handle_event_input(EventInput::ReceivedOnStream(stream, response), now, out);
@@ -201,13 +237,13 @@ impl Node {
 
     pub(super) fn write_snapshot(&mut self, line: &Line, now: Moment) {
         let time = self.table.members.lamport_time();
-        self.snapshot_buffer.record(line, time, now);
+        self.snapshot_buffer.record_change(line, time, now);
     }
 
     // ---- rejoining ---------------------------------------------------------------------
 
     pub(super) fn start_rejoin(&mut self, rejoin: Rejoin, now: Moment, out: &mut Outbox) {
-        let (id, addrs) = (self.stream_protocol.next_join_id(), rejoin.addresses());
+        let (id, addrs) = (self.stream_protocol.next_join_id(), rejoin.addresses_to_join());
         self.rejoin = Some((id, rejoin));
         self.run_stream_protocol(now, out, |protocol, ctx| protocol.join(id, addrs, Vec::new(), true, ctx));
     }

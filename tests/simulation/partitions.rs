@@ -30,7 +30,7 @@ pub(crate) fn halve(world: &mut World, n: usize, length: Duration) {
     world.run_for(length);
 }
 
-/// A member is declared dead after at least 3.5 s without a reply. After a shorter partition, all suspected members
+/// A member is declared failed after at least 3.5 s without an ack. After a shorter partition, all suspected members
 /// refute in time.
 #[test]
 fn short_partition_causes_no_failure() {
@@ -56,7 +56,7 @@ fn partition_that_ends_during_suspicion_heals_automatically() {
     println!("partition of 7 s: agreement after (ms) {}", percentiles(took));
 }
 
-/// After a long partition, all members of the other half have been declared dead. A single join between the halves is
+/// After a long partition, all members of the other half have been declared failed. A single join between the halves is
 /// enough to merge them. (Members also reconnect to failed members automatically, as `recovery` tests, but this takes
 /// longer.)
 #[test]

@@ -4,8 +4,11 @@ use crate::delivery_checks::DeliveryChecker;
 use crate::forwarding_checks::ForwardingLog;
 use crate::membership_checks::Observer;
 use crate::node::Node;
+use crate::script_checks::ProcessRecord;
 use crate::streams::StreamEvent;
-use serf::model::{Moment, NodeName, QueryKey, RequestId};
+use serf::messaging::runs::RunProgress;
+use serf::model::{Moment, NodeName, QueryEvent, QueryKey};
+use serf::node::inputs::RequestId;
 use serf::node::snapshot::{SnapshotReader, SnapshotState};
 use serf::node::stream_protocol::JoinId;
 use serf::wire::seal::SharedKeyring;
@@ -27,9 +30,36 @@ pub(crate) enum QueryBehaviour {
     #[default]
     Silent,
     /// The handlers respond after this delay.
-    Answers(Duration),
+    Responds(Duration),
     /// The handlers finish after this delay without a response.
     Declines(Duration),
+}
+
+/// Clock of a process. It shows the time of the world at the start of the process, and can then run faster or slower.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ProcessClock {
+    started: Moment,
+    /// Relative error of the clock, for example 0.01.
+    pub drift: f64,
+}
+
+impl ProcessClock {
+    /// Returns the time that the clock shows at a time of the world.
+    pub(crate) fn local(self, global: Moment) -> Moment {
+        if self.drift == 0.0 {
+            global
+        } else {
+            self.started + global.since(self.started).mul_f64(1.0 + self.drift)
+        }
+    }
+
+    /// Returns a time of the world at which the clock has just reached `local`.
+    pub(crate) fn global(self, local: Moment) -> Moment {
+        if self.drift == 0.0 || local == Moment::NEVER {
+            return local;
+        }
+        self.started + local.since(self.started).div_f64(1.0 + self.drift) + Duration::from_nanos(10)
+    }
 }
 
 /// A process, from its start to its end.
@@ -39,6 +69,7 @@ pub(crate) struct Process {
     pub addr: SocketAddr,
     /// Node of the process, or `None` after the process has ended.
     pub node: Option<Node>,
+    pub clock: ProcessClock,
     /// Whether the process is paused.
     pub paused: bool,
     /// Time of the start, or of the last resume after a pause.
@@ -51,6 +82,8 @@ pub(crate) struct Process {
     pub observer: Observer,
     /// Checker for the user events and queries that are delivered to this process.
     pub listener: DeliveryChecker,
+    /// Facts for the laws about scripts.
+    pub record: ProcessRecord,
     /// Broadcasts that this process has forwarded, with their receivers.
     pub forwards: ForwardingLog,
     /// Whether joins replay earlier user events.
@@ -59,6 +92,10 @@ pub(crate) struct Process {
     pub query_behaviour: QueryBehaviour,
     /// Queries that the event handlers are processing, with the time at which they finish.
     pub running_queries: Vec<(Moment, QueryKey)>,
+    /// Jobs of `serf run` that the handlers have received.
+    pub jobs: Vec<QueryEvent>,
+    /// Reports about the runs that this process has started.
+    pub run_progress: Vec<RunProgress>,
     /// Content of the snapshot file.
     pub snapshot: Vec<u8>,
     /// Keys for encryption, if enabled.
@@ -84,16 +121,20 @@ impl Process {
             name,
             addr,
             node: None,
+            clock: ProcessClock { started: now, drift: 0.0 },
             paused: false,
             runs_since: now,
             joined: false,
             returns: false,
             observer: Observer::default(),
             listener: DeliveryChecker::default(),
+            record: ProcessRecord::new(now),
             forwards: ForwardingLog::default(),
             replay: false,
             query_behaviour: QueryBehaviour::default(),
             running_queries: Vec::new(),
+            jobs: Vec::new(),
+            run_progress: Vec::new(),
             snapshot: Vec::new(),
             keyring: None,
             lookups: 0,
@@ -115,9 +156,9 @@ impl Process {
     }
 
     /// Returns a new id for a request of an RPC client.
-    pub(crate) fn next_token(&mut self) -> RequestId {
+    pub(crate) fn next_request_id(&mut self) -> RequestId {
         self.requests += 1;
-        RequestId { connection: 1, seq: self.requests }
+        RequestId(self.requests)
     }
 
     /// Returns the time at which an event handler finishes its query next.

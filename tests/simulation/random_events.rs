@@ -9,8 +9,9 @@ use std::time::Duration;
 /// Sets random reactions to queries, and whether joins replay earlier events.
 pub(crate) fn set_random_behaviour(world: &mut World, pid: Pid, rng: &mut Rng) {
     let after = Duration::from_millis(rng.u64(0..3000));
-    let behaviour = [QueryBehaviour::Silent, QueryBehaviour::Answers(after), QueryBehaviour::Declines(after)]
-        [rng.usize(0..3)];
+    let behaviour =
+        [QueryBehaviour::Silent, QueryBehaviour::Responds(after), QueryBehaviour::Declines(after)]
+            [rng.usize(0..3)];
     world.set_query_behaviour(pid, behaviour);
     world.processes[pid].replay = rng.bool();
 }

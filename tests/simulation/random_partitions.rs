@@ -98,7 +98,7 @@ fn run_one(seed: u64) -> (Tally, Duration) {
     world.calm();
     let bound = settling_bound(&config, world.names());
     let took = world.settle_with(bound, bridge);
-    world.run_for(config.push_pull_period(world.names()) * 2 + config.tcp_timeout);
+    world.run_for(config.scaled_push_pull_interval(world.names()) * 2 + config.tcp_timeout);
     all_events_have_arrived(&world, &events, &resumed);
     for process in world.processes.iter().filter(|process| process.node.is_some()) {
         world.tally.add_seen(&process.observer.seen);
@@ -272,5 +272,5 @@ impl Splits {
 /// Configures a process to respond to queries, and to replay earlier events when it joins.
 fn prepare(world: &mut World, pid: Pid) {
     world.processes[pid].replay = true;
-    world.set_query_behaviour(pid, QueryBehaviour::Answers(Duration::ZERO));
+    world.set_query_behaviour(pid, QueryBehaviour::Responds(Duration::ZERO));
 }

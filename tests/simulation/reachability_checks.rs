@@ -25,7 +25,7 @@ impl World {
     }
 
     /// Returns whether a process and a member have been running for longer than the aftermath and could reach each
-    /// other and the same other members. A member that only some others can reach may be declared dead by the rest.
+    /// other and the same other members. A member that only some others can reach may be declared failed by the rest.
     fn can_reach(&self, pid: Pid, subject: &NodeName, addr: SocketAddr) -> bool {
         let since = Moment::ZERO + self.now.since(Moment::ZERO + self.aftermath());
         let is_steady = |process: &Process| {

@@ -89,7 +89,7 @@ fn partition_longer_than_reconnect_timeout_heals_through_seed() {
 }
 
 /// After the partition, each side still has records of the removed members of the other side. These members first
-/// learn that they were declared dead, and then refute it.
+/// learn that they were declared failed, and then refute it.
 #[test]
 fn partition_heals_through_seed_while_removed_members_are_recorded() {
     let mut took = Vec::new();

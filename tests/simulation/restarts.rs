@@ -88,7 +88,7 @@ fn member_that_left_does_not_rejoin_after_restart() {
     let again = restart(&mut world, 2);
     world.run_for(S(60));
     assert_eq!(world.node(again).members().num_active(), 1);
-    assert_eq!(world.processes[again].replay_snapshot().alive().count(), 1, "itself");
+    assert_eq!(world.processes[again].replay_snapshot().alive_members().count(), 1, "itself");
 }
 
 /// All members crash at the same time and restart from their snapshots. Their tables agree again without seeds.

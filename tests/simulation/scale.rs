@@ -30,7 +30,7 @@ struct Figures {
     datagrams: f64,
     bytes: f64,
     /// Push/pulls and delta syncs per member and minute.
-    exchanges: f64,
+    syncs: f64,
     /// CPU time of the simulation per member and second, in microseconds.
     cpu: f64,
     false_failures: usize,
@@ -49,7 +49,7 @@ impl Figures {
             self.loss * 100.0,
             self.datagrams,
             self.bytes,
-            self.exchanges,
+            self.syncs,
             self.cpu,
             self.false_failures
         )
@@ -57,7 +57,7 @@ impl Figures {
 }
 
 const HEAD: &str = "\
-| members | loss | join | event | crash | leave | datagrams | bytes | exchanges | CPU (µs) | false failures |
+| members | loss | join | event | crash | leave | datagrams | bytes | syncs | CPU (µs) | false failures |
 | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |";
 
 /// Runs the simulation until a condition holds for all running members, and returns the time that this took.
@@ -127,7 +127,7 @@ fn measure(members: usize, loss: f64) -> Figures {
         leave,
         datagrams: each(0) / QUIET.as_secs_f64(),
         bytes: each(1) / QUIET.as_secs_f64(),
-        exchanges: each(2) * 60.0 / QUIET.as_secs_f64(),
+        syncs: each(2) * 60.0 / QUIET.as_secs_f64(),
         cpu: spent.as_secs_f64() * 1e6 / QUIET.as_secs_f64() / members as f64,
         false_failures: failures.count(),
     }
@@ -146,9 +146,9 @@ fn load_per_member_does_not_grow_with_cluster_size() {
         for loss in numbers("SERF_SIM_LOSS", "0 5") {
             let figures = measure(members, loss as f64 / 100.0);
             println!("{}", figures.row());
-            let Figures { datagrams, exchanges, event, crash, leave, false_failures, .. } = figures;
+            let Figures { datagrams, syncs, event, crash, leave, false_failures, .. } = figures;
             assert_eq!(false_failures, 0);
-            assert!(datagrams < 5.0 && exchanges < 6.0, "{datagrams} datagrams, {exchanges} exchanges");
+            assert!(datagrams < 5.0 && syncs < 6.0, "{datagrams} datagrams, {syncs} syncs");
             assert!(event < Duration::from_secs(2), "an event: {event:?}");
             let patience = if loss == 0 { Duration::from_millis(60) } else { Duration::from_secs(2) };
             assert!(leave < patience, "a leave: {leave:?}");

@@ -1,13 +1,14 @@
 //! Random scenarios. Members join, leave, crash, pause and change their address, while the network loses, delays,
-//! duplicates and damages datagrams.
+//! duplicates and damages datagrams. An operator restarts members, sends events and queries, and rotates the key.
 
 use crate::agreement::settling_bound;
 use crate::forgeries;
+use crate::key_operator::KeyOperator;
 use crate::network::{LinkFault, NetworkFaults};
 use crate::node::Node;
 use crate::process::{Pid, Process};
 use crate::random_events;
-use crate::world::World;
+use crate::world::{Start, World};
 use fastrand::Rng;
 use serf::membership::{Config, Profile};
 use serf::model::{NodeName, Status, Tags};
@@ -38,6 +39,7 @@ pub(crate) struct Scenario {
     pub length: Duration,
     /// Settings of the membership rules.
     pub config: Config,
+    pub key_operator: KeyOperator,
     rng: Rng,
     /// Random number generator for user events and queries. The faults do not depend on it.
     event_rng: Rng,
@@ -67,7 +69,17 @@ impl Scenario {
             length = most;
         }
         let event_rng = Rng::with_seed(seed ^ 0x7a1c_7a1c);
-        Scenario { kind, size, length, config, rng, event_rng, names: Vec::new(), versions: 0 }
+        Scenario {
+            kind,
+            size,
+            length,
+            config,
+            key_operator: KeyOperator::new(),
+            rng,
+            event_rng,
+            names: Vec::new(),
+            versions: 0,
+        }
     }
 
     /// Starts all members at random times, and lets them join.
@@ -91,8 +103,10 @@ impl Scenario {
         // More events happen in larger clusters.
         let pace = self.config.probe_interval.mul_f64(4.0 / (2.0 + (self.size as f64).sqrt()));
         while world.now < end {
-            pass(world, self.random_duration(pace));
+            let length = self.random_duration(pace);
+            self.key_operator.work_for(world, length, &mut pass);
             self.act(world);
+            self.operate(world);
             random_events::send_random_messages(world, &mut self.event_rng);
         }
     }
@@ -116,6 +130,28 @@ impl Scenario {
         }
     }
 
+    /// Does routine work of an operator, or nothing.
+    fn operate(&mut self, world: &mut World) {
+        match self.event_rng.u32(0..16) {
+            0 if self.key_operator.is_idle() => self.key_operator.rotate_twice(),
+            1 => {
+                self.crash(world);
+                self.restart(world);
+            }
+            // A member joins again, as when a late attempt of `retry_join` succeeds.
+            2 | 3 => {
+                let members = world.pick(|p| {
+                    p.is_active() && !p.paused && p.joining.is_none() && p.record.member_from.is_some()
+                });
+                if let [pid, seed] = self.event_rng.choose_multiple(members, 2)[..] {
+                    world.tally.count("joins of members");
+                    world.join(pid, world.processes[seed].addr);
+                }
+            }
+            _ => {}
+        }
+    }
+
     fn tags(&mut self) -> Tags {
         self.versions += 1;
         Tags::from_pairs([format!("version={}", self.versions)]).expect("a small tag")
@@ -128,12 +164,12 @@ impl Scenario {
         let name = NodeName::new(format!("m{:03}", self.names.len())).expect("a short name");
         self.names.push(name.clone());
         let addr = self.address_for(world, None);
-        self.start(world, &name, addr);
+        self.start(world, &name, addr, Vec::new());
     }
 
-    fn start(&mut self, world: &mut World, name: &NodeName, addr: SocketAddr) {
-        let tags = self.tags();
-        let pid = world.start(name, addr, tags);
+    fn start(&mut self, world: &mut World, name: &NodeName, addr: SocketAddr, snapshot: Vec<u8>) {
+        let (tags, keyring) = (self.tags(), Some(self.key_operator.keyring.clone()));
+        let pid = world.start_with(name, addr, Start { tags, snapshot, keyring });
         random_events::set_random_behaviour(world, pid, &mut self.event_rng);
         world.join_at_start(pid);
     }
@@ -181,11 +217,15 @@ impl Scenario {
         let up = |name: &NodeName| world.processes.iter().any(|p| p.name == *name && p.node.is_some());
         let down: Vec<NodeName> = self.names.iter().filter(|name| !up(name)).cloned().collect();
         let Some(name) = self.rng.choice(down) else { return };
-        let before = world.processes.iter().rfind(|p| p.name == name).map(|p| p.addr);
+        let previous = world.processes.iter().rfind(|p| p.name == name);
+        let before = previous.map(|p| p.addr);
+        let snapshot =
+            previous.filter(|_| self.event_rng.bool()).map(|p| p.snapshot.clone()).unwrap_or_default();
+        world.tally.add("restarts with a snapshot", u64::from(!snapshot.is_empty()));
         let addr = self.address_for(world, before);
         let what = if before == Some(addr) { "restarts" } else { "restarts at another address" };
         world.tally.count(what);
-        self.start(world, &name, addr);
+        self.start(world, &name, addr, snapshot);
     }
 
     fn pause(&mut self, world: &mut World) {
@@ -262,7 +302,7 @@ impl Scenario {
     }
 }
 
-/// Joins groups of members that have declared each other dead. The members would also reconnect automatically, but
+/// Joins groups of members that have declared each other failed. The members would also reconnect automatically, but
 /// this would take several simulated minutes in every scenario.
 pub(crate) fn bridge(world: &mut World) {
     let live = world.pick(|p: &Process| p.is_active() && p.joined);
@@ -275,8 +315,8 @@ pub(crate) fn bridge(world: &mut World) {
     }
 }
 
-/// Returns all members that are connected to `anchor` through a chain of members of which at least one lists the
-/// other. This is enough, because a probe also tells its receiver that the tables differ.
+/// Returns all members that are connected to `anchor`, directly or through other members. Two members are connected if
+/// either lists the other. This is enough, because a probe also tells its receiver that the tables differ.
 fn connected_members(world: &World, anchor: Pid, live: &[Pid]) -> BTreeSet<Pid> {
     let knows = |a: Pid, b: Pid| {
         let (name, addr) = (&world.processes[b].name, world.processes[b].addr);

@@ -33,7 +33,7 @@ pub(crate) enum StreamEvent {
     /// A request arrives at the address `at`.
     Request { id: u64, at: SocketAddr, from: SocketAddr, bytes: Vec<u8> },
     /// A reply arrives at the opener.
-    Answer { id: u64, bytes: Vec<u8> },
+    Reply { id: u64, bytes: Vec<u8> },
     /// The host refuses the connection, because no process listens at the address.
     Refused { id: u64 },
     /// The timeout after the given number of messages expires.
@@ -43,7 +43,9 @@ pub(crate) enum StreamEvent {
 impl World {
     /// Starts a join through an address.
     pub(crate) fn join(&mut self, pid: Pid, to: SocketAddr) {
-        let replay = self.processes[pid].replay;
+        let process = &mut self.processes[pid];
+        process.record.joins_as_newcomer = process.record.first_query_clock.is_none();
+        let replay = process.replay;
         let id = self.with_node(pid, |node, now, out| node.join(vec![to], replay, now, out));
         self.processes[pid].joining = id;
     }
@@ -134,9 +136,9 @@ impl World {
                 }
                 Some(pid) => self.deliver_request(id, pid, from, &bytes),
             },
-            StreamEvent::Answer { id, bytes } => match self.streams.get(&id).map(|s| s.opener) {
+            StreamEvent::Reply { id, bytes } => match self.streams.get(&id).map(|s| s.opener) {
                 Some(pid) if self.processes[pid].paused => {
-                    self.processes[pid].stalled.push(StreamEvent::Answer { id, bytes });
+                    self.processes[pid].stalled.push(StreamEvent::Reply { id, bytes });
                 }
                 Some(_) => self.deliver_reply(id, &bytes),
                 None => {}
@@ -163,6 +165,7 @@ impl World {
     /// Passes a request to the process that received it.
     fn deliver_request(&mut self, id: u64, pid: Pid, from: SocketAddr, bytes: &[u8]) {
         let (stream, message) = (StreamId(id as usize), decode(bytes));
+        self.record_stream_message(pid, &message);
         self.via = Via::PushPull;
         self.with_node(pid, |node, now, out| {
             node.handle_stream_request(stream, from, message, now, out);
@@ -178,7 +181,7 @@ impl World {
         let (to, from) = (*to, *from);
         let bytes = stream::encode(Dialect::Native, message);
         if let Some(arrival) = self.travel(to, from, bytes.len(), 1) {
-            self.calendar.enter(arrival, Event::Stream(StreamEvent::Answer { id, bytes }));
+            self.calendar.enter(arrival, Event::Stream(StreamEvent::Reply { id, bytes }));
         }
     }
 
@@ -212,7 +215,7 @@ impl World {
             let event = if opener == sender {
                 StreamEvent::Request { id, at: to, from, bytes }
             } else {
-                StreamEvent::Answer { id, bytes }
+                StreamEvent::Reply { id, bytes }
             };
             self.calendar.enter(arrival, Event::Stream(event));
         }
@@ -231,8 +234,8 @@ impl World {
     }
 
     /// Notifies the process that accepted a stream that the stream was closed.
-    pub(crate) fn notify_closed(&mut self, id: u64, answerer: SocketAddr) {
-        if let Some(pid) = self.at(answerer)
+    pub(crate) fn notify_closed(&mut self, id: u64, acceptor: SocketAddr) {
+        if let Some(pid) = self.at(acceptor)
             && let Some(node) = &mut self.processes[pid].node
         {
             node.stream_protocol.handle_stream_closed(StreamId(id as usize));
@@ -254,6 +257,9 @@ impl World {
 
     fn deliver_reply(&mut self, id: u64, bytes: &[u8]) {
         let message = decode(bytes);
+        if let Some(stream) = self.streams.get(&id) {
+            self.record_stream_message(stream.opener, &message);
+        }
         if let Some(stream) = self.streams.get_mut(&id)
             && let StreamPurpose::DeltaSync(_) = stream.purpose
             && let StreamMessage::Delta(_) = message
@@ -270,14 +276,21 @@ impl World {
         }
         let Some(Stream { opener, to, purpose, .. }) = self.streams.remove(&id) else { return };
         match (&purpose, &message) {
-            (StreamPurpose::Ping(_), StreamMessage::Ack(_)) => self.tally.count("pings over TCP answered"),
+            (StreamPurpose::Ping(_), StreamMessage::Ack(_)) => {
+                self.tally.count("pings over TCP acknowledged")
+            }
             (StreamPurpose::Ping(_), _) => self.tally.count("pings over TCP failed"),
-            (StreamPurpose::Join(_), StreamMessage::PushPull(theirs)) => {
-                if !self.processes[opener].replay && self.processes[opener].joining.is_some() {
+            (StreamPurpose::Join(join), StreamMessage::PushPull(theirs)) => {
+                let process = &mut self.processes[opener];
+                if !process.replay && process.joining == Some(*join) && process.record.joins_as_newcomer {
                     self.tally.count("joins without replay");
-                    let now = self.now;
-                    self.processes[opener].listener.set_min_time(theirs.event_history.event_ltime, now);
+                    process.listener.set_min_time(theirs.event_history.event_ltime, self.now);
+                } else if !process.replay && process.node.is_some() {
+                    self.record_join_reply(opener, to, theirs);
                 }
+            }
+            (StreamPurpose::QueryResponse(_), StreamMessage::Ack(_)) => {
+                self.tally.count("responses over TCP")
             }
             (StreamPurpose::Reconnect { .. }, StreamMessage::Ack(_) | StreamMessage::Error(_)) => {}
             (StreamPurpose::VerifyState { node, .. }, StreamMessage::PushPull(_)) => {
@@ -285,7 +298,7 @@ impl World {
             }
             (_, StreamMessage::PushPull(_)) => self.tally.count("push/pulls done"),
             _ if self.insiders.includes(to) => {}
-            (_, other) => panic!("{to} answers a push/pull with {other:?}"),
+            (_, other) => panic!("{to} responds to a push/pull with {other:?}"),
         }
         self.via = Via::PushPull;
         self.with_node(opener, |node, now, out| {

@@ -164,7 +164,7 @@ fn repair_delivers_events_that_members_do_not_forward() {
         let mut world = start_recorded_cluster(N, seed, lan());
         let (droppers, honest): (Vec<Pid>, Vec<Pid>) = (0..N).partition(|pid| pid % 5 == 0);
         let (from, to) = (addresses(&world, droppers), addresses(&world, 0..N));
-        // Short enough that the silent members are not declared dead.
+        // Short enough that the silent members are not declared failed.
         world.cut(LinkFault { from, to, loss: 1.0 }, S(2));
         let took = send_events_and_wait(&mut world, 5, MS(150), S(1), &honest);
         println!(
@@ -182,10 +182,10 @@ fn events_reach_all_members_although_forwarding_members_crash() {
     const N: usize = 50;
     for seed in 0..4 {
         let mut world = start_recorded_cluster(N, seed, lan());
-        let (dead, alive): (Vec<Pid>, Vec<Pid>) = (0..N).partition(|pid| pid % 3 == 1);
+        let (crashing, alive): (Vec<Pid>, Vec<Pid>) = (0..N).partition(|pid| pid % 3 == 1);
         world.send_user_event(0, "deploy", b"in their hands", false);
         world.run_for(Duration::from_micros(1_200));
-        dead.into_iter().for_each(|pid| world.crash(pid));
+        crashing.into_iter().for_each(|pid| world.crash(pid));
         world.run_for(S(2));
         let delivered: BTreeSet<Pid> =
             deliveries(&world).values().flatten().map(|(_, pid, _)| *pid).collect();

@@ -9,6 +9,7 @@ use crate::node::Node;
 use crate::node::NodeSettings;
 use crate::node::{Outbox, OutgoingDatagram};
 use crate::process::{Pid, Process};
+use crate::script_checks::ClusterRecord;
 use crate::streams::{Stream, StreamEvent};
 use crate::tally::Tally;
 use fastrand::Rng;
@@ -95,6 +96,8 @@ pub(crate) struct World {
     pub log: Option<Vec<(Moment, Pid, MemberEventKind, NodeName)>>,
     /// Log of delivered events and query responses, if enabled.
     pub delivery_log: Option<DeliveryLog>,
+    /// Facts for the laws about scripts.
+    pub record: ClusterRecord,
     /// The way by which the events of the current step were received.
     pub via: Via,
     /// Address of a member whose datagrams are rewritten, with the function that rewrites them.
@@ -125,6 +128,7 @@ impl World {
             rng: Rng::with_seed(seed),
             log: None,
             delivery_log: None,
+            record: ClusterRecord::default(),
             via: Via::Gossip,
             rewriter: None,
             expects_false_failures: false,
@@ -285,8 +289,8 @@ impl World {
         f: impl FnOnce(&mut Node, Moment, &mut Outbox) -> T,
     ) -> Option<T> {
         let mut out = Outbox::default();
-        let node = self.processes[pid].node.as_mut()?;
-        let result = f(node, self.now, &mut out);
+        let Process { node, clock, .. } = &mut self.processes[pid];
+        let result = f(node.as_mut()?, clock.local(self.now), &mut out);
         self.execute_outbox(pid, out);
         Some(result)
     }
@@ -296,6 +300,7 @@ impl World {
         self.tally.count("datagrams sent");
         self.tally.add("bytes sent in datagrams", bytes.len() as u64);
         for copy in self.network.transmit(from, to, bytes, &mut self.rng) {
+            self.record_delay(&copy.bytes, copy.after);
             self.calendar.enter(self.now + copy.after, Event::Arrives { from, to, bytes: copy.bytes });
         }
     }
@@ -366,6 +371,9 @@ impl World {
         process.runs_since = self.now;
         let (inbox, stalled) = process.take_stalled();
         self.trace(|| format!("process {pid} runs again, {} datagrams wait", inbox.len()));
+        // An agent notices a pause only from its next timer on, and only if that timer is a quarter of a second late.
+        let unnoticed = self.config.probe_interval + Duration::from_millis(250);
+        inbox.iter().for_each(|(_, bytes)| self.record_delay(bytes, unnoticed));
         self.with_node(pid, |node, now, out| {
             node.datagrams(inbox, now, out);
             node.tick(now, out);
@@ -379,7 +387,7 @@ impl World {
     fn execute_outbox(&mut self, pid: Pid, out: Outbox) {
         self.tally.add("datagrams refused", out.undecodable);
         self.processes[pid].snapshot.extend_from_slice(&out.snapshot);
-        // Direct replies to unknown addresses are allowed only if a datagram was received from there.
+        // Direct responses to unknown addresses are allowed only if a datagram was received from there.
         self.send_all(pid, out.datagrams, &out.request_addrs);
         for (to, message, purpose) in out.connects {
             self.assert_valid(pid, membership_checks::check_destination(to.addr, &self.addresses, &[]));
@@ -401,8 +409,8 @@ impl World {
         for event in out.delivered {
             self.deliver(pid, event);
         }
-        for (token, reply) in out.answers {
-            self.answer_client(pid, token, reply);
+        for (request_id, reply) in out.client_replies {
+            self.reply_to_client(pid, request_id, reply);
         }
         self.check_deliveries(pid);
         for (id, result) in out.joins {
@@ -439,12 +447,12 @@ impl World {
         }
     }
 
-    fn send_all(&mut self, pid: Pid, datagrams: Vec<OutgoingDatagram>, answered: &[SocketAddr]) {
+    fn send_all(&mut self, pid: Pid, datagrams: Vec<OutgoingDatagram>, request_addrs: &[SocketAddr]) {
         let addr = self.processes[pid].addr;
         for OutgoingDatagram { to, bytes, probe } in datagrams {
             let node = self.node(pid);
             self.assert_valid(pid, membership_checks::check_datagram_size(bytes.len(), node.members()));
-            self.assert_valid(pid, membership_checks::check_destination(to, &self.addresses, answered));
+            self.assert_valid(pid, membership_checks::check_destination(to, &self.addresses, request_addrs));
             let mut forwards = std::mem::take(&mut self.processes[pid].forwards);
             let verdict = forwards.note(&bytes, to, || self.names_at(to));
             self.processes[pid].forwards = forwards;
@@ -473,6 +481,7 @@ impl World {
         if let Some(log) = &mut self.log {
             log.push((self.now, pid, event.kind, event.member.name.clone()));
         }
+        self.processes[pid].record.last_member_event = self.now;
         let verdict = self.processes[pid].observer.event(event);
         self.assert_valid(pid, verdict);
         self.assert_valid(pid, self.check_failure(pid, event));
@@ -514,6 +523,8 @@ impl World {
         self.assert_valid(pid, verdict);
         if recomputes {
             self.assert_valid(pid, check_memory(self.node(pid)));
+            self.check_stored_events(pid);
+            self.check_member_list(pid);
         }
     }
 
@@ -529,7 +540,7 @@ impl World {
         if node.has_left() {
             return self.end_leave(pid);
         }
-        let rules = node.deadline(now);
+        let rules = process.clock.global(node.deadline(process.clock.local(now)));
         let at = rules.min(process.handlers_deadline()).max(now);
         if at > now {
             process.wakes_at_once = 0;

@@ -1,8 +1,8 @@
 //! Datagrams that `serf-probe` has received but not processed yet.
 //!
-//! Pings are answered at once, even if broadcasts arrive faster than this agent can process them: the broadcasts wait
+//! The agent responds to pings at once, even if broadcasts arrive faster than it can process them: the broadcasts wait
 //! here, and not in the socket's receive buffer, where they would delay the pings behind them. Datagrams are processed
-//! in turn by sender address, so that a flood from one address delays only the datagrams from this address. If the
+//! round-robin by sender address, so that a flood from one address delays only the datagrams from this address. If the
 //! queue is full, datagrams of the address with the most queued bytes are dropped.
 
 use crate::telemetry::counters;
@@ -11,9 +11,9 @@ use std::net::{IpAddr, SocketAddr};
 
 /// Maximum memory of the queued datagrams, in bytes.
 pub(crate) const MAX_BYTES: usize = 1536 * 1024;
-/// Number of queued bytes of one address above which its newest datagram is processed first. The agent cannot catch up
-/// with so many datagrams. If it processed the oldest first, its Lamport clocks would lag behind, and other members
-/// would ignore its own events as too old.
+/// Number of bytes queued from one address above which its newest datagram is processed first. The agent cannot catch
+/// up with such a backlog. Processing only old datagrams would leave its Lamport clocks behind the cluster's. The
+/// events that the agent sends would then carry old Lamport times, and other members would ignore them.
 const NEWEST_FIRST_THRESHOLD: usize = 64 * 1024;
 /// Approximate memory that a queued datagram occupies in addition to its content, in bytes.
 const OVERHEAD: usize = 96;
@@ -53,13 +53,13 @@ impl Backlog {
             && let Some((ip, _)) = self.by_address.iter().max_by_key(|(_, queue)| queue.bytes)
         {
             let ip = *ip;
-            drop(self.take_from(ip, VecDeque::pop_front));
+            drop(self.pop_from_address(ip, VecDeque::pop_front));
             counters::DATAGRAMS_SHED.inc();
         }
     }
 
-    /// Returns the next datagram. The sender addresses take turns. The oldest datagram of the address is returned, or
-    /// the newest if the address has more than [`NEWEST_FIRST_THRESHOLD`] bytes in the queue.
+    /// Returns the next datagram. The sender addresses are served round-robin. The datagram is the oldest of its
+    /// address, or the newest if the address has more than [`NEWEST_FIRST_THRESHOLD`] bytes in the queue.
     pub(crate) fn pop(&mut self) -> Option<QueuedDatagram> {
         let after = |last| {
             self.by_address.range((std::ops::Bound::Excluded(last), std::ops::Bound::Unbounded)).next()
@@ -68,10 +68,10 @@ impl Backlog {
         let (ip, queue) = next?;
         let (ip, newest_first) = (*ip, queue.bytes > NEWEST_FIRST_THRESHOLD);
         self.last = Some(ip);
-        self.take_from(ip, if newest_first { VecDeque::pop_back } else { VecDeque::pop_front })
+        self.pop_from_address(ip, if newest_first { VecDeque::pop_back } else { VecDeque::pop_front })
     }
 
-    fn take_from(
+    fn pop_from_address(
         &mut self,
         ip: IpAddr,
         end: fn(&mut VecDeque<QueuedDatagram>) -> Option<QueuedDatagram>,

@@ -1,6 +1,7 @@
 //! Chooses the address to bind and the address to advertise, from `-bind`, `-iface` and `-advertise`.
 //!
-//! [`choose_endpoints`] does no I/O: `host` collects the addresses of this host, and `sockets` opens the sockets.
+//! [`choose_endpoints`] does no I/O: `host.rs` collects the addresses of this host, and `agent/addresses.rs` opens the
+//! sockets.
 //!
 //! If the agent binds to a wildcard address (`0.0.0.0` or `[::]`), other members still need one address to contact it.
 //! Like memberlist, the agent then advertises a private address. Several private addresses are compared by these
@@ -20,7 +21,7 @@ use crate::model::{canonical_ip, is_unicast};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
-/// Addresses to bind and to advertise, with the messages about this choice.
+/// Addresses to bind and to advertise, with the log messages that explain the choice.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Endpoints {
     /// Address of the UDP and TCP sockets.
@@ -28,7 +29,7 @@ pub(crate) struct Endpoints {
     /// Address that other members use to contact this agent. Port 0 stands for the port that the system assigns to the
     /// socket.
     pub(crate) advertise: SocketAddr,
-    /// Line that Serf prints before it starts: `Using interface 'x' address 'y'`.
+    /// Line that the agent prints at startup, like HashiCorp's Serf: `Using interface 'x' address 'y'`.
     pub(crate) announce: Option<String>,
     /// Log message (INFO) that states which private address was chosen, and why.
     pub(crate) note: Option<String>,
@@ -36,7 +37,8 @@ pub(crate) struct Endpoints {
     pub(crate) warning: Option<String>,
 }
 
-/// Returns an error that can disappear when the host gets another interface or address, for example during boot.
+/// Returns an `AddrNotAvailable` error. The caller may retry, because the host can get the missing interface or address
+/// later, for example during boot.
 pub(crate) fn missing_address_error(why: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::AddrNotAvailable, why.into())
 }
@@ -87,7 +89,8 @@ pub(crate) fn choose_endpoints(
     Ok(chosen)
 }
 
-/// Returns the address of the interface `name` to bind. `wanted` is the configured bind address, possibly a wildcard.
+/// Returns the address to bind on the named interface. `wanted` is the configured bind address, which may be a
+/// wildcard.
 fn interface_address(host: &Host, name: &str, wanted: IpAddr) -> io::Result<IpAddr> {
     let addrs: Vec<IpAddr> = host.addrs.iter().filter(|a| a.interface == name).map(|a| a.ip).collect();
     if addrs.is_empty() {

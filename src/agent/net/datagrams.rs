@@ -1,17 +1,18 @@
 //! Sending and receiving datagrams on the agent's UDP socket.
 
 use super::rejected_packets;
-use crate::agent::clock::Clock;
 use crate::membership::{Config, Target, Transmit};
 use crate::messaging::Datagram;
 use crate::messaging::dissemination::{Disseminator, ReceivedPacket};
 use crate::model::canonical_addr;
 use crate::node::packing::pack_datagram;
+use crate::system::clock::Clock;
 use crate::telemetry::{RateLimit, counters};
 use crate::wire::datagram::MAX_DATAGRAM;
 use crate::wire::envelope::Envelope;
-use crate::wire::{Dialect, EncodedMessage, Portion, WireError, read_portion};
+use crate::wire::{Dialect, EncodedMessage, MessageSelection, WireError, for_each_encoded_message};
 use mio::net::UdpSocket;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
@@ -19,30 +20,31 @@ use std::time::Duration;
 
 /// Sending side of the agent's UDP socket. Sending never blocks: if the kernel does not accept a datagram at once, the
 /// datagram is dropped and counted, as if the network had lost it.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) struct DatagramSender {
-    /// Socket for sending. It is replaced when the agent binds to another address.
-    socket: Arc<RwLock<Arc<UdpSocket>>>,
-    config: Arc<Config>,
+    /// Socket for sending. It is replaced when the agent binds to another address, and `None` while the member does not
+    /// run.
+    socket: RwLock<Option<Arc<UdpSocket>>>,
+    config: Config,
     envelope: Envelope,
     /// Limit for warnings about datagrams that could not be sent, per destination address.
-    warning_limit: Arc<Mutex<RateLimit<IpAddr>>>,
+    warning_limit: Mutex<RateLimit<IpAddr>>,
     clock: Clock,
 }
 
-/// Maximum number of warnings of the same kind per destination address, and the period that the number applies to.
+/// Maximum number of warnings of one kind about one destination address, and the interval to which this limit applies.
 const WARNING_LIMIT: (u32, Duration) = (5, Duration::from_secs(60));
 
 impl DatagramSender {
-    /// Creates a sender. `config` limits the size of the datagrams, and `envelope` adds the framing and the encryption.
-    pub(crate) fn new(socket: Arc<UdpSocket>, config: Config, envelope: Envelope, clock: Clock) -> Self {
-        let warning_limit = Arc::new(Mutex::new(RateLimit::new(WARNING_LIMIT.0, WARNING_LIMIT.1)));
-        let socket = Arc::new(RwLock::new(socket));
-        DatagramSender { socket, config: Arc::new(config), envelope, warning_limit, clock }
+    /// Creates a sender without a socket. `config` limits the size of the datagrams, and `envelope` adds the framing
+    /// and the encryption.
+    pub(crate) fn new(config: Config, envelope: Envelope, clock: Clock) -> Self {
+        let warning_limit = Mutex::new(RateLimit::new(WARNING_LIMIT.0, WARNING_LIMIT.1));
+        DatagramSender { socket: RwLock::default(), config, envelope, warning_limit, clock }
     }
 
     /// Replaces the socket for all threads that send datagrams.
-    pub(crate) fn replace_socket(&self, socket: Arc<UdpSocket>) {
+    pub(crate) fn replace_socket(&self, socket: Option<Arc<UdpSocket>>) {
         *self.socket.write().unwrap_or_else(PoisonError::into_inner) = socket;
     }
 
@@ -51,23 +53,29 @@ impl DatagramSender {
     }
 
     /// Packs messages into a datagram and sends it. Fills the remaining space with `broadcasts`.
-    pub(crate) fn transmit(&self, transmit: &Transmit, broadcasts: &[EncodedMessage]) -> io::Result<()> {
+    pub(crate) fn pack_and_send(&self, transmit: &Transmit, broadcasts: &[EncodedMessage]) -> io::Result<()> {
         match pack_datagram(transmit, broadcasts, &self.config) {
             Ok(content) => self.send_to(transmit.to, &content),
             Err(why) => {
                 counters::DATAGRAMS_TOO_LARGE.inc();
-                self.warn_limited(transmit.to.addr, "size", || why);
+                self.warn_rate_limited(transmit.to.addr, "size", || why);
                 Err(io::ErrorKind::InvalidInput.into())
             }
         }
     }
 
-    /// Sends a datagram. All datagrams leave the process through this function, so that none is sent without
-    /// encryption.
+    /// Sends a datagram. All datagrams leave the process through this function, so that none can bypass the encryption.
     fn send_to(&self, to: Target, content: &[u8]) -> io::Result<()> {
         let addr = to.addr;
+        let socket = self.socket.read().unwrap_or_else(PoisonError::into_inner).clone();
+        let socket = socket.ok_or(io::ErrorKind::NotConnected)?;
+        // Datagrams for a host that is switched off occupy the send buffer for seconds, while the kernel waits for an
+        // ARP reply. Such datagrams may use only half of the buffer, so that live members can still be reached.
+        if to.may_be_down && is_send_buffer_half_full(&socket) {
+            counters::DATAGRAMS_UNSENT.inc();
+            return Ok(());
+        }
         let wrapped = self.envelope.wrap_datagram(content).map_err(io::Error::other);
-        let socket = Arc::clone(&self.socket.read().unwrap_or_else(PoisonError::into_inner));
         let sent = wrapped.and_then(|bytes| socket.send_to(&bytes, addr));
         match sent {
             Ok(len) => {
@@ -81,7 +89,7 @@ impl DatagramSender {
             }
             Err(e) => {
                 counters::DATAGRAMS_UNSENT.inc();
-                self.warn_limited(addr, "unsent", || {
+                self.warn_rate_limited(addr, "unsent", || {
                     format!("Failed to send a datagram to {addr}: {e}{}", send_error_hint(&e))
                 });
                 Err(e)
@@ -89,14 +97,20 @@ impl DatagramSender {
         }
     }
 
-    /// Logs a warning, unless there have been too many of this kind recently. If another thread is just logging a
-    /// warning, this one is skipped, because a sending thread must not wait.
-    fn warn_limited(&self, about: SocketAddr, kind: &'static str, text: impl FnOnce() -> String) {
+    /// Logs a warning, unless there have been too many of this kind recently. The warning is also skipped if another
+    /// thread holds the lock of the rate limit, because a sending thread must not wait.
+    fn warn_rate_limited(&self, about: SocketAddr, kind: &'static str, text: impl FnOnce() -> String) {
         let Ok(mut warning_limit) = self.warning_limit.try_lock() else { return };
         if let Some(permit) = warning_limit.allow(about.ip(), kind, self.clock.now()) {
             log::warn!(target: "memberlist", "{}{permit}", text());
         }
     }
+}
+
+/// Returns whether at least half of the send buffer is in use. Linux reports a UDP socket as writable only while its
+/// buffer is less than half full.
+fn is_send_buffer_half_full(socket: &UdpSocket) -> bool {
+    poll(&mut [PollFd::new(socket, PollFlags::OUT)], Some(&Timespec::default())) == Ok(0)
 }
 
 /// Receiving side of the agent's UDP socket. Receiving never blocks.
@@ -133,12 +147,12 @@ impl DatagramReceiver {
         }
     }
 
-    /// Receives one datagram, if available. Passes the sender's address, the messages of the requested portion, the
-    /// decrypted content, and whether the content has other messages as well to `handle`. Returns whether more
-    /// datagrams may be available.
+    /// Receives one datagram, if there is one, and decodes the messages that match `selection`. Calls `handle` with the
+    /// sender's address, these messages, the decrypted datagram, and a flag that is true if other messages were
+    /// skipped. Returns whether more datagrams may be waiting.
     pub(crate) fn receive(
         &mut self,
-        portion: Portion,
+        selection: MessageSelection,
         disseminator: &Disseminator,
         handle: impl FnOnce(SocketAddr, ReceivedPacket, &[u8], bool),
     ) -> bool {
@@ -149,19 +163,20 @@ impl DatagramReceiver {
                 counters::DATAGRAM_BYTES_RECEIVED.add(len);
                 let bytes = self.buffer.get_mut(..len).unwrap_or_default();
                 let read = self.envelope.unwrap_datagram(bytes).and_then(|content| {
-                    let (packet, read) = parse_packet(content, self.required_dialect, portion, disseminator);
+                    let (packet, read) =
+                        parse_packet(content, self.required_dialect, selection, disseminator);
                     handle(from, packet, content, matches!(read, Ok(true)));
                     read
                 });
                 if let Err(e) = read {
-                    self.reject(from, &e);
+                    self.report_invalid_datagram(from, &e);
                 }
             }
             Err(e) if e.kind() == io::ErrorKind::WouldBlock => return false,
             Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
             Err(e) => {
-                // The error was reported by ICMP for a datagram that this agent has sent. The next call of `recv_from`
-                // continues normally or reports the next error.
+                // This is an ICMP error for a datagram that this agent sent earlier. The socket is still usable: the
+                // next call of `recv_from` returns a datagram or the next error.
                 let anyone = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
                 if let Some(permit) = self.warning_limit.allow(anyone, "read", self.clock.now()) {
                     log::debug!(target: "memberlist", "Error when reading datagrams: {e}{permit}");
@@ -171,44 +186,45 @@ impl DatagramReceiver {
         true
     }
 
-    /// Decodes a portion of a datagram that has already been decrypted. Invalid messages are counted and logged.
-    pub(crate) fn read_packet(
+    /// Decodes the messages in a decrypted datagram that match `selection`. Invalid messages are counted and logged.
+    pub(crate) fn decode_packet(
         &mut self,
         from: SocketAddr,
         content: &[u8],
-        portion: Portion,
+        selection: MessageSelection,
         disseminator: &Disseminator,
     ) -> ReceivedPacket {
-        let (packet, read) = parse_packet(content, self.required_dialect, portion, disseminator);
+        let (packet, read) = parse_packet(content, self.required_dialect, selection, disseminator);
         if let Err(e) = read {
-            self.reject(from, &e);
+            self.report_invalid_datagram(from, &e);
         }
         packet
     }
 
-    fn reject(&mut self, from: SocketAddr, why: &WireError) {
+    fn report_invalid_datagram(&mut self, from: SocketAddr, why: &WireError) {
         rejected_packets::reject_datagram(&mut self.warning_limit, from, why, self.clock.now());
     }
 }
 
-/// Decodes a portion of a datagram, and returns whether the datagram contains more messages. If `disseminator` has
-/// already received a broadcast, only the id of this broadcast is decoded.
+/// Decodes the messages in a datagram that match `selection`, and also returns whether any others were skipped. For a
+/// duplicate broadcast, only the id is decoded.
 fn parse_packet(
     content: &[u8],
     required_dialect: Option<Dialect>,
-    portion: Portion,
+    selection: MessageSelection,
     disseminator: &Disseminator,
 ) -> (ReceivedPacket, Result<bool, WireError>) {
     let mut packet = ReceivedPacket::default();
-    let read =
-        read_portion(content, required_dialect, portion, |message| disseminator.read(message, &mut packet));
+    let read = for_each_encoded_message(content, required_dialect, selection, |message| {
+        disseminator.decode_into_packet(message, &mut packet)
+    });
     (packet, read)
 }
 
 /// Returns a hint for the log about the probable cause of a send error.
 pub(crate) fn send_error_hint(error: &io::Error) -> &'static str {
     match error.raw_os_error() {
-        // Linux returns EINVAL also for a packet from a loopback address to another host.
+        // Linux also returns EINVAL if a packet is sent from a loopback address to another host.
         Some(22) => {
             " (is 'bind' a loopback address? Does a link-local address lack its interface, as in fe80::1%eth0? Is the \
              neighbour table full? See net.ipv4.neigh.default.gc_thresh3)"

@@ -1,26 +1,25 @@
 //! The thread `serf-gossip`, which owns the broadcast queue and sends queued broadcasts to random members.
 
-use super::datagrams::DatagramSender;
 use crate::agent::channels::QueuedBroadcasts;
 use crate::agent::shared_state::SharedState;
-use crate::agent::thread::{Actor, StopFlag};
 use crate::channel::{ParkedReceiver, Sender};
 use crate::messaging::{BroadcastKind, Gossip};
+use crate::system::thread::{Actor, StopFlag};
 use crate::telemetry::metrics;
 use crate::wire::EncodedMessage;
 use fastrand::Rng;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 /// Maximum number of messages that are taken from the channel before datagrams are sent.
-const BATCH: usize = 256;
+const MAX_BATCH_MESSAGES: usize = 256;
 
 pub(crate) struct GossipActor {
     pub gossip: Gossip,
-    pub shared: SharedState,
-    pub sender: DatagramSender,
+    pub shared: Arc<SharedState>,
     /// Broadcasts from other threads.
     pub messages: ParkedReceiver<QueuedBroadcasts>,
-    /// Passes broadcasts to `serf-probe`, which adds them to the datagrams that it sends anyway.
+    /// Channel for broadcasts that `serf-probe` piggybacks on its probe messages.
     pub piggyback: Sender<Vec<EncodedMessage>>,
     pub rng: Rng,
 }
@@ -31,16 +30,14 @@ impl Actor for GossipActor {
     /// Runs until the thread is stopped. Before it ends, it sends the broadcasts that are still in the channel.
     fn run(mut self: Box<Self>, stop: &StopFlag) {
         loop {
-            self.messages.wait(self.gossip.next_deadline(), |at| self.shared.clock.until(at));
+            self.messages.wait(self.gossip.next_deadline(), |at| self.shared.clock.time_until(at));
             let stopping = stop.is_raised();
-            let batch = if stopping { self.messages.len() } else { BATCH };
+            let batch = if stopping { self.messages.len() } else { MAX_BATCH_MESSAGES };
             for _ in 0..batch {
-                // Take only as many messages as this batch may process: a message taken from the channel cannot be put
-                // back.
                 let Some(broadcasts) = self.messages.next() else { break };
                 let (table, now) = (self.shared.table.read(), self.shared.now());
-                for (broadcast, ticket) in broadcasts {
-                    self.gossip.push(broadcast, ticket, &table.members, now);
+                for (broadcast, notify_id) in broadcasts {
+                    self.gossip.push(broadcast, notify_id, &table.members, now);
                 }
             }
             self.send_due_gossip();
@@ -59,20 +56,20 @@ impl GossipActor {
             let table = self.shared.table.read();
             let datagrams = self.gossip.tick(&table.members, now, &mut self.rng);
             if self.piggyback.len() == 0
-                && let Some(broadcasts) = self.gossip.piggyback(&table.members)
+                && let Some(broadcasts) = self.gossip.select_piggyback_broadcasts(&table.members)
             {
-                // The channel cannot be full, because only this thread adds to it.
+                // The send cannot fail for lack of room: the channel was empty above, and only this thread adds to it.
                 let _ = self.piggyback.try_send(broadcasts);
             }
             datagrams
         };
         for datagram in &datagrams {
-            // Lost datagrams are harmless, because gossip sends each broadcast several times. The sender counts the
-            // error.
-            let _ = self.sender.send(datagram);
+            // Lost datagrams are harmless, because gossip sends each broadcast several times. `DatagramSender` counts
+            // the error.
+            let _ = self.shared.sender.send(datagram);
         }
-        for ticket in self.gossip.queue.take_finished() {
-            self.shared.channels.finish_broadcast(ticket);
+        for notify_id in self.gossip.queue.take_finished() {
+            self.shared.channels.report_broadcast_finished(notify_id);
         }
         for (kind, gauge, sample) in [
             (BroadcastKind::Membership, &self.shared.gauges.membership, &metrics::MEMBERSHIP_QUEUE),

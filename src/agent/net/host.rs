@@ -4,12 +4,10 @@ use crate::model::canonical_ip;
 use std::io;
 use std::net::IpAddr;
 
-/// An address of a network interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct InterfaceAddr {
     pub(crate) interface: String,
     pub(crate) ip: IpAddr,
-    /// Whether the interface is up.
     pub(crate) up: bool,
 }
 
@@ -31,21 +29,21 @@ impl Host {
             .into_iter()
             .map(|i| InterfaceAddr { ip: canonical_ip(i.ip()), up: i.is_oper_up(), interface: i.name })
             .collect();
-        // These files exist only on Linux. On other systems, no interface is preferred, and an interface without
-        // addresses is reported as missing.
+        // The files in `/sys` and `/proc` exist only on Linux. On other systems, no interface is preferred, and an
+        // interface without addresses is reported as missing.
         let interfaces = std::fs::read_dir("/sys/class/net")
             .map(|entries| entries.flatten().map(|e| e.file_name().to_string_lossy().into_owned()).collect())
             .unwrap_or_default();
         let routes_v4 = std::fs::read_to_string("/proc/net/route").unwrap_or_default();
         let routes_v6 = std::fs::read_to_string("/proc/net/ipv6_route").unwrap_or_default();
-        let default_routes = default_routes(&routes_v4, &routes_v6);
+        let default_routes = parse_default_routes(&routes_v4, &routes_v6);
         Ok(Host { addrs, interfaces, default_routes })
     }
 }
 
 /// Returns the interfaces of the default routes in the kernel's routing tables: first IPv4, then IPv6, each by
 /// ascending metric.
-fn default_routes(v4: &str, v6: &str) -> Vec<String> {
+fn parse_default_routes(v4: &str, v6: &str) -> Vec<String> {
     const UP: u32 = 1;
     const REJECT: u32 = 0x200;
     let row_v4 = |line: &str| {
@@ -94,7 +92,7 @@ mod tests {
              fd{} 40 {zeros} 00 {zeros} 00000100 00000001 00000000 00000001 eth3\n",
             "0".repeat(30)
         );
-        assert_eq!(default_routes(v4, &v6), ["eth0", "wlan0", "eth2"]);
-        assert_eq!(default_routes("", "rubbish\n"), Vec::<String>::new());
+        assert_eq!(parse_default_routes(v4, &v6), ["eth0", "wlan0", "eth2"]);
+        assert_eq!(parse_default_routes("", "rubbish\n"), Vec::<String>::new());
     }
 }

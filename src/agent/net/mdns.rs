@@ -11,9 +11,9 @@ mod peers;
 
 use crate::agent::channels::{JoinRequest, JoinResult};
 use crate::agent::shared_state::SharedState;
-use crate::agent::thread::{Actor, StopFlag, Thread, wait_for_events};
 use crate::config::AgentConfig;
 use crate::model::Moment;
+use crate::system::thread::{Actor, OnPanic, StopFlag, Thread, wait_for_events};
 use group::Group;
 use message::{Instance, MAX_LABEL, MAX_SERVICE};
 use mio::{Events, Poll, Token, Waker};
@@ -21,25 +21,26 @@ use peers::Peers;
 use simple_dns::{Packet, PacketFlag};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
 const WAKER: Token = Token(usize::MAX);
 /// Maximum size of a received message, in bytes (RFC 6762, section 17).
-const MAX_MESSAGE: usize = 9000;
+const MAX_MESSAGE_BYTES: usize = 9000;
 /// Maximum number of messages that are received before the thread checks its deadlines.
-const MAX_MESSAGES: usize = 64;
+const MAX_MESSAGES_PER_READ: usize = 64;
 /// Delay between the first query and its repetition, in case the first datagram was lost.
 const SECOND_QUERY_DELAY: Duration = Duration::from_secs(1);
 /// Interval between queries while the agent is the only member of its cluster (Serf's `mdnsPollInterval`).
 const QUERY_INTERVAL_WHILE_ALONE: Duration = Duration::from_secs(60);
-/// Interval between queries while the agent has other members. These queries find parts of the cluster that have never
-/// been connected.
+/// Interval between queries while the cluster has other live members. These queries find groups of agents that have
+/// formed separate clusters.
 const QUERY_INTERVAL: Duration = Duration::from_secs(3600);
-/// Minimum time between two announcements to the whole network (RFC 6762, section 6).
-const BETWEEN_ANNOUNCEMENTS: Duration = Duration::from_secs(1);
+/// Minimum time between two multicast announcements (RFC 6762, section 6).
+const MIN_ANNOUNCEMENT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Checks that the cluster name, if configured, can be part of a DNS name.
-pub(crate) fn check_name(cluster: Option<&str>) -> io::Result<()> {
+pub(crate) fn check_cluster_name(cluster: Option<&str>) -> io::Result<()> {
     let Some(cluster) = cluster else { return Ok(()) };
     let service = format!("_serf_{cluster}");
     let fits = service.len() <= MAX_SERVICE
@@ -53,12 +54,13 @@ pub(crate) fn check_name(cluster: Option<&str>) -> io::Result<()> {
     )))
 }
 
-/// Starts the thread `serf-mdns`, which announces this agent at `addr` and searches for others. When the thread stops, it
-/// withdraws the announcement. Returns `None` if discovery is disabled.
-pub(crate) fn start(
+/// Starts the thread `serf-mdns`, which announces this agent at `addr` and searches for other agents. When the thread
+/// stops, it withdraws the announcement. Returns `None` if discovery is disabled.
+pub(crate) fn start_discovery(
     config: &AgentConfig,
     addr: SocketAddr,
-    shared: &SharedState,
+    shared: &Arc<SharedState>,
+    on_panic: OnPanic,
 ) -> io::Result<Option<Thread>> {
     let Some(cluster) = &config.discover else { return Ok(None) };
     let interface = config.mdns.interface.clone().or_else(|| config.interface.clone());
@@ -81,7 +83,7 @@ pub(crate) fn start(
         shared: shared.clone(),
     };
     // Waking fails only if the poll is closed. In this case the thread has already ended.
-    Thread::spawn(move || actor, move || drop(waker.wake())).map(Some)
+    Thread::spawn_with_panic_handler(move || actor, move || drop(waker.wake()), on_panic).map(Some)
 }
 
 struct MdnsActor {
@@ -90,7 +92,6 @@ struct MdnsActor {
     instance: Instance,
     peers: Peers,
     next_query: Moment,
-    /// Time of the next announcement to the whole network.
     next_announcement: Moment,
     last_announcement: Option<Moment>,
     /// Address that is announced.
@@ -99,7 +100,7 @@ struct MdnsActor {
     interface: Option<String>,
     /// Whether the agent delivers the past user events that it receives when it joins.
     replay: bool,
-    shared: SharedState,
+    shared: Arc<SharedState>,
 }
 
 impl Actor for MdnsActor {
@@ -110,56 +111,58 @@ impl Actor for MdnsActor {
         self.send_query();
         self.next_query = self.shared.now() + SECOND_QUERY_DELAY;
         while !stop.is_raised() {
-            let has_more = self.receive();
+            let has_more = self.receive_messages();
             let now = self.shared.now();
-            self.join(now);
+            self.join_discovered_peers(now);
             if now >= self.next_query {
                 self.send_query();
-                let is_alone = !self.shared.table.read().members.any_alive();
+                let is_alone = !self.shared.table.read().members.has_alive_peers();
                 self.next_query = now + if is_alone { QUERY_INTERVAL_WHILE_ALONE } else { QUERY_INTERVAL };
             }
             if now >= self.next_announcement {
-                self.announce(now);
+                self.send_announcement(now);
             }
             let deadline = self.peers.next_deadline().min(self.next_query).min(self.next_announcement);
-            let timeout = if has_more { Some(Duration::ZERO) } else { self.shared.clock.until(deadline) };
+            let timeout =
+                if has_more { Some(Duration::ZERO) } else { self.shared.clock.time_until(deadline) };
             if !wait_for_events(Self::NAME, &mut self.poll, &mut events, timeout) {
                 break;
             }
         }
-        let goodbye = self.instance.goodbye();
-        self.groups.iter().for_each(|group| group.announce(&goodbye));
+        let goodbye = self.instance.encode_goodbye();
+        self.groups.iter().for_each(|group| group.send_announcement(&goodbye));
     }
 }
 
 impl MdnsActor {
-    /// Sends a query for other agents and announces this one. Joins the multicast group on new interfaces first.
+    /// Sends a query for other agents and announces this agent. Before that, joins the multicast group on any new
+    /// interfaces.
     fn send_query(&mut self) {
         let (interfaces, query) =
-            (group::interfaces(self.ip, self.interface.as_deref()), self.instance.query());
+            (group::multicast_interfaces(self.ip, self.interface.as_deref()), self.instance.encode_query());
         for group in &mut self.groups {
-            group.join(&interfaces);
+            group.join_on_interfaces(&interfaces);
             group.send_query(&query);
         }
-        self.announce_soon();
+        self.schedule_announcement();
     }
 
-    /// Schedules the next announcement, as soon as [`BETWEEN_ANNOUNCEMENTS`] has passed since the last one.
-    fn announce_soon(&mut self) {
-        let earliest = self.last_announcement.map_or(Moment::ZERO, |last| last + BETWEEN_ANNOUNCEMENTS);
+    /// Schedules the next announcement, as soon as [`MIN_ANNOUNCEMENT_INTERVAL`] has passed since the last one.
+    fn schedule_announcement(&mut self) {
+        let earliest = self.last_announcement.map_or(Moment::ZERO, |last| last + MIN_ANNOUNCEMENT_INTERVAL);
         self.next_announcement = earliest.max(self.shared.now());
     }
 
-    fn announce(&mut self, now: Moment) {
-        let announcement = self.instance.announcement();
-        self.groups.iter().for_each(|group| group.announce(&announcement));
+    fn send_announcement(&mut self, now: Moment) {
+        let announcement = self.instance.encode_announcement();
+        self.groups.iter().for_each(|group| group.send_announcement(&announcement));
         (self.last_announcement, self.next_announcement) = (Some(now), Moment::NEVER);
     }
 
     /// Receives and processes messages of other hosts. Returns whether more may be available.
-    fn receive(&mut self) -> bool {
-        let mut buffer = [0; MAX_MESSAGE];
-        for _ in 0..MAX_MESSAGES {
+    fn receive_messages(&mut self) -> bool {
+        let mut buffer = [0; MAX_MESSAGE_BYTES];
+        for _ in 0..MAX_MESSAGES_PER_READ {
             let mut receive = |group| Some((group, Group::receive(group, &mut buffer)?));
             let received = self.groups.iter().find_map(&mut receive);
             let Some((group, (len, sender))) = received else { return false };
@@ -170,21 +173,23 @@ impl MdnsActor {
                     .announced_addresses(&message)
                     .into_iter()
                     .for_each(|addr| self.peers.add(addr, now));
-            } else if self.instance.can_answer(&message) {
-                match group.is_neighbour(sender.ip()).filter(|_| sender.port() != group::PORT) {
-                    Some(true) => group.reply(&self.instance.one_shot_reply(message), sender),
+            } else if self.instance.has_new_answers(&message) {
+                match group.is_in_own_network(sender.ip()).filter(|_| sender.port() != group::PORT) {
+                    Some(true) => {
+                        group.send_unicast_reply(&self.instance.encode_unicast_reply(message), sender)
+                    }
                     Some(false) => {}
-                    None => self.announce_soon(),
+                    None => self.schedule_announcement(),
                 }
             }
         }
         true
     }
 
-    fn join(&mut self, now: Moment) {
+    fn join_discovered_peers(&mut self, now: Moment) {
         let batch = {
             let table = self.shared.table.read();
-            self.peers.tick(now, |addr| table.members.has_address(addr))
+            self.peers.take_due_addresses(now, |addr| table.members.has_active_member_at(addr))
         };
         if batch.is_empty() {
             return;
@@ -210,7 +215,7 @@ mod tests {
     #[test]
     fn cluster_names_that_do_not_fit_into_dns_names_are_rejected() {
         for bad in ["a..b", ".", "a.", &"x".repeat(58), &"x.".repeat(120)] {
-            let why = check_name(Some(bad)).unwrap_err().to_string();
+            let why = check_cluster_name(Some(bad)).unwrap_err().to_string();
             assert!(why.contains("does not fit a DNS name"), "{bad}");
         }
     }

@@ -1,22 +1,22 @@
-//! The thread `serf-probe`, which probes other members, replies to their pings, and applies the messages in received
-//! datagrams. Other members consider this agent failed if the thread does not reply in time.
+//! The thread `serf-probe`, which probes other members, responds to their pings, and applies the messages in received
+//! datagrams. Other members consider this agent failed if the thread does not respond in time.
 //!
 //! Architecture invariant: the thread waits only for its socket, its messages and its deadlines.
 
 use super::backlog::Backlog;
-use super::datagrams::{DatagramReceiver, DatagramSender};
+use super::datagrams::DatagramReceiver;
 use crate::agent::channels::ToProbe;
-use crate::agent::handlers::HandlerSender;
-use crate::agent::main::notify::Watchdog;
+use crate::agent::hooks::Watchdog;
 use crate::agent::shared_state::SharedState;
-use crate::agent::thread::{Actor, StopFlag, wait_for_events};
 use crate::channel::Receiver;
-use crate::membership::Transmit;
 use crate::messaging::dissemination::ReceivedPacket;
+use crate::model::Moment;
 use crate::node::datagram_protocol::{DatagramContext, DatagramProtocol};
 use crate::node::inputs::DatagramInput;
-use crate::node::output::Output;
-use crate::wire::{EncodedMessage, Portion};
+use crate::node::output::DatagramOutput;
+use crate::system::thread::{Actor, StopFlag, wait_for_events};
+use crate::telemetry::counters;
+use crate::wire::{EncodedMessage, MessageSelection};
 use fastrand::Rng;
 use mio::net::UdpSocket;
 use mio::{Events, Interest, Poll, Token};
@@ -30,46 +30,44 @@ pub(crate) const SOCKET: Token = Token(0);
 /// Token of the waker in the thread's poll.
 pub(crate) const WAKER: Token = Token(1);
 
-/// Maximum number of datagrams in a batch. A batch is applied while the membership table is locked, so a flood of
-/// datagrams must not make it long.
-const BATCH: usize = 64;
-/// Number of messages above which no more datagrams are added to a batch. Processing a batch takes a fraction of a
-/// millisecond, then the thread checks for new pings. The limit also saves memory, because a decoded message is many
-/// times larger than its encoding.
-const BATCH_MESSAGES: usize = 64;
+/// Maximum number of datagrams in a batch. A batch is applied while the membership table is locked, so the limit keeps
+/// a flood of datagrams from blocking other threads.
+const MAX_BATCH_DATAGRAMS: usize = 64;
+/// Number of messages at which a batch is full. It is small enough that the thread can check for new pings again within
+/// a fraction of a millisecond. The limit also saves memory, because a decoded message is many times larger than its
+/// encoding.
+const MAX_BATCH_MESSAGES: usize = 64;
 /// Maximum size of the datagrams in a batch, in bytes.
 const MAX_BATCH_WIRE_BYTES: usize = 32 * 1024;
-/// Approximate maximum memory of a decoded batch, in bytes. It includes the last datagram, which can exceed
-/// [`MAX_BATCH_WIRE_BYTES`] by its whole size.
+/// Approximate maximum memory of a decoded batch, in bytes. This allows for one datagram beyond
+/// [`MAX_BATCH_WIRE_BYTES`], because that limit is checked only after a datagram has been added.
 #[cfg(test)]
 pub(crate) const MAX_BATCH_MEMORY_BYTES: usize = 768 * 1024;
-/// Maximum number of datagrams that are received in a row to find the pings in them.
+/// Maximum number of datagrams that are read from the socket in a row. Pings are handled at once, even if the other
+/// messages in the same datagram have to wait.
 const MAX_DATAGRAMS_PER_READ: usize = 512;
 
 pub(crate) struct ProbeActor {
     /// Poll in which the socket and the waker are registered.
     pub poll: Poll,
     pub receiver: DatagramReceiver,
-    pub sender: DatagramSender,
-    pub shared: SharedState,
+    pub shared: Arc<SharedState>,
     pub datagram_protocol: DatagramProtocol,
     /// Messages from other threads.
     pub messages: Receiver<ToProbe>,
-    /// Broadcasts from `serf-gossip`, which are added to datagrams that are sent anyway.
+    /// Broadcasts from `serf-gossip` to piggyback on probe messages.
     pub piggyback: Receiver<Vec<EncodedMessage>>,
-    /// Runs the scripts of elections.
-    pub handlers: HandlerSender,
+    pub on_election_results: Box<dyn Fn() + Send>,
     pub rng: Rng,
     /// Received datagrams that have not been processed yet.
     pub backlog: Backlog,
-    /// Watchdog of the service manager, if enabled. This thread notifies it regularly.
     pub watchdog: Option<Watchdog>,
 }
 
 /// Returns whether a batch has reached one of its limits. `bytes` is the size of its datagrams.
-fn is_full(packets: &[(SocketAddr, ReceivedPacket)], bytes: usize) -> bool {
-    let messages: usize = packets.iter().map(|(_, packet)| packet.count()).sum();
-    packets.len() >= BATCH || messages >= BATCH_MESSAGES || bytes >= MAX_BATCH_WIRE_BYTES
+fn is_batch_full(packets: &[(SocketAddr, ReceivedPacket)], bytes: usize) -> bool {
+    let messages: usize = packets.iter().map(|(_, packet)| packet.message_count()).sum();
+    packets.len() >= MAX_BATCH_DATAGRAMS || messages >= MAX_BATCH_MESSAGES || bytes >= MAX_BATCH_WIRE_BYTES
 }
 
 impl Actor for ProbeActor {
@@ -77,26 +75,29 @@ impl Actor for ProbeActor {
 
     fn run(mut self: Box<Self>, stop: &StopFlag) {
         let mut events = Events::with_capacity(4);
-        // Whether the socket may have more datagrams. mio reports this only once, so the thread has to remember it.
+        // Whether the socket may have more datagrams. mio is edge-triggered, so the thread has to remember this itself.
         let mut readable = true;
+        let mut watchdog_at = if self.watchdog.is_some() { Moment::ZERO } else { Moment::NEVER };
         loop {
             let is_busy = readable || self.has_backlog() || !self.messages.is_empty();
             let deadline =
                 self.datagram_protocol.schedule_tick(&self.shared.table.read().members, self.shared.now());
-            let deadline = self.watchdog.as_ref().map_or(deadline, |dog| deadline.min(dog.next_deadline()));
-            let timeout = if is_busy { Some(Duration::ZERO) } else { self.shared.clock.until(deadline) };
+            let deadline = deadline.min(watchdog_at);
+            let timeout = if is_busy { Some(Duration::ZERO) } else { self.shared.clock.time_until(deadline) };
             if !wait_for_events(Self::NAME, &mut self.poll, &mut events, timeout) {
                 return;
             }
-            if let Some(watchdog) = &mut self.watchdog {
-                watchdog.tick(self.shared.now());
+            if let Some(watchdog) = &mut self.watchdog
+                && self.shared.now() >= watchdog_at
+            {
+                watchdog_at = watchdog(self.shared.now());
             }
             let stopping = stop.is_raised();
             readable |= events.iter().any(|e| e.token() == SOCKET);
             let inputs = self.take_inputs();
             let mut packets = Vec::new();
             if readable && !stopping {
-                readable = self.receive(&mut packets);
+                readable = self.receive_datagrams(&mut packets);
             }
             self.process_batch(packets, inputs);
             if stopping {
@@ -111,10 +112,10 @@ impl Actor for ProbeActor {
 }
 
 impl ProbeActor {
-    /// Takes inputs of other threads from the channel, up to the size of a batch.
+    /// Takes at most one batch of the inputs that other threads have sent to this thread.
     fn take_inputs(&mut self) -> Vec<DatagramInput> {
         let mut inputs = Vec::new();
-        while inputs.len() < BATCH_MESSAGES
+        while inputs.len() < MAX_BATCH_MESSAGES
             && let Ok(message) = self.messages.try_recv()
         {
             match message {
@@ -131,24 +132,24 @@ impl ProbeActor {
             return log::error!(target: "memberlist", "Cannot read datagrams at the new address: {e}");
         }
         self.receiver.socket = Arc::new(socket);
-        self.sender.replace_socket(Arc::clone(&self.receiver.socket));
+        self.shared.sender.replace_socket(Some(Arc::clone(&self.receiver.socket)));
     }
 
     /// Receives datagrams and returns whether more may be available. Once the batch is full, only probe messages are
     /// added to it, and all other messages wait in the backlog.
-    fn receive(&mut self, packets: &mut Vec<(SocketAddr, ReceivedPacket)>) -> bool {
+    fn receive_datagrams(&mut self, packets: &mut Vec<(SocketAddr, ReceivedPacket)>) -> bool {
         let (mut probes, mut bytes) = (0, 0);
         for _ in 0..MAX_DATAGRAMS_PER_READ {
-            if probes >= BATCH_MESSAGES {
+            if probes >= MAX_BATCH_MESSAGES {
                 return true;
             }
-            let is_limited = is_full(packets, bytes) || self.has_backlog();
-            let portion = if is_limited { Portion::Probes } else { Portion::Whole };
+            let is_limited = is_batch_full(packets, bytes) || self.has_backlog();
+            let selection = if is_limited { MessageSelection::Probes } else { MessageSelection::Whole };
             let (backlog, disseminator) = (&mut self.backlog, &self.datagram_protocol.disseminator);
             let may_be_more =
-                self.receiver.receive(portion, disseminator, |from, packet, content, has_more| {
+                self.receiver.receive(selection, disseminator, |from, packet, content, has_more| {
                     if is_limited {
-                        probes += packet.count();
+                        probes += packet.message_count();
                     }
                     bytes += content.len();
                     packets.push((from, packet));
@@ -168,24 +169,24 @@ impl ProbeActor {
         !self.backlog.is_empty()
     }
 
-    /// Creates a batch from the datagrams that are waiting.
+    /// Takes datagrams from the backlog and decodes them, until the batch is full.
     fn next_backlog_batch(&mut self) -> Vec<(SocketAddr, ReceivedPacket)> {
         let (mut packets, mut bytes) = (Vec::new(), 0);
-        while !is_full(&packets, bytes)
+        while !is_batch_full(&packets, bytes)
             && let Some((from, content)) = self.backlog.pop()
         {
             let disseminator = &self.datagram_protocol.disseminator;
-            let packet = self.receiver.read_packet(from, &content, Portion::Rest, disseminator);
+            let packet = self.receiver.decode_packet(from, &content, MessageSelection::Rest, disseminator);
             bytes += content.len();
             packets.push((from, packet));
         }
         packets
     }
 
-    /// Applies a batch. Most broadcasts do not change the membership table, so the table is first locked for reading
-    /// only, and locked for writing only if the batch contains changes.
+    /// Applies a batch of received messages and inputs. Most broadcasts do not change the membership table, so the
+    /// table is first locked for reading only, and locked for writing only if the batch contains changes.
     fn process_batch(&mut self, packets: Vec<(SocketAddr, ReceivedPacket)>, inputs: Vec<DatagramInput>) {
-        let mut output = Output::default();
+        let mut output = DatagramOutput::default();
         let (rest, has_more) = {
             let table = self.shared.table.read();
             let now = self.shared.now();
@@ -216,29 +217,47 @@ impl ProbeActor {
         self.shared
             .gauges
             .unconfirmed
-            .store(self.datagram_protocol.disseminator.unconfirmed(), Ordering::Relaxed);
+            .store(self.datagram_protocol.disseminator.num_unconfirmed(), Ordering::Relaxed);
     }
 
-    fn execute_output(&mut self, mut output: Output) {
-        if output.elections_changed {
-            self.handlers.update_election_scripts();
+    #[deny(unused_variables)]
+    fn execute_output(&mut self, output: DatagramOutput) {
+        let DatagramOutput {
+            elections_changed,
+            datagrams,
+            event_inputs,
+            gossip,
+            gossip_delay,
+            finished_broadcasts,
+            outgoing,
+        } = output;
+        let shared = &*self.shared;
+        if elections_changed {
+            (self.on_election_results)();
         }
-        for datagram in &output.datagrams {
-            // Errors are ignored, because the sender counts them and lost messages are sent again.
-            let _ = self.sender.send(datagram);
+        for datagram in &datagrams {
+            // Errors are ignored, because `DatagramSender` counts them and lost messages are sent again.
+            let _ = shared.sender.send(datagram);
         }
-        self.shared.deliver(&mut output);
-        for transmit in &output.outgoing.transmits {
-            self.transmit(transmit);
+        shared.send_event_inputs(event_inputs);
+        let count = gossip.len();
+        if count > 0
+            && shared.channels.gossip.send_with_deadline(gossip, shared.now() + gossip_delay).is_err()
+        {
+            counters::BROADCASTS_DROPPED.add(count);
         }
-    }
-
-    fn transmit(&mut self, transmit: &Transmit) {
-        let broadcasts =
-            if transmit.allow_piggyback { self.piggyback.try_recv().unwrap_or_default() } else { Vec::new() };
-        let failed = self.sender.transmit(transmit, &broadcasts).is_err();
-        if let (true, Some(seq_no)) = (failed, transmit.probe_seq_no) {
-            self.datagram_protocol.prober.handle_send_error(seq_no, self.shared.now());
-        }
+        finished_broadcasts.into_iter().for_each(|id| shared.channels.report_broadcast_finished(id));
+        shared.send_outgoing_with(outgoing, |transmit| {
+            let broadcasts = if transmit.allow_piggyback {
+                self.piggyback.try_recv().unwrap_or_default()
+            } else {
+                Vec::new()
+            };
+            if let (Err(_), Some(seq_no)) =
+                (shared.sender.pack_and_send(transmit, &broadcasts), transmit.probe_seq_no)
+            {
+                self.datagram_protocol.prober.handle_send_error(seq_no, shared.now());
+            }
+        });
     }
 }

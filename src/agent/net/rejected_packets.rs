@@ -7,14 +7,13 @@ use log::Level;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-/// Maximum number of log messages per sender address and cause in each [`INTERVAL`].
-const LIMIT: u32 = 3;
-/// Period that [`LIMIT`] applies to.
-const INTERVAL: Duration = Duration::from_secs(60);
+/// Maximum number of log messages per sender address and cause in each [`WARNING_INTERVAL`].
+const MAX_WARNINGS: u32 = 3;
+/// Interval of the rate limit for log messages about rejected packets.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Creates the rate limit for log messages about rejected packets.
 pub(crate) fn new_warning_limit() -> RateLimit<IpAddr> {
-    RateLimit::new(LIMIT, INTERVAL)
+    RateLimit::new(MAX_WARNINGS, WARNING_INTERVAL)
 }
 
 /// Counts a rejected datagram and logs it, unless there have been too many from the same address recently.
@@ -26,7 +25,7 @@ pub(crate) fn reject_datagram(
 ) {
     count_rejected(why);
     if let Some(permit) = warning_limit.allow(from.ip(), cause_name(why), now) {
-        let level = if why.is_other_cluster() { Level::Warn } else { Level::Debug };
+        let level = if why.indicates_other_cluster() { Level::Warn } else { Level::Debug };
         let hint = why.operator_hint();
         log::log!(target: "memberlist", level, "Ignoring a datagram from {from}: {why}{hint}{permit}");
     }

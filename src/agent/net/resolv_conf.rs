@@ -9,7 +9,7 @@ use std::time::Duration;
 const PORT: u16 = 53;
 /// Maximum number of name servers.
 const MAX_SERVERS: usize = 3;
-/// Maximum time to wait for an answer, in seconds.
+/// Maximum time to wait for a reply, in seconds.
 const MAX_TIMEOUT: u64 = 30;
 /// Maximum number of attempts per name server.
 const MAX_ATTEMPTS: u64 = 5;
@@ -22,10 +22,10 @@ pub(super) struct ResolvConf {
     /// Name servers, in the order in which they are queried.
     pub(super) servers: Vec<SocketAddr>,
     search: Vec<String>,
-    /// Minimum number of dots in a name that is queried unchanged first. Names with fewer dots are first queried in the
-    /// search domains.
+    /// Minimum number of dots for a name to be queried as it is first. A name with fewer dots is first tried with the
+    /// search domains appended.
     ndots: u64,
-    /// Time to wait for an answer.
+    /// Time to wait for the reply of a name server.
     pub(super) timeout: Duration,
     /// Number of attempts per name server.
     pub(super) attempts: u64,
@@ -43,12 +43,12 @@ impl ResolvConf {
             }
         }
         let host = rustix::system::uname();
-        ResolvConf::read(&String::from_utf8_lossy(&text), &host.nodename().to_string_lossy())
+        ResolvConf::parse(&String::from_utf8_lossy(&text), &host.nodename().to_string_lossy())
     }
 
-    /// Parses the text of the file. `host` is the name of this host. Like the system's resolver, ignores invalid
-    /// entries.
-    pub(super) fn read(text: &str, host: &str) -> ResolvConf {
+    /// Parses the text of the file. `host` is the name of this host. Invalid entries are ignored, as in the system's
+    /// resolver.
+    pub(super) fn parse(text: &str, host: &str) -> ResolvConf {
         // By default, the domain of this host is searched.
         let mut search: Vec<String> =
             host.split_once('.').map(|(_, domain)| domain.into()).into_iter().collect();
@@ -83,8 +83,10 @@ impl ResolvConf {
         ResolvConf { servers, search, ndots, timeout: Duration::from_secs(timeout), attempts, use_tcp }
     }
 
-    /// Returns the names to query for `name`, in this order: with each search domain, and unchanged.
-    pub(super) fn candidates(&self, name: &str) -> Vec<String> {
+    /// Returns the names to query for `name`: the name in each search domain, and the unchanged name. The unchanged
+    /// name comes first if it has at least `ndots` dots, and otherwise last. A name that ends with a dot is not
+    /// searched in any domain.
+    pub(super) fn candidate_names(&self, name: &str) -> Vec<String> {
         if let Some(whole) = name.strip_suffix('.') {
             return vec![whole.to_string()];
         }
@@ -119,7 +121,7 @@ mod tests {
     use super::*;
 
     fn read(text: &str) -> ResolvConf {
-        ResolvConf::read(text, "web")
+        ResolvConf::parse(text, "web")
     }
 
     #[test]
@@ -134,22 +136,22 @@ mod tests {
         assert_eq!(conf.servers, ["10.96.0.10:53", "[fe80::1%1]:53", "[::1]:53"].map(|a| a.parse().unwrap()));
         assert_eq!((conf.timeout, conf.attempts, conf.use_tcp), (Duration::from_secs(1), 5, true));
         assert_eq!(
-            conf.candidates("_g._tcp.serf"),
+            conf.candidate_names("_g._tcp.serf"),
             ["_g._tcp.serf.default.svc.cluster.local", "_g._tcp.serf.svc.cluster.local", "_g._tcp.serf"]
         );
-        assert_eq!(conf.candidates("a.b."), ["a.b"]);
+        assert_eq!(conf.candidate_names("a.b."), ["a.b"]);
         assert_eq!(read("").servers, ["127.0.0.1:53".parse().unwrap()]);
     }
 
     #[test]
     fn names_are_queried_in_search_domains() {
-        let in_domains = |text: &str, name: &str| read(text).candidates(name).join(" ");
+        let in_domains = |text: &str, name: &str| read(text).candidate_names(name).join(" ");
         assert_eq!(in_domains("domain example.com example.org", "a.b"), "a.b a.b.example.com");
         assert_eq!(in_domains("domain example.com", "a"), "a.example.com a");
         assert_eq!(in_domains("search example.com. .example.org", "a"), "a.example.com a.example.org a");
         assert_eq!(in_domains("search 1 2 3 4 5 6 7", "a"), "a.1 a.2 a.3 a.4 a.5 a.6 a.7 a");
         assert_eq!(in_domains("search .", "a"), "a");
         assert_eq!(in_domains("search a..b", "a"), "a");
-        assert_eq!(ResolvConf::read("", "web.example.com").candidates("a"), ["a.example.com", "a"]);
+        assert_eq!(ResolvConf::parse("", "web.example.com").candidate_names("a"), ["a.example.com", "a"]);
     }
 }

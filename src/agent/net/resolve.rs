@@ -1,13 +1,13 @@
 //! Resolves the addresses of a join or of a seed. The system's resolver blocks, so each lookup runs in a temporary
 //! thread, `serf-resolve`.
 
-use super::services;
+use super::srv_lookup;
 use crate::agent::channels::{JoinRequest, ToSync};
-use crate::agent::thread;
 use crate::channel::Mailbox;
 use crate::config;
-use crate::model::{HostPort, SeedAddress, is_host};
+use crate::model::{HostPort, SeedAddress, is_valid_host};
 use crate::node::stream_protocol::JoinError;
+use crate::system::thread;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -19,8 +19,8 @@ pub(crate) fn parse_literal_addrs(addrs: &[String], default_port: u16) -> Option
 
 /// Resolves the addresses of a join request and sends them to `serf-sync`. A host name can have several addresses.
 pub(crate) fn resolve_join(request: JoinRequest, default_port: u16, sync: Mailbox<ToSync>) {
-    // If the channel to `serf-sync` is full, `send` returns the message with the request, so the caller of the join
-    // still gets a result. If the agent stops, the request is dropped.
+    // The caller of the join always gets a result. If the channel to `serf-sync` is full, the join fails with an error.
+    // If the agent stops, the request is dropped, which reports the join as cancelled.
     spawn_resolver(move || {
         let (mut resolved, mut errors) = (Vec::new(), Vec::new());
         for text in &request.addrs {
@@ -48,13 +48,13 @@ pub(crate) fn resolve_seed(seed: String, default_port: u16, sync: Mailbox<ToSync
             log::debug!(target: "serf", "cannot look up {seed}: {why}");
             Vec::new()
         });
-        sync.send_within(ToSync::SeedResolved(seed, addrs), SEND_TIMEOUT);
+        sync.send_timeout(ToSync::SeedResolved(seed, addrs), SEND_TIMEOUT);
     });
 }
 
 /// Runs a lookup in a thread of its own.
 fn spawn_resolver(look_up: impl FnOnce() + Send + 'static) {
-    if let Err(e) = thread::start("serf-resolve", look_up) {
+    if let Err(e) = thread::spawn_named("serf-resolve", look_up) {
         log::error!(target: "agent", "cannot start a thread to look up addresses: {e}");
     }
 }
@@ -62,7 +62,7 @@ fn spawn_resolver(look_up: impl FnOnce() + Send + 'static) {
 fn resolve_addr(text: &str, default_port: u16) -> Result<Vec<SocketAddr>, String> {
     match SeedAddress::parse(text, default_port)? {
         SeedAddress::Host(HostPort { host, port }) => look_up_host(&host, port).map_err(|e| e.to_string()),
-        SeedAddress::Service(name) => services::resolve_service(&name, look_up_host),
+        SeedAddress::Service(name) => srv_lookup::resolve_service(&name, look_up_host),
     }
 }
 
@@ -72,10 +72,14 @@ fn resolve_addr(text: &str, default_port: u16) -> Result<Vec<SocketAddr>, String
 /// states that the name does not exist. With an internal and a public name server, an internal name would therefore be
 /// found only sometimes. With musl, the agent queries the name servers itself, one after the other, as glibc does.
 pub(crate) fn look_up_host(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
-    let needs_servers =
-        || is_host(host) && host.parse::<IpAddr>().is_err() && !host.contains(':') && !is_in_hosts_file(host);
+    let needs_servers = || {
+        is_valid_host(host)
+            && host.parse::<IpAddr>().is_err()
+            && !host.contains(':')
+            && !is_in_hosts_file(host)
+    };
     match cfg!(target_env = "musl") && needs_servers() {
-        true => services::look_up_host(host, port).map_err(io::Error::other),
+        true => srv_lookup::look_up_host(host, port).map_err(io::Error::other),
         false => config::resolve_host(host, port),
     }
 }

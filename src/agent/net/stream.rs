@@ -1,6 +1,7 @@
 //! TCP stream of `serf-sync`: a non-blocking connection that sends and receives messages until its deadline. Does not
 //! interpret the messages.
 
+use super::buffer::Buffer;
 use super::datagrams::send_error_hint;
 use crate::membership::Target;
 use crate::model::Moment;
@@ -20,9 +21,9 @@ use std::time::Duration;
 const CHUNK: usize = 8 * 1024;
 /// Maximum number of bytes received on one stream.
 const MAX_RECEIVED_BYTES: usize = 64 << 20;
-/// Maximum duration of a stream after the timeout for its first message. Data received by then has already been
-/// processed.
-const MAX_STREAM_DURATION: Duration = Duration::from_secs(120);
+/// Maximum time by which the initial deadline of a stream can be extended, so that a peer cannot keep a sync open
+/// forever.
+const MAX_DEADLINE_EXTENSION: Duration = Duration::from_secs(120);
 
 /// Error of a stream that is closed because the buffers of all streams exceed the memory limit, or because the stream
 /// has received more than [`MAX_RECEIVED_BYTES`].
@@ -58,12 +59,12 @@ pub(crate) struct Stream {
     reader: stream::StreamReader,
     /// Dialect of sent messages. A reply has the dialect of the request.
     dialect: Option<Dialect>,
-    /// Framing of the next received message. `Opener` stands for the first message on an accepted connection, and
-    /// `Answerer` for all other messages.
+    /// Framing to expect on the next received message. It is `Opener` for the first message on an accepted connection,
+    /// which may have a label header, and `Acceptor` for all other messages.
     reads_from: Side,
     /// Address of the other side.
     pub(crate) peer: SocketAddr,
-    /// Time at which the stream is closed, unless [`Stream::extend`] postpones it.
+    /// Time at which the stream is closed, unless [`Stream::extend_deadline`] postpones it.
     pub(crate) deadline: Moment,
     /// Latest possible value of `deadline`.
     final_deadline: Moment,
@@ -74,7 +75,7 @@ pub(crate) struct Stream {
     sent: usize,
     /// Time at which data was last sent, or at which sending began.
     sent_at: Moment,
-    inbox: Vec<u8>,
+    inbox: Buffer,
     /// Time at which the last complete message was received, or at which the stream was opened.
     last_message_at: Moment,
     /// Time at which the first part of the current message was received.
@@ -98,13 +99,13 @@ impl Stream {
             reads_from: Side::Opener,
             peer,
             deadline,
-            final_deadline: deadline + MAX_STREAM_DURATION,
+            final_deadline: deadline + MAX_DEADLINE_EXTENSION,
             since: now,
             connected: true,
             outbox: Vec::new(),
             sent: 0,
             sent_at: now,
-            inbox: Vec::new(),
+            inbox: Buffer::default(),
             last_message_at: now,
             message_started_at: now,
             received_bytes: 0,
@@ -125,7 +126,7 @@ impl Stream {
         let outbox = options.envelope.wrap_request(frame).map_err(io::Error::other)?;
         let socket = TcpStream::connect(to.addr)?;
         let stream = Stream::from_accepted(socket, to.addr, (now, deadline), options);
-        Ok(Stream { connected: false, reads_from: Side::Answerer, outbox, ..stream })
+        Ok(Stream { connected: false, reads_from: Side::Acceptor, outbox, ..stream })
     }
 
     /// Returns the socket, so that it can be registered with a poll.
@@ -133,14 +134,14 @@ impl Stream {
         &mut self.socket
     }
 
-    /// Queues a reply to the side that opened the stream. [`Stream::drive`] sends it.
-    pub(crate) fn queue(&mut self, message: StreamMessage, now: Moment) -> io::Result<()> {
+    /// Queues a reply to the side that opened the stream. [`Stream::send_and_receive`] sends it.
+    pub(crate) fn queue_reply(&mut self, message: StreamMessage, now: Moment) -> io::Result<()> {
         let frame = self.encode(&message);
         // Release the memory of the message before encryption allocates more, because a full state can be several
         // megabytes.
         drop(message);
-        let bytes = self.options.envelope.wrap_reply(frame).map_err(io::Error::other)?;
-        if self.is_sent() {
+        let bytes = self.options.envelope.wrap_response(frame).map_err(io::Error::other)?;
+        if self.is_outbox_empty() {
             (self.outbox, self.sent, self.sent_at) = (bytes, 0, now);
         } else {
             self.outbox.extend(bytes);
@@ -148,7 +149,7 @@ impl Stream {
         Ok(())
     }
 
-    /// Sends the reason for a rejection to the side that opened the stream, as far as this is possible without waiting.
+    /// Sends the peer the reason why its request was rejected. Does not wait if the socket is not writable.
     pub(crate) fn send_error(&mut self, why: &WireError, now: Moment) {
         // Use the dialect of the other side even if this agent does not accept it, so that the other side can decode
         // the reason.
@@ -161,43 +162,42 @@ impl Stream {
         }
     }
 
-    /// Postpones the deadline, but not beyond [`MAX_STREAM_DURATION`].
-    pub(crate) fn extend(&mut self, deadline: Moment) {
+    /// Postpones the deadline, in total by at most [`MAX_DEADLINE_EXTENSION`].
+    pub(crate) fn extend_deadline(&mut self, deadline: Moment) {
         self.deadline = self.deadline.max(deadline).min(self.final_deadline);
     }
 
     /// Returns whether the connection is established and all queued data has been sent.
     pub(crate) fn is_flushed(&self) -> bool {
-        self.connected && self.is_sent()
+        self.connected && self.is_outbox_empty()
     }
 
-    fn is_sent(&self) -> bool {
+    fn is_outbox_empty(&self) -> bool {
         self.sent == self.outbox.len()
     }
 
-    /// Returns the time since which the other side has neither received data nor sent a complete message. Incomplete
-    /// messages do not count, so that a peer cannot keep a stream open by sending single bytes.
+    /// Returns the time of the last progress on the stream: data was sent, or a complete message was received.
+    /// Incomplete messages do not count, so that a peer cannot keep a stream open by sending single bytes.
     pub(crate) fn idle_since(&self) -> Moment {
         self.last_message_at.max(self.sent_at)
     }
 
-    /// Returns whether any data has been received.
-    pub(crate) fn has_received(&self) -> bool {
+    pub(crate) fn has_received_data(&self) -> bool {
         self.received_bytes > 0
     }
 
     /// Returns the size of an incomplete received message, in bytes, and the time at which its first part arrived.
-    pub(crate) fn unread_bytes_since(&self) -> (usize, Moment) {
+    pub(crate) fn receive_buffer_usage(&self) -> (usize, Moment) {
         (self.inbox.len(), self.message_started_at)
     }
 
     /// Returns the memory used by data that has not been sent yet, in bytes, and the time at which data was last sent.
-    pub(crate) fn unsent_bytes_since(&self) -> (usize, Moment) {
+    pub(crate) fn send_buffer_usage(&self) -> (usize, Moment) {
         (self.outbox.capacity(), self.sent_at)
     }
 
     /// Sends and receives as much as possible without waiting. Returns a message as soon as it is complete.
-    pub(crate) fn drive(&mut self, now: Moment) -> Result<Option<StreamMessage>, StreamFailure> {
+    pub(crate) fn send_and_receive(&mut self, now: Moment) -> Result<Option<StreamMessage>, StreamFailure> {
         if !self.connected {
             if let Some(e) = self.socket.take_error()? {
                 return Err(e.into());
@@ -209,12 +209,12 @@ impl Stream {
             }
         }
         self.flush(now)?;
-        self.receive(now)
+        self.receive_message(now)
     }
 
     /// Sends the queued data at once if the connection is already established, as is usual between agents on the same
-    /// host. This saves waiting for the next poll. Errors are ignored, because the next call of [`Stream::drive`]
-    /// returns them.
+    /// host. This saves waiting for the next poll. Errors are ignored, because the next call of
+    /// [`Stream::send_and_receive`] returns them.
     pub(crate) fn try_send_now(&mut self, now: Moment) {
         if self.socket.peer_addr().is_ok() {
             self.connected = true;
@@ -242,7 +242,7 @@ impl Stream {
         Ok(())
     }
 
-    fn receive(&mut self, now: Moment) -> Result<Option<StreamMessage>, StreamFailure> {
+    fn receive_message(&mut self, now: Moment) -> Result<Option<StreamMessage>, StreamFailure> {
         let mut chunk = [0; CHUNK];
         loop {
             match self.socket.read(&mut chunk) {
@@ -252,19 +252,20 @@ impl Stream {
                     if self.received_bytes > MAX_RECEIVED_BYTES {
                         return Err(OVER_BUDGET);
                     }
-                    if self.inbox.is_empty() {
+                    if self.inbox.len() == 0 {
                         self.message_started_at = now;
                     }
-                    self.inbox.extend_from_slice(chunk.get(..n).unwrap_or_default());
+                    self.inbox.extend(chunk.get(..n).unwrap_or_default())?;
                     let buffered = self.inbox.len();
-                    if let Some(message) = self.read().map_err(StreamFailure::Unreadable)? {
+                    if let Some(message) = self.decode_message().map_err(StreamFailure::Unreadable)? {
                         if let StreamMessage::PushPull(_) = message {
                             metrics::REMOTE_STATE_BYTES.record_size(buffered);
                         }
-                        self.inbox = Vec::new();
+                        self.inbox = Buffer::default();
                         self.last_message_at = now;
-                        // Only the first message on a stream has a label. The following ones are read like replies.
-                        self.reads_from = Side::Answerer;
+                        // Only the first message on a stream has a label header. Later messages have the same framing
+                        // as replies.
+                        self.reads_from = Side::Acceptor;
                         return Ok(Some(message));
                     }
                 }
@@ -275,8 +276,12 @@ impl Stream {
         }
     }
 
-    fn read(&mut self) -> Result<Option<StreamMessage>, WireError> {
-        let read = self.options.envelope.read_stream(self.reads_from, &mut self.reader, &mut self.inbox);
+    fn decode_message(&mut self) -> Result<Option<StreamMessage>, WireError> {
+        let read = self.options.envelope.read_stream_message(
+            self.reads_from,
+            &mut self.reader,
+            self.inbox.as_mut_slice(),
+        );
         // Replies have the dialect of the first received message.
         self.dialect = self.dialect.or(self.reader.dialect());
         read

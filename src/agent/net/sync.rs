@@ -4,23 +4,22 @@
 mod inbound;
 pub(crate) mod memory_limits;
 
-use super::datagrams::DatagramSender;
 use super::rejected_packets;
 use super::resolve;
-use super::sockets::check_is_reachable_from;
 use super::stream::{Stream, StreamOptions};
 use crate::agent::channels::{JoinRequest, ToSync};
 use crate::agent::shared_state::SharedState;
-use crate::agent::thread::{Actor, StopFlag, wait_for_events};
 use crate::channel::Receiver;
 use crate::membership::{Members, Target};
 use crate::model::Moment;
 use crate::node::inputs::EventInput;
-use crate::node::output::Output;
+use crate::node::output::StreamOutput;
 use crate::node::stream_protocol::{
     DeltaSessionId, JoinId, OutboundSessionId, PendingSync, StreamContext, StreamEffect, StreamFailure,
     StreamId, StreamProtocol, StreamPurpose, response_ack,
 };
+use crate::system::sockets::check_is_reachable_from;
+use crate::system::thread::{Actor, StopFlag, wait_for_events};
 use crate::telemetry::{LogPermit, RateLimit, counters, metrics};
 use crate::wire::delta::DeltaMessage;
 use crate::wire::message::QueryResponse;
@@ -30,6 +29,7 @@ use mio::net::TcpListener;
 use mio::{Events, Interest, Poll, Token};
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Token of the listener in the thread's poll.
@@ -38,10 +38,10 @@ pub(crate) const LISTENER: Token = Token(0);
 pub(crate) const WAKER: Token = Token(1);
 const FIRST_STREAM: usize = 2;
 
-/// Maximum number of outbound streams. Half of them are reserved for joins and for members that have answered before,
-/// because the addresses of other members may be forged.
+/// Maximum number of outbound streams. Half of them are reserved for joins and for members that have responded to a
+/// ping. Any other member could be forged, and streams to forged members must not use up the limit.
 pub(crate) const MAX_OUTBOUND: usize = 128;
-/// Maximum number of outbound streams per host. Joins are not limited by it.
+/// Maximum number of outbound streams per host. Joins are exempt from this limit.
 const MAX_OUTBOUND_PER_HOST: usize = 32;
 /// Maximum time to wait for the next message of a delta sync.
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -71,9 +71,8 @@ pub(crate) struct SyncActor {
     stream_protocol: StreamProtocol,
     poll: Poll,
     listener: TcpListener,
-    shared: SharedState,
+    shared: Arc<SharedState>,
     messages: Receiver<ToSync>,
-    sender: DatagramSender,
     rng: Rng,
     streams: BTreeMap<Token, (Stream, StreamState)>,
     next_token: usize,
@@ -81,10 +80,10 @@ pub(crate) struct SyncActor {
     outbound_sessions: BTreeMap<OutboundSessionId, Token>,
     /// Running joins whose results have to be reported.
     joins: BTreeMap<JoinId, JoinRequest>,
-    /// Time from which connections are accepted, or `NEVER` if none is waiting. mio reports waiting connections only
-    /// once, so the thread has to remember them.
+    /// Earliest time for the next call of `accept`, or `NEVER` if no connection is waiting. mio is edge-triggered, so
+    /// the thread has to remember that connections are waiting.
     accept_from: Moment,
-    /// Syncs to start. If there is not enough memory, some of them wait.
+    /// Syncs that have not started yet. A sync waits here until there is enough memory for its data.
     pending_syncs: VecDeque<PendingSync>,
     warning_limit: RateLimit<IpAddr>,
     options: StreamOptions,
@@ -95,10 +94,8 @@ pub(crate) struct SyncParts {
     /// Poll in which the listener and the waker are registered.
     pub poll: Poll,
     pub listener: TcpListener,
-    pub shared: SharedState,
+    pub shared: Arc<SharedState>,
     pub messages: Receiver<ToSync>,
-    /// Sends datagrams, for example to notify a member that another one claims its name.
-    pub sender: DatagramSender,
     pub options: StreamOptions,
     /// Whether the agent ignores events from before its first join. See [`StreamProtocol::ignore_old_events`].
     pub ignores_old_events: bool,
@@ -111,10 +108,10 @@ impl Actor for SyncActor {
     fn run(mut self: Box<Self>, stop: &StopFlag) {
         let mut events = Events::with_capacity(128);
         loop {
-            let timeout = if self.stream_protocol.has_work() || self.next_pending_sync().is_some() {
+            let timeout = if self.stream_protocol.has_work() || self.next_startable_sync().is_some() {
                 Some(Duration::ZERO)
             } else {
-                self.shared.clock.until(self.next_deadline())
+                self.shared.clock.time_until(self.next_deadline())
             };
             if !wait_for_events(Self::NAME, &mut self.poll, &mut events, timeout) {
                 return;
@@ -129,11 +126,12 @@ impl Actor for SyncActor {
                 match event.token() {
                     LISTENER => self.accept_from = Moment::ZERO,
                     WAKER => {}
-                    token => self.drive_stream(token),
+                    token => self.handle_ready_stream(token),
                 }
             }
-            self.accept();
-            // Processes only a part of the pending rows, so that neither the table nor this thread is blocked for long.
+            self.accept_connections();
+            // Each running delta sync processes only a limited number of members per iteration, so that neither the
+            // membership table nor this thread is blocked for long.
             self.run_protocol_read_only(|protocol, members, rng, effects| {
                 protocol.process_sessions(members, rng, effects)
             });
@@ -161,7 +159,6 @@ impl SyncActor {
             listener: parts.listener,
             shared: parts.shared,
             messages: parts.messages,
-            sender: parts.sender,
             rng: parts.rng,
             streams: BTreeMap::new(),
             next_token: FIRST_STREAM,
@@ -175,24 +172,24 @@ impl SyncActor {
     }
 
     fn next_deadline(&self) -> Moment {
-        self.stream_protocol.next_deadline().min(self.next_memory_deadline()).min(self.next_accept_deadline())
+        self.stream_protocol.next_deadline().min(self.next_stream_deadline()).min(self.next_accept_deadline())
     }
 
     fn handle_message(&mut self, message: ToSync) {
         match message {
-            ToSync::Join(request) => self.join(request),
+            ToSync::Join(request) => self.handle_join_request(request),
             ToSync::JoinAddressesResolved(request, addrs, errors) => self.start_join(request, addrs, errors),
             ToSync::AddSeeds(seeds, origin) => self.stream_protocol.seeds.add(seeds, origin),
             ToSync::SeedResolved(seed, addrs) => self.handle_seed_resolved(&seed, addrs),
             ToSync::OpenStream(request) => self
                 .run_protocol_read_only(|protocol, _, _, effects| protocol.start_request(request, effects)),
-            ToSync::QueryResponseHandled(stream, true) => self.reply(Token(stream.0), response_ack()),
-            ToSync::QueryResponseHandled(stream, false) => self.remove(Token(stream.0)),
+            ToSync::QueryResponseHandled(stream, true) => self.send_reply(Token(stream.0), response_ack()),
+            ToSync::QueryResponseHandled(stream, false) => self.close_stream(Token(stream.0)),
             ToSync::ReplaceListener(listener) => self.replace_listener(listener),
             ToSync::HashicorpMemberJoined => {
                 let now = self.shared.now();
                 self.run_protocol_read_only(|protocol, members, rng, _| {
-                    protocol.push_pull_schedule.start_hashicorp_round(members, now, rng)
+                    protocol.push_pull_schedule.schedule_hashicorp_syncs(members, now, rng)
                 });
             }
         }
@@ -200,21 +197,19 @@ impl SyncActor {
 
     /// Runs a step of the protocol that can change the membership table. The resulting effects are executed after the
     /// table has been unlocked.
+    #[deny(unused_variables)]
     fn run_protocol(&mut self, input: impl FnOnce(&mut StreamProtocol, &mut StreamContext)) {
-        let (mut output, mut effects) = (Output::default(), Vec::new());
+        let (mut output, mut effects) = (StreamOutput::default(), Vec::new());
         {
             let mut table = self.shared.table.write_yielding();
             let (now, rng, output, effects) = (self.shared.now(), &mut self.rng, &mut output, &mut effects);
             let mut context = StreamContext { table: &mut table, now, rng, output, effects };
             input(&mut self.stream_protocol, &mut context);
         }
-        for transmit in &output.outgoing.transmits {
-            // Errors are ignored, because the sender counts them.
-            let _ = self.sender.transmit(transmit, &[]);
-        }
-        self.shared.deliver(&mut output);
-        // The deadlines of the prober may have changed.
-        self.shared.channels.probe.wake();
+        let StreamOutput { datagram_inputs, event_inputs, outgoing } = output;
+        self.shared.send_datagram_inputs(datagram_inputs);
+        self.shared.send_event_inputs(event_inputs);
+        self.shared.finish_table_change(outgoing);
         self.execute_effects(effects);
     }
 
@@ -232,17 +227,17 @@ impl SyncActor {
         for effect in effects {
             match effect {
                 StreamEffect::StartSync(sync) => self.queue_sync(sync),
-                StreamEffect::Connect { to, message, purpose } => self.connect(to, message, purpose),
+                StreamEffect::Connect { to, message, purpose } => self.open_stream(to, message, purpose),
                 StreamEffect::SendDelta { session_id, message, last } => {
                     self.send_delta_message(session_id, message, last)
                 }
                 StreamEffect::EndSession(session_id) => {
                     if let Some(token) = self.session_token(session_id) {
-                        self.remove(token);
+                        self.close_stream(token);
                     }
                 }
-                StreamEffect::Reply(stream, message) => self.reply(Token(stream.0), message),
-                StreamEffect::Close(stream) => self.remove(Token(stream.0)),
+                StreamEffect::Response(stream, message) => self.send_reply(Token(stream.0), message),
+                StreamEffect::Close(stream) => self.close_stream(Token(stream.0)),
                 StreamEffect::DeliverQueryResponse(stream, response) => {
                     self.handle_query_response(stream, response)
                 }
@@ -269,7 +264,7 @@ impl SyncActor {
     fn start_sync(&mut self, sync: PendingSync) {
         if let Some(stream) = sync.inbound_stream() {
             match (self.streams.get_mut(&Token(stream.0)), &sync) {
-                (Some((_, state)), PendingSync::AnswerHello { .. }) => *state = StreamState::DeltaSync,
+                (Some((_, state)), PendingSync::RespondToHello { .. }) => *state = StreamState::DeltaSync,
                 (Some(_), _) => {}
                 // The stream was closed in the meantime.
                 (None, _) => return,
@@ -292,14 +287,14 @@ impl SyncActor {
     /// again.
     fn handle_query_response(&mut self, stream: StreamId, response: QueryResponse) {
         let token = Token(stream.0);
-        if self.shared.channels.events.send(EventInput::ReceivedOnStream(stream, response)).is_err() {
-            self.remove(token);
+        if self.shared.channels.events.send(EventInput::ReceivedOnStream(stream, response).into()).is_err() {
+            self.close_stream(token);
         } else if let Some((_, state)) = self.streams.get_mut(&token) {
             *state = StreamState::PreparingReply;
         }
     }
 
-    /// Returns the stream of a delta sync.
+    /// Returns the token of the stream that carries a delta sync.
     fn session_token(&self, session_id: DeltaSessionId) -> Option<Token> {
         match session_id {
             DeltaSessionId::Inbound(stream) => Some(Token(stream.0)),
@@ -307,7 +302,6 @@ impl SyncActor {
         }
     }
 
-    /// Sends a message of a delta sync.
     fn send_delta_message(&mut self, session_id: DeltaSessionId, message: DeltaMessage, last: bool) {
         let Some(token) = self.session_token(session_id) else { return };
         let now = self.shared.now();
@@ -316,36 +310,36 @@ impl SyncActor {
             *state = StreamState::SendingReply;
             self.outbound_sessions.retain(|_, other| *other != token);
         }
-        stream.extend(now + MESSAGE_TIMEOUT);
-        let mut sent = stream.queue(StreamMessage::Delta(message), now);
+        stream.extend_deadline(now + MESSAGE_TIMEOUT);
+        let mut sent = stream.queue_reply(StreamMessage::Delta(message), now);
         if !last {
-            // The reply is read in the main loop. Reading it here would call this function recursively, and two fast
-            // members could overflow the stack.
+            // Only send here, and leave reading the peer's next message to the main loop. Handling that message here
+            // would recurse into this function, and a long, fast exchange could overflow the stack.
             sent = sent.and_then(|()| stream.flush(now));
         }
         match sent {
-            Ok(()) if last => self.drive_stream(token),
+            Ok(()) if last => self.handle_ready_stream(token),
             Ok(()) => {}
             Err(e) => self.abort_stream(token, &e.into()),
         }
     }
 
     /// Sends a reply. The stream is closed afterwards.
-    fn reply(&mut self, token: Token, message: StreamMessage) {
+    fn send_reply(&mut self, token: Token, message: StreamMessage) {
         let now = self.shared.now();
         let Some((stream, state)) = self.streams.get_mut(&token) else { return };
         *state = StreamState::SendingReply;
-        match stream.queue(message, now) {
-            Ok(()) => self.drive_stream(token),
+        match stream.queue_reply(message, now) {
+            Ok(()) => self.handle_ready_stream(token),
             Err(e) => self.abort_stream(token, &e.into()),
         }
     }
 
-    fn connect(&mut self, to: Target, message: StreamMessage, purpose: StreamPurpose) {
+    fn open_stream(&mut self, to: Target, message: StreamMessage, purpose: StreamPurpose) {
         let (addr, state) = (to.addr, StreamState::Outbound(purpose));
         if !self.can_open_stream(addr, &state) {
             let why = StreamFailure::Broken("too many outbound streams at once".into());
-            return self.handle_failure(state, addr, &why);
+            return self.report_stream_failure(state, addr, &why);
         }
         counters::STREAMS_OPENED.inc();
         let now = self.shared.now();
@@ -360,7 +354,7 @@ impl SyncActor {
                     stream.try_send_now(now);
                 }
             }
-            Err(e) => self.handle_failure(state, addr, &e.into()),
+            Err(e) => self.report_stream_failure(state, addr, &e.into()),
         }
     }
 
@@ -374,9 +368,9 @@ impl SyncActor {
         if all < MAX_OUTBOUND_PER_HOST || matches!(state, StreamState::Outbound(StreamPurpose::Join(_))) {
             return all < MAX_OUTBOUND;
         }
-        let has_answered =
-            || self.shared.table.read().members.rows_at(addr).any(|row| row.probes.has_answered());
-        same_host < MAX_OUTBOUND_PER_HOST && (all < MAX_OUTBOUND / 2 || all < MAX_OUTBOUND && has_answered())
+        let has_responded =
+            || self.shared.table.read().members.rows_at(addr).any(|row| row.probes.has_responded());
+        same_host < MAX_OUTBOUND_PER_HOST && (all < MAX_OUTBOUND / 2 || all < MAX_OUTBOUND && has_responded())
     }
 
     /// Processes the reply on an outbound stream, and closes the stream unless it belongs to a delta sync.
@@ -385,37 +379,37 @@ impl SyncActor {
             && let StreamMessage::Delta(_) = message
         {
             let (purpose, peer) = (StreamPurpose::DeltaSync(*id), stream.peer);
-            return self.run_protocol(|protocol, ctx| protocol.handle_reply(purpose, peer, message, ctx));
+            return self.run_protocol(|protocol, ctx| protocol.handle_response(purpose, peer, message, ctx));
         }
         let Some((stream, state)) = self.remove_stream(token) else { return };
         let StreamState::Outbound(purpose) = state else { return };
         if let StreamMessage::PushPull(_) = message {
-            let left = stream.deadline.until(self.shared.now());
+            let left = stream.deadline.remaining_at(self.shared.now());
             metrics::PUSH_PULL_TIME.record_time(self.tcp_timeout().saturating_sub(left));
         }
-        self.run_protocol(|protocol, ctx| protocol.handle_reply(purpose, stream.peer, message, ctx));
+        self.run_protocol(|protocol, ctx| protocol.handle_response(purpose, stream.peer, message, ctx));
     }
 
     /// Logs or reports the failure of a stream.
-    fn handle_failure(&mut self, state: StreamState, peer: SocketAddr, why: &StreamFailure) {
+    fn report_stream_failure(&mut self, state: StreamState, peer: SocketAddr, why: &StreamFailure) {
         if let StreamState::Outbound(purpose) = state {
             return self
                 .run_protocol(|protocol, ctx| protocol.handle_stream_failure(purpose, peer, why, ctx));
         }
         counters::STREAMS_FAILED.inc();
-        if let Some(permit) = self.allow_warning(peer, "receive") {
+        if let Some(permit) = self.warning_permit(peer, "receive") {
             log::debug!(target: "memberlist", "Failed to receive a stream from {peer}: {why}{permit}");
         }
     }
 
-    /// Closes a stream before it has completed its task.
+    /// Closes a stream that has failed, and reports the failure.
     fn abort_stream(&mut self, token: Token, why: &StreamFailure) {
         if let Some((stream, state)) = self.remove_stream(token) {
-            self.handle_failure(state, stream.peer, why);
+            self.report_stream_failure(state, stream.peer, why);
         }
     }
 
-    fn join(&mut self, request: JoinRequest) {
+    fn handle_join_request(&mut self, request: JoinRequest) {
         let port = self.shared.table.read().members.local_row().addr.port();
         match resolve::parse_literal_addrs(&request.addrs, port) {
             Some(addrs) => self.start_join(request, addrs, Vec::new()),
@@ -445,8 +439,8 @@ impl SyncActor {
         self.run_protocol(|protocol, ctx| protocol.join(id, addrs, errors, replay, ctx));
     }
 
-    /// Returns a permit if a message of this kind about this peer may be logged now.
-    fn allow_warning(&mut self, peer: SocketAddr, kind: &'static str) -> Option<LogPermit> {
+    /// Applies the log rate limit: returns a permit if a warning of this kind about this peer may be logged now.
+    fn warning_permit(&mut self, peer: SocketAddr, kind: &'static str) -> Option<LogPermit> {
         self.warning_limit.allow(peer.ip(), kind, self.shared.now())
     }
 
@@ -460,14 +454,14 @@ impl SyncActor {
         self.next_token += 1;
         let interest = Interest::READABLE | Interest::WRITABLE;
         if let Err(e) = self.poll.registry().register(stream.socket(), token, interest) {
-            self.handle_failure(state, stream.peer, &e.into());
+            self.report_stream_failure(state, stream.peer, &e.into());
             return None;
         }
         self.streams.insert(token, (stream, state));
         Some(token)
     }
 
-    fn drive_stream(&mut self, token: Token) {
+    fn handle_ready_stream(&mut self, token: Token) {
         self.send_and_receive(token);
         self.enforce_buffer_limits();
     }
@@ -479,14 +473,14 @@ impl SyncActor {
             StreamState::PreparingReply => return,
             StreamState::SendingReply => {
                 if stream.flush(now).is_err() || stream.is_flushed() {
-                    self.remove(token);
+                    self.close_stream(token);
                 }
                 return;
             }
             StreamState::AwaitingRequest | StreamState::DeltaSync => false,
             StreamState::Outbound(_) => true,
         };
-        match (stream.drive(now), is_outbound) {
+        match (stream.send_and_receive(now), is_outbound) {
             (Ok(None), _) => {}
             (Ok(Some(message)), false) => self.handle_request(token, message),
             (Ok(Some(message)), true) => self.handle_reply(token, message),
@@ -500,8 +494,8 @@ impl SyncActor {
         if let (StreamFailure::Unreadable(e), Some((stream, _))) = (why, self.streams.get_mut(&token)) {
             rejected_packets::count_rejected(e);
             if !is_outbound {
-                // Send the reason to the other side, so that the error appears in its log as well. It usually has
-                // another key or label.
+                // Send the reason to the other side, so that the error appears in its log as well. The usual cause is a
+                // different encryption key or label.
                 if let Some(permit) =
                     self.warning_limit.allow(stream.peer.ip(), rejected_packets::cause_name(e), now)
                 {
@@ -519,7 +513,7 @@ impl SyncActor {
         match &state {
             StreamState::Outbound(StreamPurpose::DeltaSync(id)) => drop(self.outbound_sessions.remove(id)),
             StreamState::Outbound(_) => {}
-            // The stream may have been part of a delta sync, whatever its last state was.
+            // An inbound stream in any state may have been part of a delta sync, so always clean up.
             _ => {
                 self.stream_protocol.handle_stream_closed(StreamId(token.0));
                 self.pending_syncs.retain(|sync| sync.inbound_stream() != Some(StreamId(token.0)));
@@ -531,7 +525,7 @@ impl SyncActor {
         Some((stream, state))
     }
 
-    fn remove(&mut self, token: Token) {
+    fn close_stream(&mut self, token: Token) {
         drop(self.remove_stream(token));
     }
 

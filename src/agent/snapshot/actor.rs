@@ -2,9 +2,9 @@
 
 use super::disk::SnapshotFile;
 use super::sender::SnapshotSender;
-use crate::agent::thread::{Actor, StopFlag};
 use crate::channel::ParkedReceiver;
 use crate::model::Moment;
+use crate::system::thread::{Actor, StopFlag};
 use crate::telemetry::{RateLimit, counters, metrics};
 use std::io;
 use std::time::Duration;
@@ -15,7 +15,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
 pub(super) struct SnapshotActor {
-    /// The file. It is closed if it lacks changes or ends with an incomplete line, and therefore has to be replaced.
+    /// Snapshot file. It is closed after lines were dropped or a write failed, and then has to be rewritten.
     pub(super) file: SnapshotFile,
     /// Changes that other threads have recorded.
     changes: SnapshotSender,
@@ -23,7 +23,7 @@ pub(super) struct SnapshotActor {
     /// Earliest time for the next attempt to replace the file.
     pub(super) retry_at: Moment,
     warning_limit: RateLimit<()>,
-    /// Whether the log contains a disk error but not yet a message that the problem is solved.
+    /// Whether a disk error has been logged, and the recovery from it has not been logged yet.
     is_reported: bool,
 }
 
@@ -32,15 +32,15 @@ impl Actor for SnapshotActor {
     /// Maximum time that the process waits for the disk before it exits.
     const END_TIMEOUT: Duration = Duration::from_secs(2);
 
-    /// Writes changes until the thread is stopped. A leave is synced to the disk at once, so that an agent that has left
-    /// does not rejoin after a restart.
+    /// Writes changes until the thread is stopped. A leave is synced to the disk at once, so that an agent that has
+    /// left does not rejoin after a restart.
     fn run(mut self: Box<Self>, stop: &StopFlag) {
         loop {
-            self.parked.wait(self.next_deadline(), |at| self.changes.clock.until(at));
+            self.parked.wait(self.next_deadline(), |at| self.changes.clock.time_until(at));
             let stopping = stop.is_raised();
-            self.write();
+            self.write_changes();
             if stopping || self.changes.lock().state().has_left() {
-                self.sync();
+                self.sync_to_disk();
             }
             if stopping {
                 return;
@@ -70,9 +70,8 @@ impl SnapshotActor {
         if self.file.is_open() { next_update } else { next_update.min(self.retry_at) }
     }
 
-    /// Appends the changes since the last call, and replaces the file if this is necessary or the file has become too
-    /// large.
-    pub(super) fn write(&mut self) {
+    /// Appends the changes since the last call, and rewrites the file if it is incomplete or has become too large.
+    pub(super) fn write_changes(&mut self) {
         let (lines, has_dropped_lines) = self.changes.take_lines();
         if has_dropped_lines {
             self.file.close();
@@ -84,21 +83,21 @@ impl SnapshotActor {
             }
             metrics::SNAPSHOT_APPEND_TIME.record_time(self.changes.clock.now().since(start));
         }
-        let (size, whole) = self.file.sizes();
+        let (size, whole) = self.file.current_and_compacted_size();
         metrics::SNAPSHOT_BYTES.set(usize::try_from(size).unwrap_or(usize::MAX));
         if !self.file.is_open() || self.changes.lock().state().is_compaction_due(size, whole) {
             self.replace_file();
         }
     }
 
-    /// Replaces the file by a compact one, unless a previous attempt failed a short time ago. Changes that arrive
-    /// meanwhile are appended later, even if the new file already contains them.
+    /// Replaces the file with a compacted one, unless an attempt has failed recently. Changes that arrive during the
+    /// rewrite are appended afterwards, even if the new file already contains them.
     fn replace_file(&mut self) {
         let start = self.changes.clock.now();
         if start < self.retry_at {
             return;
         }
-        let content = self.changes.lock().state().render();
+        let content = self.changes.lock().state().to_bytes();
         match self.file.replace(&content) {
             Ok(()) => {
                 counters::SNAPSHOT_COMPACTIONS.inc();
@@ -126,13 +125,13 @@ impl SnapshotActor {
         }
     }
 
-    /// Syncs the file to the disk. If the file could not be replaced after an error, tries again.
-    fn sync(&mut self) {
+    /// Syncs the file to the disk. If the file still has to be rewritten after an earlier error, retries that first.
+    fn sync_to_disk(&mut self) {
         if !self.file.is_open() {
             self.retry_at = Moment::ZERO;
-            self.write();
+            self.write_changes();
         }
-        let synced = if !self.file.is_open() && self.changes.lock().state().has_left_for_good() {
+        let synced = if !self.file.is_open() && self.changes.lock().state().has_left_permanently() {
             self.file.truncate()
         } else {
             self.file.sync()

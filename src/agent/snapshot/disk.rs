@@ -5,8 +5,8 @@
 //! after a rewrite, after a leave, and when the agent stops.
 
 use super::lock;
-use crate::agent::atomic_file;
 use crate::node::snapshot::{ReplayedSnapshot, SnapshotReader};
+use crate::system::atomic_file;
 use crate::telemetry::counters;
 use std::fs::{self, File, FileType, OpenOptions, Permissions};
 use std::io::{self, Read, Write};
@@ -30,7 +30,7 @@ pub(super) struct SnapshotFile {
 }
 
 impl SnapshotFile {
-    /// Opens the file and reads it, or creates an empty one. Locks it for the agent `owner`.
+    /// Opens and reads the file, or creates an empty one, and locks it. `owner` is the name of this agent.
     ///
     /// A full disk does not prevent the agent from starting, because there may be free space later.
     pub(crate) fn open(
@@ -39,7 +39,7 @@ impl SnapshotFile {
         owner: &str,
     ) -> io::Result<(SnapshotFile, ReplayedSnapshot)> {
         // Validate the file before anything is written, including the lock file.
-        check(path)?;
+        check_snapshot_path(path)?;
         // Acquire the lock before the file is read, because another agent could still be replacing it.
         let lock = lock::acquire(path, owner)?;
         let mut snapshot =
@@ -54,23 +54,23 @@ impl SnapshotFile {
                 }
                 snapshot.file = Some(file);
             }
-            Err(e) if e.kind() == io::ErrorKind::NotFound => match atomic_file::create(path) {
-                // Open the new file again, because it has to be readable as well.
+            Err(e) if e.kind() == io::ErrorKind::NotFound => match atomic_file::create_private_file(path) {
+                // The handle of the new file is write-only, so open the file again for reading and appending.
                 Ok(_) => snapshot.file = Some(open(path).map_err(with_context("open", path))?),
-                Err(e) if is_full(&e) => {
+                Err(e) if is_disk_full(&e) => {
                     log::error!(target: "serf", "Failed to create the snapshot {}: {e}", path.display());
                 }
                 Err(e) => return Err(with_context("open", path)(e)),
             },
             Err(e) => return Err(with_context("open", path)(e)),
         }
-        let replayed = snapshot.read(rejoin)?;
+        let replayed = snapshot.replay_and_repair(rejoin)?;
         Ok((snapshot, replayed))
     }
 
-    fn read(&mut self, rejoin: bool) -> io::Result<ReplayedSnapshot> {
+    fn replay_and_repair(&mut self, rejoin: bool) -> io::Result<ReplayedSnapshot> {
         let replayed = match &self.file {
-            Some(file) => replay(file, rejoin).map_err(with_context("read", &self.path))?,
+            Some(file) => replay_file(file, rejoin).map_err(with_context("read", &self.path))?,
             None => SnapshotReader::new(rejoin).finish(),
         };
         self.size = replayed.length;
@@ -97,13 +97,13 @@ impl SnapshotFile {
         self.file.is_some()
     }
 
-    /// Closes the file because it lacks changes. It has to be replaced before more lines can be appended.
+    /// Closes the file after lines were dropped. The file has to be replaced before more lines can be appended.
     pub(crate) fn close(&mut self) {
         self.file = None;
     }
 
     /// Returns the current size of the file, and its size after the last rewrite, in bytes.
-    pub(crate) fn sizes(&self) -> (u64, u64) {
+    pub(crate) fn current_and_compacted_size(&self) -> (u64, u64) {
         (self.size, self.compacted_size)
     }
 
@@ -153,7 +153,7 @@ impl SnapshotFile {
 }
 
 /// Checks that the path either does not exist or is a snapshot. Changes nothing.
-pub(super) fn check(path: &Path) -> io::Result<()> {
+pub(super) fn check_snapshot_path(path: &Path) -> io::Result<()> {
     // The file type is that of the path itself, not that of a symbolic link's target.
     match fs::symlink_metadata(path).map(|metadata| describe_non_file(metadata.file_type())) {
         Ok(Some(what)) => {
@@ -168,10 +168,10 @@ pub(super) fn check(path: &Path) -> io::Result<()> {
         Ok(None) | Err(_) => {}
     }
     let file = File::open(path).map_err(with_context("open", path))?;
-    if replay(&file, false).map_err(with_context("read", path))?.is_snapshot {
+    if replay_file(&file, false).map_err(with_context("read", path))?.is_snapshot {
         return Ok(());
     }
-    let why = format!("{} has something else in it than a snapshot, and stays as it is", path.display());
+    let why = format!("{} is not a snapshot, and was not changed. Choose another path", path.display());
     Err(io::Error::other(why))
 }
 
@@ -181,7 +181,7 @@ fn with_context(what: &str, path: &Path) -> impl Fn(io::Error) -> io::Error {
 }
 
 /// Reads a snapshot file.
-fn replay(mut file: &File, rejoin: bool) -> io::Result<ReplayedSnapshot> {
+fn replay_file(mut file: &File, rejoin: bool) -> io::Result<ReplayedSnapshot> {
     let mut reader = SnapshotReader::new(rejoin);
     let mut chunk = vec![0; CHUNK];
     loop {
@@ -209,6 +209,6 @@ fn describe_non_file(file_type: FileType) -> Option<&'static str> {
     }
 }
 
-fn is_full(error: &io::Error) -> bool {
+fn is_disk_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

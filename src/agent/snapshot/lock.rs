@@ -1,11 +1,12 @@
 //! Lock on the snapshot file. Without a lock, two agents that use the same file by mistake would read each other's
 //! members, and the first one to leave would empty the file.
 //!
-//! The lock is an advisory one on a separate file beside the snapshot, which also contains the name of the owner. The
-//! kernel releases the lock when the process ends for any reason. The lock file remains, and has no effect without the
-//! lock. The snapshot itself cannot be locked, because it is replaced by a new file from time to time.
+//! The lock is an advisory lock on a separate file next to the snapshot. That file also contains the name of the agent
+//! that holds the lock. The kernel releases the lock when the process ends for any reason. The lock file is left
+//! behind, which is harmless. The snapshot itself cannot be locked, because it is replaced by a new file from time to
+//! time.
 
-use crate::agent::atomic_file;
+use crate::system::atomic_file;
 use rustix::fs::{FlockOperation, OFlags, flock};
 use rustix::io::Errno;
 use std::fs::{File, OpenOptions};
@@ -14,14 +15,14 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::Duration;
 
-/// Maximum number of attempts to acquire the lock. A previous agent may be about to end.
+/// Maximum number of attempts to acquire the lock. Retrying helps if the previous agent is still shutting down.
 const MAX_ATTEMPTS: u32 = 20;
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum number of bytes read from the lock file.
-const MAX_HOLDER: u64 = 1024;
+const MAX_HOLDER_BYTES: u64 = 1024;
 
-/// Acquires the lock for the agent `owner`. The lock is held until the returned file is closed. Returns `None` if the
-/// file system does not support locks, because this should not prevent the agent from starting.
+/// Acquires the lock. `owner` is the name of this agent. The lock is held until the returned file is closed. Returns
+/// `None` if the file system does not support locks, because this should not prevent the agent from starting.
 pub(super) fn acquire(snapshot: &Path, owner: &str) -> io::Result<Option<File>> {
     let path = atomic_file::append_to_file_name(snapshot, ".lock");
     let unlocked = |why: io::Error| {
@@ -35,7 +36,7 @@ pub(super) fn acquire(snapshot: &Path, owner: &str) -> io::Result<Option<File>> 
         }
         Ok(None)
     };
-    let mut file = match open(&path) {
+    let mut file = match open_lock_file(&path) {
         Ok(file) => file,
         Err(why) => return unlocked(why),
     };
@@ -43,7 +44,7 @@ pub(super) fn acquire(snapshot: &Path, owner: &str) -> io::Result<Option<File>> 
         match flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => break,
             Err(Errno::WOULDBLOCK) if attempt >= MAX_ATTEMPTS => {
-                let holder = match read_holder(&mut file) {
+                let holder = match read_lock_owner(&mut file) {
                     unknown if unknown.is_empty() => "another agent".to_string(),
                     holder => format!("the agent {holder}"),
                 };
@@ -54,17 +55,17 @@ pub(super) fn acquire(snapshot: &Path, owner: &str) -> io::Result<Option<File>> 
             Err(why) => return unlocked(why.into()),
         }
     }
-    // The lock file may belong to another program. It can be locked nevertheless, but its content is not changed.
-    if file.metadata().is_ok_and(|found| found.len() == 0) || !read_holder(&mut file).is_empty() {
-        // If the disk is full, the name of this agent is missing in the error message of another agent. The lock works
-        // nevertheless.
+    // Write the owner's name only if the file is empty or was written by an agent. A file of another program is locked,
+    // but not overwritten.
+    if file.metadata().is_ok_and(|found| found.len() == 0) || !read_lock_owner(&mut file).is_empty() {
+        // Write errors are ignored, because the name is needed only for the error message of another agent.
         let text = format!("'{owner}' (process {})\n", std::process::id());
         let _ = file.set_len(0).and_then(|()| file.write_all(text.as_bytes()));
     }
     Ok(Some(file))
 }
 
-fn open(path: &Path) -> io::Result<File> {
+fn open_lock_file(path: &Path) -> io::Result<File> {
     // Do not follow a symbolic link, because it could lead to any other file.
     let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK;
     let flags = i32::try_from(flags.bits()).unwrap_or_default();
@@ -80,10 +81,10 @@ fn open(path: &Path) -> io::Result<File> {
     if file.metadata()?.is_file() { Ok(file) } else { Err(io::Error::other("it is no regular file")) }
 }
 
-/// Returns the owner that an agent has written to the lock file, or an empty string if the content is different.
-fn read_holder(file: &mut File) -> String {
+/// Returns the lock owner's name and process id from the lock file, or an empty string if no agent wrote the file.
+fn read_lock_owner(file: &mut File) -> String {
     let mut text = Vec::new();
-    let _ = file.take(MAX_HOLDER).read_to_end(&mut text);
+    let _ = file.take(MAX_HOLDER_BYTES).read_to_end(&mut text);
     let text = String::from_utf8_lossy(&text);
     let is_ours = text.starts_with('\'') && text.contains("' (process ");
     text.chars().filter(|c| is_ours && !c.is_control()).collect()

@@ -1,12 +1,13 @@
 //! Changes that other threads report to the thread `serf-snapshot`.
 
-use crate::agent::clock::Clock;
 use crate::agent::table::SharedTable;
 use crate::channel::{Mailbox, ParkedReceiver, bounded};
 use crate::node::snapshot::{Line, SnapshotBuffer, SnapshotState, UPDATE_DELAY};
+use crate::system::clock::Clock;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Records changes in the buffer that all clones share with the thread. Does not wait for the disk.
+/// Handle that buffers changes for the thread `serf-snapshot`. All clones share one buffer, and none waits for the
+/// disk.
 #[derive(Clone, Debug)]
 pub(crate) struct SnapshotSender {
     buffer: Arc<Mutex<SnapshotBuffer>>,
@@ -16,39 +17,41 @@ pub(crate) struct SnapshotSender {
 }
 
 impl SnapshotSender {
-    /// Creates the buffer. `state` is the content of the file, and the thread waits on the returned receiver.
+    /// Creates the handle, and the receiver on which `serf-snapshot` waits. `state` is the current content of the file.
     pub(super) fn new(
         state: SnapshotState,
         table: SharedTable,
         clock: Clock,
     ) -> (SnapshotSender, ParkedReceiver<()>) {
-        let (thread, parked) = Mailbox::parked(bounded(0));
+        let (thread, parked) = Mailbox::with_parking(bounded(0));
         let buffer = Arc::new(Mutex::new(SnapshotBuffer::new(state)));
         (SnapshotSender { buffer, table, clock, thread }, parked)
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, SnapshotBuffer> {
-        // A poisoned lock cannot occur, because a panic aborts the process.
+        // Lock poisoning is ignored, because the member stops after any panic.
         self.buffer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records a change. The thread writes it at once, or within [`UPDATE_DELAY`] if it has just written others.
-    pub(crate) fn record(&self, line: &Line) {
+    /// Records a change. `serf-snapshot` writes it at once, or within [`UPDATE_DELAY`] if it has just written other
+    /// changes.
+    pub(crate) fn record_line(&self, line: &Line) {
         let (time, now) = (self.table.read().members.lamport_time(), self.clock.now());
-        self.lock().record(line, time, now);
-        self.thread.wake_by(now + UPDATE_DELAY);
+        self.lock().record_change(line, time, now);
+        self.thread.ensure_awake_by(now + UPDATE_DELAY);
     }
 
-    /// Records the time of the member clock. Returns the lines to write, and whether others were dropped before them.
+    /// Adds the current membership Lamport time to the buffer, then takes all buffered lines. Also returns whether
+    /// earlier lines were dropped because the buffer was full.
     pub(super) fn take_lines(&self) -> (Vec<u8>, bool) {
         let (time, now) = (self.table.read().members.lamport_time(), self.clock.now());
         let mut buffer = self.lock();
         buffer.update_clock(time, now);
-        (buffer.take_lines(), buffer.take_dropped())
+        (buffer.take_lines(), buffer.take_overflow_flag())
     }
 
-    /// Wakes the thread, so that it writes the changes.
-    pub(super) fn wake(&self) {
+    /// Wakes the thread, so that it writes the changes at once.
+    pub(crate) fn wake(&self) {
         self.thread.wake();
     }
 }

@@ -1,11 +1,11 @@
 //! Tests of the snapshot thread with real files.
 
 use super::*;
-use crate::agent::thread::{Actor, StopFlag};
 use crate::membership::{Config, Effects, Members, Profile, SelfDescription};
 use crate::model::{LamportTime, MemberEvent, MemberEventKind, Moment, Status, Tags, Versions};
 use crate::node::snapshot::state::MIN_COMPACT_BYTES;
 use crate::node::snapshot::{ClockKind, Line};
+use crate::system::thread::{Actor, StopFlag};
 use crate::telemetry::counters;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -61,7 +61,7 @@ fn table(ltime: u64) -> SharedTable {
     let me = SelfDescription { name: name("me"), addr: addr(1), tags: Tags::default() };
     let mut members =
         Members::new(Config::for_profile(Profile::Lan), me, Moment::ZERO, &mut Effects::default()).unwrap();
-    members.resume_from(LamportTime(ltime), Moment::ZERO);
+    members.restore_lamport_clock(LamportTime(ltime), Moment::ZERO);
     SharedTable::new(members)
 }
 
@@ -89,14 +89,15 @@ fn reported_changes_are_written_and_read_again() {
     let scratch = Scratch::new();
     let path = scratch.snapshot();
     let snapshot = open(&path, false);
-    assert_eq!((snapshot.clocks(), snapshot.previously_alive()), (Clocks::default(), Vec::new()));
-    let Service { sender, mut thread } = snapshot.spawn(table(7), Clock::start()).unwrap();
-    sender.record(&Line::from_event(&event(MemberEventKind::Join, "a b", 2)));
-    sender.record(&Line::from_event(&event(MemberEventKind::Join, "c", 3)));
-    sender.record(&Line::from_event(&event(MemberEventKind::Failed, "c", 3)));
-    sender.record(&Line::Clock(ClockKind::Event, LamportTime(5)));
-    sender.record(&Line::Clock(ClockKind::Event, LamportTime(4)));
-    sender.record(&Line::Clock(ClockKind::Query, LamportTime(9)));
+    assert_eq!((snapshot.lamport_clocks(), snapshot.last_alive_members()), (Clocks::default(), Vec::new()));
+    let Service { sender, mut thread } =
+        snapshot.spawn_writer(table(7), Clock::start(), Box::new(|| ())).unwrap();
+    sender.record_line(&Line::from_event(&event(MemberEventKind::Join, "a b", 2)));
+    sender.record_line(&Line::from_event(&event(MemberEventKind::Join, "c", 3)));
+    sender.record_line(&Line::from_event(&event(MemberEventKind::Failed, "c", 3)));
+    sender.record_line(&Line::Clock(ClockKind::Event, LamportTime(5)));
+    sender.record_line(&Line::Clock(ClockKind::Event, LamportTime(4)));
+    sender.record_line(&Line::Clock(ClockKind::Query, LamportTime(9)));
     thread.stop();
 
     let text = fs::read_to_string(&path).unwrap();
@@ -107,9 +108,9 @@ fn reported_changes_are_written_and_read_again() {
     assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
 
     let reopened = open(&path, false);
-    assert_eq!(reopened.previously_alive(), [(name("a b"), addr(2))]);
+    assert_eq!(reopened.last_alive_members(), [(name("a b"), addr(2))]);
     let expected = Clocks { member: LamportTime(7), event: LamportTime(5), query: LamportTime(9) };
-    assert_eq!(reopened.clocks(), expected);
+    assert_eq!(reopened.lamport_clocks(), expected);
 }
 
 #[test]
@@ -118,14 +119,14 @@ fn leave_is_written_and_later_changes_are_not() {
         let scratch = Scratch::new();
         let path = scratch.snapshot();
         let (actor, sender) = actor(&path, rejoin);
-        sender.record(&Line::from_event(&event(MemberEventKind::Join, "a", 2)));
-        sender.record(&Line::Leave);
-        sender.record(&Line::from_event(&event(MemberEventKind::Leave, "a", 2)));
-        sender.record(&Line::Clock(ClockKind::Event, LamportTime(5)));
+        sender.record_line(&Line::from_event(&event(MemberEventKind::Join, "a", 2)));
+        sender.record_line(&Line::Leave);
+        sender.record_line(&Line::from_event(&event(MemberEventKind::Leave, "a", 2)));
+        sender.record_line(&Line::Clock(ClockKind::Event, LamportTime(5)));
         run(actor, &sender);
         assert!(fs::read_to_string(&path).unwrap().ends_with("leave\n"));
-        assert_eq!(open(&path, rejoin).previously_alive().len(), usize::from(rejoin));
-        assert_eq!(open(&path, false).previously_alive(), []);
+        assert_eq!(open(&path, rejoin).last_alive_members().len(), usize::from(rejoin));
+        assert_eq!(open(&path, false).last_alive_members(), []);
     }
 }
 
@@ -135,8 +136,8 @@ fn only_the_latest_time_of_frequent_events_is_written() {
     let path = scratch.snapshot();
     let (mut actor, sender) = actor(&path, false);
     for times in [1..2, 2..51] {
-        times.for_each(|time| sender.record(&Line::Clock(ClockKind::Event, LamportTime(time))));
-        actor.write();
+        times.for_each(|time| sender.record_line(&Line::Clock(ClockKind::Event, LamportTime(time))));
+        actor.write_changes();
     }
     assert!(fs::read_to_string(&path).unwrap().ends_with("event-clock: 1\nevent-clock: 50\n"));
 }
@@ -147,17 +148,17 @@ fn file_is_replaced_after_too_many_lines_were_waiting() {
     let path = scratch.snapshot();
     fs::write(&path, "alive: gone 10.0.0.9:7946\n").unwrap();
     let (actor, sender) = actor(&path, true);
-    let dropped = counters::SNAPSHOT_NEWS_SUPERSEDED.value();
-    sender.record(&Line::NotAlive(name("gone")));
+    let dropped = counters::SNAPSHOT_LINES_SUPERSEDED.value();
+    sender.record_line(&Line::NotAlive(name("gone")));
     for n in 0..10_000 {
-        sender.record(&Line::Alive(name("moving"), addr((n % 200) as u8)));
+        sender.record_line(&Line::Alive(name("moving"), addr((n % 200) as u8)));
     }
-    assert!(counters::SNAPSHOT_NEWS_SUPERSEDED.value() > dropped);
+    assert!(counters::SNAPSHOT_LINES_SUPERSEDED.value() > dropped);
     for time in [3, 8, 5] {
-        sender.record(&Line::Clock(ClockKind::Event, LamportTime(time)));
-        sender.record(&Line::Clock(ClockKind::Query, LamportTime(time + 1)));
+        sender.record_line(&Line::Clock(ClockKind::Event, LamportTime(time)));
+        sender.record_line(&Line::Clock(ClockKind::Query, LamportTime(time + 1)));
     }
-    sender.record(&Line::Leave);
+    sender.record_line(&Line::Leave);
     run(actor, &sender);
     assert_eq!(
         fs::read_to_string(&path).unwrap(),
@@ -175,21 +176,21 @@ fn file_is_replaced_after_disk_error() {
     actor.file.close();
     let obstacle = scratch.0.join("snapshot.serf-new");
     fs::create_dir(&obstacle).unwrap();
-    sender.record(&Line::Alive(name("a"), addr(2)));
+    sender.record_line(&Line::Alive(name("a"), addr(2)));
     let failed = counters::SNAPSHOT_WRITES_FAILED.value();
-    actor.write();
+    actor.write_changes();
     assert!(!actor.file.is_open() && counters::SNAPSHOT_WRITES_FAILED.value() > failed);
     assert!(actor.next_deadline() <= actor.retry_at && actor.retry_at < Moment::NEVER);
     fs::remove_dir(&obstacle).unwrap();
-    sender.record(&Line::Alive(name("b"), addr(3)));
-    actor.write();
+    sender.record_line(&Line::Alive(name("b"), addr(3)));
+    actor.write_changes();
     assert!(!actor.file.is_open(), "replaced before the retry interval has passed");
 
     actor.retry_at = Moment::ZERO;
-    actor.write();
+    actor.write_changes();
     assert!(actor.file.is_open());
     run(actor, &sender);
-    assert_eq!(open(&path, false).previously_alive(), [(name("a"), addr(2)), (name("b"), addr(3))]);
+    assert_eq!(open(&path, false).last_alive_members(), [(name("a"), addr(2)), (name("b"), addr(3))]);
 }
 
 #[test]
@@ -200,15 +201,15 @@ fn leave_takes_effect_even_if_file_cannot_be_replaced() {
     let (mut actor, sender) = actor(&path, false);
     actor.file.close();
     fs::create_dir(scratch.0.join("snapshot.serf-new")).unwrap();
-    sender.record(&Line::Leave);
+    sender.record_line(&Line::Leave);
     run(actor, &sender);
-    assert_eq!(open(&path, false).previously_alive(), []);
+    assert_eq!(open(&path, false).last_alive_members(), []);
 }
 
 /// Records enough changes for a compaction every few calls, and writes them.
 fn record_many_changes(actor: &mut SnapshotActor, sender: &SnapshotSender) {
-    (0..200).for_each(|host| sender.record(&Line::Alive(name("moving"), addr(host))));
-    actor.write();
+    (0..200).for_each(|host| sender.record_line(&Line::Alive(name("moving"), addr(host))));
+    actor.write_changes();
 }
 
 #[test]
@@ -221,7 +222,7 @@ fn lines_are_appended_if_compaction_fails() {
     assert!(actor.file.is_open());
     run(actor, &sender);
     assert!(fs::metadata(&path).unwrap().len() > MIN_COMPACT_BYTES);
-    assert_eq!(open(&path, false).previously_alive(), [(name("moving"), addr(199))]);
+    assert_eq!(open(&path, false).last_alive_members(), [(name("moving"), addr(199))]);
 }
 
 #[test]
@@ -230,14 +231,17 @@ fn compaction_keeps_file_small_and_complete() {
     let path = scratch.snapshot();
     let (mut actor, sender) = actor(&path, false);
     for time in 1..=100 {
-        sender.record(&Line::Clock(ClockKind::Event, LamportTime(time)));
-        sender.record(&Line::Alive(name(&time.to_string()), addr(1)));
+        sender.record_line(&Line::Clock(ClockKind::Event, LamportTime(time)));
+        sender.record_line(&Line::Alive(name(&time.to_string()), addr(1)));
         record_many_changes(&mut actor, &sender);
         assert!(fs::metadata(&path).unwrap().len() <= MIN_COMPACT_BYTES);
     }
     run(actor, &sender);
     let reopened = open(&path, false);
-    assert_eq!((reopened.previously_alive().len(), reopened.clocks().event), (101, LamportTime(100)));
+    assert_eq!(
+        (reopened.last_alive_members().len(), reopened.lamport_clocks().event),
+        (101, LamportTime(100))
+    );
     assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
     assert_eq!(
         fs::read_dir(&scratch.0).unwrap().count(),
@@ -259,7 +263,7 @@ fn incomplete_last_line_is_removed_before_appending() {
         0o600,
         "permissions are restricted"
     );
-    sender.record(&Line::Clock(ClockKind::Event, LamportTime(14)));
+    sender.record_line(&Line::Clock(ClockKind::Event, LamportTime(14)));
     run(actor, &sender);
     assert!(fs::read_to_string(&path).unwrap().starts_with("event-clock: 12\nclock: 7\nevent-clock: 14\n"));
 }
@@ -291,12 +295,12 @@ fn file_of_another_program_is_rejected_and_unchanged() {
     for text in ["{\n  \"bind\": \"127.0.0.1\"\n}\n", "a word without a line end"] {
         fs::write(&path, text).unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(0o644)).unwrap();
-        assert!(open_error().ends_with("has something else in it than a snapshot, and stays as it is"));
+        assert!(open_error().ends_with("is not a snapshot, and was not changed. Choose another path"));
         assert_eq!(fs::read_to_string(&path).unwrap(), text);
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o644);
         assert_eq!(fs::read_dir(&scratch.0).unwrap().count(), 1, "a lock file was created");
     }
-    assert!(Snapshot::check(&scratch.0.join("no-folder/snapshot")).is_err());
+    assert!(Snapshot::check_path(&scratch.0.join("no-folder/snapshot")).is_err());
     fs::write(&path, "").unwrap();
     fs::write(scratch.0.join("snapshot.lock"), "1234\n").unwrap();
     let first = open(&path, false);

@@ -1,54 +1,52 @@
 //! `-run`: runs a command after the file given with `-output` has changed.
 //!
-//! A change of the file makes the command due, and the command stays due until it has succeeded. A marker file beside
-//! the output file records this. If this process is interrupted, the next `serf members` process with the same file
-//! therefore runs the command.
+//! After the file has changed, the command is pending until it has succeeded. A marker file beside the output file
+//! records this state. If this process is interrupted, the next `serf members` process with the same file therefore
+//! runs the command.
 
+use super::flags;
 use crate::cli::console::Failure;
 use crate::cli::interrupt;
-use crate::config::options::RUN_TIMEOUT;
-use crate::config::{Flags, SHELL};
-use crate::model::{Text, format_duration};
-use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, kill_process_group, waitid};
+use crate::config::Flags;
+use crate::model::{Moment, Text, format_duration};
+use crate::system::clock::Clock;
+use crate::system::shell::{Progress, ShellProcess, TERM_GRACE, shell_command};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::low_level::emulate_default_handler;
 use std::ffi::OsString;
 use std::fs;
 use std::io::{self, IsTerminal};
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Stdio;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-/// Time that a process has to end after SIGTERM, and again after SIGKILL.
-const GRACE: Duration = Duration::from_secs(2);
 /// Delay before a failed command runs again. It doubles with each failure, up to [`MAX_RETRY`].
 const RETRY: Duration = Duration::from_secs(1);
 const MAX_RETRY: Duration = Duration::from_secs(60);
-/// Maximum delay between two checks whether a process has ended.
+/// Maximum interval at which a child process is polled for its exit.
 const MAX_PAUSE: Duration = Duration::from_millis(100);
 
-/// Command of `-run` with its state.
+/// The shell command given with `-run`, and the state of the attempts to run it.
 pub(super) struct RunCommand<'a> {
     text: &'a Text,
     /// Maximum time that the command may run; zero for no limit.
     timeout: Duration,
-    /// Marker file that exists while the command is due. `None` if the output goes to a stream.
-    mark: Option<PathBuf>,
-    is_due: bool,
+    /// Marker file that exists while the command still has to run. `None` if the output is a pipe or device.
+    marker_file: Option<PathBuf>,
+    is_pending: bool,
     retry: Duration,
     retry_at: Instant,
-    running: Running,
+    running: SharedProcess,
 }
 
 impl<'a> RunCommand<'a> {
-    /// Returns the command that the flags set, if any. The command is due at once if a marker file of an earlier
-    /// process exists.
+    /// Returns the command that the flags set, if any. The command is pending from the start if an earlier process has
+    /// left a marker file.
     pub(super) fn new(flags: &'a Flags, file: Option<&Path>) -> Option<RunCommand<'a>> {
-        let text = flags.text("run")?;
-        let mark = file.map(|file| {
+        let text = flags.text_value(&flags::RUN)?;
+        let marker_file = file.map(|file| {
             let mut name = OsString::from(".");
             name.push(file.file_name().unwrap_or_default());
             name.push(".serf-run");
@@ -56,23 +54,25 @@ impl<'a> RunCommand<'a> {
         });
         Some(RunCommand {
             text,
-            timeout: flags.duration("run-timeout").unwrap_or(RUN_TIMEOUT),
-            is_due: mark.as_ref().is_some_and(|mark| mark.exists()),
-            mark,
+            timeout: flags.duration_value(&flags::RUN_TIMEOUT).unwrap_or(flags::DEFAULT_RUN_TIMEOUT),
+            is_pending: marker_file.as_ref().is_some_and(|marker_file| marker_file.exists()),
+            marker_file,
             retry: RETRY,
             retry_at: Instant::now(),
-            running: Running::default(),
+            running: SharedProcess { process: Arc::default(), clock: Clock::start() },
         })
     }
 
-    /// Makes SIGINT and SIGTERM end the running command, and then this process. With `watches`, SIGINT is the normal
-    /// way to stop, and the exit status is 0.
-    pub(super) fn end_with_process(&self, watches: bool) -> io::Result<()> {
+    /// Installs a handler for SIGINT and SIGTERM that terminates the running command, and then this process. In
+    /// `-watch` mode (`watches`), SIGINT is the normal way to stop, so it results in exit status 0.
+    pub(super) fn terminate_on_signal(&self, watches: bool) -> io::Result<()> {
         let running = self.running.clone();
-        interrupt::call_at(&[SIGINT, SIGTERM], move |signal| {
+        interrupt::call_on_signal(&[SIGINT, SIGTERM], move |signal| {
             // While this lock is held, no other thread can start or reap a process.
-            if let Some(child) = &*running.lock() {
-                Job::of(child).end();
+            let mut locked = running.lock();
+            if let Some(process) = &mut *locked {
+                process.terminate(running.clock.now(), TERM_GRACE);
+                wait_for_exit(|| process.poll(running.clock.now(), false));
             }
             if signal == SIGINT && watches {
                 std::process::exit(0);
@@ -82,82 +82,76 @@ impl<'a> RunCommand<'a> {
         })
     }
 
-    /// Marks the command as due. Call this function before you change the file, so that the command is not lost if this
-    /// process crashes in between.
-    pub(super) fn set_due(&mut self) {
-        (self.is_due, self.retry, self.retry_at) = (true, RETRY, Instant::now());
-        self.write_mark();
+    /// Marks the command as pending. Call this function before you change the file, so that the command is not lost if
+    /// this process crashes in between.
+    pub(super) fn mark_pending(&mut self) {
+        (self.is_pending, self.retry, self.retry_at) = (true, RETRY, Instant::now());
+        self.write_marker_file();
     }
 
-    /// Returns the delay until the next attempt, or `None` if the command is not due.
-    pub(super) fn next_attempt(&self) -> Option<Duration> {
-        self.is_due.then(|| self.retry_at.saturating_duration_since(Instant::now()))
+    /// Returns the delay until the next attempt, or `None` if the command is not pending.
+    pub(super) fn time_until_next_attempt(&self) -> Option<Duration> {
+        self.is_pending.then(|| self.retry_at.saturating_duration_since(Instant::now()))
     }
 
-    /// Runs the command if it is due and the delay after the last failure is over. Returns whether the command is done.
-    pub(super) fn run(&mut self) -> Result<bool, Failure> {
-        if !self.is_due || Instant::now() < self.retry_at {
-            return Ok(!self.is_due);
+    /// Runs the command if it is pending and the backoff after the last failure is over. Returns false if the command
+    /// is still pending.
+    pub(super) fn run_if_pending(&mut self) -> Result<bool, Failure> {
+        if !self.is_pending || Instant::now() < self.retry_at {
+            return Ok(!self.is_pending);
         }
-        if let Err(why) = self.running.run(self.text, self.timeout) {
+        if let Err(why) = self.running.run_to_completion(self.text, self.timeout) {
             self.retry_at = Instant::now() + self.retry;
             self.retry = (self.retry * 2).min(MAX_RETRY);
-            // Another process may have removed the marker file.
-            self.write_mark();
-            return Err(Failure::message(&format!("Error running '{}'", self.text), why));
+            // Write the marker file again, because another process may have removed it.
+            self.write_marker_file();
+            return Err(Failure::with_context(&format!("Error running '{}'", self.text), why));
         }
-        self.is_due = false;
-        let _ = self.mark.as_ref().map(fs::remove_file);
+        self.is_pending = false;
+        let _ = self.marker_file.as_ref().map(fs::remove_file);
         Ok(true)
     }
 
-    fn write_mark(&self) {
-        if let Some(mark) = &self.mark
-            && let Err(why) = fs::write(mark, "")
+    fn write_marker_file(&self) {
+        if let Some(marker_file) = &self.marker_file
+            && let Err(why) = fs::write(marker_file, "")
         {
-            log::debug!(target: "agent", "{} cannot be written: {why}", mark.display());
+            log::debug!(target: "agent", "{} cannot be written: {why}", marker_file.display());
         }
     }
 }
 
 /// The process of the command, shared with the thread that handles signals.
-#[derive(Clone, Default)]
-struct Running(Arc<Mutex<Option<Child>>>);
+#[derive(Clone)]
+struct SharedProcess {
+    process: Arc<Mutex<Option<ShellProcess>>>,
+    clock: Clock,
+}
 
-impl Running {
-    fn lock(&self) -> MutexGuard<'_, Option<Child>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+impl SharedProcess {
+    fn lock(&self) -> MutexGuard<'_, Option<ShellProcess>> {
+        self.process.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Runs a command until it ends, or ends it after the timeout.
-    fn run(&self, text: &Text, timeout: Duration) -> Result<(), String> {
-        let job = {
-            let mut running = self.lock();
-            if let Some(child) = &mut *running
-                && matches!(child.try_wait(), Ok(None))
-            {
+    /// Runs a shell command and waits for its exit. Terminates the command after the timeout.
+    fn run_to_completion(&self, text: &Text, timeout: Duration) -> Result<(), String> {
+        {
+            let mut process = self.lock();
+            if process.as_mut().is_some_and(|previous| !previous.try_reap()) {
                 return Err("the previous run has not ended and cannot be stopped".into());
             }
-            let mut command = Command::new(SHELL);
-            command.arg("-c").arg(text.as_os_str()).stdin(Stdio::null());
-            if !has_terminal() {
-                command.process_group(0);
-            }
-            Job::of(running.insert(command.spawn().map_err(|why| why.to_string())?))
-        };
-        let limit = if timeout.is_zero() { Duration::MAX } else { timeout };
-        let is_in_time = job.ends_within(limit);
-        if !is_in_time {
-            job.end();
+            let deadline = if timeout.is_zero() { Moment::NEVER } else { self.clock.now() + timeout };
+            // On a terminal, the command stays in the foreground process group, so that it can ask for a password.
+            let has_own_group = !io::stdin().is_terminal();
+            let spawned =
+                ShellProcess::spawn(shell_command(text).stdin(Stdio::null()), has_own_group, deadline);
+            *process = Some(spawned.map_err(|why| why.to_string())?);
         }
-        let mut running = self.lock();
-        let status = running.as_mut().map(Child::try_wait).transpose().map_err(|why| why.to_string())?;
-        if matches!(status, Some(Some(_))) {
-            // The system may assign the process ID to another process from now on.
-            *running = None;
-        }
-        match status.flatten() {
-            _ if !is_in_time => Err(format!("still running after {}; ended it", format_duration(timeout))),
+        let poll =
+            || self.lock().as_mut().map_or(Progress::Ended, |process| process.poll(self.clock.now(), false));
+        let has_timed_out = wait_for_exit(poll);
+        match self.lock().as_ref().and_then(ShellProcess::exit_status) {
+            _ if has_timed_out => Err(format!("still running after {}; ended it", format_duration(timeout))),
             Some(status) if status.success() => Ok(()),
             Some(status) => Err(status.to_string()),
             None => Err("the process no longer exists".into()),
@@ -165,48 +159,15 @@ impl Running {
     }
 }
 
-/// Returns whether standard input is a terminal. In this case, a person probably started the command, which then stays
-/// in the foreground process group and can ask for a password. Otherwise the command gets its own process group, so
-/// that its child processes can be ended with it.
-fn has_terminal() -> bool {
-    io::stdin().is_terminal()
-}
-
-/// ID of a child process that has not been reaped yet, so that the system cannot assign the ID to another process.
-#[derive(Clone, Copy)]
-struct Job(Pid);
-
-impl Job {
-    fn of(child: &Child) -> Job {
-        Job(Pid::from_child(child))
-    }
-
-    fn signal(self, signal: Signal) {
-        // An error means that the process has ended already.
-        let _ =
-            if has_terminal() { kill_process(self.0, signal) } else { kill_process_group(self.0, signal) };
-    }
-
-    /// Ends the process and its process group, if it has its own. A process that is blocked in the kernel may remain.
-    fn end(self) {
-        self.signal(Signal::TERM);
-        self.ends_within(GRACE);
-        self.signal(Signal::KILL);
-        self.ends_within(GRACE);
-    }
-
-    /// Waits until the process ends, without reaping it. Returns whether it has ended within the limit.
-    fn ends_within(self, limit: Duration) -> bool {
-        let (start, mut pause) = (Instant::now(), Duration::from_millis(1));
-        let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
-        while matches!(waitid(WaitId::Pid(self.0), options), Ok(None)) {
-            let left = limit.saturating_sub(start.elapsed());
-            if left.is_zero() {
-                return false;
-            }
-            sleep(pause.min(left));
-            pause = (pause * 2).min(MAX_PAUSE);
+/// Polls a process until it has exited or cannot be killed. Returns whether the process timed out.
+fn wait_for_exit(mut poll: impl FnMut() -> Progress) -> bool {
+    let (mut pause, mut has_timed_out) = (Duration::from_millis(1), false);
+    loop {
+        match poll() {
+            Progress::Ended | Progress::Hanging => return has_timed_out,
+            progress => has_timed_out |= progress == Progress::TimedOut,
         }
-        true
+        sleep(pause);
+        pause = (pause * 2).min(MAX_PAUSE);
     }
 }

@@ -3,10 +3,10 @@
 //! Members choose their names and tags themselves, so these texts must not be able to add lines to the output. A member
 //! is omitted if a text in its line contains a control character or does not match `-only`.
 
-use super::plain::{FormattedMembers, format_matching};
-use super::watch::list;
+use super::plain::{FormattedMembers, format_matching_members};
+use super::watch::fetch_members;
 use crate::cli::console::Failure;
-use crate::model::{Text, lossy};
+use crate::model::{Text, decode_utf8_lossy};
 use crate::rpc::Client;
 use crate::rpc::record::{MemberInfo, MembersFilteredCall};
 use std::collections::BTreeSet;
@@ -36,7 +36,7 @@ pub(super) struct LineTemplate {
     only: Option<Text>,
     /// Text after each line except the last one.
     separator: Text,
-    /// Names and tag values that match `only`.
+    /// Names and tag values that match the regular expression given with `-only`.
     allowed: BTreeSet<Text>,
 }
 
@@ -53,7 +53,7 @@ impl LineTemplate {
             }
             let end = field.iter().position(|byte| *byte == b'}');
             let (field, after) = field.split_at(end.map_or(field.len(), |end| end + 1));
-            let unknown_field = || format!("'{}' is no field; there are {FIELDS}", lossy(field));
+            let unknown_field = || format!("'{}' is no field; there are {FIELDS}", decode_utf8_lossy(field));
             pieces.push(match field {
                 b"{name}" => Piece::Name,
                 b"{addr}" => Piece::Address {
@@ -75,15 +75,15 @@ impl LineTemplate {
     }
 
     /// Sets the text that follows each line except the last one.
-    pub(super) fn separated_by(self, separator: Option<&Text>) -> LineTemplate {
+    pub(super) fn with_separator(self, separator: Option<&Text>) -> LineTemplate {
         LineTemplate { separator: separator.cloned().unwrap_or_default(), ..self }
     }
 
     /// Asks the agent which names and tag values match `-only`. The agent evaluates the regular expression, because the
     /// regex engine would increase the size of `serf-ctl` by a fifth.
-    pub(super) fn fetch_allowed_texts(&mut self, client: &mut Client) -> Result<(), Failure> {
+    pub(super) fn fetch_allowed_values(&mut self, client: &mut Client) -> Result<(), Failure> {
         let Some(only) = &self.only else { return Ok(()) };
-        // The agent adds anchors around the expression. The group makes them apply to all alternatives.
+        // The agent adds `^` and `$` around the expression. The group makes these anchors apply to all alternatives.
         let whole = Text::from([&b"(?:"[..], only.as_bytes(), b")"].concat());
         self.allowed.clear();
         for piece in &self.pieces {
@@ -93,24 +93,28 @@ impl LineTemplate {
                 Piece::Tag { name, .. } => drop(filter.tags.insert(name.clone(), whole.clone())),
                 Piece::Text(_) | Piece::Address { .. } | Piece::Port | Piece::Status => continue,
             }
-            let matching = list(client, &filter)?;
-            self.allowed.extend(matching.iter().filter_map(|member| member_text(piece, member)).cloned());
+            let matching = fetch_members(client, &filter)?;
+            self.allowed
+                .extend(matching.iter().filter_map(|member| name_or_tag_value(piece, member)).cloned());
         }
         Ok(())
     }
 
     /// Formats one line for each member, and lists the omitted members.
     pub(super) fn format_members<'a>(&self, members: &'a [MemberInfo]) -> FormattedMembers<'a> {
-        let (mut lines, left_out) =
-            format_matching(members, |member| self.is_allowed(member), |member| self.render_member(member));
+        let (mut lines, left_out) = format_matching_members(
+            members,
+            |member| self.is_safe_to_print(member),
+            |member| self.render_member(member),
+        );
         let last = lines.len().saturating_sub(1);
         lines.iter_mut().take(last).for_each(|line| line.extend_from_slice(self.separator.as_bytes()));
         (lines, left_out)
     }
 
     /// Returns whether all names and tags in the line are safe to print.
-    fn is_allowed(&self, member: &MemberInfo) -> bool {
-        self.pieces.iter().filter_map(|piece| member_text(piece, member)).all(|text| {
+    fn is_safe_to_print(&self, member: &MemberInfo) -> bool {
+        self.pieces.iter().filter_map(|piece| name_or_tag_value(piece, member)).all(|text| {
             !text.to_lossy().contains(char::is_control)
                 && (self.only.is_none() || self.allowed.contains(text))
         })
@@ -132,7 +136,7 @@ impl LineTemplate {
                 Piece::Port => line.extend_from_slice(member.port.to_string().as_bytes()),
                 Piece::Status => line.extend_from_slice(member.status.as_bytes()),
                 Piece::Tag { name, if_missing } => {
-                    line.extend_from_slice(tag(member, name).unwrap_or(if_missing).as_bytes());
+                    line.extend_from_slice(tag_value(member, name).unwrap_or(if_missing).as_bytes());
                 }
             }
         }
@@ -140,17 +144,18 @@ impl LineTemplate {
     }
 }
 
-/// Returns the text that the member has chosen for this field, if any.
-fn member_text<'a>(piece: &Piece, member: &'a MemberInfo) -> Option<&'a Text> {
+/// Returns the member's name or tag value for this field of the template. Returns `None` for other fields, whose text a
+/// member cannot choose freely.
+fn name_or_tag_value<'a>(piece: &Piece, member: &'a MemberInfo) -> Option<&'a Text> {
     match piece {
         Piece::Name => Some(&member.name),
-        Piece::Tag { name, .. } => tag(member, name),
+        Piece::Tag { name, .. } => tag_value(member, name),
         Piece::Text(_) | Piece::Address { .. } | Piece::Port | Piece::Status => None,
     }
 }
 
 /// Returns the value of a tag, unless it is empty.
-fn tag<'a>(member: &'a MemberInfo, name: &Text) -> Option<&'a Text> {
+fn tag_value<'a>(member: &'a MemberInfo, name: &Text) -> Option<&'a Text> {
     member.tags.get(name).filter(|value| !value.is_empty())
 }
 
@@ -198,7 +203,7 @@ mod tests {
     #[test]
     fn separator_follows_all_lines_except_the_last() {
         let line = |separator: &Text| {
-            LineTemplate::parse(&"\"{name}\"".into(), None).unwrap().separated_by(Some(separator))
+            LineTemplate::parse(&"\"{name}\"".into(), None).unwrap().with_separator(Some(separator))
         };
         let some = ["a", "b", "c"].map(|name| member(name, "10.0.0.1", &[]));
         for (count, expected) in [(0, ""), (1, "\"a\""), (3, "\"a\",\n\"b\",\n\"c\"")] {

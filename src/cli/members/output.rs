@@ -1,20 +1,22 @@
-//! `-output`: keeps a file up to date that another program reads. `-run` sets the command that makes the program read
-//! the file again.
+//! `-output`: writes the member list to a file for another program, and keeps the file up to date. `-run` sets the
+//! command that makes that program reload the file.
 //!
 //! The agent reports the first change after a quiet time at once, and combines further changes within about a second.
 //! The file is updated at the same pace.
 
 use super::command::RunCommand;
-use super::form::Form;
-use super::watch::{CHANGE_WINDOW, collect_events, open_event_stream};
-use crate::agent::{atomic_file, children};
+use super::flags;
+use super::list_format::ListFormat;
+use super::watch::{CHANGE_WINDOW, discard_events_for, open_event_stream};
 use crate::cli::connection::{client_config, connect};
 use crate::cli::console::{Console, Failure};
 use crate::cli::interrupt;
 use crate::config::Flags;
+use crate::membership::Awareness;
 use crate::model::Text;
 use crate::rpc::record::MembersFilteredCall;
 use crate::rpc::{Client, ClientError};
+use crate::system::{atomic_file, children};
 use rustix::fs::{FlockOperation, flock};
 use std::convert::Infallible;
 use std::fs::{self, File};
@@ -23,9 +25,9 @@ use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-/// Delay after a change until the list of members is read again. If a member fails and returns within the agent's
-/// coalescing window, the agent reports no event, but the file may have been written while the member was missing. The
-/// delay is therefore longer than this window.
+/// Delay after a change of the file before the member list is read once more. If a member fails and recovers within the
+/// agent's coalescing window, the agent sends no event. A file written in between would then omit that member. The
+/// extra read corrects this, so the delay must be longer than the window.
 const RECHECK_DELAY: Duration = Duration::from_secs(4);
 /// Maximum time between two reads of the list, in case an event was lost.
 const MAX_REFRESH_INTERVAL: Duration = Duration::from_secs(60);
@@ -34,23 +36,21 @@ const RETRY: Duration = Duration::from_secs(1);
 /// Time after connecting to an agent during which a list without other members is ignored. The agent may have just
 /// started, and may not have joined its cluster yet.
 const ALONE_GRACE_PERIOD: Duration = Duration::from_secs(30);
-/// Health score from which the agent's list is not trusted. An agent with this score misses most replies of other
-/// members, so the fault is probably its own. The score is 0 for a healthy agent, and decreases with each reply.
-const UNHEALTHY: usize = 2;
-/// Paths of open streams of this process. They must not be replaced, even if the stream is a regular file.
+/// Paths that refer to this process's open file descriptors. Output is appended to them and never replaces them, even
+/// if the descriptor is a regular file.
 const STREAMS: [&str; 4] = ["/dev/stdout", "/dev/stderr", "/dev/fd", "/proc/self/fd"];
 
 pub(super) struct Output<'a> {
     flags: &'a Flags,
     filter: &'a MembersFilteredCall,
-    form: Form,
+    list_format: ListFormat,
     path: &'a Path,
     head: Option<&'a Path>,
     tail: Option<&'a Path>,
     command: Option<RunCommand<'a>>,
-    /// Last text that was written to a stream, because a stream cannot be read again.
+    /// Last text that was written to a pipe or device. It is kept for comparison, because it cannot be read back.
     streamed: Option<Vec<u8>>,
-    /// Last warnings about omitted members, about errors, and about a file that was kept. A warning is printed again
+    /// Last warning of each kind: omitted members, errors, and a skipped update of the file. A warning is printed again
     /// only when its text changes.
     last_warnings: [Vec<u8>; 3],
 }
@@ -59,27 +59,27 @@ pub(super) struct Output<'a> {
 enum Update {
     Same,
     New,
-    /// The file was not changed although the agent's list of members differs. Contains the reason.
+    /// The file was deliberately left unchanged, although the agent's member list differs from it. Contains the reason.
     Kept(String),
 }
 
 impl<'a> Output<'a> {
     pub(super) fn new(
         path: &'a Text,
-        form: Form,
+        list_format: ListFormat,
         flags: &'a Flags,
         filter: &'a MembersFilteredCall,
     ) -> Output<'a> {
-        let file = |flag| flags.text(flag).map(|text| Path::new(text.as_os_str()));
-        let (head, tail, path) = (file("head"), file("tail"), Path::new(path.as_os_str()));
+        let file = |flag| flags.text_value(flag).map(|text| Path::new(text.as_os_str()));
+        let (head, tail, path) = (file(&flags::HEAD), file(&flags::TAIL), Path::new(path.as_os_str()));
         let command = RunCommand::new(flags, Some(path).filter(|path| !is_pipe_or_device(path)));
         if command.is_some() {
-            children::give_default_environment(|_| false);
+            children::reset_inherited_files_and_signals(|_| false);
         }
         Output {
             flags,
             filter,
-            form,
+            list_format,
             path,
             head,
             tail,
@@ -91,23 +91,23 @@ impl<'a> Output<'a> {
 
     /// Writes the file if its content has changed, and then runs the command. With `-watch`, repeats this until the
     /// process is interrupted.
-    pub(super) fn update(mut self, console: &mut Console<'_>) -> Result<(), Failure> {
-        let watches = self.flags.switch("watch");
+    pub(super) fn update_file(mut self, console: &mut Console<'_>) -> Result<(), Failure> {
+        let watches = self.flags.is_enabled(&flags::WATCH);
         match &self.command {
-            Some(command) => command.end_with_process(watches),
+            Some(command) => command.terminate_on_signal(watches),
             None if watches => interrupt::exit_on_interrupt(0, None),
             None => Ok(()),
         }
-        .map_err(|e| Failure::message("Error waiting for an interrupt", e))?;
+        .map_err(|e| Failure::with_context("Error waiting for an interrupt", e))?;
         if !watches {
-            let update = self.write(&mut connect(self.flags)?, None, console)?;
-            self.run_command_if_due()?;
+            let update = self.write_if_changed(&mut connect(self.flags)?, None, console)?;
+            self.run_pending_command()?;
             return if let Update::Kept(why) = update { Err(Failure::Message(why)) } else { Ok(()) };
         }
         self.wait_for_agent(console);
         let mut has_worked = false;
         loop {
-            let Err(why) = self.keep_updated(console, &mut has_worked);
+            let Err(why) = self.update_on_each_event(console, &mut has_worked);
             if !has_worked || matches!(why, Failure::ReaderGone) {
                 return Err(why);
             }
@@ -129,7 +129,7 @@ impl<'a> Output<'a> {
     }
 
     /// Updates the file after each change, until the agent stops or an error occurs.
-    fn keep_updated(
+    fn update_on_each_event(
         &mut self,
         console: &mut Console<'_>,
         has_worked: &mut bool,
@@ -137,37 +137,38 @@ impl<'a> Output<'a> {
         let mut client = open_event_stream(self.flags)?;
         let connected = Instant::now();
         loop {
-            let (next, kept) = match self.write(&mut client, Some(connected.elapsed()), console)? {
+            let (next, kept) = match self.write_if_changed(&mut client, Some(connected.elapsed()), console)? {
                 Update::Same => (MAX_REFRESH_INTERVAL, String::new()),
                 Update::New => (RECHECK_DELAY, String::new()),
                 Update::Kept(why) => (RETRY, why),
             };
             self.print_if_changed(2, kept.into_bytes(), console);
-            match self.run_command_if_due() {
+            match self.run_pending_command() {
                 Ok(true) => self.last_warnings[1].clear(),
                 Ok(false) => {}
                 Err(why) => self.warn_once(why, console),
             }
-            let retry = self.command.as_ref().and_then(RunCommand::next_attempt);
+            let retry = self.command.as_ref().and_then(RunCommand::time_until_next_attempt);
             *has_worked = true;
             match client.next_record(Some(retry.map_or(next, |retry| retry.min(next)))) {
-                Ok(Some(_)) => {
-                    collect_events(&mut client, self.flags.duration("delay").unwrap_or(CHANGE_WINDOW))
-                }
+                Ok(Some(_)) => discard_events_for(
+                    &mut client,
+                    self.flags.duration_value(&flags::DELAY).unwrap_or(CHANGE_WINDOW),
+                ),
                 Err(ClientError::TimedOut(_)) => {}
                 Ok(None) => {
                     return Err(Failure::Message(
                         "The agent has stopped; waiting until it starts again".into(),
                     ));
                 }
-                Err(why) => return Err(Failure::message("Error reading from the agent", why)),
+                Err(why) => return Err(Failure::with_context("Error reading from the agent", why)),
             }
         }
     }
 
-    /// Writes the file if its content has changed. `connected` is the age of the connection with `-watch`, and `None`
-    /// without.
-    fn write(
+    /// Writes the file if its content has changed. The `connected` argument is how long the command has been connected
+    /// to the agent, or `None` without `-watch`.
+    fn write_if_changed(
         &mut self,
         client: &mut Client,
         connected: Option<Duration>,
@@ -180,7 +181,8 @@ impl<'a> Output<'a> {
         let _lock = (!is_stream).then(|| File::open(directory.unwrap_or(Path::new(".")))).map(|directory| {
             directory.map(|directory| flock(&directory, FlockOperation::LockExclusive).map(|()| directory))
         });
-        let (lines, warning) = self.form.list(client, self.filter, console.error_reader)?;
+        let (lines, warning) =
+            self.list_format.fetch_and_format_members(client, self.filter, console.error_reader)?;
         let is_empty = lines.is_empty() && warning.is_empty();
         let mut text = read_optional_file(self.head)?;
         lines.into_iter().for_each(|line| text.extend([&*line, b"\n"].concat()));
@@ -191,26 +193,27 @@ impl<'a> Output<'a> {
             return Ok(Update::Same);
         }
         if before.is_some()
-            && let Some(why) = untrusted_reason(client, is_empty, connected)?
+            && let Some(why) = reason_to_distrust_list(client, is_empty, connected)?
         {
             return Ok(Update::Kept(format!("'{}' stays as it is: {why}", self.path.display())));
         }
         if let Some(command) = &mut self.command {
-            command.set_due();
+            command.mark_pending();
         }
         if is_stream {
-            append(self.path, &text, console)?;
+            append_to_stream(self.path, &text, console)?;
             self.streamed = Some(text);
         } else {
-            let failed = |why| Failure::message(&format!("Error writing '{}'", self.path.display()), why);
+            let failed =
+                |why| Failure::with_context(&format!("Error writing '{}'", self.path.display()), why);
             atomic_file::replace_keeping_permissions(self.path, &text).map_err(failed)?;
         }
         Ok(Update::New)
     }
 
-    /// Runs the command if it is due. Returns whether the command is done.
-    fn run_command_if_due(&mut self) -> Result<bool, Failure> {
-        self.command.as_mut().map_or(Ok(true), RunCommand::run)
+    /// Runs the command of `-run` if it is pending. Returns false if the command is still pending.
+    fn run_pending_command(&mut self) -> Result<bool, Failure> {
+        self.command.as_mut().map_or(Ok(true), RunCommand::run_if_pending)
     }
 
     /// Prints an error, unless it is the same as the last one.
@@ -231,55 +234,56 @@ impl<'a> Output<'a> {
 /// Reads the file given with `-head` or `-tail`, and appends a line break if the last line has none.
 fn read_optional_file(path: Option<&Path>) -> Result<Vec<u8>, Failure> {
     let Some(path) = path else { return Ok(Vec::new()) };
-    let mut text =
-        fs::read(path).map_err(|e| Failure::message(&format!("Error reading '{}'", path.display()), e))?;
+    let mut text = fs::read(path)
+        .map_err(|e| Failure::with_context(&format!("Error reading '{}'", path.display()), e))?;
     if text.last().is_some_and(|last| *last != b'\n') {
         text.push(b'\n');
     }
     Ok(text)
 }
 
-/// Returns whether the path leads to a pipe, a terminal or another device. Text is appended to these, and not replaced.
+/// Returns whether the path leads to a pipe, a terminal or another device. Output is appended to such a path instead of
+/// replacing it.
 fn is_pipe_or_device(path: &Path) -> bool {
     STREAMS.iter().any(|stream| path.starts_with(stream))
         || fs::metadata(path).is_ok_and(|found| !found.is_file() && !found.is_dir())
 }
 
-fn append(path: &Path, text: &[u8], console: &mut Console<'_>) -> Result<(), Failure> {
+fn append_to_stream(path: &Path, text: &[u8], console: &mut Console<'_>) -> Result<(), Failure> {
     if path == Path::new(STREAMS[0]) {
-        // `/dev/stdout` cannot be opened if standard output is a socket, as in some services.
+        // Print instead of opening `/dev/stdout`, which fails if standard output is a socket, as in some services.
         let text = text.strip_suffix(b"\n").unwrap_or(text);
         return if text.is_empty() { Ok(()) } else { console.print_line(console.reader.escape_lines(text)) };
     }
     let written = File::options().append(true).open(path).and_then(|mut stream| stream.write_all(text));
     written.map_err(|why| match why.kind() {
         io::ErrorKind::BrokenPipe => Failure::ReaderGone,
-        _ => Failure::message(&format!("Error writing '{}'", path.display()), why),
+        _ => Failure::with_context(&format!("Error writing '{}'", path.display()), why),
     })
 }
 
-/// Returns the reason not to use the agent's list, or `None` if the list can be trusted.
+/// Returns why the agent's member list must not overwrite the file, or `None` if the list can be trusted.
 ///
-/// An agent that reaches no other member is probably isolated itself or has just started, while the members in the file
-/// are healthy. It reports the others as failed one by one, which takes minutes in a large cluster. Its health score
-/// shows the problem earlier, but only `-watch` can wait until the score is better.
+/// An agent that reaches no other member is probably isolated or has just started, while the members in the file are
+/// healthy. Such an agent marks the others as failed one by one, which takes minutes in a large cluster. Its health
+/// score reveals the isolation sooner. The score is checked only with `-watch`, which can try again later.
 ///
-/// In a cluster of two members, an agent cannot know which of them is isolated. Its list is then used unless it is
-/// empty.
-fn untrusted_reason(
+/// In a cluster of two members, an agent cannot tell which of the two is isolated. In that case, its list is trusted
+/// unless it is empty.
+fn reason_to_distrust_list(
     client: &mut Client,
     is_empty: bool,
     connected: Option<Duration>,
 ) -> Result<Option<String>, Failure> {
-    let stats = client.stats().map_err(|e| Failure::message("Error querying agent", e))?;
+    let stats = client.stats().map_err(|e| Failure::with_context("Error querying agent", e))?;
     let count = |key: &str| -> usize {
         let count = stats.get("serf").and_then(|serf| serf.get(key.as_bytes()));
         count.and_then(|count| count.to_lossy().parse().ok()).unwrap_or_default()
     };
     let (members, failed, left) = (count("members"), count("failed"), count("left"));
     let is_isolated = members.saturating_sub(failed + left) <= 1;
-    Ok(if connected.is_some() && !is_isolated && count("health_score") >= UNHEALTHY {
-        Some("the agent does not receive most replies of other members, and may be isolated".into())
+    Ok(if connected.is_some() && !is_isolated && count("health_score") >= Awareness::UNHEALTHY as usize {
+        Some("the agent does not receive most responses of other members, and may be isolated".into())
     } else if is_isolated && (failed > 1 || failed == 1 && is_empty) {
         Some(format!("the agent is isolated: it reaches none of {failed} others"))
     } else if members == 1 && connected.is_some_and(|time| time < ALONE_GRACE_PERIOD || is_empty) {

@@ -4,7 +4,7 @@
 //! precedence over DNS, so a name in it must also be a valid host name that does not hide another host, such as
 //! `localhost` or a website.
 
-use crate::model::{Text, is_dns_name, lossy};
+use crate::model::{Text, decode_utf8_lossy, is_dns_name};
 use crate::rpc::record::MemberInfo;
 use std::collections::BTreeMap;
 
@@ -12,13 +12,13 @@ use std::collections::BTreeMap;
 pub(super) type FormattedMembers<'a> = (Vec<Vec<u8>>, Vec<&'a Text>);
 
 /// Lists the names of the members, one per line.
-pub(super) fn names(members: &[MemberInfo]) -> FormattedMembers<'_> {
-    format_matching(members, |m| !m.name.as_bytes().contains(&b'\n'), |m| m.name.as_bytes().to_vec())
+pub(super) fn format_names(members: &[MemberInfo]) -> FormattedMembers<'_> {
+    format_matching_members(members, |m| !m.name.as_bytes().contains(&b'\n'), |m| m.name.as_bytes().to_vec())
 }
 
-/// Lists lines for `/etc/hosts`. Names with dots could hide websites. They are included only with `dots`, if the user
-/// has selected the members by name.
-pub(super) fn hosts(members: &[MemberInfo], dots: bool) -> FormattedMembers<'_> {
+/// Formats the members as lines for `/etc/hosts`. A name with dots could override a website's DNS name. Such names are
+/// included only if the `dots` argument is true, which means that the user has selected the members by name.
+pub(super) fn format_hosts_lines(members: &[MemberInfo], dots: bool) -> FormattedMembers<'_> {
     // Host names are case-insensitive, and the first line in `/etc/hosts` wins. If several names differ only in case,
     // all of them are omitted.
     let mut name_counts = BTreeMap::new();
@@ -31,10 +31,12 @@ pub(super) fn hosts(members: &[MemberInfo], dots: bool) -> FormattedMembers<'_> 
             && (dots || !name.contains(&b'.'))
             && name_counts.get(&name.to_ascii_lowercase()) == Some(&1)
     };
-    format_matching(members, fits, |m| [m.addr.0.to_string().as_bytes(), b"\t", m.name.as_bytes()].concat())
+    format_matching_members(members, fits, |m| {
+        [m.addr.0.to_string().as_bytes(), b"\t", m.name.as_bytes()].concat()
+    })
 }
 
-pub(super) fn format_matching<'a>(
+pub(super) fn format_matching_members<'a>(
     members: &'a [MemberInfo],
     fits: impl Fn(&MemberInfo) -> bool,
     line: impl Fn(&MemberInfo) -> Vec<u8>,
@@ -45,7 +47,7 @@ pub(super) fn format_matching<'a>(
 
 /// Returns whether the text is a host name that is neither an IP address nor a name of the local host.
 fn is_host_name(name: &[u8]) -> bool {
-    let name = lossy(name).to_ascii_lowercase();
+    let name = decode_utf8_lossy(name).to_ascii_lowercase();
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_".contains(c);
     let is_label =
         |label: &str| label.chars().all(is_plain) && !label.starts_with('-') && !label.ends_with('-');
@@ -70,13 +72,13 @@ mod tests {
     #[test]
     fn names_with_line_breaks_are_omitted() {
         let some = members(&["a b", "x\ny", "é"]);
-        assert_eq!(shown(names(&some)), ("a b\né".into(), 1));
+        assert_eq!(shown(format_names(&some)), ("a b\né".into(), 1));
     }
 
     #[test]
     fn unsafe_host_names_are_omitted() {
         let plain = members(&["web-1", "db_2"]);
-        assert_eq!(shown(hosts(&plain, false)), ("0.0.0.0\tweb-1\n0.0.0.0\tdb_2".into(), 0));
+        assert_eq!(shown(format_hosts_lines(&plain, false)), ("0.0.0.0\tweb-1\n0.0.0.0\tdb_2".into(), 0));
         for name in [
             "a b",
             "a\tb",
@@ -100,11 +102,11 @@ mod tests {
             &"a".repeat(64),
             &"a.".repeat(127),
         ] {
-            assert_eq!(shown(hosts(&members(&[name]), true)), (String::new(), 1), "{name:?}");
+            assert_eq!(shown(format_hosts_lines(&members(&[name]), true)), (String::new(), 1), "{name:?}");
         }
         let site = members(&["web-1.example.com"]);
-        assert_eq!(shown(hosts(&site, false)), (String::new(), 1));
-        assert_eq!(shown(hosts(&site, true)), ("0.0.0.0\tweb-1.example.com".into(), 0));
-        assert_eq!(shown(hosts(&members(&["DB", "db", "x"]), false)), ("0.0.0.0\tx".into(), 2));
+        assert_eq!(shown(format_hosts_lines(&site, false)), (String::new(), 1));
+        assert_eq!(shown(format_hosts_lines(&site, true)), ("0.0.0.0\tweb-1.example.com".into(), 0));
+        assert_eq!(shown(format_hosts_lines(&members(&["DB", "db", "x"]), false)), ("0.0.0.0\tx".into(), 2));
     }
 }

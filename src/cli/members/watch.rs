@@ -1,22 +1,22 @@
 //! `serf members -watch`: prints the members, and then each change.
 //!
-//! The command ends when its agent stops. An agent that has just restarted lists only itself, so a script that
-//! continued with it would treat all other members as removed.
+//! The command ends when its agent stops, and does not reconnect. An agent that has just restarted lists only itself,
+//! so a script that reads the output would conclude that all other members were removed.
 
 use crate::cli::connection::{connect, next_record};
 use crate::cli::console::{Console, Failure};
-use crate::cli::format::columns;
+use crate::cli::format::format_columns;
 use crate::cli::interrupt;
 use crate::config::Flags;
 use crate::model::MemberEventKind;
 use crate::rpc::Client;
 use crate::rpc::record::{MemberInfo, MembersFilteredCall};
-use crate::telemetry::utc_time;
+use crate::telemetry::format_rfc3339;
 use serde::Serialize;
 use std::time::{Duration, Instant, SystemTime};
 
-/// Time during which changes are collected and shown together. In a large cluster with many changes, this avoids a new
-/// list for each of them.
+/// Time during which changes are collected and shown together. In a large cluster with many changes, this avoids
+/// requesting the member list for each change.
 pub(super) const CHANGE_WINDOW: Duration = Duration::from_millis(100);
 
 /// A member that was added, changed or removed.
@@ -35,15 +35,15 @@ pub(super) fn run(
     console: &mut Console<'_>,
 ) -> Result<(), Failure> {
     let mut client = open_event_stream(flags)?;
-    interrupt::exit_on_interrupt(0, None).map_err(|e| Failure::message("Error starting stream", e))?;
+    interrupt::exit_on_interrupt(0, None).map_err(|e| Failure::with_context("Error starting stream", e))?;
     console.use_json_lines();
     let mut before = Vec::new();
     loop {
-        let now = list(&mut client, filter)?;
-        print(&changes(&before, &now, &utc_time(SystemTime::now())), console)?;
+        let now = fetch_members(&mut client, filter)?;
+        print_changes(&diff_members(&before, &now, &format_rfc3339(SystemTime::now())), console)?;
         before = now;
         next_record(&mut client)?;
-        collect_events(&mut client, CHANGE_WINDOW);
+        discard_events_for(&mut client, CHANGE_WINDOW);
     }
 }
 
@@ -51,13 +51,16 @@ pub(super) fn run(
 pub(super) fn open_event_stream(flags: &Flags) -> Result<Client, Failure> {
     let mut client = connect(flags)?;
     let kinds: Vec<&str> = MemberEventKind::ALL.iter().map(|kind| kind.as_str()).collect();
-    client.stream(&kinds.join(",")).map_err(|error| Failure::message("Error starting stream", error))?;
+    client.stream(&kinds.join(",")).map_err(|error| Failure::with_context("Error starting stream", error))?;
     Ok(client)
 }
 
 /// Returns the members that match the filter, sorted by name.
-pub(super) fn list(client: &mut Client, filter: &MembersFilteredCall) -> Result<Vec<MemberInfo>, Failure> {
-    let reply = client.call(filter).map_err(|e| Failure::message("Error retrieving members", e))?;
+pub(super) fn fetch_members(
+    client: &mut Client,
+    filter: &MembersFilteredCall,
+) -> Result<Vec<MemberInfo>, Failure> {
+    let reply = client.call(filter).map_err(|e| Failure::with_context("Error retrieving members", e))?;
     let mut members = reply.members;
     members.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(members)
@@ -65,7 +68,7 @@ pub(super) fn list(client: &mut Client, filter: &MembersFilteredCall) -> Result<
 
 /// Discards the events that arrive within this time. Connection errors are ignored here, because the next request
 /// reports them.
-pub(super) fn collect_events(client: &mut Client, time: Duration) {
+pub(super) fn discard_events_for(client: &mut Client, time: Duration) {
     let end = Instant::now() + time;
     while let Some(left) = end.checked_duration_since(Instant::now())
         && let Ok(Some(_)) = client.next_record(Some(left))
@@ -73,14 +76,14 @@ pub(super) fn collect_events(client: &mut Client, time: Duration) {
 }
 
 /// Returns the differences between two lists that are sorted by name.
-fn changes<'a>(before: &'a [MemberInfo], now: &'a [MemberInfo], time: &'a str) -> Vec<Change<'a>> {
+fn diff_members<'a>(before: &'a [MemberInfo], now: &'a [MemberInfo], time: &'a str) -> Vec<Change<'a>> {
     let find = |list: &'a [MemberInfo], member: &MemberInfo| {
         list.binary_search_by(|m| m.name.cmp(&member.name)).ok().and_then(|at| list.get(at))
     };
     let removed = before.iter().filter(|m| find(now, m).is_none()).map(|m| ("removed", m));
     let others = now.iter().filter_map(|m| match find(before, m) {
         None => Some(("added", m)),
-        // The age of the status always differs, so it is not compared.
+        // `status_age` grows with time, so it is excluded from the comparison.
         Some(old) => {
             (*old != MemberInfo { status_age: old.status_age, ..m.clone() }).then_some(("changed", m))
         }
@@ -88,15 +91,15 @@ fn changes<'a>(before: &'a [MemberInfo], now: &'a [MemberInfo], time: &'a str) -
     removed.chain(others).map(|(r#type, member)| Change { r#type, time, member }).collect()
 }
 
-fn print(changes: &[Change<'_>], console: &mut Console<'_>) -> Result<(), Failure> {
+fn print_changes(changes: &[Change<'_>], console: &mut Console<'_>) -> Result<(), Failure> {
     let reader = console.reader;
     let mut rows = Vec::new();
     for change in changes {
-        console.json_line(change)?;
-        let [name, addr, status, tags] = reader.member(change.member);
+        console.print_json_line(change)?;
+        let [name, addr, status, tags] = reader.member_cells(change.member);
         rows.push([change.time.into(), change.r#type.into(), name, addr, status, tags]);
     }
-    if rows.is_empty() { Ok(()) } else { console.print_line(columns(&rows)) }
+    if rows.is_empty() { Ok(()) } else { console.print_line(format_columns(&rows)) }
 }
 
 #[cfg(test)]
@@ -112,7 +115,7 @@ mod tests {
         let (mut out, mut err) = (Vec::new(), Vec::new());
         let mut console = Console::new(&mut out, &mut err);
         console.format = format;
-        print(&changes(before, now, "T"), &mut console).unwrap();
+        print_changes(&diff_members(before, now, "T"), &mut console).unwrap();
         String::from_utf8(out).unwrap()
     }
 

@@ -1,6 +1,7 @@
 //! Data about the cluster that `serf top` has received from the agent: members, statistics and recent events.
 
-use super::screen::Shade;
+use super::highlights::{Highlight, SpecialTags};
+use super::screen::Style;
 use crate::model::{Moment, Status, Tags, Text};
 use crate::rpc::record::{MemberInfo, Stats};
 use std::collections::{BTreeMap, VecDeque};
@@ -12,14 +13,14 @@ const MAX_TRIPS: usize = 32;
 const MAX_EVENTS: usize = 200;
 /// Prefixes of log messages that report events, with the label and the style of each event. HashiCorp's agents write
 /// the same messages.
-const LOG_PREFIXES: [(&str, &str, Shade); 7] = [
-    ("serf: EventMemberJoin: ", "joined", Shade::Good),
-    ("serf: EventMemberFailed: ", "failed", Shade::Bad),
-    ("serf: EventMemberLeave: ", "left", Shade::Quiet),
-    ("serf: EventMemberUpdate: ", "updated", Shade::Plain),
-    ("serf: EventMemberReap: ", "removed", Shade::Quiet),
-    ("agent: Received event: user-event: ", "event", Shade::Accent),
-    ("agent: Received event: query: ", "query", Shade::Accent),
+const LOG_PREFIXES: [(&str, &str, Style); 7] = [
+    ("serf: EventMemberJoin: ", "joined", Style::Good),
+    ("serf: EventMemberFailed: ", "failed", Style::Bad),
+    ("serf: EventMemberLeave: ", "left", Style::Quiet),
+    ("serf: EventMemberUpdate: ", "updated", Style::Plain),
+    ("serf: EventMemberReap: ", "removed", Style::Quiet),
+    ("agent: Received event: user-event: ", "event", Style::Accent),
+    ("agent: Received event: query: ", "query", Style::Accent),
 ];
 /// Time during which the screen shows that messages were dropped.
 const DROP_NOTICE_DURATION: Duration = Duration::from_secs(60);
@@ -34,7 +35,7 @@ pub(super) enum AgentUpdate {
     Members(Vec<MemberInfo>),
     /// Statistics of the agent, as in `serf info`.
     Stats(Stats),
-    /// Estimated round trips from the agent to members.
+    /// Estimated round-trip times from the agent to each member.
     RoundTrips(Vec<(Text, Duration)>),
     /// A line of the agent's log.
     Log(Text),
@@ -43,11 +44,13 @@ pub(super) enum AgentUpdate {
 #[derive(Clone, Debug)]
 pub(super) struct Peer {
     pub(super) info: MemberInfo,
-    /// Age of the member's status, and the time at which this age was correct. HashiCorp's agents do not report the
-    /// age, so it is `None` until the status changes for the first time.
+    /// Age of the member's status, and the time at which the age was measured. HashiCorp's agents do not report the
+    /// age, so with them this is `None` until the status changes.
     status_age_at: Option<(Duration, Moment)>,
-    /// Estimated round-trip times, the latest last.
+    /// Estimated round-trip times, from oldest to newest.
     pub(super) trips: VecDeque<Duration>,
+    /// Names of the tags that mark a failing health check or an election leader, sorted with the most urgent first.
+    pub(super) highlights: Vec<(Highlight, Text)>,
 }
 
 impl Peer {
@@ -56,7 +59,7 @@ impl Peer {
     }
 
     /// Returns how long the member has had its status.
-    pub(super) fn time_since_change(&self, now: Moment) -> Option<Duration> {
+    pub(super) fn status_age(&self, now: Moment) -> Option<Duration> {
         self.status_age_at.map(|(age, at)| age.saturating_add(now.since(at)))
     }
 
@@ -65,25 +68,36 @@ impl Peer {
         self.trips.back().copied().filter(|_| matches!(self.status(), Status::Alive | Status::Leaving))
     }
 
-    /// Returns whether the member runs HashiCorp's Serf. Always false for members that have left or failed: the agent
-    /// lists them with HashiCorp's dialect, because either program may start at their address next.
+    /// Returns whether the member runs HashiCorp's Serf. Returns false for members that have left or failed, because
+    /// the agent reports HashiCorp's dialect for all of them.
     pub(super) fn is_hashicorp(&self) -> bool {
         matches!(self.status(), Status::Alive | Status::Leaving) && self.info.dialect() != MemberInfo::NATIVE
     }
 
-    pub(super) fn tags(&self) -> String {
+    pub(super) fn format_tags(&self) -> String {
         Text::from(Tags(self.info.tags.clone()).to_bytes()).to_string()
+    }
+
+    /// Returns each tag as `name=value` with its style if it is highlighted. Highlighted tags come first, so that they
+    /// are visible on a narrow screen.
+    pub(super) fn styled_tags(&self) -> Vec<(String, Option<Style>)> {
+        let highlight = |tag| self.highlights.iter().find(|(_, name)| name == tag).map(|(kind, _)| *kind);
+        let mut tags: Vec<_> =
+            self.info.tags.iter().map(|(tag, value)| (highlight(tag), tag, value)).collect();
+        tags.sort_by_key(|(highlight, ..)| (highlight.is_none(), *highlight));
+        let shaded = tags.into_iter();
+        shaded.map(|(kind, tag, value)| (format!("{tag}={value}"), kind.map(Highlight::style))).collect()
     }
 }
 
-/// An event from the agent's log. The log also contains events from before this program started, and has all events in
-/// order.
+/// An event parsed from the agent's log. The log is used instead of an event stream, because the log also contains
+/// events from before `serf top` started.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ClusterEvent {
     /// Time of day on the host of the agent.
     pub(super) clock: String,
     pub(super) what: &'static str,
-    pub(super) shade: Shade,
+    pub(super) style: Style,
     /// Names of the members, name of the event, or text of the log message.
     pub(super) text: String,
 }
@@ -91,29 +105,33 @@ pub(super) struct ClusterEvent {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Cluster {
     pub(super) peers: BTreeMap<Text, Peer>,
+    /// Short descriptions of failing health checks and of leader elections, for the header of the screen.
+    pub(super) summary: Vec<(String, Style)>,
     /// Statistics of the connected agent.
     pub(super) stats: Stats,
     dropped_at: Option<Moment>,
-    /// Recent events, the latest last.
+    /// Recent events, from oldest to newest.
     pub(super) events: VecDeque<ClusterEvent>,
     /// Reason why the connection to the agent is down, if it is.
     pub(super) connection_error: Option<String>,
 }
 
 impl Cluster {
-    /// Stores data from the agent.
     pub(super) fn handle_update(&mut self, update: AgentUpdate, now: Moment) {
         match update {
             AgentUpdate::Connected => {
                 self.connection_error = None;
-                // The agent sends its latest log lines again after each connection.
+                // The agent resends its recent log lines on every new connection, so old events would appear twice.
                 self.events.clear();
             }
             AgentUpdate::Lost(why) => self.connection_error = Some(why),
             AgentUpdate::Members(members) => {
                 let mut old = std::mem::take(&mut self.peers);
                 let since_now = Some((Duration::ZERO, now)).filter(|_| !old.is_empty());
+                let special_tags = SpecialTags::from_members(&members);
+                self.summary = special_tags.summarize(&members);
                 for info in members {
+                    let highlights = special_tags.highlighted_tags(&info);
                     let reported_age = info.status_age.map(|age| (Duration::from_secs(age), now));
                     let (known_age, trips) = match old.remove(&info.name) {
                         Some(old) if old.info.status == info.status => (old.status_age_at, old.trips),
@@ -122,14 +140,14 @@ impl Cluster {
                     };
                     self.peers.insert(
                         info.name.clone(),
-                        Peer { info, status_age_at: reported_age.or(known_age), trips },
+                        Peer { info, status_age_at: reported_age.or(known_age), trips, highlights },
                     );
                 }
             }
             AgentUpdate::Stats(stats) => {
-                let (is_first, before) = (self.stats.is_empty(), self.dropped());
+                let (is_first, before) = (self.stats.is_empty(), self.dropped_message_count());
                 self.stats = stats;
-                if !is_first && self.dropped() > before {
+                if !is_first && self.dropped_message_count() > before {
                     self.dropped_at = Some(now);
                 }
             }
@@ -149,22 +167,20 @@ impl Cluster {
         }
     }
 
-    /// Returns a value of the agent's statistics.
     pub(super) fn stat(&self, group: &str, key: &str) -> Option<&Text> {
         self.stats.get(group)?.get(key.as_bytes())
     }
 
-    pub(super) fn number(&self, group: &str, key: &str) -> u64 {
+    pub(super) fn numeric_stat(&self, group: &str, key: &str) -> u64 {
         self.stat(group, key).map_or(0, parse_number)
     }
 
-    /// Returns the name of the connected agent.
-    pub(super) fn me(&self) -> Text {
+    pub(super) fn agent_name(&self) -> Text {
         self.stat("agent", "name").cloned().unwrap_or_default()
     }
 
     /// Returns the number of messages of all kinds that the agent has dropped since it started.
-    pub(super) fn dropped(&self) -> u64 {
+    pub(super) fn dropped_message_count(&self) -> u64 {
         let counters = self.stats.get("counters").into_iter().flatten();
         let dropped = counters.filter(|(name, _)| name.to_lossy().contains("dropped"));
         dropped.map(|(_, count)| parse_number(count)).fold(0, u64::saturating_add)
@@ -181,14 +197,14 @@ impl Cluster {
 fn parse_log_line(line: &str) -> Option<ClusterEvent> {
     let mut parts = line.splitn(4, ' ').skip(1);
     let (clock, level, text) = (parts.next()?, parts.next()?, parts.next()?);
-    let (what, shade, text) = match level {
-        "[WARN]" => ("warning", Shade::Notice, text),
-        "[ERR]" => ("error", Shade::Bad, text),
+    let (what, style, text) = match level {
+        "[WARN]" => ("warning", Style::Notice, text),
+        "[ERR]" => ("error", Style::Bad, text),
         _ => LOG_PREFIXES
             .iter()
-            .find_map(|(start, what, shade)| Some((*what, *shade, text.strip_prefix(start)?)))?,
+            .find_map(|(start, what, style)| Some((*what, *style, text.strip_prefix(start)?)))?,
     };
-    Some(ClusterEvent { clock: clock.to_string(), what, shade, text: text.to_string() })
+    Some(ClusterEvent { clock: clock.to_string(), what, style, text: text.to_string() })
 }
 
 fn parse_number(number: &Text) -> u64 {

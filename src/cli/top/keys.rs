@@ -1,4 +1,4 @@
-//! Parses the bytes that a terminal sends for keys.
+//! Parses the bytes that a terminal sends when keys are pressed.
 
 /// A key that the program handles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,8 +17,8 @@ pub(super) enum Key {
     Redraw,
 }
 
-/// Returns whether the bytes may end within an escape sequence or a character. Over a slow connection, the bytes of one
-/// key can arrive separately.
+/// Returns whether the input may end in the middle of an escape sequence or a UTF-8 character. Over a slow connection,
+/// the bytes of one key press can arrive separately.
 pub(super) fn is_incomplete_key(typed: &[u8]) -> bool {
     let in_sequence = matches!(typed, [.., 0x1b] | [.., 0x1b, b'[' | b'O'] | [.., 0x1b, b'[', b'0'..=b'9']);
     in_sequence || std::str::from_utf8(typed).is_err_and(|e| e.error_len().is_none())
@@ -26,7 +26,7 @@ pub(super) fn is_incomplete_key(typed: &[u8]) -> bool {
 
 /// Returns the pressed keys. Special keys send an escape character followed by, for example, `[A`, `OA` or `[5~`. An
 /// escape character without such a sequence is the Escape key.
-pub(super) fn keys(typed: &[u8]) -> Vec<Key> {
+pub(super) fn parse_keys(typed: &[u8]) -> Vec<Key> {
     let typed = String::from_utf8_lossy(typed);
     let (mut rest, mut keys) = (&*typed, Vec::new());
     while let Some(c) = rest.chars().next() {
@@ -71,8 +71,8 @@ mod tests {
             &[Char('q'), Up, Down, PageUp, PageDown, Home, End, Char('é'), Char('東'), Enter, Backspace][..],
             &[Redraw, Char('/'), Escape, Char('q'), Escape],
         ];
-        assert_eq!(keys(typed.as_bytes()), expected.concat());
-        assert_eq!(keys(b"\xff\xfe\x80q"), [Char('q')]);
+        assert_eq!(parse_keys(typed.as_bytes()), expected.concat());
+        assert_eq!(parse_keys(b"\xff\xfe\x80q"), [Char('q')]);
         for (typed, cut) in
             [("q", false), ("q\x1b", true), ("\x1b[", true), ("\x1b[5", true), ("\x1b[5~", false)]
         {

@@ -1,18 +1,18 @@
-//! The pages: the list of members with the latest events, the details of one member, and the help.
+//! Draws the pages of `serf top`: the list of members with the latest events, the details of one member, and the help.
 
 use super::cluster::Cluster;
-use super::screen::{Screen, Shade, TerminalCaps};
-use super::table::{Columns, GAP, age, bytes, shade_of, sparkline, trip};
+use super::screen::{Screen, Style, TerminalCaps};
+use super::table::{Columns, GAP, format_age, format_megabytes, format_rtt, sparkline, status_style};
 use super::view::{Page, View};
 use crate::model::{Moment, Status};
 
-/// Number of rows above the members: the cluster, the agent, an empty row and the headings.
-const HEAD: usize = 4;
-/// Number of queued messages from which the screen shows a warning. A busy agent sends a shorter queue within a moment.
+/// Number of rows above the members: the cluster, the agent, the summary of checks and elections, and the headings.
+const HEADER_ROWS: usize = 4;
+/// Number of queued messages above which the screen shows a warning. Shorter queues are normal for a busy agent.
 const MANY_QUEUED: u64 = 100;
-/// Width of the column with the kind of event. Its longest words are "updated" and "warning".
+/// Width of the column that shows the kind of event. The longest entries are "updated" and "warning".
 const EVENT_WIDTH: usize = "warning".len();
-/// The text of the help page: keys, then terms.
+/// Text of the help page: a list of the keys, followed by a glossary.
 const GUIDE: &str = "\
 Up, Down    select a member; PageUp, PageDown, Home and End scroll faster
 Enter       show the details of the selected member; Escape goes back
@@ -27,13 +27,14 @@ q, Ctrl-C   quit; the agent continues to run
 
 FOR         how long the member has had its status
 RTT         estimated round-trip time between this agent and the member
-unhealthy   This agent receives replies late or not at all: its host is
+TAGS        Failing checks and the leaders of elections come first, in colour.
+unhealthy   This agent receives responses late or not at all: its host is
             overloaded, the network loses packets, or many members failed.
 dropped     The agent discarded messages in the last minute because a queue
             was full. 'serf info' shows which.";
 
 impl View {
-    /// Draws the current page on a screen of this size.
+    /// Draws the current page on a screen of the given width and height.
     pub(super) fn draw(
         &mut self,
         (width, height): (usize, usize),
@@ -45,25 +46,25 @@ impl View {
             Page::Members | Page::Filter => self.draw_members(&mut screen, now),
             Page::Member => self.draw_member(&mut screen, now),
             Page::Help => {
-                screen.draw_text(0, 0, usize::MAX, "Keys and terms", Shade::Strong);
+                screen.draw_text(0, 0, usize::MAX, "Keys and terms", Style::Strong);
                 for (row, line) in GUIDE.lines().enumerate() {
                     let (key, what) = line.split_at_checked(12).unwrap_or_default();
-                    screen.draw_text(row + 2, 0, 12, key.trim_end(), Shade::Accent);
-                    screen.draw_text(row + 2, 12, usize::MAX, what, Shade::Plain);
+                    screen.draw_text(row + 2, 0, 12, key.trim_end(), Style::Accent);
+                    screen.draw_text(row + 2, 12, usize::MAX, what, Style::Plain);
                 }
             }
         }
-        self.draw_foot(&mut screen);
+        self.draw_footer(&mut screen);
         screen
     }
 
     fn draw_members(&mut self, screen: &mut Screen, now: Moment) {
-        self.draw_head(screen, now);
-        let (cluster, members) = (self.displayed_cluster(), self.members());
-        // Events get a quarter of the screen, and the rows that a short list of members leaves free.
-        let room = screen.height().saturating_sub(HEAD + screen.height() / 4 + 2);
+        self.draw_header(screen, now);
+        let (cluster, members) = (self.displayed_cluster(), self.filtered_members());
+        // Events get a quarter of the screen, plus any rows that the member list does not need.
+        let room = screen.height().saturating_sub(HEADER_ROWS + screen.height() / 4 + 2);
         let is_cut = members.len() > room;
-        // A list that does not fit on the screen needs a row for the hint below the members.
+        // If the list does not fit on the screen, one row is reserved for a hint about scrolling.
         let rows = members.len().clamp(1, room.saturating_sub(usize::from(is_cut)).max(1));
         let selected = self.selected_index(&members);
         // The selected member is always visible, and the list scrolls no further than necessary.
@@ -72,19 +73,23 @@ impl View {
             above.clamp((selected + 1).saturating_sub(rows), selected)
         });
         let columns = Columns::new(cluster, screen);
-        columns.draw_headings(screen, HEAD - 1, self.order, self.reversed);
+        columns.draw_headings(screen, HEADER_ROWS - 1, self.order, self.reversed);
+        let mut at = 0;
         if !self.filter.is_empty() {
             let text = format!("{} of {} shown: {}", members.len(), cluster.peers.len(), self.filter);
-            screen.draw_text(HEAD - 2, 0, usize::MAX, &text, Shade::Notice);
+            at = screen.draw_text(HEADER_ROWS - 2, at, usize::MAX, &text, Style::Notice) + 3;
+        }
+        for (text, style) in &cluster.summary {
+            at = screen.draw_text(HEADER_ROWS - 2, at, usize::MAX, text, *style) + 3;
         }
         if members.is_empty() {
             let why =
                 if self.filter.is_empty() { "Loading the members." } else { "No member matches the filter." };
-            screen.draw_text(HEAD, 0, usize::MAX, why, Shade::Quiet);
+            screen.draw_text(HEADER_ROWS, 0, usize::MAX, why, Style::Quiet);
         }
         for (i, peer) in members.iter().enumerate().skip(above).take(rows) {
-            let row = HEAD + i - above;
-            columns.draw_member(screen, row, peer, peer.info.name == cluster.me(), now);
+            let row = HEADER_ROWS + i - above;
+            columns.draw_member(screen, row, peer, peer.info.name == cluster.agent_name(), now);
             if Some(i) == selected {
                 screen.highlight_row(row);
             }
@@ -96,67 +101,72 @@ impl View {
                 above + rows,
                 members.len()
             );
-            screen.draw_text(HEAD + rows, 0, usize::MAX, &text, Shade::Notice);
+            screen.draw_text(HEADER_ROWS + rows, 0, usize::MAX, &text, Style::Notice);
         }
-        // The latest event is at the bottom.
-        let top = HEAD + rows + usize::from(is_cut) + 1;
+        // Events are drawn from oldest to newest, and old events that do not fit are skipped.
+        let top = HEADER_ROWS + rows + usize::from(is_cut) + 1;
         let fitting = screen.height().saturating_sub(top + 2);
         let skipped = cluster.events.len().saturating_sub(fitting);
         for (row, event) in (top..).zip(cluster.events.iter().skip(skipped)) {
-            let at = screen.draw_text(row, 0, usize::MAX, &event.clock, Shade::Quiet) + GAP;
-            screen.draw_text(row, at, usize::MAX, event.what, event.shade);
-            screen.draw_text(row, at + EVENT_WIDTH + GAP, usize::MAX, &event.text, Shade::Plain);
+            let at = screen.draw_text(row, 0, usize::MAX, &event.clock, Style::Quiet) + GAP;
+            screen.draw_text(row, at, usize::MAX, event.what, event.style);
+            screen.draw_text(row, at + EVENT_WIDTH + GAP, usize::MAX, &event.text, Style::Plain);
         }
         (self.scroll_offset, self.rows) = (above, rows);
     }
 
     /// Draws a row with the number of members, and a row about the agent.
-    fn draw_head(&self, screen: &mut Screen, now: Moment) {
+    fn draw_header(&self, screen: &mut Screen, now: Moment) {
         let (cluster, end) = (self.displayed_cluster(), screen.width);
         let members = match cluster.peers.len() {
             1 => "1 member".to_string(),
             count => format!("{count} members"),
         };
-        let mut counts = vec![(members, Shade::Plain)];
+        let mut counts = vec![(members, Style::Plain)];
         for status in [Status::Failed, Status::Leaving, Status::Alive, Status::Left] {
             let count = cluster.peers.values().filter(|peer| peer.status() == status).count();
             if count > 0 {
-                counts.push((format!("{count} {status}"), shade_of(status)));
+                counts.push((format!("{count} {status}"), status_style(status)));
             }
         }
         if self.frozen.is_some() {
-            counts.push(("PAUSED".to_string(), Shade::Notice));
+            counts.push(("PAUSED".to_string(), Style::Notice));
         }
-        // A long name is cut, because the numbers matter more.
+        // A long agent name is truncated, because the member counts matter more.
         let taken: usize = counts.iter().map(|(text, _)| text.len() + 3).sum();
-        let mut at =
-            screen.draw_text(0, 0, end.saturating_sub(taken), &cluster.me().to_lossy(), Shade::Strong);
-        for (text, shade) in counts {
-            at = screen.draw_text(0, at + 3, end, &text, shade);
+        let mut at = screen.draw_text(
+            0,
+            0,
+            end.saturating_sub(taken),
+            &cluster.agent_name().to_lossy(),
+            Style::Strong,
+        );
+        for (text, style) in counts {
+            at = screen.draw_text(0, at + 3, end, &text, style);
         }
         // A lost connection is shown even if the display is paused.
         if let Some(why) = &self.cluster.connection_error {
             let text = format!("No connection to the agent, trying again: {why}");
-            screen.draw_text(1, 0, end, &text, Shade::Bad);
+            screen.draw_text(1, 0, end, &text, Style::Bad);
         } else if !cluster.stats.is_empty() {
             draw_agent_stats(screen, cluster, now);
         }
     }
 
     fn draw_member(&self, screen: &mut Screen, now: Moment) {
-        self.draw_head(screen, now);
-        let members = self.members();
+        self.draw_header(screen, now);
+        let members = self.filtered_members();
         let Some(peer) = self.selected_index(&members).and_then(|at| members.get(at)) else {
-            screen.draw_text(3, 0, usize::MAX, "This member is no longer in the list.", Shade::Quiet);
+            screen.draw_text(3, 0, usize::MAX, "This member is no longer in the list.", Style::Quiet);
             return;
         };
         let (info, status) = (&peer.info, peer.status());
-        // The status needs the rest of the row: "leaving for 36525d".
+        // The name is truncated to leave room for the longest status text, "leaving for 36525d".
         let at =
-            screen.draw_text(3, 0, screen.width.saturating_sub(21), &info.name.to_lossy(), Shade::Strong);
-        let at = screen.draw_text(3, at + 3, usize::MAX, status.as_str(), shade_of(status));
-        if let Some(since) = peer.time_since_change(now) {
-            screen.draw_text(3, at + 1, usize::MAX, &format!("for {}", age(since)), Shade::Plain);
+            screen.draw_text(3, 0, screen.width.saturating_sub(21), &info.name.to_lossy(), Style::Strong);
+        let at = screen.draw_text(3, at + 3, usize::MAX, status.as_str(), status_style(status));
+        if let Some(since) = peer.status_age(now) {
+            screen.draw_text(3, at + 1, usize::MAX, &format!("for {}", format_age(since)), Style::Plain);
         }
         let program = if peer.is_hashicorp() { ", HashiCorp's agent" } else { "" };
         let mut lines = vec![
@@ -166,29 +176,30 @@ impl View {
         if let (Some(latest), Some(least), Some(most)) =
             (peer.last_round_trip(), peer.trips.iter().min(), peer.trips.iter().max())
         {
-            let text = format!("{}, recently {} to {}", trip(latest), trip(*least), trip(*most));
+            let text =
+                format!("{}, recently {} to {}", format_rtt(latest), format_rtt(*least), format_rtt(*most));
             lines.push(("round trip", text));
             lines.push(("", sparkline(peer.trips.iter(), screen.terminal_caps)));
         }
         let trouble =
             self.displayed_cluster().stats.get("probe_trouble").and_then(|trouble| trouble.get(&info.name));
         lines.extend(trouble.map(|trouble| ("probes", trouble.to_string())));
-        for (i, (key, value)) in info.tags.iter().enumerate() {
-            lines.push((if i == 0 { "tags" } else { "" }, format!("{key}={value}")));
-        }
-        for (row, (name, text)) in lines.iter().enumerate() {
-            screen.draw_text(row + 5, 0, 12, name, Shade::Quiet);
-            screen.draw_text(row + 5, 13, usize::MAX, text, Shade::Plain);
+        let tags = peer.styled_tags().into_iter().enumerate();
+        let tags = tags.map(|(i, (tag, style))| (if i == 0 { "tags" } else { "" }, tag, style));
+        let lines = lines.into_iter().map(|(name, text)| (name, text, None)).chain(tags);
+        for (row, (name, text, style)) in lines.enumerate() {
+            screen.draw_text(row + 5, 0, 12, name, Style::Quiet);
+            screen.draw_text(row + 5, 13, usize::MAX, &text, style.unwrap_or(Style::Plain));
         }
     }
 
-    fn draw_foot(&self, screen: &mut Screen) {
+    fn draw_footer(&self, screen: &mut Screen) {
         let Some(row) = screen.height().checked_sub(1) else { return };
         let keys = match self.page {
             Page::Filter => {
-                let at = screen.draw_text(row, 0, usize::MAX, &format!("/{}_", self.filter), Shade::Strong);
+                let at = screen.draw_text(row, 0, usize::MAX, &format!("/{}_", self.filter), Style::Strong);
                 let keys = "Enter apply   Escape cancel";
-                return screen.draw_text_right(row, at + 2, usize::MAX, keys, Shade::Quiet);
+                return screen.draw_text_right(row, at + 2, usize::MAX, keys, Style::Quiet);
             }
             Page::Members => "? help   / filter   s sort   Enter details   Space pause   q quit",
             Page::Member => "? help   Up/Down others   Escape back   q quit",
@@ -196,35 +207,41 @@ impl View {
         };
         let mut at = 0;
         for (key, what) in keys.split("   ").filter_map(|key| key.rsplit_once(' ')) {
-            at = screen.draw_text(row, at, usize::MAX, key, Shade::Strong);
-            at = screen.draw_text(row, at + 1, usize::MAX, what, Shade::Quiet) + 3;
+            at = screen.draw_text(row, at, usize::MAX, key, Style::Strong);
+            at = screen.draw_text(row, at + 1, usize::MAX, what, Style::Quiet) + 3;
         }
     }
 }
 
-/// Draws the row about the agent. Queues and dropped messages appear there only when they are a problem.
+/// Draws the row with the agent's statistics. Queue lengths and dropped messages are shown only if they indicate a
+/// problem.
 fn draw_agent_stats(screen: &mut Screen, cluster: &Cluster, now: Moment) {
-    let health = cluster.number("serf", "health_score");
-    let queues = ["intent_queue", "event_queue", "query_queue"].map(|queue| cluster.number("serf", queue));
-    let queued = queues.into_iter().fold(cluster.number("native", "membership_queue"), u64::saturating_add);
+    let health = cluster.numeric_stat("serf", "health_score");
+    let queues =
+        ["intent_queue", "event_queue", "query_queue"].map(|queue| cluster.numeric_stat("serf", queue));
+    let queued =
+        queues.into_iter().fold(cluster.numeric_stat("native", "membership_queue"), u64::saturating_add);
     let is_encrypted = cluster.stat("serf", "encrypted").is_some_and(|text| *text == "true");
     let mut facts = vec![((if health == 0 { "healthy" } else { "unhealthy" }).to_string(), health > 0)];
     if queued > MANY_QUEUED {
         facts.push((format!("{queued} messages queued"), true));
     }
     if cluster.has_recent_drops(now) {
-        facts.push((format!("{} messages dropped", cluster.dropped()), true));
+        facts.push((format!("{} messages dropped", cluster.dropped_message_count()), true));
     }
     facts.push(((if is_encrypted { "encrypted" } else { "not encrypted" }).to_string(), false));
     // HashiCorp's agents do not report their memory use.
     if cluster.stat("native", "resident_bytes").is_some() {
         let version = cluster.stat("runtime", "version").cloned().unwrap_or_default();
-        facts.push((format!("{} of memory", bytes(cluster.number("native", "resident_bytes"))), false));
+        facts.push((
+            format!("{} of memory", format_megabytes(cluster.numeric_stat("native", "resident_bytes"))),
+            false,
+        ));
         facts.push((format!("Serf {version}"), false));
     }
     let mut at = 0;
     for (text, is_notable) in facts {
-        let shade = if is_notable { Shade::Notice } else { Shade::Quiet };
-        at = screen.draw_text(1, at, usize::MAX, &text, shade) + 3;
+        let style = if is_notable { Style::Notice } else { Style::Quiet };
+        at = screen.draw_text(1, at, usize::MAX, &text, style) + 3;
     }
 }

@@ -9,17 +9,17 @@ use unicode_width::UnicodeWidthChar;
 /// Capabilities of a terminal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct TerminalCaps {
-    /// Supports the 16 standard colours.
+    /// Whether the terminal supports the 16 standard colours.
     pub(super) colour: bool,
     /// Supports characters beyond ASCII.
     pub(super) unicode: bool,
-    /// Supports block characters with eight heights, which the Linux console lacks.
+    /// Whether the terminal can show the eight block characters of a sparkline. The Linux console cannot.
     pub(super) blocks: bool,
 }
 
-/// Meaning of a text, which determines its colour.
+/// Style of a text on the screen, which determines its colour and brightness.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Shade {
+pub(super) enum Style {
     Plain,
     /// Less important text.
     Quiet,
@@ -30,25 +30,26 @@ pub(super) enum Shade {
     Accent,
 }
 
-impl Shade {
-    /// Returns the parameters of the escape sequence that sets the colour after a reset.
+impl Style {
+    /// Returns the SGR parameters that select this style. They are appended to the escape sequence that resets the
+    /// style.
     fn escape_codes(self, colour: bool) -> &'static str {
         match (self, colour) {
-            (Shade::Plain, _) | (Shade::Good | Shade::Notice | Shade::Accent, false) => "",
-            (Shade::Quiet, _) => ";2",
-            (Shade::Strong, _) | (Shade::Bad, false) => ";1",
-            (Shade::Good, true) => ";32",
-            (Shade::Notice, true) => ";33",
-            (Shade::Bad, true) => ";1;31",
-            (Shade::Accent, true) => ";36",
+            (Style::Plain, _) | (Style::Good | Style::Notice | Style::Accent, false) => "",
+            (Style::Quiet, _) => ";2",
+            (Style::Strong, _) | (Style::Bad, false) => ";1",
+            (Style::Good, true) => ";32",
+            (Style::Notice, true) => ";33",
+            (Style::Bad, true) => ";1;31",
+            (Style::Accent, true) => ";36",
         }
     }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Row {
-    /// Texts with their first columns and colours.
-    texts: Vec<(usize, String, Shade)>,
+    /// Pieces of text in the row, each with its starting column and its style.
+    texts: Vec<(usize, String, Style)>,
     is_marked: bool,
 }
 
@@ -77,11 +78,11 @@ impl Screen {
         column: usize,
         end: usize,
         text: &str,
-        shade: Shade,
+        style: Style,
     ) -> usize {
         let (end, caps) = (end.min(self.width), self.terminal_caps);
         let Some(row) = self.rows.get_mut(row).filter(|_| column < end) else { return column };
-        let is_cut = column + width(text, caps) > end;
+        let is_cut = column + display_width(text, caps) > end;
         let (mut shown, mut at) = (String::new(), column);
         for (symbol, width) in text.chars().filter_map(|c| displayed_char(c, caps)) {
             if at + width + usize::from(is_cut) > end {
@@ -94,7 +95,7 @@ impl Screen {
             shown.push(if caps.unicode { '…' } else { '~' });
             at += 1;
         }
-        row.texts.push((column, shown, shade));
+        row.texts.push((column, shown, style));
         at
     }
 
@@ -105,10 +106,10 @@ impl Screen {
         column: usize,
         end: usize,
         text: &str,
-        shade: Shade,
+        style: Style,
     ) {
-        let start = end.min(self.width).saturating_sub(width(text, self.terminal_caps)).max(column);
-        self.draw_text(row, start, end, text, shade);
+        let start = end.min(self.width).saturating_sub(display_width(text, self.terminal_caps)).max(column);
+        self.draw_text(row, start, end, text, style);
     }
 
     /// Highlights a whole row.
@@ -118,8 +119,8 @@ impl Screen {
         }
     }
 
-    /// Returns the output that changes the terminal from the screen `shown` to this one. Only rows that differ are
-    /// written. Without `shown`, the terminal is cleared first.
+    /// Returns the output that updates the terminal from the previous screen, `shown`, to this screen. Only rows that
+    /// differ are written. If there is no previous screen, the terminal is cleared first.
     pub(super) fn diff(&self, shown: Option<&Screen>) -> String {
         let shown = shown.filter(|shown| (shown.width, shown.height()) == (self.width, self.height()));
         let mut out = String::from(if shown.is_none() { "\x1b[0m\x1b[H\x1b[J" } else { "" });
@@ -133,9 +134,9 @@ impl Screen {
             if row.is_marked {
                 let _ = write!(out, "\x1b[7m{:1$}", "", self.width);
             }
-            for (column, text, shade) in &row.texts {
-                // On a highlighted row, colours would change the background.
-                let codes = if row.is_marked { ";7" } else { shade.escape_codes(self.terminal_caps.colour) };
+            for (column, text, style) in &row.texts {
+                // A highlighted row uses reverse video, in which a text colour would become the background colour.
+                let codes = if row.is_marked { ";7" } else { style.escape_codes(self.terminal_caps.colour) };
                 // Each text is positioned separately, because terminals disagree about the width of many characters.
                 let _ = write!(out, "\x1b[{};{}H\x1b[0{codes}m{text}", at + 1, column + 1);
             }
@@ -162,8 +163,8 @@ impl Screen {
     }
 }
 
-/// Returns the character to display, and its width in columns. Characters without width are omitted: they could reverse
-/// the direction of the following text, and terminals handle them differently.
+/// Returns the character to display, and its width in columns. Zero-width characters are omitted, because some of them
+/// reverse the text direction and terminals handle them inconsistently.
 fn displayed_char(c: char, caps: TerminalCaps) -> Option<(char, usize)> {
     match c.width() {
         _ if c.is_control() => Some((if caps.unicode { char::REPLACEMENT_CHARACTER } else { '?' }, 1)),
@@ -173,8 +174,7 @@ fn displayed_char(c: char, caps: TerminalCaps) -> Option<(char, usize)> {
     }
 }
 
-/// Returns the width of a text in columns.
-pub(super) fn width(text: &str, caps: TerminalCaps) -> usize {
+pub(super) fn display_width(text: &str, caps: TerminalCaps) -> usize {
     text.chars().filter_map(|c| displayed_char(c, caps)).map(|(_, width)| width).sum()
 }
 
@@ -187,8 +187,8 @@ mod tests {
 
     fn screen(caps: TerminalCaps, text: &str) -> Screen {
         let mut screen = Screen::new(10, 2, caps);
-        screen.draw_text(0, 0, 6, text, Shade::Plain);
-        screen.draw_text(0, 7, 10, "end", Shade::Good);
+        screen.draw_text(0, 0, 6, text, Style::Plain);
+        screen.draw_text(0, 7, 10, "end", Style::Good);
         screen
     }
 
@@ -241,9 +241,9 @@ mod tests {
     #[test]
     fn text_outside_of_the_screen_is_omitted() {
         let mut tiny = Screen::new(1, 1, FULL);
-        tiny.draw_text(0, 0, 80, "東京", Shade::Plain);
-        tiny.draw_text(5, 0, 80, "x", Shade::Plain);
-        tiny.draw_text_right(0, 3, 80, "x", Shade::Plain);
+        tiny.draw_text(0, 0, 80, "東京", Style::Plain);
+        tiny.draw_text(5, 0, 80, "x", Style::Plain);
+        tiny.draw_text_right(0, 3, 80, "x", Style::Plain);
         tiny.highlight_row(7);
         assert_eq!(tiny.lines(), ["…"]);
         assert_eq!(Screen::new(0, 0, FULL).diff(None), "\x1b[0m\x1b[H\x1b[J");

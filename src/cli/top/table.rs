@@ -1,31 +1,31 @@
-//! The table of members, and durations, sizes and series of values that fit into narrow columns.
+//! Draws the table of members, and formats durations, sizes and sparklines for its narrow columns.
 
 use super::cluster::{Cluster, Peer};
-use super::screen::{Screen, Shade, TerminalCaps, width};
+use super::screen::{Screen, Style, TerminalCaps, display_width};
 use super::view::Order;
 use crate::model::{Moment, Status};
 use std::time::Duration;
 
-/// Number of columns between two columns of the table.
+/// Number of spaces between two columns of the table.
 pub(super) const GAP: usize = 2;
-/// Minimum width of the sparkline and of the tags. With less room they are left out.
+/// Minimum widths of the sparkline column and the tags column. If they do not both fit, the sparkline is left out.
 const MIN_LINE: usize = 8;
 const MIN_TAGS: usize = 12;
-/// Maximum duration that fits into its column.
+/// Widest value expected in the column that shows how long a member has had its status.
 const MAX_AGE: &str = "9999d";
-/// Screen width from which the sparkline is longer.
+/// Minimum screen width for a sparkline that is longer than `MIN_LINE`.
 const WIDE: usize = 110;
 
-pub(super) fn shade_of(status: Status) -> Shade {
+pub(super) fn status_style(status: Status) -> Style {
     match status {
-        Status::Alive => Shade::Good,
-        Status::Leaving => Shade::Notice,
-        Status::Left => Shade::Quiet,
-        Status::Failed => Shade::Bad,
+        Status::Alive => Style::Good,
+        Status::Leaving => Style::Notice,
+        Status::Left => Style::Quiet,
+        Status::Failed => Style::Bad,
     }
 }
 
-/// First screen column of each table column. A table column that is left out has the same start as the next one.
+/// Horizontal position at which each table column starts. A hidden column starts at the same position as the next one.
 pub(super) struct Columns {
     status: usize,
     since: usize,
@@ -40,7 +40,8 @@ impl Columns {
     /// priority: the sparkline and the tags are left out before names are shortened.
     pub(super) fn new(cluster: &Cluster, screen: &Screen) -> Columns {
         let fixed = "leaving".len() + MAX_AGE.len() + "9.99 ms".len() + 3 * GAP;
-        let longest = cluster.peers.keys().map(|name| width(&name.to_lossy(), screen.terminal_caps)).max();
+        let longest =
+            cluster.peers.keys().map(|name| display_width(&name.to_lossy(), screen.terminal_caps)).max();
         let most = screen.width.saturating_sub(fixed).max("MEMBER".len());
         let name = longest.unwrap_or(0).clamp("MEMBER".len(), most);
         let status = name + GAP;
@@ -73,30 +74,34 @@ impl Columns {
         ] {
             let is_order = sorted == Some(order);
             let text = if is_order && reversed { format!("{text}^") } else { text.to_string() };
-            screen.draw_text(row, start, end, &text, if is_order { Shade::Accent } else { Shade::Quiet });
+            screen.draw_text(row, start, end, &text, if is_order { Style::Accent } else { Style::Quiet });
         }
     }
 
     pub(super) fn draw_member(&self, screen: &mut Screen, row: usize, peer: &Peer, is_me: bool, now: Moment) {
         let status = peer.status();
-        let text = if status == Status::Left { Shade::Quiet } else { Shade::Plain };
+        let text = if status == Status::Left { Style::Quiet } else { Style::Plain };
         screen.draw_text(row, 0, self.status - GAP, &peer.info.name.to_lossy(), text);
-        screen.draw_text(row, self.status, self.since, status.as_str(), shade_of(status));
-        if let Some(since) = peer.time_since_change(now) {
-            screen.draw_text_right(row, self.since, self.trip - GAP, &age(since), text);
+        screen.draw_text(row, self.status, self.since, status.as_str(), status_style(status));
+        if let Some(since) = peer.status_age(now) {
+            screen.draw_text_right(row, self.since, self.trip - GAP, &format_age(since), text);
         }
         if is_me {
-            screen.draw_text_right(row, self.trip, self.line - 1, "here", Shade::Quiet);
+            screen.draw_text_right(row, self.trip, self.line - 1, "here", Style::Quiet);
         } else if let Some(latest) = peer.last_round_trip() {
-            screen.draw_text_right(row, self.trip, self.line - 1, &trip(latest), text);
+            screen.draw_text_right(row, self.trip, self.line - 1, &format_rtt(latest), text);
             let fitting = peer.trips.len().saturating_sub((self.agent - self.line).saturating_sub(GAP));
             let line = sparkline(peer.trips.iter().skip(fitting), screen.terminal_caps);
-            screen.draw_text(row, self.line, self.agent - 1, &line, Shade::Accent);
+            screen.draw_text(row, self.line, self.agent - 1, &line, Style::Accent);
         }
         if peer.is_hashicorp() {
             screen.draw_text(row, self.agent, self.tags.saturating_sub(GAP), "HashiCorp", text);
         }
-        screen.draw_text(row, self.tags, usize::MAX, &peer.tags(), text);
+        let (mut at, tags) = (self.tags, peer.styled_tags());
+        for (index, (tag, style)) in tags.iter().enumerate() {
+            let separator = if index + 1 < tags.len() { "," } else { "" };
+            at = screen.draw_text(row, at, usize::MAX, &format!("{tag}{separator}"), style.unwrap_or(text));
+        }
     }
 }
 
@@ -104,8 +109,8 @@ impl Columns {
 const BLOCKS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 const SPARKLINE_ASCII: [char; 5] = ['_', '.', '-', '\'', '"'];
 
-/// Formats an age with one unit: `12s`, `5m`, `26h` or `12d`. The text has at most 6 characters for 100 years.
-pub(super) fn age(age: Duration) -> String {
+/// Formats an age with a single unit: `12s`, `5m`, `26h` or `12d`. Ages of up to 100 years fit into 6 characters.
+pub(super) fn format_age(age: Duration) -> String {
     let seconds = age.as_secs();
     match seconds {
         0..60 => format!("{seconds}s"),
@@ -116,7 +121,7 @@ pub(super) fn age(age: Duration) -> String {
 }
 
 /// Formats a round-trip time with up to three digits: `0.42 ms`, `12.3 ms` or `208 ms`.
-pub(super) fn trip(trip: Duration) -> String {
+pub(super) fn format_rtt(trip: Duration) -> String {
     let ms = trip.as_secs_f64() * 1000.0;
     let decimals = match ms {
         ..9.995 => 2,
@@ -127,15 +132,15 @@ pub(super) fn trip(trip: Duration) -> String {
 }
 
 /// Formats a size in megabytes, such as `7.1 MB`.
-pub(super) fn bytes(bytes: u64) -> String {
+pub(super) fn format_megabytes(bytes: u64) -> String {
     match bytes {
         ..10_000_000 => format!("{}.{} MB", bytes / 1_000_000, bytes % 1_000_000 / 100_000),
         _ => format!("{} MB", bytes / 1_000_000),
     }
 }
 
-/// Draws round-trip times as a sparkline. The full height stands for at least twice the shortest time, so that small
-/// differences do not look large.
+/// Draws round-trip times as a sparkline. The scale goes from the shortest time to at least twice that time, so that
+/// small differences do not look large.
 pub(super) fn sparkline<'a>(trips: impl Iterator<Item = &'a Duration> + Clone, caps: TerminalCaps) -> String {
     let levels: &[char] = if caps.blocks { &BLOCKS } else { &SPARKLINE_ASCII };
     let least = trips.clone().min().map_or(0.0, Duration::as_secs_f64);
@@ -166,7 +171,7 @@ mod tests {
             (172_800, "2d"),
             (3_155_760_000, "36525d"),
         ] {
-            assert_eq!(age(Duration::from_secs(seconds)), text);
+            assert_eq!(format_age(Duration::from_secs(seconds)), text);
         }
         for (micros, text) in [
             (20, "0.02 ms"),
@@ -175,9 +180,12 @@ mod tests {
             (99_960, "100 ms"),
             (80_000_000, "80000 ms"),
         ] {
-            assert_eq!(trip(Duration::from_micros(micros)), text);
+            assert_eq!(format_rtt(Duration::from_micros(micros)), text);
         }
-        assert_eq!((bytes(7_149_999), bytes(64_000_000)), ("7.1 MB".into(), "64 MB".into()));
+        assert_eq!(
+            (format_megabytes(7_149_999), format_megabytes(64_000_000)),
+            ("7.1 MB".into(), "64 MB".into())
+        );
     }
 
     #[test]

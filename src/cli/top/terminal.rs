@@ -17,8 +17,8 @@ const USUAL_SIZE: (usize, usize) = (80, 24);
 /// Maximum number of columns and rows. The size that a terminal reports may be wrong.
 const MAX_SIZE: u16 = 1000;
 
-/// Settings of the terminal before full-screen mode. They are global, because a panic or a signal must restore them,
-/// too.
+/// Terminal settings from before the switch to full-screen mode. They are global, so that they can also be restored
+/// after a panic or a signal.
 static SAVED_SETTINGS: Mutex<Option<Termios>> = Mutex::new(None);
 
 /// Terminal of the process in full-screen mode. Dropping it restores the terminal.
@@ -29,11 +29,11 @@ pub(super) struct Terminal {
 }
 
 impl Terminal {
-    /// Switches the terminal to full-screen mode, and installs a panic hook that restores it.
+    /// Switches the terminal to full-screen mode, and installs a panic hook that restores the terminal.
     pub(super) fn open() -> io::Result<Terminal> {
         let out = File::from(io::stdout().as_fd().try_clone_to_owned()?);
         let mut terminal = Terminal { out };
-        terminal.enter()?;
+        terminal.enter_full_screen()?;
         let report = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
             restore_terminal();
@@ -42,8 +42,8 @@ impl Terminal {
         Ok(terminal)
     }
 
-    /// Switches the terminal to full-screen mode. Also used to return after [`restore_terminal`].
-    pub(super) fn enter(&mut self) -> io::Result<()> {
+    /// Switches the terminal to full-screen mode. Also called when the process resumes after Ctrl-Z.
+    pub(super) fn enter_full_screen(&mut self) -> io::Result<()> {
         let before = tcgetattr(io::stdin())?;
         let mut modes = before.clone();
         // Keys such as Ctrl-C still send signals, so that the user can stop the program even if it hangs.
@@ -60,7 +60,6 @@ impl Terminal {
         self.out.write_all(text.as_bytes())
     }
 
-    /// Returns the number of columns and rows.
     pub(super) fn size(&self) -> (usize, usize) {
         match tcgetwinsize(&self.out) {
             // Terminals on serial lines report a size of 0.
@@ -84,16 +83,16 @@ pub(super) fn restore_terminal() {
     let mut before = SAVED_SETTINGS.lock().unwrap_or_else(|e| e.into_inner());
     if let Some(before) = before.take() {
         let _ = tcsetattr(io::stdin(), OptionalActions::Now, &before);
-        // Resume the output, in case the user has stopped it with Ctrl-S. The terminal resumes only output that a
-        // program has stopped, so this program stops the output first.
+        // Resumes the output, in case the user has stopped it with Ctrl-S. `OOn` has an effect only after `OOff`, so
+        // both are sent.
         let _ = tcflow(io::stdout(), Action::OOff).and_then(|()| tcflow(io::stdout(), Action::OOn));
         let _ = io::stdout().write_all(LEAVE.as_bytes()).and_then(|()| io::stdout().flush());
     }
 }
 
-/// Returns the capabilities of a terminal. `kind` is the value of `TERM`. `locale` contains `LC_ALL`, `LC_CTYPE` and
-/// `LANG`, of which the first non-empty value counts.
-pub(super) fn detect_caps(kind: &str, locale: [Option<String>; 3], colour: bool) -> TerminalCaps {
+/// Returns the capabilities of a terminal. `kind` is the value of `TERM`. `locale` holds the values of `LC_ALL`,
+/// `LC_CTYPE` and `LANG`; the first one that is not empty is used.
+pub(super) fn detect_capabilities(kind: &str, locale: [Option<String>; 3], colour: bool) -> TerminalCaps {
     let locale =
         locale.into_iter().flatten().find(|value| !value.is_empty()).unwrap_or_default().to_lowercase();
     let unicode = locale.contains("utf-8") || locale.contains("utf8");
@@ -107,7 +106,7 @@ mod tests {
     #[test]
     fn capabilities_depend_on_terminal_and_locale() {
         let caps = |kind, locale: [&str; 3]| {
-            let caps = detect_caps(kind, locale.map(|value| Some(value.to_string())), true);
+            let caps = detect_capabilities(kind, locale.map(|value| Some(value.to_string())), true);
             (caps.unicode, caps.blocks)
         };
         assert_eq!(caps("xterm-256color", ["", "", "en_US.UTF-8"]), (true, true));

@@ -216,6 +216,28 @@ fn selected_member_of_a_long_list_is_visible() {
 }
 
 #[test]
+fn failing_checks_and_leaders_come_first_in_a_long_list() {
+    let mut session = Session::new();
+    let tagged = |i| {
+        let mut member = member(&format!("m{i:03}"), "alive", "web");
+        let (web, primary) = match i {
+            100 => ("passing", "active"),
+            200 => ("warning", "standby"),
+            299 => ("critical", "standby"),
+            _ => ("passing", "standby"),
+        };
+        member.tags.extend([("web".into(), web.into()), ("primary".into(), primary.into())]);
+        member
+    };
+    session.receive(AgentUpdate::Members((0..300).map(tagged).collect()));
+    assert_eq!(session.names()[..4], ["m299", "m200", "m100", "m000"]);
+    let lines = session.screen().lines();
+    assert_eq!(lines[2], "web critical on m299   web warning on m200   m100 leads primary");
+    assert!(lines[4].ends_with("web=critical,primary=standby,role=web"), "{}", lines[4]);
+    assert!(session.screen().diff(None).contains(";1;31mweb=critical"), "the tag is red");
+}
+
+#[test]
 fn long_name_replaces_the_tags() {
     let mut session = Session::new();
     let name = "db-production-003.eu-central-1.compute.internal.example";

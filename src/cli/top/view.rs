@@ -9,11 +9,12 @@ use std::time::Duration;
 /// Order of the members.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Order {
-    /// Failed members first, then leaving, live and left members.
+    /// Sorts by status in the order failed, leaving, alive, left. Among members with the same status, leaders and
+    /// members with a failing check come first.
     #[default]
     Status,
     Name,
-    /// Most recent change of the status first.
+    /// Members whose status changed most recently come first.
     Since,
     /// Longest round-trip time first.
     Trip,
@@ -30,7 +31,6 @@ impl Order {
     }
 }
 
-/// Page that the screen shows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Page {
     #[default]
@@ -45,15 +45,14 @@ pub(super) enum Page {
 #[derive(Debug, Default)]
 pub(super) struct View {
     pub(super) cluster: Cluster,
-    /// Copy of the data that is shown while the display is paused.
+    /// Frozen copy of the cluster data, which is shown while the display is paused.
     pub(super) frozen: Option<Box<Cluster>>,
     pub(super) page: Page,
     pub(super) order: Order,
     pub(super) reversed: bool,
     pub(super) filter: String,
-    /// Name of the selected member.
     selected: Option<Text>,
-    /// Number of members above the first visible row, and number of visible rows, as of the last drawing.
+    /// Scroll position and number of visible rows of the member list when it was last drawn.
     pub(super) scroll_offset: usize,
     pub(super) rows: usize,
 }
@@ -89,7 +88,7 @@ impl View {
                 self.selected = None;
             }
             (Page::Members, Key::Enter) => {
-                let members = self.members();
+                let members = self.filtered_members();
                 if let Some(peer) = members.get(self.selected_index(&members).unwrap_or(0)) {
                     self.selected = Some(peer.info.name.clone());
                     self.page = Page::Member;
@@ -104,13 +103,13 @@ impl View {
     }
 
     fn move_selection(&mut self, key: Key) {
-        let members = self.members();
+        let members = self.filtered_members();
         let (at, page) = (self.selected_index(&members), self.rows.max(2) - 1);
         let to = match key {
             Key::Up | Key::Char('k') => at.map_or(0, |at| at.saturating_sub(1)),
             Key::Down | Key::Char('j') => at.map_or(0, |at| at + 1),
             Key::PageUp => at.map_or(0, |at| at.saturating_sub(page)),
-            // Without a selected member, the first page is on the screen already.
+            // If no member is selected, start from the bottom of the first page, so that the list scrolls at once.
             Key::PageDown => at.unwrap_or(page) + page,
             Key::End => usize::MAX,
             Key::Home => 0,
@@ -121,21 +120,25 @@ impl View {
     }
 
     /// Returns the members that match the filter, in the selected order.
-    pub(super) fn members(&self) -> Vec<&Peer> {
+    pub(super) fn filtered_members(&self) -> Vec<&Peer> {
         let words: Vec<String> = self.filter.split_whitespace().map(str::to_lowercase).collect();
         let members = self.displayed_cluster().peers.values();
         let mut members: Vec<&Peer> = members.filter(|peer| matches_filter(peer, &words)).collect();
-        // The members are already sorted by name, and the sort is stable. Members without a value come last.
+        // The input is sorted by name and the sort is stable, so ties stay in name order. Members whose status age or
+        // round-trip time is unknown come last.
         match self.order {
             Order::Name => {}
-            Order::Status => members.sort_by_key(|peer| match peer.status() {
-                Status::Failed => 0,
-                Status::Leaving => 1,
-                Status::Alive => 2,
-                Status::Left => 3,
+            Order::Status => members.sort_by_key(|peer| {
+                let rank = match peer.status() {
+                    Status::Failed => 0,
+                    Status::Leaving => 1,
+                    Status::Alive => 2,
+                    Status::Left => 3,
+                };
+                (rank, peer.highlights.is_empty(), peer.highlights.first().map(|(highlight, _)| *highlight))
             }),
             Order::Since => {
-                members.sort_by_key(|peer| peer.time_since_change(Moment::NEVER).unwrap_or(Duration::MAX))
+                members.sort_by_key(|peer| peer.status_age(Moment::NEVER).unwrap_or(Duration::MAX))
             }
             Order::Trip => members.sort_by_key(|peer| Reverse(peer.last_round_trip())),
         }
@@ -145,20 +148,20 @@ impl View {
         members
     }
 
-    /// Returns the index of the selected member in this list.
     pub(super) fn selected_index(&self, members: &[&Peer]) -> Option<usize> {
         let selected = self.selected.as_ref()?;
         members.iter().position(|peer| peer.info.name == *selected)
     }
 }
 
-/// Returns whether the displayed data of the member contains all words.
+/// Returns whether each word of the filter occurs in the member's displayed data.
 fn matches_filter(peer: &Peer, words: &[String]) -> bool {
     if words.is_empty() {
         return true;
     }
     let info = &peer.info;
-    let shown = format!("{} {} {} {} {}", info.name, info.status, peer.tags(), info.addr.0, info.dialect());
+    let shown =
+        format!("{} {} {} {} {}", info.name, info.status, peer.format_tags(), info.addr.0, info.dialect());
     let shown = shown.to_lowercase();
     words.iter().all(|word| shown.contains(word))
 }

@@ -3,7 +3,7 @@
 
 use super::*;
 use crate::config::cross_checks::host_name;
-use crate::config::flags::{Parsed, parse};
+use crate::config::flags::{Parsed, parse_arguments};
 use crate::config::options::AGENT;
 use proptest::prelude::*;
 
@@ -13,7 +13,7 @@ mod rows;
 fn build(arguments: &[&str]) -> Result<(AgentConfig, Vec<String>), String> {
     let mut all = vec!["-node=n".into()];
     all.extend(arguments.iter().map(Into::into));
-    match parse(&AGENT, all) {
+    match parse_arguments(&AGENT, all) {
         Ok(Parsed::Run(flags)) => AgentConfig::load(&flags, false),
         other => panic!("{arguments:?}: {other:?}"),
     }
@@ -221,7 +221,7 @@ proptest! {
             format!("-log-level={}", texts[6]).into(),
             format!("-protocol={protocol}").into(),
         ];
-        if let Ok(Parsed::Run(flags)) = parse(&AGENT, arguments) {
+        if let Ok(Parsed::Run(flags)) = parse_arguments(&AGENT, arguments) {
             let _ = AgentConfig::load(&flags, false);
         }
     }

@@ -2,20 +2,20 @@
 //!
 //! # To add a setting
 //!
-//! 1. **Add a row here**: key, kind, default, limits, and `reloadable()` if a reload applies the setting. A setting with
-//!    a flag belongs in `FLAGS`, and its row contains the help for `-h`. A setting without a flag belongs in
+//! 1. **Add a row here**: key, kind, default, limits, and `reloadable()` if a reload applies the setting. A setting
+//!    with a flag belongs in `FLAGS`, and its row contains the help for `-h`. A setting without a flag belongs in
 //!    [`FILE_ONLY`], and the table in `manual/settings.md` describes it.
 //! 2. **Add a field in `config/agent.rs`** with the name of the key. The type of the field determines how the value is
 //!    parsed: `bool`, `usize`, `Duration`, `Option<Duration>`, `Option<String>`, `Vec<String>` and the
 //!    other types in `config/reading.rs`. The tests check that the type matches the row.
 //! 3. **Use the setting.** If a thread keeps a copy of a reloadable setting,
-//!    `agent/main/changes.rs` must send the new value to the thread.
+//!    `daemon/changes.rs` must send the new value to the thread.
 //!
 //! The parser, the limits, the reload, the help and the tests of all rows use the new row automatically. To add the
 //! setting to the tables of the manual, run `SERF_UPDATE=1 cargo test --lib repository`.
 
 use super::spec::SettingKind::*;
-use super::spec::{CommandSpec, DefaultValue, Limits, Operands, OptionSpec, file_setting, option};
+use super::spec::{CommandSpec, DefaultValue, Flag, Limits, Operands, OptionSpec, file_setting, option};
 use crate::model::{Label, Versions};
 use crate::wire::stream::MAX_RESPONSE;
 use std::time::Duration;
@@ -26,21 +26,32 @@ const BIND_PORT: u16 = 7946;
 pub(crate) const RPC_PORT: u16 = 7373;
 /// Default port of the HTTP server.
 const HTTP_PORT: u16 = 7374;
+/// Default port of the DNS server. Port 53 needs privileges, and usually belongs to the resolver of the host.
+const DNS_PORT: u16 = 7353;
 /// Minimum time to wait for a broadcast. Messages need at least one or two gossip intervals to reach other members, so
 /// a shorter timeout would always expire.
 const MIN_BROADCAST_TIMEOUT: Duration = Duration::from_secs(1);
 /// Minimum time between attempts to reach a member, the same as `minRetryInterval` in HashiCorp's Serf. More frequent
 /// attempts would only cause load.
 const MIN_RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// Minimum and maximum of `detection_time`. With less than the minimum, packet loss alone causes false failures.
+/// Minimum and maximum of `detection_time`. Below the minimum, packet loss alone would get healthy members marked as
+/// failed.
 const DETECTION_TIME_RANGE: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(600));
 /// Maximum size of a user event in HashiCorp's Serf, in bytes.
 const MAX_USER_EVENT_SIZE: i64 = 9 * 1024;
-/// Maximum value of the limit for queries, in bytes. Larger messages do not fit into a datagram.
+/// Maximum value of `query_size_limit`, in bytes. Larger messages do not fit into a datagram.
 const MAX_QUERY_SIZE: i64 = 64 * 1024;
-/// Time after which members that have left are removed from the list. Outdated messages about them are recognized for
-/// longer (`membership/reaped_members.rs`), even with a shorter timeout.
+/// Default time after which members that have left or failed are removed from the member list. Stale messages about a
+/// removed member are still recognized after that (`membership/reaped_members.rs`), even if the timeout is short.
 const DEFAULT_TOMBSTONE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+
+pub(crate) const CHECK_CONFIG: Flag<bool> = option(
+    Switch,
+    "--check-config",
+    "Check the flags and the configuration files, print the first error, and exit without starting the \
+ agent. The exit status is 0 if the configuration is valid, and 1 if it is not.",
+)
+.into_flag();
 
 pub const AGENT: CommandSpec = CommandSpec {
     name: "agent",
@@ -52,7 +63,7 @@ pub const AGENT: CommandSpec = CommandSpec {
     options: FLAGS,
 };
 
-/// Flags of `serf agent`, in the order of `-h`.
+/// Flags of `serf agent`, in the order in which `-h` lists them.
 const FLAGS: &[OptionSpec] = &[
     option(
         Listen(Some(BIND_PORT)),
@@ -61,7 +72,7 @@ const FLAGS: &[OptionSpec] = &[
          listens at all IPv4 and IPv6 addresses of this host, and announces a private one of them, to which \
          the other members then connect. Write an IPv6 address with a port in brackets: [::1]:7946.",
     )
-    .keyed("bind")
+    .with_key("bind")
     .default(DefaultValue::Text("0.0.0.0")),
     option(
         Text,
@@ -70,8 +81,8 @@ const FLAGS: &[OptionSpec] = &[
          name of the interface, but not its address. If you set both, the agent starts only if the interface \
          has the address of -bind.",
     )
-    .shown_as("name")
-    .keyed("interface"),
+    .with_placeholder("name")
+    .with_key("interface"),
     option(
         Switch,
         "--wait-for-address",
@@ -79,29 +90,29 @@ const FLAGS: &[OptionSpec] = &[
          example while the host boots. Without this flag, the agent exits with an error if one of them does \
          not exist.",
     )
-    .keyed("wait_for_address"),
+    .with_key("wait_for_address"),
     option(
         Text,
         "--mdns-iface",
         "Use this network interface for multicast DNS, by which -discover finds other members. Without this \
          flag, the agent uses the interface of -iface, or all interfaces if -iface is not set.",
     )
-    .shown_as("name")
-    .keyed("mdns.interface"),
+    .with_placeholder("name")
+    .with_key("mdns.interface"),
     option(
         Switch,
         "--mdns-disable-ipv4",
         "Do not use IPv4 for multicast DNS. Without this flag, -discover finds members over both IPv4 and \
          IPv6.",
     )
-    .keyed("mdns.disable_ipv4"),
+    .with_key("mdns.disable_ipv4"),
     option(
         Switch,
         "--mdns-disable-ipv6",
         "Do not use IPv6 for multicast DNS. Without this flag, -discover finds members over both IPv4 and \
          IPv6.",
     )
-    .keyed("mdns.disable_ipv6"),
+    .with_key("mdns.disable_ipv6"),
     option(
         Text,
         "--advertise",
@@ -110,8 +121,8 @@ const FLAGS: &[OptionSpec] = &[
          port, the agent announces the port of -bind. Without this flag, the agent announces the address at \
          which it listens.",
     )
-    .shown_as("addr[:port]")
-    .keyed("advertise"),
+    .with_placeholder("addr[:port]")
+    .with_key("advertise"),
     option(
         Path,
         "--config-file",
@@ -136,14 +147,9 @@ const FLAGS: &[OptionSpec] = &[
          configuration file: {\"checks\": {\"web\": {\"script\": \"curl -fs localhost/health\", \
          \"interval\": \"10s\", \"timeout\": \"5s\", \"failures\": 2, \"successes\": 1}}}.",
     )
-    .keyed("checks")
+    .with_key("checks")
     .reloadable(),
-    option(
-        Switch,
-        "--check-config",
-        "Check the flags and the configuration files, print the first error, and exit without starting the \
-         agent. The exit status is 0 if the configuration is valid, and 1 if it is not.",
-    ),
+    CHECK_CONFIG.spec,
     option(
         Text,
         "--discover",
@@ -152,8 +158,34 @@ const FLAGS: &[OptionSpec] = &[
          name. Without this flag, an agent joins only the addresses that you give it, for example with \
          -retry-join.",
     )
-    .shown_as("cluster")
-    .keyed("discover"),
+    .with_placeholder("cluster")
+    .with_key("discover"),
+    option(
+        Listen(Some(DNS_PORT)),
+        "--dns-addr",
+        "Reply to DNS queries for members, healthy services, tags and leaders at this address, over UDP and \
+         TCP. With 127.0.0.1, only programs on this host can ask. If you give no port, the agent uses port \
+         7353. Without this flag, the agent runs no DNS server. Read 'serf help dns'.",
+    )
+    .with_key("dns_addr"),
+    option(
+        Text,
+        "--dns-domain",
+        "Reply to DNS queries for the names below this domain, such as 'web-1.node.serf'. The agent refuses \
+         queries for other domains.",
+    )
+    .with_placeholder("domain")
+    .with_key("dns_domain")
+    .default(DefaultValue::Text("serf")),
+    option(
+        Duration,
+        "--dns-ttl",
+        "Allow DNS clients to cache replies for this time, in whole seconds. With 0s, they ask again each \
+         time and see every change at once.",
+    )
+    .with_key("dns_ttl")
+    .default(DefaultValue::Duration(Duration::ZERO))
+    .allows_zero(),
     option(
         Text,
         "--encrypt",
@@ -162,8 +194,8 @@ const FLAGS: &[OptionSpec] = &[
          the environment variable SERF_ENCRYPT_KEY instead of this flag, or set encrypt_key_file in a \
          configuration file. Without a key, the traffic is not encrypted.",
     )
-    .shown_as("key")
-    .keyed("encrypt_key")
+    .with_placeholder("key")
+    .with_key("encrypt_key")
     .secret(),
     option(
         Path,
@@ -173,7 +205,7 @@ const FLAGS: &[OptionSpec] = &[
          changes made by 'serf keys' are lost when the agent stops. You cannot combine this flag with \
          -encrypt.",
     )
-    .keyed("keyring_file"),
+    .with_key("keyring_file"),
     option(
         Text,
         "--event-handler",
@@ -182,9 +214,9 @@ const FLAGS: &[OptionSpec] = &[
          Without a type, the script runs for every event, and finds the type in the environment variable \
          SERF_EVENT.",
     )
-    .shown_as("[type=]script")
+    .with_placeholder("[type=]script")
     .repeatable()
-    .keyed("event_handlers")
+    .with_key("event_handlers")
     .reloadable(),
     option(
         Listen(Some(HTTP_PORT)),
@@ -194,14 +226,14 @@ const FLAGS: &[OptionSpec] = &[
          access. With other addresses, everyone who can reach the port has access, unless you set rpc_auth. \
          If you give no port, the agent uses port 7374. Without this flag, there is no status page.",
     )
-    .keyed("http_addr"),
+    .with_key("http_addr"),
     option(
         Member,
         "--join",
-        "Join the cluster through the member at this address when the agent starts. One member that answers \
-         is enough. If none answers, the agent exits with an error; -retry-join tries again instead.",
+        "Join the cluster through the member at this address when the agent starts. One member that responds \
+         is enough. If none responds, the agent exits with an error; -retry-join tries again instead.",
     )
-    .keyed("start_join"),
+    .with_key("start_join"),
     option(
         Text,
         "--label",
@@ -209,8 +241,8 @@ const FLAGS: &[OptionSpec] = &[
          different label or without a label, so set the same label on all members. The label does not \
          replace encryption, because it is sent in clear text. Without this flag, members have no label.",
     )
-    .shown_as("text")
-    .keyed("label")
+    .with_placeholder("text")
+    .with_key("label")
     .default(DefaultValue::Text(""))
     .limits(Limits::Length(Label::MAX_LEN)),
     option(
@@ -219,13 +251,13 @@ const FLAGS: &[OptionSpec] = &[
         "Log only messages of this severity or higher. The levels are, from lowest to highest: trace, debug, \
          info, warn and err.",
     )
-    .shown_as("level")
-    .keyed("log_level")
+    .with_placeholder("level")
+    .with_key("log_level")
     .default(DefaultValue::Text("info"))
     .reloadable(),
     option(Text, "--node", "Use this name for this member. Each member of a cluster needs a different name.")
-        .shown_as("name")
-        .keyed("node_name")
+        .with_placeholder("name")
+        .with_key("node_name")
         .default(DefaultValue::Words("the host name")),
     option(
         Choice(&["lan", "wan", "local"]),
@@ -233,7 +265,7 @@ const FLAGS: &[OptionSpec] = &[
         "Choose the timeouts that fit the network between the members: 'lan' for one site, 'wan' for several \
          sites, and 'local' for a single host or rack. Use the same profile for all members.",
     )
-    .keyed("profile")
+    .with_key("profile")
     .default(DefaultValue::Text("lan")),
     option(
         Number,
@@ -242,32 +274,32 @@ const FLAGS: &[OptionSpec] = &[
          agent always uses version 5 of the Serf protocol, and also works with members that use versions 2 \
          to 4.",
     )
-    .keyed("protocol")
+    .with_key("protocol")
     .default(DefaultValue::Number(Versions::SERF_PROTOCOL_MAX as i64))
     .limits(Limits::Between(Versions::SERF_PROTOCOL_MIN as i64, Versions::SERF_PROTOCOL_MAX as i64)),
     option(
         Switch,
         "--rejoin",
-        "Rejoin the cluster when the agent starts, even if the agent left the cluster before it stopped. \
+        "With -snapshot, rejoin the cluster when the agent starts, even if it left before it stopped. \
          Without this flag, it rejoins by itself only after it stopped without leaving, for example after a \
          crash. This flag needs -snapshot, because that file contains the addresses of the other members.",
     )
-    .keyed("rejoin_after_leave"),
+    .with_key("rejoin_after_leave"),
     option(
         Member,
         "--retry-join",
         "Join the cluster through the member at this address, and try again until it succeeds. The agent \
-         starts even if no member answers yet. With -join, it would exit with an error.",
+         starts even if no member responds yet. With -join, it would exit with an error.",
     )
-    .keyed("retry_join")
+    .with_key("retry_join")
     .reloadable(),
     option(
         Duration,
         "--retry-interval",
-        "Wait this long between two attempts of -retry-join. During the first 15 seconds, the agent makes \
-         some additional attempts.",
+        "Wait this long between two attempts of -retry-join, except in the first 15 seconds, when the \
+         agent tries more often.",
     )
-    .keyed("retry_interval")
+    .with_key("retry_interval")
     .default(DefaultValue::Duration(Duration::from_secs(30)))
     .limits(Limits::AtLeast(MIN_RETRY_INTERVAL)),
     option(
@@ -276,18 +308,18 @@ const FLAGS: &[OptionSpec] = &[
         "Exit with an error if -retry-join has not succeeded after this number of retries. With 0, the agent \
          never gives up.",
     )
-    .keyed("retry_max_attempts")
+    .with_key("retry_max_attempts")
     .default(DefaultValue::Number(0))
     // As in HashiCorp's Serf, a negative number means no limit.
     .limits(Limits::NotBelow(0)),
     option(
         Duration,
         "--detection-time",
-        "Report a host that stops responding as failed within about this time. Set the same value on all \
-         members. A short time also reports hosts that only pause briefly. Without this flag, the profile \
+        "Report a host that stops responding as failed within about this time, if you set the same value \
+         on all members. A short time also reports hosts that only pause briefly. Without this flag, the profile \
          determines the time; with the profile 'lan', it is about 5 seconds.",
     )
-    .keyed("detection_time")
+    .with_key("detection_time")
     .limits(Limits::Within(DETECTION_TIME_RANGE.0, DETECTION_TIME_RANGE.1)),
     option(
         Switch,
@@ -302,15 +334,15 @@ const FLAGS: &[OptionSpec] = &[
          them. Set this flag either on all members of the cluster or on none. Without it, both programs can \
          be in one cluster.",
     )
-    .keyed("native_only"),
+    .with_key("native_only"),
     option(
         Text,
         "--role",
         "Set the role of this member. This flag is deprecated: use '-tag role=name' instead, which does the \
          same.",
     )
-    .shown_as("name")
-    .keyed("role")
+    .with_placeholder("name")
+    .with_key("role")
     .reloadable(),
     option(
         Listen(Some(RPC_PORT)),
@@ -318,17 +350,17 @@ const FLAGS: &[OptionSpec] = &[
         "Accept commands such as 'serf members' at this address and port (RPC). With the default address, \
          only users of this host can send commands. To use a Unix socket, write 'unix:' and its path.",
     )
-    .shown_as("addr:port")
-    .keyed("rpc_addr")
+    .with_placeholder("addr:port")
+    .with_key("rpc_addr")
     .default(DefaultValue::Text("127.0.0.1")),
     option(
         Path,
         "--snapshot",
-        "Save the known members and the latest events in this file. After a crash or a restart, the agent \
+        "Save the known members and the progress of events in this file. After a crash or a restart, the agent \
          uses the file to rejoin the cluster, and does not process the same events again. Without this flag, \
          the agent remembers nothing after a restart.",
     )
-    .keyed("snapshot_path"),
+    .with_key("snapshot_path"),
     option(
         Pair,
         "--tag",
@@ -336,7 +368,7 @@ const FLAGS: &[OptionSpec] = &[
          see them. Commands and queries can select members by their tags. All tags of a member together can \
          take up to 512 bytes.",
     )
-    .keyed("tags")
+    .with_key("tags")
     .reloadable(),
     option(
         Path,
@@ -345,35 +377,34 @@ const FLAGS: &[OptionSpec] = &[
          the agent starts. Without this file, such changes are lost when the agent stops. You cannot combine \
          this flag with -tag, or with tags in a configuration file.",
     )
-    .keyed("tags_file"),
+    .with_key("tags_file"),
     option(Switch, "--syslog", "Send log messages to syslog, in addition to the standard output.")
-        .keyed("enable_syslog"),
+        .with_key("enable_syslog"),
     option(
         Duration,
         "--broadcast-timeout",
-        "Wait at most this long for the other members to receive the message when this agent leaves the \
-         cluster, or after 'serf force-leave' or 'serf keys'. After this time, the agent continues without \
-         waiting.",
+        "When this agent leaves the cluster, wait at most this long for the other members to receive each of \
+         its two leave messages. After this time, the agent continues without waiting.",
     )
-    .keyed("broadcast_timeout")
+    .with_key("broadcast_timeout")
     .default(DefaultValue::Duration(Duration::from_secs(5)))
     .limits(Limits::AtLeast(MIN_BROADCAST_TIMEOUT))
     .reloadable(),
     option(
         Switch,
         "--replay",
-        "Also process user events that were sent before this agent joined the cluster. Without this flag, \
-         the agent ignores them.",
+        "Also process recent user events that were sent before this agent joined the cluster. Without this \
+         flag, the agent ignores them.",
     )
-    .keyed("replay_on_join"),
+    .with_key("replay_on_join"),
 ];
 
 /// Settings of `serf agent` that have no flag, sorted by key. `manual/settings.md` describes them.
 pub(crate) const FILE_ONLY: &[OptionSpec] = &[
     file_setting(Duration, "crash_patience")
-        // With `detection_time`, the default is derived from it.
+        // If `detection_time` is set, the default is derived from that setting.
         .default(DefaultValue::Words("2s"))
-        .zero_counts(),
+        .allows_zero(),
     file_setting(Switch, "disable_coordinates"),
     file_setting(Switch, "disable_name_resolution"),
     file_setting(Switch, "enable_compression").default(DefaultValue::On),
@@ -395,12 +426,12 @@ pub(crate) const FILE_ONLY: &[OptionSpec] = &[
         .default(DefaultValue::Duration(Duration::from_secs(30)))
         .limits(Limits::AtLeast(MIN_RETRY_INTERVAL)),
     file_setting(Duration, "reconnect_timeout").default(DefaultValue::Duration(DEFAULT_TOMBSTONE_TIMEOUT)),
-    file_setting(Text, "rpc_auth").shown_as("token").secret().reloadable(),
-    file_setting(Text, "rpc_socket_mode").shown_as("octal").default(DefaultValue::Text("0600")),
+    file_setting(Text, "rpc_auth").with_placeholder("auth-key").secret().reloadable(),
+    file_setting(Text, "rpc_socket_mode").with_placeholder("octal").default(DefaultValue::Text("0600")),
     file_setting(Switch, "skip_leave_on_interrupt").reloadable(),
     file_setting(HostPort, "statsd_addr"),
     file_setting(HostPort, "statsite_addr"),
-    file_setting(Text, "syslog_facility").shown_as("name").default(DefaultValue::Text("LOCAL0")),
+    file_setting(Text, "syslog_facility").with_placeholder("name").default(DefaultValue::Text("LOCAL0")),
     file_setting(Duration, "tombstone_timeout").default(DefaultValue::Duration(DEFAULT_TOMBSTONE_TIMEOUT)),
     file_setting(Size, "user_event_size_limit")
         .default(DefaultValue::Number(512))
@@ -413,15 +444,15 @@ pub fn settings() -> impl Iterator<Item = &'static OptionSpec> {
     FLAGS.iter().filter(|option| option.key.is_some()).chain(FILE_ONLY)
 }
 
-/// Returns the row of a key. Call it in a constant (`const { row("bind") }`), so that an unknown key is a compile
-/// error.
-pub(crate) const fn row(key: &str) -> &'static OptionSpec {
+/// Returns the description of the setting with this key. Call it in a const context, such as
+/// `const { setting_spec("bind") }`, so that an unknown key is a compile error.
+pub(crate) const fn setting_spec(key: &str) -> &'static OptionSpec {
     let mut i = 0;
     loop {
         // If the key is unknown, this index is out of bounds, which is a compile error in a constant.
         let row = if i < FLAGS.len() { &FLAGS[i] } else { &FILE_ONLY[i - FLAGS.len()] };
         if let Some(found) = row.key
-            && equal(found.as_bytes(), key.as_bytes())
+            && bytes_equal(found.as_bytes(), key.as_bytes())
         {
             return row;
         }
@@ -429,7 +460,7 @@ pub(crate) const fn row(key: &str) -> &'static OptionSpec {
     }
 }
 
-const fn equal(one: &[u8], other: &[u8]) -> bool {
+const fn bytes_equal(one: &[u8], other: &[u8]) -> bool {
     let mut i = 0;
     while i < one.len() && i < other.len() && one[i] == other[i] {
         i += 1;

@@ -1,24 +1,25 @@
 //! Types that describe commands, flags and settings in the option table.
 //!
-//! A row contains everything that is known about a setting before a value is parsed. The parser, the validation, the
-//! reload, the help and the manual use these rows.
+//! Each row of the table is an [`OptionSpec`] with the name, type, default, limits and help of one option. The parser,
+//! the validation, the reload, the help and the manual use these rows.
 
-use crate::model::{format_duration, parse_duration};
+use crate::model::{Text, format_duration, parse_duration};
 use std::borrow::Cow;
+use std::marker::PhantomData;
 use std::time::Duration;
 
 /// Syntax of a value on the command line and in a configuration file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Form {
-    /// A flag without a value, or with `=true`, `=false` or Go's short forms of them.
+pub(crate) enum Syntax {
+    /// A boolean flag. It takes no value, or `=true`, `=false` or one of Go's short forms such as `=t` and `=0`.
     Switch,
     /// Any text. An empty text counts as not set.
     Text,
-    /// A whole number, on the command line in the syntax of Go's flags. Zero counts as not set, unless
-    /// `OptionSpec::zero_counts` is true.
+    /// An integer. On the command line, it follows the syntax of Go's `flag` package. Zero counts as not set, unless
+    /// `OptionSpec::allows_zero` is true.
     Number,
     /// A duration in Go's syntax. An empty text counts as not set. Zero also counts as not set, unless
-    /// `OptionSpec::zero_counts` is true.
+    /// `OptionSpec::allows_zero` is true.
     Duration,
     /// `key=value` on the command line. A configuration file contains one object with all pairs.
     Pair,
@@ -33,7 +34,7 @@ pub(crate) enum SettingKind {
     Path,
     /// One of these words.
     Choice(&'static [&'static str]),
-    /// An address of this host, with the default port. If there is no default port, the value must contain a port.
+    /// An address to listen on. The field is the default port; if it is `None`, the address must include a port.
     Listen(Option<u16>),
     /// Address of a member to join. Host names are resolved when the agent joins.
     Member,
@@ -47,14 +48,14 @@ pub(crate) enum SettingKind {
     Duration,
     /// A key with a value.
     Pair,
-    /// Name and script of a check. In a configuration file, an object with further options.
+    /// A health check: a name and a script. In a configuration file, it is an object that can have further options.
     Check,
     /// An object with the scripts of an election, in configuration files only.
     Election,
 }
 
 impl SettingKind {
-    /// Returns an example of the object that a configuration file contains for each name, if it is not a text.
+    /// Returns an example entry for error messages, if the entries of this setting are JSON objects.
     pub(crate) const fn object_example(self) -> Option<&'static str> {
         match self {
             SettingKind::Check => Some("{\"script\": \"true\"}"),
@@ -63,27 +64,26 @@ impl SettingKind {
         }
     }
 
-    /// Returns the syntax of the values.
-    pub(crate) const fn form(self) -> Form {
-        self.about().0
+    pub(crate) const fn syntax(self) -> Syntax {
+        self.syntax_and_placeholder().0
     }
 
-    /// Returns the syntax of the values, and their placeholder in the help.
-    const fn about(self) -> (Form, &'static str) {
+    /// Returns the syntax of this kind of setting, and the placeholder that stands for its value in the help text.
+    const fn syntax_and_placeholder(self) -> (Syntax, &'static str) {
         match self {
-            SettingKind::Switch => (Form::Switch, ""),
-            SettingKind::Text | SettingKind::Choice(_) => (Form::Text, "text"),
-            SettingKind::Path => (Form::Text, "path"),
-            SettingKind::Listen(None) => (Form::Text, "addr:port"),
-            SettingKind::Listen(Some(_)) | SettingKind::Member => (Form::Text, "addr[:port]"),
-            SettingKind::MemberName => (Form::Text, "name"),
-            SettingKind::HostPort => (Form::Text, "host:port"),
-            SettingKind::Number => (Form::Number, "n"),
-            SettingKind::Size => (Form::Number, "bytes"),
-            SettingKind::Duration => (Form::Duration, "duration"),
-            SettingKind::Pair => (Form::Pair, "key=value"),
-            SettingKind::Check => (Form::Pair, "name=script"),
-            SettingKind::Election => (Form::Pair, "name=scripts"),
+            SettingKind::Switch => (Syntax::Switch, ""),
+            SettingKind::Text | SettingKind::Choice(_) => (Syntax::Text, "text"),
+            SettingKind::Path => (Syntax::Text, "path"),
+            SettingKind::Listen(None) => (Syntax::Text, "addr:port"),
+            SettingKind::Listen(Some(_)) | SettingKind::Member => (Syntax::Text, "addr[:port]"),
+            SettingKind::MemberName => (Syntax::Text, "name"),
+            SettingKind::HostPort => (Syntax::Text, "host:port"),
+            SettingKind::Number => (Syntax::Number, "n"),
+            SettingKind::Size => (Syntax::Number, "bytes"),
+            SettingKind::Duration => (Syntax::Duration, "duration"),
+            SettingKind::Pair => (Syntax::Pair, "key=value"),
+            SettingKind::Check => (Syntax::Pair, "name=script"),
+            SettingKind::Election => (Syntax::Pair, "name=scripts"),
         }
     }
 }
@@ -133,21 +133,20 @@ pub struct OptionSpec {
     pub(crate) default: DefaultValue,
     /// Range of the accepted values.
     pub(crate) limits: Limits,
-    /// Description without the limits. Empty for a setting that only configuration files can contain, because no
-    /// command prints it.
+    /// Help text, to which the limits are appended. Empty for a setting without a flag, because `-h` lists only flags.
     help: &'static str,
     /// Key of the setting in a configuration file.
     pub key: Option<&'static str>,
     /// Whether the value is secret and must not appear in messages.
     pub(crate) secret: bool,
-    /// Whether zero is a valid value. For settings of HashiCorp's Serf, zero counts as not set.
-    pub(crate) zero_counts: bool,
+    /// Whether zero is a valid value. If not, zero counts as not set, as it does in HashiCorp's Serf.
+    pub(crate) allows_zero: bool,
     /// Whether a reload applies changes of the setting. Other changes take effect after a restart.
     pub(crate) is_reloadable: bool,
 }
 
-/// Creates a row with the defaults of its kind. The methods of [`OptionSpec`] change them.
-pub(super) const fn option(kind: SettingKind, long: &'static str, help: &'static str) -> OptionSpec {
+/// Creates the description of a flag, without a default or limits. The builder methods of [`OptionSpec`] add them.
+pub(crate) const fn option(kind: SettingKind, long: &'static str, help: &'static str) -> OptionSpec {
     OptionSpec {
         long,
         kind,
@@ -165,14 +164,14 @@ pub(super) const fn option(kind: SettingKind, long: &'static str, help: &'static
         help,
         key: None,
         secret: false,
-        zero_counts: false,
+        allows_zero: false,
         is_reloadable: false,
     }
 }
 
-/// Creates the row of a setting that only configuration files can contain.
-pub(super) const fn file_setting(kind: SettingKind, key: &'static str) -> OptionSpec {
-    option(kind, "", "").keyed(key)
+/// Creates the description of a setting that only configuration files can contain.
+pub(crate) const fn file_setting(kind: SettingKind, key: &'static str) -> OptionSpec {
+    option(kind, "", "").with_key(key)
 }
 
 impl OptionSpec {
@@ -182,11 +181,11 @@ impl OptionSpec {
     }
 
     /// Returns the flag without dashes, if there is a flag.
-    pub(crate) fn flag(&self) -> Option<&'static str> {
+    pub(crate) fn flag_name(&self) -> Option<&'static str> {
         Some(self.name()).filter(|name| !name.is_empty())
     }
 
-    /// Returns the key. Empty for an option that only the command line accepts.
+    /// Returns the key in configuration files. Empty for an option that only the command line accepts.
     pub(crate) fn key(&self) -> &'static str {
         self.key.unwrap_or_default()
     }
@@ -196,12 +195,12 @@ impl OptionSpec {
         match self.kind {
             _ if !self.placeholder.is_empty() => self.placeholder.into(),
             SettingKind::Choice(words) => words.join("|").into(),
-            kind => kind.about().1.into(),
+            kind => kind.syntax_and_placeholder().1.into(),
         }
     }
 
-    /// Parses a duration. As in HashiCorp's Serf, a negative duration is raised to the minimum if the setting has one.
-    /// Otherwise it is an error.
+    /// Parses a duration. A negative duration is an error, unless the setting has a minimum. In that case it is raised
+    /// to the minimum, as in HashiCorp's Serf.
     pub(crate) fn parse_duration(&self, text: &str) -> Result<Duration, String> {
         match (text.strip_prefix('-'), self.limits) {
             (Some(length), Limits::AtLeast(_)) if !length.starts_with('+') => {
@@ -212,7 +211,7 @@ impl OptionSpec {
         }
     }
 
-    /// Returns the description with the limits of the value, for `-h` and the manual.
+    /// Returns the option's help text followed by its limits, for `-h` and the manual.
     pub(crate) fn help(&self) -> String {
         let limits = match self.limits {
             Limits::None | Limits::NotBelow(_) => return self.help.to_string(),
@@ -227,7 +226,7 @@ impl OptionSpec {
         format!("{} {limits}.", self.help)
     }
 
-    /// Returns the default for the help and the manual. Empty if there is none.
+    /// Returns the default value as text for the help and the manual, or an empty string if there is no default.
     pub(crate) fn default_text(&self) -> String {
         match (self.default, self.kind) {
             (DefaultValue::None, _) => String::new(),
@@ -239,46 +238,85 @@ impl OptionSpec {
         }
     }
 
-    /// Sets the placeholder for the value.
-    pub(super) const fn shown_as(mut self, placeholder: &'static str) -> OptionSpec {
+    pub(crate) const fn with_placeholder(mut self, placeholder: &'static str) -> OptionSpec {
         self.placeholder = placeholder;
         self
     }
 
-    pub(super) const fn default(mut self, default: DefaultValue) -> OptionSpec {
+    pub(crate) const fn default(mut self, default: DefaultValue) -> OptionSpec {
         self.default = default;
         self
     }
 
-    pub(super) const fn limits(mut self, limits: Limits) -> OptionSpec {
+    pub(crate) const fn limits(mut self, limits: Limits) -> OptionSpec {
         self.limits = limits;
         self
     }
 
-    pub(super) const fn keyed(mut self, key: &'static str) -> OptionSpec {
+    pub(crate) const fn with_key(mut self, key: &'static str) -> OptionSpec {
         self.key = Some(key);
         self
     }
 
-    pub(super) const fn repeatable(mut self) -> OptionSpec {
+    pub(crate) const fn repeatable(mut self) -> OptionSpec {
         self.repeatable = true;
         self
     }
 
-    pub(super) const fn secret(mut self) -> OptionSpec {
+    pub(crate) const fn secret(mut self) -> OptionSpec {
         self.secret = true;
         self
     }
 
-    pub(super) const fn zero_counts(mut self) -> OptionSpec {
-        self.zero_counts = true;
+    pub(crate) const fn allows_zero(mut self) -> OptionSpec {
+        self.allows_zero = true;
         self
     }
 
-    pub(super) const fn reloadable(mut self) -> OptionSpec {
+    pub(crate) const fn reloadable(mut self) -> OptionSpec {
         self.is_reloadable = true;
         self
     }
+
+    /// Converts the option to a flag with the value type `T`. In a constant, a `T` that does not match the kind of the
+    /// option is a compile error.
+    pub(crate) const fn into_flag<T: FlagValue>(self) -> Flag<T> {
+        assert!(self.kind.syntax() as u8 == T::SYNTAX as u8 && self.repeatable == T::IS_LIST);
+        Flag { spec: self, value: PhantomData }
+    }
+}
+
+/// A flag whose value has the type `T`. [`Flags`](crate::config::Flags) returns the value.
+pub(crate) struct Flag<T> {
+    pub(crate) spec: OptionSpec,
+    value: PhantomData<T>,
+}
+
+/// Type of the value of a flag.
+pub(crate) trait FlagValue {
+    const SYNTAX: Syntax;
+    const IS_LIST: bool = false;
+}
+
+impl FlagValue for bool {
+    const SYNTAX: Syntax = Syntax::Switch;
+}
+
+impl FlagValue for Text {
+    const SYNTAX: Syntax = Syntax::Text;
+}
+
+impl FlagValue for Vec<Text> {
+    const SYNTAX: Syntax = Syntax::Text;
+    const IS_LIST: bool = true;
+}
+
+impl FlagValue for i64 {
+    const SYNTAX: Syntax = Syntax::Number;
+}
+
+impl FlagValue for Duration {
+    const SYNTAX: Syntax = Syntax::Duration;
 }
 
 /// Formats a duration without the zero units that Go prints: `24h` instead of `24h0m0s`.
@@ -288,7 +326,7 @@ pub(crate) fn format_short_duration(duration: Duration) -> String {
     text.strip_suffix("h0m").map_or(text.clone(), |hours| format!("{hours}h"))
 }
 
-/// Arguments of a command that are not flags. Shell completion uses this, too.
+/// Kind of positional arguments that a command accepts. Used for parsing and for shell completion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Operands {
     MemberNames,
@@ -304,7 +342,7 @@ pub(crate) enum Operands {
 
 impl Operands {
     /// Returns the accepted words, if the argument must be one of them.
-    pub(crate) fn words(self) -> &'static [&'static str] {
+    pub(crate) fn accepted_words(self) -> &'static [&'static str] {
         if let Operands::Words(words) = self { words } else { &[] }
     }
 }
@@ -314,7 +352,7 @@ impl Operands {
 pub struct CommandSpec {
     /// Name of the command.
     pub name: &'static str,
-    /// Arguments in the usage line.
+    /// Text that follows the command name in the usage line.
     pub(crate) arguments: &'static str,
     /// Kind of the arguments that are not flags.
     pub(crate) operands: Operands,
@@ -322,13 +360,12 @@ pub struct CommandSpec {
     pub(crate) synopsis: &'static str,
     /// Description for `-h`.
     pub(crate) about: &'static str,
-    /// Options in the order of the help.
+    /// Options in the order in which `-h` lists them.
     pub options: &'static [OptionSpec],
 }
 
 impl CommandSpec {
-    /// Returns the option with this name.
-    pub(crate) fn option(&self, name: &str) -> Option<&'static OptionSpec> {
+    pub(crate) fn find_option(&self, name: &str) -> Option<&'static OptionSpec> {
         self.options.iter().find(|o| o.name() == name)
     }
 }

@@ -13,12 +13,12 @@ pub(super) struct ProbeRound {
     pub incarnation: Incarnation,
     pub seq_no: u32,
     pub sent: Moment,
-    /// Whether this is the second probe of the member after a stall.
+    /// Whether this probe is a retry, which is made only after this process has stalled.
     pub is_retry: bool,
-    /// Time of the TCP ping, and whether it was sent.
+    /// Time at which the TCP ping is due.
     pub tcp_ping_at: Moment,
     pub tcp_ping_sent: bool,
-    /// Time of the indirect pings, and whether they were requested.
+    /// Time at which the requests for indirect pings are due.
     pub indirect_pings_at: Moment,
     pub indirect_pings_sent: bool,
     pub deadline: Moment,
@@ -31,22 +31,22 @@ pub(super) struct ProbeRound {
 pub(super) struct IndirectPeer {
     pub name: NodeName,
     pub addr: SocketAddr,
-    /// Whether this peer was requested to send a nack. Only one peer on each host receives this request, because all
-    /// members on a host can fail together.
+    /// Whether this peer was asked to send a nack if its ping fails. Only one peer per host is asked, because members
+    /// on the same host are not independent witnesses.
     pub nacks: bool,
     pub has_nacked: bool,
 }
 
 impl ProbeRound {
-    /// Returns whether an ack from this address counts. It has to come from the probed member, or from a member that
-    /// was requested to send an indirect ping.
+    /// Returns whether an ack from this address counts. The ack has to come from the probed member, or from a member
+    /// that sends an indirect ping for this probe.
     pub(super) fn accepts_ack_from(&self, from: SocketAddr, members: &Members) -> bool {
         self.indirect_peers.iter().any(|peer| peer.addr == from)
             || members.is_plausible_sender(&self.node, from)
     }
 
     /// Extends all deadlines by the time for which this agent did not run.
-    pub(super) fn extend(&mut self, by: Duration) {
+    pub(super) fn extend_deadlines(&mut self, by: Duration) {
         self.deadline += by;
         self.indirect_pings_at += by;
         self.tcp_ping_at += by;
@@ -63,7 +63,7 @@ impl ProbeRound {
         self.tcp_ping_sent = true;
         let Some(row) = members.row(&self.node) else { return };
         if row.supports_tcp_ping() {
-            let ping = Ping { seq_no: self.seq_no, node: self.node.clone(), source: members.own_source() };
+            let ping = Ping { seq_no: self.seq_no, node: self.node.clone(), source: members.local_source() };
             effects.streams.push(StreamRequest::Ping { to: row.target(), ping });
         }
     }

@@ -1,5 +1,5 @@
-//! Index of members by address. It also counts the hosts on which members answer: thousands of members on one host
-//! count as one, because they are easily invented.
+//! Index of members by address. It also counts the hosts on which members respond. Hosts are counted instead of
+//! members, because an attacker can easily forge thousands of members on one host.
 
 use crate::membership::row::{Row, address_bytes};
 use crate::model::NodeName;
@@ -11,14 +11,14 @@ use std::net::SocketAddr;
 /// Names ordered by address key. `None` sorts before all names, and serves only as the lower bound of a range.
 type NamesByAddress = BTreeSet<(u64, Option<NodeName>)>;
 
-/// Evidence that a member is at its address, beginning with the strongest. A forged message can list any number of
-/// members, and claim that they have left.
+/// Evidence that a member really runs at its address, strongest first. A row alone proves nothing, because a forged
+/// message can add any number of members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AddressEvidence {
-    /// The member is active and has answered a ping.
+    /// The member is active and has responded to a ping.
     Acked,
-    /// The member is active and has pinged this agent, or a sync with its address has succeeded. Another process could
-    /// have done this in its name.
+    /// The member is active and has pinged this agent, or a sync with its address has succeeded. This is weaker
+    /// evidence, because another process could have used the member's name.
     Contacted,
     Listed,
     Inactive,
@@ -35,17 +35,17 @@ impl AddressEvidence {
     }
 }
 
-/// Member names by evidence and address. One address can belong to several members, if one has replaced another or two
-/// processes claim it.
+/// Member names indexed by address, with one set for each level of [`AddressEvidence`]. One address can belong to
+/// several members, if one has replaced another or two processes claim it.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Addresses {
     names: [NamesByAddress; 4],
-    /// Number of hosts with at least one member that has answered a ping.
-    answering_hosts: usize,
+    /// Number of hosts with at least one member that has responded to a ping.
+    num_responsive_hosts: usize,
 }
 
-/// Maximum number of hosts that are skipped when a random host is selected.
-const MAX_HOPS: usize = 16;
+/// Maximum number of hosts that are skipped when a random host is picked. Skipping makes the choice more uniform.
+const MAX_SKIPPED_HOSTS: usize = 16;
 /// Number of low bits in an address key that distinguish the members on one host.
 const MEMBER_BITS: u32 = 32;
 
@@ -59,55 +59,59 @@ fn address_key(addr: SocketAddr) -> u64 {
 
 impl Addresses {
     pub(super) fn insert(&mut self, name: &NodeName, (addr, evidence): (SocketAddr, AddressEvidence)) {
-        let is_first = evidence == AddressEvidence::Acked && !self.has_answering_member_on_host(addr);
-        self.answering_hosts += usize::from(is_first);
+        let is_first = evidence == AddressEvidence::Acked && !self.is_host_responsive(addr);
+        self.num_responsive_hosts += usize::from(is_first);
         self.names[evidence as usize].insert((address_key(addr), Some(name.clone())));
     }
 
     pub(super) fn remove(&mut self, name: &NodeName, (addr, evidence): (SocketAddr, AddressEvidence)) {
         self.names[evidence as usize].remove(&(address_key(addr), Some(name.clone())));
-        let was_last = evidence == AddressEvidence::Acked && !self.has_answering_member_on_host(addr);
-        self.answering_hosts -= usize::from(was_last);
+        let was_last = evidence == AddressEvidence::Acked && !self.is_host_responsive(addr);
+        self.num_responsive_hosts -= usize::from(was_last);
     }
 
-    /// Returns whether a member on the same host as `addr` has answered a ping.
-    pub(super) fn has_answering_member_on_host(&self, addr: SocketAddr) -> bool {
+    /// Returns whether a member on the same host as `addr` has responded to a ping.
+    pub(super) fn is_host_responsive(&self, addr: SocketAddr) -> bool {
         let host = address_key(addr) >> MEMBER_BITS;
-        let first = names_from(&self.names[AddressEvidence::Acked as usize], host << MEMBER_BITS).next();
+        let first =
+            names_starting_at(&self.names[AddressEvidence::Acked as usize], host << MEMBER_BITS).next();
         first.is_some_and(|(at, _)| at >> MEMBER_BITS == host)
     }
 
-    /// Returns the names of members that may be or may have been at an address, beginning with those that have the
-    /// strongest evidence. The result can include members at other addresses with the same key.
+    /// Returns the names of the members that are listed at an address, ordered by [`AddressEvidence`], strongest first.
+    /// The result can include members at other addresses with the same key.
     pub(super) fn names_at(&self, addr: SocketAddr) -> impl Iterator<Item = &NodeName> {
         let at = address_key(addr);
-        let there = move |names| names_from(names, at).take_while(move |(other, _)| *other == at);
+        let there = move |names| names_starting_at(names, at).take_while(move |(other, _)| *other == at);
         self.names.iter().flat_map(there).map(|(_, name)| name)
     }
 
-    /// Returns the number of hosts with at least one member that has answered a ping.
-    pub(super) fn answering_hosts(&self) -> usize {
-        self.answering_hosts
+    /// Returns the number of hosts with at least one member that has responded to a ping.
+    pub(super) fn num_responsive_hosts(&self) -> usize {
+        self.num_responsive_hosts
     }
 
-    /// Returns all members with the given evidence, beginning with a random one on a random host.
-    pub(super) fn random(&self, evidence: AddressEvidence, rng: &mut Rng) -> impl Iterator<Item = &NodeName> {
+    /// Returns the names of all members with the given evidence, starting at a random member of a random host.
+    pub(super) fn names_from_random_start(
+        &self,
+        evidence: AddressEvidence,
+        rng: &mut Rng,
+    ) -> impl Iterator<Item = &NodeName> {
         let names = &self.names[evidence as usize];
-        let host_from = |at| names_from(names, at).next().map_or(0, |(at, _)| at >> MEMBER_BITS);
+        let host_from = |at| names_starting_at(names, at).next().map_or(0, |(at, _)| at >> MEMBER_BITS);
         let mut host = host_from(rng.u64(..));
-        // Skips a random number of hosts. Otherwise the chance of each host would depend on the distance to the
-        // previous key.
-        for _ in 0..rng.usize(..names.len().clamp(1, MAX_HOPS)) {
+        // Skip a random number of hosts. Otherwise a host whose key follows a large gap would be picked more often.
+        for _ in 0..rng.usize(..names.len().clamp(1, MAX_SKIPPED_HOSTS)) {
             host = host_from((host + 1) << MEMBER_BITS);
         }
         let member = host << MEMBER_BITS | u64::from(rng.u32(..));
         let start = if host_from(member) == host { member } else { host << MEMBER_BITS };
-        names_from(names, start).map(|(_, name)| name)
+        names_starting_at(names, start).map(|(_, name)| name)
     }
 }
 
 /// Returns all names in the order of their address keys, beginning at the key `at` and wrapping around at the end.
-fn names_from(names: &NamesByAddress, at: u64) -> impl Iterator<Item = (u64, &NodeName)> {
+fn names_starting_at(names: &NamesByAddress, at: u64) -> impl Iterator<Item = (u64, &NodeName)> {
     let (after, before) = (names.range((at, None)..), names.range(..(at, None)));
     after.chain(before).filter_map(|(at, name)| Some((*at, name.as_ref()?)))
 }
@@ -127,7 +131,11 @@ mod tests {
         }
         let mut drawn = BTreeMap::new();
         for _ in 0..800 {
-            let name = addresses.random(AddressEvidence::Acked, &mut rng).next().unwrap().to_string();
+            let name = addresses
+                .names_from_random_start(AddressEvidence::Acked, &mut rng)
+                .next()
+                .unwrap()
+                .to_string();
             *drawn.entry(name.split(':').next().unwrap().to_string()).or_insert(0) += 1;
         }
         assert_eq!(drawn.len(), 8, "{drawn:?}");

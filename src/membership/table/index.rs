@@ -16,7 +16,7 @@ pub(super) struct IndexedRow {
     state: IndexedState,
     address: (SocketAddr, AddressEvidence),
     ring: RingMembership,
-    /// Announced detection time of an active member, see [`Versions::detection_level`].
+    /// Level that encodes the failure detection time of an active member, see [`Versions::detection_time_level`].
     detection_level: Option<usize>,
     fingerprint: Fingerprint,
     text: usize,
@@ -25,10 +25,10 @@ pub(super) struct IndexedRow {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum IndexedState {
     Alive,
-    /// Time of the next notice to the suspect, or of its death.
+    /// Time of the next notice to the suspect, or end of the suspicion timeout.
     Suspect(Moment),
     /// Time of the failure.
-    Dead(Moment),
+    Failed(Moment),
     Left(Moment),
 }
 
@@ -38,29 +38,29 @@ impl IndexedRow {
             state: match &row.state {
                 State::Alive => IndexedState::Alive,
                 State::Suspect(suspicion) => IndexedState::Suspect(suspicion.next_deadline()),
-                State::Dead => IndexedState::Dead(row.state_since),
+                State::Failed => IndexedState::Failed(row.state_since),
                 State::Left => IndexedState::Left(row.state_since),
             },
             address: (row.addr, AddressEvidence::from_row(row)),
             ring: RingMembership::from_row(row),
-            detection_level: row.is_active().then(|| row.versions.detection_level()),
+            detection_level: row.is_active().then(|| row.versions.detection_time_level()),
             fingerprint: row.fingerprint(),
-            text: row.text_size(),
+            text: row.name_and_tags_size(),
         }
     }
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Index {
-    /// Suspects by the time of the next notice or of their death.
+    /// Suspects, ordered by the time of their next notice or the end of their suspicion timeout.
     pub suspects: ByTime,
-    /// Failed members by the time of their failure.
-    pub dead: ByTime,
+    /// Failed members, ordered by the time of their failure.
+    pub failed: ByTime,
     pub left: ByTime,
     pub addresses: Addresses,
     /// Positions of the active members on the rings for tree broadcast and repair.
     pub rings: Rings,
-    /// Number of active members at each level of announced detection times.
+    /// Number of active members for each announced failure detection time, indexed by the level that encodes it.
     pub detection_levels: [usize; Versions::MAX_DETECTION_LEVEL + 1],
     /// Combined fingerprints of all active rows.
     pub digests: Fingerprint,
@@ -75,7 +75,7 @@ impl Index {
             let Some(row) = row else { continue };
             self.digests ^= row.fingerprint;
             self.text_size = if is_new { self.text_size + row.text } else { self.text_size - row.text };
-            if let Some((set, at)) = self.by_time(row) {
+            if let Some((set, at)) = self.time_index_for_row(row) {
                 let entry = (at, name.clone());
                 if is_new {
                     set.insert(entry)
@@ -99,11 +99,11 @@ impl Index {
         to.into_iter().for_each(|level| self.detection_levels[level] += 1);
     }
 
-    fn by_time(&mut self, row: &IndexedRow) -> Option<(&mut ByTime, Moment)> {
+    fn time_index_for_row(&mut self, row: &IndexedRow) -> Option<(&mut ByTime, Moment)> {
         match row.state {
             IndexedState::Alive => None,
             IndexedState::Suspect(due) => Some((&mut self.suspects, due)),
-            IndexedState::Dead(since) => Some((&mut self.dead, since)),
+            IndexedState::Failed(since) => Some((&mut self.failed, since)),
             IndexedState::Left(since) => Some((&mut self.left, since)),
         }
     }

@@ -13,7 +13,7 @@ impl Members {
         let mut index = Index::default();
         self.rows().for_each(|row| index.update(&row.name, None, Some(IndexedRow::from_row(row))));
         assert!(index == self.index, "the index does not agree with the rows: {:#?}, {index:#?}", self.index);
-        let [reaped, ..] = self.reaped_members.counts();
+        let [reaped, ..] = self.reaped_members.entry_counts();
         assert!(self.num_failed() + self.num_left() + reaped <= MAX_TOMBSTONES, "too many tombstones");
         self.reaped_members.check_invariants(|name| self.row(name).is_some());
         assert!(self.name_reclaims.len() <= MAX_CLAIMS, "too many claims");

@@ -9,23 +9,24 @@ use crate::membership::rings::{Direction, REPAIR_RING, Rings, neighbours, ring_p
 use crate::membership::row::{Row, State};
 use crate::model::{LamportTime, Member, Moment, NodeName, Status, Versions};
 use crate::wire::Dialect;
+use crate::wire::message::PeerRow;
 use crate::wire::message::Source;
 use fastrand::Rng;
 use std::net::SocketAddr;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::time::Duration;
 
-/// Maximum number of members that `rows_at` and `random_answering` look up in the table.
+/// Maximum number of members that `rows_at` and `random_responsive_rows` look up in the table.
 const MAX_CANDIDATES: usize = 16;
 
-/// Thresholds for the detection of invented members. Many members may be invented if more than
-/// `SYBIL_CHECK_MIN_MEMBERS` members are active, and there are more than `SYBIL_MEMBERS_PER_HOST` active members for
-/// each host that has answered. In this case, members that answer are probed more often.
+/// Thresholds for detecting a Sybil attack, which fills the table with forged members. An attack is assumed to be
+/// possible if more than `SYBIL_CHECK_MIN_MEMBERS` members are active, and there are more than `SYBIL_MEMBERS_PER_HOST`
+/// of them per host that has responded. Members that respond are then probed more often.
 const SYBIL_CHECK_MIN_MEMBERS: usize = 64;
 const SYBIL_MEMBERS_PER_HOST: usize = 8;
 
 impl Members {
-    pub fn me(&self) -> &NodeName {
+    pub fn local_name(&self) -> &NodeName {
         &self.me
     }
 
@@ -35,7 +36,7 @@ impl Members {
     }
 
     /// Returns this agent's name and address, to which the receiver of a ping sends its ack.
-    pub(crate) fn own_source(&self) -> Source {
+    pub(crate) fn local_source(&self) -> Source {
         let me = self.local_row();
         Source { node: me.name.clone(), addr: me.addr }
     }
@@ -44,7 +45,6 @@ impl Members {
         &self.config
     }
 
-    /// Returns the row with this name.
     pub fn row(&self, name: impl AsRef<[u8]>) -> Option<&Row> {
         self.rows.get(name)
     }
@@ -56,13 +56,13 @@ impl Members {
 
     /// Returns copies of all members, ordered by name.
     pub fn members(&self) -> Vec<Member> {
-        self.rows().map(Row::member).collect()
+        self.rows().map(Row::to_member).collect()
     }
 
     /// Returns copies of up to `limit` members whose names follow `after`, each with the time of its last status
     /// change.
     pub fn members_after(&self, after: Option<&NodeName>, limit: usize) -> Vec<(Member, Moment)> {
-        self.rows.rows_after(after).take(limit).map(|row| (row.member(), row.state_since)).collect()
+        self.rows.rows_after(after).take(limit).map(|row| (row.to_member(), row.state_since)).collect()
     }
 
     /// Returns the number of rows, including failed and left members.
@@ -82,51 +82,50 @@ impl Members {
 
     /// Returns the failed members, beginning with the earliest failure.
     pub fn failed_rows(&self) -> impl Iterator<Item = &Row> {
-        self.index.dead.iter().filter_map(|(_, name)| self.row(name))
+        self.index.failed.iter().filter_map(|(_, name)| self.row(name))
     }
 
     /// Returns the members that have left, beginning with the earliest leave.
-    pub fn left_rows(&self) -> impl Iterator<Item = &Row> {
+    pub fn rows_of_left_members(&self) -> impl Iterator<Item = &Row> {
         self.index.left.iter().filter_map(|(_, name)| self.row(name))
     }
 
-    /// Returns the next member that left after the entry `after`, or the first one.
-    pub(in crate::membership) fn next_left(
+    /// Returns the entry that follows `after` among the members that have left, ordered by the time of their leave.
+    /// Returns the first entry if `after` is `None`.
+    pub(in crate::membership) fn next_left_member(
         &self,
         after: Option<&(Moment, NodeName)>,
     ) -> Option<&(Moment, NodeName)> {
         self.index.left.range((after.map_or(Unbounded, Excluded), Unbounded)).next()
     }
 
-    /// Returns the number of failed members.
     pub fn num_failed(&self) -> usize {
-        self.index.dead.len()
+        self.index.failed.len()
     }
 
-    /// Returns the number of members that have left.
     pub fn num_left(&self) -> usize {
         self.index.left.len()
     }
 
-    /// Returns the target for an address at which no member is known. Messages to it use HashiCorp's format, which all
-    /// versions can read, unless only the native format is allowed.
-    pub fn unknown_peer(&self, addr: SocketAddr) -> Target {
+    /// Returns the target for an address that belongs to no known member. Messages to this address use HashiCorp's
+    /// dialect, which all versions can read, unless only the native dialect is allowed.
+    pub fn target_for_unknown_peer(&self, addr: SocketAddr) -> Target {
         let versions = if self.config.native_only { Versions::OURS } else { Versions::default() };
         Target::for_member(addr, &versions)
     }
 
-    /// Returns the message format that determines the size of broadcasts. HashiCorp's format takes more bytes, and
-    /// applies as soon as one active member needs it.
-    pub fn widest_dialect(&self) -> Dialect {
-        if self.rings().num_hashicorp() > 0 { Dialect::Hashicorp } else { Dialect::Native }
+    /// Returns the dialect in which the size of a broadcast has to be measured. This is HashiCorp's dialect if any
+    /// active member needs it, because it takes more bytes.
+    pub fn least_compact_dialect(&self) -> Dialect {
+        if self.rings().num_hashicorp_members() > 0 { Dialect::Hashicorp } else { Dialect::Native }
     }
 
     /// Returns whether any other member is alive and not leaving.
-    pub fn any_alive(&self) -> bool {
+    pub fn has_alive_peers(&self) -> bool {
         self.rows().any(|row| row.status() == Status::Alive && row.name != self.me)
     }
 
-    /// Returns the Lamport time of join and leave intents.
+    /// Returns the current time of the Lamport clock for join and leave intents.
     pub fn lamport_time(&self) -> LamportTime {
         self.clock.time()
     }
@@ -135,29 +134,28 @@ impl Members {
         &self.awareness
     }
 
-    /// Returns whether this agent is a member, is leaving or has left.
     pub fn local_status(&self) -> LocalStatus {
         self.local_status
     }
 
     /// Returns the number of stored intents about unknown members.
     pub fn num_recent_intents(&self) -> usize {
-        let [.., intents] = self.reaped_members.counts();
+        let [.., intents] = self.reaped_members.entry_counts();
         intents
     }
 
-    /// Returns the total number of entries in the containers of the table, to detect unlimited growth. Name claims are
-    /// not included, because there are few and each new one replaces old ones.
-    pub fn entries(&self) -> usize {
+    /// Returns the total number of entries in the containers of the table, to detect unlimited growth. Claims to member
+    /// names are not counted, because their number has a small fixed limit.
+    pub fn num_stored_entries(&self) -> usize {
         let rows = self.rows.len() + self.index.suspects.len() + self.num_failed() + self.num_left();
-        let remembered: usize = self.reaped_members.counts().iter().sum();
+        let remembered: usize = self.reaped_members.entry_counts().iter().sum();
         rows + self.prunes.len() + remembered
     }
 
     /// Returns the number of reaped and pruned members that are remembered, so that outdated messages do not add them
     /// again.
     pub fn num_reaped_and_pruned(&self) -> usize {
-        let [reaped, pruned, _] = self.reaped_members.counts();
+        let [reaped, pruned, _] = self.reaped_members.entry_counts();
         reaped + pruned
     }
 
@@ -167,69 +165,67 @@ impl Members {
         self.index.digests.digest
     }
 
-    /// Returns a digest that covers more fields of each row than [`Members::digest`]. If two members have the same one,
-    /// a sync between them has nothing to transfer.
+    /// Returns a digest that covers more fields of each row than [`Members::digest`]. If two members have the same full
+    /// digest, a sync between them has nothing to transfer.
     pub fn full_digest(&self) -> u64 {
         self.index.digests.full_digest
     }
 
-    /// Returns the row with this name if it also has this address. The agent sends nothing to an address that only
-    /// appears in a message. Otherwise an attacker could direct its traffic at other hosts.
+    /// Returns the row with this name if it also has this address. Callers use this check before they send to an
+    /// address from a message. Otherwise an attacker could direct this agent's traffic at other hosts.
     pub fn row_at(&self, name: &NodeName, addr: SocketAddr) -> Option<&Row> {
         self.row(name).filter(|row| row.addr == addr)
     }
 
     /// Returns the total size of all names and tags, in bytes.
-    pub(in crate::membership) fn text_size(&self) -> usize {
+    pub(in crate::membership) fn names_and_tags_size(&self) -> usize {
         self.index.text_size
     }
 
-    /// Returns whether an active member has this address.
-    pub fn has_address(&self, addr: SocketAddr) -> bool {
-        self.active_at(addr).is_some()
+    pub fn has_active_member_at(&self, addr: SocketAddr) -> bool {
+        self.active_row_at(addr).is_some()
     }
 
     /// Returns the active member at an address, or any of them if several claim it.
-    pub fn active_at(&self, addr: SocketAddr) -> Option<&Row> {
+    pub fn active_row_at(&self, addr: SocketAddr) -> Option<&Row> {
         self.rows_at(addr).find(|row| row.is_active())
     }
 
-    /// Returns whether a message from the address `from` can be a response of the member `node`. A host with several
-    /// addresses may respond from another one, and a relay can replace the source address by this agent's own.
-    /// Therefore only the addresses of other active members are rejected.
+    /// Returns whether a message from the address `from` can be a response of the member `node`. Only the addresses of
+    /// other active members are rejected. Any other address is plausible, because a host can have several addresses,
+    /// and a relay can replace the source address with this agent's own.
     pub(crate) fn is_plausible_sender(&self, node: &NodeName, from: SocketAddr) -> bool {
-        // The check by name comes first, because a forged message can add another member with the same address.
+        // Check the row of `node` first, because a forged message can add another member with the same address.
         let is_at = |name| self.row_at(name, from).is_some();
-        is_at(node) || is_at(&self.me) || self.active_at(from).is_none()
+        is_at(node) || is_at(&self.me) || self.active_row_at(from).is_none()
     }
 
-    /// Returns whether a message in the name of `node` was delivered by another member, which is the case if `from`
-    /// belongs to a host of other members and not to that of `node`. Unknown addresses do not count, because a host
-    /// with several addresses can send from any of them.
+    /// Returns whether a message that names `node` as its sender was relayed by another member. This is the case if
+    /// `from` is on the host of another member and not on the host of `node`. An unknown address does not count as a
+    /// relay, because a host with several addresses can send from any of them.
     pub fn is_relayed(&self, node: &NodeName, from: SocketAddr) -> bool {
         let is_own = self.row(node).is_some_and(|row| row.addr.ip() == from.ip());
-        !is_own && (self.active_at(from).is_some() || self.index.addresses.has_answering_member_on_host(from))
+        !is_own && (self.active_row_at(from).is_some() || self.index.addresses.is_host_responsive(from))
     }
 
-    /// Returns up to `MAX_CANDIDATES` members that are or were at an address, beginning with one that has answered
-    /// there.
+    /// Returns up to `MAX_CANDIDATES` rows with this address, including failed and left members. Active members that
+    /// have responded to a ping come first.
     pub fn rows_at(&self, addr: SocketAddr) -> impl Iterator<Item = &Row> {
         let names = self.index.addresses.names_at(addr).take(MAX_CANDIDATES);
         names.filter_map(|name| self.row(name)).filter(move |row| row.addr == addr)
     }
 
-    /// Returns the rings for tree broadcast and repair.
     pub fn rings(&self) -> &Rings {
         &self.index.rings
     }
 
     /// Returns whether all active members support tree broadcast. Otherwise memberlist's timeouts apply.
     pub(in crate::membership) fn all_support_tree_broadcast(&self) -> bool {
-        self.rings().num_off_ring() == 0
+        self.rings().num_without_tree_broadcast() == 0
     }
 
-    /// Returns the lowest level of the detection times that the active members announce. The lowest level stands for
-    /// the longest detection time, or for none.
+    /// Returns the level that encodes the longest failure detection time of any active member. Longer times have lower
+    /// levels, and level 0 means that a member announces no detection time.
     pub(in crate::membership) fn slowest_detection_level(&self) -> Option<usize> {
         self.index.detection_levels.iter().position(|members| *members > 0)
     }
@@ -239,7 +235,9 @@ impl Members {
         if self.all_support_tree_broadcast() {
             self.config.tree_suspicion_timeouts(self.num_active())
         } else {
-            self.config.suspicion_timeouts(self.num_active())
+            // This includes clusters in which an agent is just restarting, see `announce_shutdown`.
+            let (min, max) = self.config.suspicion_timeouts(self.num_active());
+            (min.max(self.config.crash_patience), max)
         }
     }
 
@@ -247,106 +245,125 @@ impl Members {
 
     /// Returns the next member to probe.
     ///
-    /// If many members seem to be invented, a complete round of probes takes very long. In this case, every other probe
-    /// goes to a member that has answered before, or sometimes to one that has only contacted this agent, so that the
-    /// real members find each other.
+    /// If an attacker has forged many members, a complete round of probes takes very long. If such an attack seems
+    /// possible, every second probe goes to a member that has responded before, or sometimes to a member that has only
+    /// contacted this agent, so that the real members find each other.
     pub fn next_to_probe(&mut self, rng: &mut Rng) -> Option<&Row> {
-        if self.suspects_sybils() {
+        if self.has_few_responsive_hosts() {
             let mut order = [AddressEvidence::Acked, AddressEvidence::Contacted];
             order.rotate_left(usize::from(rng.u8(..4) == 0));
-            let next = order.iter().find_map(|evidence| self.index.addresses.random(*evidence, rng).next());
+            let next = order
+                .iter()
+                .find_map(|evidence| self.index.addresses.names_from_random_start(*evidence, rng).next());
             if let Some(name) = next {
-                self.rows.probe_next(name);
+                self.rows.schedule_next_probe(name);
             }
         }
         let me = &self.me;
         self.rows.next_to_probe(rng, |row| row.is_active() && row.name != *me)
     }
 
-    /// Returns whether other members than the neighbour have to be probed soon: one with a contested name, or any members
-    /// after a suspicion, because several hosts may have failed together.
+    /// Returns whether the next probe of a random member must not be skipped. This is the case if a member is scheduled
+    /// for a probe, or if there are suspects, because several hosts may have failed together.
     pub(in crate::membership) fn needs_random_probe(&self) -> bool {
         !self.index.suspects.is_empty() || self.rows.has_scheduled_probe()
     }
 
-    /// Returns the next alive member on the repair ring. Each member probes this neighbour in every other round, so
-    /// that every member is probed once in two probe intervals while the previous member on the ring is running.
-    pub(in crate::membership) fn neighbour(&self) -> Option<&Row> {
+    /// Returns the next alive member on the repair ring. Every second probe goes to this neighbour, so each member is
+    /// probed at least once in two probe intervals, as long as its predecessor on the ring is running.
+    pub(in crate::membership) fn next_ring_neighbour(&self) -> Option<&Row> {
         let at = ring_position(&self.me, REPAIR_RING);
         let next = neighbours(self.rings().repair_ring(), at, Direction::Forward);
         next.filter_map(|(_, name)| self.row(name)).find(|row| row.is_alive())
     }
 
-    /// Returns whether the table has many members, but few hosts on which any of them has answered. Most members may
-    /// then be invented.
-    pub(in crate::membership) fn suspects_sybils(&self) -> bool {
+    /// Returns whether the table has many members, but few hosts that have responded to a ping. This can be a sign of a
+    /// Sybil attack.
+    pub(in crate::membership) fn has_few_responsive_hosts(&self) -> bool {
         self.num_active() > SYBIL_CHECK_MIN_MEMBERS
-            && self.answering_hosts() * SYBIL_MEMBERS_PER_HOST < self.num_active()
+            && self.num_responsive_hosts() * SYBIL_MEMBERS_PER_HOST < self.num_active()
     }
 
-    /// Returns whether most members are probably invented. In addition to the condition of `suspects_sybils`, the
-    /// number of silent members has to exceed the number of hosts with members that have answered. This excludes an
-    /// agent that has just joined a large cluster and has probed only few members yet.
-    pub fn may_be_sybils(&self) -> bool {
-        self.suspects_sybils() && self.index.suspects.len() + self.num_failed() > self.answering_hosts()
+    /// Returns whether most members were probably forged by an attacker. In addition to the condition of
+    /// `has_few_responsive_hosts`, the suspected and failed members have to outnumber the hosts that have responded.
+    /// The second condition prevents a false alarm on an agent that has just joined a large cluster and has probed only
+    /// a few members so far.
+    pub fn is_sybil_attack_likely(&self) -> bool {
+        self.has_few_responsive_hosts()
+            && self.index.suspects.len() + self.num_failed() > self.num_responsive_hosts()
     }
 
-    /// Returns the number of hosts with at least one member that has answered a ping. The number of listed members is
-    /// less reliable, because members can be invented or run on a single host.
-    pub(in crate::membership) fn answering_hosts(&self) -> usize {
-        self.index.addresses.answering_hosts()
+    /// Returns the number of hosts with at least one member that has responded to a ping. This is more reliable than
+    /// the number of members, because an attacker can forge members or run many of them on one host.
+    pub(in crate::membership) fn num_responsive_hosts(&self) -> usize {
+        self.index.addresses.num_responsive_hosts()
     }
 
-    /// Selects up to `k` different random members for which `suits` returns true. Prefers members that have answered,
-    /// then those that have contacted this agent, and different hosts, because any number of members can be invented or
-    /// run on one host.
-    pub fn random_peers(&self, k: usize, rng: &mut Rng, suits: &dyn Fn(&Row) -> bool) -> Vec<&Row> {
+    /// Selects up to `k` different random members for which `is_eligible` returns true. Prefers members on different
+    /// hosts that have responded to a ping or, failing that, have contacted this agent. The reason is that an attacker
+    /// can forge any number of members, or run many of them on one host.
+    pub fn random_peers(&self, k: usize, rng: &mut Rng, is_eligible: &dyn Fn(&Row) -> bool) -> Vec<&Row> {
         let mut chosen: Vec<&Row> = Vec::with_capacity(k);
         for _ in 0..k {
-            let is_new = |row: &&Row| suits(row) && chosen.iter().all(|o| o.addr.ip() != row.addr.ip());
+            let is_new = |row: &&Row| is_eligible(row) && chosen.iter().all(|o| o.addr.ip() != row.addr.ip());
             let found = [AddressEvidence::Acked, AddressEvidence::Contacted].iter().find_map(|evidence| {
-                let names = self.index.addresses.random(*evidence, rng).take(MAX_CANDIDATES);
+                let names = self.index.addresses.names_from_random_start(*evidence, rng).take(MAX_CANDIDATES);
                 names.filter_map(|name| self.row(name)).find(is_new)
             });
             chosen.extend(found);
         }
         let others = self.random_rows(k - chosen.len(), rng, |row| {
-            suits(row) && chosen.iter().all(|other| other.name != row.name)
+            is_eligible(row) && chosen.iter().all(|other| other.name != row.name)
         });
         chosen.extend(others);
         chosen
     }
 
-    /// Returns up to `MAX_CANDIDATES` members that have answered a ping, beginning with a random one.
-    pub(in crate::membership) fn random_answering(&self, rng: &mut Rng) -> impl Iterator<Item = &Row> {
-        let names = self.index.addresses.random(AddressEvidence::Acked, rng).take(MAX_CANDIDATES);
+    /// Returns up to `MAX_CANDIDATES` members that have responded to a ping, starting at a random member.
+    pub(in crate::membership) fn random_responsive_rows(&self, rng: &mut Rng) -> impl Iterator<Item = &Row> {
+        let names =
+            self.index.addresses.names_from_random_start(AddressEvidence::Acked, rng).take(MAX_CANDIDATES);
         names.filter_map(|name| self.row(name))
     }
 
-    /// Selects up to `k` different random rows for which `suits` returns true, without that of this agent.
-    pub fn random_rows(&self, k: usize, rng: &mut Rng, suits: impl Fn(&Row) -> bool) -> Vec<&Row> {
-        self.rows.random(k, rng, &|row| row.name != self.me && suits(row))
+    /// Selects up to `k` different random rows for which `is_eligible` returns true, excluding this agent's own row.
+    pub fn random_rows(&self, k: usize, rng: &mut Rng, is_eligible: impl Fn(&Row) -> bool) -> Vec<&Row> {
+        self.rows.pick_random(k, rng, &|row| row.name != self.me && is_eligible(row))
     }
 
-    /// Selects up to `k` random members that receive gossip and for which `suits` returns true.
+    /// Returns whether `peer` belongs to this agent's cluster, judging by the rows in its response to a join. This is
+    /// the case if the peer is a known member, or if it lists a member that this agent has recorded as failed, left or
+    /// reaped. Other active members prove nothing, because the peer has just received their rows from this agent.
+    pub fn is_own_cluster(&self, peer: SocketAddr, rows: &[PeerRow]) -> bool {
+        rows.iter().filter(|theirs| theirs.node != self.me).any(|theirs| match self.row(&theirs.node) {
+            Some(row) => theirs.addr == peer || !row.is_active(),
+            None => self.reaped_members.reaped_row(&theirs.node).is_some(),
+        })
+    }
+
+    /// Selects up to `k` random members that receive gossip and for which `is_eligible` returns true.
     pub fn gossip_targets(
         &self,
         k: usize,
         now: Moment,
         rng: &mut Rng,
-        suits: impl Fn(&Row) -> bool,
+        is_eligible: impl Fn(&Row) -> bool,
     ) -> Vec<&Row> {
-        let suits = |row: &Row| self.is_gossip_target(row, now) && suits(row);
-        if self.may_be_sybils() { self.random_peers(k, rng, &suits) } else { self.random_rows(k, rng, suits) }
+        let is_eligible = |row: &Row| self.is_gossip_target(row, now) && is_eligible(row);
+        if self.is_sybil_attack_likely() {
+            self.random_peers(k, rng, &is_eligible)
+        } else {
+            self.random_rows(k, rng, is_eligible)
+        }
     }
 
-    /// Returns whether a member receives gossip. This includes members that have died recently, so that they can refute
-    /// when they return. Members that have left are excluded: they may have joined another cluster, and gossip would
-    /// merge it with this one.
+    /// Returns whether a member receives gossip. This includes members that have failed recently, so that they can
+    /// refute when they return. Members that have left are excluded: they may have joined another cluster, and gossip
+    /// would merge it with this one.
     pub fn is_gossip_target(&self, row: &Row, now: Moment) -> bool {
         match row.state {
             State::Alive | State::Suspect(_) => row.name != self.me,
-            State::Dead => now.since(row.state_since) <= self.config.gossip_to_the_dead,
+            State::Failed => now.since(row.state_since) <= self.config.gossip_to_failed_time,
             State::Left => false,
         }
     }

@@ -38,7 +38,7 @@ fn hashicorp_agent_is_not_notified_about_a_name_conflict() {
     b.alive_at("h", 1, claimant());
     b.assert_no_effects();
     assert!(
-        b.members.claimant_versions_at(&source("h", claimant())).is_some(),
+        b.members.claimant_versions(&source("h", claimant())).is_some(),
         "the claim is stored nevertheless"
     );
 }
@@ -109,11 +109,11 @@ fn refused_claims_are_remembered_for_a_limited_time() {
     let mut b = TestMember::with(&["x"]);
     // Claims with an outdated incarnation count as well, because the other process cannot know the current one.
     b.alive_at("x", 0, claimant());
-    assert!(b.members.claimant_versions_at(&source("x", claimant())).is_some());
-    assert!(b.members.versions_at(&source("x", claimant())).is_none());
-    assert!(b.members.claimant_versions_at(&source("x", addr("third"))).is_none());
-    assert!(b.members.claimant_versions_at(&source("y", claimant())).is_none());
-    assert!(b.members.versions_at(&source("x", addr("x"))).is_some());
+    assert!(b.members.claimant_versions(&source("x", claimant())).is_some());
+    assert!(b.members.member_versions(&source("x", claimant())).is_none());
+    assert!(b.members.claimant_versions(&source("x", addr("third"))).is_none());
+    assert!(b.members.claimant_versions(&source("y", claimant())).is_none());
+    assert!(b.members.member_versions(&source("x", addr("x"))).is_some());
 
     for port in 1..=1000 {
         b.now += MS(1);
@@ -121,7 +121,7 @@ fn refused_claims_are_remembered_for_a_limited_time() {
     }
     assert_eq!(b.members.name_reclaims.len(), MAX_CLAIMS);
     assert!(
-        b.members.claimant_versions_at(&source("x", claimant())).is_none(),
+        b.members.claimant_versions(&source("x", claimant())).is_none(),
         "the oldest claim is removed first"
     );
     b.now += S(301);
@@ -251,7 +251,7 @@ fn ipv4_mapped_address_is_equal_but_keeps_its_notation() {
     let is_said = |b: &mut TestMember, node: &str, incarnation, addr| {
         let message = Message::from(Alive { addr, ..alive(node, incarnation) });
         assert_eq!(std::mem::take(&mut b.effects.broadcasts), [message]);
-        assert_eq!(b.members.row(node).unwrap().peer_row().addr, addr);
+        assert_eq!(b.members.row(node).unwrap().to_peer_row().addr, addr);
         b.assert_no_effects();
     };
     b.alive_at("a", 2, mapped("a"));

@@ -487,7 +487,7 @@ fn push_pull_with_hashicorp_agents_omits_members_with_a_pending_prune() {
     let versions = Versions { protocol_max: 5, ..Versions::OURS };
     b.receive_message(Message::from(Alive { versions, ..alive("b", 1) }));
     let mentioned = |b: &TestMember| {
-        let rows = b.members.push_pull(false, Default::default()).rows;
+        let rows = b.members.build_push_pull(false, Default::default()).rows;
         let names: BTreeSet<String> = rows.iter().map(|row| row.node.to_string()).collect();
         names.into_iter().collect::<Vec<_>>()
     };

@@ -50,7 +50,7 @@ fn number_of_tombstones_is_limited_and_the_oldest_are_removed_first() {
     for i in 0..total {
         let who = format!("churn-{i}");
         members.handle_alive(&alive(&who, 1), *now, effects);
-        members.mark_dead(&dead(&who, 1, if i % 2 == 0 { "x" } else { &who }), *now, effects);
+        members.mark_failed_or_left(&dead(&who, 1, if i % 2 == 0 { "x" } else { &who }), *now, effects);
         *now += MS(50);
         if i % 20 == 0 {
             members.tick(*now, effects);
@@ -63,7 +63,7 @@ fn number_of_tombstones_is_limited_and_the_oldest_are_removed_first() {
     assert!(kept(total - 1) && kept(total - MAX_TOMBSTONES) && !kept(total - MAX_TOMBSTONES - 1));
     let bytes = crate::wire::stream::encode(
         crate::wire::Dialect::Native,
-        &crate::wire::stream::StreamMessage::PushPull(members.push_pull(false, Default::default())),
+        &crate::wire::stream::StreamMessage::PushPull(members.build_push_pull(false, Default::default())),
     );
     assert!(bytes.len() < crate::wire::stream::MAX_FRAME / 4, "a join still works: {} bytes", bytes.len());
 }
@@ -126,7 +126,7 @@ fn pruned_members_are_limited_and_expire() {
     for some in [0..100, 100..MAX_INTENTS + 2] {
         for i in some.clone() {
             b.members.handle_alive(&alive(&who(i), 1), b.now, &mut b.effects);
-            b.members.mark_dead(&dead(&who(i), 1, &who(i)), b.now, &mut b.effects);
+            b.members.mark_failed_or_left(&dead(&who(i), 1, &who(i)), b.now, &mut b.effects);
         }
         b.now += S(6);
         for i in some {
@@ -146,7 +146,7 @@ fn pruned_members_are_limited_and_expire() {
     for _ in 0..MAX_INTENTS / 256 {
         b.advance_table(S(1));
     }
-    assert_eq!(b.members.reaped_members.counts()[1], 0);
+    assert_eq!(b.members.reaped_members.entry_counts()[1], 0);
 }
 
 // ---- rejected messages -----------------------------------------------------------------

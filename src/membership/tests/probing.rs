@@ -40,7 +40,7 @@ fn nack(seq_no: u32) -> Message {
 #[test]
 fn late_ack_is_not_treated_as_a_stall() {
     let mut b = TestMember::with(&["a"]);
-    b.members.awareness.apply(3);
+    b.members.awareness.apply_delta(3);
     let (_, seq) = b.next_round();
     // With this health score, the probe lasts 4 s, so that the next one is overdue after 2.9 s.
     b.run(MS(2900));
@@ -93,7 +93,7 @@ fn probe_uses_udp_then_tcp_then_indirect_pings_before_a_suspicion() {
 #[test]
 fn tcp_ping_waits_for_the_probe_timeout_if_health_is_bad_or_crash_patience_is_zero() {
     let mut ill = TestMember::with(&["a", "b"]);
-    ill.members.awareness.apply(1);
+    ill.members.awareness.apply_delta(1);
     let mut off =
         TestMember::configured(Config { crash_patience: S(0), ..Config::for_profile(Profile::Lan) });
     off.alive("a", 1);
@@ -109,7 +109,7 @@ fn tcp_ping_waits_for_the_probe_timeout_if_health_is_bad_or_crash_patience_is_ze
 #[test]
 fn ack_ends_the_probe_and_returns_the_round_trip_time() {
     let mut b = TestMember::with(&["a"]);
-    b.members.awareness.apply(1);
+    b.members.awareness.apply_delta(1);
     let (_, seq) = b.next_round();
     b.run(MS(20));
     assert_eq!(b.ack("a", seq.wrapping_add(7)), [], "the sequence number is unknown");
@@ -134,13 +134,13 @@ fn indirect_ack_prevents_a_suspicion_without_a_round_trip_time() {
 }
 
 #[test]
-fn member_that_answers_only_over_tcp_is_not_suspected() {
+fn member_that_responds_only_over_tcp_is_not_suspected() {
     let mut b = TestMember::with(&["a"]);
-    b.members.awareness.apply(2);
+    b.members.awareness.apply_delta(2);
     let (_, seq) = b.next_round();
     b.run(MS(600));
-    b.finish_tcp_ping(seq.wrapping_add(1), TcpPingResult::Answered);
-    b.finish_tcp_ping(seq, TcpPingResult::Answered);
+    b.finish_tcp_ping(seq.wrapping_add(1), TcpPingResult::Acked);
+    b.finish_tcp_ping(seq, TcpPingResult::Acked);
     b.run(MS(2400));
     assert_eq!((b.take_broadcasts(), b.health()), (vec![], 1));
     let record = b.members.row("a").unwrap().probes;
@@ -226,9 +226,9 @@ fn each_round_probes_all_members_once_and_new_ones_within_two_rounds() {
     assert!(probed[26..68].contains(&"late".to_string()));
 }
 
-/// Only two of a hundred listed members have answered.
+/// Only two of a hundred listed members have responded.
 #[test]
-fn answering_members_get_every_other_probe_if_most_are_silent() {
+fn responsive_members_get_every_other_probe_if_most_are_silent() {
     let mut b = TestMember::with_many(100);
     for of in ["m1", "m2"] {
         b.members.update_probe_record(&name(of), |probes| probes.udp_ok = 1);
@@ -317,7 +317,7 @@ fn failed_probe_lowers_the_health_without_other_members() {
 #[test]
 fn bad_health_extends_the_probe_interval() {
     let mut b = TestMember::with(&["a"]);
-    b.members.awareness.apply(2);
+    b.members.awareness.apply_delta(2);
     b.next_round();
     b.run(MS(2999));
     assert!(!b.is_suspect("a"));
@@ -363,13 +363,13 @@ fn suspicion_that_expires_during_a_stall_is_extended() {
 
 #[test]
 fn long_stall_causes_syncs() {
-    for (lateness, exchanges) in [(MS(2499), 0), (MS(2500), 2)] {
+    for (lateness, syncs) in [(MS(2499), 0), (MS(2500), 2)] {
         let mut b = TestMember::with_many(8);
         let planned = b.prober.schedule_tick(&b.members, b.now);
         b.wake_at(planned + lateness);
         let begun =
             b.take_stream_requests().iter().filter(|line| line.starts_with("push/pull with m")).count();
-        assert_eq!(begun, exchanges, "after {lateness:?}");
+        assert_eq!(begun, syncs, "after {lateness:?}");
     }
 }
 
@@ -498,7 +498,7 @@ fn each_round_probes_all_members_once_despite_changes() {
                 2 if !unprobed.is_empty() && !was_disputed => {
                     was_disputed = true;
                     let who = unprobed[b.rng.usize(0..unprobed.len())].clone();
-                    b.members.rows.probe_next(&name(&who));
+                    b.members.rows.schedule_next_probe(&name(&who));
                     let TestMember { members, rng, .. } = &mut b;
                     assert_eq!(members.next_to_probe(rng).unwrap().name, name(&who), "seed {seed}");
                     unprobed.retain(|other| *other != who);
@@ -548,7 +548,7 @@ fn acks_from_other_members_are_ignored() {
     assert_eq!(b.ack(other, seq), [], "the ack comes from another member");
     let outcome = b.ack("another address of the host", seq);
     assert_eq!(outcome.len(), 1, "a host may respond from another address");
-    // A forged member at the same address must not prevent the real one from answering.
+    // A forged member at the same address must not prevent the real one from responding.
     b.alive_at("!z", 1, addr(&target));
     let (again, seq) = loop {
         match b.next_round() {

@@ -109,7 +109,7 @@ enum Step {
     Receive(Vec<Message>),
     Merge(u64, Vec<PeerRow>),
     /// Ack for the last ping of this member.
-    Answer(Option<u64>),
+    Ack(Option<u64>),
     StreamPing(TcpPingResult),
     SendFailed,
     ForceLeave(&'static str, bool),
@@ -127,8 +127,8 @@ fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         12 => vec(message(), 0..6).prop_map(Step::Receive),
         4 => (ltime(), vec(row(), 0..6)).prop_map(|(t, rows)| Step::Merge(t, rows)),
-        2 => any::<Option<u64>>().prop_map(Step::Answer),
-        1 => proptest::sample::select(vec![TcpPingResult::Answered, TcpPingResult::Refused, TcpPingResult::Failed])
+        2 => any::<Option<u64>>().prop_map(Step::Ack),
+        1 => proptest::sample::select(vec![TcpPingResult::Acked, TcpPingResult::Refused, TcpPingResult::Failed])
             .prop_map(Step::StreamPing),
         1 => Just(Step::SendFailed),
         1 => (who(), any::<bool>()).prop_map(|(n, prune)| Step::ForceLeave(n, prune)),
@@ -152,7 +152,7 @@ fn take(b: &mut TestMember, step: Step, last_ping: u32) {
             event_history: Default::default(),
             ..PushPull::default()
         }),
-        Step::Answer(digest) => drop(b.receive("x", vec![super::probing::ack(last_ping, digest)])),
+        Step::Ack(digest) => drop(b.receive("x", vec![super::probing::ack(last_ping, digest)])),
         Step::StreamPing(outcome) => b.finish_tcp_ping(last_ping, outcome),
         Step::SendFailed => b.prober.handle_send_error(last_ping, b.now),
         Step::ForceLeave(node, prune) => {
@@ -272,9 +272,9 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
 
     /// The order of rows in push/pulls does not matter for active members, with one exception that the protocol allows:
-    /// one row reports a leave, and another a death in a later incarnation. If the leave arrives first, the member
-    /// stays left. If the death arrives first, the member becomes a suspect. Neither order revives a dead member, and
-    /// the suspicion ends.
+    /// one row reports a leave, and another a failure in a later incarnation. If the leave arrives first, the member
+    /// stays left. If the failure arrives first, the member becomes a suspect. Neither order revives a failed member,
+    /// and the suspicion ends.
     #[test]
     fn result_does_not_depend_on_the_order_of_rows(
         (rows, shuffled) in (any::<bool>(), vec((1u32..6, 0u8..3), 1..7)).prop_map(|(left, rows)| {
@@ -291,8 +291,8 @@ proptest! {
         prop_assert_eq!(one.0, expected, "the highest incarnation is stored");
     }
 
-    /// Gossip guarantees less than push/pulls: a death is final for its incarnation, while a suspicion of a later
-    /// incarnation does not revive a dead member. Therefore alive messages are combined with only one of the two.
+    /// Gossip guarantees less than push/pulls: a failure is final for its incarnation, while a suspicion of a later
+    /// incarnation does not revive a failed member. Therefore alive messages are combined with only one of the two.
     #[test]
     fn result_does_not_depend_on_the_order_of_messages(
         (messages, shuffled) in (any::<bool>(), vec((1u32..6, any::<bool>()), 1..7)).prop_map(|(dies, messages)| {
@@ -362,7 +362,7 @@ proptest! {
         me.receive("you", mine);
         you.receive("me", yours);
         for _ in 0..4 {
-            let (a, b) = (me.members.push_pull(false, Default::default()), you.members.push_pull(false, Default::default()));
+            let (a, b) = (me.members.build_push_pull(false, Default::default()), you.members.build_push_pull(false, Default::default()));
             me.merge_all(&b);
             you.merge_all(&a);
             me.advance_table(S(40));

@@ -1,7 +1,7 @@
 //! Tests of attempts to contact missing members and seeds, and of reaped members.
 
 use super::*;
-use crate::model::MAX_PLAIN_NAME_LEN;
+use crate::model::MAX_STRICT_NAME_LEN;
 use crate::wire::Dialect;
 
 /// Returns the configuration of the profile `lan` with short timeouts for failed and left members.
@@ -78,7 +78,7 @@ fn lone_member_contacts_a_failed_member_in_every_interval() {
     assert!(reached(&mut b, &mut schedule, S(300)).is_empty(), "a leaving member contacts no others");
 }
 
-/// Creates a member that knows `c` as alive, and `a` and `b` as left. Only `a` has answered a ping before.
+/// Creates a member that knows `c` as alive, and `a` and `b` as left. Only `a` has responded to a ping before.
 fn with_two_that_left() -> TestMember {
     let mut b = TestMember::with(&["a", "b", "c"]);
     b.members.update_probe_record(&name("a"), |probes| probes.udp_ok = 1);
@@ -89,7 +89,7 @@ fn with_two_that_left() -> TestMember {
 
 /// Otherwise, two parts of a cluster that consider each other as left would never merge again.
 #[test]
-fn left_members_that_have_answered_before_are_contacted_occasionally() {
+fn left_members_that_have_responded_before_are_contacted_occasionally() {
     let mut b = with_two_that_left();
     let mut schedule = ReconnectSchedule::new(&b.members, b.now, &mut b.rng);
     let tries = reached(&mut b, &mut schedule, S(30_000));
@@ -114,13 +114,13 @@ fn invented_members_do_not_prevent_reconnects_to_real_ones() {
 }
 
 #[test]
-fn failed_member_is_not_contacted_if_another_one_answers_at_its_address() {
+fn failed_member_is_not_contacted_if_another_one_responds_at_its_address() {
     let mut b = TestMember::with(&["a"]);
     b.dead("a", 1, "x");
     b.receive_message(Message::from(Alive { addr: addr("a"), ..alive("renamed", 1) }));
     let mut schedule = ReconnectSchedule::new(&b.members, b.now, &mut b.rng);
     assert!(!reached(&mut b, &mut schedule, S(900)).is_empty(), "the other member may be invented");
-    b.members.update_probe_record(&name("renamed"), |probes| probes.last_ping_answered = true);
+    b.members.update_probe_record(&name("renamed"), |probes| probes.last_ping_acked = true);
     assert!(reached(&mut b, &mut schedule, S(900)).is_empty());
 }
 
@@ -139,7 +139,7 @@ fn leave_is_checked_after_two_seconds() {
 }
 
 #[test]
-fn leaves_of_members_without_an_answer_are_checked_one_at_a_time() {
+fn leaves_of_members_that_never_responded_are_checked_one_at_a_time() {
     let mut b = TestMember::with_many(20);
     for i in 0..20 {
         b.dead(&format!("m{i}"), 1, &format!("m{i}"));
@@ -367,9 +367,9 @@ fn reaped_member_that_is_alive_returns_after_a_push_pull() {
     b.clear_effects();
     // The reaped member itself was suspended meanwhile, and now syncs with this agent.
     let mut a = TestMember::named("a", short(1));
-    let theirs = b.members.push_pull(false, Default::default());
+    let theirs = b.members.build_push_pull(false, Default::default());
     a.merge_all(&theirs);
-    let mine = a.members.push_pull(false, Default::default());
+    let mine = a.members.build_push_pull(false, Default::default());
     b.merge_all(&mine);
     assert_eq!((b.status("a"), b.incarnation("a")), ("alive", 2));
     assert_eq!((a.status("me"), a.status("a")), ("alive", "alive"));
@@ -381,8 +381,8 @@ fn reaped_members_are_not_added_by_other_members() {
     b.dead("failed", 1, "x");
     b.dead("left", 1, "left");
     b.advance_table(S(1));
-    let sent = b.members.push_pull(false, Default::default());
-    assert_eq!(sent.rows.len(), 4, "reaped members are sent as dead");
+    let sent = b.members.build_push_pull(false, Default::default());
+    assert_eq!(sent.rows.len(), 4, "reaped members are sent as failed or left");
     let mut c = TestMember::named("c", short(1));
     c.merge_all(&sent);
     let known: Vec<String> = c.members.rows().map(|r| r.name.to_string()).collect();
@@ -405,7 +405,7 @@ fn reaped_members_are_remembered_for_a_limited_time() {
     assert_eq!(b.members.num_reaped_and_pruned(), 1);
     b.advance_table(S(1));
     assert_eq!(b.members.num_reaped_and_pruned(), 0);
-    assert_eq!(b.members.push_pull(false, Default::default()).rows.len(), 1);
+    assert_eq!(b.members.build_push_pull(false, Default::default()).rows.len(), 1);
 
     let mut b = TestMember::with(&["a"]);
     b.dead("a", 1, "x");
@@ -436,7 +436,7 @@ fn intents_of_a_previous_run_are_ignored() {
 #[test]
 fn name_validation_rejects_special_characters_and_long_names() {
     let strict = Config { validate_names: true, ..Config::for_profile(Profile::Lan) };
-    let (long, longest) = ("x".repeat(MAX_PLAIN_NAME_LEN + 1), "x".repeat(MAX_PLAIN_NAME_LEN));
+    let (long, longest) = ("x".repeat(MAX_STRICT_NAME_LEN + 1), "x".repeat(MAX_STRICT_NAME_LEN));
     for (who, admitted) in [
         ("web-1.example", true),
         (longest.as_str(), true),

@@ -1,4 +1,4 @@
-//! Regression tests for defects that the simulator has found, each with the shortest sequence of steps.
+//! Tests of rare orders of messages and timeouts, each with the shortest sequence of steps.
 
 use super::merge;
 use crate::membership::*;
@@ -61,8 +61,8 @@ fn status(members: &Members, node: &str) -> Status {
     members.row(node).unwrap().status()
 }
 
-/// With heavy packet loss, a member was informed about a refutation only by the next accusation. It then declared the
-/// new incarnation dead when the timeout of the old suspicion expired.
+/// With heavy packet loss, the next accusation can be the only sign of a refutation. The timeout of the old suspicion
+/// must not apply to the new incarnation.
 #[test]
 fn newer_accusation_restarts_the_suspicion_timeout() {
     let (mut members, _) = table(&["a", "b", "c", "d"]);
@@ -78,7 +78,7 @@ fn newer_accusation_restarts_the_suspicion_timeout() {
 }
 
 /// If an operator removes a member whose return is not known there yet, the join and the leave intent have the same
-/// time. Members that received them in a different order never agreed.
+/// time. Members have to agree, whichever of the two they receive first.
 #[test]
 fn join_takes_precedence_over_leave_with_equal_time() {
     let (mut members, _) = table(&["a", "b"]);
@@ -96,7 +96,7 @@ fn join_takes_precedence_over_leave_with_equal_time() {
     // The same rule applies to push/pulls.
     members.handle_leave_intent(&leave("b", 10), START, &mut effects);
     let row =
-        PeerRow { status_ltime: LamportTime(10), leaving: false, ..members.row("b").unwrap().peer_row() };
+        PeerRow { status_ltime: LamportTime(10), leaving: false, ..members.row("b").unwrap().to_peer_row() };
     let theirs = PushPull {
         join: false,
         ltime: LamportTime(11),
@@ -109,8 +109,8 @@ fn join_takes_precedence_over_leave_with_equal_time() {
     assert_eq!(status(&members, "b"), Status::Alive);
 }
 
-/// The member itself did not refute a leave intent with its own time, nor one that was applied after other members had
-/// declared it dead.
+/// A member has to refute a leave intent with its own time, and also one that other members apply after they have
+/// declared it failed.
 #[test]
 fn own_leave_intent_is_refuted_from_gossip_and_push_pull() {
     let (mut members, _) = table(&["a"]);
@@ -122,7 +122,7 @@ fn own_leave_intent_is_refuted_from_gossip_and_push_pull() {
         state: PeerState::Left,
         leaving: false,
         status_ltime: LamportTime(20),
-        ..members.local_row().peer_row()
+        ..members.local_row().to_peer_row()
     };
     let theirs = PushPull {
         join: false,
@@ -138,7 +138,7 @@ fn own_leave_intent_is_refuted_from_gossip_and_push_pull() {
     members.check_invariants();
 }
 
-/// Two runs of a member had the same incarnation but different tags, and the digests did not show the difference.
+/// Two runs of a member can have the same incarnation but different tags. The digests have to show the difference.
 #[test]
 fn digests_differ_if_tags_differ() {
     let (mut one, _) = table(&[]);
@@ -150,7 +150,7 @@ fn digests_differ_if_tags_differ() {
     assert_ne!(one.digest(), other.digest());
 }
 
-/// Members that had stored one of the two runs did not accept the other.
+/// All members have to store the same run, whichever of the two they receive first.
 #[test]
 fn all_members_prefer_the_same_of_two_runs_with_equal_incarnation() {
     let meta = |v: u8| Tags::from_pairs([format!("version={v}")]).unwrap().encode().unwrap();
@@ -169,7 +169,7 @@ fn all_members_prefer_the_same_of_two_runs_with_equal_incarnation() {
         assert_eq!(updates, if first == 1 { 2 } else { 1 });
         // Messages with an equal incarnation neither change the address nor revive a failed member.
         members.handle_alive(&Alive { addr: addr(9), ..run(3) }, START, &mut effects);
-        members.mark_dead(
+        members.mark_failed_or_left(
             &Dead { incarnation: Incarnation(3), node: name("a"), from: name("x") },
             START,
             &mut effects,
@@ -183,8 +183,8 @@ fn all_members_prefer_the_same_of_two_runs_with_equal_incarnation() {
     }
 }
 
-/// Gossip about a suspicion ended during a short network failure, and the next probe came too late. The suspect was
-/// declared dead without having received the suspicion.
+/// Gossip about a suspicion can end during a short network failure. Without notices, the suspect would be declared
+/// failed before it receives the suspicion.
 #[test]
 fn accuser_notifies_the_suspect_until_the_timeout_expires() {
     let (mut members, _) = table(&["a", "b", "c", "d"]);
@@ -210,8 +210,8 @@ fn accuser_notifies_the_suspect_until_the_timeout_expires() {
     assert_eq!(reminders, 23);
 }
 
-/// A suspect could receive from all members, but reach only a few of them. Its refutation was lost on the way to the
-/// others, and the few did not request it before the suspicion ended.
+/// A suspect may receive from all members, but reach only a few of them. If its broadcast refutation is lost, these few
+/// have to request it before the suspicion ends.
 #[test]
 fn member_requests_a_missing_refutation_before_the_shortest_timeout_expires() {
     let (mut members, _) = table(&["a", "b", "c", "d"]);
@@ -227,8 +227,8 @@ fn member_requests_a_missing_refutation_before_the_shortest_timeout_expires() {
     assert_eq!(requests, [(addr(2), &[Message::from(suspect("a", 1, "me"))][..])]);
 }
 
-/// After a member had moved, other members that had missed its failure detected it only with the next regular probe. In
-/// clusters with hundreds of members, this took minutes.
+/// After a member has moved, others may have missed its failure at the old address. In clusters with hundreds of
+/// members, the next regular probe would detect this only after minutes.
 #[test]
 fn member_with_a_disputed_address_is_probed_next() {
     let (mut members, mut rng) = table(&["a", "b", "c", "d", "e", "f"]);
@@ -247,7 +247,7 @@ fn member_with_a_disputed_address_is_probed_next() {
     members.check_invariants();
 }
 
-/// After the removal of a member that had already been probed, the positions of the others were wrong.
+/// The removal of a member that has already been probed changes the positions of the others.
 #[test]
 fn removing_a_member_does_not_skip_others_in_the_probe_round() {
     for seed in 0..20 {
@@ -255,8 +255,8 @@ fn removing_a_member_does_not_skip_others_in_the_probe_round() {
         let (mut effects, mut rng) = (Effects::default(), Rng::with_seed(seed));
         let mut probe = |members: &mut Members| members.next_to_probe(&mut rng).unwrap().name.clone();
         let (first, second) = (probe(&mut members), probe(&mut members));
-        let death = Dead { incarnation: Incarnation(1), node: first.clone(), from: name("x") };
-        members.mark_dead(&death, START, &mut effects);
+        let dead_message = Dead { incarnation: Incarnation(1), node: first.clone(), from: name("x") };
+        members.mark_failed_or_left(&dead_message, START, &mut effects);
         members.force_leave(&first, true, after(6), &mut effects);
         assert!(members.row(&first).is_none());
         let mut probed = [first, second, probe(&mut members), probe(&mut members)];
@@ -265,8 +265,8 @@ fn removing_a_member_does_not_skip_others_in_the_probe_round() {
     }
 }
 
-/// An agent that continues to run after its leave stored its own tombstone. It expired after a day, but was never
-/// removed. This caused a busy loop and blocked the removal of all later tombstones.
+/// An agent that continues to run after its leave stores its own tombstone, which is never removed. When it expires, it
+/// must neither cause a busy loop nor block the removal of later tombstones.
 #[test]
 fn own_tombstone_is_never_reaped() {
     let (mut members, _) = table(&["a"]);
@@ -274,7 +274,7 @@ fn own_tombstone_is_never_reaped() {
     members.begin_leave(&mut effects);
     members.finish_leave(START, &mut effects);
     members.handle_leave_intent(&leave("a", 9), after(60), &mut effects);
-    members.mark_dead(
+    members.mark_failed_or_left(
         &Dead { incarnation: Incarnation(1), node: name("a"), from: name("a") },
         after(60),
         &mut effects,

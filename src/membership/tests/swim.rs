@@ -69,7 +69,7 @@ fn outdated_alive_message_does_not_revive_a_failed_or_left_member() {
     assert!(b.take_broadcasts().is_empty() && b.take_events().is_empty());
 }
 
-/// HashiCorp agents forget dead members after a while. If one of them restarts with its first incarnation, no other
+/// HashiCorp agents forget failed members after a while. If one of them restarts with its first incarnation, no other
 /// HashiCorp agent notifies it about the previous one.
 #[test]
 fn restarted_member_is_notified_about_its_previous_incarnation() {
@@ -93,7 +93,7 @@ fn restarted_member_is_notified_about_its_previous_incarnation() {
 
 /// The member may have been replaced by a HashiCorp agent.
 #[test]
-fn suspect_and_dead_members_get_messages_in_hashicorps_format() {
+fn suspect_and_failed_members_get_messages_in_hashicorps_dialect() {
     let mut b = TestMember::with(&["a", "b"]);
     let dialect = |b: &TestMember| b.members.row("a").unwrap().target().dialect;
     assert_eq!(dialect(&b), Dialect::Native);
@@ -103,12 +103,15 @@ fn suspect_and_dead_members_get_messages_in_hashicorps_format() {
     assert_eq!(dialect(&b), Dialect::Native);
     b.dead("a", 2, "b");
     assert_eq!(dialect(&b), Dialect::Hashicorp);
-    assert_eq!(b.members.unknown_peer(addr("c")).dialect, Dialect::Hashicorp);
+    assert_eq!(b.members.target_for_unknown_peer(addr("c")).dialect, Dialect::Hashicorp);
 
     let mut b = TestMember::configured(Config { native_only: true, ..Config::for_profile(Profile::Lan) });
     b.alive("a", 1);
     b.suspect("a", 1, "b");
-    assert_eq!((dialect(&b), b.members.unknown_peer(addr("c")).dialect), (Dialect::Native, Dialect::Native));
+    assert_eq!(
+        (dialect(&b), b.members.target_for_unknown_peer(addr("c")).dialect),
+        (Dialect::Native, Dialect::Native)
+    );
 }
 
 /// A HashiCorp agent may replace the member before other members detect that it has stopped.
@@ -216,7 +219,7 @@ fn accusation_is_refuted_with_the_next_incarnation() {
 
 #[test]
 fn restarted_agent_exceeds_the_incarnation_of_its_previous_run() {
-    // Another member answers the join with its stored row, in any of these states.
+    // Another member responds to the join with its stored row, in any of these states.
     for state in [PeerState::Alive, PeerState::Suspect, PeerState::Dead, PeerState::Left] {
         let mut b = TestMember::alone();
         let mut mine = peer_row("me", 9, state);
@@ -380,15 +383,15 @@ fn verified_state_can_raise_and_lower_an_incarnation() {
     b.take_broadcasts();
     b.alive("a", 7);
     assert_eq!(b.take_stream_requests(), ["verify a"], "the stored incarnation is implausible");
-    let answer = |b: &mut TestMember, from, incarnation| {
+    let respond = |b: &mut TestMember, from, incarnation| {
         let rows = [peer_row("a", incarnation, PeerState::Alive)];
         let since = b.members.row("a").expect("the member is known").state_since;
         b.apply_rule(|m, now, effects| {
             m.handle_verified_state(&name("a"), since, (addr(from), &rows), now, effects)
         });
     };
-    answer(&mut b, "elsewhere", 7);
-    answer(&mut b, "a", ceiling + 1);
+    respond(&mut b, "elsewhere", 7);
+    respond(&mut b, "a", ceiling + 1);
     let oversized = vec![PeerRow { meta: vec![0; 513], ..peer_row("a", 7, PeerState::Alive) }];
     let start = b.now;
     b.apply_rule(|m, now, effects| {
@@ -400,15 +403,15 @@ fn verified_state_can_raise_and_lower_an_incarnation() {
         m.handle_verified_state(&name("a"), start, (addr("a"), &from_others), now, effects)
     });
     b.assert_no_effects();
-    answer(&mut b, "a", 7);
+    respond(&mut b, "a", 7);
     assert_eq!((b.take_broadcasts(), b.incarnation("a")), (vec!["alive a 7".into()], 7));
     b.dead("a", 7, "x");
     b.take_events();
     b.take_broadcasts();
-    answer(&mut b, "a", 7);
+    respond(&mut b, "a", 7);
     assert_eq!(b.take_events(), ["member-join a alive"]);
     b.alive("a", 9);
-    answer(&mut b, "a", 8);
+    respond(&mut b, "a", 8);
     assert_eq!(b.incarnation("a"), 9, "a newer incarnation is kept");
     b.now += S(1);
     b.dead("a", 9, "a");

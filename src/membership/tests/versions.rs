@@ -192,7 +192,7 @@ fn message_format_follows_changed_versions() {
         let row = b.members.row("a").unwrap();
         assert_eq!((row.versions, dialect(&b, "a")), (v(bytes), tongue), "{step}");
         assert_eq!(row.target().checksum, checksum, "{step}");
-        assert_eq!(row.peer_row().versions, v(bytes), "{step}");
+        assert_eq!(row.to_peer_row().versions, v(bytes), "{step}");
     }
     let expected = b.members.digest();
     b.receive_message(alive_with("a", 3, v(THEIRS)));
@@ -206,7 +206,8 @@ fn message_format_follows_changed_versions() {
 fn replaced_agent_with_equal_incarnation_announces_its_versions() {
     for (was, is, tongue) in [
         (Versions::OURS, v(THEIRS), Dialect::Hashicorp),
-        // Until the new agent raises its incarnation, it receives HashiCorp's format, which native agents also support.
+        // Until the new agent raises its incarnation, it receives HashiCorp's dialect, which native agents also
+        // support.
         (v(THEIRS), Versions::OURS, Dialect::Hashicorp),
     ] {
         let mut b = TestMember::alone();
@@ -224,7 +225,7 @@ fn replaced_agent_with_equal_incarnation_announces_its_versions() {
             continue;
         }
         let mut a = TestMember::named("a", Config::for_profile(Profile::Lan));
-        a.merge(b.members.push_pull(true, Default::default()).rows);
+        a.merge(b.members.build_push_pull(true, Default::default()).rows);
         assert!(a.take_broadcasts().contains(&"alive a 2".to_string()), "wrong versions are refuted");
         b.receive_message(alive_with("a", 2, is));
         assert_eq!(dialect(&b, "a"), Dialect::Native);
@@ -237,7 +238,7 @@ fn digests_differ_if_versions_differ() {
     b.receive_message(alive_with("a", 1, Versions::OURS));
     c.receive_message(alive_with("a", 1, v(THEIRS)));
     assert_ne!(b.members.digest(), c.members.digest());
-    b.merge(c.members.push_pull(false, Default::default()).rows);
+    b.merge(c.members.build_push_pull(false, Default::default()).rows);
     assert_eq!(b.members.digest(), c.members.digest());
 }
 
@@ -271,7 +272,7 @@ fn claim_with_incompatible_versions_is_ignored() {
         b.receive_message(Message::from(Alive { addr: elsewhere, versions: v(unfit), ..alive(who, 9) }));
         b.assert_no_effects();
         let source = crate::wire::message::Source { node: name(who), addr: elsewhere };
-        assert_eq!(b.members.claimant_versions_at(&source), None);
+        assert_eq!(b.members.claimant_versions(&source), None);
     }
 }
 

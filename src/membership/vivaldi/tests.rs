@@ -48,7 +48,9 @@ impl<const D: usize> Swarm<D> {
                     let other = *self.members[j].coordinate();
                     let round_trip = Duration::from_secs_f64(self.truth[i.max(j)][i.min(j)]);
                     let round_trips = &mut self.round_trips[i][j];
-                    self.members[i].observe(&other, round_trip, round_trips, &mut self.rng).unwrap();
+                    self.members[i]
+                        .observe_round_trip(&other, round_trip, round_trips, &mut self.rng)
+                        .unwrap();
                 }
             }
         }
@@ -59,7 +61,7 @@ impl<const D: usize> Swarm<D> {
             self.truth.iter().enumerate().flat_map(|(j, row)| row.iter().map(move |t| (j, t)).enumerate());
         let errors: Vec<f64> = pairs
             .map(|(i, (j, truth))| {
-                let estimate = self.members[i].coordinate().seconds_to(self.members[j].coordinate());
+                let estimate = self.members[i].coordinate().distance_secs(self.members[j].coordinate());
                 (estimate - truth).abs() / truth
             })
             .collect();
@@ -87,7 +89,7 @@ fn check<const D: usize>(
     let run = |seed| {
         let mut swarm = Swarm::<D>::new(truth(&mut Rng::with_seed(seed)), seed);
         swarm.run(1000);
-        assert!(swarm.members.iter().all(|m| m.resets() == 0), "{what}, seed {seed}");
+        assert!(swarm.members.iter().all(|m| m.num_resets() == 0), "{what}, seed {seed}");
         swarm
     };
     let swarms: Vec<Swarm<D>> = (1..=SEEDS).map(run).collect();
@@ -190,7 +192,7 @@ fn at(first: f64, error: f64) -> Coordinate {
 fn latency_filter_returns_the_median_of_three() {
     let mut round_trips = RoundTrips::default();
     // With two values, the filter returns the larger one, as in Serf.
-    let medians = [0.2, 0.3, 0.1, 9.0, 0.1, 0.1].map(|s| round_trips.latency_filter(s));
+    let medians = [0.2, 0.3, 0.1, 9.0, 0.1, 0.1].map(|s| round_trips.record_and_get_median(s));
     assert_eq!(medians, [0.2, 0.3, 0.2, 0.3, 0.1, 0.1]);
 }
 
@@ -198,11 +200,11 @@ fn latency_filter_returns_the_median_of_three() {
 fn too_long_round_trips_are_rejected() {
     let (mut me, mut round_trips, mut rng) = (Vivaldi::default(), RoundTrips::default(), Rng::with_seed(1));
     let too_long = MAX_ROUND_TRIP + ms(1);
-    let refused = me.observe(&at(0.1, 1.0), too_long, &mut round_trips, &mut rng);
+    let refused = me.observe_round_trip(&at(0.1, 1.0), too_long, &mut round_trips, &mut rng);
     assert!(refused.is_err());
     assert_eq!((*me.coordinate(), round_trips.observed), (Coordinate::origin(), 0));
     for fine in [Duration::ZERO, MAX_ROUND_TRIP] {
-        me.observe(&at(0.1, 1.0), fine, &mut round_trips, &mut rng).unwrap();
+        me.observe_round_trip(&at(0.1, 1.0), fine, &mut round_trips, &mut rng).unwrap();
     }
     assert_ne!(*me.coordinate(), Coordinate::origin());
 }
@@ -210,7 +212,7 @@ fn too_long_round_trips_are_rejected() {
 #[test]
 fn update_moves_the_coordinate_along_the_connecting_line() {
     let (mut me, mut rng) = (Vivaldi { coordinate: at(1.0, 0.5), ..Vivaldi::default() }, Rng::with_seed(1));
-    me.observe(&at(0.0, 0.5), ms(2000), &mut RoundTrips::default(), &mut rng).unwrap();
+    me.observe_round_trip(&at(0.0, 0.5), ms(2000), &mut RoundTrips::default(), &mut rng).unwrap();
     let [first, rest @ ..] = me.coordinate().position();
     // The force moves the point by an eighth of the missing second. Gravity has little influence.
     assert!((first - 1.125).abs() < 0.001, "{first}");
@@ -223,7 +225,7 @@ fn update_moves_the_coordinate_along_the_connecting_line() {
 #[test]
 fn forged_distant_coordinate_has_little_influence() {
     let (mut me, mut rng) = (Vivaldi { coordinate: at(0.0, 0.1), ..Vivaldi::default() }, Rng::with_seed(1));
-    me.observe(&at(10.0, 0.0), ms(1), &mut RoundTrips::default(), &mut rng).unwrap();
+    me.observe_round_trip(&at(10.0, 0.0), ms(1), &mut RoundTrips::default(), &mut rng).unwrap();
     let moved = me.coordinate().position()[0];
     // The movement is a quarter of nine milliseconds, not of ten seconds.
     assert!((moved - 0.002_25).abs() < 1e-5, "{moved}");
@@ -236,8 +238,9 @@ fn coordinate_outside_the_valid_range_is_reset() {
     // few microseconds.
     let mut me = Vivaldi { coordinate: at(3e-6, 1.5), ..Vivaldi::default() };
     let other = Coordinate::new([0.0; DIMENSIONS], 0.0, 0.0, 1.0).unwrap();
-    me.observe(&other, MAX_ROUND_TRIP, &mut RoundTrips::default(), &mut Rng::with_seed(1)).unwrap();
-    assert_eq!((me.resets(), *me.coordinate()), (1, Coordinate::origin()));
+    me.observe_round_trip(&other, MAX_ROUND_TRIP, &mut RoundTrips::default(), &mut Rng::with_seed(1))
+        .unwrap();
+    assert_eq!((me.num_resets(), *me.coordinate()), (1, Coordinate::origin()));
     assert_eq!(me.differences, [0.0; ADJUSTMENT_WINDOW]);
 }
 
@@ -263,7 +266,7 @@ proptest! {
         let (mut me, mut rng) = (Vivaldi::default(), Rng::with_seed(seed));
         let mut round_trips = [RoundTrips::default(); 3];
         for (from, other, nanos) in observations {
-            let _ = me.observe(&other, Duration::from_nanos(nanos), &mut round_trips[from], &mut rng);
+            let _ = me.observe_round_trip(&other, Duration::from_nanos(nanos), &mut round_trips[from], &mut rng);
             let c = me.coordinate();
             let again = Coordinate::new(*c.position(), c.error(), c.adjustment(), c.height());
             prop_assert_eq!(again, Ok(*c));

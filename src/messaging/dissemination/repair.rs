@@ -1,16 +1,18 @@
 //! Repair of lost broadcasts between neighbours on the repair ring.
 //!
-//! Shortly after a member has received a broadcast, it sends the id to its neighbours on the repair ring (IHAVE). The
-//! id is an offer, an acknowledgement and a request in one: a neighbour that lacks the broadcast requests it (IWANT),
-//! and a neighbour that has it sends an IHAVE of its own. If there is no answer, the broadcast itself is sent, and each
-//! retry also goes to one more member on the ring. The origin takes part in repair as well. If all datagrams of the
-//! origin were lost, no other member could resend the broadcast.
+//! Shortly after a member has received a broadcast, it sends the broadcast's id to its neighbours on the repair ring
+//! (IHAVE). A neighbour that lacks the broadcast requests it (IWANT). A neighbour that has it confirms with an IHAVE of
+//! its own. If a neighbour does not respond, the member sends it the broadcast itself, and each retry also goes to one
+//! more member on the ring. The origin of a broadcast takes part in repair too: if all its datagrams were lost, no
+//! other member could resend the broadcast.
 //!
-//! HashiCorp agents do not support tree broadcast. Each of them receives every event, query and intent from three
-//! members that do, in the message format of the agent, and a second copy a little later.
+//! HashiCorp agents do not support tree broadcast. Instead, three members that do support it send each HashiCorp agent
+//! every event, query and intent in HashiCorp's dialect, and a second copy a little later.
 
-use super::store::{Confirmer, LamportKind, REPAIR_LEEWAY, StoredBroadcast, is_far_behind};
-use super::{DisseminationContext, Disseminator, finish, send};
+use super::pacing::REPAIR_LEEWAY;
+use super::query_age::Transmission;
+use super::store::{Confirmer, LamportKind, StoredBroadcast, is_far_behind};
+use super::{DisseminationContext, Disseminator, finish_datagram, send_broadcasts};
 use crate::membership::{Direction, Members, REPAIR_RING, Row, neighbours, ring_position};
 use crate::messaging::NotifyId;
 use crate::model::{LamportTime, NodeName};
@@ -20,17 +22,17 @@ use crate::wire::message::{
     BroadcastDigest, BroadcastId, Digests, DisseminationMessage, EventHistory, IHave, IWant, IdRequest,
     Message,
 };
-use crate::wire::{Dialect, EncodedMessage, encode};
+use crate::wire::{Dialect, encode};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Delay after each attempt to send a broadcast to a neighbour, in milliseconds. Repair ends after the last delay. From
 /// then on, only the digests in pings and acks can reveal that the neighbour lacks the broadcast.
 const RETRY_DELAYS_MS: [u64; 8] = [50, 50, 100, 200, 400, 800, 1600, 3200];
-/// Maximum number of neighbours on each side that are sent a broadcast.
+/// Maximum number of neighbours on each side to which a broadcast is resent.
 const MAX_NEIGHBOURS_PER_SIDE: usize = 4;
-/// Maximum number of broadcasts handled in one call. The remaining ones wait for the next call, so that pings are
-/// answered in between.
+/// Maximum number of broadcasts that one repair tick announces or retries. The rest wait for the next tick, so that the
+/// thread can respond to pings in between.
 const MAX_PER_TICK: usize = MAX_IDS;
 /// Maximum number of ids in one message.
 const MAX_IDS: usize = 120;
@@ -40,24 +42,24 @@ const MAX_LISTED_IDS: usize = 4 * MAX_IDS;
 const MAX_RESENDS: u8 = 24;
 /// Minimum time between two requests for the same broadcast.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(20);
-/// Maximum number of requested ids that are stored. If there are more, all of them are deleted.
+/// Maximum number of ids stored as recently requested. The set is cleared when it exceeds this size.
 const MAX_REQUESTED: usize = 1024;
-/// Minimum time between two exchanges of ids that are triggered by a digest mismatch.
+/// Minimum time between two comparisons of broadcast ids after a digest mismatch.
 const MIN_COMPARE_INTERVAL: Duration = Duration::from_secs(1);
-/// Number of members that send broadcasts to each member without tree broadcast.
+/// Number of members that forward broadcasts directly to each member that does not support tree broadcast.
 const SENDERS_PER_OFF_RING_MEMBER: usize = 3;
-/// Maximum number of members without tree broadcast that one member serves.
+/// Limits how many members that do not support tree broadcast get their broadcasts directly from this agent.
 const MAX_OFF_RING_TARGETS: usize = 8;
-/// Delay of the second copy for members without tree broadcast, in milliseconds.
+/// Delay before a broadcast is sent a second time to members that do not support tree broadcast, in milliseconds.
 const OFF_RING_RESEND_DELAY_MS: std::ops::Range<u64> = 200..400;
-/// Maximum number of scheduled transmissions to members without tree broadcast. If there are more, no second copies are
-/// sent.
+/// Maximum number of pending sends to members that do not support tree broadcast. Beyond this limit, each broadcast is
+/// sent to those members once instead of twice.
 const MAX_OFF_RING_SENDS: usize = 8192;
 
 /// Returns the neighbours on one side (0 or 1) of this agent on the repair ring, beginning with the nearest.
 fn neighbours_on_side(members: &Members, side: usize) -> impl Iterator<Item = &NodeName> {
     let direction = if side == 0 { Direction::Forward } else { Direction::Backward };
-    let at = ring_position(members.me(), REPAIR_RING);
+    let at = ring_position(members.local_name(), REPAIR_RING);
     neighbours(members.rings().repair_ring(), at, direction).map(|(_, name)| name)
 }
 
@@ -74,7 +76,7 @@ fn nearest_neighbour(members: &Members, side: usize) -> Option<&Row> {
 
 /// Returns the number of sides (0 to 2) on which this agent has a neighbour on the repair ring. If there is only one
 /// other member, only side 0 counts.
-fn sides(members: &Members) -> usize {
+fn num_neighbour_sides(members: &Members) -> usize {
     let others = members.rings().len() - usize::from(members.local_row().is_active());
     others.min(2)
 }
@@ -84,7 +86,7 @@ impl Disseminator {
     pub(super) fn run_repair(&mut self, ctx: &mut DisseminationContext) {
         let now = ctx.now;
         self.repair_schedule.requested.retain(|_, at| now.since(*at) < REQUEST_TIMEOUT);
-        // After a burst, most retries are for broadcasts that have been evicted since.
+        // After a burst, most scheduled retries refer to broadcasts that are no longer stored. Drop these retries.
         if self.repair_schedule.retries.len() > 2 * self.store.len() + MAX_PER_TICK {
             self.repair_schedule.retries.retain(|(_, id, _)| self.store.get(*id).is_some());
         }
@@ -99,7 +101,7 @@ impl Disseminator {
             for side in 0..2 {
                 self.announce_to_neighbour(side, &ids, ctx);
             }
-            self.finish_confirmed(&ids, ctx.members);
+            self.report_confirmed_broadcasts(&ids, ctx.members);
         }
         let mut resends: BTreeMap<NodeName, BTreeSet<BroadcastId>> = BTreeMap::new();
         let mut due = Vec::new();
@@ -116,16 +118,17 @@ impl Disseminator {
         }
         for (name, ids) in resends {
             let Some(row) = ctx.members.row(&name) else { continue };
-            counters::NEWS_SENT_AGAIN.add(ids.len());
+            counters::BROADCASTS_RESENT.add(ids.len());
             self.send_for_confirmation(row, &ids, ctx);
         }
-        self.finish_confirmed(&due, ctx.members);
+        self.report_confirmed_broadcasts(&due, ctx.members);
     }
 
     /// Sends the ids of new broadcasts to the nearest neighbour on one side, and schedules the first retry.
     fn announce_to_neighbour(&mut self, side: usize, ids: &[BroadcastId], ctx: &mut DisseminationContext) {
-        let neighbour = if side < sides(ctx.members) { nearest_neighbour(ctx.members, side) } else { None };
-        let busy = self.is_busy(ctx);
+        let neighbour =
+            if side < num_neighbour_sides(ctx.members) { nearest_neighbour(ctx.members, side) } else { None };
+        let busy = self.has_heavy_membership_load(ctx);
         let confirmer = neighbour.map(|row| Confirmer::new(&row.name));
         let retry_at = ctx.now + Duration::from_millis(RETRY_DELAYS_MS[0]);
         let mut announced = Vec::new();
@@ -139,8 +142,8 @@ impl Disseminator {
             let confirmed = is_skipped || confirmer.is_none_or(|confirmer| item.is_confirmed_by(confirmer));
             item.repair_states[side].attempts = 1;
             item.repair_states[side].done = confirmed;
-            // Confirmed broadcasts are announced as well, because the neighbour waits for the confirmation of this
-            // agent.
+            // Announce the id even if the neighbour is known to have the broadcast. The neighbour needs the
+            // announcement as confirmation that this agent has the broadcast too.
             announced.push(*id);
             if !confirmed {
                 item.repair_states[side].retry_at = Some(retry_at);
@@ -152,19 +155,19 @@ impl Disseminator {
         }
     }
 
-    /// Sends a broadcast to both neighbours at once and requests a confirmation, because the sender of the broadcast
-    /// waits until the neighbours have confirmed it.
+    /// Immediately sends a broadcast to both neighbours and asks them to confirm it. Used when a local caller, such as
+    /// a graceful leave, is waiting for the broadcast to finish.
     pub(super) fn request_confirmation(&mut self, id: BroadcastId, ctx: &mut DisseminationContext) {
-        for side in 0..sides(ctx.members) {
+        for side in 0..num_neighbour_sides(ctx.members) {
             if let Some(row) = nearest_neighbour(ctx.members, side) {
                 self.send_for_confirmation(row, &BTreeSet::from([id]), ctx);
             }
         }
-        self.finish_confirmed(&[id], ctx.members);
+        self.report_confirmed_broadcasts(&[id], ctx.members);
     }
 
-    /// Selects the neighbours on one side that are sent a broadcast again, and schedules the next retry. Ends the
-    /// repair on this side if the nearest neighbour has confirmed the broadcast.
+    /// Selects the neighbours on one side to which a broadcast is resent, and schedules the next retry. Ends the repair
+    /// on this side if the nearest neighbour has confirmed the broadcast.
     fn plan_retry(
         &mut self,
         id: BroadcastId,
@@ -173,7 +176,7 @@ impl Disseminator {
         ctx: &mut DisseminationContext,
         resends: &mut BTreeMap<NodeName, BTreeSet<BroadcastId>>,
     ) {
-        let busy = self.is_busy(ctx);
+        let busy = self.has_heavy_membership_load(ctx);
         let Some(item) = self.store.get_mut(id) else { return };
         let is_needed =
             item.is_worth_sending(ctx.clocks, ctx.now) && !(busy && item.is_repaired_by_digests());
@@ -203,25 +206,26 @@ impl Disseminator {
         // Maximum encoded size of an id, and of the IHAVE message without its ids.
         const ID_BYTES: usize = 10;
         const HEADER_BYTES: usize = 8;
-        let room = Packer::new(ctx.members.config().datagram_budget).room();
-        let mut packed: Vec<(BroadcastId, EncodedMessage)> = Vec::new();
+        let room = Packer::new(ctx.members.config().datagram_budget).remaining_bytes();
+        let mut packed: Vec<(BroadcastId, Transmission)> = Vec::new();
         let mut remaining = room.saturating_sub(HEADER_BYTES);
         for id in ids {
             let Some(item) = self.store.get(*id) else { continue };
-            let size = item.message.bytes(Dialect::Native).len() + PART_OVERHEAD + ID_BYTES;
+            let transmission = Transmission::new(*id, item, ctx.now);
+            let size = transmission.native_size() + PART_OVERHEAD + ID_BYTES;
             if size > remaining {
                 send_with_ihave(row, std::mem::take(&mut packed), ctx);
                 remaining = room.saturating_sub(HEADER_BYTES);
             }
             remaining = remaining.saturating_sub(size);
-            packed.push((*id, item.message.clone()));
+            packed.push((*id, transmission));
         }
         send_with_ihave(row, packed, ctx);
     }
 
-    /// Reports broadcasts as finished if both neighbours have confirmed them and no transmission to members without
-    /// tree broadcast is pending.
-    pub(super) fn finish_confirmed(&mut self, ids: &[BroadcastId], members: &Members) {
+    /// Reports each broadcast as finished once both neighbours have confirmed it and it no longer has to be sent to
+    /// members that do not support tree broadcast.
+    pub(super) fn report_confirmed_broadcasts(&mut self, ids: &[BroadcastId], members: &Members) {
         for id in ids {
             let Some(item) = self.store.get_mut(*id).filter(|item| item.notify_id.is_some()) else {
                 continue;
@@ -230,10 +234,10 @@ impl Disseminator {
                 let is_confirmed = |row: &Row| item.is_confirmed_by(Confirmer::new(&row.name));
                 item.repair_states[side].done || nearest_neighbour(members, side).is_none_or(is_confirmed)
             };
-            let num_sides = sides(members);
+            let num_sides = num_neighbour_sides(members);
             let confirmed = (0..num_sides).all(|side| is_done(item, side));
             let is_scheduled = self.off_ring_sends.iter().any(|(_, scheduled)| scheduled == id);
-            let is_sent_off_ring = members.rings().num_off_ring() == 0 || !is_scheduled;
+            let is_sent_off_ring = members.rings().num_without_tree_broadcast() == 0 || !is_scheduled;
             if confirmed && is_sent_off_ring {
                 let notify_id: Option<NotifyId> = item.notify_id.take();
                 self.finished.extend(notify_id);
@@ -243,7 +247,6 @@ impl Disseminator {
 
     // ---- received control messages ----
 
-    /// Handles the control messages of a member that supports tree broadcast.
     pub(super) fn handle_control_messages(
         &mut self,
         row: &Row,
@@ -252,10 +255,12 @@ impl Disseminator {
     ) {
         for message in messages {
             match message {
-                DisseminationMessage::Forward(_) => {}
+                DisseminationMessage::Forward(_) | DisseminationMessage::QueryAge(_) => {}
                 DisseminationMessage::IHave(ihave) => self.handle_ihave(row, &ihave, ctx),
                 DisseminationMessage::IWant(iwant) => self.handle_iwant(row, &iwant, ctx),
-                DisseminationMessage::IdRequest(request) => self.announce_recent(request.max_ids, row, ctx),
+                DisseminationMessage::IdRequest(request) => {
+                    self.announce_recent_ids(request.max_ids, row, ctx)
+                }
                 DisseminationMessage::Digests(digests) => self.compare_digests(row, &digests, ctx),
             }
         }
@@ -267,7 +272,7 @@ impl Disseminator {
         let confirmer = Confirmer::new(&row.name);
         for id in ihave.ids.iter().take(MAX_IDS) {
             if let Some(item) = self.store.get_mut(*id) {
-                item.confirm(confirmer);
+                item.record_confirmation(confirmer);
                 // A confirmed broadcast needs no more retries on this side.
                 for (at, repair_state) in item.repair_states.iter_mut().enumerate() {
                     if is_nearest[at]
@@ -289,10 +294,10 @@ impl Disseminator {
                 missing.push(*id);
             }
         }
-        if ihave.wants_reply {
+        if ihave.wants_response {
             send_ihave(row, &known, ctx);
         }
-        self.finish_confirmed(&known, ctx.members);
+        self.report_confirmed_broadcasts(&known, ctx.members);
         if missing.is_empty() {
             return;
         }
@@ -300,8 +305,8 @@ impl Disseminator {
             self.repair_schedule.requested.clear();
         }
         self.repair_schedule.requested.extend(missing.iter().map(|id| (*id, ctx.now)));
-        counters::NEWS_WANTED.add(missing.len());
-        send_control(row, &Message::from(IWant { ids: missing }), ctx);
+        counters::BROADCASTS_REQUESTED.add(missing.len());
+        send_control_message(row, &Message::from(IWant { ids: missing }), ctx);
     }
 
     fn handle_iwant(&mut self, row: &Row, iwant: &IWant, ctx: &mut DisseminationContext) {
@@ -312,33 +317,34 @@ impl Disseminator {
             else {
                 continue;
             };
-            let bytes = item.message.bytes(Dialect::Native).len();
+            let bytes = item.message.bytes_in(Dialect::Native).len();
             if item.resends < MAX_RESENDS && self.repair_schedule.reserve_resend_bytes(bytes, ctx.now) {
                 item.resends += 1;
-                broadcasts.push(item.message.clone());
+                broadcasts.push(Transmission::new(*id, item, ctx.now));
             }
         }
         if !broadcasts.is_empty() {
-            send(row, None, &broadcasts, ctx);
+            send_broadcasts(row, None, &broadcasts, ctx);
         }
     }
 
-    /// Sends the ids of the latest broadcasts to a member, at most `max_ids` and [`MAX_LISTED_IDS`].
-    fn announce_recent(&mut self, max_ids: u32, row: &Row, ctx: &mut DisseminationContext) {
+    /// Sends the ids of the latest broadcasts to a member. Both `max_ids` and [`MAX_LISTED_IDS`] limit their number.
+    fn announce_recent_ids(&mut self, max_ids: u32, row: &Row, ctx: &mut DisseminationContext) {
         let max_ids = (max_ids as usize).min(MAX_LISTED_IDS);
-        // The rate limit is checked first, because the search is expensive even if it finds nothing.
+        // Check the rate limit before searching the store, because the search is expensive even if it finds nothing.
         if !self.repair_schedule.reserve_resend_bytes(max_ids * size_of::<BroadcastId>(), ctx.now) {
             return;
         }
-        let mut ids: Vec<BroadcastId> = self.store.latest(max_ids, ctx.clocks, ctx.now).collect();
+        let mut ids: Vec<BroadcastId> = self.store.latest_ids(max_ids, ctx.clocks, ctx.now).collect();
         // The member requests the broadcasts in this order, and thus receives the oldest first.
         ids.reverse();
         send_ihave(row, &ids, ctx);
     }
 
-    /// Compares the digests of another member with the events and queries stored here. If they differ, one of the two
-    /// members lacks some of them. The other member might not detect the difference, because a member ignores Lamport
-    /// times from before it joined. Therefore this agent requests the ids of the other member and also sends its own.
+    /// Compares another member's digests with the events and queries stored here. If they differ, one of the two
+    /// members has missed a broadcast, so this agent both requests the other member's ids and sends its own. It cannot
+    /// rely on the other member to notice the difference, because members do not compare digests that cover Lamport
+    /// times from before their own join.
     fn compare_digests(&mut self, row: &Row, theirs: &Digests, ctx: &mut DisseminationContext) {
         let clock =
             |digest: Option<BroadcastDigest>| digest.map_or(LamportTime::ZERO, |d| d.from.max(d.to.next()));
@@ -348,7 +354,7 @@ impl Disseminator {
             self.clocks_ahead = Some(EventHistory { event_ltime, query_ltime, events: Vec::new() });
         }
         let differs = |kind: LamportKind, digest: Option<BroadcastDigest>| {
-            digest.and_then(|d| self.store.differs(kind, &d))
+            digest.and_then(|d| self.store.differs_from_digest(kind, &d))
         };
         let differences =
             [differs(LamportKind::Events, theirs.events), differs(LamportKind::Queries, theirs.queries)];
@@ -356,9 +362,9 @@ impl Disseminator {
             && self.repair_schedule.last_compared.is_none_or(|at| ctx.now.since(at) >= MIN_COMPARE_INTERVAL)
         {
             self.repair_schedule.last_compared = Some(ctx.now);
-            counters::NEWS_COMPARED.inc();
-            send_control(row, &Message::from(IdRequest { max_ids: MAX_LISTED_IDS as u32 }), ctx);
-            self.announce_recent(u32::MAX, row, ctx);
+            counters::BROADCAST_COMPARISONS.inc();
+            send_control_message(row, &Message::from(IdRequest { max_ids: MAX_LISTED_IDS as u32 }), ctx);
+            self.announce_recent_ids(u32::MAX, row, ctx);
         }
     }
 
@@ -372,36 +378,40 @@ impl Disseminator {
         }
     }
 
-    pub(super) fn send_to_off_ring(&mut self, ctx: &mut DisseminationContext) {
+    pub(super) fn send_to_off_ring_members(&mut self, ctx: &mut DisseminationContext) {
         let due: Vec<BroadcastId> =
             self.off_ring_sends.extract_if(.., |(at, _)| *at <= ctx.now).map(|(_, id)| id).collect();
         if due.is_empty() {
             return;
         }
         let members = ctx.members;
-        for name in
-            members.rings().off_ring_targets(members.me(), SENDERS_PER_OFF_RING_MEMBER, MAX_OFF_RING_TARGETS)
-        {
+        for name in members.rings().non_tree_forward_targets(
+            members.local_name(),
+            SENDERS_PER_OFF_RING_MEMBER,
+            MAX_OFF_RING_TARGETS,
+        ) {
             let Some(row) = members.row(name) else { continue };
             let confirmer = Confirmer::new(name);
-            let items = due.iter().filter_map(|id| self.store.get(*id));
-            let unconfirmed = items.filter(|item| !item.is_confirmed_by(confirmer));
-            let broadcasts: Vec<EncodedMessage> = unconfirmed.map(|item| item.message.clone()).collect();
+            let items = due.iter().filter_map(|id| Some((*id, self.store.get(*id)?)));
+            let unconfirmed = items.filter(|(_, item)| !item.is_confirmed_by(confirmer));
+            let broadcasts: Vec<Transmission> =
+                unconfirmed.map(|(id, item)| Transmission::new(id, item, ctx.now)).collect();
             if !broadcasts.is_empty() {
-                send(row, None, &broadcasts, ctx);
+                send_broadcasts(row, None, &broadcasts, ctx);
             }
         }
-        self.finish_confirmed(&due, members);
+        self.report_confirmed_broadcasts(&due, members);
     }
 
     // ---- digests in pings and acks ----
 
-    /// Returns the digests of recent events and queries, for pings and acks. If a Lamport clock is far ahead of the
-    /// digests, it is added separately, so that other members can adopt it. Otherwise this agent would reject their
-    /// messages as too old.
+    /// Returns the digests of recent events and queries, for pings and acks. If one of this agent's Lamport clocks is
+    /// far ahead of its digest, a second message carries the clock so that other members can catch up. Otherwise they
+    /// would send events and queries with Lamport times that this agent rejects as too old.
     pub fn digests(&self, clocks: [LamportTime; 2]) -> impl Iterator<Item = Digests> {
         let recent = [LamportKind::Events, LamportKind::Queries].map(|kind| self.store.digest(kind));
-        let clocks = [LamportKind::Events, LamportKind::Queries].map(|kind| self.store.clock(kind, clocks));
+        let clocks = [LamportKind::Events, LamportKind::Queries]
+            .map(|kind| self.store.clock_digest_if_ahead(kind, clocks));
         let digests = [recent, clocks].map(|[events, queries]| Digests { events, queries });
         digests.into_iter().filter(|digests| *digests != Digests::default())
     }
@@ -409,26 +419,22 @@ impl Disseminator {
 
 fn send_ihave(row: &Row, ids: &[BroadcastId], ctx: &mut DisseminationContext) {
     for ids in ids.chunks(MAX_IDS) {
-        counters::NEWS_OFFERED.add(ids.len());
-        send_control(row, &Message::from(IHave { ids: ids.to_vec(), wants_reply: false }), ctx);
+        counters::BROADCASTS_OFFERED.add(ids.len());
+        send_control_message(row, &Message::from(IHave { ids: ids.to_vec(), wants_response: false }), ctx);
     }
 }
 
-fn send_with_ihave(
-    row: &Row,
-    broadcasts: Vec<(BroadcastId, EncodedMessage)>,
-    ctx: &mut DisseminationContext,
-) {
+fn send_with_ihave(row: &Row, broadcasts: Vec<(BroadcastId, Transmission)>, ctx: &mut DisseminationContext) {
     if broadcasts.is_empty() {
         return;
     }
-    let (ids, broadcasts): (Vec<BroadcastId>, Vec<EncodedMessage>) = broadcasts.into_iter().unzip();
-    send(row, Some(&Message::from(IHave { ids, wants_reply: true })), &broadcasts, ctx);
+    let (ids, broadcasts): (Vec<BroadcastId>, Vec<Transmission>) = broadcasts.into_iter().unzip();
+    send_broadcasts(row, Some(&Message::from(IHave { ids, wants_response: true })), &broadcasts, ctx);
 }
 
-fn send_control(row: &Row, message: &Message, ctx: &mut DisseminationContext) {
+fn send_control_message(row: &Row, message: &Message, ctx: &mut DisseminationContext) {
     let mut packer = Packer::new(ctx.members.config().datagram_budget);
     let fits = packer.push(&encode(Dialect::Native, message));
     debug_assert!(fits, "control messages fit into one datagram");
-    finish(packer, row.target(), ctx);
+    finish_datagram(packer, row.target(), ctx);
 }

@@ -1,4 +1,4 @@
-//! Storage of recent broadcasts, of the ids of older ones, and of the schedules for tree broadcast and repair.
+//! Storage of recent broadcasts, and of the ids of older ones.
 
 use crate::membership::{REPAIR_RING, ring_position};
 use crate::messaging::user_events::EVENT_SIZE_CEILING;
@@ -6,66 +6,50 @@ use crate::messaging::{NotifyId, user_events};
 use crate::model::{Footprint, LamportTime, Moment, NodeName};
 use crate::wire::message::{BroadcastDigest, BroadcastId, Message, SerfMessage};
 use crate::wire::{Dialect, EncodedMessage, broadcast_id};
-use fastrand::Rng;
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::time::Duration;
 
 /// Time for which a broadcast is stored so that it can be resent.
-const MESSAGE_RETENTION: Duration = Duration::from_secs(45);
-/// Maximum age at which membership messages are resent. Older ones may be outdated; the digests in acks reveal if a
-/// member lacks them.
+pub(super) const MESSAGE_RETENTION: Duration = Duration::from_secs(45);
+/// Maximum age at which a membership message is still resent. Older messages may be outdated. If a member has missed
+/// one, the membership digests in acks reveal this.
 const MEMBERSHIP_RETENTION: Duration = Duration::from_secs(5);
 /// Maximum number of stored broadcasts.
 const MAX_ITEMS: usize = 8192;
 /// Maximum memory for stored broadcasts, in bytes.
 pub const MAX_BYTES: usize = 2560 * 1024;
-/// Number of stored entries that `Store::latest` searches for each id that it may return.
+/// `Store::latest_ids` scans at most this many times as many entries as the number of ids requested.
 const SEARCH_FACTOR: usize = 4;
-/// Minimum number of stored broadcasts for which the agent wakes up to remove expired ones. Because of the delay, one
-/// wake-up removes a whole burst.
+/// The agent schedules a wake-up to remove expired broadcasts only if at least this many broadcasts are stored.
 const MIN_EXPIRY_BATCH: usize = 256;
+/// How long cleanup is postponed after the oldest broadcast expires, so that one wake-up can remove a whole burst.
 const EXPIRY_DELAY: Duration = Duration::from_secs(2);
 /// Memory for a stored broadcast, excluding the message, in bytes.
 const ITEM_OVERHEAD: usize = size_of::<StoredBroadcast>() + 128;
-/// Number of Lamport times for which the ids of events and queries are stored.
+/// Number of most recent Lamport times for which the ids of events and queries are kept to detect duplicates.
 const SEEN_TIMES: usize = user_events::MAX_EVENTS;
-/// Maximum number of stored ids of each kind. Some Lamport times have more than one.
+/// Maximum number of stored event ids, and likewise of query ids. It exceeds `SEEN_TIMES` because several messages can
+/// have the same Lamport time.
 const MAX_SEEN: usize = SEEN_TIMES + 4096;
-/// Number of ids above which memory for the maximum number is allocated at once. Most clusters never exceed it.
+/// Once this many ids are stored, the id table grows to hold [`MAX_SEEN`] ids in a single step. Most clusters never
+/// reach this number.
 const FEW_SEEN: usize = 1024;
-/// Maximum memory for the ids of each kind, in bytes: 16 for each list entry, and 9 for each slot of the hash table.
+/// Maximum memory for the stored event ids, and likewise for the query ids, in bytes. Each list entry takes 16 bytes,
+/// and each hash table slot takes 9.
 pub const MAX_SEEN_BYTES: usize = MAX_SEEN * 16 + MAX_SEEN.next_power_of_two() * 9;
-/// Interval in which all received ids share one entry in `Store::settling`.
+/// Time resolution of `Store::settling`: ids that arrive within this interval share one entry.
 const SETTLING_STEP: Duration = Duration::from_millis(50);
 /// Number of Lamport times that a digest covers.
 const DIGEST_TIMES: u64 = 256;
 
-/// Rate limit for tree broadcasts that this agent starts. Messages that have to wait share datagrams.
-const TREE_BROADCAST_PACE: Pace = Pace { spacing: Duration::from_millis(50), burst: 4 };
-/// Maximum number of membership messages per second that are sent by tree broadcast. The limit is divided by the number
-/// of members, because each of them forwards every message. When there are more, for example because hundreds of
-/// members join at once, they are gossiped with dozens in one datagram, and repair resends lost ones.
-const MAX_MEMBERSHIP_PER_SECOND: usize = 5000;
-/// Minimum number of membership messages per second that tree broadcast permits, in clusters of any size.
-const MIN_MEMBERSHIP_PER_SECOND: usize = 10;
-/// Delay between the receipt of a broadcast and its announcement to the neighbours, in milliseconds.
-const REPAIR_DELAY_MS: std::ops::Range<u64> = 15..25;
-/// Time by which an announcement may be early if the agent is awake for another reason. This saves a wake-up, which
-/// costs more than the message.
-pub(super) const REPAIR_LEEWAY: Duration = Duration::from_millis(9);
-/// Rate limit for announcements to the neighbours.
-const REPAIR_PACE: Pace = Pace { spacing: Duration::from_millis(150), burst: 8 };
-/// Minimum time between two announcements while there are many membership messages.
-const BUSY_REPAIR_SPACING: Duration = Duration::from_secs(1);
-/// Maximum number of bytes per second that are resent on request.
-const MAX_RESEND_BYTES: usize = 512 * 1024;
-/// Maximum number of members stored as confirmers of a broadcast. Only the nearest neighbours matter.
+/// Maximum number of confirmations that are stored for a broadcast. Repair only needs the confirmations of the nearest
+/// neighbours.
 const MAX_CONFIRMERS: usize = 8;
 
 /// The way in which a broadcast reached this agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ReceivedVia {
-    /// By tree broadcast, which other members continue as well.
+    /// By tree broadcast, which is already on its way to the other members.
     Tree,
     /// By repair or push/pull, from a member that supports tree broadcast.
     Repair,
@@ -80,8 +64,8 @@ pub(super) enum LamportKind {
     Queries,
 }
 
-/// A member that has a broadcast, identified by its position on the repair ring. Positions are compared for each copy
-/// of each broadcast, which is faster than a comparison of names.
+/// Member that is known to have a broadcast. It is identified by its position on the repair ring, because positions are
+/// faster to compare than names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Confirmer(u64);
 
@@ -91,10 +75,10 @@ impl Confirmer {
     }
 }
 
-/// Progress of repair with the neighbours on one side.
+/// Progress of repairing one broadcast with the neighbours on one side of the repair ring.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct RepairState {
-    /// Number of transmissions to this side, including the announcement.
+    /// Number of attempts on this side of the ring so far. The initial announcement (IHAVE) counts as the first.
     pub(super) attempts: u8,
     /// Whether repair has ended on this side, because the neighbour has confirmed the broadcast or no retry is left.
     pub(super) done: bool,
@@ -107,10 +91,13 @@ pub(super) struct RepairState {
 pub(super) struct StoredBroadcast {
     pub(super) message: EncodedMessage,
     pub(super) received_at: Moment,
+    /// Age of a query at `received_at`. Zero for other broadcasts.
+    pub(super) age: Duration,
     pub(super) received_via: ReceivedVia,
-    /// Whether the broadcast is valid and may be forwarded. Membership messages have to be accepted by the table first.
+    /// Whether the broadcast is valid and may be forwarded. A membership message is valid only once the membership
+    /// table has accepted it.
     pub(super) accepted: bool,
-    /// End of the range on the ring to which the broadcast has to be forwarded once it is accepted.
+    /// End of the ring range that this agent has to forward the broadcast to, once the broadcast is accepted.
     pub(super) range_end: Option<u64>,
     pub(super) forwarded: bool,
     pub(super) notify_id: Option<NotifyId>,
@@ -126,6 +113,7 @@ impl StoredBroadcast {
         StoredBroadcast {
             message,
             received_at: now,
+            age: Duration::ZERO,
             received_via,
             accepted: false,
             range_end: None,
@@ -144,8 +132,8 @@ impl StoredBroadcast {
             Message::Membership(_) => MEMBERSHIP_RETENTION,
             Message::Serf(_) | Message::Probe(_) | Message::Dissemination(_) => MESSAGE_RETENTION,
         };
-        let is_current =
-            lamport_time_of(self.message.message()).is_none_or(|(kind, time)| is_current(kind, time, clocks));
+        let is_current = lamport_time_of(self.message.message())
+            .is_none_or(|(kind, time)| is_within_lamport_window(kind, time, clocks));
         self.accepted && is_current && now.since(self.received_at) < kept
     }
 
@@ -153,14 +141,14 @@ impl StoredBroadcast {
         matches!(self.message.message(), Message::Membership(_))
     }
 
-    /// Returns whether repair may skip the broadcast while there are many membership messages. The digests of the
-    /// membership table then reveal what is missing. If a sender waits for the confirmation, repair is always
-    /// necessary.
+    /// Returns whether repair may skip the broadcast under heavy load. Membership messages may be skipped, because the
+    /// membership digests reveal when one is lost. The exception is a message whose confirmation a local caller is
+    /// waiting for.
     pub(super) fn is_repaired_by_digests(&self) -> bool {
         self.is_membership() && self.notify_id.is_none()
     }
 
-    pub(super) fn confirm(&mut self, confirmer: Confirmer) {
+    pub(super) fn record_confirmation(&mut self, confirmer: Confirmer) {
         if self.confirmers.len() < MAX_CONFIRMERS && !self.confirmers.contains(&confirmer) {
             self.confirmers.push(confirmer);
         }
@@ -171,18 +159,19 @@ impl StoredBroadcast {
     }
 }
 
-/// Ids of received events or queries, with their Lamport times. They are stored in two large blocks of memory: many
-/// small ones between short-lived messages would prevent the release of memory pages.
+/// Ids of received events or queries, with their Lamport times. The ids are kept in just two large allocations. Many
+/// small allocations would be scattered among short-lived messages and keep memory pages from being freed.
 #[derive(Debug, Default)]
 struct SeenIds {
     /// Ids in the order of their Lamport times. New ids usually belong at the end.
     by_time: VecDeque<(LamportTime, BroadcastId)>,
     ids: HashSet<BroadcastId>,
-    /// Lamport time before which some ids have been evicted.
+    /// Ids with a Lamport time below this value may have been evicted.
     forgotten: LamportTime,
-    /// Lamport time before which ids may be missing, because they were evicted or are older than this agent.
+    /// Ids with a Lamport time below this value may be missing: they were evicted, or were sent before this agent
+    /// joined.
     floor: LamportTime,
-    /// Latest Lamport time of the ids that were received at least a second ago. Digests end here.
+    /// Highest Lamport time among the ids received at least a second ago. Digests cover Lamport times up to this value.
     settled: LamportTime,
 }
 
@@ -193,16 +182,16 @@ pub(super) struct Store {
     items: HashMap<BroadcastId, Box<StoredBroadcast>>,
     order: VecDeque<(Moment, BroadcastId)>,
     bytes: usize,
-    /// Id of the latest message about the state of each member, and of the latest intent for each member.
+    /// For each member, the id of the latest state message (index 0) and of the latest intent (index 1) about it.
     subjects: [BTreeMap<NodeName, BroadcastId>; 2],
     seen: [SeenIds; 2],
     /// Lamport times of events and queries that were received less than a second ago. Digests do not cover them yet.
     settling: VecDeque<(Moment, LamportKind, LamportTime)>,
 }
 
-/// Returns the id of a broadcast. It does not depend on the message format in which the broadcast was received.
-pub(super) fn message_id(message: &EncodedMessage) -> BroadcastId {
-    broadcast_id(message.bytes(Dialect::Native))
+/// Returns the id of a broadcast. It does not depend on the dialect in which the broadcast was received.
+pub(super) fn broadcast_id_of(message: &EncodedMessage) -> BroadcastId {
+    broadcast_id(message.bytes_in(Dialect::Native))
 }
 
 /// Returns the Lamport time of an event or a query.
@@ -217,14 +206,14 @@ pub(super) fn lamport_time_of(message: &Message) -> Option<(LamportKind, Lamport
     }
 }
 
-/// Returns whether all members still accept an event or a query with this Lamport time. Members that reject it as too
-/// old never confirm it, and would be sent all retries.
-fn is_current(kind: LamportKind, ltime: LamportTime, clocks: [LamportTime; 2]) -> bool {
+/// Returns whether all members still accept an event or a query with this Lamport time. Resending an older message is
+/// useless, because members reject it and never confirm it.
+fn is_within_lamport_window(kind: LamportKind, ltime: LamportTime, clocks: [LamportTime; 2]) -> bool {
     ltime.0.saturating_add(SEEN_TIMES as u64) > clocks[kind as usize].0
 }
 
-/// Returns whether `time` is so far behind `other` that a member whose clock is at `other` may reject messages of that
-/// time.
+/// Returns whether `time` is so far behind `other` that a member whose Lamport clock is at `other` may reject a message
+/// sent at `time` as too old.
 pub(super) fn is_far_behind(time: LamportTime, other: LamportTime) -> bool {
     time.0.saturating_add(user_events::EVENT_BUFFER_SIZE as u64) < other.0
 }
@@ -242,7 +231,7 @@ impl Store {
         self.items.len()
     }
 
-    /// Returns whether a message was received before. For events and queries, this includes expired ones.
+    /// Returns whether a message was received before. Events and queries are recognized even after they have expired.
     pub(super) fn contains(&self, id: BroadcastId, message: &Message) -> bool {
         self.items.contains_key(&id)
             || lamport_time_of(message).is_some_and(|(kind, _)| self.seen[kind as usize].ids.contains(&id))
@@ -270,41 +259,41 @@ impl Store {
             _ => true,
         };
         let is_known = ltime >= self.seen[kind as usize].forgotten;
-        fits && is_known && ltime <= ceiling && is_current(kind, ltime, clocks)
+        fits && is_known && ltime <= ceiling && is_within_lamport_window(kind, ltime, clocks)
     }
 
     /// Stores a broadcast and its id. If the store is full, the oldest broadcasts are evicted.
     pub(super) fn insert(&mut self, id: BroadcastId, item: StoredBroadcast) {
-        self.remember(id, item.message.message(), item.received_at);
+        self.record_seen_id(id, item.message.message(), item.received_at);
         self.bytes += memory_size(&item);
         self.order.push_back((item.received_at, id));
         self.items.insert(id, Box::new(item));
-        self.tidy_order();
+        self.remove_stale_order_entries();
         while (self.items.len() > MAX_ITEMS || self.bytes > MAX_BYTES) && self.drop_oldest() {}
     }
 
-    /// Stores the id of an event or a query, which is needed for longer than the message itself.
-    fn remember(&mut self, id: BroadcastId, message: &Message, now: Moment) {
+    /// Records the id of an event or a query. The id is kept longer than the message, to detect late duplicates.
+    fn record_seen_id(&mut self, id: BroadcastId, message: &Message, now: Moment) {
         let Some((kind, ltime)) = lamport_time_of(message) else { return };
-        self.seen[kind as usize].remember(id, ltime);
+        self.seen[kind as usize].insert(id, ltime);
         let last = self.settling.iter_mut().rev().take(2).find(|(_, of, _)| *of == kind);
         match last {
-            // The new entry shares the time of the previous one, and thus enters the digest up to `SETTLING_STEP`
-            // early.
+            // Merge this Lamport time into the latest entry of the same kind. As a result, the digest may cover it up
+            // to `SETTLING_STEP` early.
             Some((at, _, latest)) if now < *at => *latest = (*latest).max(ltime),
             _ => self.settling.push_back((now + SETTLING_STEP, kind, ltime)),
         }
     }
 
     /// Excludes Lamport times before `clocks` from the digests, because this agent has not received those messages.
-    pub(super) fn ignore_before(&mut self, clocks: [LamportTime; 2]) {
+    pub(super) fn raise_digest_floor(&mut self, clocks: [LamportTime; 2]) {
         for (seen, clock) in self.seen.iter_mut().zip(clocks) {
             seen.floor = seen.floor.max(clock);
         }
     }
 
-    /// Returns when [`Store::expire`] has to be called even if nothing else happens. A small number of expired
-    /// broadcasts can wait.
+    /// Returns when [`Store::remove_expired`] has to be called next. Returns `Moment::NEVER` while only a few
+    /// broadcasts are stored, because they are not worth a wake-up.
     pub(super) fn next_deadline(&self) -> Moment {
         match self.order.front() {
             Some((received_at, _)) if self.items.len() >= MIN_EXPIRY_BATCH => {
@@ -315,7 +304,7 @@ impl Store {
     }
 
     /// Removes expired broadcasts, and adds the ids that were received a second ago to the digests.
-    pub(super) fn expire(&mut self, now: Moment) {
+    pub(super) fn remove_expired(&mut self, now: Moment) {
         while self.order.front().is_some_and(|(received_at, _)| now.since(*received_at) >= MESSAGE_RETENTION)
         {
             self.drop_oldest();
@@ -335,8 +324,8 @@ impl Store {
         true
     }
 
-    /// Removes the entries of deleted broadcasts from `order` once they are the majority.
-    fn tidy_order(&mut self) {
+    /// Removes the ids of deleted broadcasts from the `order` list once they make up most of the list.
+    fn remove_stale_order_entries(&mut self) {
         if self.order.len() > 2 * self.items.len() + MIN_EXPIRY_BATCH {
             let items = &self.items;
             self.order.retain(|(received_at, id)| {
@@ -349,7 +338,7 @@ impl Store {
     fn remove(&mut self, id: BroadcastId) -> Option<NotifyId> {
         let item = self.items.remove(&id)?;
         self.bytes -= memory_size(&item);
-        // Release the memory that a burst has required.
+        // Release the extra capacity left over from a burst.
         let min_capacity = self.items.len().max(MIN_EXPIRY_BATCH);
         if self.items.capacity() > 8 * min_capacity {
             self.items.shrink_to(2 * min_capacity);
@@ -366,9 +355,9 @@ impl Store {
         item.notify_id
     }
 
-    /// Removes the previous message about the same member after a new one has been accepted. Returns the [`NotifyId`]
-    /// of the removed message if a sender waits for its end.
-    pub(super) fn supersede(&mut self, id: BroadcastId) -> Option<NotifyId> {
+    /// Removes the membership message that the newly accepted message `id` supersedes, which is the previous one about
+    /// the same member. Returns the [`NotifyId`] of the removed message, if it has one.
+    pub(super) fn remove_superseded(&mut self, id: BroadcastId) -> Option<NotifyId> {
         let broadcast = self.items.get(&id)?.message.clone();
         let Message::Membership(message) = broadcast.message() else { return None };
         let subjects = &mut self.subjects[usize::from(message.is_intent())];
@@ -376,9 +365,9 @@ impl Store {
         self.remove(older)
     }
 
-    /// Returns the ids of the latest broadcasts that are still useful, at most `limit`, beginning with the newest. The
-    /// search covers only the newest entries, so that requests cannot cause searches through the whole store.
-    pub(super) fn latest(
+    /// Returns the ids of up to `limit` recent broadcasts that are still worth sending, newest first. Only the newest
+    /// entries are scanned, so that a request from another member cannot trigger a scan of the whole store.
+    pub(super) fn latest_ids(
         &self,
         limit: usize,
         clocks: [LamportTime; 2],
@@ -389,8 +378,13 @@ impl Store {
         self.order.iter().rev().take(SEARCH_FACTOR * limit).map(|(_, id)| *id).filter(is_useful).take(limit)
     }
 
-    /// Returns the Lamport clock of this agent, as an empty digest, if it is far ahead of the regular digest.
-    pub(super) fn clock(&self, kind: LamportKind, clocks: [LamportTime; 2]) -> Option<BroadcastDigest> {
+    /// If this agent's Lamport clock is far ahead of the times that the regular digest covers, returns a digest that
+    /// contains no ids and only carries the clock.
+    pub(super) fn clock_digest_if_ahead(
+        &self,
+        kind: LamportKind,
+        clocks: [LamportTime; 2],
+    ) -> Option<BroadcastDigest> {
         let clock = clocks[kind as usize];
         let is_far = is_far_behind(self.seen[kind as usize].settled, clock);
         is_far.then(|| BroadcastDigest { from: clock, ..BroadcastDigest::default() })
@@ -401,15 +395,19 @@ impl Store {
         let seen = &self.seen[kind as usize];
         let to = seen.settled;
         let from = LamportTime(to.0.saturating_sub(DIGEST_TIMES)).max(seen.floor);
-        (to > LamportTime::ZERO && from <= to).then(|| BroadcastDigest { from, to, ids: seen.sum(from, to) })
+        (to > LamportTime::ZERO && from <= to).then(|| BroadcastDigest {
+            from,
+            to,
+            ids: seen.xor_of_ids(from, to),
+        })
     }
 
-    /// Returns whether the ids stored here differ from a digest of another member. Returns `None` if ids of that range
-    /// may be missing here.
-    pub(super) fn differs(&self, kind: LamportKind, theirs: &BroadcastDigest) -> Option<bool> {
+    /// Returns whether the ids stored here differ from another member's digest. Returns `None` if the digest covers
+    /// Lamport times for which this agent may not have all ids.
+    pub(super) fn differs_from_digest(&self, kind: LamportKind, theirs: &BroadcastDigest) -> Option<bool> {
         let seen = &self.seen[kind as usize];
         let is_covered = theirs.from >= seen.floor && theirs.from <= theirs.to;
-        is_covered.then(|| seen.sum(theirs.from, theirs.to) != theirs.ids)
+        is_covered.then(|| seen.xor_of_ids(theirs.from, theirs.to) != theirs.ids)
     }
 }
 
@@ -419,8 +417,8 @@ fn memory_size(item: &StoredBroadcast) -> usize {
 
 impl SeenIds {
     /// Adds an id. If there are too many, the one with the earliest Lamport time is evicted.
-    fn remember(&mut self, id: BroadcastId, ltime: LamportTime) {
-        self.make_room();
+    fn insert(&mut self, id: BroadcastId, ltime: LamportTime) {
+        self.rebuild_if_full();
         if !self.ids.insert(id) {
             return;
         }
@@ -434,9 +432,10 @@ impl SeenIds {
         }
     }
 
-    /// Allocates memory for the maximum number of ids once there are more than a few. When the hash table is full, all
-    /// ids are inserted again, which frees the slots of removed ids. Otherwise the table would keep growing.
-    fn make_room(&mut self) {
+    /// Rebuilds the hash table if it is full and holds at least [`FEW_SEEN`] ids. The new table is large enough for the
+    /// maximum number of ids. Removed ids leave tombstones that use up capacity, so without a rebuild the table would
+    /// keep growing even though the number of ids is limited.
+    fn rebuild_if_full(&mut self) {
         if self.ids.len() == self.ids.capacity() && self.ids.len() >= FEW_SEEN {
             let ids: Vec<BroadcastId> = self.ids.drain().collect();
             self.ids.reserve(MAX_SEEN + MAX_SEEN / 4);
@@ -445,7 +444,7 @@ impl SeenIds {
         }
     }
 
-    fn sum(&self, from: LamportTime, to: LamportTime) -> BroadcastId {
+    fn xor_of_ids(&self, from: LamportTime, to: LamportTime) -> BroadcastId {
         self.by_time
             .range(self.first_index_at(from)..self.first_index_at(to.next()))
             .fold(0, |sum, (_, id)| sum ^ id)
@@ -454,142 +453,6 @@ impl SeenIds {
     /// Returns the index of the first id with this Lamport time or a later one.
     fn first_index_at(&self, ltime: LamportTime) -> usize {
         self.by_time.partition_point(|(time, _)| *time < ltime)
-    }
-}
-
-// ---- schedules and rate limits ----
-
-/// Number of membership messages in this second and in the previous one.
-#[derive(Debug, Default)]
-pub(super) struct MembershipLoad {
-    since: Moment,
-    this_second: usize,
-    last_second: usize,
-}
-
-impl MembershipLoad {
-    pub(super) fn record_message(&mut self, now: Moment) {
-        self.turn_over(now);
-        self.this_second += 1;
-    }
-
-    /// Returns whether there are too many membership messages for tree broadcast in a cluster of this size.
-    pub(super) fn is_heavy(&mut self, members: usize, now: Moment) -> bool {
-        self.turn_over(now);
-        let limit = (MAX_MEMBERSHIP_PER_SECOND / members.max(1)).max(MIN_MEMBERSHIP_PER_SECOND);
-        self.this_second.max(self.last_second) > limit
-    }
-
-    fn turn_over(&mut self, now: Moment) {
-        let age = now.since(self.since);
-        if age >= Duration::from_secs(1) {
-            self.last_second = if age < Duration::from_secs(2) { self.this_second } else { 0 };
-            (self.since, self.this_second) = (now, 0);
-        }
-    }
-}
-
-/// Rate limit that permits `burst` actions at once after a pause, and then one in each `spacing`.
-#[derive(Debug)]
-struct Pace {
-    spacing: Duration,
-    burst: u32,
-}
-
-impl Pace {
-    /// Returns the earliest time of the next action, after an action at `now` that was permitted from `free_at` on.
-    fn next(&self, free_at: Moment, now: Moment) -> Moment {
-        let earliest = now.since_start().saturating_sub(self.spacing * (self.burst - 1));
-        free_at.max(Moment::from_start(earliest)) + self.spacing
-    }
-}
-
-/// Broadcasts that wait for the next tree broadcast of this agent.
-#[derive(Debug, Default)]
-pub(super) struct PendingTreeBroadcasts {
-    ids: Vec<BroadcastId>,
-    at: Option<Moment>,
-    /// Earliest time at which the rate limit permits the next tree broadcast.
-    free_at: Moment,
-}
-
-impl PendingTreeBroadcasts {
-    pub(super) fn add(&mut self, id: BroadcastId, now: Moment) {
-        self.ids.push(id);
-        self.at.get_or_insert(now.max(self.free_at));
-    }
-
-    pub(super) fn len(&self) -> usize {
-        self.ids.len()
-    }
-
-    pub(super) fn next_deadline(&self) -> Moment {
-        self.at.unwrap_or(Moment::NEVER)
-    }
-
-    /// Removes and returns the waiting broadcasts if the next tree broadcast is due.
-    pub(super) fn take(&mut self, now: Moment) -> Option<Vec<BroadcastId>> {
-        self.at.take_if(|at| *at <= now)?;
-        self.free_at = TREE_BROADCAST_PACE.next(self.free_at, now);
-        Some(std::mem::take(&mut self.ids))
-    }
-}
-
-/// Pending announcements, retries and requests for the repair of lost broadcasts.
-#[derive(Debug, Default)]
-pub(super) struct RepairSchedule {
-    pub(super) unannounced: Vec<BroadcastId>,
-    pub(super) announce_at: Option<Moment>,
-    last: Moment,
-    /// Earliest time at which the rate limit permits the next announcement.
-    free_at: Moment,
-    /// Retries, each with its time, the id of the broadcast, and the side (0 or 1) of the neighbour.
-    pub(super) retries: BTreeSet<(Moment, BroadcastId, usize)>,
-    pub(super) requested: BTreeMap<BroadcastId, Moment>,
-    /// Start of the current second, and the number of bytes resent since then.
-    pub(super) resent_bytes: (Moment, usize),
-    /// Time of the last exchange of ids that was triggered by a digest mismatch.
-    pub(super) last_compared: Option<Moment>,
-}
-
-impl RepairSchedule {
-    /// Schedules the announcement of a broadcast. With `can_wait`, it is delayed and combined with later ones.
-    pub(super) fn schedule(
-        &mut self,
-        id: BroadcastId,
-        received_via: ReceivedVia,
-        can_wait: bool,
-        now: Moment,
-        rng: &mut Rng,
-    ) {
-        self.unannounced.push(id);
-        let soon = now + Duration::from_millis(rng.u64(REPAIR_DELAY_MS));
-        let at = match received_via {
-            _ if can_wait => soon.max(self.last + BUSY_REPAIR_SPACING),
-            ReceivedVia::Repair => now,
-            ReceivedVia::Tree | ReceivedVia::OffTree => soon.max(self.free_at),
-        };
-        self.announce_at = Some(self.announce_at.map_or(at, |scheduled| scheduled.min(at)));
-    }
-
-    /// Applies the rate limit after an announcement.
-    pub(super) fn record_announcement(&mut self, now: Moment) {
-        self.free_at = REPAIR_PACE.next(self.free_at, now);
-        self.last = now;
-    }
-
-    pub(super) fn next_deadline(&self) -> Moment {
-        let retry = self.retries.first().map_or(Moment::NEVER, |(at, ..)| *at);
-        self.announce_at.unwrap_or(Moment::NEVER).min(retry)
-    }
-
-    /// Counts bytes that are about to be resent on request. Returns whether the rate limit permits them.
-    pub(super) fn reserve_resend_bytes(&mut self, bytes: usize, now: Moment) -> bool {
-        if now.since(self.resent_bytes.0) >= Duration::from_secs(1) {
-            self.resent_bytes = (now, 0);
-        }
-        self.resent_bytes.1 += bytes;
-        self.resent_bytes.1 <= MAX_RESEND_BYTES
     }
 }
 

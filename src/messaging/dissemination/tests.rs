@@ -1,5 +1,7 @@
 //! Tests of the dissemination rules in virtual time. Most of them examine the datagrams of a single member.
 
+mod query_ages;
+
 use super::tree::FANOUT;
 use super::*;
 use crate::membership::tests::{MS, TestMember, addr, alive, leave, name, suspect};
@@ -63,7 +65,7 @@ impl TestDisseminator {
     fn read(&self, messages: Vec<Message>) -> ReceivedPacket {
         let mut packet = ReceivedPacket::default();
         for message in messages {
-            self.disseminator.read(&encode(Dialect::Native, &message), &mut packet).unwrap();
+            self.disseminator.decode_into_packet(&encode(Dialect::Native, &message), &mut packet).unwrap();
         }
         packet
     }
@@ -101,15 +103,15 @@ fn event(ltime: u64, payload: &str) -> Message {
 }
 
 fn id(message: &Message) -> BroadcastId {
-    message_id(&EncodedMessage::new(message.clone()))
+    broadcast_id_of(&EncodedMessage::new(message.clone()))
 }
 
 fn forward(ring: u8, end: u64) -> Message {
     Forward { ring, end }.into()
 }
 
-fn have(message: &Message, answer: bool) -> Message {
-    IHave { ids: vec![id(message)], wants_reply: answer }.into()
+fn have(message: &Message, wants_response: bool) -> Message {
+    IHave { ids: vec![id(message)], wants_response }.into()
 }
 
 /// Returns the receivers of tree broadcasts, with the ring and the end of their ranges.
@@ -134,10 +136,10 @@ use crate::membership::{Direction, REPAIR_RING, neighbours, ring_position};
 
 #[test]
 fn small_cluster_is_reached_directly_and_large_one_by_ranges() {
-    let mut few = TestDisseminator::with_many(SMALL_RING - 1);
+    let mut few = TestDisseminator::with_many(MAX_DIRECT_RING_SIZE - 1);
     let sent = few.broadcast(event(1, "x"), None);
     let reached: BTreeSet<SocketAddr> = forwarded(&sent).iter().map(|(to, ..)| *to).collect();
-    assert_eq!((sent.len(), reached.len()), (SMALL_RING - 1, SMALL_RING - 1));
+    assert_eq!((sent.len(), reached.len()), (MAX_DIRECT_RING_SIZE - 1, MAX_DIRECT_RING_SIZE - 1));
     let mut many = TestDisseminator::with_many(99);
     let sent = forwarded(&many.broadcast(event(1, "x"), None));
     assert!((1..=FANOUT).contains(&sent.len()) && sent.iter().all(|(_, ring, _)| *ring == 0), "{sent:?}");
@@ -223,7 +225,7 @@ fn many_membership_messages_are_gossiped_and_announced_once() {
     let ((), sent) = many.run_rule(|disseminator, ctx| disseminator.broadcast(hundreds, ctx));
     let later = many.run(MS(4000));
     assert!(sent.is_empty() && count(&later) == 0, "{later:?}");
-    assert_eq!(many.disseminator.take_gossip().len(), 200);
+    assert_eq!(many.disseminator.take_gossip_broadcasts().len(), 200);
     // The messages are announced once to both neighbours.
     assert!(later.len() <= 4 && later.iter().all(|(_, (_, messages))| messages.len() == 1), "{later:?}");
     many.member.now += MS(4000);
@@ -232,10 +234,10 @@ fn many_membership_messages_are_gossiped_and_announced_once() {
     many.member.now += MS(100);
     assert!(!forwarded(&many.broadcast(alive("late", 1).into(), None)).is_empty());
     // Intents are gossiped as well while there are too many of them.
-    many.disseminator.take_gossip();
+    many.disseminator.take_gossip_broadcasts();
     let hundreds = (0..200).map(|i| (leave(&format!("x{i}"), 2).into(), None));
     many.run_rule(|disseminator, ctx| disseminator.broadcast(hundreds, ctx));
-    let gossiped = many.disseminator.take_gossip().len();
+    let gossiped = many.disseminator.take_gossip_broadcasts().len();
     assert!((140..160).contains(&gossiped), "{gossiped}");
 }
 
@@ -290,12 +292,12 @@ proptest! {
         }
         prop_assert!(sent <= FANOUT, "{} datagrams", sent);
         let asked = vec![
-            IHave { ids: ids.clone(), wants_reply: true }.into(),
+            IHave { ids: ids.clone(), wants_response: true }.into(),
             IWant { ids }.into(),
             IdRequest { max_ids: u32::MAX }.into(),
         ];
-        let answers = w.receive(&format!("m{from}"), asked).1.len();
-        prop_assert!(answers <= 6, "{} answers", answers);
+        let responses = w.receive(&format!("m{from}"), asked).1.len();
+        prop_assert!(responses <= 6, "{} responses", responses);
     }
 }
 
@@ -384,7 +386,7 @@ fn missing_broadcast_is_requested_and_resent() {
     let (_, sent) = w.receive("m3", vec![IWant { ids: vec![id(&x)] }.into()]);
     assert_eq!(sent, [(addr("m3"), vec![x.clone()])]);
     let (_, sent) = w.receive("m3", vec![have(&x, true)]);
-    assert_eq!(sent, [(addr("m3"), vec![have(&x, false)])], "no reply to a request for confirmation");
+    assert_eq!(sent, [(addr("m3"), vec![have(&x, false)])], "no response to a request for confirmation");
     let (_, sent) = w.receive("m3", vec![IdRequest { max_ids: 9 }.into()]);
     assert_eq!(sent, [(addr("m3"), vec![have(&x, false)])]);
     assert!(
@@ -427,7 +429,7 @@ fn replaced_and_outdated_membership_messages_are_not_resent() {
 }
 
 #[test]
-fn different_digests_cause_an_exchange_of_ids_once_per_second() {
+fn different_digests_cause_a_comparison_of_ids_once_per_second() {
     let mut w = TestDisseminator::with_many(50);
     assert_eq!(w.disseminator.digests([LamportTime::ZERO; 2]).next(), None);
     w.broadcast(event(4, "x"), None);
@@ -438,20 +440,20 @@ fn different_digests_cause_an_exchange_of_ids_once_per_second() {
     let other = BroadcastDigest { ids: 7, ..digest };
     let received = |digest| vec![Digests { events: Some(digest), queries: None }.into()];
     assert!(w.receive("m1", received(digest)).1.is_empty());
-    let exchanges_ids = |w: &mut TestDisseminator| {
+    let compares_ids = |w: &mut TestDisseminator| {
         let sent = w.receive("m1", received(other)).1;
         let asks = |m: &[Message]| matches!(m, [Message::Dissemination(DisseminationMessage::IdRequest(_))]);
         let offers =
-            |m: &[Message]| *m == [IHave { ids: vec![id(&event(4, "x"))], wants_reply: false }.into()];
+            |m: &[Message]| *m == [IHave { ids: vec![id(&event(4, "x"))], wants_response: false }.into()];
         matches!(&sent[..], [(_, ask), (_, offer)] if asks(ask) && offers(offer))
     };
-    assert!(exchanges_ids(&mut w));
-    assert!(w.receive("m2", received(other)).1.is_empty(), "more than one exchange per second");
+    assert!(compares_ids(&mut w));
+    assert!(w.receive("m2", received(other)).1.is_empty(), "more than one comparison per second");
     w.member.now += Duration::from_secs(1);
-    assert!(exchanges_ids(&mut w));
+    assert!(compares_ids(&mut w));
     // The digest begins before this member joined, so the two cannot be compared here.
     let earlier = BroadcastDigest { from: LamportTime::ZERO, ..other };
-    w.disseminator.store.ignore_before([LamportTime(3); 2]);
+    w.disseminator.store.raise_digest_floor([LamportTime(3); 2]);
     w.member.now += Duration::from_secs(1);
     assert!(w.receive("m1", received(earlier)).1.is_empty());
 }
@@ -465,7 +467,10 @@ fn members_without_tree_broadcast_get_two_copies_from_three_members() {
         names.iter().filter(|other| *other != me).for_each(|other| member.alive(other, 1));
         for i in 0..6 {
             let old = format!("old{i}");
-            member.receive(&old, vec![Alive { versions: Versions::ANY_SUCCESSOR, ..alive(&old, 1) }.into()]);
+            member.receive(
+                &old,
+                vec![Alive { versions: Versions::WITHOUT_NATIVE_DIALECT, ..alive(&old, 1) }.into()],
+            );
         }
         member.clear_effects();
         let mut w = TestDisseminator::new(member);
@@ -490,24 +495,24 @@ fn broadcasts_are_gossiped_if_few_members_support_tree_broadcast() {
     assert!(w.broadcast(event(1, "x"), Some(3)).is_empty());
     let queued: Vec<_> = w
         .disseminator
-        .take_gossip()
+        .take_gossip_broadcasts()
         .into_iter()
         .map(|(broadcast, notify_id)| (broadcast.message().clone(), notify_id))
         .collect();
     assert_eq!(queued, [(event(1, "x"), Some(3))]);
     let (delivered, sent) = w.receive("m1", vec![event(2, "y")]);
-    assert_eq!((delivered.len(), sent.len(), w.disseminator.take_gossip().len()), (1, 0, 1));
+    assert_eq!((delivered.len(), sent.len(), w.disseminator.take_gossip_broadcasts().len()), (1, 0, 1));
 }
 
 #[test]
 fn responses_to_id_requests_are_rate_limited() {
     let mut w = TestDisseminator::with_many(10);
     w.broadcast(event(2, "x"), None);
-    let mut answers = || {
+    let mut responses = || {
         let ask = || Message::from(IdRequest { max_ids: u32::MAX });
         (0..1000).filter(|_| !w.receive("m1", vec![ask()]).1.is_empty()).count()
     };
-    let count = answers();
+    let count = responses();
     assert!((100..200).contains(&count), "{count}");
 }
 

@@ -1,15 +1,16 @@
-//! Division of the ring into ranges, each with a member that forwards broadcasts there.
+//! Division of the ring into ranges, and selection of the member that forwards broadcasts in each range.
 
 use crate::membership::{
-    Direction, Members, Ring, Row, TREE_RING, first_member_from, members_between, neighbours, ring_position,
+    Direction, Members, Ring, Row, TREE_RING, first_member_in_range, members_between, neighbours,
+    ring_position,
 };
 use crate::model::NodeName;
 
 /// Number of parts into which a range of the ring is divided. With eight, a broadcast reaches a hundred members in
 /// three hops, and ten thousand in five.
 pub(super) const FANOUT: usize = 8;
-/// Maximum number of consecutive suspected members that are skipped. The next member becomes responsible for the range
-/// even if it is suspected, too.
+/// Maximum number of consecutive suspected members that are skipped when choosing the forwarder for a range. After that
+/// many, the next member is chosen even if it is also suspected.
 const MAX_SKIPPED: usize = 3;
 
 /// A member that receives a broadcast from this agent, and the end of the range in which the member forwards the
@@ -26,9 +27,9 @@ pub(super) struct TreeChild<'a> {
 /// The parts have equal length, so that the members need not be counted. Positions are hashes of names, so each part
 /// contains about the same number of members.
 pub(super) fn split_range<'a>(members: &'a Members, end: u64) -> Vec<TreeChild<'a>> {
-    let me = ring_position(members.me(), TREE_RING);
+    let me = ring_position(members.local_name(), TREE_RING);
     let ring = members.rings().tree_ring();
-    let row = |name: &NodeName| members.row(name).filter(|row| row.name != *members.me());
+    let row = |name: &NodeName| members.row(name).filter(|row| row.name != *members.local_name());
     let in_range: Vec<(&u64, &NodeName)> = members_between(ring, me, end).take(FANOUT + 1).collect();
     if in_range.len() <= FANOUT {
         let leaf =
@@ -39,7 +40,7 @@ pub(super) fn split_range<'a>(members: &'a Members, end: u64) -> Vec<TreeChild<'
     let boundary = |i: usize| me.wrapping_add((length * i as u128 / FANOUT as u128) as u64);
     let mut children = Vec::with_capacity(FANOUT);
     for i in 0..FANOUT {
-        // The first part begins at the position of this agent, which needs no copy.
+        // The first part starts just after this agent's own position, because this agent already has the broadcast.
         let start = if i == 0 { me.wrapping_add(1) } else { boundary(i) };
         let stop = if i + 1 == FANOUT { end } else { boundary(i + 1) };
         push_children(ring, start, stop, &row, &mut children);
@@ -47,8 +48,8 @@ pub(super) fn split_range<'a>(members: &'a Members, end: u64) -> Vec<TreeChild<'
     children
 }
 
-/// Adds the first member from `start` on that is not suspected, and makes it responsible for the range up to `stop`.
-/// Suspected members before it receive a copy, but forward nothing.
+/// Adds the children for the ring range from `start` to `stop`. The first member that is not suspected forwards the
+/// broadcast to the rest of the range. Suspected members before it receive a copy, but forward nothing.
 fn push_children<'a>(
     ring: &'a Ring,
     mut start: u64,
@@ -60,10 +61,10 @@ fn push_children<'a>(
         if start == stop {
             return;
         }
-        let Some((at, name)) = first_member_from(ring, start, stop) else { return };
+        let Some((at, name)) = first_member_in_range(ring, start, stop) else { return };
         let next = at.wrapping_add(1);
         let Some(row) = row(name) else {
-            // This agent needs no copy, but the members behind it do.
+            // This position belongs to this agent, which already has the broadcast. Continue with the next member.
             start = next;
             continue;
         };
@@ -76,9 +77,9 @@ fn push_children<'a>(
     }
 }
 
-/// Returns all other members of the ring. None of them forwards the broadcast.
+/// Returns all other members of the ring as leaves of the tree, which do not forward the broadcast.
 pub(super) fn all_ring_members(members: &Members) -> Vec<TreeChild<'_>> {
-    let me = ring_position(members.me(), TREE_RING);
+    let me = ring_position(members.local_name(), TREE_RING);
     let others = neighbours(members.rings().tree_ring(), me, Direction::Forward);
     others
         .filter_map(|(at, name)| Some(TreeChild { row: members.row(name)?, end: at.wrapping_add(1) }))

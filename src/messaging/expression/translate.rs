@@ -3,7 +3,8 @@
 //! Most syntax is the same in both. Syntax that neither supports is passed on, so that the engine rejects it. These are
 //! the differences:
 //!
-//! * `\pL`, `\p{Lu}`, `\P…` are replaced by sets of characters. With `(?i)`, so are letters that have another case.
+//! * `\pL`, `\p{Lu}`, `\P…` are replaced by sets of characters. With `(?i)`, letters are replaced by the set of their
+//!   cases.
 //! * `\Q…\E`, escaped characters and punctuation are replaced by numeric escapes. In sets, this prevents special
 //!   meanings in Rust, as in `[a[b]` and `[a&&b]`.
 //! * `{` stands for itself if no valid repetition follows.
@@ -11,10 +12,10 @@
 //!
 //! Error messages have the same text as in Go, if Go has a corresponding message.
 
-use super::unicode::{CharSet, add_cases, cases, category};
+use super::unicode::{CharSet, add_case_variants, case_variants, chars_in_category};
 
-/// Maximum number of Unicode classes and case-insensitive ranges in all expressions of a query. Each of them takes up
-/// to 13 kB and 0.1 ms.
+/// Maximum total number of Unicode classes and case-insensitive ranges in the expressions of one query. Each costs up
+/// to 13 kB of memory and 0.1 ms to compile.
 pub(super) const MAX_CLASSES: usize = 32;
 
 /// Maximum count in a repetition such as `{2,3}`, as in Go.
@@ -26,7 +27,7 @@ const NAMED_CLASSES: [&str; 14] = [
     "upper", "word", "xdigit",
 ];
 
-/// Translates an expression, which may contain up to `classes` Unicode classes.
+/// Translates an expression from Go's syntax. `classes` is the maximum number of Unicode classes that it may contain.
 pub(super) fn translate_from_go(expression: &str, classes: usize) -> Result<String, String> {
     let (out, outer) = Default::default();
     let mut translator = Translator { rest: expression, out, fold: false, outer, repeated: false, classes };
@@ -36,7 +37,7 @@ pub(super) fn translate_from_go(expression: &str, classes: usize) -> Result<Stri
     Ok(translator.out)
 }
 
-fn bad_range(part: impl std::fmt::Display) -> String {
+fn invalid_range_error(part: impl std::fmt::Display) -> String {
     format!("invalid character class range: `{part}`")
 }
 
@@ -44,8 +45,9 @@ struct Translator<'a> {
     /// Remaining input.
     rest: &'a str,
     out: String,
-    /// Whether matching is case-insensitive at this point, and whether it was outside of each open group.
+    /// Whether matching is case-insensitive at the current position.
     fold: bool,
+    /// Stack of the `fold` values saved at the start of each open group. A value is restored when its group ends.
     outer: Vec<bool>,
     /// Whether the previous item was a repetition.
     repeated: bool,
@@ -61,14 +63,14 @@ impl<'a> Translator<'a> {
         Some(c)
     }
 
-    fn consume(&mut self, wanted: &str) -> bool {
+    fn consume_prefix(&mut self, wanted: &str) -> bool {
         let rest = self.rest.strip_prefix(wanted);
         self.rest = rest.unwrap_or(self.rest);
         rest.is_some()
     }
 
-    /// Returns the input that was read since the remaining input was `before`.
-    fn read_since(&self, before: &'a str) -> &'a str {
+    /// Returns the input consumed since `before` was saved. `before` is an earlier value of `self.rest`.
+    fn input_consumed_since(&self, before: &'a str) -> &'a str {
         before.get(..before.len() - self.rest.len()).unwrap_or_default()
     }
 
@@ -76,38 +78,38 @@ impl<'a> Translator<'a> {
     fn translate_item(&mut self, c: char) -> Result<(), String> {
         let repeated = std::mem::take(&mut self.repeated);
         match c {
-            '\\' => return self.backslash(),
-            '[' => return self.brackets(),
+            '\\' => return self.translate_escape(),
+            '[' => return self.translate_bracket_set(),
             '(' => return self.translate_group(),
             ')' => {
-                // The engine rejects the expression if there is no opening parenthesis.
+                // An unmatched `)` is passed through, because the regex engine rejects it.
                 self.fold = self.outer.pop().unwrap_or(self.fold);
                 self.out.push(')');
             }
-            '*' | '+' | '?' => return self.repetition(&c.to_string(), repeated),
+            '*' | '+' | '?' => return self.write_repetition(&c.to_string(), repeated),
             '{' => match self.parse_counted_repetition()? {
-                Some(counted) => return self.repetition(&counted, repeated),
-                None => self.literal('{'),
+                Some(counted) => return self.write_repetition(&counted, repeated),
+                None => self.write_literal('{'),
             },
             '^' | '$' | '.' | '|' => self.out.push(c),
-            _ => self.literal(c),
+            _ => self.write_literal(c),
         }
         Ok(())
     }
 
-    /// Writes a literal character, or a set with all its cases if matching is case-insensitive.
-    fn literal(&mut self, c: char) {
-        if self.fold && cases(c).next().is_some() {
+    /// Writes a literal character. If matching is case-insensitive, writes a set of all its case variants instead.
+    fn write_literal(&mut self, c: char) {
+        if self.fold && case_variants(c).next().is_some() {
             self.out.push('[');
-            cases(c).for_each(|c| self.push(c));
+            case_variants(c).for_each(|c| self.write_escaped_char(c));
             self.out.push(']');
         } else {
-            self.push(c);
+            self.write_escaped_char(c);
         }
     }
 
-    /// Writes a character that has no special meaning, neither in a set nor outside.
-    fn push(&mut self, c: char) {
+    /// Writes a literal character. ASCII characters other than letters and digits are escaped.
+    fn write_escaped_char(&mut self, c: char) {
         match c.is_ascii() && !c.is_ascii_alphanumeric() {
             true => self.out.push_str(&format!("\\x{{{:X}}}", u32::from(c))),
             false => self.out.push(c),
@@ -115,23 +117,23 @@ impl<'a> Translator<'a> {
     }
 
     /// Writes the ranges of a set, without its brackets.
-    fn push_set(&mut self, set: &CharSet) {
+    fn write_char_set(&mut self, set: &CharSet) {
         for (first, last) in set {
-            self.push(*first);
+            self.write_escaped_char(*first);
             self.out.push('-');
-            self.push(*last);
+            self.write_escaped_char(*last);
         }
     }
 
-    fn backslash(&mut self) -> Result<(), String> {
-        if self.consume("Q") {
+    fn translate_escape(&mut self) -> Result<(), String> {
+        if self.consume_prefix("Q") {
             let (quoted, rest) = self.rest.split_once("\\E").unwrap_or((self.rest, ""));
             self.rest = rest;
-            quoted.chars().for_each(|c| self.literal(c));
+            quoted.chars().for_each(|c| self.write_literal(c));
             return Ok(());
         }
         for same in ["A", "b", "B", "z"] {
-            if self.consume(same) {
+            if self.consume_prefix(same) {
                 self.out.push('\\');
                 self.out.push_str(same);
                 return Ok(());
@@ -143,8 +145,8 @@ impl<'a> Translator<'a> {
             self.out.push(']');
         } else {
             self.out.truncate(start);
-            let c = self.escaped()?;
-            self.literal(c);
+            let c = self.parse_escaped_char()?;
+            self.write_literal(c);
         }
         Ok(())
     }
@@ -155,32 +157,38 @@ impl<'a> Translator<'a> {
         let before = self.rest;
         match self.next() {
             Some(c @ ('d' | 'D' | 'w' | 'W')) => self.out.extend(['\\', c]),
-            // In Go, the vertical tab is not in this class, but in `regex-lite` it is.
-            Some('s') => self.push_set(&vec![('\t', '\n'), ('\x0C', '\r'), (' ', ' ')]),
+            // Spell out `\s`, because it includes the vertical tab in `regex-lite` but not in Go.
+            Some('s') => self.write_char_set(&vec![('\t', '\n'), ('\x0C', '\r'), (' ', ' ')]),
             Some('S') => {
-                self.push_set(&vec![('\0', '\x08'), ('\x0B', '\x0B'), ('\x0E', '\x1F'), ('!', char::MAX)]);
+                self.write_char_set(&vec![
+                    ('\0', '\x08'),
+                    ('\x0B', '\x0B'),
+                    ('\x0E', '\x1F'),
+                    ('!', char::MAX),
+                ]);
             }
             Some(c @ ('p' | 'P')) => {
-                self.count_class()?;
+                self.count_unicode_class()?;
                 let name = match self.rest.strip_prefix('{').map(|rest| rest.split_once('}')) {
                     Some(Some((name, rest))) => {
                         self.rest = rest;
                         name
                     }
-                    Some(None) => return Err(bad_range(format!("\\{before}"))),
+                    Some(None) => return Err(invalid_range_error(format!("\\{before}"))),
                     None => {
                         let letter = self.rest;
                         self.next();
-                        self.read_since(letter)
+                        self.input_consumed_since(letter)
                     }
                 };
                 let (name, others) = name.strip_prefix('^').map_or((name, false), |name| (name, true));
-                let set = category(name, others != (c == 'P'));
-                let mut set = set.ok_or_else(|| bad_range(format!("\\{}", self.read_since(before))))?;
+                let set = chars_in_category(name, others != (c == 'P'));
+                let mut set = set
+                    .ok_or_else(|| invalid_range_error(format!("\\{}", self.input_consumed_since(before))))?;
                 if self.fold {
-                    add_cases(&mut set);
+                    add_case_variants(&mut set);
                 }
-                self.push_set(&set);
+                self.write_char_set(&set);
             }
             _ => {
                 self.rest = before;
@@ -190,14 +198,14 @@ impl<'a> Translator<'a> {
         Ok(true)
     }
 
-    fn count_class(&mut self) -> Result<(), String> {
+    fn count_unicode_class(&mut self) -> Result<(), String> {
         let left = self.classes.checked_sub(1);
         self.classes = left.ok_or("it has too many Unicode character classes")?;
         Ok(())
     }
 
     /// Returns the character that an escape sequence stands for. The backslash has been read already.
-    fn escaped(&mut self) -> Result<char, String> {
+    fn parse_escaped_char(&mut self) -> Result<char, String> {
         let before = self.rest;
         let c = match self.next() {
             Some('a') => Some('\x07'),
@@ -206,7 +214,7 @@ impl<'a> Translator<'a> {
             Some('r') => Some('\r'),
             Some('t') => Some('\t'),
             Some('v') => Some('\x0B'),
-            Some('x') => self.hex(),
+            Some('x') => self.parse_hex_escape(),
             Some(first @ '0'..='7') => {
                 // A single digit other than 0 is a backreference, which Go does not support.
                 let digits = before.bytes().take(3).take_while(|b| (b'0'..=b'7').contains(b)).count();
@@ -218,10 +226,10 @@ impl<'a> Translator<'a> {
             Some(c) if c.is_ascii() && !c.is_ascii_alphanumeric() => Some(c),
             Some(_) | None => None,
         };
-        c.ok_or_else(|| format!("invalid escape sequence: `\\{}`", self.read_since(before)))
+        c.ok_or_else(|| format!("invalid escape sequence: `\\{}`", self.input_consumed_since(before)))
     }
 
-    fn hex(&mut self) -> Option<char> {
+    fn parse_hex_escape(&mut self) -> Option<char> {
         let (digits, rest) = match self.rest.strip_prefix('{') {
             Some(rest) => rest.split_once('}')?,
             None => self.rest.split_at_checked(2)?,
@@ -232,38 +240,40 @@ impl<'a> Translator<'a> {
     }
 
     /// Translates a set in brackets. The opening bracket has been read already.
-    fn brackets(&mut self) -> Result<(), String> {
+    fn translate_bracket_set(&mut self) -> Result<(), String> {
         let before = self.rest;
         let no_end = || format!("missing closing ]: `[{before}`");
         self.out.push('[');
-        if self.consume("^") {
+        if self.consume_prefix("^") {
             self.out.push('^');
         }
         let mut first = true;
-        while first || !self.consume("]") {
+        while first || !self.consume_prefix("]") {
             first = false;
             let item = self.rest;
-            if self.translate_posix_class()? || self.consume("\\") && self.translate_character_class()? {
+            if self.translate_posix_class()?
+                || self.consume_prefix("\\") && self.translate_character_class()?
+            {
                 continue;
             }
             self.rest = item;
             let low = self.parse_set_member().ok_or_else(no_end)??;
             let is_range = self.rest.starts_with('-') && !self.rest.starts_with("-]") && self.rest != "-";
-            let high = match is_range && self.consume("-") {
+            let high = match is_range && self.consume_prefix("-") {
                 true => self.parse_set_member().ok_or_else(no_end)??,
                 false => low,
             };
             if high < low {
-                return Err(bad_range(self.read_since(item)));
+                return Err(invalid_range_error(self.input_consumed_since(item)));
             }
             let mut set = vec![(low, high)];
             if self.fold && low == high {
-                set.extend(cases(low).map(|c| (c, c)));
+                set.extend(case_variants(low).map(|c| (c, c)));
             } else if self.fold {
-                self.count_class()?;
-                add_cases(&mut set);
+                self.count_unicode_class()?;
+                add_case_variants(&mut set);
             }
-            self.push_set(&set);
+            self.write_char_set(&set);
         }
         self.out.push(']');
         Ok(())
@@ -272,7 +282,7 @@ impl<'a> Translator<'a> {
     /// Returns the next character of a set, or `None` at the end of the expression.
     fn parse_set_member(&mut self) -> Option<Result<char, String>> {
         match self.next()? {
-            '\\' => Some(self.escaped()),
+            '\\' => Some(self.parse_escaped_char()),
             c => Some(Ok(c)),
         }
     }
@@ -284,7 +294,7 @@ impl<'a> Translator<'a> {
             return Ok(false);
         };
         if !NAMED_CLASSES.contains(&name.strip_prefix('^').unwrap_or(name)) {
-            return Err(bad_range(format!("[:{name}:]")));
+            return Err(invalid_range_error(format!("[:{name}:]")));
         }
         self.rest = rest;
         self.out.push_str(&format!("[:{name}:]"));
@@ -294,17 +304,17 @@ impl<'a> Translator<'a> {
     /// Translates a group or flags. The opening parenthesis has been read already.
     fn translate_group(&mut self) -> Result<(), String> {
         let before = self.rest;
-        if !self.consume("?") {
-            self.group("(?:");
+        if !self.consume_prefix("?") {
+            self.open_group("(?:");
             return Ok(());
         }
-        if self.consume("P<") || self.consume("<") {
+        if self.consume_prefix("P<") || self.consume_prefix("<") {
             let (name, rest) = self.rest.split_once('>').unwrap_or_default();
             if name.is_empty() || !name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_') {
                 return Err(format!("invalid or unsupported Perl syntax: `({before}`"));
             }
             self.rest = rest;
-            self.group("(?:");
+            self.open_group("(?:");
             return Ok(());
         }
         let end = self.rest.find(|c| !"imsU-".contains(c)).unwrap_or(self.rest.len());
@@ -313,26 +323,31 @@ impl<'a> Translator<'a> {
         let (on, off) = flags.split_once('-').unwrap_or((flags, ""));
         let fold = (self.fold || on.contains('i')) && !off.contains('i');
         match self.next() {
-            Some(':') => self.group(&format!("(?{flags}:")),
+            Some(':') => self.open_group(&format!("(?{flags}:")),
             Some(')') => self.out.push_str(&format!("(?{flags})")),
-            _ => return Err(format!("invalid or unsupported Perl syntax: `({}`", self.read_since(before))),
+            _ => {
+                return Err(format!(
+                    "invalid or unsupported Perl syntax: `({}`",
+                    self.input_consumed_since(before)
+                ));
+            }
         }
         self.fold = fold;
         Ok(())
     }
 
-    fn group(&mut self, head: &str) {
+    fn open_group(&mut self, head: &str) {
         self.outer.push(self.fold);
         self.out.push_str(head);
     }
 
-    /// Writes a repetition, and the following `?` if it is lazy.
-    fn repetition(&mut self, operator: &str, repeated: bool) -> Result<(), String> {
+    /// Writes a repetition operator, including the trailing `?` of a lazy repetition.
+    fn write_repetition(&mut self, operator: &str, repeated: bool) -> Result<(), String> {
         if repeated {
             return Err(format!("invalid nested repetition operator: `{operator}`"));
         }
         self.out.push_str(operator);
-        if self.consume("?") {
+        if self.consume_prefix("?") {
             self.out.push('?');
         }
         self.repeated = true;

@@ -3,14 +3,14 @@
 use std::sync::LazyLock;
 use unicode_general_category::{GeneralCategory, get_general_category};
 
-/// Last character that is searched for upper-case and lower-case forms. Later characters have none.
+/// Upper bound of the search for characters with upper-case and lower-case forms. Higher code points have no case.
 const LAST_WITH_CASE: char = '\u{1FFFF}';
 
-/// Ranges of characters, each with its first and last one, in ascending order.
+/// Set of characters, as a list of inclusive ranges.
 pub(super) type CharSet = Vec<(char, char)>;
 
 /// Ranges of characters with the same general category. The table is computed when an expression first needs it.
-static RUNS: LazyLock<Vec<(char, char, GeneralCategory)>> = LazyLock::new(|| {
+static CATEGORY_RANGES: LazyLock<Vec<(char, char, GeneralCategory)>> = LazyLock::new(|| {
     let mut runs: Vec<(char, char, GeneralCategory)> = Vec::new();
     for c in '\0'..=char::MAX {
         let category = get_general_category(c);
@@ -22,8 +22,8 @@ static RUNS: LazyLock<Vec<(char, char, GeneralCategory)>> = LazyLock::new(|| {
     runs
 });
 
-/// All characters with more than one case, each as a pair of its folded form and the character itself. The table is
-/// computed when an expression first needs it.
+/// Pairs of (case-folded form, character) for every character that has case variants. The table is computed when an
+/// expression first needs it.
 static CASES: LazyLock<Vec<(char, char)>> = LazyLock::new(|| {
     let folded = ('\0'..=LAST_WITH_CASE).map(|c| (fold_case(c), c));
     let mut cases: Vec<(char, char)> = folded.filter(|(common, c)| common != c).collect();
@@ -34,29 +34,29 @@ static CASES: LazyLock<Vec<(char, char)>> = LazyLock::new(|| {
     cases
 });
 
-/// Returns the characters of a general category with the name that Go uses, for example `L`, `Lu` or `Any`. With
-/// `others`, returns all other characters. Returns `None` if the name is invalid.
-pub(super) fn category(name: &str, others: bool) -> Option<CharSet> {
+/// Returns the characters in the general category that Go calls `name`, for example `L`, `Lu` or `Any`. If `others` is
+/// set, returns the complement of that set. Returns `None` if the name is invalid.
+pub(super) fn chars_in_category(name: &str, others: bool) -> Option<CharSet> {
     // In Go, unassigned characters (`Cn`) belong to no category.
     let is_meant = |(_, _, category): &(char, char, GeneralCategory)| {
         let short = category.abbreviation();
         name == "Any" || short != "Cn" && short.starts_with(name)
     };
-    let parts = RUNS.chunk_by(|a, b| is_meant(a) == is_meant(b));
+    let parts = CATEGORY_RANGES.chunk_by(|a, b| is_meant(a) == is_meant(b));
     let wanted = parts.filter(|runs| runs.first().is_some_and(is_meant) != others);
     let pairs = wanted.filter_map(|runs| Some((runs.first()?.0, runs.last()?.1)));
-    (!name.is_empty() && RUNS.iter().any(is_meant)).then(|| pairs.collect())
+    (!name.is_empty() && CATEGORY_RANGES.iter().any(is_meant)).then(|| pairs.collect())
 }
 
-/// Returns all cases of the character `c`, including `c` itself, or nothing if it has only one.
-pub(super) fn cases(c: char) -> impl Iterator<Item = char> {
+/// Returns all upper-case and lower-case forms of `c`, including `c` itself. Returns nothing if `c` has no other form.
+pub(super) fn case_variants(c: char) -> impl Iterator<Item = char> {
     let common = fold_case(c);
     let start = CASES.partition_point(|(other, _)| *other < common);
     CASES.iter().skip(start).take_while(move |(other, _)| *other == common).map(|(_, c)| *c)
 }
 
-/// Adds all cases of the characters in the set.
-pub(super) fn add_cases(set: &mut CharSet) {
+/// Adds the upper-case and lower-case forms of all characters in the set. The set's ranges must be sorted.
+pub(super) fn add_case_variants(set: &mut CharSet) {
     let has = |c: char| {
         let after = set.partition_point(|(first, _)| *first <= c);
         after.checked_sub(1).and_then(|at| set.get(at)).is_some_and(|(_, last)| c <= *last)
@@ -69,16 +69,16 @@ pub(super) fn add_cases(set: &mut CharSet) {
 
 /// Returns the form that all cases of a character share (Unicode's simple case folding).
 fn fold_case(c: char) -> char {
-    fn single(mut mapped: impl Iterator<Item = char>, c: char) -> char {
+    fn single_char_or(mut mapped: impl Iterator<Item = char>, c: char) -> char {
         match (mapped.next(), mapped.next()) {
             (Some(other), None) => other,
             _ => c,
         }
     }
-    // Only Turkish texts use `I` as the upper case of `ı`.
+    // The dotless `ı` folds to itself. Its upper case is `I` only in Turkish, so it must not match `I` or `i`.
     if c == 'ı' {
         return c;
     }
-    let upper = single(c.to_uppercase(), c);
-    single(upper.to_lowercase(), upper)
+    let upper = single_char_or(c.to_uppercase(), c);
+    single_char_or(upper.to_lowercase(), upper)
 }

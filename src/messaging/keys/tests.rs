@@ -14,7 +14,7 @@ fn command(step: KeyOperation, key: &str) -> KeyCommand {
 
 /// Encodes a command and decodes it as a member does.
 fn change(step: KeyOperation, key: &str) -> KeyChange {
-    let params = command(step, key).params().unwrap();
+    let params = command(step, key).query_params().unwrap();
     KeyChange::parse(&params.name.to_lossy(), &params.payload).unwrap().unwrap()
 }
 
@@ -96,8 +96,8 @@ fn only_queries_for_key_changes_are_parsed() {
         assert_eq!(read.map(|change| change.unwrap().step), expected, "{name}");
     }
     assert!(KeyChange::parse("_serf_use-key", b"").unwrap().is_err());
-    assert!(command(KeyOperation::Use, "no key!").params().is_err());
-    assert_eq!(KeyCommand::List.params().unwrap().name, "_serf_list-keys");
+    assert!(command(KeyOperation::Use, "no key!").query_params().is_err());
+    assert_eq!(KeyCommand::List.query_params().unwrap().name, "_serf_list-keys");
 }
 
 #[test]
@@ -122,9 +122,9 @@ fn key_report_counts_responses_like_serf() {
     let mut report = KeyReport::new(3);
     report.add_response(&NodeName::new("a").unwrap(), &one);
     report.add_response(&NodeName::new("b").unwrap(), &other);
-    assert_eq!(report.error().unwrap(), "2/3 nodes reported success", "one member has not responded");
+    assert_eq!(report.error_message().unwrap(), "2/3 nodes reported success", "one member has not responded");
     report.add_response(&NodeName::new("c").unwrap(), &other);
-    assert_eq!(report.error(), None);
+    assert_eq!(report.error_message(), None);
     assert_eq!(report.keys, BTreeMap::from([(OLD.to_string(), 1), (NEW.to_string(), 3)]));
     assert_eq!(report.primary_keys, BTreeMap::from([(OLD.to_string(), 1), (NEW.to_string(), 2)]));
     assert!(report.messages.is_empty());
@@ -138,7 +138,7 @@ fn key_report_counts_responses_like_serf() {
     report.add_response(&NodeName::new("c").unwrap(), b"\x01");
     report.add_response(&NodeName::new("d").unwrap(), b"\x08\x01");
     assert_eq!((report.responses, report.errors), (4, 3));
-    assert_eq!(report.error().unwrap(), "3/4 nodes reported failure");
+    assert_eq!(report.error_message().unwrap(), "3/4 nodes reported failure");
     assert_eq!(report.messages[&b"b"[..]], NOTHING_TO_MODIFY);
     assert_eq!(report.messages[&b"c"[..]], "Failed to decode key query response: it is of type 1");
     assert_eq!(
@@ -153,7 +153,7 @@ fn key_report_counts_responses_like_serf() {
         &NodeName::new("a").unwrap(),
         &write_key_response(&list_keys(Some(&ring(&[OLD, NEW])), 1)),
     );
-    assert_eq!(report.error(), None);
+    assert_eq!(report.error_message(), None);
     assert_eq!(report.messages[&b"a"[..]], "truncated key list response, showing first 1 of 2 keys");
 }
 

@@ -3,7 +3,7 @@
 use super::*;
 use crate::membership::tests::{S, TestMember, addr, name};
 use crate::membership::{Config, MAX_TOMBSTONES, Profile};
-use crate::messaging::internal::conflict_response;
+use crate::messaging::internal_queries::conflict_response;
 use crate::model::{LamportTime, Member};
 use crate::wire::payload::write_conflict_response;
 
@@ -12,7 +12,7 @@ fn key(of: &str) -> QueryKey {
     QueryKey { ltime: LamportTime(3), id: u32::from(of.as_bytes()[0]) }
 }
 
-/// Creates a cluster whose members have answered a probe.
+/// Creates a cluster whose members have responded to a probe.
 fn probed_members(names: &[&str]) -> TestMember {
     let mut bench = TestMember::with(names);
     for of in names {
@@ -59,7 +59,7 @@ fn end_queries(vote: &mut NameVote, bench: &TestMember) {
 
 fn names(at: SocketAddr, status: Status) -> Vec<u8> {
     let bench = TestMember::with(&[]);
-    let member = Member { addr: at, status, ..bench.members.local_row().member() };
+    let member = Member { addr: at, status, ..bench.members.local_row().to_member() };
     write_conflict_response(Some(&member))
 }
 
@@ -127,12 +127,12 @@ fn agent_continues_if_no_response_is_a_vote() {
 
 /// While `me` is unreachable for a moment, another process claims its name at an address where nothing responds.
 #[test]
-fn claimant_that_has_never_answered_a_ping_gets_no_votes() {
+fn claimant_that_has_never_responded_to_a_ping_gets_no_votes() {
     let mut voter = TestMember::named("voter", Config::for_profile(Profile::Lan));
     voter.alive("me", 1);
     voter
         .members
-        .update_probe_record(&name("me"), |probes| (probes.udp_ok, probes.last_ping_answered) = (1, true));
+        .update_probe_record(&name("me"), |probes| (probes.udp_ok, probes.last_ping_acked) = (1, true));
     voter.dead("me", 1, "me");
     voter.alive_at("me", 2, claimant());
     voter.run(S(3));
@@ -141,7 +141,7 @@ fn claimant_that_has_never_answered_a_ping_gets_no_votes() {
     assert_eq!(outcome(&[vote(&voter), vote(&voter)]), None);
     voter
         .members
-        .update_probe_record(&name("me"), |probes| (probes.udp_ok, probes.last_ping_answered) = (1, true));
+        .update_probe_record(&name("me"), |probes| (probes.udp_ok, probes.last_ping_acked) = (1, true));
     assert!(outcome(&[vote(&voter), vote(&voter)]).is_some(), "the other process holds the name");
 }
 
@@ -149,8 +149,8 @@ fn vote(voter: &TestMember) -> Vec<u8> {
     conflict_response(&"me".into(), &voter.members).expect("the voter knows the name")
 }
 
-/// An attacker declares `me` and thousands of invented members dead, so that `me` is evicted from the table. Then it
-/// claims the name at an address that answers pings.
+/// An attacker reports `me` and thousands of invented members as failed, so that `me` is evicted from the table. Then
+/// it claims the name at an address that responds to pings.
 #[test]
 fn claimant_that_was_added_after_evictions_gets_no_votes() {
     for (later, ends) in [(S(1), false), (S(61), true)] {
@@ -162,14 +162,14 @@ fn claimant_that_was_added_after_evictions_gets_no_votes() {
         assert_eq!(voter.status("me"), "none");
         voter.now += later;
         voter.alive_at("me", 2, claimant());
-        voter.members.update_probe_record(&name("me"), |probes| {
-            (probes.udp_ok, probes.last_ping_answered) = (1, true)
-        });
+        voter
+            .members
+            .update_probe_record(&name("me"), |probes| (probes.udp_ok, probes.last_ping_acked) = (1, true));
         assert_eq!(outcome(&[vote(&voter), vote(&voter)]).is_some(), ends, "after {later:?}");
     }
 }
 
-/// An attacker declares the holder dead, so that the other voters are undecided, and votes against it.
+/// An attacker reports the holder as failed, so that the other voters are undecided, and votes against it.
 #[test]
 fn single_vote_among_undecided_voters_does_not_decide() {
     let unknown_name = || write_conflict_response(None);
@@ -178,7 +178,7 @@ fn single_vote_among_undecided_voters_does_not_decide() {
     assert!(outcome(&[theirs(), theirs(), theirs(), unknown_name(), unknown_name()]).is_some());
 }
 
-/// An attacker declares all other voters dead, so that only its own response is expected.
+/// An attacker reports all other voters as failed, so that only its own response is expected.
 #[test]
 fn single_response_of_many_voters_does_not_decide() {
     assert_eq!(outcome_among(2, &[theirs()]), None);
@@ -202,7 +202,7 @@ fn lower_address_wins_a_tie() {
     assert_eq!(outcome(&[ours(), theirs()]), None, "a tie of one vote each has a result");
     // The other agent comes to the opposite result.
     let tally = VoteTally { votes: [(addr("me"), 2), (claimant(), 2)].into(), voters: 4 };
-    assert_ne!(tally.is_lost(addr("me")), tally.is_lost(claimant()), "both agents stay or both exit");
+    assert_ne!(tally.is_lost_by(addr("me")), tally.is_lost_by(claimant()), "both agents stay or both exit");
 }
 
 #[test]
@@ -217,7 +217,7 @@ fn only_the_receiver_of_a_query_can_respond_to_it() {
 }
 
 #[test]
-fn voters_are_the_oldest_members_that_have_answered_a_probe_one_per_host() {
+fn voters_are_the_oldest_members_that_have_responded_to_a_probe_one_per_host() {
     let mut bench = probed_members(&["a", "b", "c"]);
     bench.now += S(600);
     for number in 0..40 {
@@ -227,7 +227,7 @@ fn voters_are_the_oldest_members_that_have_answered_a_probe_one_per_host() {
     }
     let count = |bench: &TestMember| select_voters(&bench.members, bench.now).1;
     for number in 0..20 {
-        assert_eq!(count(&bench), 16.min(4 + number), "four hosts have answered, {number} have not");
+        assert_eq!(count(&bench), 16.min(4 + number), "four hosts have responded, {number} have not");
         bench.alive(&format!("silent{number}"), 1);
     }
     let asked: Vec<String> =

@@ -21,16 +21,17 @@ pub(super) struct InboundQuery {
     /// Number of other members that relay the response.
     pub(super) relay_factor: u8,
     /// Whether this agent has sent its response.
-    pub(super) answered: bool,
+    pub(super) responded: bool,
     /// Whether this agent has notified the source that it will not respond.
     pub(super) declined: bool,
-    /// Whether the response may be sent to an agent whose name was refused.
+    /// Whether the response may be sent even though the sender is not a member, because it claims the name of another
+    /// member and is holding a vote on that name.
     pub(super) for_claimant: bool,
 }
 
-/// All queries to which this agent may still respond. If there is no room for another one, queries that need no
-/// response any more are evicted first. After them, the oldest queries of the addresses that have sent the most queries
-/// are evicted. Thus neither long timeouts nor large numbers of queries can block the queries of other members.
+/// All queries to which this agent may still respond. If there is no room for a new query, the queries that no longer
+/// need a response are evicted first, then the oldest queries of the senders that have sent the most. This way, a
+/// sender cannot crowd out the queries of other members with many queries or long timeouts.
 #[derive(Debug, Default)]
 pub(super) struct InboundQueries {
     entries: BTreeMap<QueryKey, InboundQuery>,
@@ -50,27 +51,27 @@ impl InboundQueries {
     pub(super) fn insert(&mut self, key: QueryKey, query: InboundQuery) {
         self.remove(key);
         if self.bytes + memory_size(&query) > MAX_INBOUND_BYTES {
-            self.make_room();
+            self.evict_batch();
         }
         self.bytes += memory_size(&query);
         self.entries.insert(key, query);
     }
 
     /// Removes expired queries.
-    pub(super) fn expire(&mut self, now: Moment) {
+    pub(super) fn remove_expired(&mut self, now: Moment) {
         let expired = self.entries.iter().filter(|(_, query)| query.deadline <= now);
         for key in expired.map(|(key, _)| *key).collect::<Vec<_>>() {
             self.remove(key);
         }
     }
 
-    /// Evicts an eighth of the queries, so that this expensive operation is rare.
-    fn make_room(&mut self) {
+    /// Evicts an eighth of the queries at once, so that the expensive choice of which ones to evict is rarely needed.
+    fn evict_batch(&mut self) {
         let mut num_queries: BTreeMap<SocketAddr, usize> = BTreeMap::new();
         let rank = |(key, query): (&QueryKey, &InboundQuery)| {
             let num_newer = num_queries.entry(query.source.addr).or_default();
             *num_newer += 1;
-            (query.answered || query.declined, *num_newer, *key)
+            (query.responded || query.declined, *num_newer, *key)
         };
         let mut ranks: Vec<_> = self.entries.iter().rev().map(rank).collect();
         ranks.sort_unstable();
@@ -101,7 +102,7 @@ mod tests {
             source: Source { node: NodeName::new("x").unwrap(), addr },
             deadline: Moment::ZERO + Duration::from_secs(seconds),
             relay_factor: 0,
-            answered: false,
+            responded: false,
             declined: false,
             for_claimant: false,
         }
@@ -112,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn answered_queries_are_evicted_first_then_the_oldest_of_the_busiest_source() {
+    fn queries_with_a_response_are_evicted_first_then_the_oldest_of_the_busiest_source() {
         let mut queries = InboundQueries::default();
         let room = (MAX_INBOUND_BYTES / memory_size(&query(1, 10))) as u32;
         queries.insert(key(0), query(1, 10));
@@ -120,7 +121,7 @@ mod tests {
             queries.insert(key(id), query(2, 3600));
         }
         for id in room - 100..room {
-            queries.get_mut(key(id)).unwrap().answered = true;
+            queries.get_mut(key(id)).unwrap().responded = true;
         }
         queries.insert(key(room), query(3, 10));
         let gone: Vec<u32> = (0..=room).filter(|id| queries.get_mut(key(*id)).is_none()).collect();
@@ -137,7 +138,7 @@ mod tests {
             assert!(queries.bytes <= MAX_INBOUND_BYTES);
         }
         assert_eq!(queries.next_deadline(), Moment::ZERO + Duration::from_secs(1));
-        queries.expire(Moment::ZERO + Duration::from_secs(5));
+        queries.remove_expired(Moment::ZERO + Duration::from_secs(5));
         assert_eq!((queries.entries.len(), queries.bytes, queries.next_deadline()), (0, 0, Moment::NEVER));
     }
 }

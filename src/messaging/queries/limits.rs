@@ -2,11 +2,11 @@
 
 use crate::messaging::expression::BadExpression;
 
-/// Maximum number of queries of this agent that collect responses at the same time. If there are more, the oldest one
-/// ends.
+/// Maximum number of this agent's queries that can collect responses at the same time. At the limit, a new query ends
+/// the oldest one.
 pub const MAX_OUTBOUND_QUERIES: usize = 4096;
 
-/// Maximum sizes of encoded messages, in bytes. The defaults are Serf's.
+/// Maximum sizes of encoded queries and responses, in bytes. The defaults are the same as in Serf.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QueryLimits {
     pub query: usize,
@@ -19,13 +19,17 @@ impl Default for QueryLimits {
     }
 }
 
-/// Errors of sending a query or responding to one. The texts are Serf's as far as it has an equivalent.
+/// Reason why a query or a response cannot be sent. Errors that also exist in Serf have the same message as in Serf.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum QueryError {
-    /// The query exceeds this size, in bytes.
+    /// The query exceeds the size limit. The field is the limit in bytes.
     #[error("query exceeds limit of {0} bytes")]
     TooLarge(usize),
-    /// The response exceeds this size, in bytes.
+    /// The query has to be sent to other members, but does not fit into a datagram. The field is the available space in
+    /// bytes.
+    #[error("query exceeds the {0} bytes that fit into a datagram, whatever query_size_limit is")]
+    TooLargeToSend(usize),
+    /// The response exceeds the size limit. The field is the limit in bytes.
     #[error("response exceeds limit of {0} bytes")]
     ResponseTooLarge(usize),
     /// The filter is not a valid regular expression.
@@ -36,14 +40,13 @@ pub enum QueryError {
     Unknown,
     /// This agent has already responded.
     #[error("response already sent")]
-    AlreadyAnswered,
-    /// The response does not fit into a datagram of this size, in bytes, and the source of the query does not support
-    /// larger ones.
+    AlreadyResponded,
+    /// The response does not fit into a datagram, and the query's sender does not accept responses over TCP. The field
+    /// is the datagram size in bytes.
     #[error(
         "response does not fit into a datagram of {0} bytes, and the sender of the query does not support larger ones"
     )]
     ExceedsDatagram(usize),
-    /// The source of the query is no longer a member.
     #[error("the sender of the query is no longer a member")]
     SourceGone,
 }
@@ -53,6 +56,6 @@ pub enum QueryError {
 pub enum IgnoredResponse {
     /// The query has ended or does not exist.
     NoQuery,
-    /// The responder is not in the membership table, and too many other unknown responders have responded.
+    /// The query did not expect this responder, and the memory limit for responder names has been reached.
     TooManyUnknown,
 }

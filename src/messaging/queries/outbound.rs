@@ -10,26 +10,27 @@ use std::collections::BTreeMap;
 pub(crate) const MAX_NAMES: usize = 180_000;
 /// Maximum memory for responders, in bytes. The names share their memory with the membership table.
 pub const MAX_NAME_BYTES: usize = MAX_NAMES * 14;
-/// Maximum memory for the names of responders that are not in the membership table, in bytes, in all active queries
-/// together. Most of them have just joined, but an attacker can invent any number of names.
+/// Maximum memory that all active queries together use for responders that are not in the membership table, in bytes.
+/// Most such responders have just joined, but an attacker can forge responses under any number of names.
 pub const MAX_UNKNOWN_BYTES: usize = 256 * 1024;
 /// Memory for a responder that is not in the membership table, excluding its name, in bytes.
 const UNKNOWN_ENTRY_BYTES: usize = 32;
 
-/// Part of the hash of a response's payload. Three bytes are enough to distinguish a forged copy from the original in
-/// almost all cases.
+/// Truncated hash of a response's payload. Three bytes are almost always enough to tell a forged relayed response from
+/// the real one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct PayloadHash([u8; 3]);
 
 impl PayloadHash {
-    /// Creates the value from a hash of the payload. The key of the hash has to be secret.
+    /// Truncates a hash of the payload. The hash must be computed with a secret key, so that an attacker cannot produce
+    /// collisions.
     pub(crate) fn new(hash: u64) -> PayloadHash {
         let [a, b, c, ..] = hash.to_le_bytes();
         PayloadHash([a, b, c])
     }
 }
 
-/// State of a member's response, in the order in which the states can follow each other.
+/// Progress of one member's response. The variants are ordered: a member only moves from earlier to later ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum ResponderState {
     Pending,
@@ -38,11 +39,11 @@ enum ResponderState {
     /// Another member has relayed a response. It may be forged, so the query still waits for the response of the member
     /// itself.
     Relayed(PayloadHash),
-    /// No response is expected: the member has declined, has left, or did not have to receive the query.
+    /// No response is expected: the member has declined, has left, or was not a target of the query.
     Declined,
-    /// Like [`ResponderState::Relayed`], but no response is expected from the member itself.
+    /// Another member has relayed a response, but the query is not waiting for a direct response from the member.
     Late(PayloadHash),
-    Answer,
+    Responded,
 }
 
 /// A query of this agent that still collects responses.
@@ -50,7 +51,7 @@ enum ResponderState {
 pub(crate) struct OutboundQuery {
     deadline: Moment,
     wants_acks: bool,
-    /// State of each member that has to respond, and of others that have responded nevertheless.
+    /// Response state of each member that is expected to respond, and of any others that have responded anyway.
     responders: BTreeMap<NodeName, ResponderState>,
     /// Number of members that may still respond.
     undecided: usize,
@@ -59,7 +60,7 @@ pub(crate) struct OutboundQuery {
 }
 
 impl OutboundQuery {
-    /// Creates a query to the `expected` members.
+    /// Creates a query that waits for responses from the members in `expected`.
     pub(crate) fn new(
         expected: impl Iterator<Item = NodeName>,
         wants_acks: bool,
@@ -79,7 +80,7 @@ impl OutboundQuery {
     }
 
     /// Returns the number of stored names, which is limited by [`MAX_NAMES`].
-    pub(crate) fn name_count(&self) -> usize {
+    pub(crate) fn num_responders(&self) -> usize {
         self.responders.len()
     }
 
@@ -88,13 +89,13 @@ impl OutboundQuery {
         self.unknown_bytes
     }
 
-    /// Returns whether this member has to respond to the query, or has already responded.
+    /// Returns whether the query expects a response from this member or has already received one.
     pub(crate) fn has_responder(&self, name: &NodeName) -> bool {
         self.responders.contains_key(name)
     }
 
     /// Admits a responder that is not a member, if its name fits into the remaining memory.
-    pub(crate) fn admit_unknown(&mut self, name: &NodeName, remaining: usize) -> bool {
+    pub(crate) fn admit_unknown_responder(&mut self, name: &NodeName, remaining: usize) -> bool {
         let size = name.memory_size() + UNKNOWN_ENTRY_BYTES;
         let fits = size <= remaining;
         self.unknown_bytes += if fits { size } else { 0 };
@@ -104,7 +105,8 @@ impl OutboundQuery {
     /// Stops waiting for the response of a member that has failed or left.
     pub(crate) fn handle_member_gone(&mut self, name: &NodeName) {
         match self.responders.get_mut(name) {
-            // The member was not reached. If it responds nevertheless, it is handled like a new responder.
+            // The member has not acknowledged the query. If it responds later, it is treated as an unexpected
+            // responder.
             Some(ResponderState::Pending) => {
                 self.responders.remove(name);
             }
@@ -113,14 +115,14 @@ impl OutboundQuery {
                 let late = ResponderState::Late(*payload_hash);
                 self.responders.insert(name.clone(), late);
             }
-            Some(ResponderState::Declined | ResponderState::Late(_) | ResponderState::Answer) | None => {
+            Some(ResponderState::Declined | ResponderState::Late(_) | ResponderState::Responded) | None => {
                 return;
             }
         }
         self.undecided -= 1;
     }
 
-    /// Handles a response, whose payload has the hash `payload_hash`. Returns the progress to report.
+    /// Records a response and returns the progress to report to the client.
     pub(crate) fn handle_response(
         &mut self,
         msg: QueryResponse,
@@ -138,7 +140,7 @@ impl OutboundQuery {
                 return progress;
             }
             ResponseKind::Payload if msg.is_relayed && is_expected => ResponderState::Relayed(payload_hash),
-            ResponseKind::Payload if msg.is_relayed && previous != Some(ResponderState::Answer) => {
+            ResponseKind::Payload if msg.is_relayed && previous != Some(ResponderState::Responded) => {
                 ResponderState::Late(payload_hash)
             }
             ResponseKind::AckOnly | ResponseKind::Declined if msg.is_relayed && previous.is_some() => {
@@ -146,14 +148,14 @@ impl OutboundQuery {
             }
             ResponseKind::Ack if previous.is_some() => ResponderState::Ack,
             ResponseKind::Ack | ResponseKind::AckOnly | ResponseKind::Declined => ResponderState::Declined,
-            ResponseKind::Payload => ResponderState::Answer,
+            ResponseKind::Payload => ResponderState::Responded,
         };
         if is_expected && state >= ResponderState::Declined {
             self.undecided -= 1;
         }
         self.responders.insert(from.clone(), state.max(previous.unwrap_or(ResponderState::Pending)));
 
-        // A response also counts as an ack, in case the ack was lost.
+        // A member's first message of any kind counts as its ack, in case the actual ack was lost.
         if previous.unwrap_or(ResponderState::Pending) > ResponderState::Pending {
             if matches!(msg.kind, ResponseKind::Ack | ResponseKind::AckOnly) {
                 counters::QUERY_DUPLICATE_ACKS.inc();
@@ -164,7 +166,7 @@ impl OutboundQuery {
         }
         if state > ResponderState::Ack && state != ResponderState::Declined {
             let known_states = [
-                ResponderState::Answer,
+                ResponderState::Responded,
                 ResponderState::Relayed(payload_hash),
                 ResponderState::Late(payload_hash),
             ];

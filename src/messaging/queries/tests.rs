@@ -21,16 +21,9 @@ fn receive(q: &mut Queries, query: &Query, b: &TestMember) -> QueryAction {
     q.handle_query(query, &b.members, b.now)
 }
 
-fn response(query: &Query, from: &str, answer: ResponseKind) -> QueryResponse {
-    let payload = if answer == ResponseKind::Payload { b"1".to_vec() } else { vec![] };
-    QueryResponse {
-        ltime: query.ltime,
-        id: query.id,
-        from: name(from),
-        kind: answer,
-        payload,
-        is_relayed: false,
-    }
+fn response(query: &Query, from: &str, kind: ResponseKind) -> QueryResponse {
+    let payload = if kind == ResponseKind::Payload { b"1".to_vec() } else { vec![] };
+    QueryResponse { ltime: query.ltime, id: query.id, from: name(from), kind, payload, is_relayed: false }
 }
 
 fn relayed(response: QueryResponse) -> QueryResponse {
@@ -63,22 +56,22 @@ fn agent_whose_name_was_refused_gets_few_responses_to_conflict_queries_only() {
         name: name.into(),
         payload: b"x".to_vec(),
     };
-    let answer = |q: &mut Queries, b: &mut TestMember, query: &Query| {
+    let respond = |q: &mut Queries, b: &mut TestMember, query: &Query| {
         receive(q, query, b).event.expect("the query has no filters");
         let (key, mut effects) = (query.key(), Effects::default());
         let result = q.respond(key, ResponseKind::Payload, vec![1], &b.members, &mut b.rng, &mut effects);
         (result.map(|_| ()), effects.transmits.iter().map(|t| t.to.addr).collect::<Vec<_>>())
     };
     let refused = (Err(QueryError::SourceGone), vec![]);
-    assert_eq!(answer(&mut q, &mut b, &query(1, CONFLICT_QUERY)), refused, "the agent is unknown");
+    assert_eq!(respond(&mut q, &mut b, &query(1, CONFLICT_QUERY)), refused, "the agent is unknown");
     b.alive_at("x", 1, addr("claimant"));
-    assert_eq!(answer(&mut q, &mut b, &query(2, "load")), refused, "only conflict queries are permitted");
+    assert_eq!(respond(&mut q, &mut b, &query(2, "load")), refused, "only conflict queries are permitted");
     for id in 3..5 {
-        assert_eq!(answer(&mut q, &mut b, &query(id, CONFLICT_QUERY)), (Ok(()), vec![addr("claimant")]));
+        assert_eq!(respond(&mut q, &mut b, &query(id, CONFLICT_QUERY)), (Ok(()), vec![addr("claimant")]));
     }
-    assert_eq!(answer(&mut q, &mut b, &query(5, CONFLICT_QUERY)), refused, "the rate limit is exceeded");
+    assert_eq!(respond(&mut q, &mut b, &query(5, CONFLICT_QUERY)), refused, "the rate limit is exceeded");
     b.now += S(30);
-    assert_eq!(answer(&mut q, &mut b, &query(6, CONFLICT_QUERY)).0, Ok(()));
+    assert_eq!(respond(&mut q, &mut b, &query(6, CONFLICT_QUERY)).0, Ok(()));
 }
 
 #[test]
@@ -222,6 +215,20 @@ fn too_large_queries_and_responses_are_rejected() {
     assert_eq!(large, Err(QueryError::ResponseTooLarge(1024)));
 }
 
+#[test]
+fn query_for_other_members_has_to_fit_into_a_datagram() {
+    let mut b = TestMember::with(&["a"]);
+    let mut q = Queries::new(QueryLimits { query: 5000, response: 1024 }, Ceilings::default());
+    let only_me = Some(vec![b.members.local_name().clone()]);
+    let mut create = |size, nodes| {
+        let params = QueryParams { payload: vec![0; size], nodes, ..load() };
+        q.create_query(params, &b.members, b.now, &mut b.rng).map(drop)
+    };
+    assert_eq!(create(1200, None), Ok(()));
+    assert!(matches!(create(1400, None), Err(QueryError::TooLargeToSend(1300..1400))));
+    assert_eq!(create(1400, only_me), Ok(()));
+}
+
 /// Returns a query of another member.
 fn from(node: &str, ltime: u64) -> Query {
     Query {
@@ -239,7 +246,7 @@ fn from(node: &str, ltime: u64) -> Query {
 }
 
 #[test]
-fn query_is_delivered_once_and_answered_once_before_its_deadline() {
+fn query_is_delivered_once_and_responded_to_once_before_its_deadline() {
     let mut b = TestMember::with(&["a"]);
     let mut q = Queries::new(QueryLimits::default(), Ceilings::default());
     let query = from("a", 5);
@@ -247,13 +254,13 @@ fn query_is_delivered_once_and_answered_once_before_its_deadline() {
     assert!(action.event.is_some());
     assert_eq!(receive(&mut q, &query, &b), QueryAction::default());
     assert_eq!(q.lamport_time(), LamportTime(6));
-    let mut answer =
+    let mut respond =
         |q: &mut Queries, a| q.respond(query.key(), a, vec![], &b.members, &mut b.rng, &mut b.effects);
-    assert_eq!(answer(&mut q, ResponseKind::Ack), Ok(None));
-    assert_eq!(answer(&mut q, ResponseKind::Payload), Ok(None));
-    assert_eq!(answer(&mut q, ResponseKind::Payload), Err(QueryError::AlreadyAnswered));
+    assert_eq!(respond(&mut q, ResponseKind::Ack), Ok(None));
+    assert_eq!(respond(&mut q, ResponseKind::Payload), Ok(None));
+    assert_eq!(respond(&mut q, ResponseKind::Payload), Err(QueryError::AlreadyResponded));
     q.tick(b.now + S(1));
-    assert_eq!(answer(&mut q, ResponseKind::Payload), Err(QueryError::Unknown));
+    assert_eq!(respond(&mut q, ResponseKind::Payload), Err(QueryError::Unknown));
     assert_eq!(b.effects.transmits.len(), 2);
     let implausible = from("a", u64::MAX);
     assert_eq!(receive(&mut q, &implausible, &b), QueryAction::default());
@@ -284,16 +291,23 @@ fn responses_are_sent_only_to_addresses_of_members() {
     receive(&mut q, &forged, &b);
     let refused = q.respond(forged.key(), ResponseKind::Ack, vec![], &b.members, &mut b.rng, &mut b.effects);
     assert_eq!(refused, Err(QueryError::SourceGone));
-    let answer = response(&forged, "b", ResponseKind::Payload);
-    relay_response(Relay { to: forged.source, response: answer.clone() }, &b.members, &mut b.effects);
+    let payload_response = response(&forged, "b", ResponseKind::Payload);
+    relay_response(
+        Relay { to: forged.source, response: payload_response.clone() },
+        &b.members,
+        &mut b.effects,
+    );
     assert!(b.effects.transmits.is_empty());
     let to = Source { node: name("a"), addr: addr("a") };
-    assert!(relay_response(Relay { to, response: answer.clone() }, &b.members, &mut b.effects).is_none());
+    assert!(
+        relay_response(Relay { to, response: payload_response.clone() }, &b.members, &mut b.effects)
+            .is_none()
+    );
     assert_eq!(b.effects.transmits[0].to.addr, addr("a"));
     let to = Source { node: name("me"), addr: addr("me") };
     assert_eq!(
-        relay_response(Relay { to, response: answer.clone() }, &b.members, &mut b.effects),
-        Some(relayed(answer))
+        relay_response(Relay { to, response: payload_response.clone() }, &b.members, &mut b.effects),
+        Some(relayed(payload_response))
     );
 }
 
@@ -359,17 +373,17 @@ fn large_response_is_sent_over_tcp_if_the_receiver_supports_it() {
         };
         receive(&mut q, &query, &b).event.expect("the query has no filters");
         let mut effects = Effects::default();
-        let mut answer = |size, effects: &mut Effects| {
+        let mut respond = |size, effects: &mut Effects| {
             q.respond(query.key(), ResponseKind::Payload, vec![7; size], &b.members, &mut b.rng, effects)
         };
-        let result = answer(size, &mut effects).map(|mine| {
+        let result = respond(size, &mut effects).map(|mine| {
             assert_eq!(mine, None);
             (effects.transmits.len(), effects.streams.len())
         });
         assert_eq!(result, expected, "{size} bytes to {from}");
-        let another = answer(1, &mut effects).map(|_| ());
-        let answered = if expected.is_ok() { Err(QueryError::AlreadyAnswered) } else { Ok(()) };
-        assert_eq!(another, answered, "a response can follow only if the first one was rejected");
+        let another = respond(1, &mut effects).map(|_| ());
+        let second_result = if expected.is_ok() { Err(QueryError::AlreadyResponded) } else { Ok(()) };
+        assert_eq!(another, second_result, "a response can follow only if the first one was rejected");
     }
 }
 
@@ -380,9 +394,9 @@ fn forged_relayed_response_neither_ends_the_query_nor_hides_the_real_response() 
     let mut b = TestMember::with(&["a", "b"]);
     let mut q = Queries::new(QueryLimits::default(), Ceilings::default());
     let query = create(&mut q, &mut b, QueryParams { request_ack: false, ..load() });
-    let mut respond = |from, answer, payload: &[u8], is_relayed| {
+    let mut respond = |from, kind, payload: &[u8], is_relayed| {
         let response =
-            QueryResponse { payload: payload.to_vec(), is_relayed, ..response(&query, from, answer) };
+            QueryResponse { payload: payload.to_vec(), is_relayed, ..response(&query, from, kind) };
         progress_of(q.handle_response(response, &b.members))
     };
     for from in ["me", "a", "b"] {
@@ -400,30 +414,35 @@ fn forged_relayed_response_neither_ends_the_query_nor_hides_the_real_response() 
     assert_eq!(respond("me", ResponseKind::Declined, b"", false), ["done"]);
 }
 
-/// Members that were declared dead and members that have just joined may respond as well.
+/// Members that are listed as failed and members that have just joined may respond as well.
 #[test]
 fn forged_relayed_response_does_not_hide_unexpected_real_response() {
     let mut b = TestMember::with(&["a", "b"]);
     let mut q = Queries::new(QueryLimits::default(), Ceilings::default());
     let query = create(&mut q, &mut b, QueryParams { request_ack: false, ..load() });
-    let answer = |from: &str, payload: &[u8]| QueryResponse {
+    let response_with = |from: &str, payload: &[u8]| QueryResponse {
         payload: payload.to_vec(),
         ..response(&query, from, ResponseKind::Payload)
     };
     q.handle_member_gone(&name("a"));
-    q.handle_response(relayed(answer("b", b"the truth")), &b.members).unwrap();
+    q.handle_response(relayed(response_with("b", b"the truth")), &b.members).unwrap();
     q.handle_member_gone(&name("b"));
     assert!(
-        progress_of(q.handle_response(answer("b", b"the truth"), &b.members)).is_empty(),
+        progress_of(q.handle_response(response_with("b", b"the truth"), &b.members)).is_empty(),
         "the duplicate is reported"
     );
     for from in ["a", "new"] {
-        assert_eq!(progress_of(q.handle_response(relayed(answer(from, b"a lie")), &b.members)).len(), 1);
-        assert!(progress_of(q.handle_response(relayed(answer(from, b"another")), &b.members)).is_empty());
         assert_eq!(
-            progress_of(q.handle_response(answer(from, b"the truth"), &b.members)),
+            progress_of(q.handle_response(relayed(response_with(from, b"a lie")), &b.members)).len(),
+            1
+        );
+        assert!(
+            progress_of(q.handle_response(relayed(response_with(from, b"another")), &b.members)).is_empty()
+        );
+        assert_eq!(
+            progress_of(q.handle_response(response_with(from, b"the truth"), &b.members)),
             [format!("response {from}")]
         );
-        assert!(progress_of(q.handle_response(answer(from, b"the truth"), &b.members)).is_empty());
+        assert!(progress_of(q.handle_response(response_with(from, b"the truth"), &b.members)).is_empty());
     }
 }

@@ -1,4 +1,4 @@
-//! Internal queries, whose names start with `_serf_`: the responses of this agent, and the votes on a name conflict.
+//! Internal queries, whose names start with `_serf_`. This file responds to them, and runs the vote on a name conflict.
 //!
 //! To add an internal query, extend `handle_internal_query`. If this agent also sends the query itself, add a variant
 //! to `QueryOwner` and handle its responses in `report_progress`.
@@ -6,14 +6,14 @@
 use super::{EventContext, EventProtocol, QueryOwner};
 use crate::membership::{Row, Transmit};
 use crate::messaging::QueryProgress;
-use crate::messaging::internal::{CONFLICT_QUERY, PING_QUERY, conflict_response};
+use crate::messaging::internal_queries::{CONFLICT_QUERY, PING_QUERY, conflict_response};
 use crate::messaging::keys::{KeyChange, LIST_KEYS_QUERY};
 use crate::model::{QueryEvent, QueryKey, Text};
 use crate::wire::message::{Message, ResponseKind};
 use std::collections::BTreeMap;
 
 impl EventProtocol {
-    /// Responds to an internal query. Some internal queries only request an ack.
+    /// Responds to an internal query. Some, such as `_serf_ping`, get only an ack and no response.
     pub(super) fn handle_internal_query(
         &mut self,
         query: &QueryEvent,
@@ -31,12 +31,12 @@ impl EventProtocol {
                 conflict_response(&name, ctx.members)
             }
             LIST_KEYS_QUERY => {
-                self.acknowledge(query.key, needs_ack, true, ctx);
-                return self.list_keys(query.key, ctx);
+                self.acknowledge_query(query.key, needs_ack, true, ctx);
+                return self.respond_with_key_list(query.key, ctx);
             }
             name => {
                 if let Some(change) = KeyChange::parse(name, &query.payload) {
-                    self.acknowledge(query.key, needs_ack, true, ctx);
+                    self.acknowledge_query(query.key, needs_ack, true, ctx);
                     return self.handle_key_request(change, query.key, is_for_all_members, ctx);
                 }
                 if let Some(permit) = self.warning_limit.allow((), "internal query", ctx.now) {
@@ -45,7 +45,7 @@ impl EventProtocol {
                 None
             }
         };
-        self.acknowledge(query.key, needs_ack, response.is_some(), ctx);
+        self.acknowledge_query(query.key, needs_ack, response.is_some(), ctx);
         if let Some(payload) = response
             && let Err(error) = self.send_response(query.key, ResponseKind::Payload, payload, ctx)
         {
@@ -53,7 +53,8 @@ impl EventProtocol {
         }
     }
 
-    /// If a vote on the name of this agent is due, queries the voters for the address of the member with that name.
+    /// Starts the vote on a conflict about this agent's name, if one is due. Each voter is asked which address it has
+    /// for that name.
     pub(super) fn resolve_name_conflict(&mut self, ctx: &mut EventContext) {
         let Some((voters, params)) = self.name_vote.tick(ctx.members, ctx.now) else { return };
         let mut queries = BTreeMap::new();
@@ -74,7 +75,7 @@ impl EventProtocol {
         self.name_vote.record_queries(queries, ctx.members);
     }
 
-    /// Handles a response to the vote on the name of this agent, or the end of one of its queries.
+    /// Handles the progress of a query in the vote on a name conflict: either a voter's response or the query's end.
     pub(super) fn handle_conflict_response(
         &mut self,
         key: QueryKey,

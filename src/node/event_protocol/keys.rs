@@ -1,20 +1,25 @@
 //! Internal queries that list or change encryption keys.
 //!
-//! The agent's main thread changes the keyring, because it has to write the keyring file first, and the disk may be
-//! slow. The response to the query is sent after the change.
+//! Changes to the keyring run on the `serf-lifecycle` thread, because each one first writes the keyring file, which can
+//! block on a slow disk. The response to the query is sent once the change is complete.
 
 use super::{EventContext, EventProtocol, EventReply, QueryOwner};
 use crate::messaging::QueryProgress;
 use crate::messaging::keys::{self, KeyChange, KeyCommand, KeyOperation, KeyReport, NOTHING_TO_MODIFY};
 use crate::messaging::queries::QueryError;
-use crate::model::{QueryKey, RequestId};
+use crate::model::QueryKey;
+use crate::node::inputs::RequestId;
 use crate::wire::message::ResponseKind;
 use crate::wire::payload::keys::{NodeKeyResponse, write_key_response};
+use std::collections::BTreeSet;
 
 /// Response to a key change that is addressed to only some members. The change is rejected, because members with
 /// different keys could no longer communicate.
 const PARTIAL_KEY_CHANGE_ERROR: &str =
     "keys can only be changed on all members at once, but this query is not addressed to all of them";
+/// Response to a key change that has arrived out of order, and would undo a later change.
+const OUTDATED_KEY_CHANGE_ERROR: &str =
+    "a key change was refused because it would undo a later one; check the keys with 'serf keys -list'";
 
 impl EventProtocol {
     /// Sends a key command of an RPC client to all members.
@@ -24,8 +29,7 @@ impl EventProtocol {
         request_id: RequestId,
         ctx: &mut EventContext,
     ) {
-        let nodes = ctx.members.num_active();
-        let query = command.params().map_err(|error| error.to_string()).and_then(|params| {
+        let query = command.query_params().map_err(|error| error.to_string()).and_then(|params| {
             let query = self.queries.create_query(params, ctx.members, ctx.now, ctx.rng);
             query.map_err(|error| error.to_string())
         });
@@ -33,7 +37,10 @@ impl EventProtocol {
             Ok(query) => {
                 let key = query.key();
                 let listing = *command == KeyCommand::List;
-                self.key_reports.insert(key, KeyReport { listing, ..KeyReport::new(nodes) });
+                let active = ctx.members.rows().filter(|row| row.is_active());
+                let expected: BTreeSet<_> = active.map(|row| row.name.clone()).collect();
+                self.key_reports
+                    .insert(key, (KeyReport { listing, ..KeyReport::new(expected.len()) }, expected));
                 self.broadcast_query(query, QueryOwner::Keys(request_id), ctx);
             }
             Err(error) => {
@@ -53,19 +60,22 @@ impl EventProtocol {
         match progress {
             QueryProgress::Ack { .. } => {}
             QueryProgress::Response { from, payload } => {
-                if let Some(report) = self.key_reports.get_mut(&key) {
+                if let Some((report, expected)) = self.key_reports.get_mut(&key) {
+                    // If the responder was not expected, add it to the total. Otherwise its response could hide that an
+                    // expected member has not responded.
+                    report.nodes += usize::from(!expected.remove(&from));
                     report.add_response(&from, &payload);
                 }
             }
             QueryProgress::Done => {
-                let report = Box::new(self.key_reports.remove(&key).unwrap_or_default());
+                let report = Box::new(self.key_reports.remove(&key).unwrap_or_default().0);
                 ctx.output.replies.push((request_id, EventReply::Keys(Ok(report))));
             }
         }
     }
 
-    /// Checks a received key change, and requests its execution. Changes that are not addressed to all members are
-    /// rejected, because members with different keys could no longer communicate.
+    /// Validates a received key change, and passes it to the `serf-lifecycle` thread to be applied. A change that is
+    /// not addressed to all members is rejected, because members with different keys could no longer communicate.
     pub(super) fn handle_key_request(
         &mut self,
         change: Result<KeyChange, String>,
@@ -77,6 +87,9 @@ impl EventProtocol {
             _ if !is_for_all_members => PARTIAL_KEY_CHANGE_ERROR.to_string(),
             (Err(error), _) => format!("Failed to decode key request: {error}"),
             (Ok(_), None) => NOTHING_TO_MODIFY.to_string(),
+            (Ok(change), Some(_)) if !self.key_order.admit_change(key, &change) => {
+                OUTDATED_KEY_CHANGE_ERROR.to_string()
+            }
             (Ok(change), Some(_)) => {
                 if let Some(permit) = self.warning_limit.allow((), change.step.query_name(), ctx.now) {
                     let name = change.step.query_name().trim_start_matches("_serf_");
@@ -85,12 +98,12 @@ impl EventProtocol {
                 return ctx.output.key_changes.push((change, key));
             }
         };
-        self.warn_key_request(&rejection, ctx);
+        self.log_key_error(&rejection, ctx);
         self.send_key_response(key, &NodeKeyResponse::failed(rejection), ctx);
     }
 
-    /// Responds to a key change after it was executed.
-    pub(super) fn handle_key_changed(
+    /// Responds to a key change query after the change has been applied or has failed.
+    pub(super) fn handle_key_change_result(
         &mut self,
         key: QueryKey,
         step: KeyOperation,
@@ -100,14 +113,14 @@ impl EventProtocol {
         let response = match result {
             Ok(()) => NodeKeyResponse { done: true, ..NodeKeyResponse::default() },
             Err(error) => {
-                self.warn_key_request(&format!("Failed to {}: {error}", step.description()), ctx);
+                self.log_key_error(&format!("Failed to {}: {error}", step.description()), ctx);
                 NodeKeyResponse::failed(error)
             }
         };
         self.send_key_response(key, &response, ctx);
     }
 
-    fn warn_key_request(&mut self, error: &str, ctx: &EventContext) {
+    fn log_key_error(&mut self, error: &str, ctx: &EventContext) {
         if let Some(permit) = self.warning_limit.allow((), "keys", ctx.now) {
             log::error!(target: "serf", "{error}{permit}");
         }
@@ -121,14 +134,14 @@ impl EventProtocol {
     }
 
     /// Responds with the list of keys. If the list exceeds the maximum size of a response, it is truncated.
-    pub(super) fn list_keys(&mut self, key: QueryKey, ctx: &mut EventContext) {
+    pub(super) fn respond_with_key_list(&mut self, key: QueryKey, ctx: &mut EventContext) {
         let keyring = self.keyring.as_ref().map(|shared| shared.load());
         if let Some(permit) = self.warning_limit.allow((), keys::LIST_KEYS_QUERY, ctx.now) {
             log::info!(target: "serf", "Received list-keys query{permit}");
         }
         let Some(keyring) = keyring else {
             let response = keys::list_keys(None, 0);
-            self.warn_key_request(&response.message, ctx);
+            self.log_key_error(&response.message, ctx);
             return self.send_key_response(key, &response, ctx);
         };
         for count in (0..=keyring.len()).rev() {

@@ -1,12 +1,15 @@
 //! Queries of this agent, queries of other members, and the responses to both.
 
-use super::{EventContext, EventProtocol, EventReply, QueryOwner, StartedQuery, broadcast, deliver};
+use super::{
+    EventContext, EventProtocol, EventReply, QueryOwner, StartedQuery, emit_event, request_broadcast,
+};
 use crate::membership::Effects;
-use crate::messaging::filter::{EventFilter, any_matches};
-use crate::messaging::internal::INTERNAL_PREFIX;
+use crate::messaging::event_filter::{EventFilter, any_matches};
+use crate::messaging::internal_queries::INTERNAL_PREFIX;
 use crate::messaging::queries::{self, IgnoredResponse, QueryError};
 use crate::messaging::{QueryParams, QueryProgress};
-use crate::model::{Event, QueryKey, RequestId};
+use crate::model::{Event, QueryKey};
+use crate::node::inputs::RequestId;
 use crate::node::snapshot::line::{ClockKind, Line};
 use crate::telemetry::{counters, metrics};
 use crate::wire::message::{Query, QueryResponse, Relay, ResponseKind};
@@ -30,7 +33,7 @@ impl EventProtocol {
     /// Broadcasts a query of this agent, and also handles it locally. The responses are passed to `owner`.
     pub(super) fn broadcast_query(&mut self, query: Query, owner: QueryOwner, ctx: &mut EventContext) {
         self.query_owners.insert(query.key(), owner);
-        broadcast(query.clone(), ctx);
+        request_broadcast(query.clone(), ctx);
         self.handle_query(&query, ctx);
     }
 
@@ -53,13 +56,13 @@ impl EventProtocol {
         }
         let event = Event::Query(event);
         let may_respond = any_matches(self.handlers.iter().chain(&self.streams), &event);
-        self.acknowledge(key, needs_ack, may_respond, ctx);
-        deliver(event, ctx);
+        self.acknowledge_query(key, needs_ack, may_respond, ctx);
+        emit_event(event, ctx);
     }
 
-    /// Sends an ack if the query requests one, and reports whether a response may follow. If no response will follow,
-    /// the sender of the query does not have to wait for this agent.
-    pub(super) fn acknowledge(
+    /// Sends an ack if the query requests one. If `may_respond` is false, also declines the query, so that its sender
+    /// does not wait for a response from this agent.
+    pub(super) fn acknowledge_query(
         &mut self,
         key: QueryKey,
         needs_ack: bool,
@@ -94,15 +97,14 @@ impl EventProtocol {
     ) -> Result<(), QueryError> {
         let mut effects = Effects::default();
         let own_response = self.queries.respond(key, kind, payload, ctx.members, ctx.rng, &mut effects)?;
-        push_effects(effects, ctx);
+        add_effects_to_output(effects, ctx);
         if let Some(response) = own_response {
             self.handle_query_response(response, ctx);
         }
         Ok(())
     }
 
-    /// Sends the response of an RPC client to a query.
-    pub(super) fn respond_from_client(
+    pub(super) fn send_client_response(
         &mut self,
         query: QueryKey,
         payload: Vec<u8>,
@@ -113,22 +115,23 @@ impl EventProtocol {
         ctx.output.replies.push((request_id, EventReply::Responded(result)));
     }
 
-    /// Sends the response of an event handler to a query. If several handlers respond, the first response that is not
-    /// too large counts.
-    pub(super) fn respond_from_handler(&mut self, key: QueryKey, payload: Vec<u8>, ctx: &mut EventContext) {
+    /// Sends an event handler's response to a query. If several handlers respond, only the first response within the
+    /// size limit is sent.
+    pub(super) fn send_handler_response(&mut self, key: QueryKey, payload: Vec<u8>, ctx: &mut EventContext) {
         match self.send_response(key, ResponseKind::Payload, payload, ctx) {
-            Ok(()) | Err(QueryError::AlreadyAnswered) => {}
+            Ok(()) | Err(QueryError::AlreadyResponded) => {}
             Err(error) => {
-                if let Some(permit) = self.warning_limit.allow((), "answer", ctx.now) {
+                if let Some(permit) = self.warning_limit.allow((), "response", ctx.now) {
                     log::warn!(target: "agent", "Failed to respond to a query: {error}{permit}");
                 }
             }
         }
     }
 
-    /// Reports that all event handlers have finished without a response to the query.
+    /// Declines a query, because all event handlers have finished without a response.
     pub(super) fn decline_query(&mut self, key: QueryKey, ctx: &mut EventContext) {
-        // The client of an RPC stream may still respond. RPC clients cannot report that they will not respond.
+        // Do not decline if an RPC client is subscribed to queries. It may still respond, and it has no way to signal
+        // that it will not.
         if !self.streams.iter().any(EventFilter::may_match_queries) {
             self.send_empty_response(key, ResponseKind::Declined, ctx);
         }
@@ -136,6 +139,9 @@ impl EventProtocol {
 
     pub(super) fn handle_query_response(&mut self, response: QueryResponse, ctx: &mut EventContext) {
         let (key, from) = (response.key(), response.from.clone());
+        if let Some(request_id) = self.request_id_for_run(key) {
+            return self.handle_run_response(request_id, response, ctx);
+        }
         match self.queries.handle_response(response, ctx.members) {
             Ok((key, progress)) => {
                 for progress in progress {
@@ -159,7 +165,7 @@ impl EventProtocol {
     pub(super) fn relay_response(&mut self, relay: Relay, ctx: &mut EventContext) {
         let mut effects = Effects::default();
         let own_response = queries::relay_response(relay, ctx.members, &mut effects);
-        push_effects(effects, ctx);
+        add_effects_to_output(effects, ctx);
         if let Some(response) = own_response {
             self.handle_query_response(response, ctx);
         }
@@ -171,15 +177,17 @@ impl EventProtocol {
         }
     }
 
-    /// Returns the RPC client that has sent the query, as long as the query is waiting for responses.
-    pub fn query_client(&self, key: QueryKey) -> Option<RequestId> {
+    /// Returns the id of the RPC request that started the query, or `None` if no RPC client is waiting for its
+    /// responses.
+    pub fn request_id_for_query(&self, key: QueryKey) -> Option<RequestId> {
         match self.query_owners.get(&key) {
             Some(QueryOwner::Client(request_id)) => Some(*request_id),
-            Some(QueryOwner::Keys(_) | QueryOwner::NameVote) | None => None,
+            Some(QueryOwner::Keys(_) | QueryOwner::NameVote) => None,
+            None => self.request_id_for_run(key),
         }
     }
 
-    /// Passes a response, or the end of a query, to the origin of the query.
+    /// Passes a response, or the end of a query, to the query's owner: an RPC client, a key command or the name vote.
     fn report_progress(&mut self, key: QueryKey, progress: QueryProgress, ctx: &mut EventContext) {
         let owner = match progress {
             QueryProgress::Done => self.query_owners.remove(&key),
@@ -198,7 +206,7 @@ impl EventProtocol {
     }
 }
 
-fn push_effects(effects: Effects, ctx: &mut EventContext) {
+fn add_effects_to_output(effects: Effects, ctx: &mut EventContext) {
     ctx.output.outgoing.transmits.extend(effects.transmits);
     ctx.output.outgoing.streams.extend(effects.streams);
 }

@@ -6,7 +6,7 @@ use crate::membership::tests::{TestMember, addr, name};
 use crate::messaging::dissemination::ReceivedPacket;
 use crate::messaging::keys::{KeyCommand, KeyOperation};
 use crate::messaging::{QueryParams, QueryProgress};
-use crate::model::{MemberEventKind, lossy};
+use crate::model::{MemberEventKind, decode_utf8_lossy};
 use crate::node::datagram_protocol::{DatagramContext, DatagramProtocol};
 use crate::wire::message::SerfMessage;
 use crate::wire::message::{Query, QueryFilter, QueryResponse, ResponseKind, Source};
@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use zeroize::Zeroizing;
 
-const CLIENT: RequestId = RequestId { connection: 1, seq: 7 };
+const CLIENT: RequestId = RequestId(7);
 
 struct TestEventProtocol {
     member: TestMember,
@@ -25,6 +25,18 @@ struct TestEventProtocol {
 impl TestEventProtocol {
     /// Creates a member of a cluster with these other members.
     fn with(others: &[&str], keyring: Option<SharedKeyring>) -> TestEventProtocol {
+        let mut agent = TestEventProtocol::before_first_sync(others, keyring);
+        agent.sync(0, HistorySource::Response);
+        agent
+    }
+
+    /// Handles a sync with a member that has this query clock.
+    fn sync(&mut self, query_ltime: u64, source: HistorySource) -> EventOutput {
+        let theirs = EventHistory { query_ltime: LamportTime(query_ltime), ..EventHistory::default() };
+        self.handle(EventInput::RemoteEventHistory { theirs, source })
+    }
+
+    fn before_first_sync(others: &[&str], keyring: Option<SharedKeyring>) -> TestEventProtocol {
         let settings = EventSettings {
             user_events: UserEvents::new(512, Ceilings::default()),
             query_limits: QueryLimits::default(),
@@ -39,20 +51,20 @@ impl TestEventProtocol {
         }
     }
 
-    fn run(&mut self, input: impl FnOnce(&mut EventProtocol, &mut EventContext)) -> Output {
-        let mut output = Output::default();
+    fn run(&mut self, input: impl FnOnce(&mut EventProtocol, &mut EventContext)) -> EventOutput {
+        let mut output = EventOutput::default();
         let TestMember { members, now, rng, .. } = &mut self.member;
         input(&mut self.protocol, &mut EventContext { members, now: *now, rng, output: &mut output });
         output
     }
 
     /// Handles a message in the same way as a message from a datagram.
-    fn receive(&mut self, message: impl Into<SerfMessage>) -> Output {
+    fn receive(&mut self, message: impl Into<SerfMessage>) -> EventOutput {
         match message.into() {
             SerfMessage::UserEvent(event) => {
-                match self.protocol.events.receive(Cow::Owned(event), self.member.now) {
+                match self.protocol.events.store_received(Cow::Owned(event), self.member.now) {
                     Some(event) => self.handle(EventInput::UserEvent(event)),
-                    None => Output::default(),
+                    None => EventOutput::default(),
                 }
             }
             SerfMessage::Query(query) => self.handle(EventInput::Query(query)),
@@ -61,28 +73,30 @@ impl TestEventProtocol {
         }
     }
 
-    fn handle(&mut self, input: EventInput) -> Output {
+    fn handle(&mut self, input: EventInput) -> EventOutput {
         self.run(|c, ctx| c.handle_input(input, ctx))
     }
 
-    fn send_event(&mut self, name: &str, payload: Vec<u8>) -> Output {
+    fn send_event(&mut self, name: &str, payload: Vec<u8>) -> EventOutput {
         let request = EventRequest::SendUserEvent { name: name.into(), payload, coalesce: false };
         self.handle(EventInput::Request(CLIENT, request))
     }
 
-    fn start_query(&mut self, params: QueryParams) -> Output {
+    fn start_query(&mut self, params: QueryParams) -> EventOutput {
         self.handle(EventInput::Request(CLIENT, EventRequest::StartQuery(Box::new(params))))
     }
 
-    fn start_key_query(&mut self, command: &KeyCommand) -> Output {
+    fn start_key_query(&mut self, command: &KeyCommand) -> EventOutput {
         self.handle(EventInput::Request(CLIENT, EventRequest::StartKeyQuery(command.clone())))
     }
 }
 
 /// Describes each part of the output in a few words.
-fn describe(output: &Output) -> Vec<String> {
-    let lines =
-        output.snapshot_lines.iter().map(|line| format!("keep {}", lossy(&line.to_bytes()).trim_end()));
+fn describe(output: &EventOutput) -> Vec<String> {
+    let lines = output
+        .snapshot_lines
+        .iter()
+        .map(|line| format!("keep {}", decode_utf8_lossy(&line.to_bytes()).trim_end()));
     let inputs = output.datagram_inputs.iter().map(|input| match input {
         DatagramInput::Broadcast(Message::Serf(SerfMessage::UserEvent(event))) => {
             format!("broadcast {}", event.name)
@@ -102,9 +116,10 @@ fn describe(output: &Output) -> Vec<String> {
         EventReply::QueryStarted(result) => format!("started {}", result.is_ok()),
         EventReply::Responded(result) => format!("responded {}", result.is_ok()),
         EventReply::Keys(Ok(report)) => {
-            let failed = report.error().unwrap_or("all".to_string());
+            let failed = report.error_message().unwrap_or("all".to_string());
             format!("keys {}/{}: {failed}", report.responses, report.nodes)
         }
+        EventReply::Run(progress) => format!("{progress:?}"),
         EventReply::Keys(Err(why)) => format!("no keys: {why}"),
     });
     let events = output.events.iter().map(|event| match event {
@@ -120,7 +135,7 @@ fn event(ltime: u64, name: &str) -> UserEvent {
     UserEvent { ltime: LamportTime(ltime), name: name.into(), payload: Vec::new(), coalesce: false }
 }
 
-fn find_query(output: &Output) -> Query {
+fn find_query(output: &EventOutput) -> Query {
     let query = |input: &DatagramInput| match input {
         DatagramInput::Broadcast(Message::Serf(SerfMessage::Query(query))) => Some(query.clone()),
         _ => None,
@@ -150,7 +165,7 @@ fn merged_events_are_delivered_in_order_and_not_broadcast() {
         events: events.into_iter().map(Arc::new).collect(),
     };
     let theirs = state(vec![event(9, "late"), event(4, "early")]);
-    let merged = agent.run(|c, ctx| c.merge_event_history(theirs, HistorySource::Reply, ctx));
+    let merged = agent.run(|c, ctx| c.merge_event_history(theirs, HistorySource::Response, ctx));
     assert_eq!(
         describe(&merged),
         ["keep event-clock: 4", "keep event-clock: 9", "merged 2", "deliver early", "deliver late",]
@@ -199,7 +214,7 @@ fn query_ends_early_when_all_members_have_responded_or_declined() {
         is_relayed: false,
     };
     assert_eq!(describe(&agent.receive(a)), ["ack a"]);
-    let handled = agent.run(|c, ctx| c.respond_from_handler(key, b"1".to_vec(), ctx));
+    let handled = agent.run(|c, ctx| c.send_handler_response(key, b"1".to_vec(), ctx));
     assert_eq!(describe(&handled), ["response me", "done"]);
 }
 
@@ -213,9 +228,9 @@ fn decline_is_sent_once_and_a_late_response_is_still_sent() {
         assert_eq!(describe(&received), ["keep query-clock: 5", "send 1", "deliver load"]);
         assert!(describe(&agent.run(|c, ctx| c.decline_query(key, ctx))).is_empty(), "ack: {request_ack}");
         // The client has started its stream after the query was declined.
-        let late = agent.run(|c, ctx| c.respond_from_client(key, b"1".to_vec(), CLIENT, ctx));
+        let late = agent.run(|c, ctx| c.send_client_response(key, b"1".to_vec(), CLIENT, ctx));
         assert_eq!(describe(&late), ["send 1", "responded true"]);
-        let second = agent.run(|c, ctx| c.respond_from_handler(key, b"2".to_vec(), ctx));
+        let second = agent.run(|c, ctx| c.send_handler_response(key, b"2".to_vec(), ctx));
         assert!(describe(&second).is_empty(), "{:?}", describe(&second));
     }
 }
@@ -229,7 +244,8 @@ fn events_and_queries_of_a_datagram_are_delivered_in_their_order() {
     for message in [event(6, "first").into(), SerfMessage::from(query), event(7, "last").into()] {
         packet.push(message.into(), &[]);
     }
-    let (user_events, mut output) = (agent.protocol.events.clone(), Output::default());
+    let (user_events, mut output) =
+        (agent.protocol.events.clone(), crate::node::output::DatagramOutput::default());
     let TestMember { members, now, rng, .. } = &mut agent.member;
     let mut datagrams = DatagramProtocol::new(members, user_events, *now, rng);
     let mut context = DatagramContext { clocks: [LamportTime(1); 2], now: *now, rng };
@@ -272,11 +288,11 @@ fn rpc_stream_can_respond_after_handlers_declined() {
     let key = query.key();
     assert!(
         describe(&agent.run(|c, ctx| c.decline_query(key, ctx))).is_empty(),
-        "the stream may still answer"
+        "the stream may still respond"
     );
-    let answered = agent.run(|c, ctx| c.respond_from_client(key, b"2".to_vec(), CLIENT, ctx));
-    assert_eq!(describe(&answered), ["response me", "done", "responded true"]);
-    let second = agent.run(|c, ctx| c.respond_from_client(key, b"2".to_vec(), CLIENT, ctx));
+    let responded = agent.run(|c, ctx| c.send_client_response(key, b"2".to_vec(), CLIENT, ctx));
+    assert_eq!(describe(&responded), ["response me", "done", "responded true"]);
+    let second = agent.run(|c, ctx| c.send_client_response(key, b"2".to_vec(), CLIENT, ctx));
     assert_eq!(describe(&second), ["responded false"]);
 }
 
@@ -290,14 +306,14 @@ fn key_change_is_acknowledged_after_its_execution() {
     assert_eq!(describe(&started).last().unwrap(), "change KeyChange(Install)");
     let query = find_query(&started);
     let key = query.key();
-    let done = agent.run(|c, ctx| c.handle_key_changed(key, KeyOperation::Install, Ok(()), ctx));
+    let done = agent.run(|c, ctx| c.handle_key_change_result(key, KeyOperation::Install, Ok(()), ctx));
     assert_eq!(describe(&done), ["keys 1/1: all"]);
 
     let started = agent.start_key_query(&command);
     let query = find_query(&started);
     let key = query.key();
     let failed =
-        agent.run(|c, ctx| c.handle_key_changed(key, KeyOperation::Install, Err("busy".into()), ctx));
+        agent.run(|c, ctx| c.handle_key_change_result(key, KeyOperation::Install, Err("busy".into()), ctx));
     assert_eq!(describe(&failed), ["keys 1/1: 1/1 nodes reported failure"]);
 
     let bad = KeyCommand::Change(KeyOperation::Use, Zeroizing::new("?".to_string()));
@@ -311,7 +327,7 @@ fn key_changes_for_some_members_are_rejected() {
     let ring = Keyring::from_keys([Key::new(&[1; 16]).unwrap()]).unwrap();
     let mut agent = TestEventProtocol::with(&["a"], Some(SharedKeyring::new(ring)));
     let text = Zeroizing::new(Key::new(&[2; 16]).unwrap().to_base64().to_string());
-    let params = KeyCommand::Change(KeyOperation::Use, text).params().unwrap();
+    let params = KeyCommand::Change(KeyOperation::Use, text).query_params().unwrap();
     let (query_name, payload) = (params.name, params.payload);
     let for_all = Query { name: query_name, payload, ..query_from_a(&agent, Vec::new()) };
     let for_one = Query { id: 2, filters: vec![QueryFilter::Nodes(vec![name("me")])], ..for_all.clone() };
@@ -356,7 +372,7 @@ fn query_does_not_wait_for_failed_member() {
     let started =
         agent.start_query(QueryParams { name: "load".into(), request_ack: true, ..QueryParams::default() });
     assert!(describe(&started).contains(&"started true".to_string()));
-    let member = agent.member.members.row("a").unwrap().member();
+    let member = agent.member.members.row("a").unwrap().to_member();
     let failed = MemberEvent { kind: MemberEventKind::Failed, member };
     let finished = agent.run(|c, ctx| c.handle_member_events([failed], None, ctx));
     assert_eq!(describe(&finished), ["keep not-alive: a", "done", "deliver member-failed"]);
@@ -399,7 +415,7 @@ fn requests_after_a_stall_wait_for_current_clocks_up_to_a_limit() {
     assert!(describe(&query).is_empty());
     let theirs =
         EventHistory { event_ltime: LamportTime(90), query_ltime: LamportTime(50), events: Vec::new() };
-    let sent = describe(&agent.run(|c, ctx| c.merge_event_history(theirs, HistorySource::Reply, ctx)));
+    let sent = describe(&agent.run(|c, ctx| c.merge_event_history(theirs, HistorySource::Response, ctx)));
     assert_eq!(sent[..2], ["keep event-clock: 90", "keep query-clock: 50"]);
     assert_eq!(sent[2..4], ["broadcast x", "broadcast load"]);
     assert_eq!(fire(&mut agent, "y")[0], "keep event-clock: 91");
@@ -408,6 +424,79 @@ fn requests_after_a_stall_wait_for_current_clocks_up_to_a_limit() {
     assert!(fire(&mut agent, "z").is_empty());
     agent.member.now += Duration::from_secs(1);
     let late = describe(&agent.run(EventProtocol::tick));
-    assert!(late.contains(&"keep event-clock: 92".to_string()), "no member has replied: {late:?}");
+    assert!(late.contains(&"keep event-clock: 92".to_string()), "no member has responded: {late:?}");
     assert_eq!(fire(&mut agent, "z")[0], "keep event-clock: 93");
+}
+
+fn remote_query(ltime: u64, params: QueryParams, timeout_ms: u64) -> Query {
+    Query {
+        ltime: LamportTime(ltime),
+        id: 1,
+        source: Source { node: name("a"), addr: addr("a") },
+        filters: Vec::new(),
+        ack: false,
+        no_broadcast: false,
+        relay_factor: 0,
+        timeout_ms,
+        name: params.name,
+        payload: params.payload,
+    }
+}
+
+#[test]
+fn only_current_queries_from_after_the_first_sync_are_delivered() {
+    let job = |ltime, timeout_ms| {
+        remote_query(ltime, QueryParams { name: "job".into(), ..QueryParams::default() }, timeout_ms)
+    };
+    let mut agent = TestEventProtocol::before_first_sync(&["a"], None);
+    for early in [job(4, 9000), job(5, 9000), job(6, 1000)] {
+        assert!(agent.receive(early).events.is_empty());
+    }
+    agent.member.now += Duration::from_secs(2);
+    let [Event::Query(delivered)] = &agent.sync(5, HistorySource::Request).events[..] else { panic!() };
+    assert_eq!(delivered.key.ltime, LamportTime(5));
+    assert_eq!(delivered.deadline.since(agent.member.now), Duration::from_secs(7));
+    assert!(agent.receive(job(3, 9000)).events.is_empty(), "the query is from before the sync");
+    assert!(agent.receive(job(7, 0)).events.is_empty(), "the query has expired");
+    agent.sync(20, HistorySource::Response);
+    assert_eq!(agent.receive(job(8, 9000)).events.len(), 1, "later syncs exclude nothing");
+}
+
+#[test]
+fn late_key_change_is_applied_unless_it_undoes_a_later_one() {
+    use KeyOperation::{Install, Remove, Use};
+    let change = |ltime, (step, byte): (KeyOperation, u8)| {
+        let command = KeyCommand::Change(step, Key::new(&[byte; 16]).unwrap().to_base64());
+        remote_query(ltime, command.query_params().unwrap(), 0)
+    };
+    for (earlier, later, is_applied) in [
+        ((Use, 1), (Use, 2), false),
+        ((Use, 1), (Remove, 1), false),
+        ((Install, 1), (Remove, 1), false),
+        ((Remove, 1), (Install, 1), false),
+        ((Install, 1), (Use, 1), true),
+        ((Install, 1), (Install, 2), true),
+        ((Remove, 1), (Use, 2), true),
+    ] {
+        let keyring = SharedKeyring::new(Keyring::from_keys([Key::new(&[9; 16]).unwrap()]).unwrap());
+        let mut agent = TestEventProtocol::with(&["a"], Some(keyring));
+        assert_eq!(agent.receive(change(6, later)).key_changes.len(), 1);
+        let applied = agent.receive(change(5, earlier)).key_changes.len();
+        assert_eq!(applied, usize::from(is_applied), "{earlier:?} after {later:?}");
+    }
+}
+
+#[test]
+fn response_of_a_new_member_does_not_replace_a_missing_one() {
+    let keyring = SharedKeyring::new(Keyring::from_keys([Key::new(&[9; 16]).unwrap()]).unwrap());
+    let mut agent = TestEventProtocol::with(&["a"], Some(keyring.clone()));
+    let query = find_query(&agent.start_key_query(&KeyCommand::List));
+    let payload = crate::wire::payload::keys::write_key_response(&crate::messaging::keys::list_keys(
+        Some(&keyring.load()),
+        1,
+    ));
+    let (ltime, id, kind) = (query.ltime, query.id, ResponseKind::Payload);
+    agent.receive(QueryResponse { ltime, id, from: name("new"), kind, payload, is_relayed: false });
+    agent.member.now += Duration::from_secs(60);
+    assert_eq!(describe(&agent.run(EventProtocol::tick)), ["keys 2/3: 2/3 nodes reported success"]);
 }

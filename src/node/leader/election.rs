@@ -1,165 +1,67 @@
-//! The rules of a single election, as one member sees it.
+//! Rules for one election: when this member becomes the leader, stays the leader and steps down.
 
+use super::group::{Group, Peer};
+use super::roles::{Candidacy, ElectionResult, NO_QUORUM, Readiness, Role};
+use super::voter::{Voter, startup_voting_delay};
 use crate::membership::{Members, Row};
-use crate::model::{Moment, NodeName, Status, Text};
+use crate::model::{Moment, NodeName, Status};
+use crate::wire::ballot::{Offer, Turn};
+use fastrand::Rng;
 use std::cell::Cell;
 use std::time::Duration;
 
-/// Time in which simultaneous claims reach all members. A member that acts yields to another one only after this time,
-/// because a member that returns may be about to run `stop`.
+/// Delay between the turns of two candidates. Candidates start one after the other so that they do not split the votes.
+const TURN_DELAY: Duration = Duration::from_millis(100);
+
+/// Extra delay before a candidacy, because the votes of other voters may expire slightly later than this member's vote.
+const TURN_MARGIN: Duration = Duration::from_millis(5);
+
+/// Minimum time for which a candidate waits for a majority.
+const MIN_CANDIDACY_TIME: Duration = Duration::from_millis(250);
+
+/// Minimum time for which a member has to be healthy before it replaces a leader with a lower priority.
+const MIN_HEALTHY_TIME: Duration = Duration::from_secs(5);
+
+/// Time for which this member ignores priorities after yielding to a member with a higher priority. The period ends
+/// early if a leader is elected. Without it, everyone would keep yielding to a high-priority member that cannot win,
+/// and no leader would be elected.
+const HANDOVER_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Expected time until a changed tag has reached all members.
 const CLAIM_DELAY: Duration = Duration::from_millis(200);
 
-/// Minimum time between a claim and `start` if a voter has failed: that voter may still be running `stop`.
+/// Minimum time between publishing the role `changing` and running the `start` script if a voter has failed. That voter
+/// may be the previous leader, and may still be running its `stop` script.
 const CLAIM_DELAY_AFTER_FAILURE: Duration = Duration::from_secs(1);
 
-/// Time that a candidate waits for each candidate before it. A candidate that never acts must not block the others.
-const TURN: Duration = Duration::from_secs(1);
-
-/// Time for which a member leaves the task to others after `start` has failed.
-const RETRY_DELAY: Duration = Duration::from_secs(30);
-
-/// Reason of a member whose table lists too few voters as alive.
-const NO_QUORUM: &str = "no quorum";
-
-/// Reason of a member that waits for the answers to its pings.
-const WAITS_FOR_ANSWERS: &str = "waits for more answers";
-
-/// Configuration of an election on this member.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ElectionConfig {
-    /// Name of the election and of its tag.
-    pub name: Text,
-    /// Script that makes this host act. It is repeated at the interval while the host acts.
-    pub start: Text,
-    /// Script that undoes `start`.
-    pub stop: Text,
-    pub interval: Duration,
-    /// Maximum run time of each script.
-    pub timeout: Duration,
-    /// Whether this member only votes.
-    pub is_witness: bool,
-}
-
-/// Role of a member in an election, which is the value of its tag.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Role {
-    /// The member can act, but does not.
-    Standby,
-    /// The member is about to act, or one of its scripts runs. No other member may begin.
-    Changing,
-    Active,
-    /// The member lists at least half of the voters as failed. Its vote does not count: a member that has joined only after
-    /// these failures does not know the failed voters.
-    Isolated,
-    /// `start` has failed, so that the member leaves the task to others for a while.
-    Failed,
-    /// The member only votes. All unknown values count as this role.
-    Witness,
-    /// An operator has excluded the member. It still votes.
-    Maintenance,
-}
-
-impl Role {
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Role::Standby => "standby",
-            Role::Changing => "changing",
-            Role::Active => "active",
-            Role::Isolated => "isolated",
-            Role::Failed => "failed",
-            Role::Witness => "witness",
-            Role::Maintenance => "maintenance",
-        }
-    }
-
-    /// Returns the role that a member has published, or `None` if it has no tag with the name of the election.
-    fn published(row: &Row, election: &Text) -> Option<Role> {
-        // Most members of a large cluster do not take part. A search is faster than decoding their tags.
-        let name = election.as_bytes();
-        row.meta.as_bytes().windows(name.len().max(1)).find(|part| *part == name)?;
-        let tags = row.meta.tags();
-        let value = tags.value(name)?;
-        let known = [Role::Standby, Role::Changing, Role::Active, Role::Isolated].into_iter();
-        Some(known.into_iter().find(|role| *value == role.as_str()).unwrap_or(Role::Witness))
-    }
-}
-
-/// Script of an election.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ElectionScript {
-    Start,
-    Stop,
-}
+const ANOTHER_LEADER: &str = "another member is the leader";
+const WAITS_FOR_VOTES: &str = "waits for votes";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// The member does not act, for this reason.
-    Standby(&'static str),
-    /// The member has claimed the task, and waits until the others know it.
-    Claiming,
-    /// `start` runs for the first time.
-    Starting,
-    Active,
-    /// `stop` runs, for this reason.
-    Stopping(&'static str),
+    /// The member requests no votes.
+    Standby,
+    Candidate,
+    /// This member has a majority, but a second leader is possible because some members do not support voting. This
+    /// member publishes the role `changing` in its tag, and waits for the tag to reach the others. The value is the
+    /// time of publication.
+    Claiming(Option<Moment>),
+    Leader,
+    /// The leader's term has ended for the given reason. It keeps renewing its votes until its `stop` script has ended.
+    Resigning(&'static str),
 }
 
-/// Another member that takes part in an election.
-#[derive(Debug)]
-pub(super) struct Peer {
-    pub(super) name: NodeName,
-    role: Role,
-    status: Status,
-    /// Time since which the member has been taking part.
-    since: Moment,
-    /// Time at which the last ping was sent that the member has answered.
-    pub(super) answered: Option<Moment>,
-}
-
-/// An election, as this member sees it.
-#[derive(Debug)]
-pub(super) struct Election {
-    pub(super) config: ElectionConfig,
-    /// Whether an operator has excluded this member.
-    pub(super) in_maintenance: bool,
-    /// Whether the configuration no longer contains the election. It is removed after `stop` has ended.
-    pub(super) is_removed: bool,
-    pub(super) stage: Stage,
-    /// Other members that take part and have not left, ordered by name.
-    peers: Vec<Peer>,
-    /// Role of this member that the membership table contains.
-    published: Option<Role>,
-    /// Start of the time in which no other member acts.
-    vacant_since: Option<Moment>,
-    /// Start of the time in which another member acts as well and takes precedence.
-    rival_since: Option<Moment>,
-    /// Time at which the claim of this member was published.
-    claimed_at: Option<Moment>,
-    failed_until: Option<Moment>,
-    /// Script that has ended since the last step, and whether it succeeded.
-    pub(super) ended: Option<(ElectionScript, bool)>,
-    /// Role and script after the last step.
-    pub(super) output: Option<(Role, Option<ElectionScript>)>,
-}
-
-impl Peer {
-    /// Returns the time until which the last answer of the member counts.
-    fn valid_until(&self, lease: Duration) -> Moment {
-        self.answered.map_or(Moment::ZERO, |sent| sent + lease)
-    }
-}
-
-/// Input of a step.
-pub(super) struct View<'a> {
+/// Context of one step of the elections.
+pub(super) struct StepContext<'a> {
     pub(super) members: &'a Members,
-    /// Time for which an answer counts after its ping was sent.
+    /// Time for which a vote counts after its request was sent.
     pub(super) lease: Duration,
     pub(super) now: Moment,
-    /// Earliest time that a rule waits for.
+    /// Time of the next step: the earliest future time that was passed to `has_passed`.
     pub(super) next: Cell<Moment>,
 }
 
-impl View<'_> {
+impl StepContext<'_> {
     /// Returns whether a time has passed. If not, schedules the next step for this time.
     pub(super) fn has_passed(&self, time: Moment) -> bool {
         if self.now < time {
@@ -167,238 +69,422 @@ impl View<'_> {
         }
         self.now >= time
     }
+
+    /// Returns whether a request was sent less than one lease ago, so that its response still counts.
+    fn is_within_lease(&self, sent: Option<Moment>) -> bool {
+        sent.is_some_and(|sent| !self.has_passed(sent + self.lease))
+    }
+
+    fn is_suspected(&self, peer: &Peer) -> bool {
+        !self.members.row(&peer.name).is_some_and(Row::is_alive)
+    }
+}
+
+/// State of this member in one election.
+#[derive(Debug)]
+pub(super) struct Election {
+    pub(super) candidacy: Candidacy,
+    /// Whether this member no longer takes part. The election is dropped after its votes have been released.
+    pub(super) is_removed: bool,
+    pub(super) group: Group,
+    pub(super) stage: Stage,
+    /// Reason why this member is not the leader.
+    reason: &'static str,
+    /// Number of the latest voting round in which this member was a candidate.
+    pub(super) round: u32,
+    /// Time at which the latest voting round began.
+    pub(super) round_since: Moment,
+    /// Latest round that this member has won.
+    term: u32,
+    lease_until: Moment,
+    /// See [`ElectionResult::start_until`].
+    start_until: Moment,
+    /// Latest time at which the leader is known to have had a quorum. The leader can be this member.
+    pub(super) confirmed: Option<Moment>,
+    /// Time at which this member last requested votes.
+    pub(super) last_requests: Moment,
+    /// Earliest time of the next candidacy.
+    next_try: Moment,
+    /// Whether too few voters have responded in the last round.
+    lacks_contact: bool,
+    /// Earliest time at which this member yields to a member with a higher priority.
+    next_handover: Moment,
+    /// Time since which this member has been ready to become the leader.
+    ready_since: Option<Moment>,
+    /// Time at which this member became eligible as a candidate and began to wait for its turn.
+    vacant_since: Option<Moment>,
+    /// Time at which this member noticed a second leader that takes precedence over it.
+    rival_since: Option<Moment>,
+    /// Role and reason that were logged last, so that only changes are logged.
+    logged: Option<(Role, &'static str)>,
 }
 
 impl Election {
-    pub(super) fn new(config: ElectionConfig) -> Election {
-        // The previous run of the agent may have been killed while the host acted.
-        let reason = "the agent has started";
-        let stage = if config.is_witness { Stage::Standby(reason) } else { Stage::Stopping(reason) };
+    pub(super) fn new(candidacy: Candidacy) -> Election {
         Election {
-            config,
-            in_maintenance: false,
+            candidacy,
             is_removed: false,
-            stage,
-            peers: Vec::new(),
-            published: None,
+            group: Group::default(),
+            stage: Stage::Standby,
+            reason: WAITS_FOR_VOTES,
+            round: 0,
+            round_since: Moment::ZERO,
+            term: 0,
+            lease_until: Moment::ZERO,
+            start_until: Moment::ZERO,
+            confirmed: None,
+            last_requests: Moment::ZERO,
+            next_try: Moment::ZERO,
+            lacks_contact: false,
+            next_handover: Moment::ZERO,
+            ready_since: None,
             vacant_since: None,
             rival_since: None,
-            claimed_at: None,
-            failed_until: None,
-            ended: None,
-            output: None,
+            logged: None,
         }
     }
 
-    /// Returns the role to publish.
+    pub(super) fn election_result(&self) -> ElectionResult {
+        let lease_until = if self.stage == Stage::Leader { self.lease_until } else { Moment::ZERO };
+        let (name, start_until) = (self.candidacy.name.clone(), self.start_until);
+        ElectionResult { name, term: self.term, lease_until, start_until, role: self.role() }
+    }
+
+    /// Returns this member's role based on the votes alone, without regard to the election's scripts.
     pub(super) fn role(&self) -> Role {
         match self.stage {
-            Stage::Claiming | Stage::Starting | Stage::Stopping(_) => Role::Changing,
-            Stage::Active => Role::Active,
-            Stage::Standby(_) if self.in_maintenance => Role::Maintenance,
-            Stage::Standby(_) if self.config.is_witness => Role::Witness,
-            Stage::Standby(_) if self.failed_until.is_some() => Role::Failed,
-            Stage::Standby(NO_QUORUM) => Role::Isolated,
-            Stage::Standby(_) => Role::Standby,
+            Stage::Claiming(_) | Stage::Leader | Stage::Resigning(_) => Role::Changing,
+            Stage::Standby | Stage::Candidate if self.reason == NO_QUORUM => Role::Isolated,
+            Stage::Standby | Stage::Candidate => Role::Standby,
         }
     }
 
-    /// Returns the script that has to run now.
-    pub(super) fn script(&self) -> Option<ElectionScript> {
-        match self.stage {
-            Stage::Starting | Stage::Active => Some(ElectionScript::Start),
-            Stage::Stopping(_) => Some(ElectionScript::Stop),
-            Stage::Standby(_) | Stage::Claiming => None,
-        }
+    /// Returns whether this member holds the lease and the election's `start` script has succeeded.
+    pub(super) fn is_active(&self, now: Moment) -> bool {
+        self.stage == Stage::Leader && self.candidacy.role == Role::Active && now < self.lease_until
     }
 
-    /// Updates the copy of the members that take part.
-    pub(super) fn read_table(&mut self, members: &Members, now: Moment) {
-        self.published = Role::published(members.local_row(), &self.config.name);
-        let others = members.rows().filter(|row| row.name != *members.me() && row.status() != Status::Left);
-        let peers = others.filter_map(|row| {
-            let role = Role::published(row, &self.config.name)?;
-            let known = self.position(&row.name).and_then(|at| self.peers.get(at));
-            let (since, answered) = known.map_or((now, None), |peer| (peer.since, peer.answered));
-            Some(Peer { name: row.name.clone(), role, status: row.status(), since, answered })
-        });
-        self.peers = peers.collect();
+    /// Returns the time for which voters have to hold their votes for this member.
+    pub(super) fn vote_hold_time(&self, lease: Duration) -> Duration {
+        lease + self.candidacy.rules.stop_time
     }
 
-    /// Returns the index of a member in `peers`.
-    fn position(&self, name: &NodeName) -> Option<usize> {
-        self.peers.binary_search_by(|peer| peer.name.cmp(name)).ok()
+    /// Returns this member's offer to become the leader, or `None` if the member is not ready.
+    pub(super) fn leadership_offer(&self, now: Moment) -> Option<Offer> {
+        let is_steady = now.since(self.ready_since?) >= MIN_HEALTHY_TIME;
+        Some(Offer { priority: self.candidacy.rules.priority, is_steady })
     }
 
-    /// Records that a member has answered a ping that was sent at this time.
-    pub(super) fn record_answer(&mut self, name: &NodeName, sent: Moment) {
-        if let Some(peer) = self.position(name).and_then(|at| self.peers.get_mut(at)) {
-            peer.answered = peer.answered.max(Some(sent));
-        }
+    /// Records that another member is the leader, and had a quorum at this time.
+    pub(super) fn record_leader(&mut self, confirmed: Moment) {
+        self.confirmed = self.confirmed.max(Some(confirmed));
+        (self.next_handover, self.lacks_contact) = (Moment::ZERO, false);
     }
 
-    /// Returns the other members that vote.
-    pub(super) fn voters(&self) -> impl Iterator<Item = &Peer> {
-        self.peers.iter().filter(|peer| matches!(peer.status, Status::Alive | Status::Failed))
+    // ---- counting ----
+
+    /// Returns the number of voters, including this member and the peers that `counts` accepts. The result is never
+    /// less than the setting `voters`.
+    fn group_size(&self, counts: impl Fn(&Peer) -> bool) -> usize {
+        let known = 1 + self.group.voters().filter(|peer| counts(peer)).count();
+        known.max(self.candidacy.rules.voters.unwrap_or(0))
     }
 
-    /// Returns the other members that act, or begin or stop to act.
-    fn holders(&self) -> impl Iterator<Item = &Peer> {
-        let holds = |peer: &&Peer| matches!(peer.role, Role::Changing | Role::Active);
-        self.peers.iter().filter(|peer| peer.status != Status::Failed).filter(holds)
+    fn majority_size(&self) -> usize {
+        self.group_size(|_| true) / 2 + 1
     }
 
-    /// Returns the time until which this member has the quorum.
+    /// Returns the number of voters, including this member, that have responded within the last lease period.
+    fn num_responding(&self, lease: Duration, now: Moment) -> usize {
+        1 + self
+            .group
+            .voters()
+            .filter(|peer| peer.record.responded.is_some_and(|sent| now < sent + lease))
+            .count()
+    }
+
+    /// Returns whether this candidate is only testing that it can reach a majority, without asking for votes. Without
+    /// this test, a member that can send but not receive would keep tying up votes that other candidates need.
+    pub(super) fn is_testing_connectivity(&self, ctx: &StepContext<'_>) -> bool {
+        self.stage == Stage::Candidate
+            && self.lacks_contact
+            && self.num_responding(ctx.lease, ctx.now) < self.majority_size()
+    }
+
+    /// Returns the send time of the latest vote requests that a quorum has granted.
     ///
-    /// To begin, a member needs more than half of the voters, and only those count that its table lists as alive and that
-    /// are not isolated. To continue, half of them are enough, because no other member can get more than half. A new voter
-    /// then counts for one lease without an answer. A failed one that returns does not, because the message about it can be
-    /// outdated.
-    pub(super) fn quorum_until(&self, lease: Duration) -> Moment {
-        let acts = matches!(self.stage, Stage::Starting | Stage::Active);
-        let valid_until = |peer: &Peer| match peer.status {
-            Status::Alive if acts => peer.valid_until(lease).max(peer.since + lease),
-            Status::Alive if peer.role != Role::Isolated => peer.valid_until(lease),
-            _ if acts => peer.valid_until(lease),
-            _ => Moment::ZERO,
+    /// A leader needs only half of the votes, because no other candidate can then get a majority. A member that joins
+    /// during the term cannot vote right away. Until it can, it is left out of the group size, provided that it
+    /// responds to requests.
+    pub(super) fn latest_quorum_time(&self, ctx: &StepContext<'_>) -> Option<Moment> {
+        if matches!(self.stage, Stage::Candidate | Stage::Claiming(_)) {
+            return self.group.quorum_time(self.majority_size(), |_| true);
+        }
+        let startup_voting_delay = startup_voting_delay(self.vote_hold_time(ctx.lease));
+        let is_new = |Peer { record, .. }: &Peer| {
+            let last_sign = record.responded.unwrap_or(record.since).min(record.since + startup_voting_delay);
+            record.since > self.round_since
+                && record.granted.is_none()
+                && ctx.is_within_lease(Some(last_sign))
         };
-        let mut times: Vec<Moment> = self.voters().map(valid_until).collect();
-        // The number of other voters that have to answer.
-        let needed = if acts { times.len() / 2 } else { times.len().div_ceil(2) };
-        if needed == 0 {
-            return Moment::NEVER;
-        }
-        *times.select_nth_unstable_by(needed - 1, |a, b| b.cmp(a)).1
+        self.group.quorum_time(self.group_size(|peer| !is_new(peer)).div_ceil(2), |_| true)
     }
 
-    /// Returns whether a member answers that the table lists as failed. It may still act: when a partition ends, members
-    /// return one after the other.
-    fn failed_member_answers(&self, view: &View<'_>) -> bool {
-        self.voters()
-            .filter(|peer| peer.status == Status::Failed)
-            .any(|peer| !view.has_passed(peer.valid_until(view.lease)))
+    /// Returns whether this member has a majority of real votes, which rules out another leader. Acks to pings do not
+    /// count.
+    fn has_majority_of_votes(&self, ctx: &StepContext<'_>) -> bool {
+        // An isolated voter may be supporting a leader that this member's table does not list. The vote of an isolated
+        // voter therefore counts only if the setting `voters` fixes the size of the group.
+        let is_sized = self.candidacy.rules.voters.is_some();
+        let counts = |peer: &Peer| peer.can_vote && (is_sized || peer.role != Role::Isolated);
+        !self.group.has_legacy_candidate()
+            && ctx.is_within_lease(self.group.quorum_time(self.majority_size(), counts))
     }
 
-    /// Returns the reason why this member must not claim the task now, if there is one.
-    fn obstacle(&mut self, view: &View<'_>) -> Option<&'static str> {
-        self.failed_until.take_if(|until| view.has_passed(*until));
-        if self.holders().next().is_some() {
-            self.vacant_since = None;
-            return Some("another member acts");
+    // ---- stages ----
+
+    /// Returns the next stage, which can be the current one.
+    pub(super) fn next_stage(&mut self, ctx: &StepContext<'_>, voter: &Voter, rng: &mut Rng) -> Stage {
+        let is_ready = self.candidacy.readiness == Readiness::Ready;
+        self.ready_since = is_ready.then(|| self.ready_since.unwrap_or(ctx.now));
+        let stage = self.stage;
+        match stage {
+            Stage::Standby if self.may_start_candidacy(ctx, voter) => Stage::Candidate,
+            Stage::Standby => Stage::Standby,
+            Stage::Candidate | Stage::Claiming(_) => {
+                let next = self.advance_candidacy(ctx, voter);
+                if next == Stage::Standby {
+                    return self.back_off(ctx, rng);
+                } else if next == Stage::Leader {
+                    (self.term, self.lease_until, self.rival_since) = (self.round, Moment::NEVER, None);
+                    return self.renew_lease(ctx);
+                }
+                next
+            }
+            _ if self.is_removed || self.candidacy.finished_term >= self.term => self.back_off(ctx, rng),
+            Stage::Leader => self.renew_lease(ctx),
+            Stage::Resigning(_) => self.stage,
         }
-        let vacant_since = *self.vacant_since.get_or_insert(view.now);
-        let is_alive = view.members.local_row().status() == Status::Alive;
-        if self.config.is_witness || self.in_maintenance || self.is_removed || !is_alive {
-            return Some("excluded");
-        }
-        if self.failed_until.is_some() {
-            return Some("the script 'start' has failed");
-        }
-        // An agent that knows no other member has not joined its cluster yet.
-        if view.members.len() == 1 {
-            return Some("no other member is known");
-        }
-        // If the table already shows that there is no quorum, pings would be useless.
-        let alive = self.voters().filter(|peer| peer.status == Status::Alive).count();
-        if alive < self.voters().count().div_ceil(2) {
-            return Some(NO_QUORUM);
-        }
-        let is_suspected = |peer: &Peer| !view.members.row(&peer.name).is_some_and(Row::is_alive);
-        let precedes = |peer: &&Peer| peer.role == Role::Standby && peer.name < *view.members.me();
-        let earlier = self.voters().filter(precedes).filter(|peer| !is_suspected(peer)).count();
-        if !view.has_passed(vacant_since + TURN * u32::try_from(earlier).unwrap_or(u32::MAX)) {
-            return Some("waits for its turn");
-        }
-        let has_quorum = !view.has_passed(self.quorum_until(view.lease));
-        (!has_quorum || self.failed_member_answers(view)).then_some(WAITS_FOR_ANSWERS)
     }
 
-    /// Returns the reason why this member has to stop acting, if there is one.
-    fn reason_to_stop(&mut self, view: &View<'_>) -> Option<&'static str> {
-        let has_rival =
-            self.holders().any(|peer| peer.role == Role::Active && peer.name < *view.members.me());
-        self.rival_since = has_rival.then(|| self.rival_since.unwrap_or(view.now));
-        if self.ended == Some((ElectionScript::Start, false)) {
-            self.failed_until = Some(view.now + RETRY_DELAY);
-            Some("the script 'start' has failed")
-        } else if self.in_maintenance || self.is_removed {
+    /// Ends the voting round, and delays this member's next candidacy so that other candidates can try first.
+    fn back_off(&mut self, ctx: &StepContext<'_>, rng: &mut Rng) -> Stage {
+        self.lacks_contact = self.num_responding(ctx.lease, ctx.now) < self.majority_size();
+        self.next_try =
+            ctx.now + TURN_DELAY * (self.candidate_rank(ctx, None) + 2) + TURN_DELAY * rng.u32(..500) / 100;
+        Stage::Standby
+    }
+
+    /// Returns the reason why this member must not be a candidate, if there is one.
+    fn ineligibility_reason(&self, ctx: &StepContext<'_>, voter: &Voter) -> Option<&'static str> {
+        // If the leader was killed and has restarted, it has lost its votes. Still wait for it to run its `stop`
+        // script.
+        let last_vote = voter.latest_vote(&self.candidacy.name).filter(|vote| vote.released.is_none());
+        let is_restarted = |peer: &Peer| {
+            last_vote.is_some_and(|vote| vote.holder == peer.name)
+                && peer.role == Role::Changing
+                && !ctx.has_passed(peer.record.role_since + self.candidacy.rules.timeout)
+        };
+        if let Readiness::Excluded(reason) = self.candidacy.readiness {
+            Some(reason)
+        } else if self.is_removed || ctx.members.local_row().status() != Status::Alive {
             Some("excluded")
-        } else if view.has_passed(self.quorum_until(view.lease)) {
-            Some(NO_QUORUM)
+        } else if self.candidacy.rules.voters.is_none() && ctx.members.len() == 1 {
+            // The agent has not joined its cluster yet, so the number of voters is unknown.
+            Some("no other member is known")
         } else {
-            let yields = self.rival_since.is_some_and(|since| view.has_passed(since + CLAIM_DELAY));
-            yields.then_some("another member acts")
+            let blocks = |peer: &Peer| !peer.can_vote || is_restarted(peer);
+            (self.stage == Stage::Standby && self.group.leadership_claimants().any(blocks))
+                .then_some(ANOTHER_LEADER)
         }
     }
 
-    /// Returns the minimum time between a claim and `start`. In this time, the pings of a member that acts reach all others,
-    /// also those that were disconnected and have an outdated table.
+    /// Returns the number of candidates whose turn comes before the turn of this member.
+    fn candidate_rank(&self, ctx: &StepContext<'_>, last_holder: Option<&NodeName>) -> u32 {
+        let is_last_resort = self.candidacy.readiness == Readiness::LastResort;
+        let precedes = |peer: &&Peer| {
+            let is_candidate = peer.role == Role::Standby && Some(&peer.name) != last_holder;
+            is_candidate
+                && (is_last_resort || peer.name < *ctx.members.local_name())
+                && !ctx.is_suspected(peer)
+        };
+        let earlier = self.group.voters().filter(precedes).count() + if is_last_resort { 5 } else { 0 };
+        u32::try_from(earlier).unwrap_or(u32::MAX)
+    }
+
+    /// Returns whether this member may become a candidate now. Also updates the reported reason for not being the
+    /// leader.
+    fn may_start_candidacy(&mut self, ctx: &StepContext<'_>, voter: &Voter) -> bool {
+        if let Some(reason) = self.ineligibility_reason(ctx, voter) {
+            (self.reason, self.vacant_since) = (reason, None);
+            return false;
+        }
+        let vacant_since = *self.vacant_since.get_or_insert(ctx.now);
+        let (vote, hold) = (voter.latest_vote(&self.candidacy.name), self.vote_hold_time(ctx.lease));
+        let free_at = voter.next_vote_time(&self.candidacy.name, hold);
+        let is_bound =
+            vote.is_some_and(|vote| vote.holder != *ctx.members.local_name() && ctx.now < vote.until);
+        self.reason = if is_bound && self.confirmed.is_some_and(|at| !ctx.has_passed(at + hold)) {
+            ANOTHER_LEADER
+        } else if !ctx.has_passed(voter.startup_delay_end(hold)) {
+            "the agent has just started"
+        } else if self.group.num_alive() < self.majority_size() {
+            NO_QUORUM
+        } else {
+            WAITS_FOR_VOTES
+        };
+        let rank = self.candidate_rank(ctx, vote.map(|vote| &vote.holder));
+        let delay = match vote.and_then(|vote| vote.released) {
+            Some(Turn::First) => return ctx.has_passed(free_at + TURN_MARGIN),
+            Some(Turn::Later) => TURN_DELAY * (rank + 1),
+            Some(Turn::ByName) | None => TURN_DELAY * rank,
+        };
+        ctx.has_passed(self.next_try.max(free_at.max(vacant_since) + delay + TURN_MARGIN))
+    }
+
+    /// Returns whether this member has to yield to a member with a higher priority. If so, priorities are ignored for
+    /// the next [`HANDOVER_INTERVAL`].
+    fn yields_to_higher_priority(&mut self, ctx: &StepContext<'_>, must_be_steady: bool) -> bool {
+        let best = self.group.highest_priority_offer(self.last_requests, must_be_steady);
+        let yields_to_higher_priority = best.is_some_and(|(_, best)| best > self.candidacy.rules.priority)
+            && ctx.now >= self.next_handover;
+        if yields_to_higher_priority {
+            self.next_handover = ctx.now + HANDOVER_INTERVAL;
+        }
+        yields_to_higher_priority
+    }
+
+    fn advance_candidacy(&mut self, ctx: &StepContext<'_>, voter: &Voter) -> Stage {
+        if self.ineligibility_reason(ctx, voter).is_some() {
+            return Stage::Standby;
+        }
+        // Wait briefly for the remaining standby members, because one of them may have a higher priority.
+        let may_respond = |peer: &Peer| {
+            let is_candidate = peer.can_vote && peer.role == Role::Standby && !ctx.is_suspected(peer);
+            is_candidate && peer.record.responded < Some(self.round_since)
+        };
+        if self.group.voters().any(may_respond) && !ctx.has_passed(self.round_since + TURN_DELAY / 2) {
+            return self.stage;
+        }
+        if self.yields_to_higher_priority(ctx, false) {
+            return Stage::Standby;
+        }
+        if self.has_majority_of_votes(ctx) {
+            return Stage::Leader;
+        }
+        let counts = |peer: &Peer| !peer.has_failed && peer.role != Role::Isolated;
+        if ctx.is_within_lease(self.group.quorum_time(self.majority_size(), counts)) {
+            return self.advance_claim(ctx);
+        }
+        let has_lost = ctx.has_passed(self.round_since + MIN_CANDIDACY_TIME.max(ctx.lease / 4));
+        if has_lost { Stage::Standby } else { self.stage }
+    }
+
+    /// Advances a candidacy that votes alone cannot decide: either the majority includes members that only ack pings,
+    /// or agents of earlier releases are competing. Like those agents, this member then relies on the role tags and on
+    /// failure detection to avoid a second leader.
+    fn advance_claim(&self, ctx: &StepContext<'_>) -> Stage {
+        let precedes = |peer: &Peer| peer.role == Role::Active || peer.name < *ctx.members.local_name();
+        // When a partition heals, members are marked alive one by one. A member that responds but is still listed as
+        // failed may be the leader.
+        let has_returned = |peer: &Peer| peer.has_failed && ctx.is_within_lease(peer.record.responded);
+        let is_vacant = self.group.leadership_claimants().next().is_none();
+        match self.stage {
+            _ if self.group.leadership_claimants().any(|peer| !peer.can_vote && precedes(peer)) => {
+                Stage::Standby
+            }
+            _ if self.group.leadership_claimants().any(precedes) || self.group.voters().any(has_returned) => {
+                Stage::Candidate
+            }
+            Stage::Claiming(None) if self.group.published == Some(Role::Changing) => {
+                Stage::Claiming(Some(ctx.now))
+            }
+            Stage::Claiming(Some(at)) if ctx.has_passed(at + self.claim_delay(ctx)) && is_vacant => {
+                Stage::Leader
+            }
+            Stage::Candidate if is_vacant => Stage::Claiming(None),
+            stage => stage,
+        }
+    }
+
+    /// Returns the minimum time between publishing the role `changing` and running the `start` script. The delay gives
+    /// an existing leader time to ping all members, including those whose tables are outdated after a disconnect.
     ///
-    /// If all other members refuse its connections, a member is declared failed after `crash_patience`, but may act until
-    /// its lease ends.
-    fn claim_delay(&self, view: &View<'_>) -> Duration {
-        let lease = view.lease;
-        let delay = CLAIM_DELAY + lease / 12;
-        if self.voters().all(|peer| peer.status == Status::Alive) {
+    /// If a voter has failed, the delay is longer. A leader that refuses all connections is declared failed after
+    /// `crash_patience`, but may keep leading until its lease ends. In earlier releases, the lease is three probe
+    /// intervals.
+    fn claim_delay(&self, ctx: &StepContext<'_>) -> Duration {
+        let config = ctx.members.config();
+        let delay = CLAIM_DELAY + config.probe_interval / 4;
+        if self.group.voters().all(|peer| !peer.has_failed) {
             return delay;
         }
-        let rest_of_lease = lease.saturating_sub(view.members.config().crash_patience);
+        let rest_of_lease = (config.probe_interval * 3).saturating_sub(config.crash_patience);
         rest_of_lease.max(CLAIM_DELAY_AFTER_FAILURE).max(delay)
     }
 
-    /// Returns the next stage, which can be the current one.
-    pub(super) fn next_stage(&mut self, view: &View<'_>) -> Stage {
-        match self.stage {
-            Stage::Standby(_) => {
-                self.claimed_at = None;
-                self.obstacle(view).map_or(Stage::Claiming, Stage::Standby)
-            }
-            Stage::Claiming => {
-                let precedes = |peer: &Peer| peer.role == Role::Active || peer.name < *view.members.me();
-                let is_vacant = self.holders().next().is_none();
-                if self.holders().any(precedes) || is_vacant && self.obstacle(view).is_some() {
-                    return Stage::Standby("waits for its turn");
-                }
-                if self.published != Some(Role::Changing) {
-                    return self.stage;
-                }
-                let claimed_at = *self.claimed_at.get_or_insert(view.now);
-                let is_known = view.has_passed(claimed_at + self.claim_delay(view));
-                if is_known && is_vacant { Stage::Starting } else { Stage::Claiming }
-            }
-            Stage::Starting | Stage::Active => match self.reason_to_stop(view) {
-                Some(reason) => Stage::Stopping(reason),
-                None if self.ended.is_some() => Stage::Active,
-                None => self.stage,
-            },
-            // The other members wait until `stop` has ended, whether it succeeds or not.
-            Stage::Stopping(reason) => match self.ended {
-                Some((ElectionScript::Stop, _)) => Stage::Standby(reason),
-                _ => self.stage,
-            },
+    /// Extends the leader's lease based on the votes received so far, and returns the next stage.
+    fn renew_lease(&mut self, ctx: &StepContext<'_>) -> Stage {
+        // Votes that arrive after the end of the lease do not renew the lease: another term may have begun in between.
+        let quorum_at = self.latest_quorum_time(ctx).filter(|_| ctx.now < self.lease_until);
+        self.lease_until = quorum_at.map_or(Moment::ZERO, |at| at + ctx.lease);
+        self.start_until = quorum_at.map_or(Moment::ZERO, |at| at + ctx.lease / 4);
+        if ctx.has_passed(self.lease_until) {
+            return Stage::Resigning(NO_QUORUM);
+        }
+        self.confirmed = self.confirmed.max(quorum_at.filter(|_| self.is_active(ctx.now)));
+        // After two clusters have merged, each of their leaders can have half of the votes. The leader whose name sorts
+        // first continues.
+        let is_rival = |peer: &Peer| peer.role == Role::Active && peer.name < *ctx.members.local_name();
+        let has_rival = self.group.leadership_claimants().any(is_rival) && !self.has_majority_of_votes(ctx);
+        self.rival_since = has_rival.then(|| self.rival_since.unwrap_or(ctx.now));
+        if self.rival_since.is_some_and(|since| ctx.has_passed(since + CLAIM_DELAY)) {
+            Stage::Resigning(ANOTHER_LEADER)
+        } else if self.is_active(ctx.now) && self.yields_to_higher_priority(ctx, true) {
+            Stage::Resigning("another member has a higher priority")
+        } else {
+            Stage::Leader
         }
     }
 
-    /// Returns whether this member needs answers to pings.
-    pub(super) fn needs_answers(&self) -> bool {
-        let waits = self.stage == Stage::Standby(WAITS_FOR_ANSWERS);
-        waits || matches!(self.stage, Stage::Claiming | Stage::Starting | Stage::Active)
+    // ---- text ----
+
+    /// Returns the role of this member, and the reason why it is not the leader.
+    fn role_and_reason(&self, now: Moment) -> (Role, &'static str) {
+        match (self.stage, self.candidacy.readiness) {
+            _ if self.is_active(now) => (Role::Active, ""),
+            (Stage::Resigning(reason), _) => (Role::Changing, reason),
+            (Stage::Leader, _) if now >= self.lease_until => (Role::Changing, NO_QUORUM),
+            (_, Readiness::Excluded(reason)) => (self.candidacy.role.combine_with_votes(self.role()), reason),
+            (Stage::Claiming(_) | Stage::Leader, _) => (Role::Changing, "takes over"),
+            (Stage::Standby | Stage::Candidate, _) if self.candidacy.role == Role::Active => {
+                (Role::Changing, NO_QUORUM)
+            }
+            (Stage::Standby | Stage::Candidate, _) => {
+                (self.candidacy.role.combine_with_votes(self.role()), self.reason)
+            }
+        }
     }
 
     /// Describes the role and its reason, for `serf info` and the log.
     pub(super) fn describe(&self, lease: Duration, now: Moment) -> String {
-        let is_connected = |peer: &&Peer| match self.needs_answers() {
-            true => peer.valid_until(lease) > now,
-            false => peer.status == Status::Alive,
+        // A standby member sends no vote requests, so count the voters that the membership table lists as alive.
+        let connected = match self.stage != Stage::Standby || now < self.last_requests + lease {
+            true => self.num_responding(lease, now),
+            false => self.group.num_alive(),
         };
-        let (all, connected) = (self.voters().count() + 1, self.voters().filter(is_connected).count() + 1);
-        let (role, reason) = match self.stage {
-            Stage::Active if now < self.quorum_until(lease) => (Role::Active, ""),
-            Stage::Active => (Role::Changing, NO_QUORUM),
-            Stage::Claiming | Stage::Starting => (Role::Changing, "takes over"),
-            Stage::Standby(reason) | Stage::Stopping(reason) => (self.role(), reason),
-        };
+        let all = self.group_size(|_| true);
+        let (role, reason) = self.role_and_reason(now);
         let colon = if reason.is_empty() { "" } else { ": " };
-        format!("{}: {connected} of {all} voters answer{colon}{reason}", role.as_str())
+        format!("{}: {connected} of {all} voters respond{colon}{reason}", role.as_str())
+    }
+
+    /// Logs the role and its reason if they have changed.
+    pub(super) fn log_status(&mut self, lease: Duration, now: Moment) {
+        let status = self.role_and_reason(now);
+        if self.logged.replace(status) != Some(status) {
+            let level = if status.1 == NO_QUORUM { log::Level::Warn } else { log::Level::Info };
+            log::log!(target: "agent", level, "Election '{}': {}", self.candidacy.name, self.describe(lease, now));
+        }
     }
 }

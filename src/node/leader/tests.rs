@@ -2,34 +2,36 @@
 
 use super::*;
 use crate::membership::tests::{MS, S, TestMember, addr, alive, name};
-use crate::model::Tags;
+use crate::model::{Tags, Versions};
 use crate::wire::message::{Alive, ProbeMessage};
 
-/// A member called `me` with the election `vip`.
+/// A member called `me`. Its scripts end at once.
 struct Candidate {
     member: TestMember,
     elections: Elections,
+    candidacy: Candidacy,
     incarnation: u32,
-    /// Other members that answer pings.
+    /// Other members that grant all requests and respond to pings. Those whose names begin with `old` cannot vote.
     connected: Vec<&'static str>,
-}
-
-fn config() -> ElectionConfig {
-    let (start, stop) = ("start".into(), "stop".into());
-    ElectionConfig { name: "vip".into(), start, stop, interval: S(5), timeout: S(5), is_witness: false }
+    /// Time by which responses are delayed.
+    delay: Duration,
+    /// Responses on their way, with the time of their arrival.
+    responses: Vec<(Moment, NodeName, Message)>,
 }
 
 impl Candidate {
-    /// Creates a member that knows others in these roles. The `stop` script that follows its start has ended.
-    fn with(others: &[(&'static str, &str)]) -> Candidate {
+    /// Creates a member that has just started, and knows others in these roles.
+    fn with(voters: Option<usize>, others: &[(&'static str, &str)]) -> Candidate {
         let connected = others.iter().map(|(name, _)| *name).collect();
-        let (member, elections) = (TestMember::alone(), Elections::default());
-        let mut candidate = Candidate { member, elections, incarnation: 0, connected };
+        let member = TestMember::alone();
+        let elections = Elections::new(S(1), member.now);
+        let rules = VotingRules { voters, priority: 0, stop_time: S(1), timeout: S(5) };
+        let (role, readiness) = (Role::Standby, Readiness::Ready);
+        let candidacy = Candidacy { name: "vip".into(), rules, readiness, role, finished_term: 0 };
+        let (incarnation, delay, responses) = Default::default();
+        let mut candidate =
+            Candidate { member, elections, candidacy, incarnation, connected, delay, responses };
         others.iter().for_each(|(name, role)| candidate.see(name, role));
-        candidate.elections.configure(&[config()], |_| false);
-        candidate.run(MS(1));
-        assert_eq!(candidate.script(), Some(ElectionScript::Stop));
-        candidate.finish(ElectionScript::Stop, true);
         candidate
     }
 
@@ -37,187 +39,233 @@ impl Candidate {
     fn see(&mut self, who: &str, role: &str) {
         self.incarnation += 1;
         let meta = Tags::from_pairs([format!("vip={role}")]).unwrap().encode().unwrap();
-        self.member.receive_message(Message::from(Alive { meta, ..alive(who, self.incarnation) }));
+        let protocol_max =
+            if who.starts_with("old") { Versions::LARGE_RESPONSES } else { Versions::OURS.protocol_max };
+        let versions = Versions { protocol_max, ..Versions::OURS };
+        self.member.receive_message(Message::from(Alive { meta, versions, ..alive(who, self.incarnation) }));
     }
 
-    /// Advances the time from one deadline to the next, publishes the role, and answers the pings. Returns the number of
-    /// pings.
+    /// Advances the time in steps of 5 ms. Returns the number of datagrams sent.
     fn run(&mut self, by: Duration) -> usize {
-        let (end, mut pings) = (self.member.now + by, 0);
-        for step in 0.. {
-            assert!(step < 1000, "busy loop");
+        let (end, mut sent) = (self.member.now + by, 0);
+        while self.member.now < end {
+            self.member.now += MS(5);
             let TestMember { members, now, rng, .. } = &mut self.member;
-            let next = self.elections.next_deadline(members).max(*now);
-            if next > end {
-                break;
-            }
-            *now = next;
             let mut effects = Effects::default();
-            if self.elections.tick(members, next, rng, &mut effects) {
-                members.set_tags(Tags(self.elections.tags()), next, &mut Effects::default()).unwrap();
-            }
-            for message in effects.transmits.into_iter().flat_map(|transmit| transmit.messages) {
-                let Message::Probe(ProbeMessage::Ping(ping)) = message else { continue };
-                pings += 1;
-                let node = ping.node.to_string();
-                if self.connected.iter().any(|name| *name == node) {
-                    assert!(self.elections.handle_ack(ping.seq_no, addr(&node), members));
+            for (_, from, response) in self.responses.extract_if(.., |(at, ..)| *at <= *now) {
+                let from = addr(&from.to_string());
+                match response {
+                    Message::Probe(ProbeMessage::Ack(ack)) => {
+                        assert!(self.elections.handle_ack(&ack, from, members))
+                    }
+                    Message::Probe(ProbeMessage::Ballot(ballot)) => {
+                        self.elections.handle_ballot(ballot, from, members, *now, &mut effects)
+                    }
+                    _ => unreachable!(),
                 }
             }
+            self.elections.set_candidacies(vec![self.candidacy.clone()]);
+            self.elections.tick(members, *now, rng, &mut effects);
+            let election_result = self.elections.election_results().remove(0);
+            let leads = *now < election_result.lease_until;
+            self.candidacy.role = if leads { Role::Active } else { Role::Standby };
+            self.candidacy.finished_term = election_result.term - u32::from(leads);
+            let tag =
+                format!("vip={}", self.candidacy.role.combine_with_votes(election_result.role).as_str());
+            members.set_tags(Tags::from_pairs([tag]).unwrap(), *now, &mut Effects::default()).unwrap();
+            sent += effects.transmits.len();
+            effects.transmits.into_iter().for_each(|transmit| self.respond(transmit));
         }
-        self.member.now = end;
-        pings
+        sent
     }
 
-    fn script(&self) -> Option<ElectionScript> {
-        self.elections.scripts().next().map(|(_, script)| script)
+    fn respond(&mut self, mut transmit: Transmit) {
+        let Some(from) = self.connected.iter().find(|who| addr(who) == transmit.to.addr).map(name) else {
+            return;
+        };
+        let response = match transmit.messages.remove(0) {
+            Message::Probe(ProbeMessage::Ping(ping)) => {
+                Ack { seq_no: ping.seq_no, digest: Some(0), payload: vec![] }.into()
+            }
+            Message::Probe(ProbeMessage::Ballot(
+                ballot @ Ballot { kind: BallotKind::Request { sent, hold_ms, .. }, .. },
+            )) => {
+                let kind = BallotKind::Response { sent, is_granted: hold_ms > 0, offer: None };
+                Ballot { from: from.clone(), kind, ..ballot }.into()
+            }
+            _ => return,
+        };
+        self.responses.push((self.member.now + self.delay, from, response));
     }
 
-    fn finish(&mut self, script: ElectionScript, has_succeeded: bool) {
-        self.elections.record_script(&"vip".into(), script, has_succeeded);
-        self.run(MS(1));
+    /// Passes a message of another member to the elections. Returns whether the response grants a vote, if there is
+    /// one.
+    fn receive(&mut self, from: &str, round: u32, kind: BallotKind) -> Option<bool> {
+        let process = u64::from(from.as_bytes()[0]);
+        let ballot = Ballot { election: "vip".into(), from: name(from), process, round, kind };
+        let mut effects = Effects::default();
+        self.elections.handle_ballot(ballot, addr(from), &self.member.members, self.member.now, &mut effects);
+        match effects.transmits.pop()?.messages.remove(0) {
+            Message::Probe(ProbeMessage::Ballot(Ballot {
+                kind: BallotKind::Response { is_granted, .. },
+                ..
+            })) => Some(is_granted),
+            other => panic!("{other:?}"),
+        }
     }
 
-    fn role(&self) -> String {
-        self.elections.tags()[&b"vip"[..]].to_string()
+    /// Lets the time pass, and then requests the vote of this member.
+    fn request(&mut self, after_ms: u64, from: &str, round: u32, hold_ms: u32) -> Option<bool> {
+        self.member.now += MS(after_ms);
+        self.receive(from, round, BallotKind::Request { sent: 0, hold_ms, confirmed_ms: None })
     }
 
     fn description(&self) -> String {
-        self.elections.descriptions(self.member.now)[&b"vip"[..]].to_string()
+        self.elections.describe_elections(self.member.now)[&b"vip"[..]].to_string()
     }
 
-    /// The member takes over after `by`.
-    fn take_over(&mut self, by: Duration) {
-        self.run(by);
-        assert_eq!((self.role().as_str(), self.script()), ("changing", Some(ElectionScript::Start)));
-        self.finish(ElectionScript::Start, true);
-        assert_eq!(self.role(), "active");
+    fn leads(&self) -> bool {
+        self.description().starts_with("active")
     }
 }
 
 #[test]
-fn member_with_a_quorum_acts_until_it_loses_the_quorum() {
-    let mut me = Candidate::with(&[("w1", "standby"), ("w2", "witness")]);
-    assert_eq!(me.role(), "changing", "the claim is published first");
-    assert_eq!(me.script(), None);
-    me.take_over(MS(450));
-    assert_eq!(me.description(), "active: 3 of 3 voters answer");
-    assert_eq!(me.run(S(10)), 40, "two pings per second to each voter");
+fn voter_supports_one_process_at_a_time() {
+    let mut me = Candidate::with(None, &[("a", "standby"), ("b", "standby")]);
+    assert_eq!(me.request(0, "a", 1, 3000), None, "a member without the tag does not respond");
+    me.member
+        .apply_rule(|members, now, effects| {
+            members.set_tags(Tags::from_pairs(["vip=witness"]).unwrap(), now, effects)
+        })
+        .unwrap();
+    assert_eq!(me.elections.next_deadline(&me.member.members), Moment::NEVER);
+    assert_eq!(me.request(3000, "a", 1, 1000), Some(false), "it may have voted before its start");
+    assert_eq!((me.request(100, "a", 1, 4000), me.request(0, "a", 1, 3000)), (Some(false), Some(true)));
+    assert_eq!((me.request(0, "a", 2, 100), me.request(0, "a", 1, 100)), (Some(true), Some(false)));
+    assert_eq!(
+        me.request(3050, "b", 1, 3000),
+        Some(false),
+        "a vote is never shortened, and allows for drift"
+    );
+    assert_eq!(me.request(50, "b", 5, 3000), Some(true));
+    me.receive("a", 9, BallotKind::Release(Turn::ByName));
+    me.receive("b", 4, BallotKind::Release(Turn::ByName));
+    assert_eq!(
+        me.request(0, "a", 3, 3000),
+        Some(false),
+        "releases of other processes and rounds are ignored"
+    );
+    me.receive("b", 5, BallotKind::Release(Turn::ByName));
+    assert_eq!(me.request(0, "b", 5, 3000), Some(false), "a delayed request does not undo the release");
+    assert_eq!((me.request(1_000_000, "a", 3, 151_000), me.request(0, "stranger", 1, 3000)), (None, None));
+    assert_eq!(me.request(0, "a", 3, 3000), Some(true));
+}
+
+#[test]
+fn member_leads_while_it_has_a_quorum() {
+    let mut me = Candidate::with(Some(3), &[("w1", "standby"), ("w2", "witness")]);
+    assert_eq!(me.run(S(3)), 0);
+    assert_eq!(me.description(), "standby: 3 of 3 voters respond: the agent has just started");
+    me.run(MS(200));
+    assert_eq!(me.description(), "active: 3 of 3 voters respond");
+    assert_eq!(me.run(S(10)), 40, "two requests per second to each voter");
     me.connected = vec!["w2"];
     me.run(S(10));
-    assert_eq!(me.description(), "active: 2 of 3 voters answer");
+    assert_eq!(me.description(), "active: 2 of 3 voters respond");
     me.connected.clear();
     let before = me.member.now;
-    me.run(MS(2400));
-    assert_eq!(me.role(), "active");
+    me.run(MS(1450));
     // A description that is requested before the next step does not rely on the outdated role.
-    assert!(me.elections.descriptions(before + S(4))[&b"vip"[..]].to_string().starts_with("changing"));
-    assert!(!me.elections.permits(&"vip".into(), ElectionScript::Start, before + S(4)));
-    me.run(MS(700));
-    assert_eq!((me.role().as_str(), me.script()), ("changing", Some(ElectionScript::Stop)));
-    assert_eq!(me.description(), "changing: 3 of 3 voters answer: no quorum");
-    me.finish(ElectionScript::Stop, false);
-    assert_eq!(me.role(), "standby");
-    me.run(S(60));
-    assert_eq!(me.description(), "standby: 1 of 3 voters answer: waits for more answers");
-}
-
-#[test]
-fn member_that_knows_nobody_else_does_not_act() {
-    let mut me = Candidate::with(&[]);
-    me.run(S(60));
-    assert_eq!(me.description(), "standby: 1 of 1 voters answer: no other member is known");
-    me.member.alive("someone without the election", 1);
-    me.take_over(S(1));
-}
-
-#[test]
-fn others_take_precedence_in_the_order_of_their_names() {
-    let mut me = Candidate::with(&[("a", "active"), ("b", "standby"), ("z", "standby")]);
-    assert_eq!(me.run(S(60)), 0, "a member that does not act sends no pings");
-    assert_eq!(me.description(), "standby: 4 of 4 voters answer: another member acts");
-    // The candidate `b` has a second to begin.
-    me.see("a", "failed");
-    me.run(MS(999));
-    assert_eq!(me.role(), "standby");
-    me.run(MS(10));
-    assert_eq!(me.role(), "changing");
-    me.see("b", "changing");
-    me.run(S(1));
-    assert_eq!((me.role().as_str(), me.script()), ("standby", None), "simultaneous claim");
-    me.see("b", "standby");
-    me.take_over(MS(1500));
-    // Two clusters have merged. The other member may also be about to stop.
-    me.see("z", "active");
-    me.see("b", "active");
-    me.run(MS(100));
-    assert_eq!(me.role(), "active");
-    me.run(MS(150));
-    assert_eq!(me.script(), Some(ElectionScript::Stop));
-}
-
-#[test]
-fn isolated_members_do_not_count_for_a_claim() {
-    let mut me = Candidate::with(&[("a", "isolated")]);
-    me.run(S(60));
-    assert_eq!((me.role().as_str(), me.script()), ("standby", None));
-    me.see("a", "standby");
-    me.take_over(S(2));
-    me.see("b", "standby");
-    me.see("c", "standby");
-    me.connected = vec!["a", "b", "c"];
-    me.run(S(5));
-    for node in ["b", "c"] {
-        me.member.dead(node, me.incarnation, "x");
-    }
-    me.connected = vec!["a"];
-    me.run(S(5));
-    assert_eq!(me.description(), "active: 2 of 4 voters answer", "half of them are enough to continue");
-    me.member.dead("a", me.incarnation, "x");
-    me.connected.clear();
-    me.run(S(5));
-    me.finish(ElectionScript::Stop, true);
-    assert_eq!(me.description(), "isolated: 1 of 4 voters answer: no quorum");
-}
-
-#[test]
-fn member_leaves_the_task_to_others_after_an_error_and_during_maintenance() {
-    let mut me = Candidate::with(&[("a", "witness")]);
-    me.run(MS(500));
-    me.finish(ElectionScript::Start, false);
-    assert_eq!((me.role().as_str(), me.script()), ("changing", Some(ElectionScript::Stop)));
-    me.finish(ElectionScript::Stop, true);
-    me.run(S(29));
-    assert_eq!(me.role(), "failed");
-    me.take_over(S(2));
-    assert!(me.elections.configure(&[config()], |_| true));
-    me.run(MS(1));
-    assert_eq!(me.role(), "changing", "the others wait until `stop` has ended");
-    me.finish(ElectionScript::Stop, true);
-    me.run(S(60));
-    assert_eq!(me.role(), "maintenance");
     assert!(
-        me.elections.configure(&[config()], |_| false) && !me.elections.configure(&[config()], |_| false)
+        me.leads() && me.elections.describe_elections(before + S(2))[&b"vip"[..]].starts_with("changing")
     );
-    me.take_over(S(1));
+    me.run(S(10));
+    assert_eq!(me.description(), "standby: 1 of 3 voters respond: waits for votes");
+    ["w1", "w2"].into_iter().for_each(|node| me.member.dead(node, me.incarnation, "x"));
+    assert!(
+        me.run(S(60)) <= 2 * 2 * 60,
+        "each failed voter receives at most one request and release per second"
+    );
+    assert_eq!(me.description(), "isolated: 1 of 3 voters respond: no quorum");
+    me.connected = vec!["w1"];
+    me.run(S(3));
+    assert!(me.leads(), "votes count before the table lists their senders as alive");
 }
 
 #[test]
-fn changed_election_begins_again_after_its_old_script() {
-    let mut me = Candidate::with(&[("a", "witness")]);
-    me.take_over(S(1));
-    let new = ElectionConfig { stop: "other".into(), ..config() };
-    me.elections.configure(std::slice::from_ref(&new), |_| false);
-    me.run(MS(1));
-    assert_eq!(me.elections.scripts().next(), Some((&config(), ElectionScript::Stop)));
-    me.finish(ElectionScript::Stop, true);
-    assert!(me.elections.is_empty());
-    me.elections.configure(std::slice::from_ref(&new), |_| false);
-    assert_eq!(me.elections.scripts().next(), Some((&new, ElectionScript::Stop)));
-    // The first claim of a member waits longer if another one may still be acting.
-    me.member.dead("a", me.incarnation, "x");
+fn lease_counts_from_the_sending_of_the_request() {
+    let mut me = Candidate::with(Some(3), &[("w1", "witness")]);
+    me.run(S(4));
+    me.delay = S(1);
+    me.run(S(4));
     me.connected.clear();
-    me.finish(ElectionScript::Stop, true);
-    assert_eq!(me.role(), "isolated");
-    assert!(me.member.members.row(name("a")).is_some());
+    me.run(MS(1200));
+    assert!(me.leads());
+    me.run(MS(810));
+    assert!(!me.leads());
+}
+
+#[test]
+fn member_that_knows_nobody_else_leads_only_a_group_of_one() {
+    for (voters, expected) in [
+        (None, "standby: 1 of 1 voters respond: no other member is known"),
+        (Some(1), "active: 1 of 1 voters respond"),
+        (Some(2), "isolated: 1 of 2 voters respond: no quorum"),
+    ] {
+        let mut me = Candidate::with(voters, &[]);
+        me.run(S(10));
+        assert_eq!(me.description(), expected);
+        me.member.alive("someone without the election", 1);
+        me.run(S(1));
+        assert_eq!(me.leads(), voters != Some(2));
+    }
+}
+
+#[test]
+fn known_voters_enlarge_the_group_and_isolated_ones_do_not_count_without_its_size() {
+    let mut me = Candidate::with(Some(3), &[("w1", "witness"), ("w2", "witness"), ("w3", "witness")]);
+    me.connected = vec!["w1"];
+    me.run(S(10));
+    assert_eq!(me.description(), "standby: 2 of 4 voters respond: waits for votes");
+    let mut me = Candidate::with(None, &[("w1", "isolated")]);
+    me.run(S(10));
+    assert!(!me.leads());
+}
+
+#[test]
+fn agents_that_cannot_vote_are_waited_for() {
+    let mut me = Candidate::with(Some(3), &[("old", "active"), ("w", "witness")]);
+    assert_eq!(me.run(S(10)), 0);
+    assert_eq!(me.description(), "standby: 3 of 3 voters respond: another member is the leader");
+    me.member.dead("old", me.incarnation, "x");
+    me.connected = vec!["w"];
+    me.run(MS(950));
+    assert_eq!(me.description(), "changing: 2 of 3 voters respond: takes over");
+    me.run(MS(200));
+    assert!(me.leads());
+
+    // The ack of a witness proves nothing, so the candidate waits until the old leader is declared failed.
+    let mut me = Candidate::with(Some(3), &[("a", "active"), ("old", "witness")]);
+    me.connected = vec!["old"];
+    me.run(S(10));
+    assert!(!me.leads());
+    me.member.dead("a", me.incarnation, "x");
+    me.run(MS(950));
+    assert!(!me.leads());
+    me.run(S(10));
+    assert_eq!(me.description(), "active: 2 of 3 voters respond");
+}
+
+#[test]
+fn first_leader_by_name_continues_after_two_halves_have_merged() {
+    let mut me = Candidate::with(None, &[("w", "witness")]);
+    me.run(S(4));
+    me.see("z", "active");
+    me.run(S(10));
+    assert!(me.leads());
+    me.see("a", "active");
+    me.run(MS(100));
+    assert!(me.leads(), "the other member may be about to stop");
+    me.run(MS(150));
+    assert!(!me.leads());
 }

@@ -17,7 +17,7 @@ use crate::model::{LamportTime, MemberEvent, NodeName, canonical_addr, is_unicas
 use std::net::SocketAddr;
 
 /// Maximum length of a line, in bytes. Longer lines are skipped. This agent writes lines of less than 600 bytes.
-pub const MAX_LINE: usize = 1024;
+pub const MAX_LINE_BYTES: usize = 1024;
 
 /// Meaning of a line.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,7 +36,7 @@ impl Line {
     /// Creates the line that records a member event.
     pub fn from_event(event: &MemberEvent) -> Line {
         let member = &event.member;
-        if event.kind.is_gone() {
+        if event.kind.is_departure() {
             Line::NotAlive(member.name.clone())
         } else {
             Line::Alive(member.name.clone(), member.addr)
@@ -88,7 +88,7 @@ impl Line {
     /// Returns whether the line can be written. Names that contain a line feed or a null byte have no valid encoding.
     pub fn is_writable(&self) -> bool {
         match self {
-            Line::Alive(name, _) | Line::NotAlive(name) => !breaks_lines(name.as_bytes()),
+            Line::Alive(name, _) | Line::NotAlive(name) => !contains_newline_or_nul(name.as_bytes()),
             Line::Clock(..) | Line::Leave => true,
         }
     }
@@ -100,7 +100,7 @@ pub struct InvalidLine;
 
 /// Returns whether the name contains a byte that would end the line early. Without this check, a member could use its
 /// name to add false lines to the snapshot.
-fn breaks_lines(name: &[u8]) -> bool {
+fn contains_newline_or_nul(name: &[u8]) -> bool {
     name.iter().any(|byte| matches!(byte, b'\n' | 0))
 }
 
@@ -109,7 +109,7 @@ fn parse_utf8(text: &[u8]) -> Result<&str, InvalidLine> {
 }
 
 fn parse_name(text: &[u8]) -> Result<NodeName, InvalidLine> {
-    if breaks_lines(text) {
+    if contains_newline_or_nul(text) {
         return Err(InvalidLine);
     }
     NodeName::new(text).map_err(|_| InvalidLine)
@@ -121,15 +121,15 @@ fn parse_address(text: &[u8]) -> Result<SocketAddr, InvalidLine> {
     if reachable { Ok(canonical_addr(addr)) } else { Err(InvalidLine) }
 }
 
-/// Parses a Lamport time, which consists of digits only. Implausibly high times are accepted here, and ignored when the
-/// clocks are restored.
+/// Parses a Lamport time, which consists of digits only. Very large values are accepted here. The code that restores
+/// the clocks ignores them.
 fn parse_time(text: &[u8]) -> Result<LamportTime, InvalidLine> {
     let text = parse_utf8(text)?;
     if !text.bytes().all(|b| b.is_ascii_digit()) {
         return Err(InvalidLine);
     }
     let time = text.parse().map(LamportTime).map_err(|_| InvalidLine)?;
-    // No member uses the maximum time, so the line is damaged.
+    // No real clock ever reaches `u64::MAX`, so this value means that the line is corrupt.
     if time == LamportTime(u64::MAX) { Err(InvalidLine) } else { Ok(time) }
 }
 
@@ -145,7 +145,7 @@ pub enum ClockKind {
 impl ClockKind {
     pub const ALL: [ClockKind; 3] = [ClockKind::Member, ClockKind::Event, ClockKind::Query];
 
-    /// Returns the text at the beginning of the lines for this clock.
+    /// Returns the keyword that starts this clock's lines in the snapshot file.
     pub fn prefix(self) -> &'static str {
         match self {
             ClockKind::Member => "clock",
@@ -167,8 +167,7 @@ pub struct Clocks {
 }
 
 impl Clocks {
-    /// Returns one line for each clock.
-    pub fn lines(&self) -> [Line; 3] {
+    pub fn to_lines(&self) -> [Line; 3] {
         let Clocks { member, event, query } = *self;
         let lines = [(ClockKind::Member, member), (ClockKind::Event, event), (ClockKind::Query, query)];
         lines.map(|(kind, time)| Line::Clock(kind, time))

@@ -1,10 +1,10 @@
 //! Parser for whole snapshot files.
 //!
-//! Any content is accepted. Invalid lines are skipped and counted, and so is an incomplete last line, which a crash can
-//! leave behind. A file that contains other text counts as a snapshot only if it also has a line that occurs only in
-//! snapshots.
+//! Parsing never fails. Invalid lines are skipped and counted, and so is an incomplete last line, which a crash can
+//! leave behind. A file with unrecognized lines is treated as a snapshot only if at least one of its lines is specific
+//! to the snapshot format.
 
-use super::line::{InvalidLine, Line, MAX_LINE};
+use super::line::{InvalidLine, Line, MAX_LINE_BYTES};
 use super::state::SnapshotState;
 
 /// Prefixes of lines that occur only in snapshots.
@@ -17,8 +17,8 @@ const COMMON_PREFIXES: [&[u8]; 2] = [b"clock: ", b"leave"];
 #[derive(Debug)]
 pub struct SnapshotReader {
     state: SnapshotState,
-    /// Current line. Lines that exceed [`MAX_LINE`] are cut off one byte after that limit, which identifies them as too
-    /// long.
+    /// Line that is being read. At most [`MAX_LINE_BYTES`] + 1 bytes are kept, which is enough to detect that a line is
+    /// too long.
     line: Vec<u8>,
     read: u64,
     /// Total length of the complete lines, in bytes.
@@ -38,7 +38,7 @@ pub struct ReplayedSnapshot {
     /// Number of skipped lines, including an incomplete last one.
     pub skipped: usize,
     /// Length of the file up to the end of its last complete line, in bytes. Truncate the file to this length before
-    /// appending to it. Otherwise the next line would continue the incomplete one, and could change a number in it.
+    /// appending. Otherwise new text would be joined to the incomplete line, and could corrupt its value.
     pub length: u64,
     /// Whether the file ends with an incomplete line.
     pub is_torn: bool,
@@ -48,7 +48,7 @@ pub struct ReplayedSnapshot {
 }
 
 impl SnapshotReader {
-    /// Creates a parser. With `rejoin`, `leave` lines are ignored.
+    /// Creates a parser. If `rejoin` is true, the parser ignores `leave` lines.
     pub fn new(rejoin: bool) -> SnapshotReader {
         let (line, is_unique, has_others) = (Vec::new(), false, false);
         SnapshotReader {
@@ -70,20 +70,20 @@ impl SnapshotReader {
                 [text @ .., b'\n'] => (text, true),
                 text => (text, false),
             };
-            let room = MAX_LINE + 1 - self.line.len();
+            let room = MAX_LINE_BYTES + 1 - self.line.len();
             self.line.extend_from_slice(&text[..text.len().min(room)]);
             if ends {
-                self.end_line();
+                self.finish_line();
             }
         }
     }
 
-    fn end_line(&mut self) {
+    fn finish_line(&mut self) {
         self.classify_line(false);
         // Text editors may have added a byte order mark or trailing white space.
         let line = self.line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&self.line);
         let is_valid = match Line::parse(line).or_else(|InvalidLine| Line::parse(line.trim_ascii_end())) {
-            _ if self.line.len() > MAX_LINE => false,
+            _ if self.line.len() > MAX_LINE_BYTES => false,
             Ok(Some(line)) => self.state.replay_line(line),
             Ok(None) => true,
             Err(InvalidLine) => false,
@@ -134,7 +134,7 @@ mod tests {
     }
 
     fn alive(snapshot: &ReplayedSnapshot) -> Vec<String> {
-        snapshot.state.alive().map(|(name, addr)| format!("{name} {addr}")).collect()
+        snapshot.state.alive_members().map(|(name, addr)| format!("{name} {addr}")).collect()
     }
 
     fn clocks(snapshot: &ReplayedSnapshot) -> [u64; 3] {
@@ -166,7 +166,7 @@ mod tests {
 
     #[test]
     fn invalid_lines_are_skipped_and_counted() {
-        let long = format!("alive: {} 10.0.0.1:1", "x".repeat(MAX_LINE));
+        let long = format!("alive: {} 10.0.0.1:1", "x".repeat(MAX_LINE_BYTES));
         let lines = [
             "",
             "Leave",
@@ -275,7 +275,7 @@ mod tests {
             prop_assert!(line.is_writable());
             let bytes = line.to_bytes();
             let text = bytes.strip_suffix(b"\n").unwrap();
-            prop_assert!(text.len() <= MAX_LINE && !text.contains(&b'\n'));
+            prop_assert!(text.len() <= MAX_LINE_BYTES && !text.contains(&b'\n'));
             prop_assert_eq!(Line::parse(text), Ok(Some(line)));
         }
 

@@ -7,14 +7,15 @@ use crate::model::NodeName;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-/// Maximum size up to which the snapshot file is never compacted, in bytes. Corresponds to `snapshotSizeLimit` in Serf.
+/// File size below which the snapshot is never compacted, in bytes. Corresponds to `snapshotSizeLimit` in Serf.
 pub const MIN_COMPACT_BYTES: u64 = 128 * 1024;
 /// Expected size of the line for one member, in bytes. Corresponds to `snapshotBytesPerNode` in Serf.
 const BYTES_PER_MEMBER: u64 = 128;
-/// Maximum ratio of the size of the file to its expected size. Corresponds to `snapshotCompactionThreshold` in Serf.
+/// The file is compacted when it exceeds its expected size by this factor. Corresponds to `snapshotCompactionThreshold`
+/// in Serf.
 const COMPACTION_THRESHOLD: u64 = 2;
 /// Maximum number of stored members, equal to the maximum number of active members in the table.
-pub const MAX_KNOWN: usize = MAX_ACTIVE;
+pub const MAX_STORED_MEMBERS: usize = MAX_ACTIVE;
 
 /// Alive members and Lamport clocks, as stored in a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,7 +34,7 @@ impl SnapshotState {
     }
 
     /// Returns the names and addresses of the alive members, ordered by name.
-    pub fn alive(&self) -> impl Iterator<Item = (&NodeName, SocketAddr)> {
+    pub fn alive_members(&self) -> impl Iterator<Item = (&NodeName, SocketAddr)> {
         self.alive.iter().map(|(name, addr)| (name, *addr))
     }
 
@@ -43,11 +44,12 @@ impl SnapshotState {
 
     /// Applies a line that was read from the file. Returns `false` if the maximum number of members is reached.
     ///
-    /// Without `rejoin`, a leave also resets the clocks, as in Serf. The agent may join another cluster next, whose
-    /// clocks are lower. With the old times, the agent would ignore the events of that cluster.
+    /// Unless `rejoin_after_leave` is set, a `leave` line also resets the Lamport clocks, as in Serf. The agent may
+    /// next join a cluster with lower clocks. If it kept its old clocks, it would ignore that cluster's events as
+    /// outdated.
     pub fn replay_line(&mut self, line: Line) -> bool {
         match line {
-            Line::Alive(name, _) if self.is_full_for(&name) => return false,
+            Line::Alive(name, _) if self.lacks_room_for(&name) => return false,
             Line::Alive(name, addr) => drop(self.alive.insert(name, addr)),
             Line::NotAlive(name) => drop(self.alive.remove(&name)),
             Line::Clock(kind, time) => *self.clocks.time_mut(kind) = time,
@@ -57,14 +59,14 @@ impl SnapshotState {
         true
     }
 
-    /// Records a current change. Returns whether the file needs a line for it. This is not the case if the change is
-    /// already recorded or outdated, if the line cannot be written, or after a leave.
-    pub fn record(&mut self, line: &Line) -> bool {
+    /// Applies a new change, and returns whether to append its line to the file. Returns false if the change is already
+    /// recorded or outdated, if the line cannot be encoded, or if this agent has left.
+    pub fn record_change(&mut self, line: &Line) -> bool {
         if self.left || !line.is_writable() {
             return false;
         }
         match line {
-            Line::Alive(name, _) if self.is_full_for(name) => false,
+            Line::Alive(name, _) if self.lacks_room_for(name) => false,
             Line::Alive(name, addr) => self.alive.insert(name.clone(), *addr) != Some(*addr),
             Line::NotAlive(name) => self.alive.remove(name).is_some(),
             Line::Clock(kind, time) => {
@@ -83,8 +85,8 @@ impl SnapshotState {
         }
     }
 
-    fn is_full_for(&self, name: &NodeName) -> bool {
-        self.alive.len() >= MAX_KNOWN && !self.alive.contains_key(name)
+    fn lacks_room_for(&self, name: &NodeName) -> bool {
+        self.alive.len() >= MAX_STORED_MEMBERS && !self.alive.contains_key(name)
     }
 
     /// Returns whether this agent has left the cluster.
@@ -94,20 +96,19 @@ impl SnapshotState {
 
     /// Returns whether this agent has left the cluster and is not configured to rejoin. In this case, an empty snapshot
     /// file has the same effect as a complete one.
-    pub fn has_left_for_good(&self) -> bool {
+    pub fn has_left_permanently(&self) -> bool {
         self.left && !self.rejoin
     }
 
     /// Returns the content of a new file with only the current state.
-    pub fn render(&self) -> Vec<u8> {
+    pub fn to_bytes(&self) -> Vec<u8> {
         let alive = self.alive.iter().map(|(name, addr)| Line::Alive(name.clone(), *addr));
         let leave = self.left.then_some(Line::Leave);
-        alive.chain(self.clocks.lines()).chain(leave).flat_map(|line| line.to_bytes()).collect()
+        alive.chain(self.clocks.to_lines()).chain(leave).flat_map(|line| line.to_bytes()).collect()
     }
 
-    /// Returns whether to replace a file of `size` bytes by a compact one. `compacted_size` is the size of the file
-    /// after the last compaction. Without this value, a file that cannot become smaller would be rewritten again and
-    /// again.
+    /// Returns whether a file of `size` bytes should be compacted. `compacted_size` is the size after the last
+    /// compaction. Taking it into account keeps a file that cannot shrink from being rewritten over and over.
     pub fn is_compaction_due(&self, size: u64, compacted_size: u64) -> bool {
         let expected = self.alive.len() as u64 * BYTES_PER_MEMBER;
         size > (COMPACTION_THRESHOLD * expected.max(compacted_size)).max(MIN_COMPACT_BYTES)
@@ -137,28 +138,36 @@ mod tests {
     #[test]
     fn only_changes_need_a_line() {
         let mut state = SnapshotState::new(false);
-        assert!(state.record(&alive("a", 1)));
-        assert!(!state.record(&alive("a", 1)));
-        assert!(state.record(&alive("a", 2)), "the address has changed");
-        assert!(state.record(&clock(ClockKind::Event, 5)));
-        assert!(!state.record(&clock(ClockKind::Event, 5)) && !state.record(&clock(ClockKind::Event, 4)));
+        assert!(state.record_change(&alive("a", 1)));
+        assert!(!state.record_change(&alive("a", 1)));
+        assert!(state.record_change(&alive("a", 2)), "the address has changed");
+        assert!(state.record_change(&clock(ClockKind::Event, 5)));
+        assert!(
+            !state.record_change(&clock(ClockKind::Event, 5))
+                && !state.record_change(&clock(ClockKind::Event, 4))
+        );
         assert_eq!(state.clocks().event, LamportTime(5));
-        assert!(state.record(&Line::NotAlive(name("a"))));
-        assert!(!state.record(&Line::NotAlive(name("a"))));
-        assert!(!state.record(&Line::Alive(name("x\nleave"), SocketAddr::from(([10, 0, 0, 1], 1)))));
-        assert_eq!(state.render(), b"clock: 0\nevent-clock: 5\nquery-clock: 0\n");
+        assert!(state.record_change(&Line::NotAlive(name("a"))));
+        assert!(!state.record_change(&Line::NotAlive(name("a"))));
+        assert!(!state.record_change(&Line::Alive(name("x\nleave"), SocketAddr::from(([10, 0, 0, 1], 1)))));
+        assert_eq!(state.to_bytes(), b"clock: 0\nevent-clock: 5\nquery-clock: 0\n");
     }
 
     #[test]
     fn changes_after_a_leave_are_ignored() {
         for rejoin in [false, true] {
             let mut state = SnapshotState::new(rejoin);
-            state.record(&alive("a", 1));
-            assert!(state.record(&Line::Leave));
-            assert!(!state.record(&Line::Leave) && !state.record(&Line::NotAlive(name("a"))));
-            assert!(!state.record(&alive("b", 2)) && !state.record(&clock(ClockKind::Event, 5)));
-            assert_eq!((state.alive().count(), state.has_left_for_good()), (usize::from(rejoin), !rejoin));
-            assert!(state.render().ends_with(b"leave\n"));
+            state.record_change(&alive("a", 1));
+            assert!(state.record_change(&Line::Leave));
+            assert!(!state.record_change(&Line::Leave) && !state.record_change(&Line::NotAlive(name("a"))));
+            assert!(
+                !state.record_change(&alive("b", 2)) && !state.record_change(&clock(ClockKind::Event, 5))
+            );
+            assert_eq!(
+                (state.alive_members().count(), state.has_left_permanently()),
+                (usize::from(rejoin), !rejoin)
+            );
+            assert!(state.to_bytes().ends_with(b"leave\n"));
         }
     }
 
@@ -170,7 +179,7 @@ mod tests {
                 && state.is_compaction_due(MIN_COMPACT_BYTES + 1, 0)
         );
         for i in 0..1000 {
-            state.record(&alive(&i.to_string(), 1));
+            state.record_change(&alive(&i.to_string(), 1));
         }
         assert!(!state.is_compaction_due(256_000, 0) && state.is_compaction_due(256_001, 0));
         // Long names: 1,000 lines of 300 bytes.
@@ -203,11 +212,11 @@ mod tests {
             let mut state = SnapshotState::new(rejoin);
             let mut lines = Vec::new();
             for change in changes.into_iter().chain(leaves.then_some(Line::Leave)) {
-                if state.record(&change) {
+                if state.record_change(&change) {
                     lines.extend(change.to_bytes());
                 }
             }
-            let compact = state.render();
+            let compact = state.to_bytes();
             prop_assert_eq!(replay(&lines, rejoin), replay(&compact, rejoin));
             prop_assert_eq!(replay(&lines, false), replay(&compact, false));
             if leaves && !rejoin {

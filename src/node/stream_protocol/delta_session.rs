@@ -6,10 +6,11 @@
 //! * Only the names of the rows are collected. Each row is read from the table just before it is sent, and each
 //!   received chunk is merged immediately, so that an interrupted sync loses nothing.
 //! * If the other member sends an active row for a member that has failed or left according to this agent, this agent
-//!   replies with its own row. These rows are not part of the comparison, because they would differ permanently.
+//!   responds with its version of the row. These rows are not part of the comparison, because they would differ
+//!   permanently.
 
 use super::effects::StreamContext;
-use super::merge::merge_in_chunks;
+use super::table_changes::merge_in_chunks;
 use crate::membership::{Effects, Members, RebroadcastBudget, bucket_index, num_buckets, row_id};
 use crate::model::{FNV_START, Footprint, NodeName, UserEvent, fnv1a};
 use crate::node::inputs::{EventInput, HistorySource};
@@ -21,15 +22,14 @@ use std::sync::Arc;
 
 /// Maximum number of rows that are processed while the table is locked.
 pub(super) const ROWS_PER_STEP: usize = 4096;
-/// Average number of syncs after which the rows are compared even if the digests are equal. An attacker could invent
-/// rows whose digests cancel each other out.
+/// On average, one in this many syncs compares the rows even if the table digests are equal. Otherwise an attacker
+/// could hide a difference between two tables by forging rows whose hashes cancel out in the digest.
 const FORCED_COMPARE_ODDS: u8 = 10;
 
-/// Maximum total size of the corrections that one received message causes, in bytes. Valid messages stay below this
-/// limit.
+/// Maximum total size of the corrected rows that this agent sends in response to one message, in bytes. Valid messages
+/// never reach this limit.
 const MAX_CORRECTION_BYTES: usize = 512 * 1024;
 
-/// State of a delta sync.
 #[derive(Debug)]
 pub(super) struct DeltaSession {
     /// Name of the other member, if this agent has started the sync.
@@ -45,19 +45,20 @@ pub(super) struct DeltaSession {
     salt: Salt,
     /// Number of buckets, or 0 if the rows are not compared.
     buckets: usize,
-    /// Whether the other member has sent the row ids in the buckets that differ.
+    /// Whether the other member has sent its row ids for the buckets whose checksums differ.
     has_ids: bool,
     state: SessionState,
     /// Names of the rows that the other member lacks.
     to_send: Vec<NodeName>,
-    /// Rows that are outdated in the table of the other member.
+    /// This agent's versions of rows that are outdated in the other member's table. They are sent with the next
+    /// response.
     corrections: Vec<PeerRow>,
-    /// Names for which a correction was sent. Each row is corrected only once, because one of the two members may
-    /// reject the row of the other permanently.
+    /// Names of the rows for which this agent has sent a correction. Each row is corrected only once. Otherwise two
+    /// members that reject each other's version of a row would exchange corrections forever.
     corrected: BTreeSet<NodeName>,
     /// Ids of the rows that this agent lacks.
     requested: Vec<RowId>,
-    /// Rows of this agent in the buckets that differ. The other member may request them.
+    /// This agent's rows in the buckets whose checksums differ. The other member may request these rows by id.
     listed_rows: BTreeMap<RowId, NodeName>,
 }
 
@@ -76,9 +77,9 @@ enum SessionState {
 /// Next action, after a message was received or a step was processed.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum SessionAction {
-    /// Call [`DeltaSession::process_slice`] to continue.
+    /// Call [`DeltaSession::process_next_rows`] to continue.
     Processing,
-    /// Send a message, and wait for the reply.
+    /// Send a message, and wait for the response.
     Send(DeltaMessage),
     /// End the sync, after sending the last message if there is one.
     Finished(Option<DeltaMessage>),
@@ -101,7 +102,7 @@ impl DeltaSession {
         (session, DeltaMessage::Hello(hello))
     }
 
-    /// Starts the reply to a delta sync of another member. [`DeltaSession::process_slice`] computes the message.
+    /// Accepts a delta sync that another member has started. [`DeltaSession::process_next_rows`] computes the response.
     pub(super) fn accept(
         remote_hello: Hello,
         event_history: EventHistory,
@@ -129,7 +130,11 @@ impl DeltaSession {
         members: &Members,
     ) -> DeltaSession {
         DeltaSession {
-            history_source: if remote_name.is_some() { HistorySource::Reply } else { HistorySource::Request },
+            history_source: if remote_name.is_some() {
+                HistorySource::Response
+            } else {
+                HistorySource::Request
+            },
             remote_name,
             budget: members.rebroadcast_budget(is_newcomer),
             events_hash: hash_events(&event_history.events),
@@ -149,7 +154,7 @@ impl DeltaSession {
 
     fn build_hello(&self, force_compare: bool, members: &Members, rng: &mut Rng) -> Hello {
         Hello {
-            node: members.me().clone(),
+            node: members.local_name().clone(),
             full_digest: members.full_digest(),
             digest: members.digest(),
             force_compare,
@@ -161,7 +166,7 @@ impl DeltaSession {
         }
     }
 
-    /// Returns the approximate memory of the session in bytes.
+    /// Returns the approximate memory usage of the session, in bytes.
     pub(super) fn buffered_bytes(&self) -> usize {
         /// Approximate size of an entry in a set or map, in bytes.
         const ENTRY: usize = 32;
@@ -178,13 +183,13 @@ impl DeltaSession {
         ids + names + rows + self.requested.capacity() * size_of::<RowId>() + self.event_history.memory_size()
     }
 
-    /// Returns whether [`DeltaSession::process_slice`] has to be called.
+    /// Returns whether [`DeltaSession::process_next_rows`] has to be called.
     pub(super) fn has_work(&self) -> bool {
         !matches!(self.state, SessionState::AwaitingMessage)
     }
 
     /// Processes up to [`ROWS_PER_STEP`] rows of the table.
-    pub(super) fn process_slice(&mut self, members: &Members, rng: &mut Rng) -> SessionAction {
+    pub(super) fn process_next_rows(&mut self, members: &Members, rng: &mut Rng) -> SessionAction {
         match &mut self.state {
             SessionState::AwaitingMessage => SessionAction::Unexpected,
             SessionState::SummingBuckets { after, sums } => {
@@ -213,7 +218,7 @@ impl DeltaSession {
                 }
                 let (hashes, sums) = (std::mem::take(hashes), std::mem::take(sums));
                 self.state = SessionState::AwaitingMessage;
-                self.reply_with_ids(hashes, sums, members)
+                self.respond_with_ids(hashes, sums, members)
             }
             SessionState::MatchingIds { after, remote_ids } => {
                 let (count, to_send) = (self.buckets, &mut self.to_send);
@@ -230,14 +235,14 @@ impl DeltaSession {
                 }
                 self.requested = std::mem::take(remote_ids).into_values().flatten().collect();
                 self.state = SessionState::AwaitingMessage;
-                self.reply_with_rows(false, members)
+                self.respond_with_rows(false, members)
             }
         }
     }
 
-    /// Compares the rows of this agent with the received checksums, and replies with the row ids in the buckets that
-    /// differ.
-    fn reply_with_ids(
+    /// Compares this agent's bucket checksums with the received ones. Responds with the ids of this agent's rows in the
+    /// buckets that differ.
+    fn respond_with_ids(
         &mut self,
         hashes: Vec<(u64, NodeName)>,
         sums: Vec<u32>,
@@ -255,8 +260,9 @@ impl DeltaSession {
             .map(|(b, _)| (b as u8, Vec::new()))
             .collect();
         if buckets.is_empty() {
-            // Reply with an empty message. The other member then ends the sync, so that both record its success.
-            return self.reply_with_rows(false, members);
+            // Respond with an empty message instead of closing the stream. The other member then ends the sync
+            // normally, and both sides record it as successful.
+            return self.respond_with_rows(false, members);
         }
         for (hash, name) in hashes {
             if let Some(ids) = buckets.get_mut(&(bucket_index(hash, count) as u8)) {
@@ -270,11 +276,11 @@ impl DeltaSession {
         SessionAction::Send(DeltaMessage::Ids(Ids { buckets, rows, event_history }))
     }
 
-    /// Replies with the next chunk of rows, or ends the sync. `remote_is_done` states whether the other member has sent
-    /// all of its rows.
-    fn reply_with_rows(&mut self, remote_is_done: bool, members: &Members) -> SessionAction {
+    /// Responds with the next chunk of rows, or ends the sync. `remote_is_done` states whether the other member has
+    /// sent all of its rows.
+    fn respond_with_rows(&mut self, remote_is_done: bool, members: &Members) -> SessionAction {
         let mut rows = std::mem::take(&mut self.corrections);
-        rows.extend(members.next_chunk(&mut self.to_send));
+        rows.extend(members.take_row_chunk(&mut self.to_send));
         let requested = std::mem::take(&mut self.requested);
         let event_history = self.take_event_history();
         if remote_is_done && rows.is_empty() && requested.is_empty() && event_history.is_none() {
@@ -291,10 +297,9 @@ impl DeltaSession {
         (differs && !history.events.is_empty()).then_some(history)
     }
 
-    /// Handles a message from the other member.
     pub(super) fn handle_message(&mut self, message: DeltaMessage, ctx: &mut StreamContext) -> SessionAction {
         if self.has_work() {
-            // The previous message has not been answered yet.
+            // This agent has not responded to the previous message yet.
             return SessionAction::Unexpected;
         }
         match message {
@@ -313,12 +318,12 @@ impl DeltaSession {
                     query_ltime: m.hello.query_ltime,
                     events: Vec::new(),
                 });
-                self.pass_event_history(Some(history), ctx);
+                self.forward_event_history(Some(history), ctx);
                 ctx.table.members.witness_time(m.hello.ltime, ctx.now);
                 self.corrections.extend(ctx.table.members.left_rows_by_hash(&m.hello.failed_hashes));
                 (self.salt, self.remote_hello) = (m.salt, Some(m.hello));
                 if m.sums.is_empty() {
-                    return self.reply_with_rows(true, &ctx.table.members);
+                    return self.respond_with_rows(true, &ctx.table.members);
                 }
                 self.state = SessionState::ListingRows { after: None, hashes: Vec::new(), sums: m.sums };
                 SessionAction::Processing
@@ -329,7 +334,7 @@ impl DeltaSession {
                 }
                 self.has_ids = true;
                 self.merge_rows(&m.rows, ctx);
-                self.pass_event_history(m.event_history, ctx);
+                self.forward_event_history(m.event_history, ctx);
                 let remote_ids =
                     m.buckets.into_iter().map(|(b, ids)| (b, ids.into_iter().collect())).collect();
                 self.state = SessionState::MatchingIds { after: None, remote_ids };
@@ -337,9 +342,9 @@ impl DeltaSession {
             }
             DeltaMessage::Rows(m) => {
                 self.merge_rows(&m.rows, ctx);
-                self.pass_event_history(m.event_history, ctx);
+                self.forward_event_history(m.event_history, ctx);
                 self.to_send.extend(m.requested.iter().filter_map(|id| self.listed_rows.remove(id)));
-                self.reply_with_rows(m.last, &ctx.table.members)
+                self.respond_with_rows(m.last, &ctx.table.members)
             }
             DeltaMessage::Done => SessionAction::Finished(None),
         }
@@ -350,8 +355,8 @@ impl DeltaSession {
         merge_in_chunks(rows, ctx, |rows, ctx| self.merge_chunk(rows, &mut room, ctx));
     }
 
-    /// Merges a chunk of rows. `room` is the remaining size of the corrections that the received message may cause, in
-    /// bytes.
+    /// Merges a chunk of received rows, and queues a correction for each outdated row. `room` is the number of bytes
+    /// that are still available for corrections.
     fn merge_chunk(&mut self, rows: &[PeerRow], room: &mut usize, ctx: &mut StreamContext) {
         let (now, budget, mut effects) = (ctx.now, &mut self.budget, Effects::default());
         let corrections = ctx.table.members.merge_chunk(rows, budget, now, &mut effects).into_iter();
@@ -360,11 +365,11 @@ impl DeltaSession {
             *room > 0
         });
         self.corrections.extend(corrections.filter(|row| self.corrected.insert(row.node.clone())));
-        let out = ctx.table.post_effects(effects, None);
+        let out = ctx.table.queue_effects(effects, None);
         ctx.output.outgoing.append(out);
     }
 
-    fn pass_event_history(&self, event_history: Option<EventHistory>, ctx: &mut StreamContext) {
+    fn forward_event_history(&self, event_history: Option<EventHistory>, ctx: &mut StreamContext) {
         if let Some(history) = event_history {
             ctx.output.event_inputs.extend(EventInput::from_remote_history(history, self.history_source));
         }

@@ -1,10 +1,10 @@
 //! Input and output types of `StreamProtocol`.
 
-use super::join::{JoinError, JoinId};
+use super::join_state::{JoinError, JoinId};
 use crate::membership::Target;
 use crate::model::{Moment, NodeName};
 pub use crate::node::inputs::StreamId;
-use crate::node::output::Output;
+use crate::node::output::StreamOutput;
 use crate::node::table::YieldingTable;
 use crate::wire::WireError;
 use crate::wire::delta::{DeltaMessage, Hello};
@@ -23,7 +23,7 @@ pub struct StreamContext<'a> {
     pub now: Moment,
     pub rng: &'a mut Rng,
     /// Messages to other state machines, and actions that result from changes of the table.
-    pub output: &'a mut Output,
+    pub output: &'a mut StreamOutput,
     /// Actions on streams. Execute them in order, after the output has been delivered.
     pub effects: &'a mut Vec<StreamEffect>,
 }
@@ -51,8 +51,8 @@ pub enum StreamPurpose {
     Join(JoinId),
     /// Push/pull with a known member.
     PushPull(NodeName),
-    /// Ping that checks the name of the process at the address of a failed member. If the name matches, a push/pull
-    /// follows.
+    /// Ping that verifies that the process at a failed member's address still has that member's name. If so, a
+    /// push/pull follows.
     Reconnect {
         node: NodeName,
         /// Sequence number of the ping.
@@ -63,10 +63,10 @@ pub enum StreamPurpose {
     },
     /// Push/pull with a seed, or with a failed member. Either may be unreachable.
     JoinAddress(String),
-    /// Push/pull that requests the state of a member from the member itself.
+    /// Push/pull that verifies this agent's view of a member by asking that member directly.
     VerifyState {
         node: NodeName,
-        /// Time since which the member has been in its current state, as stored by this agent.
+        /// Time at which the member entered its current state, according to this agent's table.
         since: Moment,
     },
     /// Delta sync with a known member.
@@ -80,17 +80,17 @@ pub enum StreamPurpose {
 /// Push/pull or delta sync that starts as soon as there is enough memory for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PendingSync {
-    /// Reply to a push/pull of another member.
-    Answer {
+    /// Respond to a push/pull of another member.
+    Respond {
         stream: StreamId,
         /// Whether the other member is joining.
         join: bool,
-        /// Whether the other member supports delta sync. In this case, a partial state is sufficient, because a delta
-        /// sync transfers the rest.
+        /// Whether the other member supports delta sync. If so, the response may contain only part of the table,
+        /// because a later delta sync transfers the rest.
         supports_delta_sync: bool,
     },
-    /// Reply to a member that has started a delta sync.
-    AnswerHello { stream: StreamId, hello: Box<Hello> },
+    /// Respond to a member that has started a delta sync.
+    RespondToHello { stream: StreamId, hello: Box<Hello> },
     /// Start a delta sync with a member.
     DeltaSync {
         node: NodeName,
@@ -100,24 +100,25 @@ pub enum PendingSync {
         is_newcomer: bool,
     },
     /// Open a stream, and start a push/pull.
-    Open { to: Target, purpose: StreamPurpose },
+    OpenPushPull { to: Target, purpose: StreamPurpose },
 }
 
 impl PendingSync {
-    /// Returns the stream on which the reply is sent, if another member has started the sync.
+    /// Returns the stream on which the response is sent, if another member has started the sync.
     pub fn inbound_stream(&self) -> Option<StreamId> {
         match self {
-            PendingSync::Answer { stream, .. } | PendingSync::AnswerHello { stream, .. } => Some(*stream),
-            PendingSync::DeltaSync { .. } | PendingSync::Open { .. } => None,
+            PendingSync::Respond { stream, .. } | PendingSync::RespondToHello { stream, .. } => Some(*stream),
+            PendingSync::DeltaSync { .. } | PendingSync::OpenPushPull { .. } => None,
         }
     }
 
-    /// Returns whether the complete membership table is encoded, which takes much memory in large clusters.
+    /// Returns whether this sync has to encode the whole membership table, which takes a lot of memory in large
+    /// clusters.
     pub fn needs_full_state(&self) -> bool {
         match self {
-            PendingSync::Answer { supports_delta_sync, .. } => !supports_delta_sync,
-            PendingSync::Open { purpose, .. } => matches!(purpose, StreamPurpose::PushPull(_)),
-            PendingSync::AnswerHello { .. } | PendingSync::DeltaSync { .. } => false,
+            PendingSync::Respond { supports_delta_sync, .. } => !supports_delta_sync,
+            PendingSync::OpenPushPull { purpose, .. } => matches!(purpose, StreamPurpose::PushPull(_)),
+            PendingSync::RespondToHello { .. } | PendingSync::DeltaSync { .. } => false,
         }
     }
 }
@@ -134,20 +135,20 @@ pub enum StreamEffect {
     SendDelta {
         session_id: DeltaSessionId,
         message: DeltaMessage,
-        /// Whether to close the stream after the message. Otherwise a reply follows.
+        /// Whether to close the stream after the message. Otherwise a response follows.
         last: bool,
     },
     /// Close the stream of a delta sync.
     EndSession(DeltaSessionId),
-    /// Send a reply on a stream that another member has opened, and close the stream.
-    Reply(StreamId, StreamMessage),
+    /// Send a response on a stream that another member has opened, and close the stream.
+    Response(StreamId, StreamMessage),
     /// Close a stream that another member has opened.
     Close(StreamId),
     /// Deliver a query response, which was received on this stream, to `EventProtocol`. If the queue of `EventProtocol`
     /// has room for the response, send [`super::response_ack`] on the stream. Otherwise close the stream, so that the
     /// other member tries again later.
     DeliverQueryResponse(StreamId, QueryResponse),
-    /// A join has ended, with the number of joined addresses.
+    /// Report the result of a join. On success, the result is the number of addresses that were joined.
     Joined(JoinId, Result<usize, JoinError>),
     /// Resolve the host name of a seed, and call
     /// [`StreamProtocol::handle_seed_lookup`](super::StreamProtocol::handle_seed_lookup) with its addresses.
@@ -163,7 +164,7 @@ pub enum StreamFailure {
     /// The stream could not be opened for another reason, was interrupted, or timed out.
     #[error("{0}")]
     Broken(Cow<'static, str>),
-    /// The other process has closed the stream without a reply.
+    /// The other process has closed the stream without a response.
     #[error("closed by the other side before a message was complete")]
     Closed,
     /// The other process has sent data that cannot be decoded.
@@ -172,16 +173,17 @@ pub enum StreamFailure {
     /// The other process has rejected the request, with this error message.
     #[error("refused by the other side: {0}")]
     RejectedByPeer(String),
-    /// This agent has rejected the reply.
+    /// This agent has rejected the response.
     #[error("{0}")]
     RejectedLocally(String),
-    /// The reply does not match the request.
+    /// The response does not match the request.
     #[error("the reply does not match the request")]
     Unexpected,
 }
 
 impl StreamFailure {
-    /// Returns whether an agent is running at the address, but cannot communicate with this one.
+    /// Returns whether the failure shows that an agent is running at the address, but cannot communicate with this
+    /// agent.
     pub(super) fn is_rejection(&self) -> bool {
         use StreamFailure::*;
         matches!(self, Unreadable(_) | RejectedByPeer(_) | RejectedLocally(_))

@@ -49,11 +49,11 @@ impl LargeResponses {
             > MAX_WAITING_BYTES
             && self.waiting.pop_first().is_some()
         {
-            counters::ANSWERS_LOST.inc();
+            counters::RESPONSES_LOST.inc();
         }
         let id = LargeResponseId(self.next_id);
         self.next_id += 1;
-        effects.push(connect(id, to, &response));
+        effects.push(build_connect_effect(id, to, &response));
         let (retry_delay, retry_at) = (INITIAL_RETRY_DELAY, Moment::NEVER);
         self.waiting.insert(id, PendingResponse { to, response, deadline, retry_delay, retry_at });
     }
@@ -76,25 +76,25 @@ impl LargeResponses {
         self.waiting.values().map(|w| w.retry_at).min().unwrap_or(Moment::NEVER)
     }
 
-    /// Sends responses again whose retry is due, and drops those whose queries have ended.
+    /// Resends the responses that are due for a retry, and drops those whose queries have ended.
     pub(super) fn tick(&mut self, now: Moment, effects: &mut Vec<StreamEffect>) {
         self.waiting.retain(|id, waiting| {
             if waiting.retry_at > now {
                 return true;
             }
             if waiting.deadline <= now {
-                counters::ANSWERS_LOST.inc();
+                counters::RESPONSES_LOST.inc();
                 log::debug!(target: "serf", "The response to {} was not acknowledged before the end of the query", waiting.to.addr);
                 return false;
             }
             waiting.retry_at = Moment::NEVER;
-            effects.push(connect(*id, waiting.to, &waiting.response));
+            effects.push(build_connect_effect(*id, waiting.to, &waiting.response));
             true
         });
     }
 }
 
-fn connect(id: LargeResponseId, to: Target, response: &QueryResponse) -> StreamEffect {
+fn build_connect_effect(id: LargeResponseId, to: Target, response: &QueryResponse) -> StreamEffect {
     let message = StreamMessage::User(Message::from(response.clone()));
     StreamEffect::Connect { to, message, purpose: StreamPurpose::QueryResponse(id) }
 }

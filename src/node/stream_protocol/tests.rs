@@ -2,12 +2,12 @@
 
 mod delta_sync;
 
-use super::merge::MERGE_CHUNK_ENTRIES;
+use super::table_changes::MERGE_CHUNK_ENTRIES;
 use super::*;
 use crate::membership::tests::{TestMember, addr, name, peer_row, push_pull};
 use crate::membership::{LocalStatus, Target};
 use crate::node::inputs::EventInput;
-use crate::node::output::Output;
+use crate::node::output::StreamOutput;
 use crate::node::table::{Table, YieldingTable};
 use crate::wire::message::{PeerState, Source};
 use std::ops::{Deref, DerefMut};
@@ -18,19 +18,19 @@ struct Peer {
     now: Moment,
     rng: Rng,
     /// Output of the last call.
-    output: Output,
+    output: StreamOutput,
 }
 
 impl Peer {
     fn with(others: &[&str]) -> Peer {
         let TestMember { members, now, mut rng, .. } = TestMember::with(others);
         let protocol = StreamProtocol::new(&members, now, &mut rng);
-        Peer { table: Table::new(members), protocol, now, rng, output: Output::default() }
+        Peer { table: Table::new(members), protocol, now, rng, output: StreamOutput::default() }
     }
 
     fn run(&mut self, input: impl FnOnce(&mut StreamProtocol, &mut StreamContext)) -> Vec<StreamEffect> {
         let mut effects = Vec::new();
-        self.output = Output::default();
+        self.output = StreamOutput::default();
         let Peer { table, protocol, now, rng, output } = self;
         let (table, effects_out) = (&mut &mut *table, &mut effects);
         input(protocol, &mut StreamContext { table, now: *now, rng, output, effects: effects_out });
@@ -40,7 +40,7 @@ impl Peer {
     /// Returns how the event history of another member was merged in the last call.
     fn history_source(&self) -> Option<HistorySource> {
         self.output.event_inputs.iter().find_map(|input| match input {
-            EventInput::RemoteEventHistory { occasion, .. } => Some(*occasion),
+            EventInput::RemoteEventHistory { source, .. } => Some(*source),
             _ => None,
         })
     }
@@ -51,7 +51,7 @@ fn peer_addr() -> SocketAddr {
 }
 
 #[test]
-fn push_pull_reply_contains_the_merged_state() {
+fn push_pull_response_contains_the_merged_state() {
     let mut peer = Peer::with(&["a"]);
     let theirs = push_pull(vec![peer_row("x", 1, PeerState::Alive)]);
     let message = StreamMessage::PushPull(theirs);
@@ -60,14 +60,14 @@ fn push_pull_reply_contains_the_merged_state() {
         panic!("{effects:?}");
     };
     assert_eq!(peer.history_source(), Some(HistorySource::Request));
-    assert_eq!(*sync, PendingSync::Answer { stream: StreamId(5), join: false, supports_delta_sync: true });
+    assert_eq!(*sync, PendingSync::Respond { stream: StreamId(5), join: false, supports_delta_sync: true });
     let mut effects = Vec::new();
     let (sync, rng) = (sync.clone(), &mut Rng::with_seed(1));
     peer.protocol.start_sync(sync, EventHistory::default(), &peer.table.members, rng, &mut effects);
-    let [StreamEffect::Reply(StreamId(5), StreamMessage::PushPull(ours))] = &effects[..] else {
+    let [StreamEffect::Response(StreamId(5), StreamMessage::PushPull(ours))] = &effects[..] else {
         panic!("{effects:?}");
     };
-    assert!(ours.rows.iter().any(|row| row.node == name("x")), "the reply contains the merged row");
+    assert!(ours.rows.iter().any(|row| row.node == name("x")), "the response contains the merged row");
 }
 
 /// Table for which other threads wait. Records the number of its rows each time the lock is released.
@@ -108,13 +108,15 @@ fn lock_is_released_while_a_large_state_is_merged() {
 #[test]
 fn tcp_ping_for_another_name_is_rejected() {
     let mut peer = Peer::with(&["a"]);
-    for (pinged_name, answered) in [("me", true), ("other", false)] {
+    for (pinged_name, is_acknowledged) in [("me", true), ("other", false)] {
         let source = Source { node: name("a"), addr: peer_addr() };
         let ping = StreamMessage::Ping(Ping { seq_no: 3, node: name(pinged_name), source });
         let effects = peer.run(|e, ctx| e.handle_request(StreamId(1), peer_addr(), ping, ctx));
         match &effects[..] {
-            [StreamEffect::Reply(_, StreamMessage::Ack(ack))] if answered => assert_eq!(ack.seq_no, 3),
-            [StreamEffect::Reply(_, StreamMessage::Error(_))] if !answered => {}
+            [StreamEffect::Response(_, StreamMessage::Ack(ack))] if is_acknowledged => {
+                assert_eq!(ack.seq_no, 3)
+            }
+            [StreamEffect::Response(_, StreamMessage::Error(_))] if !is_acknowledged => {}
             other => panic!("{other:?}"),
         }
     }
@@ -128,7 +130,7 @@ fn join_returns_number_of_joined_addresses_or_all_errors() {
     let effects = peer.run(|e, ctx| e.join(id, vec![a, b], Vec::new(), false, ctx));
     assert_eq!(effects.len(), 2, "one stream for each address: {effects:?}");
     let state = StreamMessage::PushPull(push_pull(vec![peer_row("a", 1, PeerState::Alive)]));
-    let effects = peer.run(|e, ctx| e.handle_reply(StreamPurpose::Join(id), a, state, ctx));
+    let effects = peer.run(|e, ctx| e.handle_response(StreamPurpose::Join(id), a, state, ctx));
     assert!(effects.is_empty(), "{effects:?}");
     assert_eq!(peer.history_source(), Some(HistorySource::JoinWithoutReplay));
     let error = StreamFailure::Broken("timed out".into());
@@ -147,7 +149,7 @@ fn join_returns_number_of_joined_addresses_or_all_errors() {
 }
 
 #[test]
-fn old_events_are_ignored_until_a_join_without_replay_is_answered() {
+fn old_events_are_ignored_until_a_join_without_replay_gets_a_response() {
     let mut peer = Peer::with(&[]);
     let (a, b) = (addr("a"), addr("b"));
     let rows = || push_pull(vec![peer_row("a", 1, PeerState::Alive)]);
@@ -163,14 +165,14 @@ fn old_events_are_ignored_until_a_join_without_replay_is_answered() {
         assert_eq!(
             history_source(&mut peer),
             Some(HistorySource::JoinWithoutReplay),
-            "from a member that contacts this one before the join is answered"
+            "from a member that contacts this one before the join gets a response"
         );
     }
-    peer.run(|e, ctx| e.handle_reply(StreamPurpose::Join(id), a, StreamMessage::PushPull(rows()), ctx));
+    peer.run(|e, ctx| e.handle_response(StreamPurpose::Join(id), a, StreamMessage::PushPull(rows()), ctx));
     assert_eq!(
         history_source(&mut peer),
         Some(HistorySource::Request),
-        "though one address has not answered"
+        "though one address has not responded"
     );
 
     peer.protocol.ignore_old_events();
@@ -184,9 +186,9 @@ fn old_events_are_ignored_until_a_join_without_replay_is_answered() {
 }
 
 #[test]
-fn joining_member_requests_rest_from_another_member_after_a_slow_reply() {
+fn joining_member_requests_rest_from_another_member_after_a_slow_response() {
     let names: Vec<String> = (0..PARTIAL_PUSH_PULL_ROWS + 10).map(|i| format!("n{i}")).collect();
-    for (delay, expects_other_member) in [(Duration::from_millis(900), false), (SLOW_REPLY, true)] {
+    for (delay, expects_other_member) in [(Duration::from_millis(900), false), (SLOW_JOIN_THRESHOLD, true)] {
         let mut peer = Peer::with(&[]);
         let seed = addr("n0");
         let id = peer.protocol.next_join_id();
@@ -194,7 +196,7 @@ fn joining_member_requests_rest_from_another_member_after_a_slow_reply() {
         peer.now += delay;
         let rows = names.iter().map(|name| peer_row(name, 1, PeerState::Alive)).collect();
         let state = StreamMessage::PushPull(push_pull(rows));
-        let effects = peer.run(|e, ctx| e.handle_reply(StreamPurpose::Join(id), seed, state, ctx));
+        let effects = peer.run(|e, ctx| e.handle_response(StreamPurpose::Join(id), seed, state, ctx));
         let plans: Vec<_> = effects
             .iter()
             .filter_map(|effect| match effect {
@@ -230,7 +232,7 @@ fn failed_push_pull_with_unverified_member_is_replaced() {
 fn join_after_leave_makes_the_member_alive_again() {
     let mut peer = Peer::with(&["a"]);
     let now = peer.now;
-    let _ = peer.table.change(|members, effects| {
+    let _ = peer.table.apply_change(|members, effects| {
         members.begin_leave(effects);
         members.finish_leave(now, effects);
     });
@@ -274,8 +276,8 @@ fn result_of_tcp_ping_is_reported_to_the_prober() {
         let [DatagramInput::TcpPingResult(4, outcome)] = &inputs[..] else { panic!("{inputs:?}") };
         assert_eq!(*outcome, expected);
     };
-    for (seq_no, expected) in [(4, TcpPingResult::Answered), (5, TcpPingResult::Failed)] {
-        peer.run(|e, ctx| e.handle_reply(StreamPurpose::Ping(4), peer_addr(), ack(seq_no), ctx));
+    for (seq_no, expected) in [(4, TcpPingResult::Acked), (5, TcpPingResult::Failed)] {
+        peer.run(|e, ctx| e.handle_response(StreamPurpose::Ping(4), peer_addr(), ack(seq_no), ctx));
         is(&peer, expected);
     }
     let refused = StreamFailure::ConnectionRefused;
@@ -306,15 +308,16 @@ fn failed_member_is_rejoined_only_if_its_name_matches() {
     assert_eq!((sent, opened), (&ping, &purpose));
 
     let no = StreamMessage::Error("this is 'b', not 'a'".to_string());
-    for answer in [no, ack(5), theirs] {
-        let effects = peer.run(|e, ctx| e.handle_reply(purpose.clone(), peer_addr(), answer, ctx));
+    for response in [no, ack(5), theirs] {
+        let effects = peer.run(|e, ctx| e.handle_response(purpose.clone(), peer_addr(), response, ctx));
         assert!(effects.is_empty(), "{effects:?}");
     }
     assert_eq!(peer.table.members.num_active(), 2, "no member has been added");
-    let effects = peer.run(|e, ctx| e.handle_reply(purpose, peer_addr(), ack(4), ctx));
+    let effects = peer.run(|e, ctx| e.handle_response(purpose, peer_addr(), ack(4), ctx));
     let [
-        StreamEffect::StartSync(PendingSync::Open {
-            purpose: StreamPurpose::JoinAddress(display_name), ..
+        StreamEffect::StartSync(PendingSync::OpenPushPull {
+            purpose: StreamPurpose::JoinAddress(display_name),
+            ..
         }),
     ] = &effects[..]
     else {
@@ -332,17 +335,21 @@ fn left_member_is_rejoined_only_if_it_knows_this_agent() {
         let source = Source { node: name(source), addr: addr(source) };
         let ping = StreamMessage::Ping(Ping { seq_no: 4, node: name("me"), source });
         let effects = asked.run(|e, ctx| e.handle_request(StreamId(1), peer_addr(), ping, ctx));
-        let [StreamEffect::Reply(_, answer)] = &effects[..] else { panic!("{effects:?}") };
+        let [StreamEffect::Response(_, response)] = &effects[..] else { panic!("{effects:?}") };
         let purpose = StreamPurpose::Reconnect { node: name("b"), seq_no: 4, to, has_left: true };
         let effects =
-            Peer::with(&["b"]).run(|e, ctx| e.handle_reply(purpose, peer_addr(), answer.clone(), ctx));
+            Peer::with(&["b"]).run(|e, ctx| e.handle_response(purpose, peer_addr(), response.clone(), ctx));
         match &effects[..] {
             // The state of the member itself, followed by a complete sync.
             [
-                StreamEffect::StartSync(PendingSync::Open {
-                    purpose: StreamPurpose::VerifyState { .. }, ..
+                StreamEffect::StartSync(PendingSync::OpenPushPull {
+                    purpose: StreamPurpose::VerifyState { .. },
+                    ..
                 }),
-                StreamEffect::StartSync(PendingSync::Open { purpose: StreamPurpose::JoinAddress(_), .. }),
+                StreamEffect::StartSync(PendingSync::OpenPushPull {
+                    purpose: StreamPurpose::JoinAddress(_),
+                    ..
+                }),
             ] if knows => {}
             [] if !knows => {}
             other => panic!("{other:?}"),
@@ -360,7 +367,7 @@ fn successful_and_failed_push_pulls_are_counted_per_member() {
         peer.run(|e, ctx| e.handle_stream_failure(purpose.clone(), peer_addr(), &error, ctx));
     }
     let theirs = StreamMessage::PushPull(push_pull(vec![peer_row("a", 1, PeerState::Alive)]));
-    peer.run(|e, ctx| e.handle_reply(purpose, peer_addr(), theirs, ctx));
+    peer.run(|e, ctx| e.handle_response(purpose, peer_addr(), theirs, ctx));
     let record = peer.table.members.row("a").unwrap().probes;
     assert_eq!((record.tcp_ok, record.tcp_failed), (1, 3));
 }

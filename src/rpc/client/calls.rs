@@ -4,11 +4,14 @@ use super::error::ClientError;
 use super::socket::{dial, is_timeout};
 use super::streamed::{QueryAnswer, Record, StreamKind};
 use crate::model::Text;
-use crate::model::frame::FrameScanner;
 use crate::rpc::codec::{decode, encode};
-use crate::rpc::commands::{Call, ReplyTimeout, RpcCommand};
-use crate::rpc::record::{AuthCall, HandshakeCall, RequestHeader, ResponseHeader, VERSION};
+use crate::rpc::commands::{Call, Command, ReplyTimeout};
+use crate::rpc::record::{
+    AuthCall, ExtendedHandshakeCall, ReplyHeader, RequestHeader, RunCall, RunRecord, VERSION,
+};
+use crate::wire::frame::FrameScanner;
 use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
@@ -17,8 +20,8 @@ use std::time::Duration;
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Minimum timeout for replies that depend on other members: joins, leaving, and changes of keys.
 const LONG_TIMEOUT: Duration = Duration::from_secs(300);
-/// Maximum size of a value from an agent, in bytes. The largest possible member list has about 90 MB. A larger value is
-/// an error of the agent.
+/// Maximum size of a value from an agent, in bytes. The largest possible member list has about 90 MB. The client
+/// rejects larger values.
 const MAX_VALUE: usize = 128 * 1024 * 1024;
 /// Maximum number of records that are stored while the client waits for a reply. If there are more, the oldest ones are
 /// dropped.
@@ -26,25 +29,34 @@ const MAX_KEPT_RECORDS: usize = 4096;
 
 const CHUNK: usize = 16 * 1024;
 
-/// Settings for the connection to an agent.
-#[derive(Clone, Debug)]
+/// Settings for the connection to an agent. `Debug` does not show the auth key.
+#[derive(Clone)]
 pub struct ClientConfig {
     /// Address of the agent: `host:port` or `unix:/path`.
     pub addr: String,
-    /// Value of the agent's setting `rpc_auth`, or empty if the agent requires no key.
+    /// Value of the agent's setting `rpc_auth`, or empty if the agent requires no auth key.
     pub auth_key: Text,
     /// Timeout for connecting, for each write, and for replies that do not depend on other members.
     pub timeout: Duration,
 }
 
 impl ClientConfig {
-    /// Creates settings without a key and with the default timeout.
+    /// Creates settings without an auth key and with the default timeout.
     pub fn new(addr: impl Into<String>) -> ClientConfig {
         ClientConfig { addr: addr.into(), auth_key: Text::default(), timeout: DEFAULT_TIMEOUT }
     }
 }
 
-/// Received record with the number of its stream, or the error from its header.
+impl fmt::Debug for ClientConfig {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ClientConfig")
+            .field("addr", &self.addr)
+            .field("timeout", &self.timeout)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Stream number, paired with either the received record or the error message from the record's header.
 type ReceivedRecord = (u64, Result<Record, String>);
 
 /// Connection to an agent.
@@ -56,7 +68,8 @@ pub struct Client {
     input: Vec<u8>,
     scanner: FrameScanner,
     seq: u64,
-    /// Types of the records of each stream. Entries of ended event streams remain, because there are only a few.
+    /// Record type of each stream. Entries are not removed when an event stream ends, because a client opens few of
+    /// them.
     streams: BTreeMap<u64, StreamKind>,
     /// Header of a record whose body has not been received yet: `Seq`, the type of the record, and the error.
     pending_header: Option<(u64, StreamKind, String)>,
@@ -64,7 +77,8 @@ pub struct Client {
 }
 
 impl Client {
-    /// Connects to the first address that answers, and authenticates if a key is configured.
+    /// Connects to the agent, and authenticates if an auth key is configured. If the host name has several addresses,
+    /// they are tried in order.
     pub fn connect(config: &ClientConfig) -> Result<Client, ClientError> {
         log::debug!(target: "rpc", "Connecting to {}", config.addr);
         let socket = dial(&config.addr, config.timeout)?;
@@ -78,61 +92,61 @@ impl Client {
             pending_header: None,
             stored_records: VecDeque::new(),
         };
-        client.call(&HandshakeCall { version: VERSION }).map_err(|error| match error {
-            ClientError::Header(_) => ClientError::NoAgent { addr: config.addr.clone() },
-            error => error,
-        })?;
+        client.call(&ExtendedHandshakeCall { in_order: true, version: VERSION }).map_err(
+            |error| match error {
+                ClientError::Header(_) => ClientError::NoAgent { addr: config.addr.clone() },
+                error => error,
+            },
+        )?;
         if !config.auth_key.is_empty() {
             client.call(&AuthCall { auth_key: config.auth_key.clone() })?;
         }
         Ok(client)
     }
 
-    /// Sends a request and waits for the response.
-    pub(crate) fn call<C: Call>(&mut self, call: &C) -> Result<C::Response, ClientError> {
-        match self.call_with_error(call)? {
+    /// Sends a request, waits for the reply, and returns the body of the reply.
+    pub(crate) fn call<C: Call>(&mut self, call: &C) -> Result<C::ReplyBody, ClientError> {
+        match self.call_with_partial_result(call)? {
             (reply, error) if error.is_empty() => Ok(reply),
             (_, error) => Err(ClientError::Server(error)),
         }
     }
 
-    /// Like [`Client::call`], but also returns the response if the request was only partly successful. The error
-    /// message is empty if no error occurred.
-    pub(crate) fn call_with_error<C: Call>(
+    /// Like [`Client::call`], but also returns the body of the reply if the request was only partly successful. The
+    /// error message is empty if no error occurred.
+    pub(crate) fn call_with_partial_result<C: Call>(
         &mut self,
         call: &C,
-    ) -> Result<(C::Response, String), ClientError> {
+    ) -> Result<(C::ReplyBody, String), ClientError> {
         let (value, error) = self.send_and_receive(C::COMMAND, &encode(call))?;
         let reply = match value {
-            None => C::Response::default(),
-            Some(value) => {
-                decode(&value).map_err(|error| ClientError::Reply { command: C::COMMAND, error })?
-            }
+            None => C::ReplyBody::default(),
+            Some(value) => decode(&value)
+                .map_err(|error| ClientError::Reply { command: C::COMMAND.to_public_command(), error })?,
         };
         Ok((reply, error))
     }
 
-    /// Sends a request and waits for the reply. Returns the encoded response, if there is one, and the error from the
-    /// header. This function is not generic, so that the program contains it only once.
+    /// Sends a request and waits for the reply. Returns the encoded body of the reply, if there is one, and the error
+    /// from the header. This function is deliberately not generic, to keep the binary small.
     fn send_and_receive(
         &mut self,
-        command: RpcCommand,
+        command: Command,
         body: &[u8],
     ) -> Result<(Option<Vec<u8>>, String), ClientError> {
         let seq = self.send(command, body)?;
-        log::debug!(target: "rpc", "Asked {seq}: {}, {} bytes", command.word(), body.len());
-        let error = self.expect_header(command.row().timeout, seq)?;
-        log::debug!(target: "rpc", "Answered {seq}: {}", if error.is_empty() { "done" } else { error.as_str() });
-        // The agent sends these errors without a response body, even if the command normally has a response.
-        let errors_without_response =
-            ["Authentication required", "Handshake required", "Unsupported command"];
-        if errors_without_response.contains(&error.as_str()) {
+        log::debug!(target: "rpc", "Request {seq}: {}, {} bytes", command.protocol_name(), body.len());
+        let error = self.wait_for_reply_header(command.properties().timeout, seq)?;
+        log::debug!(target: "rpc", "Reply to {seq}: {}", if error.is_empty() { "done" } else { error.as_str() });
+        // The agent sends these errors without a body, even if the reply to the command normally has one.
+        let errors_without_body = ["Authentication required", "Handshake required", "Unsupported command"];
+        if errors_without_body.contains(&error.as_str()) {
             return Err(ClientError::Server(error));
         }
-        if !command.row().has_reply_body {
+        if !command.properties().has_reply_body {
             return Ok((None, error));
         }
-        match self.value(Some(self.timeout)) {
+        match self.read_value(Some(self.timeout)) {
             Err(ClientError::Closed) if !error.is_empty() => Err(ClientError::Server(error)),
             value => Ok((Some(value?), error)),
         }
@@ -145,13 +159,15 @@ impl Client {
         Ok(self.seq)
     }
 
-    /// Returns the next record of any stream and the number of the stream, or `None` if the agent has closed the
-    /// connection. Waits for `timeout` at most, or without a limit if `timeout` is `None`.
+    /// Returns the next record of any stream together with its stream number, or `None` if the agent has closed the
+    /// connection. Fails with [`ClientError::TimedOut`] if the agent sends nothing within `timeout`. If `timeout` is
+    /// `None`, waits indefinitely.
     pub fn next_record(&mut self, timeout: Option<Duration>) -> Result<Option<(u64, Record)>, ClientError> {
         self.next_matching_record(|_| true, timeout)
     }
 
-    /// Like [`Client::next_record`], but only for one stream. Records of other streams are stored.
+    /// Like [`Client::next_record`], but only for one stream. Records of other streams are stored, and each of them
+    /// restarts the timeout.
     pub fn next_record_of(
         &mut self,
         stream: u64,
@@ -171,13 +187,46 @@ impl Client {
             if let Some((seq, record)) = at.and_then(|at| self.stored_records.remove(at)) {
                 return record.map(|record| Some((seq, record))).map_err(ClientError::StreamEnded);
             }
-            match self.next_header_or_record(timeout) {
-                // This is either a record, which has been stored, or an outdated reply.
+            match self.read_header_or_record(timeout) {
+                // The client has either stored a record, or skipped the reply to an earlier request.
                 Ok(_) => {}
                 Err(ClientError::Closed) => return Ok(None),
                 Err(error) => return Err(error),
             }
         }
+    }
+
+    /// Starts a `serf run` request. Returns its stream number and the names of the target members. The connection must
+    /// have no other streams.
+    pub(crate) fn start_run(&mut self, call: &RunCall) -> Result<(u64, Vec<Text>), ClientError> {
+        let targets = self.call(call)?.members;
+        Ok((self.seq, targets))
+    }
+
+    /// Returns the next record of the `serf run` request `seq`. After [`ClientError::TimedOut`], it is safe to call
+    /// again.
+    pub(crate) fn next_run_record(&mut self, seq: u64, timeout: Duration) -> Result<RunRecord, ClientError> {
+        while self.pending_header.is_none() {
+            let header: ReplyHeader =
+                decode(&self.read_value(Some(timeout))?).map_err(ClientError::Header)?;
+            self.pending_header = (header.seq == seq).then_some((seq, StreamKind::Discarded, header.error));
+        }
+        let value = self.read_value(Some(timeout))?;
+        self.pending_header = None;
+        decode(&value)
+            .map_err(|error| ClientError::Reply { command: Command::Run.to_public_command(), error })
+    }
+
+    /// Prepares a request, and returns a closure that another thread can call to send it. The command's reply must have
+    /// no body, because this client skips the reply while it reads records.
+    pub(crate) fn prepare_deferred_call<C: Call<ReplyBody = ()>>(
+        &mut self,
+        call: &C,
+    ) -> io::Result<impl FnOnce() -> io::Result<()> + use<C>> {
+        self.seq += 1;
+        let header = encode(&RequestHeader { command: C::COMMAND.protocol_name().into(), seq: self.seq });
+        let (mut socket, request) = (self.socket.try_clone()?, [header, encode(call)].concat());
+        Ok(move || socket.write_all(&request))
     }
 
     /// Discards all stored and future records of a stream.
@@ -189,16 +238,16 @@ impl Client {
     }
 
     /// Sends a request and returns its number.
-    fn send(&mut self, command: RpcCommand, body: &[u8]) -> Result<u64, ClientError> {
+    fn send(&mut self, command: Command, body: &[u8]) -> Result<u64, ClientError> {
         self.seq += 1;
-        let mut bytes = encode(&RequestHeader { command: command.word().into(), seq: self.seq });
+        let mut bytes = encode(&RequestHeader { command: command.protocol_name().into(), seq: self.seq });
         bytes.extend_from_slice(body);
         match self.socket.write_all(&bytes) {
             Ok(()) => Ok(self.seq),
             Err(e) if is_timeout(&e) => Err(ClientError::TimedOut(self.timeout)),
             // If the agent has rejected the connection, its error message explains the reason better than the I/O
             // error.
-            Err(e) => match self.next_header_or_record(Some(self.timeout)) {
+            Err(e) => match self.read_header_or_record(Some(self.timeout)) {
                 Ok(Some(header)) if !header.error.is_empty() => Err(ClientError::Server(header.error)),
                 _ => Err(ClientError::Io(e)),
             },
@@ -207,47 +256,50 @@ impl Client {
 
     /// Waits for the reply to the request `seq`. Returns the error message from the header of the reply, or an empty
     /// text if the request was successful.
-    fn expect_header(&mut self, timeout: ReplyTimeout, seq: u64) -> Result<String, ClientError> {
+    fn wait_for_reply_header(&mut self, timeout: ReplyTimeout, seq: u64) -> Result<String, ClientError> {
         let timeout = Some(match timeout {
             ReplyTimeout::Usual => self.timeout,
             ReplyTimeout::Long => LONG_TIMEOUT.max(self.timeout),
         });
         loop {
-            match self.next_header_or_record(timeout)? {
+            match self.read_header_or_record(timeout)? {
                 Some(header) if header.seq == seq => return Ok(header.error),
-                // An error with the number 0 does not belong to a request: the agent rejects the connection.
+                // Sequence number 0 belongs to no request. An error with this number means that the agent has rejected
+                // the connection.
                 Some(header) if header.seq == 0 && !header.error.is_empty() => {
                     return Err(ClientError::Server(header.error));
                 }
-                // This is either an outdated reply, or a record, which has been stored.
+                // The client has either skipped the reply to an earlier request, or stored a record.
                 Some(_) | None => {}
             }
         }
     }
 
-    /// Receives the next reply header or streamed record. Returns the header of a reply. Stores a record and returns
-    /// `None`.
-    fn next_header_or_record(
+    /// Reads the next reply header or streamed record. A reply header is returned. A record is stored for later, and
+    /// the result is `None`.
+    fn read_header_or_record(
         &mut self,
         timeout: Option<Duration>,
-    ) -> Result<Option<ResponseHeader>, ClientError> {
+    ) -> Result<Option<ReplyHeader>, ClientError> {
         if self.pending_header.is_none() {
-            let value = self.value(timeout)?;
-            let header: ResponseHeader = decode(&value).map_err(ClientError::Header)?;
+            let value = self.read_value(timeout)?;
+            let header: ReplyHeader = decode(&value).map_err(ClientError::Header)?;
             match self.streams.get(&header.seq) {
                 None => return Ok(Some(header)),
                 Some(kind) => self.pending_header = Some((header.seq, *kind, header.error)),
             }
         }
-        let value = self.value(timeout)?;
+        let value = self.read_value(timeout)?;
         if let Some((seq, kind, error)) = self.pending_header.take() {
             let record = match kind {
                 StreamKind::Discarded => return Ok(None),
                 _ if !error.is_empty() => Err(error),
-                StreamKind::Events | StreamKind::Log | StreamKind::Answers => Ok(kind.decode_record(&value)?),
+                StreamKind::Events | StreamKind::Log | StreamKind::Responses => {
+                    Ok(kind.decode_record(&value)?)
+                }
             };
             let is_last = matches!(record, Ok(Record::Answer(QueryAnswer::Done)) | Err(_));
-            if kind == StreamKind::Answers && is_last {
+            if kind == StreamKind::Responses && is_last {
                 // Remove the entry, because the number of entries would otherwise grow with each query.
                 self.streams.remove(&seq);
             }
@@ -259,8 +311,8 @@ impl Client {
         Ok(None)
     }
 
-    /// Receives the next value and returns its bytes.
-    fn value(&mut self, timeout: Option<Duration>) -> Result<Vec<u8>, ClientError> {
+    /// Receives the next MessagePack value and returns its bytes.
+    fn read_value(&mut self, timeout: Option<Duration>) -> Result<Vec<u8>, ClientError> {
         // The system does not accept a timeout of zero.
         let timeout = timeout.map(|t| t.max(Duration::from_millis(1)));
         self.socket.set_read_timeout(timeout).map_err(ClientError::Io)?;

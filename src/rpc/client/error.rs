@@ -1,8 +1,8 @@
 //! Errors of the RPC client.
 
-use crate::model::frame::FrameError;
 use crate::rpc::codec::RecordError;
 use crate::rpc::commands::RpcCommand;
+use crate::wire::frame::FrameError;
 use std::io;
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ pub enum ClientError {
     Connect {
         /// Address from the configuration.
         addr: String,
-        /// Error of the system for the last address that was tried.
+        /// I/O error for the last address that was tried.
         error: io::Error,
     },
     /// The agent replied with this error message.
@@ -41,7 +41,7 @@ pub enum ClientError {
     #[error("the agent sent an unreadable message: {0}")]
     Frame(FrameError),
     /// The server at the address is not the RPC port of an agent.
-    #[error("what answers at {addr} is not the control port of an agent (its rpc_addr)")]
+    #[error("the program at {addr} is not the RPC port of an agent (its rpc_addr)")]
     NoAgent {
         /// Address from the configuration.
         addr: String,
@@ -50,14 +50,14 @@ pub enum ClientError {
     #[error("the agent sent an unexpected message: {0}")]
     Header(RecordError),
     /// The agent sent an invalid reply to a command.
-    #[error("the agent sent an unexpected reply to {}: {error}", .command.word())]
+    #[error("the agent sent an unexpected reply to {}: {error}", .command.protocol_name())]
     Reply {
         /// Command that was sent.
         command: RpcCommand,
         /// Description of the error.
         error: RecordError,
     },
-    /// The agent ended a stream or a monitor, and sent this message.
+    /// The agent ended a stream, a monitor or a query, and sent this message.
     #[error("{0}")]
     StreamEnded(String),
 }

@@ -72,7 +72,7 @@ impl Client {
         Ok(reply.ok.then_some(reply.coord))
     }
 
-    /// Returns information about the agent and its counters, in groups.
+    /// Returns the agent's status information and counters, grouped by section.
     pub fn stats(&mut self) -> Result<Stats, ClientError> {
         self.call(&StatsCall)
     }
@@ -98,7 +98,8 @@ impl Client {
         self.subscribe(&StreamCall { kind: filter.into() }, StreamKind::Events)
     }
 
-    /// Starts a monitor for log lines from `level` on (`debug`, `info`, …). Returns the number of the stream.
+    /// Starts streaming the agent's log lines at `level` (`debug`, `info`, …) or above. Returns the number of the
+    /// stream.
     pub fn monitor(&mut self, level: &str) -> Result<u64, ClientError> {
         self.subscribe(&MonitorCall { log_level: level.into() }, StreamKind::Log)
     }
@@ -111,10 +112,10 @@ impl Client {
         Ok(())
     }
 
-    /// Sends a query. Returns the number of the stream that contains its acks, responses and end. [`Client::ask`] is
-    /// simpler if the program does not wait for other records at the same time.
+    /// Sends a query. Returns the number of the stream that delivers the query's acks, responses and final record. If
+    /// you do not need to read other streams at the same time, [`Client::ask`] is simpler.
     pub fn query(&mut self, query: &QueryCall) -> Result<u64, ClientError> {
-        self.subscribe(query, StreamKind::Answers)
+        self.subscribe(query, StreamKind::Responses)
     }
 }
 
@@ -160,8 +161,8 @@ impl Drop for Answers<'_> {
 
 impl Client {
     /// Sends a query and returns an iterator over its acks and responses. `timeout` is the maximum time to wait for
-    /// each ack or response, or `None` to wait without a limit. The timeout should be longer than the query, which
-    /// usually takes several seconds.
+    /// each ack or response, or `None` to wait indefinitely. It should exceed the duration of the query, which is
+    /// usually several seconds.
     pub fn ask(&mut self, query: &QueryCall, timeout: Option<Duration>) -> Result<Answers<'_>, ClientError> {
         let query = self.query(query)?;
         Ok(Answers { client: self, query, timeout, ended: false })

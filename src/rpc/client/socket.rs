@@ -23,7 +23,7 @@ pub(super) fn dial(addr: &str, timeout: Duration) -> Result<TcpStream, ClientErr
     }
     let resolve = |error| ClientError::Resolve { addr: addr.to_string(), error };
     let mut last_error = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
-    for candidate in addresses(addr).map_err(resolve)? {
+    for candidate in resolve_agent_address(addr).map_err(resolve)? {
         match TcpStream::connect_timeout(&candidate, timeout) {
             Ok(socket) => {
                 // Disable Nagle's algorithm, because the client waits for replies to small requests. If this fails,
@@ -38,9 +38,9 @@ pub(super) fn dial(addr: &str, timeout: Duration) -> Result<TcpStream, ClientErr
     Err(connect(last_error))
 }
 
-/// Resolves an address, by the same rules as the agent's setting for the RPC address. The default port is Serf's RPC
-/// port, and the default host is the local host.
-fn addresses(text: &str) -> io::Result<Vec<SocketAddr>> {
+/// Resolves an address by the same rules as the agent's `rpc_addr` setting. The port defaults to Serf's RPC port, and
+/// the host to the local host.
+fn resolve_agent_address(text: &str) -> io::Result<Vec<SocketAddr>> {
     let invalid = |e| io::Error::new(io::ErrorKind::InvalidInput, e);
     let HostPort { host, port } = HostPort::parse_destination(text, RPC_PORT).map_err(invalid)?;
     if text.trim().strip_prefix(':').is_some_and(|port| !port.contains(':')) {
@@ -68,10 +68,10 @@ mod tests {
             (":3", &["127.0.0.1:3", "[::1]:3"]),
         ] {
             let expected: Vec<SocketAddr> = expected.iter().map(|addr| addr.parse().unwrap()).collect();
-            assert_eq!(addresses(text).unwrap(), expected, "{text}");
+            assert_eq!(resolve_agent_address(text).unwrap(), expected, "{text}");
         }
         for text in ["", ":", "127.0.0.1:", "127.0.0.1:x", "127.0.0.1:99999", "[::1", "127.1"] {
-            assert!(addresses(text).is_err(), "{text}");
+            assert!(resolve_agent_address(text).is_err(), "{text}");
         }
     }
 }

@@ -14,7 +14,7 @@ pub(super) enum StreamKind {
     /// Log lines, started with `monitor`.
     Log,
     /// Acks and responses to a query, started with `query`.
-    Answers,
+    Responses,
     /// Records that the client does not need any more. They are discarded.
     Discarded,
 }
@@ -70,38 +70,37 @@ impl TryFrom<QueryRecord> for QueryAnswer {
 }
 
 impl StreamKind {
-    /// Decodes a record of this type.
     pub(super) fn decode_record(self, value: &[u8]) -> Result<Record, ClientError> {
         match self {
-            StreamKind::Log => Ok(Record::Log(decode_streamed::<MonitorCall, LogRecord>(value)?.log)),
-            StreamKind::Answers => {
-                let answer = decode_streamed::<QueryCall, QueryRecord>(value)?.try_into();
+            StreamKind::Log => Ok(Record::Log(decode_stream_record::<MonitorCall, LogRecord>(value)?.log)),
+            StreamKind::Responses => {
+                let answer = decode_stream_record::<QueryCall, QueryRecord>(value)?.try_into();
                 answer
                     .map(Record::Answer)
                     .map_err(|error| ClientError::Reply { command: RpcCommand::Query, error })
             }
-            StreamKind::Events | StreamKind::Discarded => event(value),
+            StreamKind::Events | StreamKind::Discarded => decode_event_record(value),
         }
     }
 }
 
 /// Decodes a record of an event stream. The field `Event` determines its type.
-fn event(value: &[u8]) -> Result<Record, ClientError> {
-    let event: EventName = decode_streamed::<StreamCall, _>(value)?;
+fn decode_event_record(value: &[u8]) -> Result<Record, ClientError> {
+    let event: EventName = decode_stream_record::<StreamCall, _>(value)?;
     Ok(match event.event.as_str() {
-        "user" => Record::User(decode_streamed::<StreamCall, _>(value)?),
-        "query" => Record::Query(decode_streamed::<StreamCall, _>(value)?),
-        _ => Record::Members(decode_streamed::<StreamCall, _>(value)?),
+        "user" => Record::User(decode_stream_record::<StreamCall, _>(value)?),
+        "query" => Record::Query(decode_stream_record::<StreamCall, _>(value)?),
+        _ => Record::Members(decode_stream_record::<StreamCall, _>(value)?),
     })
 }
 
-/// Decodes a record that belongs to the command `C`.
-fn decode_streamed<C: Call, T: Field>(value: &[u8]) -> Result<T, ClientError> {
-    decode(value).map_err(|error| ClientError::Reply { command: C::COMMAND, error })
+/// Decodes a streamed record. `C` is the call that started the stream, and is named in the error.
+fn decode_stream_record<C: Call, T: Field>(value: &[u8]) -> Result<T, ClientError> {
+    decode(value).map_err(|error| ClientError::Reply { command: C::COMMAND.to_public_command(), error })
 }
 
 record! {
-    /// Field that the records of all events have.
+    /// The `Event` field, which every event record has. It is decoded first to determine the type of the record.
     EventName {
         "Event" event: String,
     }

@@ -1,47 +1,49 @@
-//! Limits for the resources of a client, and timeouts.
+//! Resource limits and timeouts for each RPC client.
 
 use std::time::Duration;
 
-/// Maximum size of a request, in bytes. Payloads have at most 9 KiB, but lists of addresses can be longer.
+/// Maximum size of a request, in bytes. The limit is generous because address lists and query responses can be large.
 pub(crate) const MAX_FRAME: usize = 1024 * 1024;
 /// Maximum size of a request before the handshake and the authentication, in bytes.
 pub(crate) const MAX_FRAME_BEFORE_AUTH: usize = 4 * 1024;
-/// Maximum size of a reply, in bytes. Ten thousand members with as many tags as possible take 7 MB.
+/// Maximum size of a reply body or a streamed record, in bytes. For comparison, a member event for 10,000 members with
+/// maximum-size tags takes 7 MB. The limit does not apply to member lists, which are encoded incrementally.
 pub(crate) const MAX_REPLY: usize = 16 * 1024 * 1024;
-/// Number of bytes not yet read by the client from which no further requests of the client are processed.
+/// Threshold of unsent output, in bytes, at which the connection stops processing requests.
 pub(crate) const OUTPUT_PAUSE: usize = 64 * 1024;
-/// Number of bytes not yet read by the client from which the next streamed record is dropped and ends its stream.
+/// Maximum unsent output of a connection, in bytes. At this limit, the next streamed record is dropped and its stream
+/// ends.
 pub(crate) const MAX_STREAM_BACKLOG: usize = 256 * 1024;
-/// Maximum size of the requests that wait for the reply to the current one, in bytes. Above this size, no more input is
-/// read from the client.
+/// Maximum total size of pipelined requests that wait until the current request is complete, in bytes. Above this size,
+/// no more input is read from the client.
 pub(crate) const MAX_PIPELINE: usize = 64 * 1024;
 /// Maximum number of event streams per client.
 pub(crate) const MAX_STREAMS: usize = 64;
 /// Maximum number of running queries per client.
 pub(crate) const MAX_QUERIES: usize = 256;
-/// Delay of the record that ends a query. HashiCorp's client passes responses and the end through separate channels.
-/// Without the delay, the end could overtake the last responses, and they would be lost. HashiCorp's agent does not need
-/// the delay, because it always waits for the deadline of the query.
+/// Delay before the final record of a query is sent. HashiCorp's client handles responses and the final record on
+/// separate channels, so the final record could overtake the last responses, which would then be lost. HashiCorp's
+/// agent needs no delay, because it always waits for the query's deadline. The delay is skipped for clients that set
+/// `InOrder` in the handshake.
 pub(crate) const QUERY_END_DELAY: Duration = Duration::from_millis(100);
 /// Maximum number of received queries that a client may still respond to. If there are more, the oldest ones are
 /// removed.
 pub(crate) const MAX_PENDING_QUERIES: usize = 1024;
-/// Number of wrong keys after which the connection is closed.
+/// Number of wrong auth keys after which the connection is closed.
 pub(crate) const MAX_AUTH_FAILURES: u32 = 3;
-/// Maximum time from the connection until the end of the handshake and the authentication.
+/// Maximum time for a new client to complete the handshake and the authentication.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum time from the first to the last byte of a request.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// Maximum time that a client may read nothing while more than twice [`MAX_STREAM_BACKLOG`] bytes are unread. After the
-/// client has closed its sending side, the timeout applies to any number of unread bytes.
+/// Maximum time that a client may go without reading while more than twice [`MAX_STREAM_BACKLOG`] bytes are waiting for
+/// it. Once the client has closed its sending side, the timeout applies to any amount of waiting output.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// Maximum time that a client may read nothing during a member list. Shorter than [`STALL_TIMEOUT`], because all member
-/// lists share a limited amount of memory.
+/// Maximum time that a client may go without reading while a member list is being sent. This is shorter than
+/// [`STALL_TIMEOUT`], because a stalled list holds memory from a budget that all clients share.
 pub(crate) const LIST_STALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum time for the client to read the last reply before the connection is closed.
 pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time after the last reply in which the client can close the connection first. If the agent closed the socket with
-/// unread input, the connection would be reset, and the client could lose the reply. HashiCorp's client can also lose
-/// the reply if the connection closes immediately after it, because it checks for replies and for the end in random
-/// order.
+/// Time that the agent waits after its last reply for the client to close the connection. Closing at once could lose
+/// the reply in two ways. Closing a socket with unread input resets the connection. And if the reply and the close
+/// arrive together, HashiCorp's client handles them in random order.
 pub(crate) const LINGER_TIMEOUT: Duration = Duration::from_secs(1);

@@ -1,14 +1,16 @@
-//! Decodes requests, executes those that only affect the connection, and returns the others.
+//! Decodes requests. Requests that affect only the connection are executed here, and all others are returned to the
+//! caller.
 
 use super::limits::*;
 use super::state::{Connection, Expected, Phase};
 use crate::messaging::QueryParams;
+use crate::messaging::event_filter::{EventFilter, MAX_EVENT_FILTERS};
 use crate::messaging::expression::Expression;
-use crate::messaging::filter::{EventFilter, MAX_EVENT_FILTERS};
 use crate::messaging::keys::{KeyCommand, KeyOperation};
-use crate::model::{Moment, NodeName, RequestId};
+use crate::model::{Moment, NodeName};
+use crate::rpc::call_id::CallId;
 use crate::rpc::codec::{RecordError, decode};
-use crate::rpc::commands::{AgentRequest, Request, RpcCommand};
+use crate::rpc::commands::{AgentRequest, Command, Request};
 use crate::rpc::filter::{MemberFilter, check_tag_count};
 use crate::rpc::record::{QueryCall, *};
 use crate::telemetry::{counters, parse_level};
@@ -19,7 +21,8 @@ use subtle::ConstantTimeEq;
 type Outcome = Result<Option<Request>, String>;
 
 impl Connection {
-    /// Returns whether input from the client can be processed at the moment. Otherwise it should remain in the socket.
+    /// Returns whether input from the client can be processed at the moment. If not, the caller should stop reading
+    /// from the socket.
     pub(crate) fn wants_input(&self) -> bool {
         !self.peer_closed
             && match self.phase {
@@ -33,17 +36,17 @@ impl Connection {
     pub fn receive(&mut self, bytes: &[u8]) {
         if self.phase == Phase::Open {
             if self.input.capacity() - self.input.len() < bytes.len() {
-                // Increase the capacity by an eighth. `Vec` would double it, which could be more memory than the
-                // request needs.
+                // Grow the buffer by only an eighth. By default, `Vec` doubles its capacity, which would waste memory
+                // on large requests.
                 self.input.reserve_exact(bytes.len().max(self.input.len() / 8));
             }
             self.input.extend_from_slice(bytes);
         }
     }
 
-    /// Returns the next request if it is complete and the previous one has been answered. Has to be called until it
-    /// returns `None`, after each [`Connection::receive`], `Connection::reply` and [`Connection::handle_sent`].
-    pub fn next_request(&mut self, now: Moment) -> Option<(RequestId, Request)> {
+    /// Returns the next request once it is complete and the previous request has been replied to. After each call to
+    /// [`Connection::receive`], `Connection::reply` or [`Connection::handle_sent`], call this until it returns `None`.
+    pub fn next_request(&mut self, now: Moment) -> Option<(CallId, Request)> {
         let mut consumed = 0;
         let mut request = None;
         while request.is_none() && self.phase == Phase::Open && !self.is_paused() {
@@ -79,10 +82,10 @@ impl Connection {
             self.input = Vec::new();
         }
         let (seq, request) = request?;
-        Some((RequestId { connection: self.id, seq }, request))
+        Some((CallId { connection: self.id, seq }, request))
     }
 
-    /// Processes a complete value of the input.
+    /// Processes one complete MessagePack value of the input: a header or a body.
     fn handle_value(&mut self, value: &[u8], now: Moment) -> Option<(u64, Request)> {
         match std::mem::replace(&mut self.expected, Expected::Header) {
             // Some clients send an empty body (a map, a list or nil) even with commands that have none.
@@ -106,26 +109,26 @@ impl Connection {
             self.close(now);
             return None;
         }
-        let command = RpcCommand::parse(&header.command);
-        if !self.handshaken && command != Some(RpcCommand::Handshake) {
+        let command = Command::parse(&header.command);
+        if !self.handshaken && command != Some(Command::Handshake) {
             self.fail_and_close(seq, None, "Handshake required", now);
             return None;
         }
         let Some(command) = command else {
-            // The connection is closed, because it is unknown whether a body follows.
+            // Close the connection: for an unknown command, the agent cannot tell whether a body follows the header.
             self.fail_and_close(seq, None, "Unsupported command", now);
-            self.warning = Some(format!("command {:?} not recognized", shortened(&header.command)));
+            self.warning = Some(format!("command {:?} not recognized", truncate_for_log(&header.command)));
             return None;
         };
-        if !self.authenticated && !matches!(command, RpcCommand::Handshake | RpcCommand::Auth) {
+        if !self.authenticated && !matches!(command, Command::Handshake | Command::Auth) {
             counters::RPC_UNAUTHENTICATED.inc();
             self.output.push(seq, "Authentication required", None);
-            if command.row().has_request_body {
+            if command.properties().has_request_body {
                 self.expected = Expected::Ignored;
             }
             return None;
         }
-        if command.row().has_request_body {
+        if command.properties().has_request_body {
             self.expected = Expected::Body(seq, command);
             return None;
         }
@@ -136,13 +139,13 @@ impl Connection {
     fn handle_body(
         &mut self,
         seq: u64,
-        command: RpcCommand,
+        command: Command,
         body: &[u8],
         now: Moment,
     ) -> Option<(u64, Request)> {
         match self.handle_call(seq, command, body, now) {
             Ok(Ok(Some(request))) => {
-                self.unanswered = Some((seq, command));
+                self.awaiting_reply = Some((seq, command));
                 return Some((seq, request));
             }
             Ok(Ok(None)) => self.output.push(seq, "", None),
@@ -151,13 +154,13 @@ impl Connection {
                 self.fail_and_close(
                     seq,
                     Some(command),
-                    &format!("Invalid {} request: {e}", command.word()),
+                    &format!("Invalid {} request: {e}", command.protocol_name()),
                     now,
                 );
             }
         }
         if self.auth_failures >= MAX_AUTH_FAILURES {
-            self.warning = Some(format!("{MAX_AUTH_FAILURES} invalid authentication tokens"));
+            self.warning = Some(format!("{MAX_AUTH_FAILURES} invalid auth keys"));
             self.close(now);
         }
         None
@@ -166,40 +169,41 @@ impl Connection {
     fn handle_call(
         &mut self,
         seq: u64,
-        command: RpcCommand,
+        command: Command,
         body: &[u8],
         now: Moment,
     ) -> Result<Outcome, RecordError> {
         let request = match command {
-            RpcCommand::Handshake => return Ok(self.handle_handshake(&decode(body)?)),
-            RpcCommand::Auth => return Ok(self.handle_auth(&decode(body)?)),
-            RpcCommand::Stream => return Ok(self.handle_stream(seq, &decode(body)?)),
-            RpcCommand::Monitor => return Ok(self.handle_monitor(&decode(body)?)),
-            RpcCommand::Stop => return Ok(self.handle_stop(&decode(body)?)),
-            RpcCommand::Members => Ok(AgentRequest::Members(MemberFilter::default())),
-            RpcCommand::MembersFiltered => MemberFilter::compile(&decode(body)?).map(AgentRequest::Members),
-            RpcCommand::Stats => Ok(AgentRequest::Stats),
-            RpcCommand::GetCoordinate => Ok(AgentRequest::Coordinate(decode::<CoordinateCall>(body)?.node)),
-            RpcCommand::ForceLeave => Ok(AgentRequest::ForceLeave(decode(body)?)),
-            RpcCommand::Join => Ok(AgentRequest::Join(decode(body)?)),
-            RpcCommand::Leave => Ok(AgentRequest::Leave),
-            RpcCommand::Tags => Ok(AgentRequest::Tags(decode(body)?)),
-            RpcCommand::Event => Ok(AgentRequest::Event(decode(body)?)),
-            RpcCommand::Query => self.handle_query(seq, decode(body)?),
-            RpcCommand::Respond => self.handle_respond(decode(body)?, now),
-            RpcCommand::InstallKey => {
-                Ok(key_request(KeyOperation::Install, decode::<InstallKeyCall>(body)?.key))
+            Command::Handshake => return Ok(self.handle_handshake(&decode(body)?)),
+            Command::Auth => return Ok(self.handle_auth(&decode(body)?)),
+            Command::Stream => return Ok(self.handle_stream(seq, &decode(body)?)),
+            Command::Monitor => return Ok(self.handle_monitor(&decode(body)?)),
+            Command::Stop => return Ok(self.handle_stop(&decode(body)?)),
+            Command::Members => Ok(AgentRequest::Members(MemberFilter::default())),
+            Command::MembersFiltered => MemberFilter::compile(&decode(body)?).map(AgentRequest::Members),
+            Command::Stats => Ok(AgentRequest::Stats),
+            Command::GetCoordinate => Ok(AgentRequest::Coordinate(decode::<CoordinateCall>(body)?.node)),
+            Command::ForceLeave => Ok(AgentRequest::ForceLeave(decode(body)?)),
+            Command::Join => Ok(AgentRequest::Join(decode(body)?)),
+            Command::Leave => Ok(AgentRequest::Leave),
+            Command::Tags => Ok(AgentRequest::Tags(decode(body)?)),
+            Command::Event => Ok(AgentRequest::Event(decode(body)?)),
+            Command::Query => self.handle_query(seq, decode(body)?),
+            Command::Run => self.handle_run(seq, decode(body)?),
+            Command::Respond => self.handle_respond(decode(body)?, now),
+            Command::InstallKey => {
+                Ok(key_change_request(KeyOperation::Install, decode::<InstallKeyCall>(body)?.key))
             }
-            RpcCommand::UseKey => Ok(key_request(KeyOperation::Use, decode::<UseKeyCall>(body)?.key)),
-            RpcCommand::RemoveKey => {
-                Ok(key_request(KeyOperation::Remove, decode::<RemoveKeyCall>(body)?.key))
+            Command::UseKey => Ok(key_change_request(KeyOperation::Use, decode::<UseKeyCall>(body)?.key)),
+            Command::RemoveKey => {
+                Ok(key_change_request(KeyOperation::Remove, decode::<RemoveKeyCall>(body)?.key))
             }
-            RpcCommand::ListKeys => Ok(AgentRequest::Keys(KeyCommand::List)),
+            Command::ListKeys => Ok(AgentRequest::Keys(KeyCommand::List)),
         };
         Ok(request.map(|request| Some(Request::Agent(request))))
     }
 
-    fn handle_handshake(&mut self, call: &HandshakeCall) -> Outcome {
+    fn handle_handshake(&mut self, call: &ExtendedHandshakeCall) -> Outcome {
         if call.version != VERSION {
             return Err("Unsupported IPC version".into());
         }
@@ -207,13 +211,14 @@ impl Connection {
             return Err("Handshake already performed".into());
         }
         self.handshaken = true;
+        self.query_end_delay = if call.in_order { Duration::ZERO } else { QUERY_END_DELAY };
         Ok(None)
     }
 
     fn handle_auth(&mut self, call: &AuthCall) -> Outcome {
-        // The comparison takes the same time for all wrong keys of the same length, so that an attacker cannot guess
-        // the key byte by byte.
-        if bool::from(call.auth_key.as_bytes().ct_eq(self.key.as_bytes())) {
+        // The comparison takes the same time for all wrong auth keys of the same length, so that an attacker cannot
+        // guess the auth key byte by byte.
+        if bool::from(call.auth_key.as_bytes().ct_eq(self.auth_key.as_bytes())) {
             self.authenticated = true;
             return Ok(None);
         }
@@ -247,11 +252,11 @@ impl Connection {
         if self.queries.len() >= MAX_QUERIES {
             return Err(format!("Too many queries at a time (limit is {MAX_QUERIES})"));
         }
-        query_params(call).map(AgentRequest::Query)
+        parse_query_call(call).map(AgentRequest::Query)
     }
 
     fn handle_respond(&mut self, call: RespondCall, now: Moment) -> Result<AgentRequest, String> {
-        let query = self.answerable_queries.find(call.id, now).ok_or("No pending queries matching ID")?;
+        let query = self.received_queries.find(call.id, now).ok_or("No pending queries matching ID")?;
         Ok(AgentRequest::Respond(query, call.payload))
     }
 
@@ -259,12 +264,13 @@ impl Connection {
         self.monitor.take_if(|m| m.seq == call.stop);
         // As in HashiCorp's Serf, stopping an unknown stream is not an error.
         self.streams.remove(&call.stop);
+        self.runs.entry(call.stop).and_modify(|run| *run = None);
         Ok(None)
     }
 
     fn handle_monitor(&mut self, call: &MonitorCall) -> Outcome {
         let level = parse_level(&call.log_level).and_then(|level| level.to_level());
-        let unknown = || format!("Unknown log level: {}", shortened(&call.log_level.to_uppercase()));
+        let unknown = || format!("Unknown log level: {}", truncate_for_log(&call.log_level.to_uppercase()));
         let level = level.ok_or_else(unknown)?;
         if self.monitor.is_some() {
             return Err("Monitor already exists".into());
@@ -273,22 +279,22 @@ impl Connection {
     }
 }
 
-fn key_request(operation: KeyOperation, key: String) -> AgentRequest {
+fn key_change_request(operation: KeyOperation, key: String) -> AgentRequest {
     AgentRequest::Keys(KeyCommand::Change(operation, key.into()))
 }
 
-/// Returns the beginning of a text from a client, for log messages and errors.
-fn shortened(text: &str) -> &str {
+/// Shortens client-supplied text to 64 characters, for use in log and error messages.
+fn truncate_for_log(text: &str) -> &str {
     text.char_indices().nth(64).map_or(text, |(end, _)| text.get(..end).unwrap_or_default())
 }
 
 /// Prefix of the names of internal queries, which only agents may send.
 const INTERNAL_PREFIX: &str = "_serf_";
-/// The only internal query that clients may send. It has no payload, and members only reply with an ack.
+/// The only internal query that clients may send. It has no payload, and members respond only with an ack.
 const PING: &str = "_serf_ping";
 
 /// Returns the parameters of the query, or the reason why the request is invalid.
-pub(super) fn query_params(call: QueryCall) -> Result<QueryParams, String> {
+pub(super) fn parse_query_call(call: QueryCall) -> Result<QueryParams, String> {
     let payload = call.payload.unwrap_or_default();
     let is_ping = call.name == PING && payload.is_empty();
     if call.name.starts_with(INTERNAL_PREFIX) && !is_ping {
@@ -301,11 +307,11 @@ pub(super) fn query_params(call: QueryCall) -> Result<QueryParams, String> {
         Expression::unanchored_for_query(expression, filters)
             .map_err(|error| format!("Invalid filter for tag '{key}': {error}"))?;
     }
-    // Texts that are not valid names, such as an empty one, match no member. HashiCorp's Serf behaves in the same way.
+    // Invalid node names, such as the empty string, match no member. HashiCorp's Serf behaves in the same way.
     let nodes = (!call.filter_nodes.is_empty())
         .then(|| call.filter_nodes.iter().filter_map(|name| NodeName::new(name).ok()).collect());
     Ok(QueryParams {
-        timeout: timeout(call.timeout),
+        timeout: query_timeout(call.timeout),
         relay_factor: u8::try_from(call.relay_factor)
             .map_err(|_| format!("Relay factor must be between 0 and 255, not {}", call.relay_factor))?,
         nodes,
@@ -316,9 +322,9 @@ pub(super) fn query_params(call: QueryCall) -> Result<QueryParams, String> {
     })
 }
 
-/// Converts the timeout. 0 stands for the default. As in HashiCorp's Serf, a query with a negative timeout ends at
-/// once. The maximum timeout is enforced when the query is sent.
-fn timeout(nanos: i64) -> Option<Duration> {
+/// Converts the timeout of a query from nanoseconds. 0 stands for the default. As in HashiCorp's Serf, a query with a
+/// negative timeout ends at once. The maximum timeout is enforced when the query is sent.
+fn query_timeout(nanos: i64) -> Option<Duration> {
     (nanos != 0).then(|| Duration::from_nanos(u64::try_from(nanos).unwrap_or_default()))
 }
 
@@ -338,10 +344,10 @@ mod tests {
 
     #[test]
     fn valid_query_is_accepted_unchanged() {
-        let plain = query_params(request()).unwrap();
+        let plain = parse_query_call(request()).unwrap();
         let expected = QueryParams { name: "load".into(), request_ack: true, ..QueryParams::default() };
         assert_eq!(plain, expected);
-        let full = query_params(QueryCall {
+        let full = parse_query_call(QueryCall {
             filter_nodes: vec!["a".into(), "b".into()],
             filter_tags: tags(&["web|db", ""]),
             payload: Some(b"x".to_vec()),
@@ -353,15 +359,15 @@ mod tests {
         assert_eq!(full.nodes, Some(vec![NodeName::new("a").unwrap(), NodeName::new("b").unwrap()]));
         for (given, expected) in [("", vec![]), ("a", vec![NodeName::new("a").unwrap()])] {
             let filter_nodes = vec![given.into(), "x".repeat(513).into()];
-            let nodes = query_params(QueryCall { filter_nodes, ..request() }).unwrap().nodes;
+            let nodes = parse_query_call(QueryCall { filter_nodes, ..request() }).unwrap().nodes;
             assert_eq!(nodes, Some(expected), "invalid names match no member");
         }
         assert_eq!((full.relay_factor, full.timeout), (255, Some(Duration::from_millis(1500))));
         assert_eq!((full.tags, full.payload), (tags(&["web|db", ""]), b"x".to_vec()));
-        query_params(QueryCall { name: "_serf_ping".into(), ..request() }).unwrap();
-        query_params(QueryCall { timeout: i64::MAX, ..request() }).unwrap();
+        parse_query_call(QueryCall { name: "_serf_ping".into(), ..request() }).unwrap();
+        parse_query_call(QueryCall { timeout: i64::MAX, ..request() }).unwrap();
         for (nanos, expected) in [(0, None), (1, Some(1)), (-1, Some(0)), (i64::MIN, Some(0))] {
-            let asked = query_params(QueryCall { timeout: nanos, ..request() }).unwrap();
+            let asked = parse_query_call(QueryCall { timeout: nanos, ..request() }).unwrap();
             assert_eq!(asked.timeout, expected.map(Duration::from_nanos), "{nanos}");
         }
     }
@@ -388,7 +394,7 @@ mod tests {
                 "Queries cannot contain the '_serf_' prefix",
             ),
         ] {
-            let error = query_params(request).unwrap_err().to_string();
+            let error = parse_query_call(request).unwrap_err().to_string();
             assert!(error.contains(text), "{error}");
         }
     }

@@ -1,24 +1,26 @@
 //! State of an RPC connection, and the functions that its submodules share: replies, errors and closing.
 
 use super::limits::*;
-use crate::messaging::filter::EventFilter;
-use crate::model::frame::FrameScanner;
-use crate::model::{Moment, QueryKey, RequestId};
-use crate::rpc::commands::{RpcCommand, RpcReply};
+use crate::messaging::event_filter::EventFilter;
+use crate::model::{Moment, QueryKey};
+use crate::rpc::call_id::CallId;
+use crate::rpc::commands::{Command, RpcReply};
 use crate::rpc::output::Output;
+use crate::wire::frame::FrameScanner;
 use log::Level;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Phase in the life of a connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Phase {
     #[default]
     Open,
-    /// No more requests are read. The remaining output is sent until the given time at most.
+    /// No more requests are read. The remaining output is sent until it is complete or the given deadline passes.
     Draining(Moment),
-    /// All output has been sent. Input is discarded until the client closes the connection, or until the given time at
-    /// most.
+    /// All output has been sent. Input is discarded until the client closes the connection, or the given deadline
+    /// passes.
     Lingering(Moment),
     Closed,
 }
@@ -28,7 +30,7 @@ pub(crate) enum Phase {
 pub(super) enum Expected {
     #[default]
     Header,
-    Body(u64, RpcCommand),
+    Body(u64, Command),
     /// Body of a request that has already been rejected. The body is skipped.
     Ignored,
 }
@@ -46,7 +48,7 @@ pub(super) struct Monitor {
 #[derive(Debug, Default)]
 pub struct Connection {
     pub(super) id: u64,
-    pub(super) key: Arc<str>,
+    pub(super) auth_key: Arc<str>,
     pub(super) opened: Moment,
     pub(crate) phase: Phase,
     pub(super) peer_closed: bool,
@@ -60,40 +62,46 @@ pub struct Connection {
     pub(super) stalled_since: Option<Moment>,
 
     pub(crate) handshaken: bool,
-    /// Whether the client has sent the correct key, or no key is required.
+    /// Whether the client has sent the correct auth key, or none is required.
     pub(crate) authenticated: bool,
     pub(super) auth_failures: u32,
     /// Reason for which the client is rejected, if any. It is sent as the reply to the first request.
     pub(super) rejection: Option<String>,
 
-    pub(super) unanswered: Option<(u64, RpcCommand)>,
+    pub(super) awaiting_reply: Option<(u64, Command)>,
     pub(super) streams: BTreeMap<u64, Vec<EventFilter>>,
     pub(super) monitor: Option<Monitor>,
-    /// Running queries of the client, by `Seq`. Once a query has ended, the value is the time at which its end is
-    /// delivered.
+    /// Running queries of the client, keyed by `Seq`. Once a query has ended, the value is the time at which its final
+    /// record is due.
     pub(super) queries: BTreeMap<u64, Option<Moment>>,
+    /// Delay before the final record of a query is sent.
+    pub(super) query_end_delay: Duration,
+    /// The client's `run` requests in progress, keyed by `Seq`. Dropping the `Arc` cancels the run.
+    pub(super) runs: BTreeMap<u64, Option<Arc<()>>>,
     /// Received queries that the client may respond to.
-    pub(super) answerable_queries: AnswerableQueries,
+    pub(super) received_queries: ReceivedQueries,
 
     /// Total size of the large query responses that the client may not have read yet, in bytes.
     pub(super) large_response_bytes: usize,
 
-    /// Number of streams, queries and monitors that ended because the client did not read. The thread resets it.
+    /// Number of streams, queries and monitors that were ended because the client read too slowly. The RPC thread reads
+    /// and resets this counter.
     pub(crate) ended_streams: u32,
-    /// Number of records that were dropped because the client did not read. The thread resets it.
+    /// Number of records dropped because the client read too slowly. The RPC thread reads and resets this counter.
     pub(crate) dropped_records: u64,
-    /// Reason for which the connection is being closed, if the thread should log it.
+    /// Warning for the RPC thread to log, which explains why the connection is being closed.
     pub(crate) warning: Option<String>,
 }
 
 impl Connection {
-    /// Creates the state for a client that has connected at the time `now`. `key` is the value of `rpc_auth`, or empty
-    /// if no key is required. Later changes of the setting do not affect the connection. `id` must be unique.
-    pub fn new(id: u64, key: Arc<str>, now: Moment) -> Connection {
-        Connection { id, authenticated: key.is_empty(), key, opened: now, ..Connection::default() }
+    /// Creates the state for a client that has connected at the time `now`. `auth_key` is the value of `rpc_auth`, or
+    /// empty if no auth key is required. Later changes of the setting do not affect the connection. `id` must be
+    /// unique.
+    pub fn new(id: u64, auth_key: Arc<str>, now: Moment) -> Connection {
+        Connection { id, authenticated: auth_key.is_empty(), auth_key, opened: now, ..Connection::default() }
     }
 
-    /// Records that the client has closed its sending side. Earlier requests are still answered.
+    /// Records that the client has closed its sending side. Earlier requests still get their replies.
     pub fn handle_peer_closed(&mut self) {
         self.peer_closed = true;
         if matches!(self.phase, Phase::Lingering(_)) {
@@ -101,39 +109,45 @@ impl Connection {
         }
     }
 
-    /// Replies to a request. Returns false if the request has already been answered.
-    pub(crate) fn reply(&mut self, request_id: RequestId, reply: &RpcReply) -> bool {
-        let is_answered = |seq: u64| request_id == RequestId { connection: self.id, seq };
-        let Some((seq, command)) = self.unanswered.filter(|(seq, _)| is_answered(*seq)) else { return false };
+    /// Replies to a request. Returns false if the request is not waiting for a reply.
+    pub(crate) fn reply(&mut self, call_id: CallId, reply: &RpcReply) -> bool {
+        let is_this_call = |seq: u64| call_id == CallId { connection: self.id, seq };
+        let Some((seq, command)) = self.awaiting_reply.filter(|(seq, _)| is_this_call(*seq)) else {
+            return false;
+        };
         let has_body = reply.body.is_some() || reply.list.is_some();
-        debug_assert!(has_body == command.row().has_reply_body || !reply.error.is_empty());
+        debug_assert!(has_body == command.properties().has_reply_body || !reply.error.is_empty());
         match (&reply.body, &reply.list) {
-            (None, Some(list)) => self.output.push_list(seq, list.clone()),
+            (None, Some(list)) => self.output.push_member_list(seq, list.clone()),
             (Some(bytes), _) if bytes.len() > MAX_REPLY => {
                 self.push_error_reply(seq, command, &format!("Reply is larger than {MAX_REPLY} bytes"));
             }
             (Some(bytes), _) => self.output.push(seq, &reply.error, Some(bytes)),
             (None, None) => self.push_error_reply(seq, command, &reply.error),
         }
-        if command == RpcCommand::Query && reply.error.is_empty() {
+        if command == Command::Query && reply.error.is_empty() {
             self.queries.insert(seq, None);
         }
-        self.unanswered = None;
+        if command == Command::Run && !reply.error.is_empty() {
+            self.runs.remove(&seq);
+        }
+        self.awaiting_reply = None;
         true
     }
 
     /// Replies to a request with an error.
-    pub fn reply_error(&mut self, request_id: RequestId, error: &str) -> bool {
-        self.reply(request_id, &RpcReply::from_error(error))
+    pub fn reply_error(&mut self, call_id: CallId, error: &str) -> bool {
+        self.reply(call_id, &RpcReply::from_error(error))
     }
 
-    /// Queues an error reply. If the command has a response, an empty one is added, because clients wait for it.
-    pub(super) fn push_error_reply(&mut self, seq: u64, command: RpcCommand, error: &str) {
-        self.output.push(seq, error, command.empty_reply().as_deref());
+    /// Queues an error reply. If replies to the command have a body, an empty body is added, because clients wait for
+    /// it.
+    pub(super) fn push_error_reply(&mut self, seq: u64, command: Command, error: &str) {
+        self.output.push(seq, error, command.empty_reply_body().as_deref());
     }
 
     /// Queues an error reply and closes the connection.
-    pub(super) fn fail_and_close(&mut self, seq: u64, command: Option<RpcCommand>, error: &str, now: Moment) {
+    pub(super) fn fail_and_close(&mut self, seq: u64, command: Option<Command>, error: &str, now: Moment) {
         match command {
             Some(command) => self.push_error_reply(seq, command, error),
             None => self.output.push(seq, error, None),
@@ -151,14 +165,14 @@ impl Connection {
     }
 
     /// Returns the bytes to send to the client.
-    pub fn output(&self) -> &[u8] {
+    pub fn unsent_output(&self) -> &[u8] {
         self.output.unsent_bytes()
     }
 
     /// Records that the socket has accepted `count` bytes. Also has to be called with 0 if the socket has accepted
     /// none.
     pub fn handle_sent(&mut self, count: usize, now: Moment) {
-        self.output.advance(count);
+        self.output.consume(count);
         self.stalled_since = match self.stalled_since {
             _ if self.output.unsent_bytes().is_empty() => None,
             Some(since) if count == 0 => Some(since),
@@ -173,14 +187,16 @@ impl Connection {
     /// Closes the connection: queued replies are still sent, but no more requests are processed.
     pub(crate) fn close(&mut self, now: Moment) {
         if self.phase == Phase::Open {
-            // Deliver the end of those queries that are already over. The other queries send no more records.
+            // Queries that have already ended get their final record now, without the usual delay. Running queries get
+            // none.
             self.deliver_query_ends(Moment::NEVER);
             self.phase = Phase::Draining(now + DRAIN_TIMEOUT);
             self.streams.clear();
             self.monitor = None;
             self.queries.clear();
-            self.answerable_queries = AnswerableQueries::default();
-            self.unanswered = None;
+            self.runs.clear();
+            self.received_queries = ReceivedQueries::default();
+            self.awaiting_reply = None;
             self.partial_since = None;
             self.input = Vec::new();
         }
@@ -193,33 +209,33 @@ impl Connection {
         self.output = Output::default();
     }
 
-    /// Returns the memory for incomplete requests and unsent output, in bytes.
+    /// Returns the memory used by incomplete requests and unsent output, in bytes.
     pub(crate) fn buffered_bytes(&self) -> usize {
         self.input.capacity() + self.output.buffered_bytes()
     }
 
-    /// Rejects the client: its first request is answered with `error`. HashiCorp's clients only display errors that
-    /// belong to a request.
-    pub(crate) fn reject_with(&mut self, error: String) {
+    /// Rejects the client by replying to its first request with `error`. The error is not sent earlier, because
+    /// HashiCorp's clients display only errors that are replies to a request.
+    pub(crate) fn reject_with_error(&mut self, error: String) {
         self.rejection = Some(error);
     }
 
-    /// Returns whether the client is served, as opposed to being rejected or disconnected.
-    pub(crate) fn is_served(&self) -> bool {
+    /// Returns whether the connection is open and the client has not been rejected.
+    pub(crate) fn is_open_and_accepted(&self) -> bool {
         self.phase == Phase::Open && self.rejection.is_none()
     }
 
-    /// Returns whether further requests have to wait, because the previous one has not been answered or the client has
-    /// not read enough.
+    /// Returns whether request processing is paused, because the previous request has no reply yet or too much output
+    /// is waiting for the client to read it.
     pub(super) fn is_paused(&self) -> bool {
-        self.unanswered.is_some()
+        self.awaiting_reply.is_some()
             || self.output.num_unsent_bytes() >= OUTPUT_PAUSE
-            || self.output.is_listing()
+            || self.output.is_sending_member_list()
     }
 }
 
 impl Connection {
-    /// Returns the latest time for the next call of [`Connection::handle_deadlines`].
+    /// Returns when [`Connection::handle_deadlines`] has to be called next.
     pub(crate) fn deadline(&self) -> Moment {
         match self.phase {
             Phase::Draining(until) | Phase::Lingering(until) => until,
@@ -228,7 +244,7 @@ impl Connection {
                 self.handshake_deadline(),
                 self.request_deadline(),
                 self.stall_deadline(),
-                self.next_query_end(),
+                self.query_end_deadline(),
             ]
             .into_iter()
             .flatten()
@@ -237,7 +253,7 @@ impl Connection {
         }
     }
 
-    /// Delivers the ends of queries that are due, and closes the connection if a timeout has expired.
+    /// Sends the final query records that are due, and closes the connection if a timeout has expired.
     pub fn handle_deadlines(&mut self, now: Moment) {
         self.deliver_query_ends(now);
         let passed = |deadline: Option<Moment>| deadline.is_some_and(|d| d <= now);
@@ -269,26 +285,26 @@ impl Connection {
     }
 
     fn stall_deadline(&self) -> Option<Moment> {
-        // A client that does not read a stream only loses the stream. The connection is closed if the client does not
-        // read other replies, or has closed its sending side.
+        // A stream that the client does not read is simply ended, so it needs no timeout. The timeout applies only if
+        // ordinary replies pile up, or if the client has closed its sending side.
         let can_time_out =
-            self.output.is_listing() || self.output.num_unsent_bytes() > 2 * MAX_STREAM_BACKLOG;
+            self.output.is_sending_member_list() || self.output.num_unsent_bytes() > 2 * MAX_STREAM_BACKLOG;
         let can_time_out = can_time_out || self.peer_closed;
-        let limit = if self.output.is_listing() { LIST_STALL_TIMEOUT } else { STALL_TIMEOUT };
+        let limit = if self.output.is_sending_member_list() { LIST_STALL_TIMEOUT } else { STALL_TIMEOUT };
         self.stalled_since.filter(|_| can_time_out).map(|since| since + limit)
     }
 }
 
-/// Received queries, by the number that the client uses to respond. The numbers start with 1 and are never reused on a
-/// connection.
+/// Queries that were streamed to the client, keyed by the id that the client uses to respond. Ids start at 1 and are
+/// never reused on a connection.
 #[derive(Debug, Default)]
-pub(super) struct AnswerableQueries {
+pub(super) struct ReceivedQueries {
     last: u64,
     queries: BTreeMap<u64, (QueryKey, Moment)>,
 }
 
-impl AnswerableQueries {
-    /// Assigns a number to a query that can be answered until `deadline`.
+impl ReceivedQueries {
+    /// Assigns a number to a query that the client can respond to until `deadline`.
     pub(super) fn add(&mut self, key: QueryKey, deadline: Moment, now: Moment) -> u64 {
         self.last += 1;
         if deadline > now {
@@ -298,7 +314,7 @@ impl AnswerableQueries {
         self.last
     }
 
-    /// Returns the query with this number if it can still be answered.
+    /// Returns the query with this number if the client can still respond to it.
     pub(super) fn find(&mut self, id: u64, now: Moment) -> Option<QueryKey> {
         let (key, deadline) = *self.queries.get(&id)?;
         if deadline <= now {
@@ -308,8 +324,8 @@ impl AnswerableQueries {
         Some(key)
     }
 
-    /// Removes expired queries when the maximum number is reached. If many are left, also removes the oldest quarter, so
-    /// that this search is rarely necessary.
+    /// Removes expired queries once the limit is reached. Then removes the oldest queries until a quarter of the
+    /// capacity is free, so that the next scan is not needed soon.
     fn remove_expired(&mut self, now: Moment) {
         if self.queries.len() < MAX_PENDING_QUERIES {
             return;
@@ -325,7 +341,6 @@ impl AnswerableQueries {
 mod tests {
     use super::*;
     use crate::model::LamportTime;
-    use std::time::Duration;
 
     const NOW: Moment = Moment::ZERO;
 
@@ -338,8 +353,8 @@ mod tests {
     }
 
     #[test]
-    fn queries_can_be_answered_until_deadline() {
-        let mut pending = AnswerableQueries::default();
+    fn queries_accept_responses_until_deadline() {
+        let mut pending = ReceivedQueries::default();
         assert_eq!(pending.add(key(7), at(10), NOW), 1);
         assert_eq!(pending.add(key(8), at(20), NOW), 2);
         // An expired query gets a number as well.
@@ -359,7 +374,7 @@ mod tests {
 
     #[test]
     fn number_of_queries_is_limited_and_expired_ones_are_removed_first() {
-        let mut pending = AnswerableQueries::default();
+        let mut pending = ReceivedQueries::default();
         let long = pending.add(key(0), at(1000), NOW);
         for id in 1..5000 {
             assert_eq!(pending.add(key(id), at(1), NOW), u64::from(id) + 1);
@@ -367,7 +382,7 @@ mod tests {
         }
         assert_eq!(pending.find(long, NOW), None, "the oldest query is removed if none has expired");
         assert_eq!(pending.find(5000, NOW), Some(key(4999)));
-        let mut pending = AnswerableQueries::default();
+        let mut pending = ReceivedQueries::default();
         let keep = pending.add(key(0), at(1000), NOW);
         for second in 0..100 {
             for _ in 0..MAX_PENDING_QUERIES / 4 {

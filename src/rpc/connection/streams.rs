@@ -1,16 +1,17 @@
-//! Streamed records of a client: events, the progress of queries, and log lines.
+//! Records that are streamed to a client: events, query progress and log lines.
 //!
-//! If [`MAX_STREAM_BACKLOG`] bytes are unread, the next record ends its stream, query or monitor. The client receives a
-//! last record with the reason, and the record that did not fit is counted as dropped. Later responses to an ended query
-//! are counted as well.
+//! Once [`MAX_STREAM_BACKLOG`] bytes are waiting for the client, the next record is dropped, and the stream, query or
+//! monitor that it belongs to is ended. The client receives a final record with the reason. The dropped record is
+//! counted, and so are later responses to a query that was ended this way.
 
-use super::limits::{MAX_REPLY, MAX_STREAM_BACKLOG, OUTPUT_PAUSE, QUERY_END_DELAY};
+use super::limits::{MAX_REPLY, MAX_STREAM_BACKLOG, OUTPUT_PAUSE};
 use super::state::{Connection, Monitor, Phase};
 use crate::messaging::QueryProgress;
-use crate::messaging::filter::{EventFilter, any_matches};
-use crate::model::{Event, Moment, RequestId};
+use crate::messaging::event_filter::{EventFilter, any_matches};
+use crate::model::{Event, Moment};
+use crate::rpc::call_id::CallId;
 use crate::rpc::codec::{Field, encode};
-use crate::rpc::commands::RpcCommand;
+use crate::rpc::commands::Command;
 use crate::rpc::commands::RpcReply;
 use crate::rpc::record::{LogRecord, MemberEventRecord, QueryEventRecord, QueryRecord, UserEventRecord};
 use crate::telemetry::LogLine;
@@ -22,15 +23,10 @@ pub(super) const MONITOR_ENDED: &str = "Monitor ended: client does not read fast
 pub(super) const QUERY_ENDED: &str = "Query ended: client does not read fast enough";
 
 impl Connection {
-    /// Starts a monitor. Sends the most recent log lines of the level, as many as fit into half of the backlog, and
-    /// then all new lines.
-    pub(crate) fn start_monitor(
-        &mut self,
-        request_id: RequestId,
-        level: Level,
-        recent: &[Arc<LogLine>],
-    ) -> bool {
-        if !self.reply(request_id, &RpcReply::default()) {
+    /// Starts streaming log lines at `level` or above. First sends as many recent lines as fit into half of
+    /// [`MAX_STREAM_BACKLOG`], and then each new line.
+    pub(crate) fn start_monitor(&mut self, call_id: CallId, level: Level, recent: &[Arc<LogLine>]) -> bool {
+        if !self.reply(call_id, &RpcReply::default()) {
             return false;
         }
         let mut remaining = MAX_STREAM_BACKLOG / 2;
@@ -45,10 +41,10 @@ impl Connection {
             })
             .collect();
         for line in matching.into_iter().rev() {
-            self.output.push(request_id.seq, "", Some(&encode_log_record(line)));
+            self.output.push(call_id.seq, "", Some(&encode_log_record(line)));
         }
         let first_line = recent.last().map_or(0, |line| line.number + 1);
-        self.monitor = Some(Monitor { seq: request_id.seq, level, first_line });
+        self.monitor = Some(Monitor { seq: call_id.seq, level, first_line });
         true
     }
 
@@ -61,7 +57,7 @@ impl Connection {
         }
         let body = match event {
             Event::Query(query) => {
-                let id = self.answerable_queries.add(query.key, query.deadline, now);
+                let id = self.received_queries.add(query.key, query.deadline, now);
                 encode(&QueryEventRecord::new(query, id))
             }
             Event::Members(events) => encode(&MemberEventRecord::new(events.kind, &events.members)),
@@ -77,15 +73,15 @@ impl Connection {
 
     /// Sends the progress of a query that the client has started with the request `seq`.
     pub(crate) fn deliver_query_progress(&mut self, seq: u64, progress: &QueryProgress, now: Moment) {
-        if self.unanswered == Some((seq, RpcCommand::Query)) {
-            // Progress can overtake the reply to the `query` request. The query is running, so the request was
-            // successful.
-            self.reply(RequestId { connection: self.id, seq }, &RpcReply::default());
+        if self.awaiting_reply == Some((seq, Command::Query)) {
+            // An ack or response can arrive before the `query` request has been replied to. It proves that the query
+            // has started, so send the success reply now.
+            self.reply(CallId { connection: self.id, seq }, &RpcReply::default());
         }
         let last_record = || QueryRecord::new(&QueryProgress::Done);
         match self.queries.get_mut(&seq) {
             None | Some(Some(_)) => self.dropped_records += 1,
-            Some(end_at) if *progress == QueryProgress::Done => *end_at = Some(now + QUERY_END_DELAY),
+            Some(end_at) if *progress == QueryProgress::Done => *end_at = Some(now + self.query_end_delay),
             Some(None) => {
                 if !self.push_record(seq, &encode(&QueryRecord::new(progress)), QUERY_ENDED, last_record) {
                     self.queries.remove(&seq);
@@ -95,10 +91,10 @@ impl Connection {
         self.large_response_bytes += progress.large_response_size();
     }
 
-    /// Sends the end of each query whose end is due. These records are sent even if the backlog is full, because they
-    /// are small and there is only one per query.
+    /// Sends the final record of each ended query once its delay has passed. These records are sent even if the output
+    /// limit is reached, because they are small and there is only one per query.
     pub(super) fn deliver_query_ends(&mut self, now: Moment) {
-        if self.phase == Phase::Open && self.next_query_end().is_some_and(|deadline| deadline <= now) {
+        if self.phase == Phase::Open && self.query_end_deadline().is_some_and(|deadline| deadline <= now) {
             self.queries.retain(|seq, end_at| {
                 let due = end_at.is_some_and(|at| at <= now);
                 if due {
@@ -109,8 +105,8 @@ impl Connection {
         }
     }
 
-    /// Returns the time at which the next end of a query is due.
-    pub(super) fn next_query_end(&self) -> Option<Moment> {
+    /// Returns the earliest time at which the delayed last record of a query has to be sent.
+    pub(super) fn query_end_deadline(&self) -> Option<Moment> {
         self.queries.values().copied().flatten().min()
     }
 
@@ -145,7 +141,8 @@ impl Connection {
         reason: &str,
         last_record: impl FnOnce() -> T,
     ) -> bool {
-        // Large query responses are not counted, because they are requested only as fast as the client reads them.
+        // Large query responses do not count towards the limit, because the agent accepts them from other members only
+        // as fast as the client reads them.
         let backlog = self.output.num_unsent_bytes().saturating_sub(self.large_response_bytes);
         let has_capacity = backlog < MAX_STREAM_BACKLOG && body.len() <= MAX_REPLY;
         if has_capacity {
@@ -159,7 +156,7 @@ impl Connection {
     }
 
     /// Returns the size of the large query responses that the client has read since the last call, in bytes.
-    pub(crate) fn take_read_response_bytes(&mut self) -> usize {
+    pub(crate) fn take_sent_response_bytes(&mut self) -> usize {
         if self.output.num_unsent_bytes() < OUTPUT_PAUSE {
             std::mem::take(&mut self.large_response_bytes)
         } else {

@@ -5,17 +5,17 @@ mod events;
 use super::limits::*;
 use super::streams::{MONITOR_ENDED, STREAM_ENDED};
 use super::*;
-use crate::messaging::filter::EventFilter;
-use crate::model::frame::FrameScanner;
+use crate::messaging::event_filter::EventFilter;
 use crate::model::{
-    Event, Incarnation, Member, MemberEventKind, MemberEvents, Moment, NodeName, RequestId, Status, Tags,
-    Text, Versions,
+    Event, Incarnation, Member, MemberEventKind, MemberEvents, Moment, NodeName, Status, Tags, Text, Versions,
 };
+use crate::rpc::call_id::CallId;
 use crate::rpc::codec::{Field, decode, encode};
 use crate::rpc::commands::RpcReply;
-use crate::rpc::commands::{AgentRequest, Call, Request, RpcCommand};
+use crate::rpc::commands::{AgentRequest, Call, Command, Request};
 use crate::rpc::record::*;
 use crate::telemetry::LogLine;
+use crate::wire::frame::FrameScanner;
 use log::Level;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
@@ -50,30 +50,30 @@ fn request(word: &str, seq: u64, body: &impl Field) -> Vec<u8> {
 }
 
 fn call<C: Call>(seq: u64, call: &C) -> Vec<u8> {
-    request(C::COMMAND.word(), seq, call)
+    request(C::COMMAND.protocol_name(), seq, call)
 }
 
 fn joined(num: i32, error: &str) -> RpcReply {
-    RpcReply::from_response::<JoinCall>(&JoinResponse { num }).with_error(Some(error))
+    RpcReply::from_body::<JoinCall>(&JoinReply { num }).with_error(Some(error))
 }
 
 /// Returns a reply of approximately this size.
 fn large(bytes: usize) -> RpcReply {
     let member = MemberInfo { name: "x".repeat(bytes).into(), ..MemberInfo::default() };
-    RpcReply::from_response::<MembersCall>(&MembersResponse { members: vec![member] })
+    RpcReply::from_body::<MembersCall>(&MembersReply { members: vec![member] })
 }
 
 impl TestClient {
-    fn feed(&mut self, bytes: &[u8]) -> Option<(RequestId, Request)> {
+    fn feed(&mut self, bytes: &[u8]) -> Option<(CallId, Request)> {
         self.connection.receive(bytes);
         self.connection.next_request(self.now)
     }
 
-    fn ask<C: Call>(&mut self, seq: u64, body: &C) -> Option<(RequestId, Request)> {
+    fn ask<C: Call>(&mut self, seq: u64, body: &C) -> Option<(CallId, Request)> {
         self.feed(&call(seq, body))
     }
 
-    fn bare(&mut self, word: &str, seq: u64) -> Option<(RequestId, Request)> {
+    fn bare(&mut self, word: &str, seq: u64) -> Option<(CallId, Request)> {
         self.feed(&request(word, seq, &()))
     }
 
@@ -82,7 +82,7 @@ impl TestClient {
     }
 
     fn value(&mut self) -> Vec<u8> {
-        let output = self.connection.output();
+        let output = self.connection.unsent_output();
         let len = FrameScanner::default().scan(output, MAX_REPLY).unwrap().expect("a whole value");
         let value = output[..len].to_vec();
         self.connection.handle_sent(len, self.now);
@@ -90,7 +90,7 @@ impl TestClient {
     }
 
     fn header(&mut self) -> (u64, String) {
-        let header: ResponseHeader = decode(&self.value()).unwrap();
+        let header: ReplyHeader = decode(&self.value()).unwrap();
         (header.seq, header.error)
     }
 
@@ -99,7 +99,7 @@ impl TestClient {
     }
 
     fn is_quiet(&self) -> bool {
-        self.connection.output().is_empty()
+        self.connection.unsent_output().is_empty()
     }
 
     fn is_open(&self) -> bool {
@@ -137,7 +137,7 @@ fn handshake_must_be_first_and_have_supported_version() {
     assert_eq!(t.header(), (4, "Handshake already performed".into()));
     assert!(matches!(
         t.bare("members", 5),
-        Some((RequestId { connection: 7, seq: 5 }, Request::Agent(AgentRequest::Members(_))))
+        Some((CallId { connection: 7, seq: 5 }, Request::Agent(AgentRequest::Members(_))))
     ));
 
     for command in ["members", "auth", "no-such-command", ""] {
@@ -194,41 +194,41 @@ fn third_wrong_key_closes_connection_after_error_is_read() {
 }
 
 #[test]
-fn requests_wait_until_previous_one_is_answered() {
+fn requests_wait_for_reply_to_previous_one() {
     let mut t = open();
     let mut both = call(1, &JoinCall { existing: vec!["a".into()], replay: true });
     both.extend(request("members", u64::MAX, &()));
-    let (request_id, asked) = t.feed(&both).unwrap();
+    let (call_id, asked) = t.feed(&both).unwrap();
     let Request::Agent(AgentRequest::Join(join)) = asked else { panic!("{asked:?}") };
     assert_eq!(join, JoinCall { existing: vec!["a".into()], replay: true });
     assert!(t.connection.next_request(START).is_none());
 
-    let stale = RequestId { connection: 6, seq: 1 };
+    let stale = CallId { connection: 6, seq: 1 };
     assert!(!t.connection.reply(stale, &joined(9, "")));
-    assert!(t.connection.reply(request_id, &joined(1, "partly")));
-    assert!(!t.connection.reply(request_id, &joined(9, "")), "a second reply is rejected");
+    assert!(t.connection.reply(call_id, &joined(1, "partly")));
+    assert!(!t.connection.reply(call_id, &joined(9, "")), "a second reply is rejected");
     assert_eq!(t.header(), (1, "partly".into()));
-    assert_eq!(t.body::<JoinResponse>().num, 1);
+    assert_eq!(t.body::<JoinReply>().num, 1);
 
-    let (request_id, asked) = t.connection.next_request(START).unwrap();
-    assert!(matches!(asked, Request::Agent(AgentRequest::Members(_))) && request_id.seq == u64::MAX);
-    assert!(t.connection.reply(request_id, &large(0)));
+    let (call_id, asked) = t.connection.next_request(START).unwrap();
+    assert!(matches!(asked, Request::Agent(AgentRequest::Members(_))) && call_id.seq == u64::MAX);
+    assert!(t.connection.reply(call_id, &large(0)));
     assert_eq!(t.header(), (u64::MAX, String::new()));
 }
 
 #[test]
 fn error_replies_have_the_body_that_clients_expect() {
-    for command in RpcCommand::ALL {
+    for command in Command::ALL {
         let mut t = open();
-        let asked = if command.row().has_request_body {
-            t.feed(&request(command.word(), 5, &MonitorCall { log_level: "info".into() }))
+        let asked = if command.properties().has_request_body {
+            t.feed(&request(command.protocol_name(), 5, &MonitorCall { log_level: "info".into() }))
         } else {
-            t.bare(command.word(), 5)
+            t.bare(command.protocol_name(), 5)
         };
-        let Some((request_id, _)) = asked else { continue };
-        assert!(t.connection.reply_error(request_id, "no"));
+        let Some((call_id, _)) = asked else { continue };
+        assert!(t.connection.reply_error(call_id, "no"));
         assert_eq!(t.header(), (5, "no".into()));
-        if command.row().has_reply_body {
+        if command.properties().has_reply_body {
             t.value();
         }
         assert!(t.is_quiet(), "{command:?}");
@@ -243,7 +243,7 @@ fn invalid_expression_does_not_close_connection() {
     assert!(t.ask(1, &filter("[")).is_none());
     let (seq, error) = t.header();
     assert!(seq == 1 && error.starts_with("Failed to compile regex: '['"), "{error}");
-    assert!(t.body::<MembersResponse>().members.is_empty());
+    assert!(t.body::<MembersReply>().members.is_empty());
     let asked = t.ask(2, &filter("alive"));
     assert!(matches!(asked, Some((_, Request::Agent(AgentRequest::Members(_))))));
 }
@@ -252,8 +252,8 @@ fn invalid_expression_does_not_close_connection() {
 fn unexpected_empty_body_is_skipped() {
     let mut t = open();
     for (seq, body) in [(1, b"\x80"), (2, b"\x90"), (3, b"\xc0")] {
-        let (request_id, _) = t.feed(&[&call(seq, &LeaveCall)[..], body].concat()).unwrap();
-        assert!(t.connection.reply(request_id, &RpcReply::from_response::<LeaveCall>(&())));
+        let (call_id, _) = t.feed(&[&call(seq, &LeaveCall)[..], body].concat()).unwrap();
+        assert!(t.connection.reply(call_id, &RpcReply::from_body::<LeaveCall>(&())));
         assert_eq!(t.header(), (seq, String::new()));
         assert!(t.connection.next_request(START).is_none() && t.is_quiet() && t.is_open());
     }
@@ -326,8 +326,8 @@ fn timeouts_close_connection() {
     assert_eq!(t.header(), (4, "Request was not complete within 30 seconds".into()));
     // The client does not read a large reply completely.
     let mut t = open();
-    let (request_id, _) = t.bare("members", 1).unwrap();
-    t.connection.reply(request_id, &large(3 * MAX_STREAM_BACKLOG));
+    let (call_id, _) = t.bare("members", 1).unwrap();
+    t.connection.reply(call_id, &large(3 * MAX_STREAM_BACKLOG));
     t.connection.handle_sent(1, t.now);
     t.now += Duration::from_secs(29);
     t.connection.handle_sent(0, t.now);
@@ -336,8 +336,8 @@ fn timeouts_close_connection() {
     assert_eq!(t.connection.phase, Phase::Closed);
     // The client has closed its sending side and does not read either.
     let mut t = open();
-    let (request_id, _) = t.bare("members", 1).unwrap();
-    t.connection.reply(request_id, &large(OUTPUT_PAUSE));
+    let (call_id, _) = t.bare("members", 1).unwrap();
+    t.connection.reply(call_id, &large(OUTPUT_PAUSE));
     t.connection.handle_sent(0, t.now);
     assert_eq!(t.connection.deadline(), Moment::NEVER);
     t.connection.handle_peer_closed();
@@ -355,8 +355,8 @@ fn timeouts_close_connection() {
 fn rejected_client_receives_reason_as_reply_to_first_request() {
     let rejected = || {
         let mut t = connect("key");
-        t.connection.reject_with("full".into());
-        assert!(t.is_open() && !t.connection.is_served() && t.is_quiet());
+        t.connection.reject_with_error("full".into());
+        assert!(t.is_open() && !t.connection.is_open_and_accepted() && t.is_quiet());
         t
     };
     let hello = call(300, &HandshakeCall { version: 1 });
@@ -384,21 +384,21 @@ fn input_is_paused_if_client_does_not_read_replies() {
         answered += 1;
     }
     assert!(!t.connection.wants_input(), "{answered}");
-    assert!(t.connection.output().len() < 2 * OUTPUT_PAUSE);
+    assert!(t.connection.unsent_output().len() < 2 * OUTPUT_PAUSE);
     // The client reads the replies, and its requests are processed again.
-    let len = t.connection.output().len();
+    let len = t.connection.unsent_output().len();
     t.connection.handle_sent(len, START);
     t.connection.next_request(START);
     assert!(t.connection.wants_input() && !t.is_quiet());
 }
 
 #[test]
-fn requests_are_answered_after_client_closes_sending_side() {
+fn requests_get_replies_after_client_closes_sending_side() {
     let mut t = open();
-    let (request_id, _) = t.bare("leave", 1).unwrap();
+    let (call_id, _) = t.bare("leave", 1).unwrap();
     t.connection.handle_peer_closed();
     assert!(t.connection.next_request(START).is_none() && t.is_open());
-    t.connection.reply(request_id, &RpcReply::default());
+    t.connection.reply(call_id, &RpcReply::default());
     assert!(t.connection.next_request(START).is_none());
     assert_eq!(t.header(), (1, String::new()));
     assert_eq!(t.connection.phase, Phase::Closed);
@@ -449,15 +449,15 @@ fn unread_stream_ends_after_complete_record() {
     let mut t = open();
     t.ask(1, &StreamCall::default());
     t.header();
-    let (request_id, _) = t.ask(2, &MonitorCall { log_level: "info".into() }).unwrap();
-    t.connection.start_monitor(request_id, Level::Info, &[]);
+    let (call_id, _) = t.ask(2, &MonitorCall { log_level: "info".into() }).unwrap();
+    t.connection.start_monitor(call_id, Level::Info, &[]);
     t.header();
     let record = event(MemberEventKind::Join, 20);
     for number in 0..10_000 {
         t.deliver(&record);
         t.connection.deliver_log_line(&LogLine { number, level: Level::Info, text: "line".into() });
     }
-    assert!(t.connection.output().len() < MAX_STREAM_BACKLOG + 8192);
+    assert!(t.connection.unsent_output().len() < MAX_STREAM_BACKLOG + 8192);
     assert_eq!(t.connection.ended_streams, 2);
     assert_eq!(t.connection.stream_filters().count(), 0);
     assert!(t.connection.monitor_level().is_none());
@@ -484,9 +484,9 @@ fn monitor_receives_recent_lines_and_each_new_line_once() {
     let mut t = open();
     t.ask(1, &MonitorCall { log_level: "loud".into() });
     assert_eq!(t.header(), (1, "Unknown log level: LOUD".into()));
-    let (request_id, asked) = t.ask(2, &MonitorCall { log_level: "Info".into() }).unwrap();
+    let (call_id, asked) = t.ask(2, &MonitorCall { log_level: "Info".into() }).unwrap();
     assert!(matches!(asked, Request::Monitor(Level::Info)));
-    assert!(t.connection.start_monitor(request_id, Level::Info, &recent));
+    assert!(t.connection.start_monitor(call_id, Level::Info, &recent));
     for number in 0..5 {
         t.connection.deliver_log_line(&line(number, Level::Warn, &number.to_string()));
         t.connection.deliver_log_line(&line(number, Level::Debug, "fine detail"));
@@ -505,9 +505,9 @@ fn monitor_receives_recent_lines_and_each_new_line_once() {
     assert!(t.is_quiet());
     // If there are too many recent lines, the latest ones are sent completely.
     let many: Vec<_> = (0..1000).map(|i| line(i, Level::Info, &format!("{i:01000}"))).collect();
-    let (request_id, _) = t.ask(5, &MonitorCall { log_level: "info".into() }).unwrap();
-    t.connection.start_monitor(request_id, Level::Info, &many);
-    assert!(t.connection.output().len() < MAX_STREAM_BACKLOG);
+    let (call_id, _) = t.ask(5, &MonitorCall { log_level: "info".into() }).unwrap();
+    t.connection.start_monitor(call_id, Level::Info, &many);
+    assert!(t.connection.unsent_output().len() < MAX_STREAM_BACKLOG);
     t.header();
     let mut newest = Text::default();
     while !t.is_quiet() {
@@ -520,24 +520,24 @@ fn monitor_receives_recent_lines_and_each_new_line_once() {
 #[test]
 fn too_large_reply_is_replaced_by_error() {
     let mut t = open();
-    let (request_id, _) = t.bare("members", 1).unwrap();
-    t.connection.reply(request_id, &large(MAX_REPLY));
+    let (call_id, _) = t.bare("members", 1).unwrap();
+    t.connection.reply(call_id, &large(MAX_REPLY));
     assert_eq!(t.header(), (1, "Reply is larger than 16777216 bytes".into()));
-    assert!(t.body::<MembersResponse>().members.is_empty());
+    assert!(t.body::<MembersReply>().members.is_empty());
 }
 
-/// Receives the input in parts and answers each request with an error. Returns the requests as text, and the output.
+/// Receives the input in parts and replies to each request with an error. Returns the requests as text, and the output.
 fn transcript(pieces: &[&[u8]]) -> (Vec<String>, Vec<u8>) {
     let mut connection = Connection::new(1, "k".into(), START);
     let mut requests = Vec::new();
     for piece in pieces {
         connection.receive(piece);
-        while let Some((request_id, request)) = connection.next_request(START) {
-            requests.push(format!("{request_id:?} {request:?}"));
-            connection.reply_error(request_id, "no");
+        while let Some((call_id, request)) = connection.next_request(START) {
+            requests.push(format!("{call_id:?} {request:?}"));
+            connection.reply_error(call_id, "no");
         }
     }
-    (requests, connection.output().to_vec())
+    (requests, connection.unsent_output().to_vec())
 }
 
 fn valid_requests() -> Vec<u8> {

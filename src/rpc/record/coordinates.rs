@@ -1,8 +1,8 @@
 //! Records for network coordinates.
 
-use crate::model::msgpack::{DecodeError, Reader};
 use crate::model::{Coordinate, Text};
 use crate::rpc::codec::{Field, record};
+use crate::wire::msgpack::{DecodeError, Reader};
 
 record! {
     /// Request of `get-coordinate`.
@@ -14,8 +14,8 @@ record! {
 }
 
 record! {
-    /// Response to `get-coordinate`.
-    pub(crate) CoordinateResponse {
+    /// Body of the reply to `get-coordinate`.
+    pub(crate) CoordinateReply {
         /// Coordinate of the member. All values are 0 if the coordinate is unknown.
         "Coord" coord: CoordinateRecord,
         /// Whether the coordinate is known.
@@ -30,14 +30,14 @@ record! {
         "Adjustment" adjustment: f64,
         /// Estimated error of the coordinate, without a unit. Smaller values are better.
         "Error" error: f64,
-        /// Time from the host to the core of the network.
+        /// Latency between the host and the core of the network.
         "Height" height: f64,
         /// Position in the Euclidean space.
         "Vec" vec: Position,
     }
 }
 
-/// Position of a coordinate. An empty position is encoded as nil.
+/// Euclidean part of a network coordinate, with one value per dimension. An empty position is encoded as nil.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Position(pub Vec<f64>);
 
@@ -54,15 +54,15 @@ impl Field for Position {
     }
 }
 
-impl From<Option<&Coordinate>> for CoordinateResponse {
-    fn from(coordinate: Option<&Coordinate>) -> CoordinateResponse {
+impl From<Option<&Coordinate>> for CoordinateReply {
+    fn from(coordinate: Option<&Coordinate>) -> CoordinateReply {
         let coord = coordinate.map(|c| CoordinateRecord {
             adjustment: c.adjustment(),
             error: c.error(),
             height: c.height(),
             vec: Position(c.position().to_vec()),
         });
-        CoordinateResponse { ok: coord.is_some(), coord: coord.unwrap_or_default() }
+        CoordinateReply { ok: coord.is_some(), coord: coord.unwrap_or_default() }
     }
 }
 

@@ -38,11 +38,11 @@ record! {
 }
 
 record! {
-    /// Response to the four key commands.
+    /// Summary of the members' responses, sent in reply to `install-key`, `use-key`, `remove-key` and `list-keys`.
     pub KeyResponse {
         /// Number of members that have each key. Only for `list-keys`.
         "Keys" keys: Option<BTreeMap<String, i64>>,
-        /// Messages from members, by the name of the member.
+        /// Error messages and other notes from members, keyed by member name.
         "Messages" messages: BTreeMap<Text, Text>,
         /// Number of members that reported an error.
         "NumErr" num_err: i64,

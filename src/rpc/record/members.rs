@@ -1,8 +1,8 @@
 //! Records for members: the list of members, join, leave and tags.
 
-use crate::model::msgpack::{DecodeError, Reader};
 use crate::model::{Member, MemberEventKind, Text, Versions, canonical_ip};
 use crate::rpc::codec::{Field, Item, record};
+use crate::wire::msgpack::{DecodeError, Reader};
 use serde::ser::{Serialize, SerializeStruct, Serializer};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -13,22 +13,23 @@ record! {
 }
 
 record! {
-    /// Request of `members-filtered`. Each regular expression must match the whole value.
+    /// Request of `members-filtered`. As in HashiCorp's Serf, `^` and `$` are added to each regular expression, without
+    /// parentheses: `web` matches only `web`, but `web|db` also matches `webmail`. Use `(web|db)` to match whole
+    /// values.
     pub MembersFilteredCall {
-        /// Expression for the name, or empty for any name.
+        /// Regular expression for the member's name, or empty for any name.
         "Name" name: Text,
-        /// Expression for the status, or empty for any status.
+        /// Regular expression for the member's status, or empty for any status.
         "Status" status: Text,
-        /// Expressions for tags, by the name of the tag. A missing tag has an empty value.
+        /// Regular expressions for tag values, keyed by tag name. A missing tag counts as an empty value.
         "Tags" tags: BTreeMap<Text, Text>,
     }
     listed "Tags" "Status" "Name"
 }
 
 record! {
-    /// Response to `members` and `members-filtered`.
-    pub(crate) MembersResponse {
-        /// The members.
+    /// Body of the reply to `members` and `members-filtered`.
+    pub(crate) MembersReply {
         "Members" members: Vec<MemberInfo>,
     }
 }
@@ -52,8 +53,9 @@ record! {
         "Port" port: u16,
         /// Version of the memberlist protocol in use.
         "ProtocolCur" protocol_cur: u8,
-        /// Highest supported version of the memberlist protocol. Larger values than those of memberlist indicate the
-        /// native dialect.
+        /// Highest supported version of the memberlist protocol. Members that use the native dialect announce a number
+        /// above all real versions. A HashiCorp agent reports that number unchanged, whereas this agent replaces it
+        /// with the highest real version.
         "ProtocolMax" protocol_max: u8,
         /// Lowest supported version of the memberlist protocol.
         "ProtocolMin" protocol_min: u8,
@@ -68,25 +70,25 @@ record! {
 }
 
 impl MemberInfo {
-    /// Value of `Dialect` for members that use the native message format.
+    /// Value of `Dialect` for members that use the native dialect.
     pub(crate) const NATIVE: &str = "native";
-    /// Value of `Dialect` for all other members.
+    /// Value of `Dialect` for members that use HashiCorp's dialect.
     const HASHICORP: &str = "hashicorp";
 
-    const fn dialect_of(native: bool) -> &'static str {
+    const fn dialect_name(native: bool) -> &'static str {
         if native { MemberInfo::NATIVE } else { MemberInfo::HASHICORP }
     }
 
-    /// Returns the address for gossip, for example `10.0.0.1:7946` or `[::1]:7946`.
+    /// Returns the member's gossip address, for example `10.0.0.1:7946` or `[::1]:7946`.
     pub(crate) fn gossip_addr(&self) -> SocketAddr {
         SocketAddr::new(self.addr.0, self.port)
     }
 
-    /// Returns the dialect of the member. HashiCorp's agents do not send the dialect, so it is derived from the
-    /// protocol version.
+    /// Returns the dialect of the member. If the field is empty, as in replies from HashiCorp's agents, the dialect is
+    /// derived from the protocol version.
     pub(crate) fn dialect(&self) -> &str {
         match self.dialect.as_str() {
-            "" => MemberInfo::dialect_of(self.protocol_max >= Versions::NATIVE_BASE),
+            "" => MemberInfo::dialect_name(self.protocol_max >= Versions::NATIVE_BASE),
             dialect => dialect,
         }
     }
@@ -102,7 +104,7 @@ impl Serialize for MemberInfo {
         row.serialize_field("port", &self.port)?;
         row.serialize_field("tags", &self.tags)?;
         row.serialize_field("status", &self.status)?;
-        // HashiCorp's Serf uses a map here, so these fields are in alphabetical order.
+        // HashiCorp's Serf prints these fields from a Go map, which sorts them alphabetically. Use the same order.
         let protocol =
             [("max", self.delegate_max), ("min", self.delegate_min), ("version", self.delegate_cur)];
         row.serialize_field("protocol", &BTreeMap::from(protocol))?;
@@ -118,7 +120,7 @@ impl From<&Member> for MemberInfo {
             delegate_cur: versions.delegate_cur,
             delegate_max: versions.delegate_max,
             delegate_min: versions.delegate_min,
-            dialect: MemberInfo::dialect_of(versions.supports_native_dialect()).into(),
+            dialect: MemberInfo::dialect_name(versions.supports_native_dialect()).into(),
             name: (&member.name).into(),
             port: member.addr.port(),
             protocol_cur: versions.protocol_cur,
@@ -136,8 +138,8 @@ impl From<&Member> for MemberInfo {
 
 /// IP address, encoded as a byte string like Go's `net.IP`.
 ///
-/// IPv4 addresses are encoded as 4 bytes, as by HashiCorp's agents, and IPv6 addresses as 16 bytes. The decoder accepts
-/// IPv4 addresses of 16 bytes as well. An empty byte string stands for the unspecified address.
+/// Like HashiCorp's agents, the encoder writes 4 bytes for IPv4 and 16 bytes for IPv6. The decoder also accepts IPv4
+/// addresses in their 16-byte form. An empty byte string stands for the unspecified address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WireAddr(pub IpAddr);
 
@@ -152,7 +154,7 @@ impl Field for WireAddr {
     const KIND: &str = "bin";
 
     fn read(r: &mut Reader) -> Result<Self, DecodeError> {
-        r.optional_ip().map(WireAddr)
+        r.read_optional_ip().map(WireAddr)
     }
 
     fn write(&self, out: &mut Vec<u8>) {
@@ -176,7 +178,7 @@ record! {
 }
 
 impl MemberEventRecord {
-    /// Creates the record of an event.
+    /// Creates the record that is streamed to RPC clients for a member event.
     pub fn new(kind: MemberEventKind, members: &[Member]) -> MemberEventRecord {
         MemberEventRecord { event: kind.to_string(), members: members.iter().map(Into::into).collect() }
     }
@@ -187,15 +189,15 @@ record! {
     pub JoinCall {
         /// Addresses of members, as `host` or `host:port`.
         "Existing" existing: Vec<Text>,
-        /// Whether the agent delivers past events that it receives from the cluster.
+        /// Whether the agent delivers the past user events that it receives from the cluster while joining.
         "Replay" replay: bool,
     }
     listed "Existing" "Replay"
 }
 
 record! {
-    /// Response to `join`.
-    pub(crate) JoinResponse {
+    /// Body of the reply to `join`.
+    pub(crate) JoinReply {
         /// Number of addresses that were joined successfully.
         "Num" num: i32,
     }
@@ -233,5 +235,5 @@ record! {
     pub StatsCall;
 }
 
-/// Response to `stats`: groups of counters and other information, by the name of the group.
+/// Body of the reply to `stats`: groups of counters and other values, keyed by group name.
 pub type Stats = BTreeMap<String, BTreeMap<Text, Text>>;

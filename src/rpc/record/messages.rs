@@ -51,15 +51,16 @@ record! {
     pub QueryCall {
         /// Names of the members that receive the query, or empty for all members.
         "FilterNodes" filter_nodes: Vec<Text>,
-        /// Regular expressions for the tags of the members that receive the query, by the name of the tag.
+        /// Regular expressions for tag values, keyed by tag name. Only matching members receive the query. An
+        /// expression may match any part of the value.
         "FilterTags" filter_tags: BTreeMap<Text, Text>,
         /// Name of the query.
         "Name" name: Text,
         /// Payload of the query, or `None` (nil) if there is none. Newer HashiCorp agents reject the query `_serf_ping`
         /// if the payload is empty instead of nil.
         "Payload" payload: Option<Vec<u8>>,
-        /// Number of members that relay each response, from 0 to 255. The type has a larger range, so that an invalid
-        /// value causes an error that names this field.
+        /// Number of members that relay each response, from 0 to 255. The type is wider than `u8`, so that the agent
+        /// can decode a value that is out of range and reply with an error that names this field.
         "RelayFactor" relay_factor: i64,
         /// Whether members acknowledge the query.
         "RequestAck" request_ack: bool,
@@ -72,7 +73,7 @@ record! {
 record! {
     /// Streamed record of the progress of a query, sent to the client that started the query.
     pub(crate) QueryRecord {
-        /// Name of the member that responded.
+        /// Name of the member that has sent the ack or the response. Empty in the last record.
         "From" from: Text,
         /// Response of the member. Nil for acks and for the last record.
         "Payload" payload: Option<Vec<u8>>,
@@ -89,7 +90,6 @@ impl QueryRecord {
     /// Value of `Type` for the last record of a query.
     pub(crate) const DONE: &str = "done";
 
-    /// Creates the record of an ack, a response or the end of a query.
     pub(crate) fn new(progress: &QueryProgress) -> QueryRecord {
         let (kind, from, payload) = match progress {
             QueryProgress::Ack { from } => (QueryRecord::ACK, Text::from(from), None),

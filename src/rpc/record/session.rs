@@ -16,6 +16,17 @@ record! {
 }
 
 record! {
+    /// Request of `handshake` with additional fields, which HashiCorp's agents ignore.
+    pub(crate) ExtendedHandshakeCall {
+        /// Whether the client handles records in the order of arrival. If not, the agent delays the record that ends a
+        /// query, so that it cannot overtake the last responses in the client.
+        "InOrder" in_order: bool,
+        "Version" version: i32,
+    }
+    listed "Version"
+}
+
+record! {
     /// Request of `auth`.
     pub AuthCall {
         /// Value of the setting `rpc_auth`.
@@ -73,7 +84,7 @@ record! {
 
 record! {
     /// Header of a reply or of a streamed record.
-    pub(crate) ResponseHeader {
+    pub(crate) ReplyHeader {
         /// Error message, or empty if the request was successful.
         "Error" error: String,
         /// Number of the request that the reply or record belongs to.

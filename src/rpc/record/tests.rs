@@ -29,7 +29,7 @@ fn member() -> Member {
 
 #[test]
 fn headers_are_encoded_like_hashicorp_agent() {
-    let header = |error: &str, seq| ResponseHeader { error: error.into(), seq };
+    let header = |error: &str, seq| ReplyHeader { error: error.into(), seq };
     for (record, bytes) in [
         (header("", 0), &b"\x82\xa5Error\xa0\xa3Seq\x00"[..]),
         (header("", 300), b"\x82\xa5Error\xa0\xa3Seq\xcd\x01\x2c"),
@@ -38,7 +38,7 @@ fn headers_are_encoded_like_hashicorp_agent() {
         (header("Handshake required", 3), b"\x82\xa5Error\xb2Handshake required\xa3Seq\x03"),
     ] {
         assert_eq!(encode(&record), bytes);
-        assert_eq!(decode::<ResponseHeader>(bytes).unwrap(), record);
+        assert_eq!(decode::<ReplyHeader>(bytes).unwrap(), record);
     }
 }
 
@@ -48,7 +48,7 @@ fn member_is_encoded_like_hashicorp_agent_with_additional_fields() {
         b"\x81\xa7Members\x91\x8b\xa4Addr\xc4\x04\x7f\x08\xc9\x01\xabDelegateCur\x05\xabDelegateMax\x05\
         \xabDelegateMin\x02\xa4Name\xa1a\xa4Port\xcd\x1f\x14\xabProtocolCur\x02\xabProtocolMax\x05\
         \xabProtocolMin\x01\xa6Status\xa5alive\xa4Tags\x81\xa1k\xa1v";
-    let mut ours = MembersResponse { members: vec![MemberInfo::from(&member())] };
+    let mut ours = MembersReply { members: vec![MemberInfo::from(&member())] };
     // HashiCorp's agent does not send the additional fields, and its clients skip them.
     let mut with_more = captured.to_vec();
     let at = captured.windows(5).position(|w| w == b"\xa4Name").unwrap();
@@ -58,14 +58,14 @@ fn member_is_encoded_like_hashicorp_agent_with_additional_fields() {
     let head = captured.iter().position(|byte| *byte == 0x8b).unwrap();
     with_more[head] = 0x8d;
     assert_eq!(encode(&ours), with_more);
-    assert_eq!(decode::<MembersResponse>(&with_more).unwrap(), ours);
+    assert_eq!(decode::<MembersReply>(&with_more).unwrap(), ours);
     ours.members[0].dialect = String::new();
-    assert_eq!(decode::<MembersResponse>(captured).unwrap(), ours);
+    assert_eq!(decode::<MembersReply>(captured).unwrap(), ours);
 
     let mut long = captured.to_vec();
     let at = captured.windows(2).position(|w| w == b"\xc4\x04").unwrap();
     long.splice(at..at + 6, *b"\xc4\x10\0\0\0\0\0\0\0\0\0\0\xff\xff\x7f\x08\xc9\x01");
-    assert_eq!(decode::<MembersResponse>(&long).unwrap(), ours);
+    assert_eq!(decode::<MembersReply>(&long).unwrap(), ours);
 }
 
 /// `ProtocolMax` contains the version of memberlist even if the member supports the native dialect.
@@ -106,8 +106,8 @@ fn key_and_coordinate_responses_are_encoded_like_hashicorp_agent() {
     captured.extend_from_slice(b"\xa6Height");
     captured.extend_from_slice(zero);
     captured.extend_from_slice(b"\xa3Vec\xc0\xa2Ok\xc2");
-    assert_eq!(encode(&CoordinateResponse::default()), captured);
-    assert_eq!(decode::<CoordinateResponse>(&captured).unwrap(), CoordinateResponse::default());
+    assert_eq!(encode(&CoordinateReply::default()), captured);
+    assert_eq!(decode::<CoordinateReply>(&captured).unwrap(), CoordinateReply::default());
 }
 
 #[test]
@@ -237,8 +237,8 @@ proptest! {
             relay_factor: i64::from(relay), request_ack: true, timeout,
         };
         prop_assert_eq!(decode::<QueryCall>(&encode(&query)).unwrap(), query);
-        let header = ResponseHeader { error, seq };
-        prop_assert_eq!(decode::<ResponseHeader>(&encode(&header)).unwrap(), header);
+        let header = ReplyHeader { error, seq };
+        prop_assert_eq!(decode::<ReplyHeader>(&encode(&header)).unwrap(), header);
         for ip in [IpAddr::from(v6.to_be_bytes()), IpAddr::from(v4.to_be_bytes())] {
             let addr = WireAddr(canonical_ip(ip));
             prop_assert_eq!(decode::<WireAddr>(&encode(&addr)).unwrap(), addr);
@@ -250,7 +250,7 @@ proptest! {
     fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
         let _ = decode::<RequestHeader>(&bytes);
         let _ = decode::<QueryCall>(&bytes);
-        let _ = decode::<MembersResponse>(&bytes);
+        let _ = decode::<MembersReply>(&bytes);
         let _ = decode::<Stats>(&bytes);
     }
 }

@@ -28,7 +28,7 @@ fn number_of_parts_is_limited() {
     let mut p = Packer::new(60_000);
     let added = (0..300).filter(|_| p.push(&[0x80])).count();
     assert_eq!(added, MAX_PARTS);
-    assert_eq!(p.room(), 0);
+    assert_eq!(p.remaining_bytes(), 0);
     assert_eq!(split_datagram(&p.finish()).unwrap().len(), MAX_PARTS);
     assert!(!Packer::new(100_000).push(&vec![0x80; 70_000]), "parts are limited to 64 KiB");
 }
@@ -96,19 +96,19 @@ fn probes_and_other_messages_can_be_read_separately() {
             for message in &messages {
                 assert!(packer.push(&encode(dialect, message)));
             }
-            let bytes = packer.finish_in(DatagramOptions { checksum: true, compress });
+            let bytes = packer.finish_with(DatagramOptions { checksum: true, compress });
             let read = |portion| {
                 let mut read = Vec::new();
-                let has_more = read_portion(&bytes, None, portion, |part| {
+                let has_more = for_each_encoded_message(&bytes, None, portion, |part| {
                     read.push(decode(part)?);
                     Ok(())
                 });
                 (read, has_more.unwrap())
             };
             let [nack, join, ack, last] = messages.clone();
-            assert_eq!(read(Portion::Whole), (messages.to_vec(), false));
-            assert_eq!(read(Portion::Probes), (vec![nack, ack, last], true));
-            assert_eq!(read(Portion::Rest), (vec![join], true));
+            assert_eq!(read(MessageSelection::Whole), (messages.to_vec(), false));
+            assert_eq!(read(MessageSelection::Probes), (vec![nack, ack, last], true));
+            assert_eq!(read(MessageSelection::Rest), (vec![join], true));
         }
     }
 }
@@ -135,13 +135,13 @@ fn messages_without_hashicorp_encoding_are_skipped() {
             assert!(packer.push(&encode(dialect, message)));
         }
         let mut read = Vec::new();
-        assert_eq!(read_datagram(&packer.finish(), None, |message, _| read.push(message)), Ok(()));
+        assert_eq!(decode_datagram(&packer.finish(), None, |message, _| read.push(message)), Ok(()));
         assert!(read.iter().eq(expected.iter().map(|at: &usize| &messages[*at])), "{dialect:?}: {read:?}");
     }
 }
 
 #[test]
-fn first_byte_determines_the_format() {
+fn first_byte_determines_the_dialect() {
     assert_eq!(decode(&[]), Err(WireError::Empty));
     assert_eq!(decode(&[6, 1, 2]), Err(WireError::UnknownType(6)));
     assert!(matches!(decode(&[0, 1, 2]), Err(WireError::Malformed { what: "ping", .. })));
@@ -149,16 +149,16 @@ fn first_byte_determines_the_format() {
 }
 
 #[test]
-fn encoded_message_is_encoded_once_per_format() {
+fn encoded_message_is_encoded_once_per_dialect() {
     use crate::model::{Incarnation, NodeName};
     use crate::wire::message::Dead;
     let name = NodeName::new("a").unwrap();
     let m = Message::from(Dead { incarnation: Incarnation(3), node: name.clone(), from: name });
     let shared = EncodedMessage::new(m.clone());
     for dialect in [Dialect::Native, Dialect::Hashicorp] {
-        let first = shared.bytes(dialect).as_ptr();
-        assert_eq!(first, shared.clone().bytes(dialect).as_ptr());
-        assert_eq!(Dialect::from_first_byte(shared.bytes(dialect)[0]), dialect);
-        assert_eq!(decode(shared.bytes(dialect)), Ok(m.clone()));
+        let first = shared.bytes_in(dialect).as_ptr();
+        assert_eq!(first, shared.clone().bytes_in(dialect).as_ptr());
+        assert_eq!(Dialect::from_first_byte(shared.bytes_in(dialect)[0]), dialect);
+        assert_eq!(decode(shared.bytes_in(dialect)), Ok(m.clone()));
     }
 }

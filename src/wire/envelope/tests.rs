@@ -9,7 +9,7 @@ use super::super::{Dialect, WireError};
 use super::*;
 use proptest::prelude::*;
 
-/// Content of the test datagrams, with a type byte of the native format.
+/// Content of the test datagrams, with a type byte of the native dialect.
 const CONTENT: &[u8] = b"\x80 what is said";
 
 fn plain() -> Envelope {
@@ -39,7 +39,7 @@ fn all() -> [Envelope; 5] {
 }
 
 fn datagram(from: &Envelope, to: &Envelope) -> Result<Vec<u8>, WireError> {
-    let label = header_len(&from.label);
+    let label = label_header_len(&from.label);
     loop {
         let wrapped = from.wrap_datagram(CONTENT).unwrap();
         // One in sixteen nonces makes the datagram look like an unencrypted ping to a receiver without a key.
@@ -69,18 +69,18 @@ fn frame(message: &StreamMessage) -> Vec<u8> {
 }
 
 fn read(to: &Envelope, from: Side, bytes: &[u8]) -> Result<Option<StreamMessage>, WireError> {
-    to.read_stream(from, &mut Default::default(), &mut bytes.to_vec())
+    to.read_stream_message(from, &mut Default::default(), &mut bytes.to_vec())
 }
 
 fn request(from: &Envelope, to: &Envelope) -> Result<Option<StreamMessage>, WireError> {
     read(to, Side::Opener, &from.wrap_request(frame(&message())).unwrap())
 }
 
-/// Returns the error with which `to` rejects a stream of `from`, and the reply as `from` decodes it.
+/// Returns the error with which `to` rejects a stream of `from`, and the response as `from` decodes it.
 fn refusal(from: &Envelope, to: &Envelope) -> (WireError, Result<Option<StreamMessage>, WireError>) {
     let error = request(from, to).unwrap_err();
-    let reply = to.wrap_error(frame(&StreamMessage::Error(error.to_string())), &error).unwrap();
-    (error, read(from, Side::Answerer, &reply))
+    let response = to.wrap_error(frame(&StreamMessage::Error(error.to_string())), &error).unwrap();
+    (error, read(from, Side::Acceptor, &response))
 }
 
 fn wrong_label(label: &str) -> WireError {
@@ -93,8 +93,8 @@ fn members_with_equal_settings_decode_each_others_messages() {
         let reader = Envelope { verify_incoming: envelope.verify_outgoing, ..envelope.clone() };
         assert_eq!(datagram(&envelope, &reader), Ok(CONTENT.to_vec()));
         assert_eq!(request(&envelope, &reader), Ok(Some(message())));
-        let answer = envelope.wrap_reply(frame(&message())).unwrap();
-        assert_eq!(read(&reader, Side::Answerer, &answer), Ok(Some(message())));
+        let response = envelope.wrap_response(frame(&message())).unwrap();
+        assert_eq!(read(&reader, Side::Acceptor, &response), Ok(Some(message())));
     }
 }
 
@@ -106,7 +106,7 @@ fn size_limit_includes_label_and_encryption() {
         .map(|envelope| {
             let mut packer = Packer::new(1400 - envelope.datagram_overhead());
             while packer.push(&[0x80; 37]) {}
-            let _ = packer.push(&vec![0x80; packer.room()]);
+            let _ = packer.push(&vec![0x80; packer.remaining_bytes()]);
             let content = packer.finish();
             let wrapped = envelope.wrap_datagram(&content).unwrap();
             assert_eq!(wrapped.len(), content.len() + envelope.datagram_overhead());
@@ -126,8 +126,8 @@ fn layout_is_that_of_memberlist() {
     let len = (wrapped.len() - 11) as u32;
     assert_eq!(wrapped[..11], [b"\xf4\x04blue\x0a", &len.to_be_bytes()[..]].concat());
     assert_eq!(wrapped[11], 1);
-    let answer = both("blue").wrap_reply(frame(&message())).unwrap();
-    assert_eq!(answer[0], 10, "replies have no label");
+    let response = both("blue").wrap_response(frame(&message())).unwrap();
+    assert_eq!(response[0], 10, "responses have no label");
 }
 
 #[test]
@@ -155,16 +155,16 @@ fn rejected_initiator_receives_the_reason() {
     for (from, to) in
         [(both("green"), both("blue")), (labelled("green"), plain()), (plain(), labelled("blue"))]
     {
-        let (error, reply) = refusal(&from, &to);
-        assert_eq!(reply, Ok(Some(StreamMessage::Error(error.to_string()))));
+        let (error, response) = refusal(&from, &to);
+        assert_eq!(response, Ok(Some(StreamMessage::Error(error.to_string()))));
     }
-    // With different keys, the reply cannot be decrypted, which shows the reason as well.
-    let (error, reply) = refusal(&sealing(), &with_keys([key(32, 2)]));
-    assert_eq!((error, reply), (WireError::Undecryptable, Err(WireError::Undecryptable)));
-    let (error, reply) = refusal(&sealing(), &plain());
-    assert_eq!((error, reply), (WireError::NoKey, Err(WireError::NotEncrypted)));
-    let (error, reply) = refusal(&plain(), &sealing());
-    assert_eq!((error, reply), (WireError::NotEncrypted, Err(WireError::NoKey)));
+    // With different keys, the response cannot be decrypted, which shows the reason as well.
+    let (error, response) = refusal(&sealing(), &with_keys([key(32, 2)]));
+    assert_eq!((error, response), (WireError::Undecryptable, Err(WireError::Undecryptable)));
+    let (error, response) = refusal(&sealing(), &plain());
+    assert_eq!((error, response), (WireError::NoKey, Err(WireError::NotEncrypted)));
+    let (error, response) = refusal(&plain(), &sealing());
+    assert_eq!((error, response), (WireError::NotEncrypted, Err(WireError::NoKey)));
 }
 
 #[test]
@@ -231,7 +231,7 @@ fn nested_labels_and_encryption_are_rejected() {
     let request = label.wrap_request(frame(&message())).unwrap();
     assert_rejected(&label, &label.wrap_request(request.clone()).unwrap());
     assert_rejected(&seal, &seal.wrap_request(request).unwrap());
-    assert_rejected(&seal, &seal.wrap_request(seal.wrap_reply(frame(&message())).unwrap()).unwrap());
+    assert_rejected(&seal, &seal.wrap_request(seal.wrap_response(frame(&message())).unwrap()).unwrap());
 }
 
 #[test]
@@ -321,15 +321,15 @@ proptest! {
             for bytes in [&bytes, &started, &behind_a_label] {
                 let _ = unwrap(&envelope, bytes);
                 let _ = read(&envelope, Side::Opener, bytes);
-                let _ = read(&envelope, Side::Answerer, bytes);
+                let _ = read(&envelope, Side::Acceptor, bytes);
             }
         }
     }
 
     #[test]
-    fn replies_of_any_size_are_decoded(payload in proptest::collection::vec(any::<u8>(), 0..3000)) {
+    fn responses_of_any_size_are_decoded(payload in proptest::collection::vec(any::<u8>(), 0..3000)) {
         let message = StreamMessage::Ack(Ack { seq_no: 1, digest: None, payload });
-        let bytes = both("blue").wrap_reply(frame(&message)).unwrap();
-        prop_assert_eq!(read(&both("blue"), Side::Answerer, &bytes), Ok(Some(message)));
+        let bytes = both("blue").wrap_response(frame(&message)).unwrap();
+        prop_assert_eq!(read(&both("blue"), Side::Acceptor, &bytes), Ok(Some(message)));
     }
 }

@@ -1,15 +1,15 @@
 //! Encoding and decoding of memberlist's messages, except push/pull.
 
-use crate::model::msgpack::{DecodeError, Reader, Record, Writer};
 use crate::model::{Incarnation, NodeName, Versions, canonical_ip};
 use crate::wire::error::WireError;
 use crate::wire::message::{
     Ack, Alive, Dead, IndirectPing, Message, Nack, Ping, ProbeMessage, Source, Suspect,
 };
+use crate::wire::msgpack::{DecodeError, Reader, Record, Writer};
 use std::net::SocketAddr;
 
-// Message types of memberlist, in the order of its `net.go`. Type 6 is defined in `push_pull`, type 8 in `serf` and
-// type 13 in `stream`. All others belong to the framing.
+// Message types of memberlist, in the order of its `net.go`. Types 6, 8 and 13 are defined in the modules `push_pull`,
+// `serf` and `stream`. The other missing numbers are used for framing, such as compound messages and compression.
 pub(crate) const PING: u8 = 0;
 pub(crate) const INDIRECT_PING: u8 = 1;
 pub(crate) const ACK: u8 = 2;
@@ -25,7 +25,9 @@ pub(crate) fn encode(message: &ProbeMessage) -> Vec<u8> {
         ProbeMessage::Ack(m) => write_ack(m),
         ProbeMessage::Nack(m) => write_nack(m),
         // HashiCorp agents do not have these messages.
-        ProbeMessage::TcpProbeRequest(_) | ProbeMessage::TcpProbeRefused(_) => Vec::new(),
+        ProbeMessage::TcpProbeRequest(_) | ProbeMessage::TcpProbeRefused(_) | ProbeMessage::Ballot(_) => {
+            Vec::new()
+        }
     }
 }
 
@@ -44,141 +46,150 @@ pub(crate) fn decode(tag: u8, body: &[u8]) -> Result<Message, WireError> {
 }
 
 pub(crate) fn write_ping(m: &Ping) -> Vec<u8> {
-    let mut w = Writer::message(PING, 5);
-    w.field("Node").raw(m.node.as_bytes());
-    w.field("SeqNo").unsigned(m.seq_no);
+    let mut w = Writer::start_message(PING, 5);
+    w.field("Node").write_bytes(m.node.as_bytes());
+    w.field("SeqNo").write_uint(m.seq_no);
     write_source(&mut w, &m.source);
     w.out
 }
 
 pub(crate) fn read_ping(r: &Record) -> Result<Ping, DecodeError> {
-    Ok(Ping { seq_no: r.field("SeqNo").number()?, node: r.field("Node").name()?, source: read_source(r)? })
+    Ok(Ping {
+        seq_no: r.field("SeqNo").read_int()?,
+        node: r.field("Node").read_node_name()?,
+        source: read_source(r)?,
+    })
 }
 
 fn write_indirect_ping(m: &IndirectPing) -> Vec<u8> {
-    let mut w = Writer::message(INDIRECT_PING, 8);
-    w.field("Nack").flag(m.nack);
-    w.field("Node").raw(m.node.as_bytes());
-    w.field("Port").unsigned(m.target.port());
-    w.field("SeqNo").unsigned(m.seq_no);
+    let mut w = Writer::start_message(INDIRECT_PING, 8);
+    w.field("Nack").write_bool(m.nack);
+    w.field("Node").write_bytes(m.node.as_bytes());
+    w.field("Port").write_uint(m.target.port());
+    w.field("SeqNo").write_uint(m.seq_no);
     write_source(&mut w, &m.source);
-    w.field("Target").ip(m.target.ip());
+    w.field("Target").write_ip(m.target.ip());
     w.out
 }
 
 fn read_indirect_ping(r: &Record) -> Result<IndirectPing, DecodeError> {
-    let ip = canonical_ip(r.field("Target").ip()?);
+    let ip = canonical_ip(r.field("Target").read_ip()?);
     Ok(IndirectPing {
-        seq_no: r.field("SeqNo").number()?,
-        target: SocketAddr::new(ip, r.field("Port").number()?),
-        node: r.field("Node").name()?,
-        nack: r.field("Nack").flag()?,
+        seq_no: r.field("SeqNo").read_int()?,
+        target: SocketAddr::new(ip, r.field("Port").read_int()?),
+        node: r.field("Node").read_node_name()?,
+        nack: r.field("Nack").read_bool()?,
         source: read_source(r)?,
     })
 }
 
 pub(crate) fn write_ack(m: &Ack) -> Vec<u8> {
-    let mut w = Writer::message(ACK, 2);
-    w.field("Payload").slice(&m.payload);
-    w.field("SeqNo").unsigned(m.seq_no);
+    let mut w = Writer::start_message(ACK, 2);
+    w.field("Payload").write_bytes_or_nil(&m.payload);
+    w.field("SeqNo").write_uint(m.seq_no);
     w.out
 }
 
 pub(crate) fn read_ack(r: &Record) -> Result<Ack, DecodeError> {
-    let payload = r.field("Payload").bytes()?.to_vec();
-    Ok(Ack { seq_no: r.field("SeqNo").number()?, digest: None, payload })
+    let payload = r.field("Payload").read_bytes()?.to_vec();
+    Ok(Ack { seq_no: r.field("SeqNo").read_int()?, digest: None, payload })
 }
 
 fn write_nack(m: &Nack) -> Vec<u8> {
-    let mut w = Writer::message(NACK, 1);
-    w.field("SeqNo").unsigned(m.seq_no);
+    let mut w = Writer::start_message(NACK, 1);
+    w.field("SeqNo").write_uint(m.seq_no);
     w.out
 }
 
 fn read_nack(r: &Record) -> Result<Nack, DecodeError> {
-    Ok(Nack { seq_no: r.field("SeqNo").number()? })
+    Ok(Nack { seq_no: r.field("SeqNo").read_int()? })
 }
 
 pub(crate) fn write_suspect(m: &Suspect) -> Vec<u8> {
-    write_accusation(SUSPECT, m.incarnation, &m.node, &m.from)
+    write_suspect_or_dead(SUSPECT, m.incarnation, &m.node, &m.from)
 }
 
 fn read_suspect(r: &Record) -> Result<Suspect, DecodeError> {
-    let incarnation = Incarnation(r.field("Incarnation").number()?);
-    Ok(Suspect { incarnation, node: r.field("Node").name()?, from: r.field("From").name()? })
+    let incarnation = Incarnation(r.field("Incarnation").read_int()?);
+    Ok(Suspect {
+        incarnation,
+        node: r.field("Node").read_node_name()?,
+        from: r.field("From").read_node_name()?,
+    })
 }
 
 pub(crate) fn write_dead(m: &Dead) -> Vec<u8> {
-    write_accusation(DEAD, m.incarnation, &m.node, &m.from)
+    write_suspect_or_dead(DEAD, m.incarnation, &m.node, &m.from)
 }
 
 fn read_dead(r: &Record) -> Result<Dead, DecodeError> {
     read_suspect(r).map(|Suspect { incarnation, node, from }| Dead { incarnation, node, from })
 }
 
-fn write_accusation(tag: u8, incarnation: Incarnation, node: &NodeName, from: &NodeName) -> Vec<u8> {
-    let mut w = Writer::message(tag, 3);
-    w.field("From").raw(from.as_bytes());
-    w.field("Incarnation").unsigned(incarnation.0);
-    w.field("Node").raw(node.as_bytes());
+fn write_suspect_or_dead(tag: u8, incarnation: Incarnation, node: &NodeName, from: &NodeName) -> Vec<u8> {
+    let mut w = Writer::start_message(tag, 3);
+    w.field("From").write_bytes(from.as_bytes());
+    w.field("Incarnation").write_uint(incarnation.0);
+    w.field("Node").write_bytes(node.as_bytes());
     w.out
 }
 
-/// Encodes an alive message with its address unchanged. HashiCorp agents compare addresses byte by byte. Agents that
-/// have detected their IPv4 address automatically write it as an IPv6 address, all others as an IPv4 address.
+/// Encodes an alive message without normalizing its address, because HashiCorp agents compare addresses byte by byte.
+/// An agent that has auto-detected its IPv4 address announces it in the 16-byte IPv6 form; other agents use 4 bytes.
 pub(crate) fn write_alive(m: &Alive) -> Vec<u8> {
-    let mut w = Writer::message(ALIVE, 6);
-    w.field("Addr").ip(m.addr.ip());
-    w.field("Incarnation").unsigned(m.incarnation.0);
-    w.field("Meta").slice(&m.meta);
-    w.field("Node").raw(m.node.as_bytes());
-    w.field("Port").unsigned(m.addr.port());
-    w.field("Vsn").raw(&m.versions.to_bytes());
+    let mut w = Writer::start_message(ALIVE, 6);
+    w.field("Addr").write_ip(m.addr.ip());
+    w.field("Incarnation").write_uint(m.incarnation.0);
+    w.field("Meta").write_bytes_or_nil(&m.meta);
+    w.field("Node").write_bytes(m.node.as_bytes());
+    w.field("Port").write_uint(m.addr.port());
+    w.field("Vsn").write_bytes(&m.versions.to_bytes());
     w.out
 }
 
-/// Decodes an alive message, or the same data in a push/pull. `name` is the field that contains the name of the member.
+/// Decodes an alive message, or the equivalent fields of a push/pull row. `name` is the key of the field that holds the
+/// member's name.
 pub(crate) fn read_alive(r: &Record, name: &str) -> Result<Alive, DecodeError> {
-    let versions = r.field("Vsn").bytes()?;
+    let versions = r.field("Vsn").read_bytes()?;
     Ok(Alive {
-        incarnation: Incarnation(r.field("Incarnation").number()?),
-        node: r.field(name).name()?,
-        addr: SocketAddr::new(r.field("Addr").ip()?, r.field("Port").number()?),
-        meta: r.field("Meta").bytes()?.to_vec(),
+        incarnation: Incarnation(r.field("Incarnation").read_int()?),
+        node: r.field(name).read_node_name()?,
+        addr: SocketAddr::new(r.field("Addr").read_ip()?, r.field("Port").read_int()?),
+        meta: r.field("Meta").read_bytes()?.to_vec(),
         // An incomplete list of versions counts as an empty one, which the membership table rejects.
         versions: versions.first_chunk().copied().map_or_else(Versions::default, Versions::from_bytes),
     })
 }
 
-/// Decodes a message body with `read`. `what` is the name of the message for error messages.
+/// Decodes a message body with the function `read`. `what` names the message in errors.
 pub(crate) fn decode_message<T: Into<Message>>(
     what: &'static str,
     bytes: &[u8],
     read: impl FnOnce(&Record) -> Result<T, DecodeError>,
 ) -> Result<Message, WireError> {
-    let record = Reader::new(bytes).record();
+    let record = Reader::new(bytes).read_record();
     record.and_then(|record| read(&record)).map(T::into).map_err(WireError::malformed(what))
 }
 
 pub(crate) fn write_source(w: &mut Writer, source: &Source) {
-    w.field("SourceAddr").ip(source.addr.ip());
-    w.field("SourceNode").raw(source.node.as_bytes());
-    w.field("SourcePort").unsigned(source.addr.port());
+    w.field("SourceAddr").write_ip(source.addr.ip());
+    w.field("SourceNode").write_bytes(source.node.as_bytes());
+    w.field("SourcePort").write_uint(source.addr.port());
 }
 
 pub(crate) fn read_source(r: &Record) -> Result<Source, DecodeError> {
     read_source_fields(r.field("SourceNode"), r.field("SourceAddr"), r.field("SourcePort"))
 }
 
-/// Decodes the sender of a message from these fields. Agents from before 2020 omit the fields.
+/// Decodes the name, IP address and port of a message's sender. HashiCorp agents from before 2020 omit these fields.
 pub(crate) fn read_source_fields(
     mut node: Reader,
     mut ip: Reader,
     mut port: Reader,
 ) -> Result<Source, DecodeError> {
-    let is_nameless = node.clone().bytes()?.is_empty();
+    let is_nameless = node.clone().read_bytes()?.is_empty();
     Ok(Source {
-        node: if is_nameless { Source::nameless() } else { node.name()? },
-        addr: SocketAddr::new(ip.optional_ip()?, port.number()?),
+        node: if is_nameless { Source::placeholder_name() } else { node.read_node_name()? },
+        addr: SocketAddr::new(ip.read_optional_ip()?, port.read_int()?),
     })
 }

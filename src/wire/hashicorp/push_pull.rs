@@ -1,36 +1,36 @@
-//! Push/pull in HashiCorp's format. memberlist's part contains a record for each member. Serf's part follows, with
+//! Push/pull in HashiCorp's dialect. memberlist's part contains a record for each member. Serf's part follows, with
 //! Lamport times, the names of the members that have left, and recent user events.
 //!
 //! # Intents
 //!
-//! Serf's part contains the time of the latest intent for each name, and a list of the members that have left. For each
-//! member in this list, HashiCorp agents assume a leave intent with a time that is higher by one. The format cannot
-//! express that a member is still leaving: without the entry in the list, HashiCorp agents would assume a join intent.
-//! Therefore, this agent lists leaving members as well, with a time that is lower by one, so that HashiCorp agents
-//! arrive at the actual intent. For members that have already left, it writes the actual time, as HashiCorp agents do.
+//! Serf's part contains the Lamport time T of each member's latest intent, and a list of the members that have left.
+//! HashiCorp agents infer a leave intent at T + 1 for each listed member, and a join intent at T for all others. The
+//! dialect has no way to say that a member is still leaving. This agent therefore lists leaving members too, and sends
+//! T - 1 for them, so that HashiCorp agents infer the real leave intent at T. For members that have already left, this
+//! agent sends T unchanged, as HashiCorp agents do.
 
 use super::memberlist::read_alive;
 use super::serf::read_user_event;
-use crate::model::msgpack::{DecodeError, Reader, Record, Writer};
 use crate::model::{Footprint, LamportTime, NodeName, UserEvent};
 use crate::telemetry::counters;
 use crate::wire::bounded::{BoundedList, MAX_EVENT_BYTES, MAX_ROW_BYTES};
 use crate::wire::message::{Alive, PeerIntent, PeerRow, PeerState, PushPull, SkippedEntries};
+use crate::wire::msgpack::{DecodeError, Reader, Record, Writer};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub(super) const PUSH_PULL: u8 = 6;
-/// States of a member in memberlist, by value.
+/// Member states, indexed by their numeric value in memberlist.
 const STATES: [PeerState; 4] = [PeerState::Alive, PeerState::Suspect, PeerState::Dead, PeerState::Left];
-/// Type of Serf's part (`messagePushPullType`).
+/// Type byte of Serf's part of a push/pull (`messagePushPullType`).
 const SERF_PART: u8 = 2;
 
-/// Maximum number of names in Serf's part that have no row in memberlist's part. memberlist removes failed members
-/// before Serf does.
+/// Maximum number of members that appear in Serf's part of a push/pull but have no row in memberlist's part. Such
+/// members exist because memberlist removes failed members before Serf does.
 const MAX_EXTRA_NAMES: usize = 16_384;
 
-/// Range of Lamport times for which events are sent. Serf stores the events of 512 Lamport times, and its clock may be
-/// slightly ahead of this agent's.
+/// Only events from this many of the latest Lamport times are sent. HashiCorp agents accept events from the last 512
+/// Lamport times. The window is smaller than that, because the receiver's clock may be slightly ahead.
 const EVENT_WINDOW: u64 = 480;
 
 /// Header of a push/pull, which precedes the rows.
@@ -47,22 +47,22 @@ pub(crate) struct Header {
 impl Header {
     /// Decodes the header. The type byte has already been read.
     pub(crate) fn read(r: &mut Reader) -> Result<Header, DecodeError> {
-        let r = r.record()?;
+        let r = r.read_record()?;
         Ok(Header {
-            rows: r.field("Nodes").number()?,
-            serf_len: r.field("UserStateLen").number()?,
-            join: r.field("Join").flag()?,
+            rows: r.field("Nodes").read_int()?,
+            serf_len: r.field("UserStateLen").read_int()?,
+            join: r.field("Join").read_bool()?,
         })
     }
 }
 
 /// Encodes a push/pull, including its type byte.
 pub(crate) fn write(m: &PushPull) -> Vec<u8> {
-    let serf = write_serf(m);
-    let mut w = Writer::message(PUSH_PULL, 3);
-    w.field("Join").flag(m.join);
-    w.field("Nodes").unsigned(m.rows.len() as u64);
-    w.field("UserStateLen").unsigned(serf.len() as u64);
+    let serf = write_serf_state(m);
+    let mut w = Writer::start_message(PUSH_PULL, 3);
+    w.field("Join").write_bool(m.join);
+    w.field("Nodes").write_uint(m.rows.len() as u64);
+    w.field("UserStateLen").write_uint(serf.len() as u64);
     for row in &m.rows {
         write_row(&mut w, row);
     }
@@ -71,60 +71,60 @@ pub(crate) fn write(m: &PushPull) -> Vec<u8> {
 }
 
 fn write_row(w: &mut Writer, row: &PeerRow) {
-    w.map(7);
-    w.field("Addr").ip(row.addr.ip());
-    w.field("Incarnation").unsigned(row.incarnation.0);
-    w.field("Meta").slice(&row.meta);
-    w.field("Name").raw(row.node.as_bytes());
-    w.field("Port").unsigned(row.addr.port());
+    w.write_map_len(7);
+    w.field("Addr").write_ip(row.addr.ip());
+    w.field("Incarnation").write_uint(row.incarnation.0);
+    w.field("Meta").write_bytes_or_nil(&row.meta);
+    w.field("Name").write_bytes(row.node.as_bytes());
+    w.field("Port").write_uint(row.addr.port());
     let state = STATES.iter().position(|state| *state == row.state).unwrap_or_default();
-    w.field("State").unsigned(state as u64);
-    w.field("Vsn").raw(&row.versions.to_bytes());
+    w.field("State").write_uint(state as u64);
+    w.field("Vsn").write_bytes(&row.versions.to_bytes());
 }
 
 fn is_leaving(row: &PeerRow) -> bool {
     row.leaving && matches!(row.state, PeerState::Alive | PeerState::Suspect)
 }
 
-fn write_serf(m: &PushPull) -> Vec<u8> {
-    let mut w = Writer::message(SERF_PART, 6);
-    w.field("EventLTime").unsigned(m.event_history.event_ltime.0);
-    // HashiCorp agents log a warning for each older event.
+fn write_serf_state(m: &PushPull) -> Vec<u8> {
+    let mut w = Writer::start_message(SERF_PART, 6);
+    w.field("EventLTime").write_uint(m.event_history.event_ltime.0);
+    // Leave out old events, because HashiCorp agents would log a warning for each of them.
     let is_recent =
         |event: &UserEvent| event.ltime.0.saturating_add(EVENT_WINDOW) > m.event_history.event_ltime.0;
     let events: Vec<&UserEvent> =
         m.event_history.events.iter().map(Arc::as_ref).filter(|event| is_recent(event)).collect();
     let times: Vec<&[&UserEvent]> = events.chunk_by(|a, b| a.ltime == b.ltime).collect();
-    w.field("Events").list(times.len());
+    w.field("Events").write_list_len(times.len());
     for events in times {
-        w.map(2);
-        w.field("Events").list(events.len());
+        w.write_map_len(2);
+        w.field("Events").write_list_len(events.len());
         for event in events {
-            w.map(2);
-            w.field("Name").raw(event.name.as_bytes());
-            w.field("Payload").raw(&event.payload);
+            w.write_map_len(2);
+            w.field("Name").write_bytes(event.name.as_bytes());
+            w.field("Payload").write_bytes(&event.payload);
         }
-        w.field("LTime").unsigned(events.first().map_or(0, |event| event.ltime.0));
+        w.field("LTime").write_uint(events.first().map_or(0, |event| event.ltime.0));
     }
-    w.field("LTime").unsigned(m.ltime.0);
-    let left_rows = m.rows.iter().filter(|row| is_leaving(row) || row.state == PeerState::Left);
+    w.field("LTime").write_uint(m.ltime.0);
+    let rows_of_left_members = m.rows.iter().filter(|row| is_leaving(row) || row.state == PeerState::Left);
     let extra_intents = m.intents.iter().filter(|intent| intent.left);
     let left: Vec<&NodeName> =
-        left_rows.map(|row| &row.node).chain(extra_intents.map(|intent| &intent.node)).collect();
-    w.field("LeftMembers").list(left.len());
+        rows_of_left_members.map(|row| &row.node).chain(extra_intents.map(|intent| &intent.node)).collect();
+    w.field("LeftMembers").write_list_len(left.len());
     for node in left {
-        w.raw(node.as_bytes());
+        w.write_bytes(node.as_bytes());
     }
-    w.field("QueryLTime").unsigned(m.event_history.query_ltime.0);
-    w.field("StatusLTimes").map(m.rows.len() + m.intents.len());
+    w.field("QueryLTime").write_uint(m.event_history.query_ltime.0);
+    w.field("StatusLTimes").write_map_len(m.rows.len() + m.intents.len());
     for row in &m.rows {
         let time = if is_leaving(row) { row.status_ltime.previous() } else { row.status_ltime };
-        w.raw(row.node.as_bytes());
-        w.unsigned(time.0);
+        w.write_bytes(row.node.as_bytes());
+        w.write_uint(time.0);
     }
     for intent in &m.intents {
-        w.raw(intent.node.as_bytes());
-        w.unsigned(intent.ltime.0);
+        w.write_bytes(intent.node.as_bytes());
+        w.write_uint(intent.ltime.0);
     }
     w.out
 }
@@ -136,23 +136,23 @@ pub(crate) fn read(r: &mut Reader) -> Result<PushPull, DecodeError> {
     let mut m = PushPull { join: header.join, ..PushPull::default() };
     let (mut rows, mut names) = (BoundedList::new(MAX_ROW_BYTES, PeerRow::memory_size), 0);
     for _ in 0..header.rows {
-        let row = r.next_value()?.record().and_then(|r| read_row(&r));
-        if let Some(row) = keep_valid("a member", row, &mut m.skipped) {
+        let row = r.next_value()?.read_record().and_then(|r| read_row(&r));
+        if let Some(row) = skip_if_invalid("a member", row, &mut m.skipped) {
             names += 1;
             rows.push(row);
         }
     }
     m.rows = rows.into_items();
     let serf_len = usize::try_from(header.serf_len).map_err(|_| DecodeError::UnexpectedEnd)?;
-    let serf = r.take(serf_len)?;
+    let serf = r.read_raw_bytes(serf_len)?;
     if !serf.is_empty() {
-        read_serf(&mut Reader::new(serf), names, &mut m)?;
+        read_serf_state(&mut Reader::new(serf), names, &mut m)?;
     }
     Ok(m)
 }
 
-/// Returns the entry if it is valid. Otherwise, counts it as skipped.
-fn keep_valid<T>(what: &str, entry: Result<T, DecodeError>, skipped: &mut SkippedEntries) -> Option<T> {
+/// Returns the entry if it is valid. Otherwise records the error in `skipped`.
+fn skip_if_invalid<T>(what: &str, entry: Result<T, DecodeError>, skipped: &mut SkippedEntries) -> Option<T> {
     entry
         .map_err(|error| {
             counters::REFUSED_MALFORMED.inc();
@@ -167,7 +167,7 @@ fn keep_valid<T>(what: &str, entry: Result<T, DecodeError>, skipped: &mut Skippe
 fn read_row(r: &Record) -> Result<PeerRow, DecodeError> {
     let Alive { incarnation, node, addr, meta, versions } = read_alive(r, "Name")?;
     let state =
-        STATES.get(r.field("State").number::<usize>()?).ok_or(DecodeError::OutOfRange("its state is"))?;
+        STATES.get(r.field("State").read_int::<usize>()?).ok_or(DecodeError::OutOfRange("its state is"))?;
     Ok(PeerRow {
         node,
         addr,
@@ -181,28 +181,28 @@ fn read_row(r: &Record) -> Result<PeerRow, DecodeError> {
 }
 
 /// Decodes Serf's part. `names` is the number of members in memberlist's part.
-fn read_serf(r: &mut Reader, names: usize, m: &mut PushPull) -> Result<(), DecodeError> {
-    if r.byte()? != SERF_PART {
+fn read_serf_state(r: &mut Reader, names: usize, m: &mut PushPull) -> Result<(), DecodeError> {
+    if r.read_raw_byte()? != SERF_PART {
         return Err(DecodeError::UnexpectedType("Serf push/pull"));
     }
-    let r = r.record()?;
+    let r = r.read_record()?;
     let max_names = names + MAX_EXTRA_NAMES;
     let check_count = |count| {
         if count > max_names { Err(DecodeError::OutOfRange("the number of names")) } else { Ok(count) }
     };
-    m.ltime = LamportTime(r.field("LTime").number()?);
-    m.event_history.event_ltime = LamportTime(r.field("EventLTime").number()?);
-    m.event_history.query_ltime = LamportTime(r.field("QueryLTime").number()?);
+    m.ltime = LamportTime(r.field("LTime").read_int()?);
+    m.event_history.event_ltime = LamportTime(r.field("EventLTime").read_int()?);
+    m.event_history.query_ltime = LamportTime(r.field("QueryLTime").read_int()?);
     m.event_history.events = read_events(r.field("Events"), &mut m.skipped)?;
     let (mut times, mut list) = (BTreeMap::new(), r.field("StatusLTimes"));
-    for _ in 0..check_count(list.map_len()?)? {
+    for _ in 0..check_count(list.read_map_len()?)? {
         let (mut node, mut time) = (list.next_value()?, list.next_value()?);
-        let entry = node.bytes().and_then(|node| Ok((node, LamportTime(time.number()?))));
-        times.extend(keep_valid("a Lamport time", entry, &mut m.skipped));
+        let entry = node.read_bytes().and_then(|node| Ok((node, LamportTime(time.read_int()?))));
+        times.extend(skip_if_invalid("a Lamport time", entry, &mut m.skipped));
     }
     let (mut left, mut list) = (BTreeSet::new(), r.field("LeftMembers"));
-    for _ in 0..check_count(list.list_len()?)? {
-        left.extend(keep_valid("a member that left", list.next_value()?.bytes(), &mut m.skipped));
+    for _ in 0..check_count(list.read_list_len()?)? {
+        left.extend(skip_if_invalid("a member that left", list.next_value()?.read_bytes(), &mut m.skipped));
     }
     for row in &mut m.rows {
         let node = row.node.as_bytes();
@@ -218,22 +218,23 @@ fn read_serf(r: &mut Reader, names: usize, m: &mut PushPull) -> Result<(), Decod
             _ => {}
         }
     }
-    // The remaining names have a Lamport time but no row, because the rows of these members were skipped.
+    // The remaining names have a Lamport time but no row, because memberlist removes failed members before Serf does,
+    // or because their rows were skipped.
     for (node, ltime) in times.into_iter().take(MAX_EXTRA_NAMES) {
         let name = NodeName::new(node).map_err(DecodeError::Name);
-        if let Some(name) = keep_valid("an intent", name, &mut m.skipped) {
+        if let Some(name) = skip_if_invalid("an intent", name, &mut m.skipped) {
             m.intents.push(PeerIntent { node: name, ltime, left: left.contains(node) });
         }
     }
     Ok(())
 }
 
-/// Decodes the user events, which are grouped by Lamport time. Times without events are nil.
+/// Decodes the user events, which are grouped by Lamport time. The list contains nil for times without events.
 fn read_events(mut r: Reader, skipped: &mut SkippedEntries) -> Result<Vec<Arc<UserEvent>>, DecodeError> {
     let mut events = BoundedList::new(MAX_EVENT_BYTES, Arc::<UserEvent>::memory_size);
-    for _ in 0..r.list_len()? {
-        let result = r.next_value()?.record().and_then(|r| read_events_of_one_time(&r, &mut events, skipped));
-        keep_valid("events of one time", result, skipped);
+    for _ in 0..r.read_list_len()? {
+        let result = r.next_value()?.read_record().and_then(|r| read_event_group(&r, &mut events, skipped));
+        skip_if_invalid("events of one time", result, skipped);
     }
     let mut events = events.into_items();
     // The sender stores the events in a ring buffer, so the list can begin with any Lamport time.
@@ -241,16 +242,16 @@ fn read_events(mut r: Reader, skipped: &mut SkippedEntries) -> Result<Vec<Arc<Us
     Ok(events)
 }
 
-fn read_events_of_one_time(
+fn read_event_group(
     r: &Record,
     events: &mut BoundedList<Arc<UserEvent>>,
     skipped: &mut SkippedEntries,
 ) -> Result<(), DecodeError> {
-    let ltime = LamportTime(r.field("LTime").number()?);
+    let ltime = LamportTime(r.field("LTime").read_int()?);
     let mut list = r.field("Events");
-    for _ in 0..list.list_len()? {
-        let event = list.next_value()?.record().and_then(|r| read_user_event(&r));
-        if let Some(event) = keep_valid("an event", event, skipped) {
+    for _ in 0..list.read_list_len()? {
+        let event = list.next_value()?.read_record().and_then(|r| read_user_event(&r));
+        if let Some(event) = skip_if_invalid("an event", event, skipped) {
             events.push(Arc::new(UserEvent { ltime, ..event }));
         }
     }

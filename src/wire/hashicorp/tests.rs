@@ -1,14 +1,16 @@
-//! Tests of HashiCorp's format, with recorded messages of HashiCorp agents and with random messages.
+//! Tests of HashiCorp's dialect, with recorded messages of HashiCorp agents and with random messages.
 
 use super::memberlist::{NACK, PING};
 use super::serf::{NANOSECONDS_PER_MS, USER};
 use super::{decode, encode, push_pull};
-use crate::model::msgpack::Writer;
 use crate::model::{Incarnation, LamportTime, UserEvent, Versions};
 use crate::wire::message::*;
+use crate::wire::msgpack::Writer;
 use crate::wire::native::tests::{message as any_message, name as any_name};
 use crate::wire::stream::{StreamMessage, StreamReader};
-use crate::wire::{Dialect, WireError, compression, decode as decode_any, read_datagram, stream as framing};
+use crate::wire::{
+    Dialect, WireError, compression, decode as decode_any, decode_datagram, stream as framing,
+};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -44,9 +46,9 @@ fn recorded_messages_are_decoded_and_encoded_unchanged() {
             Message::Probe(ProbeMessage::IndirectPing(_)) => "indirect ping",
             Message::Probe(ProbeMessage::Ack(_)) => "ack",
             Message::Probe(ProbeMessage::Nack(_)) => "nack",
-            Message::Probe(ProbeMessage::TcpProbeRequest(_) | ProbeMessage::TcpProbeRefused(_)) => {
-                "native only"
-            }
+            Message::Probe(
+                ProbeMessage::TcpProbeRequest(_) | ProbeMessage::TcpProbeRefused(_) | ProbeMessage::Ballot(_),
+            ) => "native only",
             Message::Membership(MembershipMessage::Suspect(_)) => "suspect",
             Message::Membership(MembershipMessage::Alive(_)) => "alive",
             Message::Membership(MembershipMessage::Dead(_)) => "dead",
@@ -67,7 +69,7 @@ fn recorded_messages_are_decoded_and_encoded_unchanged() {
 fn recorded_datagrams_are_decoded_completely() {
     let (mut compressed, mut messages) = (0, 0);
     for bytes in recorded("datagram") {
-        read_datagram(&bytes, None, |_, _| messages += 1).unwrap();
+        decode_datagram(&bytes, None, |_, _| messages += 1).unwrap();
         let content = if bytes[0] == 12 { &bytes[5..] } else { &bytes[..] };
         compressed += usize::from(content[0] == compression::COMPRESSED);
     }
@@ -93,9 +95,9 @@ fn recorded_streams_are_decoded_when_complete() {
     for bytes in recorded("stream") {
         let mut reader = StreamReader::default();
         for cut in 0..bytes.len() {
-            assert_eq!(reader.read(&bytes[..cut]), Ok(None), "{cut} of {}", bytes.len());
+            assert_eq!(reader.read_message(&bytes[..cut]), Ok(None), "{cut} of {}", bytes.len());
         }
-        let message = reader.read(&bytes).unwrap().unwrap();
+        let message = reader.read_message(&bytes).unwrap().unwrap();
         let kind = match &message {
             StreamMessage::PushPull(m) => {
                 assert!(!m.rows.is_empty() && m.rows.iter().all(|row| row.versions.protocol_max == 5));
@@ -136,7 +138,7 @@ fn recorded_push_pull_contains_members_that_left() {
     );
 }
 
-/// Returns the message as it is after encoding and decoding in this format, which does not support all fields.
+/// Returns the message as it is after encoding and decoding in this dialect, which does not support all fields.
 fn as_encoded(message: Message) -> Message {
     let canonical = |addr: SocketAddr| SocketAddr::new(addr.ip().to_canonical(), addr.port());
     let encoded_kind = |kind| if kind == ResponseKind::Payload { kind } else { ResponseKind::Ack };
@@ -219,10 +221,15 @@ fn push_pull() -> impl Strategy<Value = PushPull> {
     )
 }
 
-/// Generates messages that exist in this format.
+/// Generates messages that exist in this dialect.
 fn message() -> impl Strategy<Value = Message> {
     let is_native_only = |m: &Message| {
-        matches!(m, Message::Probe(ProbeMessage::TcpProbeRequest(_) | ProbeMessage::TcpProbeRefused(_)))
+        matches!(
+            m,
+            Message::Probe(
+                ProbeMessage::TcpProbeRequest(_) | ProbeMessage::TcpProbeRefused(_) | ProbeMessage::Ballot(_)
+            )
+        )
     };
     any_message().prop_filter("native only", move |m| !is_native_only(m))
 }
@@ -242,9 +249,9 @@ proptest! {
             cuts.sort_unstable();
             let mut reader = StreamReader::default();
             for cut in cuts {
-                prop_assert_eq!(reader.read(&bytes[..cut]), Ok(None));
+                prop_assert_eq!(reader.read_message(&bytes[..cut]), Ok(None));
             }
-            prop_assert_eq!(reader.read(&bytes), Ok(Some(message.clone())));
+            prop_assert_eq!(reader.read_message(&bytes), Ok(Some(message.clone())));
         }
     }
 
@@ -268,7 +275,7 @@ proptest! {
         let bytes = [&[tag][..], &body].concat();
         let _ = decode(&bytes);
         let _ = framing::decode(&bytes);
-        let _ = read_datagram(&bytes, None, |_, _| {});
+        let _ = decode_datagram(&bytes, None, |_, _| {});
     }
 
     #[test]
@@ -281,7 +288,7 @@ proptest! {
             bytes[at] = to;
             let _ = decode_any(bytes);
             let _ = framing::decode(bytes);
-            let _ = read_datagram(bytes, None, |_, _| {});
+            let _ = decode_datagram(bytes, None, |_, _| {});
         }
     }
 }
@@ -290,27 +297,27 @@ proptest! {
 fn invalid_members_are_skipped() {
     let row = |name: &str, fields: &dyn Fn(&mut Writer)| {
         let mut w = Writer::default();
-        w.map(4);
-        w.field("Name").raw(name.as_bytes());
-        w.field("Port").unsigned(7946u16);
-        w.field("Unknown").list(0);
+        w.write_map_len(4);
+        w.field("Name").write_bytes(name.as_bytes());
+        w.field("Port").write_uint(7946u16);
+        w.field("Unknown").write_list_len(0);
         fields(&mut w);
         w.out
     };
-    let addr = |bytes: &'static [u8]| move |w: &mut Writer| w.field("Addr").raw(bytes);
+    let addr = |bytes: &'static [u8]| move |w: &mut Writer| w.field("Addr").write_bytes(bytes);
     let rows = [
         row("good", &addr(&[10, 0, 0, 1])),
         row("", &addr(&[10, 0, 0, 2])),
         row("three bytes", &addr(&[10, 0, 0])),
-        row("nowhere", &|w: &mut Writer| w.field("Addr").slice(&[])),
-        row("no such state", &|w: &mut Writer| w.field("State").unsigned(9u8)),
+        row("nowhere", &|w: &mut Writer| w.field("Addr").write_bytes_or_nil(&[])),
+        row("no such state", &|w: &mut Writer| w.field("State").write_uint(9u8)),
         row(&"x".repeat(600), &addr(&[10, 0, 0, 3])),
         row("last", &addr(&[10, 0, 0, 4])),
     ];
     let mut w = Writer::with_type(push_pull::PUSH_PULL);
-    w.map(2);
-    w.field("Nodes").unsigned(rows.len() as u64);
-    w.field("UserStateLen").unsigned(0u8);
+    w.write_map_len(2);
+    w.field("Nodes").write_uint(rows.len() as u64);
+    w.field("UserStateLen").write_uint(0u8);
     w.out.extend(rows.concat());
     let Ok(Some(StreamMessage::PushPull(m))) = framing::decode(&w.out) else {
         panic!("the message is rejected")
@@ -330,47 +337,49 @@ fn push_pull_with_invalid_value(spoil: &dyn Fn(&mut Writer, &str, usize) -> bool
         }
     };
     let mut serf = Writer::with_type(2);
-    serf.map(5);
-    serf.field("LTime").unsigned(9u8);
-    serf.field("StatusLTimes").map(3);
+    serf.write_map_len(5);
+    serf.field("LTime").write_uint(9u8);
+    serf.field("StatusLTimes").write_map_len(3);
     for i in 0..3 {
-        put(&mut serf, "intent's name", i, &|w| w.raw(format!("intent{i}").as_bytes()));
-        put(&mut serf, "intent's time", i, &|w| w.unsigned(5u8));
+        put(&mut serf, "intent's name", i, &|w| w.write_bytes(format!("intent{i}").as_bytes()));
+        put(&mut serf, "intent's time", i, &|w| w.write_uint(5u8));
     }
-    serf.field("LeftMembers").list(3);
+    serf.field("LeftMembers").write_list_len(3);
     for i in 0..3 {
-        put(&mut serf, "left", i, &|w| w.raw(format!("row{i}").as_bytes()));
+        put(&mut serf, "left", i, &|w| w.write_bytes(format!("row{i}").as_bytes()));
     }
-    serf.field("Events").list(4);
+    serf.field("Events").write_list_len(4);
     for time in 0..3 {
         put(&mut serf, "events", time, &|w| {
-            w.map(2);
-            put(w.field("LTime"), "events' time", time, &|w| w.unsigned(time as u64 + 1));
-            w.field("Events").list(1);
+            w.write_map_len(2);
+            put(w.field("LTime"), "events' time", time, &|w| w.write_uint(time as u64 + 1));
+            w.field("Events").write_list_len(1);
             put(w, "event", time, &|w| {
-                w.map(2);
-                put(w.field("Name"), "event's name", time, &|w| w.raw(format!("event{time}").as_bytes()));
-                put(w.field("Payload"), "event's payload", time, &|w| w.raw(b"\xff"));
+                w.write_map_len(2);
+                put(w.field("Name"), "event's name", time, &|w| {
+                    w.write_bytes(format!("event{time}").as_bytes())
+                });
+                put(w.field("Payload"), "event's payload", time, &|w| w.write_bytes(b"\xff"));
             });
         });
     }
-    serf.slice(&[]);
-    serf.field("QueryLTime").unsigned(3u8);
+    serf.write_bytes_or_nil(&[]);
+    serf.field("QueryLTime").write_uint(3u8);
     let mut w = Writer::with_type(push_pull::PUSH_PULL);
-    w.map(3);
-    w.field("Nodes").unsigned(3u8);
-    w.field("Join").flag(false);
-    w.field("UserStateLen").unsigned(serf.out.len() as u64);
+    w.write_map_len(3);
+    w.field("Nodes").write_uint(3u8);
+    w.field("Join").write_bool(false);
+    w.field("UserStateLen").write_uint(serf.out.len() as u64);
     for i in 0..3 {
         put(&mut w, "row", i, &|w| {
-            w.map(7);
-            put(w.field("Name"), "row's name", i, &|w| w.raw(format!("row{i}").as_bytes()));
-            put(w.field("Addr"), "row's address", i, &|w| w.raw(&[10, 0, 0, 1]));
-            put(w.field("Port"), "row's port", i, &|w| w.unsigned(7946u16));
-            put(w.field("Meta"), "row's tags", i, &|w| w.raw(b"\xff\x80"));
-            put(w.field("Incarnation"), "row's incarnation", i, &|w| w.unsigned(4u8));
-            put(w.field("State"), "row's state", i, &|w| w.unsigned(0u8));
-            put(w.field("Vsn"), "row's versions", i, &|w| w.raw(&[1, 5, 2, 2, 5, 4]));
+            w.write_map_len(7);
+            put(w.field("Name"), "row's name", i, &|w| w.write_bytes(format!("row{i}").as_bytes()));
+            put(w.field("Addr"), "row's address", i, &|w| w.write_bytes(&[10, 0, 0, 1]));
+            put(w.field("Port"), "row's port", i, &|w| w.write_uint(7946u16));
+            put(w.field("Meta"), "row's tags", i, &|w| w.write_bytes(b"\xff\x80"));
+            put(w.field("Incarnation"), "row's incarnation", i, &|w| w.write_uint(4u8));
+            put(w.field("State"), "row's state", i, &|w| w.write_uint(0u8));
+            put(w.field("Vsn"), "row's versions", i, &|w| w.write_bytes(&[1, 5, 2, 2, 5, 4]));
         });
     }
     w.out.extend(serf.out);
@@ -393,7 +402,7 @@ proptest! {
             ]).prop_map(<[u8]>::to_vec),
             proptest::collection::vec(any::<u8>(), 0..700).prop_map(|bytes| {
                 let mut w = Writer::default();
-                w.raw(&bytes);
+                w.write_bytes(&bytes);
                 w.out
             }),
         ],
@@ -425,23 +434,23 @@ proptest! {
 #[test]
 fn old_pings_without_a_source_are_read() {
     let mut w = Writer::with_type(PING);
-    w.map(2);
-    w.field("SeqNo").unsigned(7u8);
-    w.field("Node").raw(b"me");
+    w.write_map_len(2);
+    w.field("SeqNo").write_uint(7u8);
+    w.field("Node").write_bytes(b"me");
     let Ok(Message::Probe(ProbeMessage::Ping(ping))) = decode(&w.out) else {
         panic!("the message is rejected")
     };
     assert_eq!((ping.seq_no, ping.node.to_string()), (7, "me".into()));
-    assert_eq!(ping.source, Source { node: Source::nameless(), addr: "0.0.0.0:0".parse().unwrap() });
+    assert_eq!(ping.source, Source { node: Source::placeholder_name(), addr: "0.0.0.0:0".parse().unwrap() });
 }
 
 #[test]
 fn excessive_announced_sizes_are_rejected_early() {
     let header = |nodes: u64, len: u64| {
         let mut w = Writer::with_type(push_pull::PUSH_PULL);
-        w.map(2);
-        w.field("Nodes").unsigned(nodes);
-        w.field("UserStateLen").unsigned(len);
+        w.write_map_len(2);
+        w.field("Nodes").write_uint(nodes);
+        w.field("UserStateLen").write_uint(len);
         w.out
     };
     for bytes in [header(u64::MAX, 0), header(0, u64::MAX), header(9 << 20, 0), header(0, 9 << 20)] {
@@ -460,14 +469,14 @@ fn excessive_announced_sizes_are_rejected_early() {
 #[test]
 fn last_duplicate_field_counts_and_unknown_fields_are_skipped() {
     let mut w = Writer::with_type(NACK);
-    w.map(4);
-    w.field("SeqNo").unsigned(1u8);
-    w.field("Later").map(1);
-    w.raw(b"nested");
-    w.list(2);
-    w.flag(true);
-    w.slice(&[]);
-    w.field("SeqNo").unsigned(2u8);
-    w.field("Last").unsigned(u64::MAX);
+    w.write_map_len(4);
+    w.field("SeqNo").write_uint(1u8);
+    w.field("Later").write_map_len(1);
+    w.write_bytes(b"nested");
+    w.write_list_len(2);
+    w.write_bool(true);
+    w.write_bytes_or_nil(&[]);
+    w.field("SeqNo").write_uint(2u8);
+    w.field("Last").write_uint(u64::MAX);
     assert_eq!(decode(&w.out), Ok(Message::from(Nack { seq_no: 2 })));
 }

@@ -1,7 +1,7 @@
 //! Payloads of the internal queries that list or change encryption keys.
 
-use super::read;
-use crate::model::msgpack::{Reader, Writer};
+use super::read_payload;
+use crate::wire::msgpack::{Reader, Writer};
 use zeroize::Zeroizing;
 
 const KEY_REQUEST: u8 = 7;
@@ -29,41 +29,41 @@ impl NodeKeyResponse {
 
 /// Encodes a key request (`keyRequest` in Serf). `key` is empty to list the keys.
 pub fn write_key_request(key: &[u8]) -> Vec<u8> {
-    let mut w = Writer::message(KEY_REQUEST, 1);
-    w.field("Key").raw(key);
+    let mut w = Writer::start_message(KEY_REQUEST, 1);
+    w.field("Key").write_bytes(key);
     w.out
 }
 
 /// Decodes the key from a key request, without checking its size.
 pub fn read_key_request(bytes: &[u8]) -> Result<Zeroizing<Vec<u8>>, String> {
-    read(KEY_REQUEST, bytes, |r| Ok(r.field("Key").bytes()?.to_vec().into()))
+    read_payload(KEY_REQUEST, bytes, |r| Ok(r.field("Key").read_bytes()?.to_vec().into()))
 }
 
 /// Encodes a response to a key query. The fields have the same order as in Serf.
 pub fn write_key_response(response: &NodeKeyResponse) -> Vec<u8> {
-    let mut w = Writer::message(KEY_RESPONSE, 4);
-    w.field("Result").flag(response.done);
-    w.field("Message").raw(response.message.as_bytes());
+    let mut w = Writer::start_message(KEY_RESPONSE, 4);
+    w.field("Result").write_bool(response.done);
+    w.field("Message").write_bytes(response.message.as_bytes());
     match response.keys.len() {
         // Go encodes an uninitialized list as nil.
-        0 => w.field("Keys").slice(&[]),
-        count => w.field("Keys").list(count),
+        0 => w.field("Keys").write_bytes_or_nil(&[]),
+        count => w.field("Keys").write_list_len(count),
     }
-    response.keys.iter().for_each(|key| w.raw(key.as_bytes()));
-    w.field("PrimaryKey").raw(response.primary.as_bytes());
+    response.keys.iter().for_each(|key| w.write_bytes(key.as_bytes()));
+    w.field("PrimaryKey").write_bytes(response.primary.as_bytes());
     w.out
 }
 
 /// Decodes a response to a key query. Older HashiCorp agents omit the primary key.
 pub fn read_key_response(bytes: &[u8]) -> Result<NodeKeyResponse, String> {
-    // The text may contain invalid UTF-8.
-    let text = |r: &mut Reader| r.bytes().map(|bytes| String::from_utf8_lossy(bytes).into_owned());
-    read(KEY_RESPONSE, bytes, |r| {
+    // Invalid UTF-8 is replaced instead of being rejected.
+    let text = |r: &mut Reader| r.read_bytes().map(|bytes| String::from_utf8_lossy(bytes).into_owned());
+    read_payload(KEY_RESPONSE, bytes, |r| {
         let mut keys = r.field("Keys");
         Ok(NodeKeyResponse {
-            done: r.field("Result").flag()?,
+            done: r.field("Result").read_bool()?,
             message: text(&mut r.field("Message"))?,
-            keys: (0..keys.list_len()?).map(|_| text(&mut keys)).collect::<Result<_, _>>()?,
+            keys: (0..keys.read_list_len()?).map(|_| text(&mut keys)).collect::<Result<_, _>>()?,
             primary: text(&mut r.field("PrimaryKey"))?,
         })
     })

@@ -10,7 +10,7 @@ pub(crate) fn key(size: usize, seed: u8) -> Key {
 
 pub(crate) fn seal(key: &Key, data: &[u8], plain: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
-    key.seal(data, plain, &mut out).unwrap();
+    key.encrypt(data, plain, &mut out).unwrap();
     out
 }
 
@@ -30,7 +30,7 @@ fn decrypt<'k>(
     sealed: &[u8],
 ) -> Result<Vec<u8>, WireError> {
     let mut sealed = sealed.to_vec();
-    open(keys, data, &mut sealed).map(|range| sealed[range].to_vec())
+    decrypt_in_place(keys, data, &mut sealed).map(|range| sealed[range].to_vec())
 }
 
 fn hex(text: &str) -> Vec<u8> {
@@ -131,7 +131,7 @@ fn invalid_padding_is_rejected() {
     for bad in [[0; 16], [17; 16], [255; 16], [[3; 15].as_slice(), &[4]].concat().try_into().unwrap()] {
         let mut sealed = seal(&key, b"", &bad);
         sealed[0] = PADDED_VERSION;
-        assert!(matches!(open([&key], b"", &mut sealed), Err(WireError::Header(_))), "{bad:?}");
+        assert!(matches!(decrypt_in_place([&key], b"", &mut sealed), Err(WireError::Header(_))), "{bad:?}");
     }
 }
 
@@ -144,7 +144,7 @@ fn damaged_messages_cause_errors() {
     assert_eq!(error_for(&[1; OVERHEAD - 1]), WireError::Truncated);
     assert_eq!(error_for(&[0; MAX_OVERHEAD - 1]), WireError::Truncated);
     assert_eq!(error_for(&[1; OVERHEAD]), WireError::Undecryptable);
-    assert_eq!(open([], b"", &mut [1; OVERHEAD]), Err(WireError::Undecryptable));
+    assert_eq!(decrypt_in_place([], b"", &mut [1; OVERHEAD]), Err(WireError::Undecryptable));
 }
 
 fn sealed() -> impl Strategy<Value = (Key, Vec<u8>, Vec<u8>, Vec<u8>)> {
@@ -172,30 +172,30 @@ proptest! {
         let i = 1 + at.index(sealed.len() - 1);
         damaged[i] ^= 1 << bit;
         let before = damaged.clone();
-        prop_assert_eq!(open([&key], &data, &mut damaged), Err(WireError::Undecryptable));
+        prop_assert_eq!(decrypt_in_place([&key], &data, &mut damaged), Err(WireError::Undecryptable));
         prop_assert_eq!(damaged, before, "the message is unchanged");
         if !data.is_empty() {
             let mut other = data.clone();
             other[at.index(data.len())] ^= 1 << bit;
-            prop_assert_eq!(open([&key], &other, &mut sealed.clone()), Err(WireError::Undecryptable));
+            prop_assert_eq!(decrypt_in_place([&key], &other, &mut sealed.clone()), Err(WireError::Undecryptable));
         }
     }
 
     #[test]
     fn messages_of_wrong_length_are_rejected((key, data, _, sealed) in sealed(), cut in any::<prop::sample::Index>()) {
         let mut longer = [&sealed[..], &[0]].concat();
-        prop_assert!(open([&key], &data, &mut longer).is_err());
-        prop_assert!(open([&key], &data, &mut sealed[..cut.index(sealed.len())].to_vec()).is_err());
+        prop_assert!(decrypt_in_place([&key], &data, &mut longer).is_err());
+        prop_assert!(decrypt_in_place([&key], &data, &mut sealed[..cut.index(sealed.len())].to_vec()).is_err());
     }
 
     #[test]
     fn arbitrary_bytes_never_panic(mut bytes in proptest::collection::vec(any::<u8>(), 0..100), version in 0u8..3) {
         let keys = [key(16, 1), key(24, 2), key(32, 3)];
-        prop_assert!(open(&keys, b"", &mut bytes).is_err());
+        prop_assert!(decrypt_in_place(&keys, b"", &mut bytes).is_err());
         if let Some(first) = bytes.first_mut() {
             *first = version;
         }
-        prop_assert!(open(&keys, b"", &mut bytes).is_err());
+        prop_assert!(decrypt_in_place(&keys, b"", &mut bytes).is_err());
     }
 }
 

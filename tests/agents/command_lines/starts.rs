@@ -1,11 +1,11 @@
 //! Command lines that start agents. The shell function `starting` adds a join with an address without a listener, so
 //! that an agent that starts successfully exits again immediately.
 
-use super::row::At::Start;
-use super::row::{Row, meant, otherwise, same};
+use super::expectation::At::Start;
+use super::expectation::{Row, meant, otherwise, same};
 
 const WARNS: &str = "prints an additional warning";
-const EMPTY: &str = "warns about an empty key or token, which leaves the agent unprotected";
+const EMPTY: &str = "warns about an empty key or auth key, which leaves the agent unprotected";
 const READABLE: &str = "warns about a key in a file that all users can read";
 const REFUSED: &str = "prints only the reason if the agent does not start";
 const NO_KEY: &str = "rejects a key that consists of a line break, which would disable encryption";

@@ -1,6 +1,6 @@
 //! A running agent: its process, its log and the commands that are sent to it.
 
-use super::program::{Answer, COMMAND_DEADLINE, run_command, serf_ctl, wait_or_kill};
+use super::program::{COMMAND_DEADLINE, CommandOutput, run_command, serf_ctl, wait_or_kill};
 use super::scratch::Scratch;
 use super::spec::AgentSpec;
 use super::wait::{Within, forget_log, last_logs, remember_log, soon, wait_until};
@@ -58,11 +58,22 @@ impl AgentSpec {
         Agent { spec: self.clone(), child, log, _scratch: scratch }
     }
 
-    /// Starts the process and waits until the agent accepts commands.
+    /// Starts the process and waits until the agent accepts commands and has completed its `-join`. Until then, a
+    /// signal ends the agent without a leave, and `/healthz` fails.
     #[track_caller]
     pub(crate) fn start(&self) -> Agent {
         let mut agent = self.spawn();
         agent.wait_ready();
+        wait_until(soon(), &format!("{} has completed its startup", self.name), || {
+            let is_running = agent.is_running();
+            let has_started = agent.logged("Log data will now stream in");
+            assert!(
+                is_running || has_started.is_ok(),
+                "the agent exited during its startup:\n{}",
+                agent.log()
+            );
+            has_started
+        });
         agent
     }
 }
@@ -123,7 +134,7 @@ impl Agent {
     /// Waits until the agent accepts connections on its RPC address. Panics if the process exits first.
     #[track_caller]
     pub(crate) fn wait_ready(&mut self) {
-        let what = format!("{} answers at its control address {}", self.name(), self.rpc());
+        let what = format!("{} replies at its RPC address {}", self.name(), self.rpc());
         let (rpc, is_reachable) = (self.rpc(), self.spec.command_prefix.is_empty());
         let mut info = self.spec.wrapped(&serf_ctl());
         info.arg("info").arg(format!("-rpc-addr={rpc}")).stdout(Stdio::null()).stderr(Stdio::null());
@@ -134,8 +145,8 @@ impl Agent {
                 panic!("the agent exited with {status} before it was ready:\n{log}");
             }
             if !is_reachable {
-                let answered = info.status().expect("the commands can be run").success();
-                return if answered { Ok(()) } else { Err("no answer".to_string()) };
+                let has_replied = info.status().expect("the commands can be run").success();
+                return if has_replied { Ok(()) } else { Err("no reply".to_string()) };
             }
             match TcpStream::connect_timeout(&rpc, Duration::from_secs(1)) {
                 Ok(_) => Ok(()),
@@ -204,12 +215,12 @@ impl Agent {
     }
 
     /// Runs `serf-ctl` with these arguments against this agent, for example `["join", "127.0.0.1"]`.
-    pub(crate) fn ctl<S: AsRef<str>>(&self, args: &[S]) -> Answer {
+    pub(crate) fn ctl<S: AsRef<str>>(&self, args: &[S]) -> CommandOutput {
         self.ctl_with(&serf_ctl(), args)
     }
 
-    /// Runs a control command against this agent with the given program: `serf`, `serf-ctl` or HashiCorp's `serf`.
-    pub(crate) fn ctl_with<S: AsRef<str>>(&self, program: &Path, args: &[S]) -> Answer {
+    /// Runs a client command against this agent with the given program: `serf`, `serf-ctl` or HashiCorp's `serf`.
+    pub(crate) fn ctl_with<S: AsRef<str>>(&self, program: &Path, args: &[S]) -> CommandOutput {
         let (name, rest) = args.split_first().expect("a command has a name");
         // Go's flag parser stops at the first argument that is not a flag, so `-rpc-addr` has to precede the others.
         let mut all = vec![name.as_ref().to_string(), format!("-rpc-addr={}", self.rpc())];
@@ -221,11 +232,11 @@ impl Agent {
 
     /// Returns a value from the output of `info`, by section and key.
     pub(crate) fn info(&self, section: &str, key: &str) -> Result<String, String> {
-        let answer = self.ctl(&["info", "-format=json"]);
-        let info: Value = serde_json::from_str(&answer.stdout).map_err(|e| format!("{e}: {answer}"))?;
+        let output = self.ctl(&["info", "-format=json"]);
+        let info: Value = serde_json::from_str(&output.stdout).map_err(|e| format!("{e}: {output}"))?;
         match &info[section][key] {
             Value::String(text) => Ok(text.clone()),
-            _ => Err(format!("info of {} has no {section}: {key}; {answer}", self.name())),
+            _ => Err(format!("info of {} has no {section}: {key}; {output}", self.name())),
         }
     }
 

@@ -1,7 +1,7 @@
 //! A cluster member that the test itself plays, to imitate versions that do not exist yet or that should be rejected.
 //!
-//! The fake member answers pings and push/pull exchanges in the dialect of the request. It also refutes suspicions,
-//! because a busy machine can delay its answers. Everything else is sent by the test.
+//! The fake member responds to pings and push/pulls in the dialect of the request. It also refutes suspicions,
+//! because a busy machine can delay its responses. Everything else is sent by the test.
 
 use serf::model::{Incarnation, LamportTime, NodeName, Tags, Versions};
 use serf::wire::envelope::{Envelope, Side};
@@ -9,7 +9,7 @@ use serf::wire::message::{
     Ack, Alive, Dead, MembershipMessage, Message, PeerRow, PeerState, ProbeMessage, PushPull, Suspect,
 };
 use serf::wire::stream::{self, StreamMessage};
-use serf::wire::{Dialect, encode, read_datagram};
+use serf::wire::{Dialect, decode_datagram, encode};
 use std::borrow::Cow;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
@@ -21,7 +21,7 @@ use std::time::Duration;
 /// Interval at which the threads check whether to stop.
 const TICK: Duration = Duration::from_millis(50);
 
-/// Maximum time to wait for an agent's answer.
+/// Maximum time to wait for an agent's response.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Panic message for encryption, which only fails without random bytes.
@@ -41,7 +41,7 @@ pub(crate) type MessageHandler = Box<dyn FnMut(SocketAddr, &Message) -> Vec<(Soc
 struct State {
     received: Vec<RecordedPacket>,
     handler: Option<MessageHandler>,
-    /// State of this member, as sent in push/pull exchanges.
+    /// State of this member, as sent in push/pulls.
     row: PeerRow,
 }
 
@@ -82,11 +82,11 @@ impl FakeMember {
         let threads = vec![
             thread::spawn({
                 let (state, stop, envelope) = (state.clone(), stop.clone(), envelope.clone());
-                move || answer_datagrams(&udp, &envelope, &state, &stop)
+                move || respond_to_datagrams(&udp, &envelope, &state, &stop)
             }),
             thread::spawn({
                 let (state, stop, envelope) = (state.clone(), stop.clone(), envelope.clone());
-                move || answer_streams(&tcp, &envelope, &state, &stop)
+                move || respond_to_streams(&tcp, &envelope, &state, &stop)
             }),
         ];
         FakeMember { envelope, member_socket, other_socket, state, stop, threads }
@@ -122,8 +122,7 @@ impl FakeMember {
         self.other_socket.send_to(&wrap(&self.envelope, datagram), to).expect("loopback takes datagrams");
     }
 
-    /// Joins the cluster with a push/pull exchange that contains this member and `others`. Returns the agent's
-    /// answer.
+    /// Joins the cluster with a push/pull that contains this member and `others`. Returns the agent's response.
     pub(crate) fn join(&self, through: SocketAddr, dialect: Dialect, others: Vec<PeerRow>) -> StreamMessage {
         let mut rows = vec![self.row()];
         rows.extend(others);
@@ -132,10 +131,10 @@ impl FakeMember {
         let request = StreamMessage::PushPull(push_pull(true, rows));
         let request = self.envelope.wrap_request(stream::encode(dialect, &request)).expect(RANDOM_BYTES);
         stream.write_all(&request).expect("the agent reads");
-        read_message(&mut stream, &self.envelope, Side::Answerer).expect("the agent answers").1
+        read_message(&mut stream, &self.envelope, Side::Acceptor).expect("the agent responds").1
     }
 
-    /// Returns this member's state as sent in push/pull exchanges.
+    /// Returns this member's state as sent in push/pulls.
     pub(crate) fn row(&self) -> PeerRow {
         lock(&self.state).row.clone()
     }
@@ -177,7 +176,7 @@ fn wrap<'a>(envelope: &Envelope, datagram: &'a [u8]) -> Cow<'a, [u8]> {
     envelope.wrap_datagram(datagram).expect(RANDOM_BYTES)
 }
 
-fn answer_datagrams(udp: &UdpSocket, envelope: &Envelope, state: &Mutex<State>, stop: &AtomicBool) {
+fn respond_to_datagrams(udp: &UdpSocket, envelope: &Envelope, state: &Mutex<State>, stop: &AtomicBool) {
     let mut buffer = vec![0; 65_536];
     while !stop.load(Ordering::Relaxed) {
         // The receive timed out, or the destination of an earlier datagram has no listener.
@@ -185,26 +184,26 @@ fn answer_datagrams(udp: &UdpSocket, envelope: &Envelope, state: &Mutex<State>, 
         // Datagrams that cannot be decrypted are skipped, because agents may have changed their key.
         let Ok(content) = envelope.unwrap_datagram(&mut buffer[..length]) else { continue };
         let mut messages = Vec::new();
-        let read = read_datagram(content, None, |message, _| messages.push(message));
+        let read = decode_datagram(content, None, |message, _| messages.push(message));
         read.expect("agents send valid messages");
         let dialect = dialect_of(content);
         let mut state = lock(state);
         state.received.push(RecordedPacket { from, dialect });
         for message in messages {
-            for (to, answer) in
+            for (to, response) in
                 state.handler.as_mut().map(|handle| handle(from, &message)).unwrap_or_default()
             {
-                let _ = udp.send_to(&wrap(envelope, &encode(Dialect::Native, &answer)), to);
+                let _ = udp.send_to(&wrap(envelope, &encode(Dialect::Native, &response)), to);
             }
-            if let Some(answer) = answer(&mut state.row, message) {
+            if let Some(response) = response(&mut state.row, message) {
                 // The sender may have exited, so errors are ignored.
-                let _ = udp.send_to(&wrap(envelope, &encode(dialect, &answer)), from);
+                let _ = udp.send_to(&wrap(envelope, &encode(dialect, &response)), from);
             }
         }
     }
 }
 
-fn answer(row: &mut PeerRow, message: Message) -> Option<Message> {
+fn response(row: &mut PeerRow, message: Message) -> Option<Message> {
     match message {
         Message::Probe(ProbeMessage::Ping(ping)) if ping.node == row.node => {
             Some(Message::from(Ack { seq_no: ping.seq_no, digest: None, payload: Vec::new() }))
@@ -226,7 +225,7 @@ fn dialect_of(datagram: &[u8]) -> Dialect {
     Dialect::from_first_byte(parts[0][0])
 }
 
-fn answer_streams(tcp: &TcpListener, envelope: &Envelope, state: &Mutex<State>, stop: &AtomicBool) {
+fn respond_to_streams(tcp: &TcpListener, envelope: &Envelope, state: &Mutex<State>, stop: &AtomicBool) {
     while !stop.load(Ordering::Relaxed) {
         let Ok((mut stream, from)) = tcp.accept() else {
             thread::sleep(TICK);
@@ -234,19 +233,19 @@ fn answer_streams(tcp: &TcpListener, envelope: &Envelope, state: &Mutex<State>, 
         };
         stream.set_nonblocking(false).expect("a stream can block");
         stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout can be set");
-        // A peer that closes the connection early gets no answer.
+        // A peer that closes the connection early gets no response.
         let Ok((dialect, message)) = read_message(&mut stream, envelope, Side::Opener) else { continue };
         lock(state).received.push(RecordedPacket { from, dialect });
         let row = lock(state).row.clone();
-        let answer = match message {
+        let response = match message {
             StreamMessage::PushPull(theirs) => StreamMessage::PushPull(push_pull(theirs.join, vec![row])),
             StreamMessage::Ping(ping) => {
                 StreamMessage::Ack(Ack { seq_no: ping.seq_no, digest: None, payload: Vec::new() })
             }
             _ => continue,
         };
-        let answer = envelope.wrap_reply(stream::encode(dialect, &answer)).expect(RANDOM_BYTES);
-        let _ = stream.write_all(&answer);
+        let response = envelope.wrap_response(stream::encode(dialect, &response)).expect(RANDOM_BYTES);
+        let _ = stream.write_all(&response);
     }
 }
 
@@ -283,7 +282,9 @@ pub(crate) fn read_message(
         }
         buffer.extend_from_slice(&chunk[..length]);
         let invalid = |e| std::io::Error::new(ErrorKind::InvalidData, format!("{e}"));
-        if let Some(message) = envelope.read_stream(from, &mut reader, &mut buffer).map_err(invalid)? {
+        if let Some(message) =
+            envelope.read_stream_message(from, &mut reader, &mut buffer).map_err(invalid)?
+        {
             return Ok((reader.dialect().expect("a complete message has been read"), message));
         }
     }

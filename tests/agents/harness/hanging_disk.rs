@@ -1,5 +1,5 @@
-//! A file system that stops answering, as a network disk does when its server is gone. Processes that use it then wait in the
-//! kernel, where SIGKILL does not reach them.
+//! A file system that stops replying, as a network disk does when its server is gone. Processes that use it then wait
+//! in the kernel, where SIGKILL does not reach them.
 
 use super::notes::skip;
 use rustix::fs::OFlags;
@@ -13,8 +13,8 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-// What the thread that answers the kernel does.
-const ANSWERS: u8 = 0;
+// States of the thread that replies to the kernel.
+const REPLIES: u8 = 0;
 const HANGS: u8 = 1;
 const ENDS: u8 = 2;
 
@@ -50,7 +50,7 @@ impl HangingDisk {
         if !mounted.is_ok_and(|status| status.success()) {
             return skip("no file system can be mounted that hangs");
         }
-        let state = Arc::new(AtomicU8::new(ANSWERS));
+        let state = Arc::new(AtomicU8::new(REPLIES));
         let shared = state.clone();
         let thread = Some(thread::spawn(move || serve(device, &shared)));
         Some(HangingDisk { at, state, thread })
@@ -60,7 +60,7 @@ impl HangingDisk {
         &self.at
     }
 
-    /// Answers nothing from now on.
+    /// Stops replying to the requests of the kernel.
     pub(crate) fn hang(&self) {
         self.state.store(HANGS, Ordering::Relaxed);
     }
@@ -80,14 +80,14 @@ fn serve(mut device: File, state: &AtomicU8) {
     while state.load(Ordering::Relaxed) != ENDS {
         match device.read(&mut request) {
             Ok(_) if state.load(Ordering::Relaxed) == HANGS => {}
-            Ok(_) => answer(&mut device, &request),
+            Ok(_) => send_reply(&mut device, &request),
             Err(why) if why.kind() == ErrorKind::WouldBlock => thread::sleep(Duration::from_millis(2)),
             Err(_) => return,
         }
     }
 }
 
-fn answer(device: &mut File, request: &[u8]) {
+fn send_reply(device: &mut File, request: &[u8]) {
     let word = |at: usize| u32::from_ne_bytes(request[4 * at..4 * at + 4].try_into().expect("four bytes"));
     let (body, error) = match word(1) {
         FORGET | INTERRUPT | BATCH_FORGET => return,
@@ -106,7 +106,7 @@ fn answer(device: &mut File, request: &[u8]) {
     };
     let length = 16 + 4 * body.len() as u32;
     let words = [&[length, error, word(2), word(3)][..], &body].concat();
-    // One write is one answer.
+    // The kernel expects each reply in a single write.
     let bytes: Vec<u8> = words.into_iter().flat_map(u32::to_ne_bytes).collect();
     let _ = device.write(&bytes);
 }

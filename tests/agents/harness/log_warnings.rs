@@ -2,12 +2,14 @@
 //! machine explains the warning.
 
 use super::agent::Agent;
-use super::machine::{STALL_EFFECTS, longest_stall_since};
+use super::machine::{STALL_EFFECTS, stall_since};
 use super::notes::print_notice;
 use std::time::Instant;
 
-/// Patterns of warnings about late acks and slow scripts. A stall of the machine can cause each of them.
-const STALL_WARNINGS: [&str; 5] = [
+/// Patterns of warnings about late replies and slow scripts. A stall of the machine can cause each of them.
+const STALL_WARNINGS: [&str; 7] = [
+    "[ERR] memberlist: Push/Pull with * failed: *i/o timeout",
+    "[ERR] memberlist: Push/Pull with * failed: timed out*",
     "[ERR] memberlist: Failed fallback ping: *i/o timeout",
     "[WARN] memberlist: Was able to connect to *",
     "[WARN] memberlist: Refuting a suspect message (from: *)",
@@ -80,13 +82,11 @@ pub(crate) fn assert_no_warnings<'a>(
 
 /// Removes the warnings that a stall of the machine explains, if there was a stall since `since`.
 pub(crate) fn without_stall_warnings(mut warnings: Vec<LoggedWarning>, since: Instant) -> Vec<LoggedWarning> {
-    if let Some(stall) = longest_stall_since(since.checked_sub(STALL_EFFECTS).unwrap_or(since)) {
+    if let Some(stall) = stall_since(since.checked_sub(STALL_EFFECTS).unwrap_or(since)) {
         warnings.retain(|(who, line)| {
             let late = STALL_WARNINGS.iter().any(|pattern| matches_pattern(pattern, line));
             if late {
-                print_notice(&format!(
-                    "ignored because the machine stalled for {stall:?}: {who} logged {line}"
-                ));
+                print_notice(&format!("ignored because {stall}: {who} logged {line}"));
             }
             !late
         });

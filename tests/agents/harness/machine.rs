@@ -1,7 +1,8 @@
 //! Coordinates tests that share one machine: locks for tests that need the machine for themselves, and a detector for
-//! times in which the machine did not run this process.
+//! stalls, in which the machine is paused or overloaded.
 
 use std::cell::Cell;
+use std::fs;
 use std::sync::{Mutex, Once, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -37,7 +38,7 @@ impl MachineLease {
         MachineLease::acquire(|| Guards::Shared(read(&RUNNING_TESTS)))
     }
 
-    /// Runs in parallel with all tests except those that need a quiet machine.
+    /// Runs in parallel with all other tests, unless a test needs a quiet machine.
     pub(crate) fn shared_unless_quiet() -> MachineLease {
         MachineLease::acquire(|| Guards::Shared(read(&CONTINUING_TESTS)))
     }
@@ -77,36 +78,49 @@ impl Drop for MachineLease {
 
 /// Minimum delay that counts as a stall: half of the shortest ping timeout.
 const MIN_STALL: Duration = Duration::from_millis(100);
+/// Minimum number of ready threads per processor core that counts as a stall. The detector's own delay does not show
+/// such an overload: the kernel runs a thread that mostly sleeps at once, while busy threads of agents have to wait.
+const MIN_READY_THREADS_PER_CORE: usize = 16;
 /// Time for which a stall can have consequences: a probe, the suspicion and its refutation.
 pub(crate) const STALL_EFFECTS: Duration = Duration::from_secs(10);
-/// Interval at which the detector checks the clock.
+/// Interval at which the detector checks the clock and the load.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Stalls of this process: when each ended and how long it took. The agents were probably not running either.
-static STALLS: Mutex<Vec<(Instant, Duration)>> = Mutex::new(Vec::new());
+/// Time at which the latest stall was detected, and its description.
+static LATEST_STALL: Mutex<Option<(Instant, String)>> = Mutex::new(None);
 
-/// Starts a thread that records when the machine does not run this process for a while.
+/// Starts a thread that records when the machine probably does not run the agents in time.
 pub(crate) fn start_stall_detector() {
     static WATCH: Once = Once::new();
     WATCH.call_once(|| {
-        thread::spawn(|| {
+        let min_ready = MIN_READY_THREADS_PER_CORE * thread::available_parallelism().map_or(1, usize::from);
+        thread::spawn(move || {
+            let mut last_check = Instant::now();
             loop {
-                let start = Instant::now();
                 thread::sleep(CHECK_INTERVAL);
-                let late = start.elapsed().saturating_sub(CHECK_INTERVAL);
-                if late >= MIN_STALL {
-                    STALLS
-                        .lock()
-                        .expect("no thread panics while it holds the lock")
-                        .push((Instant::now(), late));
-                }
+                let (ready, now) = (num_ready_threads(), Instant::now());
+                let late = (now - last_check).saturating_sub(CHECK_INTERVAL);
+                last_check = now;
+                let stall = match ready {
+                    _ if late >= MIN_STALL => format!("the tests did not run for {late:?}"),
+                    Some(ready) if ready >= min_ready => format!("{ready} threads were ready to run"),
+                    _ => continue,
+                };
+                *LATEST_STALL.lock().expect("no thread panics while it holds the lock") = Some((now, stall));
             }
         });
     });
 }
 
-/// Returns the longest stall that ended after `then`.
-pub(crate) fn longest_stall_since(then: Instant) -> Option<Duration> {
-    let stalls = STALLS.lock().expect("no thread panics while it holds the lock");
-    stalls.iter().filter(|(at, _)| *at >= then).map(|(_, late)| *late).max()
+/// Returns the number of threads on this machine that run or wait for a processor. Returns `None` except on Linux.
+fn num_ready_threads() -> Option<usize> {
+    // The file looks like `0.20 0.18 0.12 3/80 11206`, for 3 of 80 threads.
+    let load = fs::read_to_string("/proc/loadavg").ok()?;
+    load.split_once('/')?.0.rsplit(' ').next()?.parse().ok()
+}
+
+/// Describes the latest stall, if it was detected after `then`.
+pub(crate) fn stall_since(then: Instant) -> Option<String> {
+    let latest = LATEST_STALL.lock().expect("no thread panics while it holds the lock");
+    latest.clone().filter(|(at, _)| *at >= then).map(|(_, description)| description)
 }

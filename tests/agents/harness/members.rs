@@ -1,7 +1,7 @@
 //! Member lists of agents, and checks that several agents agree.
 
 use super::agent::Agent;
-use super::program::{Answer, serf_ctl};
+use super::program::{CommandOutput, serf_ctl};
 use serde_json::Value;
 use std::path::Path;
 
@@ -20,18 +20,18 @@ impl Agent {
         self.members_with(&serf_ctl())
     }
 
-    /// Returns the members that this agent lists, using the given control program.
+    /// Returns the members that this agent lists, using the given client program.
     pub(crate) fn members_with(&self, program: &Path) -> Result<Vec<Member>, String> {
-        let answer = self.ctl_with(program, &["members", "-format=json"]);
-        parse_members(&answer).ok_or_else(|| format!("{} gave no list of members: {answer}", self.name()))
+        let output = self.ctl_with(program, &["members", "-format=json"]);
+        parse_members(&output).ok_or_else(|| format!("{} gave no list of members: {output}", self.name()))
     }
 }
 
-fn parse_members(answer: &Answer) -> Option<Vec<Member>> {
-    if answer.code() != Some(0) {
+fn parse_members(output: &CommandOutput) -> Option<Vec<Member>> {
+    if output.code() != Some(0) {
         return None;
     }
-    let list: Value = serde_json::from_str(&answer.stdout).ok()?;
+    let list: Value = serde_json::from_str(&output.stdout).ok()?;
     list["members"].as_array()?.iter().map(parse_member).collect()
 }
 

@@ -251,12 +251,12 @@ fn warnings_about_killed(agent: &Agent) -> Vec<ExpectedWarning> {
         // breaks.
         ExpectedWarning::new("h*", format!("[ERR] memberlist: Failed fallback ping: *tcp *{addr}: *")),
         ExpectedWarning::new("h*", "[ERR] memberlist: Failed fallback ping: EOF"),
-        // Either implementation may start a push/pull exchange before the failure is detected. The member's name in
+        // Either implementation may start a push/pull before the failure is detected. The member's name in
         // the cluster can differ from its name in the test, so the pattern contains the address.
         ExpectedWarning::new("h*", format!("[ERR] memberlist: Push/Pull with * failed: *tcp *{addr}: *")),
         ExpectedWarning::new("h*", "[ERR] memberlist: Push/Pull with * failed: EOF"),
         ExpectedWarning::new("o*", format!("[ERR] memberlist: Push/Pull with * ({addr}) failed: *")),
-        // If the agent is restarted, it refutes messages from members that still consider it suspect or dead.
+        // If the agent is restarted, it refutes messages from members that still consider it suspect or failed.
         ExpectedWarning::new(name, "[WARN] memberlist: Refuting a suspect message (from: *)"),
         ExpectedWarning::new(name, "[WARN] memberlist: Refuting a dead message (from: *)"),
     ]
@@ -266,12 +266,12 @@ fn warnings_about_killed(agent: &Agent) -> Vec<ExpectedWarning> {
 fn warnings_about_paused(agent: &Agent) -> Vec<ExpectedWarning> {
     let (name, addr) = (agent.name(), agent.gossip());
     vec![
-        // The kernel accepts connections for a paused process, but the process does not answer.
+        // The kernel accepts connections for a paused process, but the process does not respond.
         ExpectedWarning::new(
             "h*",
             format!("[ERR] memberlist: Failed fallback ping: read tcp *->{addr}: i/o timeout"),
         ),
-        // A resumed agent may answer over TCP before it answers over UDP.
+        // A resumed agent may respond over TCP before it responds over UDP.
         ExpectedWarning::new("*", format!("[WARN] memberlist: Was able to connect to {name} *")),
         // A resumed Rust agent logs how long its process did not run.
         ExpectedWarning::new(name, "[WARN] memberlist: This process did not run for *"),

@@ -6,7 +6,10 @@
 
 use super::machine::MachineLease;
 use super::notes::skip;
+use super::program::RunningCommand;
 use super::spec::AgentSpec;
+use super::wait::{soon, wait_until};
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -65,6 +68,8 @@ impl Hosts {
             let (namespace, switch) =
                 (self.namespace(host), if self.is_left(host) { "left" } else { "right" });
             ip(&["netns", "add", &namespace])?;
+            // `AddressHolders` recognizes the host by this id.
+            at_switches(&format!("netns set {namespace} {host}"))?;
             // Without duplicate address detection, IPv6 addresses are usable immediately instead of after a second.
             let disable_detection = "echo 0 > /proc/sys/net/ipv6/conf/default/accept_dad";
             ip(&["netns", "exec", &namespace, "sh", "-c", disable_detection])?;
@@ -111,6 +116,18 @@ impl Hosts {
     /// Returns the command prefix that runs a program on this host.
     fn command_prefix(&self, host: u8) -> [String; 4] {
         ["ip", "netns", "exec", &self.namespace(host)].map(str::to_string)
+    }
+
+    /// Starts to record which hosts have this address. No host may have it yet.
+    pub(crate) fn watch_address(&self, address: Ipv4Addr) -> AddressHolders {
+        let switches = self.switches();
+        let arguments = ["-n", &switches, "-oneline", "monitor", "address", "all-nsid"];
+        let monitor = RunningCommand::watch(Path::new("ip"), &arguments);
+        wait_until(soon(), "ip reports changes of addresses", || {
+            in_namespace(&self.namespace(1), "addr replace 127.0.0.2/32 dev lo")?;
+            monitor.shows("127.0.0.2/32")
+        });
+        AddressHolders { monitor, address }
     }
 
     /// Disables IPv6 on a host.
@@ -178,6 +195,35 @@ impl Hosts {
 impl Drop for Hosts {
     fn drop(&mut self) {
         remove(&format!("{}-", self.prefix));
+    }
+}
+
+/// Record of the hosts that have had an address, in the order in which the kernel has added and removed it.
+///
+/// Asking one host after the other is no substitute: it misses short overlaps, and finds two holders if the address
+/// moves between two of the requests.
+pub(crate) struct AddressHolders {
+    monitor: RunningCommand,
+    address: Ipv4Addr,
+}
+
+impl AddressHolders {
+    /// Returns the holders at the start, and after each change. The last entry is the current state.
+    pub(crate) fn history(&self) -> Vec<BTreeSet<u8>> {
+        let (text, wanted) = (self.monitor.text(), format!(" inet {}/", self.address));
+        let (mut holders, mut history) = (BTreeSet::new(), vec![BTreeSet::new()]);
+        // A line looks like `[nsid 3]Deleted 2: eth0    inet 10.99.0.100/32 scope global eth0`.
+        for line in text.lines().filter(|line| line.contains(&wanted)) {
+            let parts = line.strip_prefix("[nsid ").and_then(|rest| rest.split_once(']'));
+            let (host, change) = parts.unwrap_or_else(|| panic!("unexpected output of ip: {line}"));
+            let host = host.parse().expect("the id of a namespace is the number of its host");
+            let has_changed =
+                if change.starts_with("Deleted") { holders.remove(&host) } else { holders.insert(host) };
+            if has_changed {
+                history.push(holders.clone());
+            }
+        }
+        history
     }
 }
 

@@ -32,3 +32,12 @@ pub(crate) fn tool(name: &str) -> Option<PathBuf> {
     let found = std::env::split_paths(&path).map(|folder| folder.join(name)).find(|path| path.is_file());
     found.or_else(|| skip(&format!("{name} is not installed (Debian package `{name}`)")))
 }
+
+/// Returns a shell command that runs systemd-resolved from the folder into which `scripts/test-setup` unpacks it.
+pub(crate) fn systemd_resolved() -> Option<String> {
+    let home = || std::env::var("HOME").unwrap_or("/var/cache".into()) + "/.cache";
+    let folder = std::env::var("XDG_CACHE_HOME").unwrap_or_else(|_| home()) + "/serf-test/resolved";
+    let command = format!("env LD_LIBRARY_PATH='{folder}' '{folder}/systemd-resolved'");
+    let found = Path::new(&folder).join("systemd-resolved").exists().then_some(command);
+    found.or_else(|| skip("systemd-resolved is not unpacked (scripts/test-setup peers)"))
+}

@@ -19,7 +19,7 @@ pub(crate) fn serf() -> PathBuf {
     program("serf", env!("CARGO_BIN_EXE_serf"))
 }
 
-/// Returns the path of `serf-ctl`, which has only the control commands: `SERF_TEST_BIN_DIR/serf-ctl`, or else the
+/// Returns the path of `serf-ctl`, which has only the client commands: `SERF_TEST_BIN_DIR/serf-ctl`, or else the
 /// program that was built with the tests.
 pub(crate) fn serf_ctl() -> PathBuf {
     program("serf-ctl", env!("CARGO_BIN_EXE_serf-ctl"))
@@ -34,7 +34,7 @@ fn program(name: &str, built: &str) -> PathBuf {
 
 /// Exit status and output of a finished command.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct CommandOutput {
     command: String,
     pub(crate) status: ExitStatus,
     pub(crate) stdout: String,
@@ -43,7 +43,7 @@ pub(crate) struct Answer {
     pub(crate) stderr: String,
 }
 
-impl Answer {
+impl CommandOutput {
     /// Returns the exit code, or `None` if a signal ended the command.
     pub(crate) fn code(&self) -> Option<i32> {
         self.status.code()
@@ -73,7 +73,7 @@ impl Answer {
     }
 }
 
-impl std::fmt::Display for Answer {
+impl std::fmt::Display for CommandOutput {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(
             f,
@@ -94,7 +94,7 @@ pub(crate) fn command(program: &Path) -> Command {
 }
 
 /// Runs a program and waits for its end. Kills the program after [`COMMAND_DEADLINE`].
-pub(crate) fn run<S: AsRef<OsStr>>(program: &Path, args: impl IntoIterator<Item = S>) -> Answer {
+pub(crate) fn run<S: AsRef<OsStr>>(program: &Path, args: impl IntoIterator<Item = S>) -> CommandOutput {
     let mut command = command(program);
     command.args(args);
     run_command(command, COMMAND_DEADLINE)
@@ -105,14 +105,14 @@ pub(crate) fn run_with_env<S: AsRef<OsStr>>(
     program: &Path,
     args: impl IntoIterator<Item = S>,
     variables: &[(&str, &str)],
-) -> Answer {
+) -> CommandOutput {
     let mut command = command(program);
     command.args(args).envs(variables.iter().copied());
     run_command(command, COMMAND_DEADLINE)
 }
 
 /// Runs a command and waits for its end. Kills the command after `deadline`.
-pub(crate) fn run_command(mut command: Command, deadline: Duration) -> Answer {
+pub(crate) fn run_command(mut command: Command, deadline: Duration) -> CommandOutput {
     let description = format!("{command:?}");
     let mut child = command
         .stdout(Stdio::piped())
@@ -126,7 +126,13 @@ pub(crate) fn run_command(mut command: Command, deadline: Duration) -> Answer {
         let status = wait_or_kill(&mut child, deadline);
         let [stdout, stderr] = [stdout, stderr].map(|reader| reader.join().expect("reading does not panic"));
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        Answer { command: description, status, stdout: text(&stdout), bytes: stdout, stderr: text(&stderr) }
+        CommandOutput {
+            command: description,
+            status,
+            stdout: text(&stdout),
+            bytes: stdout,
+            stderr: text(&stderr),
+        }
     })
 }
 

@@ -39,7 +39,7 @@ impl RawClient {
                 return self.read.drain(..end).collect();
             }
             let mut chunk = [0; 4096];
-            let count = self.socket.read(&mut chunk).expect("the agent answers");
+            let count = self.socket.read(&mut chunk).expect("the agent replies");
             assert!(count > 0, "the agent has closed the connection; before that: {:x?}", self.read);
             self.read.extend_from_slice(&chunk[..count]);
         }

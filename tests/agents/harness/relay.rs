@@ -26,7 +26,7 @@ struct Recording {
     /// Data that each client has sent on its connection so far.
     streams: Vec<Vec<u8>>,
     /// Datagrams and stream data that the agent has sent.
-    answers: Vec<Vec<u8>>,
+    responses: Vec<Vec<u8>>,
 }
 
 /// Relay in front of an agent. Its threads run until the value is dropped.
@@ -89,7 +89,7 @@ impl Relay {
     /// Returns all recorded data in both directions.
     pub(crate) fn all_data(&self) -> Vec<u8> {
         let recording = lock(&self.recording);
-        [&recording.datagrams, &recording.streams, &recording.answers]
+        [&recording.datagrams, &recording.streams, &recording.responses]
             .into_iter()
             .flatten()
             .flatten()
@@ -120,8 +120,8 @@ fn relay_datagrams(socket: &UdpSocket, agent: SocketAddr, recording: &Mutex<Reco
                 let _ = socket.send_to(datagram, caller);
             }
             let mut recording = lock(recording);
-            if recording.answers.len() < RECORD_LIMIT {
-                recording.answers.push(datagram.to_vec());
+            if recording.responses.len() < RECORD_LIMIT {
+                recording.responses.push(datagram.to_vec());
             }
             continue;
         }
@@ -152,18 +152,18 @@ fn relay_streams(
             recording.streams.push(Vec::new());
             recording.streams.len() - 1
         };
-        let answers = (callee.try_clone(), caller.try_clone());
-        let (answered, recording) = (recording.clone(), recording.clone());
-        let (stop_asking, stop_answering) = (stop.clone(), stop.clone());
+        let responses = (callee.try_clone(), caller.try_clone());
+        let (response_recording, recording) = (recording.clone(), recording.clone());
+        let (stop_requests, stop_responses) = (stop.clone(), stop.clone());
         thread::spawn(move || {
-            forward_stream(caller, callee, &stop_asking, |bytes| {
+            forward_stream(caller, callee, &stop_requests, |bytes| {
                 lock(&recording).streams[index].extend_from_slice(bytes)
             });
         });
-        if let (Ok(callee), Ok(caller)) = answers {
+        if let (Ok(callee), Ok(caller)) = responses {
             thread::spawn(move || {
-                forward_stream(callee, caller, &stop_answering, |bytes| {
-                    lock(&answered).answers.push(bytes.to_vec())
+                forward_stream(callee, caller, &stop_responses, |bytes| {
+                    lock(&response_recording).responses.push(bytes.to_vec())
                 })
             });
         }

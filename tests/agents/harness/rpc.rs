@@ -34,7 +34,7 @@ impl Listener {
         client.stream(filter).expect("the agent accepts the subscription");
         // HashiCorp's agent confirms the subscription before it is active. The reply to a second command shows that
         // the subscription is active.
-        client.members().expect("the agent answers after the subscription");
+        client.members().expect("the agent replies after the subscription");
         let (received, stop) = (Arc::<Mutex<Vec<Record>>>::default(), Arc::<AtomicBool>::default());
         let (delivered, ended) = (Arc::clone(&received), Arc::clone(&stop));
         let reader = thread::spawn(move || {

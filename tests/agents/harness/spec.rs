@@ -1,6 +1,6 @@
 //! Specification of an agent: program, command line, environment and network namespace.
 
-use super::program::{Answer, command, run_command, serf};
+use super::program::{CommandOutput, command, run_command, serf};
 use super::scratch::Scratch;
 use std::ffi::OsString;
 use std::net::SocketAddr;
@@ -121,7 +121,7 @@ impl AgentSpec {
     }
 
     /// Runs an agent that is expected to exit by itself, for example because it cannot start. Returns its output.
-    pub(crate) fn run(&self) -> Answer {
+    pub(crate) fn run(&self) -> CommandOutput {
         run_command(self.command(), Duration::from_secs(30))
     }
 }

@@ -2,7 +2,7 @@
 //! cause, and round-trip time estimates.
 
 use super::{KEY, THREE_OF_EACH};
-use crate::harness::machine::{STALL_EFFECTS, longest_stall_since};
+use crate::harness::machine::{STALL_EFFECTS, stall_since};
 use crate::harness::mixed_cluster::{MixedCluster, run_in_parallel};
 use crate::harness::notes::print_notice;
 use crate::harness::peers::hashicorp_serf;
@@ -29,7 +29,8 @@ fn agents_agree_in_all_proportions_with_all_settings() {
         }
     }
     assert_eq!(rows.len(), 24);
-    run_in_parallel(&rows, 4, |(names, flags)| {
+    // More clusters at once would overload a small machine, and a join in the profile `local` has only one second.
+    run_in_parallel(&rows, 2, |(names, flags)| {
         let mut mixed = MixedCluster::start(&hashicorp, names, flags);
         for agent in mixed.running_agents() {
             let is_encrypted = flags.contains(&encrypted.as_str()).to_string();
@@ -43,7 +44,7 @@ fn agents_agree_in_all_proportions_with_all_settings() {
 const OBSERVATION_TIME: Duration = Duration::from_secs(60);
 
 /// Observes an idle cluster, which must not report failures or log warnings. If the machine stalled before a reported
-/// failure, the observation starts again, but only once.
+/// failure, the observation starts again. The last attempt has to begin within the planned time of the first.
 #[test]
 fn a_quiet_cluster_reports_nothing() {
     let Some(hashicorp) = hashicorp_serf() else { return };
@@ -64,12 +65,10 @@ fn a_quiet_cluster_reports_nothing() {
         let disagreement = check_exact_members(&mixed.running_agents(), &alive).err();
         if reported > failures || disagreement.is_some() {
             let seen = format!("{} reported failures; {disagreement:?}", reported - failures);
-            let stall = longest_stall_since(last_check.checked_sub(STALL_EFFECTS).unwrap_or(last_check));
+            let stall = stall_since(last_check.checked_sub(STALL_EFFECTS).unwrap_or(last_check));
             let Some(stall) = stall else { panic!("after {:?}: {seen}", start.elapsed()) };
-            assert!(Instant::now() < last_start, "the machine stalled for {stall:?} again: {seen}");
-            print_notice(&format!(
-                "the machine stalled for {stall:?}; restarting the observation after: {seen}"
-            ));
+            assert!(Instant::now() < last_start, "the machine stalled again ({stall}): {seen}");
+            print_notice(&format!("{stall}; restarting the observation after: {seen}"));
             start = Instant::now();
         }
         failures = reported;
@@ -81,13 +80,13 @@ fn a_quiet_cluster_reports_nothing() {
 /// Returns the estimated round-trip time in milliseconds from the output of `serf rtt`, for example `Estimated h1 <->
 /// o1 rtt: 0.420 ms`. Returns an error if the value is impossible for a loopback connection on a busy machine.
 fn round_trip_ms(agent: &Agent, program: &Path, pair: [&str; 2]) -> Result<f64, String> {
-    let answer = agent.ctl_with(program, &["rtt", pair[0], pair[1]]);
-    let number = answer
+    let output = agent.ctl_with(program, &["rtt", pair[0], pair[1]]);
+    let number = output
         .stdout
         .strip_prefix(&format!("Estimated {} <-> {} rtt: ", pair[0], pair[1]))
         .and_then(|rest| rest.strip_suffix(" ms\n"));
     let ms: Option<f64> = number.and_then(|number| number.parse().ok());
-    ms.filter(|ms| *ms > 0.0 && *ms < 1000.0).ok_or_else(|| answer.to_string())
+    ms.filter(|ms| *ms > 0.0 && *ms < 1000.0).ok_or_else(|| output.to_string())
 }
 
 #[test]

@@ -20,21 +20,21 @@ const NEWER: &str = "5K9OtfP7efFrNKe5WCQvXvnaXJ5cWP0SvXiwe0kkjM4=";
 /// step may be repeated.
 fn run_key_command(agent: &Agent, program: &Path, what: &str) {
     wait_until(within(60), &format!("keys {what} at {}", agent.name()), || {
-        let answer = agent.ctl_with(program, &["keys", what]);
-        if answer.code() == Some(0) { Ok(()) } else { Err(answer.to_string()) }
+        let output = agent.ctl_with(program, &["keys", what]);
+        if output.code() == Some(0) { Ok(()) } else { Err(output.to_string()) }
     });
 }
 
 /// Waits until all four members report exactly these keys.
 fn wait_for_keys(agent: &Agent, program: &Path, expected: &[&str]) {
     wait_until(within(60), "all keys are listed", || {
-        let answer = agent.ctl_with(program, &["keys", "-list"]);
-        let lines = answer.stdout.lines().filter(|line| line.contains("[4/4]"));
+        let output = agent.ctl_with(program, &["keys", "-list"]);
+        let lines = output.stdout.lines().filter(|line| line.contains("[4/4]"));
         let mut keys: Vec<&str> = lines.filter_map(|line| line.split_whitespace().next()).collect();
         keys.sort_unstable();
         // The Rust agent lists the primary key a second time.
         keys.dedup();
-        if keys == expected { Ok(()) } else { Err(answer.to_string()) }
+        if keys == expected { Ok(()) } else { Err(output.to_string()) }
     });
 }
 

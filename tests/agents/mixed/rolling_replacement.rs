@@ -211,14 +211,13 @@ fn ten_agents_are_replaced_one_by_one_and_back_again() {
                 // earlier event is lost with the replaced agent.
                 *lock(&load.through) = hosts[usize::from(at == 0)].rpc;
                 event_log.wait_for_events(10);
-                // The next push/pull exchange delivers events that gossip missed. An agent that stops before the
-                // exchange would miss them for good.
-                wait_until(within(90), "the host has received all earlier events", || {
-                    event_log.check_received_all(at, host)
-                });
-
                 let before = failures(&agents, &hosts, at);
-                let stopped_at = Instant::now();
+                // The next push/pull delivers events that gossip missed. An agent that stops before the
+                // push/pull would miss them for good.
+                let stopped_at = wait_until(within(90), "the host has received all earlier events", || {
+                    let now = Instant::now();
+                    event_log.check_received_all(at, host).map(|()| now)
+                });
                 agents[at].signal(Signal::Terminate);
                 agents[at].wait_exit(soon());
                 let successor = host.spec.clone().program(&program).start();
@@ -246,12 +245,10 @@ fn ten_agents_are_replaced_one_by_one_and_back_again() {
         || hosts.iter().enumerate().try_for_each(|(at, host)| event_log.check_received_all(at, host)),
     );
     for host in &hosts {
-        assert_eq!(
-            host.record().len(),
-            host.received_events().len(),
-            "{} received an event twice",
-            host.name
-        );
+        // The record is read only once, because handlers may still be adding the last events.
+        let (record, mut seen) = (host.record(), BTreeSet::new());
+        let repeated = record.iter().find(|event| !seen.insert(**event));
+        assert_eq!(repeated, None, "{} received an event twice", host.name);
     }
     assert_no_warnings(agents.iter().chain(&former), &warnings_about_restarts(), start);
     println!("{sent} events were sent while twenty agents were replaced");

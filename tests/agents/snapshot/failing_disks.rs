@@ -80,12 +80,11 @@ fn full_disk_is_reported_and_agent_continues() {
         if delivered >= n { Ok(()) } else { Err(format!("{delivered} of {n}")) }
     };
 
-    // The unused part of the snapshot's last page could still be written on a full disk, so the test fills it first.
-    let mut file = fs::File::options().append(true).open(&path).expect("the file opens");
-    let len = usize::try_from(file.metadata().expect("the file has a size").len()).expect("the size fits");
-    let rest = len.next_multiple_of(4096) - len;
-    file.write_all(&vec![b'\n'; rest]).expect("the last page can be filled");
     disk.fill();
+    // The unused part of the snapshot's last page can still be written on a full disk, so the test fills it too.
+    let mut file = fs::File::options().append(true).open(&path).expect("the file opens");
+    while file.write_all(b"\n").is_ok() {}
+    drop(file);
     let mut sender = client(&n2);
     for n in 0..600 {
         sender.event("burst", n.to_string().as_bytes(), false).expect("the agent accepts the event");

@@ -1,7 +1,7 @@
 //! Agents that are killed at random moments.
 
 use super::{Files, check_rejoined, check_snapshot, is_thorough_run};
-use crate::harness::machine::{longest_stall_since, start_stall_detector};
+use crate::harness::machine::{stall_since, start_stall_detector};
 use crate::harness::notes::note;
 use crate::harness::rpc::{client, counter};
 use crate::harness::{Agent, Network, Signal, check_statuses, poll_until, soon, wait_until, within};
@@ -71,7 +71,7 @@ fn agent_killed_at_random_rejoins_without_repeating_old_events() {
     });
     let sender = Sender::new(&n2);
 
-    let (mut other_member, mut in_window) = (None::<Agent>, 0);
+    let (mut other_member, mut in_window, mut stalled_rounds) = (None::<Agent>, 0, 0);
     for round in 0..rounds {
         // In each round, another member joins, leaves or fails.
         match other_member.take() {
@@ -88,6 +88,9 @@ fn agent_killed_at_random_rejoins_without_repeating_old_events() {
         let (start, before) = (Instant::now(), files.delivered_events());
         poll_until(REPEAT_WINDOW + Duration::from_millis(rng.u64(0..700)), || false);
         phoenix.kill();
+        // During a stall of the machine, the agent could not write its snapshot, so repeated events are acceptable.
+        let was_stalled = stall_since(start).is_some();
+        stalled_rounds += usize::from(was_stalled);
         // Handlers may still be writing events that were delivered just before the kill.
         let at_kill = files.delivered_events();
         check_snapshot(&files.snapshot()).unwrap_or_else(|e| panic!("round {round} of seed {seed}: {e}"));
@@ -104,8 +107,6 @@ fn agent_killed_at_random_rejoins_without_repeating_old_events() {
         });
         let since = files.delivered_events().split_off(at_kill.len());
         let repeated: Vec<&String> = since.iter().filter(|event| before.contains(event)).collect();
-        // During a stall of the machine, the agent could not write its snapshot, so repeated events are acceptable.
-        let was_stalled = longest_stall_since(start).is_some();
         assert!(
             repeated.is_empty() || was_stalled,
             "round {round} of seed {seed}: {repeated:?} were delivered again\n{}",
@@ -116,7 +117,8 @@ fn agent_killed_at_random_rejoins_without_repeating_old_events() {
     }
     let delivered_events = files.delivered_events();
     note(&format!(
-        "{rounds} kills, {} delivered events, {in_window} of them repeated within {REPEAT_WINDOW:?} of a kill",
+        "{rounds} kills ({stalled_rounds} after a stall), {} delivered events, {in_window} of them repeated \
+         within {REPEAT_WINDOW:?} of a kill",
         delivered_events.len()
     ));
     assert!(delivered_events.len() > rounds * 5, "only {} events were delivered", delivered_events.len());

@@ -104,16 +104,16 @@ fn sealing(c: &mut Criterion) {
     let key = Key::new(&[7; 32]).expect("32 bytes");
     let plain = vec![3; 1_400];
     let mut sealed = Vec::new();
-    key.seal(b"", &plain, &mut sealed).expect("the kernel has entropy");
+    key.encrypt(b"", &plain, &mut sealed).expect("the kernel has entropy");
     let mut group = c.benchmark_group("datagram of 1,400 bytes");
     group.throughput(Throughput::Bytes(plain.len() as u64));
     group.bench_function("seal", |b| {
-        b.iter_batched_ref(Vec::new, |out| key.seal(b"", black_box(&plain), out), BatchSize::SmallInput);
+        b.iter_batched_ref(Vec::new, |out| key.encrypt(b"", black_box(&plain), out), BatchSize::SmallInput);
     });
     group.bench_function("open", |b| {
         b.iter_batched_ref(
             || sealed.clone(),
-            |sealed| seal::open([&key], b"", sealed).expect("it was sealed with this key"),
+            |sealed| seal::decrypt_in_place([&key], b"", sealed).expect("it was sealed with this key"),
             BatchSize::SmallInput,
         );
     });
@@ -140,7 +140,7 @@ fn tables(c: &mut Criterion) {
             b.iter(|| members.random_rows(3, &mut rng, |row| row.is_alive()).len());
         });
         group.bench_function(id("four neighbours"), |b| {
-            let at = ring_position(members.me(), REPAIR_RING);
+            let at = ring_position(members.local_name(), REPAIR_RING);
             let ring = members.rings().repair_ring();
             b.iter(|| neighbours(ring, black_box(at), Direction::Forward).take(4).count());
         });
@@ -171,14 +171,14 @@ fn with_suspects(rows: u32) -> Members {
     members
 }
 
-/// Measures a tenth of the members at once: as suspects, when they are declared dead, and when their tombstones are
+/// Measures a tenth of the members at once: as suspects, when they are declared failed, and when their tombstones are
 /// removed.
 fn tenths(c: &mut Criterion) {
     const DAY: Duration = Duration::from_secs(86_400);
     let mut group = c.benchmark_group("a tenth of the members");
     group.sample_size(10);
     let mut effects = Effects::default();
-    let dead_at = NOW + Duration::from_secs(600);
+    let failed_at = NOW + Duration::from_secs(600);
     for rows in ROWS {
         let id = |what: &str| BenchmarkId::new(what, rows);
         let mut suspects = with_suspects(rows);
@@ -195,25 +195,25 @@ fn tenths(c: &mut Criterion) {
                 members.tick(now, &mut effects);
             }
         };
-        group.bench_function(id("declared dead: all ticks"), |b| {
-            b.iter_batched_ref(|| with_suspects(rows), |m| until_done(m, dead_at), BatchSize::PerIteration);
+        group.bench_function(id("declared failed: all ticks"), |b| {
+            b.iter_batched_ref(|| with_suspects(rows), |m| until_done(m, failed_at), BatchSize::PerIteration);
         });
         group.bench_function(id("removed: all ticks"), |b| {
-            let dead = || {
+            let with_failed = || {
                 let (mut members, mut effects) = (with_suspects(rows), Effects::default());
-                while members.next_deadline() <= dead_at {
-                    members.tick(dead_at, &mut effects);
+                while members.next_deadline() <= failed_at {
+                    members.tick(failed_at, &mut effects);
                 }
                 members
             };
-            b.iter_batched_ref(dead, |m| until_done(m, dead_at + DAY), BatchSize::PerIteration);
+            b.iter_batched_ref(with_failed, |m| until_done(m, failed_at + DAY), BatchSize::PerIteration);
         });
         let one_tick = |members: &mut Members, now: Moment| {
             let mut effects = Effects::default();
             members.tick(now, &mut effects);
         };
-        group.bench_function(id("declared dead: the first tick"), |b| {
-            b.iter_batched_ref(|| with_suspects(rows), |m| one_tick(m, dead_at), BatchSize::PerIteration);
+        group.bench_function(id("declared failed: the first tick"), |b| {
+            b.iter_batched_ref(|| with_suspects(rows), |m| one_tick(m, failed_at), BatchSize::PerIteration);
         });
     }
 }

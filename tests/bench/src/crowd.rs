@@ -7,10 +7,10 @@ use fastrand::Rng;
 use mio::net::UdpSocket;
 use mio::{Events, Interest, Poll, Token};
 use serf::membership::{
-    Config, Effects, Members, Profile, SelfDescription, TREE_RING, first_member_from, ring_position,
+    Config, Effects, Members, Profile, SelfDescription, TREE_RING, first_member_in_range, ring_position,
 };
 use serf::model::{Incarnation, LamportTime, Moment, NodeName, Tags, UserEvent, Versions};
-use serf::node::output::Output;
+use serf::node::output::StreamOutput;
 use serf::node::stream_protocol::{StreamContext, StreamEffect, StreamId, StreamProtocol};
 use serf::node::table::Table;
 use serf::wire::datagram::Packer;
@@ -29,7 +29,6 @@ use std::time::{Duration, Instant};
 
 const AGENT: &str = "agent";
 const HOST: &str = "127.77.0.1";
-const AGENT_PORT: u16 = 7947;
 /// Port of the simulated members.
 const PORT: u16 = 7946;
 /// Duration of each measurement, first with an idle agent, then under load.
@@ -40,24 +39,35 @@ const EVENTS: u32 = 20;
 /// second.
 const PINGS: u32 = 50;
 
-fn addr(number: u32) -> SocketAddr {
+/// Returns the address of the simulated member with this number.
+pub fn ip(number: u32) -> Ipv4Addr {
     let [_, a, b, c] = number.to_be_bytes();
-    (Ipv4Addr::new(127, 78 + a, b, c), PORT).into()
+    Ipv4Addr::new(127, 78 + a, b, c)
 }
 
-fn name(number: u32) -> NodeName {
+fn addr(number: u32, port: u16) -> SocketAddr {
+    (ip(number), port).into()
+}
+
+pub fn name(number: u32) -> NodeName {
     NodeName::new(format!("member-{number:05}")).expect("a short name")
 }
 
 /// Returns the membership table that all simulated members share.
-fn table(members: u32) -> Table {
+fn table(members: u32, port: u16, tags: fn(u32) -> Vec<String>) -> Table {
     let (now, config) = (Moment::ZERO, Config::for_profile(Profile::Lan));
-    let meta = Tags::from_pairs(["role=web"]).and_then(|tags| tags.encode()).expect("a small tag");
-    let me = SelfDescription { name: name(1), addr: addr(1), tags: Tags::default() };
-    let mut table = Members::new(config, me, now, &mut Effects::default()).expect("no tags");
+    let tags = |number| Tags::from_pairs(tags(number)).expect("valid tags");
+    let me = SelfDescription { name: name(1), addr: addr(1, port), tags: tags(1) };
+    let mut table = Members::new(config, me, now, &mut Effects::default()).expect("small tags");
     for number in 2..members {
-        let (node, addr, versions) = (name(number), addr(number), Versions::OURS);
-        let alive = Alive { incarnation: Incarnation(1), node, addr, meta: meta.clone(), versions };
+        let (node, addr, versions) = (name(number), addr(number, port), Versions::OURS);
+        let alive = Alive {
+            incarnation: Incarnation(1),
+            node,
+            addr,
+            meta: tags(number).encode().expect("small tags"),
+            versions,
+        };
         table.handle_alive(&alive, now, &mut Effects::default());
     }
     Table::new(table)
@@ -90,8 +100,8 @@ fn serve_stream(
         let Some((dialect, message)) = read(&mut stream)? else { return Ok(()) };
         let mut table = table.lock().map_err(|_| "a thread has panicked")?;
         let mut effects = Vec::new();
-        // The simulated members answer each agent alone, so that their other messages have no receiver.
-        let output = &mut Output::default();
+        // The simulated members only respond to the agent, so that their other messages have no receiver.
+        let output = &mut StreamOutput::default();
         let ctx = &mut StreamContext { table: &mut &mut *table, now, rng, output, effects: &mut effects };
         protocol.handle_request(id, peer, message, ctx);
         loop {
@@ -102,7 +112,7 @@ fn serve_stream(
                         protocol.start_sync(pending, EventHistory::default(), &table.members, rng, &mut more);
                         continue;
                     }
-                    StreamEffect::Reply(_, message) => (message, true),
+                    StreamEffect::Response(_, message) => (message, true),
                     StreamEffect::SendDelta { message, last, .. } => (StreamMessage::Delta(message), last),
                     StreamEffect::EndSession(_) | StreamEffect::Close(_) => return Ok(()),
                     _ => continue,
@@ -122,7 +132,7 @@ fn serve_stream(
     }
 }
 
-/// Reads the next message and its wire format. Returns `None` at the end of the stream.
+/// Reads the next message and its dialect. Returns `None` at the end of the stream.
 fn read(stream: &mut TcpStream) -> Outcome<Option<(Dialect, StreamMessage)>> {
     let (mut buffer, mut chunk) = (Vec::new(), [0; 16 * 1024]);
     loop {
@@ -186,9 +196,9 @@ impl Datagrams {
     fn handle_datagram(&mut self, at: usize, from: SocketAddr, bytes: &[u8]) -> Outcome<()> {
         let mut messages = Vec::new();
         // The agent sends only valid messages.
-        wire::read_datagram(bytes, None, |message, _| messages.push(message))?;
+        wire::decode_datagram(bytes, None, |message, _| messages.push(message))?;
         for message in messages {
-            let answer = match message {
+            let response = match message {
                 Message::Probe(ProbeMessage::Ping(ping)) => {
                     let digest = Some(self.table.lock().expect("no panic").members.digest());
                     Message::from(Ack { seq_no: ping.seq_no, digest, payload: Vec::new() })
@@ -199,12 +209,12 @@ impl Datagrams {
                     }
                     continue;
                 }
-                Message::Dissemination(DisseminationMessage::IHave(have)) if have.wants_reply => {
-                    Message::from(DisseminationMessage::from(IHave { ids: have.ids, wants_reply: false }))
+                Message::Dissemination(DisseminationMessage::IHave(have)) if have.wants_response => {
+                    Message::from(DisseminationMessage::from(IHave { ids: have.ids, wants_response: false }))
                 }
                 _ => continue,
             };
-            self.send(at, from, &[answer])?;
+            self.send(at, from, &[response])?;
         }
         Ok(())
     }
@@ -224,7 +234,7 @@ impl Datagrams {
         let at = self.rng.usize(0..self.sockets.len());
         let seq_no = self.rng.u32(..);
         let node = name(at as u32 + 1);
-        let source = Source { node, addr: addr(at as u32 + 1) };
+        let source = Source { node, addr: self.sockets[at].local_addr()? };
         let ping = Ping { seq_no, node: NodeName::new(AGENT)?, source };
         self.sent.insert(seq_no, Instant::now());
         let before = self.sent.len();
@@ -243,8 +253,8 @@ impl Datagrams {
         let steps = if self.ltime.is_multiple_of(8) { 8 } else { 1 };
         for _ in 0..steps {
             let (start, table) = (end.wrapping_add(1), self.table.lock().expect("no panic"));
-            end =
-                first_member_from(table.members.rings().tree_ring(), start, start).map_or(end, |(at, _)| at);
+            end = first_member_in_range(table.members.rings().tree_ring(), start, start)
+                .map_or(end, |(at, _)| at);
         }
         let forward = Message::from(DisseminationMessage::from(Forward { ring: TREE_RING, end }));
         let at = self.rng.usize(0..self.sockets.len());
@@ -252,51 +262,79 @@ impl Datagrams {
     }
 }
 
+/// A real agent among simulated members.
+pub struct Crowd {
+    pub agent: Agent,
+    /// Time from the start of the agent until it listed all members.
+    joined: Duration,
+    load: Arc<Mutex<Load>>,
+    stop: Arc<AtomicBool>,
+    serving: thread::JoinHandle<Result<(), String>>,
+}
+
+impl Crowd {
+    /// Starts the simulated members at `port` and the agent at the next port, and waits until the agent lists all of
+    /// them. `tags` returns the tags of the member with a number.
+    pub fn start(
+        program: &Program,
+        host: &str,
+        members: u32,
+        port: u16,
+        tags: fn(u32) -> Vec<String>,
+    ) -> Outcome<Crowd> {
+        let table = Arc::new(Mutex::new(table(members, port, tags)));
+        let poll = Poll::new()?;
+        let mut sockets = Vec::new();
+        for number in 1..members {
+            let mut socket = UdpSocket::bind(addr(number, port))?;
+            poll.registry().register(&mut socket, Token(sockets.len()), Interest::READABLE)?;
+            sockets.push(socket);
+        }
+        // One listener accepts the streams for all simulated members. The agent uses another port.
+        let listeners = TcpListener::bind((Ipv4Addr::UNSPECIFIED, port))?;
+        let (load, stop) = (Arc::new(Mutex::new(Load::default())), Arc::new(AtomicBool::new(false)));
+        let datagrams = Datagrams {
+            sockets,
+            poll,
+            table: Arc::clone(&table),
+            load: Arc::clone(&load),
+            agent: format!("{host}:{}", port + 1).parse()?,
+            rng: Rng::with_seed(2),
+            sent: BTreeMap::new(),
+            ltime: 1,
+        };
+        thread::spawn({
+            let table = Arc::clone(&table);
+            move || serve_streams(listeners, table)
+        });
+        let serving = thread::spawn({
+            let stop = Arc::clone(&stop);
+            move || datagrams.serve(&stop).map_err(|why| why.to_string())
+        });
+        let start = Instant::now();
+        let agent = Agent::start_at(program, AGENT, host.into(), port + 1, Some(&addr(1, port).to_string()))?;
+        let mut client = agent.client()?;
+        let mut known = 0;
+        while known < members as usize {
+            if start.elapsed() > TIMEOUT {
+                return Err(
+                    format!("the agent lists only {known} of {members} members after {TIMEOUT:?}").into()
+                );
+            }
+            thread::sleep(Duration::from_millis(5));
+            let stats = client.stats()?;
+            let count = stats.get("serf").and_then(|serf| serf.get(&b"members"[..]));
+            known = count.and_then(|count| count.to_lossy().parse().ok()).unwrap_or(0);
+        }
+        Ok(Crowd { agent, joined: start.elapsed(), load, stop, serving })
+    }
+}
+
 /// Measures one agent in a cluster of this size.
 pub fn measure(program: &Program, members: u32) -> Outcome<Vec<Figure>> {
-    let table = Arc::new(Mutex::new(table(members)));
-    let poll = Poll::new()?;
-    let mut sockets = Vec::new();
-    for number in 1..members {
-        let mut socket = UdpSocket::bind(addr(number))?;
-        poll.registry().register(&mut socket, Token(sockets.len()), Interest::READABLE)?;
-        sockets.push(socket);
-    }
-    // One listener accepts the streams for all simulated members. The agent uses another port.
-    let listeners = TcpListener::bind((Ipv4Addr::UNSPECIFIED, PORT))?;
-    let (load, stop) = (Arc::new(Mutex::new(Load::default())), Arc::new(AtomicBool::new(false)));
-    let datagrams = Datagrams {
-        sockets,
-        poll,
-        table: Arc::clone(&table),
-        load: Arc::clone(&load),
-        agent: format!("{HOST}:{AGENT_PORT}").parse()?,
-        rng: Rng::with_seed(2),
-        sent: BTreeMap::new(),
-        ltime: 1,
-    };
-    thread::spawn({
-        let table = Arc::clone(&table);
-        move || serve_streams(listeners, table)
-    });
-    let serving = thread::spawn({
-        let stop = Arc::clone(&stop);
-        move || datagrams.serve(&stop).map_err(|why| why.to_string())
-    });
-    let start = Instant::now();
-    let mut agent = Agent::start_at(program, AGENT, HOST.into(), AGENT_PORT, Some(&addr(1).to_string()))?;
+    let Crowd { mut agent, joined, load, stop, serving } =
+        Crowd::start(program, HOST, members, PORT, |_| vec!["role=web".into()])?;
     let mut client = agent.client()?;
-    let mut known = 0;
-    while known < members as usize {
-        if start.elapsed() > TIMEOUT {
-            return Err(format!("the agent lists only {known} of {members} members after {TIMEOUT:?}").into());
-        }
-        thread::sleep(Duration::from_millis(5));
-        let stats = client.stats()?;
-        let count = stats.get("serf").and_then(|serf| serf.get(&b"members"[..]));
-        known = count.and_then(|count| count.to_lossy().parse().ok()).unwrap_or(0);
-    }
-    let joined = start.elapsed();
     load.lock().expect("no panic").pings = 1;
     thread::sleep(Duration::from_secs(10));
 
@@ -333,7 +371,7 @@ pub fn measure(program: &Program, members: u32) -> Outcome<Vec<Figure>> {
     stop.store(true, Ordering::Relaxed);
     serving.join().map_err(|_| "the thread of the simulated members panicked")??;
     agent.kill()?;
-    eprintln!("{lists} lists, {} pings without an answer, {failed:?} failed", load.lost);
+    eprintln!("{lists} lists, {} pings without an ack, {failed:?} failed", load.lost);
     let ms = |time: Duration| time.as_secs_f64() * 1e3;
     Ok(vec![
         ("lists all members after its start in (ms)", ms(joined)),
@@ -342,12 +380,12 @@ pub fn measure(program: &Program, members: u32) -> Outcome<Vec<Figure>> {
         ("idle CPU time per minute (s)", idle),
         ("20 events and 50 pings a second: CPU a minute (s)", busy),
         ("time to list all members (ms)", ms(listing)),
-        ("a ping is answered under 20 events a second, 99 % (ms)", ms(percentile(under_events, 99))),
+        ("a ping is acknowledged under 20 events a second, 99 % (ms)", ms(percentile(under_events, 99))),
         (
             "the same while someone lists members all the time, 99 % (ms)",
             ms(percentile(load.round_trips, 99)),
         ),
-        ("pings that were not answered", load.lost as f64),
+        ("pings without an ack", load.lost as f64),
     ])
 }
 

@@ -5,7 +5,10 @@
 
 mod cluster;
 mod crowd;
+mod dns;
+mod run;
 mod scenarios;
+mod takeover;
 
 use cluster::{Outcome, Program};
 use scenarios::{Figure, SCENARIOS, Scenario, median};
@@ -24,7 +27,12 @@ struct Plan {
 fn main() -> ExitCode {
     let mut arguments = pico_args::Arguments::from_env();
     let done = match arguments.opt_value_from_str("--crowd") {
-        Ok(Some(members)) => run_crowd(members, &mut arguments),
+        Ok(Some(members)) => run_alone(&mut arguments, &format!("agent among {members}: "), |program| {
+            crowd::measure(program, members)
+        }),
+        Ok(None) if arguments.contains("--dns") => run_alone(&mut arguments, "", dns::measure),
+        Ok(None) if arguments.contains("--run") => run_alone(&mut arguments, "", run::measure),
+        Ok(None) if arguments.contains("--takeover") => run_alone(&mut arguments, "", takeover::measure),
         Ok(None) => plan(arguments).and_then(|plan| run(&plan)),
         Err(why) => Err(why.into()),
     };
@@ -37,15 +45,20 @@ fn main() -> ExitCode {
     }
 }
 
-/// Measures one agent in a cluster of simulated members.
-fn run_crowd(members: u32, arguments: &mut pico_args::Arguments) -> Outcome<()> {
+/// Runs a measurement for which the other program has no counterpart, and prints a table whose rows begin with
+/// `prefix`.
+fn run_alone(
+    arguments: &mut pico_args::Arguments,
+    prefix: &str,
+    measure: impl FnOnce(&Program) -> Outcome<Vec<Figure>>,
+) -> Outcome<()> {
     let program = Program { path: arguments.value_from_os_str("--ours", path)?, flags: Vec::new() };
     println!("Measured on {}.", machine());
     println!();
     println!("| what | Serf | HashiCorp's |");
     println!("| --- | --- | --- |");
-    for (what, figure) in crowd::measure(&program, members)? {
-        println!("| agent among {members}: {what} | {} | |", format_figure(figure));
+    for (what, figure) in measure(&program)? {
+        println!("| {prefix}{what} | {} | |", format_figure(figure));
     }
     Ok(())
 }

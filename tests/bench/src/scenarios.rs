@@ -56,7 +56,7 @@ fn size(program: &Program, _: usize) -> Outcome<Vec<Figure>> {
 
 fn start(program: &Program, _: usize) -> Outcome<Vec<Figure>> {
     let times = (0..10).map(|_| time_to_start(program).map(ms)).collect::<Outcome<Vec<_>>>()?;
-    Ok(vec![("agent start: RPC responds after (ms)", median(times))])
+    Ok(vec![("agent start: RPC replies after (ms)", median(times))])
 }
 
 fn join(program: &Program, members: usize) -> Outcome<Vec<Figure>> {

@@ -1,7 +1,7 @@
-//! Multicast groups of multicast DNS, one per address family, and the interfaces on which they are joined.
+//! The mDNS multicast groups (one for IPv4 and one for IPv6), and the interfaces on which the agent joins them.
 
-use crate::agent::net::sockets::{create, into_udp_socket};
 use crate::config::MdnsConfig;
+use crate::system::sockets::{create_socket, into_udp_socket};
 use if_addrs::IfAddr;
 use mio::net::UdpSocket;
 use mio::{Interest, Registry, Token};
@@ -21,24 +21,23 @@ const HOPS: u32 = 255;
 /// Network interface that is used for multicast DNS.
 #[derive(Clone, Debug)]
 pub(super) struct Interface {
-    /// Index of the interface. 0 stands for the interface that has the address `ip`.
+    /// Index of the interface. If it is 0, the interface is identified by the `ip` field instead.
     index: u32,
     ip: IpAddr,
     /// Whether this agent's address belongs to the network of the interface. The agent is announced only on such
     /// interfaces.
-    is_home: bool,
-    /// Addresses with their networks; empty if the kernel does not return them.
+    is_own_network: bool,
+    /// Addresses and netmasks of the interface. The list is empty if the interfaces cannot be listed.
     networks: Vec<IfAddr>,
 }
 
+/// Multicast group of one address family, with its sockets.
 #[derive(Debug)]
-/// Multicast group of one address family, with its socket.
 pub(super) struct Group {
     socket: UdpSocket,
-    /// Socket with a port that no other process uses. Each query is also sent from this port, because HashiCorp's
-    /// agents reply only to the sender. If several programs share port 5353, the system delivers such a reply to only
-    /// one of them.
-    own_port: UdpSocket,
+    /// Socket on an ephemeral port, from which each query is sent a second time. HashiCorp's agents reply by unicast to
+    /// the query's source port. A reply to port 5353 could go to another program that shares that port.
+    ephemeral_socket: UdpSocket,
     addr: SocketAddr,
     /// Interfaces on which this process has joined the group.
     joined: Vec<Interface>,
@@ -54,11 +53,12 @@ impl Group {
         ];
         let (mut groups, mut error) = (Vec::new(), None);
         for (_, ip) in enabled.into_iter().filter(|(is_enabled, _)| *is_enabled) {
-            let open = |port, offset| socket(ip, port, registry, Token(2 * groups.len() + offset));
+            let open =
+                |port, offset| open_multicast_socket(ip, port, registry, Token(2 * groups.len() + offset));
             match open(PORT, 0).and_then(|socket| Ok((socket, open(0, 1)?))) {
-                Ok((socket, own_port)) => {
+                Ok((socket, ephemeral_socket)) => {
                     let addr = SocketAddr::new(ip, PORT);
-                    groups.push(Group { socket, own_port, addr, joined: Vec::new() });
+                    groups.push(Group { socket, ephemeral_socket, addr, joined: Vec::new() });
                 }
                 Err(why) => error = Some(why),
             }
@@ -69,8 +69,8 @@ impl Group {
         }
     }
 
-    /// Joins the group on these interfaces, unless it has already been joined.
-    pub(super) fn join(&mut self, interfaces: &[Interface]) {
+    /// Joins the multicast group on each of the interfaces where the socket has not joined it yet.
+    pub(super) fn join_on_interfaces(&mut self, interfaces: &[Interface]) {
         self.joined.clear();
         for interface in interfaces {
             let Interface { index, ip, .. } = interface;
@@ -94,19 +94,18 @@ impl Group {
     /// Sends a query on all joined interfaces.
     pub(super) fn send_query(&self, query: &[u8]) {
         for interface in &self.joined {
-            Self::send(&self.socket, self.addr, query, interface);
-            Self::send(&self.own_port, self.addr, query, interface);
+            Self::send_on_interface(&self.socket, self.addr, query, interface);
+            Self::send_on_interface(&self.ephemeral_socket, self.addr, query, interface);
         }
     }
 
     /// Sends an announcement on the interfaces whose network contains this agent's address.
-    pub(super) fn announce(&self, message: &[u8]) {
-        let home = self.joined.iter().filter(|interface| interface.is_home);
-        home.for_each(|interface| Self::send(&self.socket, self.addr, message, interface));
+    pub(super) fn send_announcement(&self, message: &[u8]) {
+        let home = self.joined.iter().filter(|interface| interface.is_own_network);
+        home.for_each(|interface| Self::send_on_interface(&self.socket, self.addr, message, interface));
     }
 
-    /// Sends a reply to a single client.
-    pub(super) fn reply(&self, message: &[u8], to: SocketAddr) {
+    pub(super) fn send_unicast_reply(&self, message: &[u8], to: SocketAddr) {
         if let Err(why) = self.socket.send_to(message, to) {
             log::debug!(target: "agent.mdns", "cannot reply to {to}: {why}");
         }
@@ -114,13 +113,18 @@ impl Group {
 
     /// Returns whether a client is in a network where this agent is announced, or `None` if the networks are unknown.
     /// Clients in other networks get no reply, because their source address may be forged (RFC 6762, section 11).
-    pub(super) fn is_neighbour(&self, client: IpAddr) -> Option<bool> {
-        let home = || self.joined.iter().filter(|interface| interface.is_home);
+    pub(super) fn is_in_own_network(&self, client: IpAddr) -> Option<bool> {
+        let home = || self.joined.iter().filter(|interface| interface.is_own_network);
         let networks = || home().flat_map(|interface| &interface.networks);
         networks().next().map(|_| networks().any(|network| network_contains(network, client)))
     }
 
-    fn send(socket: &UdpSocket, to: SocketAddr, message: &[u8], Interface { index, ip, .. }: &Interface) {
+    fn send_on_interface(
+        socket: &UdpSocket,
+        to: SocketAddr,
+        message: &[u8],
+        Interface { index, ip, .. }: &Interface,
+    ) {
         let chosen = match ip {
             IpAddr::V4(ip) => sockopt::set_ip_multicast_if_with_ifindex(socket, &GROUP_V4, ip, *index),
             IpAddr::V6(_) => sockopt::set_ipv6_multicast_if(socket, *index),
@@ -133,14 +137,19 @@ impl Group {
 
     /// Reads the next message, and returns its length and its sender.
     pub(super) fn receive(&self, buffer: &mut [u8]) -> Option<(usize, SocketAddr)> {
-        self.socket.recv_from(buffer).or_else(|_| self.own_port.recv_from(buffer)).ok()
+        self.socket.recv_from(buffer).or_else(|_| self.ephemeral_socket.recv_from(buffer)).ok()
     }
 }
 
 /// Opens a socket for multicast DNS. The port is shared with the other multicast DNS programs of this host. If `port`
 /// is 0, the system chooses a free port.
-fn socket(group: IpAddr, port: u16, registry: &Registry, token: Token) -> io::Result<UdpSocket> {
-    let socket = create(group, SocketType::DGRAM)?;
+fn open_multicast_socket(
+    group: IpAddr,
+    port: u16,
+    registry: &Registry,
+    token: Token,
+) -> io::Result<UdpSocket> {
+    let socket = create_socket(group, SocketType::DGRAM)?;
     if port != 0 {
         sockopt::set_socket_reuseaddr(&socket, true)?;
         sockopt::set_socket_reuseport(&socket, true)?;
@@ -159,18 +168,18 @@ fn socket(group: IpAddr, port: u16, registry: &Registry, token: Token) -> io::Re
     Ok(socket)
 }
 
-/// Returns the interfaces for multicast DNS: `interface_name` if given, otherwise all that lead to other hosts.
-/// If the agent's own address is a loopback address, only loopback interfaces are used. If the process is not permitted
-/// to list the interfaces, the one with the agent's address is used.
-pub(super) fn interfaces(ip: IpAddr, interface_name: Option<&str>) -> Vec<Interface> {
+/// Returns the interfaces for multicast DNS: `interface_name` if given, otherwise all except loopback interfaces. If
+/// the agent's own address is a loopback address, only loopback interfaces are used. If the process is not permitted to
+/// list the interfaces, the one with the agent's address is used.
+pub(super) fn multicast_interfaces(ip: IpAddr, interface_name: Option<&str>) -> Vec<Interface> {
     let Ok(mut all) = if_addrs::get_if_addrs() else {
-        return vec![Interface { index: 0, ip, is_home: true, networks: Vec::new() }];
+        return vec![Interface { index: 0, ip, is_own_network: true, networks: Vec::new() }];
     };
     all.retain(|interface| match interface_name {
         Some(name) => interface.name == name,
         None => interface.is_loopback() == ip.is_loopback(),
     });
-    let is_home = |index| {
+    let is_own_network = |index| {
         interface_name.is_some()
             || all.iter().any(|i| i.index == Some(index) && network_contains(&i.addr, ip))
     };
@@ -179,12 +188,15 @@ pub(super) fn interfaces(ip: IpAddr, interface_name: Option<&str>) -> Vec<Interf
     let each: BTreeMap<(u32, bool), IpAddr> =
         working.filter_map(|i| Some(((i.index?, i.ip().is_ipv4()), i.ip()))).collect();
     let networks = |index| all.iter().filter(|i| i.index == Some(index)).map(|i| i.addr.clone()).collect();
-    let interface =
-        |index: u32, ip| Interface { index, ip, is_home: is_home(index), networks: networks(index) };
+    let interface = |index: u32, ip| Interface {
+        index,
+        ip,
+        is_own_network: is_own_network(index),
+        networks: networks(index),
+    };
     each.into_iter().map(|((index, _), ip)| interface(index, ip)).collect()
 }
 
-/// Returns whether an address belongs to the network of an interface.
 fn network_contains(network: &IfAddr, ip: IpAddr) -> bool {
     match (network, ip) {
         (IfAddr::V4(own), IpAddr::V4(ip)) => (own.ip.to_bits() ^ ip.to_bits()) & own.netmask.to_bits() == 0,

@@ -1,6 +1,6 @@
 //! Creates and parses the multicast DNS messages of agents (RFC 6762 and 6763). Does no I/O.
 
-use crate::agent::net::services::{new_query, parse_targets};
+use crate::agent::net::srv_lookup::{new_query, parse_srv_targets};
 use crate::model::canonical_ip;
 use simple_dns::rdata::{A, AAAA, PTR, RData, SRV, TXT};
 use simple_dns::{CLASS, Label, Name, Packet, PacketFlag, ResourceRecord, TYPE};
@@ -8,19 +8,20 @@ use std::net::{IpAddr, SocketAddr};
 
 /// Maximum length of a label in a DNS name, in bytes.
 pub(super) const MAX_LABEL: usize = 63;
-/// Maximum length of a service name, in bytes. Together with the longest label before it and `._tcp.local` after it,
-/// the name reaches the maximum length of a DNS name.
+/// Maximum length of a service name, in bytes. With this limit, `<instance>.<service>._tcp.local` is a valid DNS name
+/// even if the instance label has the maximum length.
 pub(super) const MAX_SERVICE: usize = 177;
 /// Time to live of an announcement, in seconds.
 const TTL: u32 = 120;
-/// Maximum time to live in replies to clients that do not receive later updates, in seconds (RFC 6762, section 6.7).
+/// Maximum time to live in replies to one-shot queries, in seconds (RFC 6762, section 6.7). It is short because the
+/// senders of such queries do not receive later updates.
 const ONE_SHOT_TTL: u32 = 10;
-/// Maximum number of records in a message that are processed. An agent announces itself with five records.
+/// Maximum number of records that are processed per message. An agent announces itself with five records.
 const MAX_RECORDS: usize = 100;
 /// Name under which DNS-SD lists all services of a network.
 const SERVICES: &str = "_services._dns-sd._udp.local";
 
-/// This agent as an instance of its cluster's service.
+/// DNS-SD service instance under which this agent announces itself.
 #[derive(Debug)]
 pub(super) struct Instance {
     service: Name<'static>,
@@ -40,53 +41,54 @@ impl Instance {
         let host: String =
             addr.to_string().chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '-' }).collect();
         let host = Name::new_unchecked(&format!("serf-{}.local", host.trim_matches('-'))).into_owned();
-        // A TXT string has at most 255 bytes. 63 characters are at most 252 bytes.
+        // A TXT string is limited to 255 bytes. Keep 63 characters, because each takes up to 4 bytes in UTF-8.
         let text = format!("Serf '{cluster}' cluster").chars().take(63).collect();
         Instance { service, name, host, addr, text }
     }
 
     /// Returns a query for all agents of the cluster.
-    pub(super) fn query(&self) -> Vec<u8> {
+    pub(super) fn encode_query(&self) -> Vec<u8> {
         let mut packet = new_query(0, self.service.clone(), TYPE::PTR);
-        packet.answers.extend(self.records(TTL).into_iter().skip(1).take(1));
-        bytes(&packet)
+        packet.answers.extend(self.dns_records(TTL).into_iter().skip(1).take(1));
+        encode_packet(&packet)
     }
 
-    /// Returns whether this agent has a record that answers a query and that the query does not list as already known
+    /// Returns whether this agent has an answer to the query that is not already in the query's list of known answers
     /// (RFC 6762, section 7.1).
-    pub(super) fn can_answer(&self, query: &Packet<'_>) -> bool {
+    pub(super) fn has_new_answers(&self, query: &Packet<'_>) -> bool {
         let is_known = |record: &ResourceRecord<'_>| {
             let mut known = query.answers.iter().take(MAX_RECORDS);
             known
                 .any(|known| known.ttl >= TTL / 2 && known.name == record.name && known.rdata == record.rdata)
         };
-        self.records(TTL).iter().any(|record| is_asked_for(record, query) && !is_known(record))
+        self.dns_records(TTL).iter().any(|record| matches_query(record, query) && !is_known(record))
     }
 
-    /// Returns a message with all records for all hosts of the network. A client that has asked for one of them would
-    /// otherwise request the others next.
-    pub(super) fn announcement(&self) -> Vec<u8> {
-        reply(Packet::new_reply(0), self.records(TTL))
+    /// Returns the multicast announcement of this agent. It contains all records, so that clients need no further
+    /// queries.
+    pub(super) fn encode_announcement(&self) -> Vec<u8> {
+        encode_reply(Packet::new_reply(0), self.dns_records(TTL))
     }
 
-    /// Returns the reply to a simple client that sends a single query from its own port. Such a client expects a reply as
-    /// in unicast DNS, with the id and the contents of the query.
-    pub(super) fn one_shot_reply(&self, query: Packet<'_>) -> Vec<u8> {
+    /// Returns the reply to a simple client that sends a single query from its own port. Such a client expects a reply
+    /// as in unicast DNS, which repeats the id and the question section of the query.
+    pub(super) fn encode_unicast_reply(&self, query: Packet<'_>) -> Vec<u8> {
         let (answers, others): (Vec<_>, _) =
-            self.records(ONE_SHOT_TTL).into_iter().partition(|record| is_asked_for(record, &query));
+            self.dns_records(ONE_SHOT_TTL).into_iter().partition(|record| matches_query(record, &query));
         let mut packet = Packet::new_reply(query.id());
         (packet.questions, packet.additional_records) = (query.questions, others);
-        reply(packet, answers)
+        encode_reply(packet, answers)
     }
 
-    /// Returns the message that withdraws the records of this agent. The first record is left out, because other agents
-    /// of the cluster still offer the service.
-    pub(super) fn goodbye(&self) -> Vec<u8> {
-        reply(Packet::new_reply(0), self.records(0).into_iter().skip(1))
+    /// Returns the message that withdraws the records of this agent. The record that lists the service itself is not
+    /// withdrawn, because other agents of the cluster still offer the service.
+    pub(super) fn encode_goodbye(&self) -> Vec<u8> {
+        encode_reply(Packet::new_reply(0), self.dns_records(0).into_iter().skip(1))
     }
 
-    /// Returns all records of this agent. Other agents offer the first one as well.
-    fn records(&self, ttl: u32) -> [ResourceRecord<'static>; 5] {
+    /// Returns all DNS records of this agent. The first record lists the service, and is the same for all agents of the
+    /// cluster.
+    fn dns_records(&self, ttl: u32) -> [ResourceRecord<'static>; 5] {
         let ip = match self.addr.ip() {
             IpAddr::V4(ip) => RData::A(A { address: ip.into() }),
             IpAddr::V6(ip) => RData::AAAA(AAAA { address: ip.into() }),
@@ -105,14 +107,14 @@ impl Instance {
         records.map(|(name, data)| ResourceRecord::new(name, CLASS::IN, ttl, data))
     }
 
-    /// Returns the addresses of the agents of this cluster that a message announces.
+    /// Extracts the addresses of this cluster's agents from the announcements in a message.
     pub(super) fn announced_addresses(&self, message: &Packet<'_>) -> Vec<SocketAddr> {
         if message.answers.len() + message.additional_records.len() > MAX_RECORDS {
             return Vec::new();
         }
         let is_agent =
             |record: &ResourceRecord<'_>| record.ttl > 0 && record.name.is_subdomain_of(&self.service);
-        let agents = parse_targets(message, is_agent).into_iter();
+        let agents = parse_srv_targets(message, is_agent).into_iter();
         let addrs =
             agents.flat_map(|agent| agent.addrs.into_iter().map(move |ip| (canonical_ip(ip), agent.port)));
         addrs.map(SocketAddr::from).collect()
@@ -120,25 +122,28 @@ impl Instance {
 }
 
 /// Returns whether a query asks for a record.
-fn is_asked_for(record: &ResourceRecord<'_>, query: &Packet<'_>) -> bool {
+fn matches_query(record: &ResourceRecord<'_>, query: &Packet<'_>) -> bool {
     let mut asked = query.questions.iter().take(MAX_RECORDS);
     asked.any(|asked| asked.qname == record.name && record.match_qtype(asked.qtype))
 }
 
-fn reply<'a>(mut packet: Packet<'a>, answers: impl IntoIterator<Item = ResourceRecord<'a>>) -> Vec<u8> {
+fn encode_reply<'a>(
+    mut packet: Packet<'a>,
+    answers: impl IntoIterator<Item = ResourceRecord<'a>>,
+) -> Vec<u8> {
     packet.set_flags(PacketFlag::AUTHORITATIVE_ANSWER);
     packet.answers.extend(answers);
-    bytes(&packet)
+    encode_packet(&packet)
 }
 
-fn bytes(packet: &Packet<'_>) -> Vec<u8> {
+fn encode_packet(packet: &Packet<'_>) -> Vec<u8> {
     // Writing to memory cannot fail.
     packet.build_bytes_vec_compressed().unwrap_or_default()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::check_name;
+    use super::super::check_cluster_name;
     use super::*;
 
     fn instance(cluster: &str, node: &str, addr: &str) -> Instance {
@@ -153,14 +158,14 @@ mod tests {
     fn agents_with_unusual_names_find_each_other() {
         let longest = format!("{0}.{0}.{1}", "x".repeat(57), "y".repeat(55));
         for cluster in ["home-2", "a--b", "home-", "a.b", "a b", "é", &"x".repeat(57), &longest] {
-            check_name(Some(cluster)).unwrap();
+            check_cluster_name(Some(cluster)).unwrap();
             for node in ["n1", "n1.example.com", "a b\\c", &"x".repeat(255), &"é".repeat(100)] {
                 for addr in ["10.0.0.1:7946", "[fd00::1]:7946"] {
                     let (one, other) =
                         (instance(cluster, node, addr), instance(cluster, "other", "10.0.0.2:1"));
-                    let query = other.query();
-                    assert!(one.can_answer(&parse(&query)));
-                    for message in [one.announcement(), one.one_shot_reply(parse(&query))] {
+                    let query = other.encode_query();
+                    assert!(one.has_new_answers(&parse(&query)));
+                    for message in [one.encode_announcement(), one.encode_unicast_reply(parse(&query))] {
                         assert_eq!(
                             other.announced_addresses(&parse(&message)),
                             [one.addr],
@@ -177,9 +182,9 @@ mod tests {
     }
 
     #[test]
-    fn a_goodbye_withdraws_what_no_other_agent_offers() {
+    fn goodbye_withdraws_only_the_records_of_this_agent() {
         let one = instance("home", "n1", "10.0.0.1:7946");
-        let goodbye = one.goodbye();
+        let goodbye = one.encode_goodbye();
         let goodbye = parse(&goodbye);
         assert_eq!(one.announced_addresses(&goodbye), []);
         assert!(goodbye.answers.iter().all(|record| record.ttl == 0));
@@ -189,33 +194,33 @@ mod tests {
 
     #[test]
     fn queries_for_other_clusters_are_ignored() {
-        let other = instance("office", "n2", "10.0.0.2:7946").query();
+        let other = instance("office", "n2", "10.0.0.2:7946").encode_query();
         let one = instance("home", "n1", "10.0.0.1:7946");
-        assert!(!one.can_answer(&parse(&other)));
+        assert!(!one.has_new_answers(&parse(&other)));
     }
 
     #[test]
-    fn what_a_client_knows_is_not_sent_again() {
+    fn known_answers_are_not_sent_again() {
         let one = instance("home", "n1", "10.0.0.1:7946");
-        let announcement = one.announcement();
-        assert!(!one.can_answer(&parse(&one.query())), "an agent knows itself");
-        let query = instance("home", "n2", "10.0.0.2:7946").query();
+        let announcement = one.encode_announcement();
+        assert!(!one.has_new_answers(&parse(&one.encode_query())), "an agent knows itself");
+        let query = instance("home", "n2", "10.0.0.2:7946").encode_query();
         let with_known = |ttl: u32| {
             let mut query = parse(&query);
             query.answers = parse(&announcement).answers;
             query.answers.iter_mut().for_each(|record| record.ttl = ttl);
-            bytes(&query)
+            encode_packet(&query)
         };
-        assert!(!one.can_answer(&parse(&with_known(TTL / 2))));
-        assert!(one.can_answer(&parse(&with_known(TTL / 2 - 1))), "the client needs them soon");
+        assert!(!one.has_new_answers(&parse(&with_known(TTL / 2))));
+        assert!(one.has_new_answers(&parse(&with_known(TTL / 2 - 1))), "the client needs them soon");
     }
 
     #[test]
     fn a_client_that_asks_once_gets_a_reply_in_the_form_of_unicast_dns() {
         let one = instance("home", "n1", "10.0.0.1:7946");
-        let mut query = instance("home", "n2", "10.0.0.2:7946").query();
+        let mut query = instance("home", "n2", "10.0.0.2:7946").encode_query();
         query[..2].copy_from_slice(&[0x12, 0x34]);
-        let reply = one.one_shot_reply(parse(&query));
+        let reply = one.encode_unicast_reply(parse(&query));
         let reply = parse(&reply);
         assert_eq!((reply.id(), reply.questions.len(), reply.answers.len()), (0x1234, 1, 1));
         let mut records = reply.answers.iter().chain(&reply.additional_records);

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Maximum number of stored addresses. Further addresses are ignored and counted. The limit does no harm, because
-/// joining one member is enough to find the whole cluster.
+/// Maximum number of stored addresses. At the limit, a new address replaces one that is waiting for a retry, and is
+/// ignored if there is none. This does no harm, because joining one member is enough to find the whole cluster.
 const MAX_PEERS: usize = 256;
 /// Maximum number of addresses in one join.
 const MAX_BATCH: usize = 16;
@@ -23,9 +23,9 @@ pub(super) struct Peers {
     me: SocketAddr,
     /// Addresses with the time at which each may be joined next.
     known: BTreeMap<SocketAddr, Moment>,
-    /// Time of the next join attempt.
+    /// Time at which the next batch of addresses is joined.
     next: Moment,
-    /// Earliest time of the next join.
+    /// Earliest time of the next join, according to [`MIN_JOIN_INTERVAL`].
     not_before: Moment,
 }
 
@@ -42,8 +42,10 @@ impl Peers {
             return;
         }
         if self.known.len() >= MAX_PEERS {
-            counters::NEWS_DROPPED.inc();
-            return;
+            counters::SEEDS_DROPPED.inc();
+            // Evict an address that has already been tried, so that stale addresses cannot keep new ones out forever.
+            let Some((&tried, _)) = self.known.iter().find(|(_, at)| **at > now) else { return };
+            self.known.remove(&tried);
         }
         self.known.insert(addr, now);
         self.next = (now + QUIET_INTERVAL).max(self.not_before);
@@ -53,15 +55,23 @@ impl Peers {
         self.next
     }
 
-    /// Returns the addresses to join now. Removes the addresses of members: other rules reconnect a failed member, and
-    /// a restarted agent announces itself again.
-    pub(super) fn tick(&mut self, now: Moment, is_member: impl Fn(SocketAddr) -> bool) -> Vec<SocketAddr> {
+    /// Returns the addresses to join now, and forgets addresses that already belong to members. Those are not needed
+    /// again: the membership protocol reconnects to failed members, and a restarted agent announces itself.
+    pub(super) fn take_due_addresses(
+        &mut self,
+        now: Moment,
+        is_member: impl Fn(SocketAddr) -> bool,
+    ) -> Vec<SocketAddr> {
         if now < self.next {
             return Vec::new();
         }
         self.known.retain(|addr, _| !is_member(*addr));
-        let due = self.known.iter_mut().filter(|(_, at)| **at <= now).take(MAX_BATCH);
+        let mut due: Vec<_> = self.known.iter_mut().filter(|(_, at)| **at <= now).collect();
+        // Begin with the addresses that have waited longest, because not all may fit into one retry interval.
+        due.sort_by_key(|(_, at)| **at);
         let batch: Vec<SocketAddr> = due
+            .into_iter()
+            .take(MAX_BATCH)
             .map(|(addr, at)| {
                 *at = now + JOIN_RETRY_INTERVAL;
                 *addr
@@ -97,11 +107,14 @@ mod tests {
         for i in 1..4 {
             p.add(peer(i), now);
             now += Duration::from_millis(50);
-            assert!(p.tick(now, |_| false).is_empty(), "joined before the quiet interval has passed");
+            assert!(
+                p.take_due_addresses(now, |_| false).is_empty(),
+                "joined before the quiet interval has passed"
+            );
         }
         now = p.next_deadline();
-        assert_eq!(p.tick(now, |_| false), [peer(2), peer(3)]);
-        assert!(p.tick(now, |_| false).is_empty());
+        assert_eq!(p.take_due_addresses(now, |_| false), [peer(2), peer(3)]);
+        assert!(p.take_due_addresses(now, |_| false).is_empty());
     }
 
     #[test]
@@ -119,17 +132,17 @@ mod tests {
         p.add(peer(2), START);
         p.add(peer(3), START);
         let first = p.next_deadline();
-        assert_eq!(p.tick(first, |_| false).len(), 2);
+        assert_eq!(p.take_due_addresses(first, |_| false).len(), 2);
         let mut now = first;
         while now < first + JOIN_RETRY_INTERVAL {
             now = p.next_deadline();
-            let batch = p.tick(now, |addr| addr == peer(2));
+            let batch = p.take_due_addresses(now, |addr| addr == peer(2));
             assert!(now >= first + JOIN_RETRY_INTERVAL || batch.is_empty(), "too soon");
             if now >= first + JOIN_RETRY_INTERVAL {
                 assert_eq!(batch, [peer(3)]);
             }
         }
-        assert!(p.tick(p.next_deadline(), |_| true).is_empty());
+        assert!(p.take_due_addresses(p.next_deadline(), |_| true).is_empty());
         assert_eq!(
             p.next_deadline(),
             Moment::NEVER,
@@ -138,16 +151,32 @@ mod tests {
     }
 
     #[test]
+    fn new_address_replaces_one_whose_join_has_failed() {
+        let mut p = peers();
+        (2..2 + MAX_PEERS as u16).for_each(|i| p.add(peer(i), START));
+        let now = p.next_deadline();
+        assert_eq!(p.take_due_addresses(now, |_| false).len(), MAX_BATCH);
+        p.add(peer(1000), now);
+        assert_eq!(p.known.len(), MAX_PEERS);
+        let mut batches =
+            (0..MAX_PEERS / MAX_BATCH).map(|_| p.take_due_addresses(p.next_deadline(), |_| false));
+        assert!(batches.any(|batch| batch.contains(&peer(1000))));
+    }
+
+    #[test]
     fn flood_of_announcements_causes_limited_memory_and_joins() {
         let (mut p, mut now) = (peers(), START + Duration::from_secs(100));
+        let dropped_before = counters::SEEDS_DROPPED.value();
         for i in 2..2000 {
             p.add(peer(i), now);
         }
+        // Other tests may raise the counter at the same time.
+        assert!(counters::SEEDS_DROPPED.value() - dropped_before >= 1998 - MAX_PEERS as u64);
         assert_eq!(p.known.len(), MAX_PEERS);
         let (mut joins, end) = (Vec::new(), now + Duration::from_secs(600));
         while p.next_deadline() < end {
             now = p.next_deadline();
-            let batch = p.tick(now, |_| false);
+            let batch = p.take_due_addresses(now, |_| false);
             assert!(batch.len() <= MAX_BATCH);
             if !batch.is_empty() {
                 joins.push(now);

@@ -5,10 +5,10 @@
 //! idle or too slow are closed, so that idle connections cannot prevent others from connecting.
 
 use super::{LISTENER, StreamState, SyncActor};
-use crate::agent::net::sockets::ACCEPT_RETRY;
 use crate::agent::net::stream::Stream;
 use crate::model::{Moment, canonical_addr};
 use crate::node::stream_protocol::{StreamFailure, StreamId};
+use crate::system::sockets::ACCEPT_RETRY;
 use crate::telemetry::counters;
 use mio::net::TcpListener;
 use mio::{Interest, Token};
@@ -23,12 +23,12 @@ const MAX_ACCEPTS_PER_POLL: usize = 64;
 /// Time after which a stream without any received data may be closed if other connections are waiting. The side that
 /// connects sends first, so its data should arrive immediately after the connection.
 const SILENCE_TIMEOUT: Duration = Duration::from_millis(50);
-/// Time after which a stream without a complete first message may be closed if other connections are waiting. Even a
-/// thousand connections that send only incomplete messages are processed within about four seconds, before the
-/// connection attempts of other members time out.
+/// Time after which a stream without a complete first message may be closed if other connections are waiting. With this
+/// timeout, a thousand stalled connections are cleared in about four seconds, before the connection attempts of other
+/// members time out.
 const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_millis(500);
-/// Time without progress after which a stream may be closed if other connections are waiting. This applies after the
-/// first message. The time is longer than the delays of a process on a busy host.
+/// Time without progress after which a stream that has delivered its first message may be closed, if other connections
+/// are waiting. It is longer than the scheduling delays on a busy host.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time after which any inbound stream may be closed if other connections are waiting. A sync normally takes much less.
 const MAX_INBOUND_DURATION: Duration = Duration::from_secs(4);
@@ -37,7 +37,7 @@ impl SyncActor {
     /// Returns the time at which the next connection can be accepted. If all inbound streams are in use, this is the
     /// time at which one of them may be closed.
     pub(super) fn next_accept_deadline(&self) -> Moment {
-        match self.longest_idle() {
+        match self.next_stream_to_evict() {
             _ if self.inbound_streams().count() < MAX_INBOUND => self.accept_from,
             Some((at, _)) => self.accept_from.max(at),
             None => Moment::NEVER,
@@ -52,8 +52,8 @@ impl SyncActor {
         self.listener = listener;
     }
 
-    /// Accepts waiting connections, as far as the limits permit.
-    pub(super) fn accept(&mut self) {
+    /// Accepts waiting connections until none is left or a limit is reached.
+    pub(super) fn accept_connections(&mut self) {
         for _ in 0..MAX_ACCEPTS_PER_POLL {
             if self.shared.now() < self.next_accept_deadline() {
                 return;
@@ -62,16 +62,16 @@ impl SyncActor {
                 Ok((socket, peer)) => {
                     let peer = canonical_addr(peer);
                     counters::STREAMS_ACCEPTED.inc();
-                    if let Some(permit) = self.allow_warning(peer, "connection") {
+                    if let Some(permit) = self.warning_permit(peer, "connection") {
                         log::debug!(target: "memberlist", "Stream connection from {peer}{permit}");
                     }
-                    self.close_longest_idle();
+                    self.evict_stream_if_full();
                     let now = self.shared.now();
                     let times = (now, now + self.tcp_timeout());
                     let stream = Stream::from_accepted(socket, peer, times, self.options.clone());
                     // If the connection had to wait, its request has probably arrived already.
                     if let Some(token) = self.register_stream(stream, StreamState::AwaitingRequest) {
-                        self.drive_stream(token);
+                        self.handle_ready_stream(token);
                     }
                 }
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => self.accept_from = Moment::NEVER,
@@ -93,26 +93,26 @@ impl SyncActor {
         all.filter(|(_, _, state)| state.is_inbound())
     }
 
-    /// Closes the stream that has been idle for the longest time, if there are too many streams.
-    fn close_longest_idle(&mut self) {
+    /// If the limit of inbound streams has been reached, closes the stream whose eviction timeout expires first.
+    fn evict_stream_if_full(&mut self) {
         if self.inbound_streams().count() >= MAX_INBOUND
-            && let Some((_, token)) = self.longest_idle()
+            && let Some((_, token)) = self.next_stream_to_evict()
         {
             counters::STREAMS_REFUSED.inc();
             self.abort_stream(token, &StreamFailure::Broken("it was idle, and others wait".into()));
         }
     }
 
-    /// Returns the inbound stream that may be closed first, and the time from which it may be closed. Streams that wait
-    /// for a reply of this agent are not considered.
-    fn longest_idle(&self) -> Option<(Moment, Token)> {
+    /// Returns the inbound stream that may be closed first, and the time from which it may be closed. Streams that are
+    /// waiting for this agent's reply are not considered.
+    fn next_stream_to_evict(&self) -> Option<(Moment, Token)> {
         let closable_from = |token: Token, stream: &Stream, state: &StreamState| {
             let timeout = match state {
                 StreamState::PreparingReply | StreamState::Outbound(_) => return None,
                 StreamState::DeltaSync if self.stream_protocol.is_processing(StreamId(token.0)) => {
                     return None;
                 }
-                StreamState::AwaitingRequest if !stream.has_received() => SILENCE_TIMEOUT,
+                StreamState::AwaitingRequest if !stream.has_received_data() => SILENCE_TIMEOUT,
                 StreamState::AwaitingRequest => FIRST_MESSAGE_TIMEOUT,
                 StreamState::DeltaSync | StreamState::SendingReply => IDLE_TIMEOUT,
             };

@@ -1,5 +1,5 @@
-//! Memory limits for the buffers of all TCP streams, and the selection of streams that wait or are closed if a limit is
-//! exceeded.
+//! Memory limits for the buffers of all TCP streams. Decides which streams have to wait, and which are closed, when a
+//! limit is exceeded.
 //!
 //! A full state and the event history can each be several megabytes. Therefore a full state is encoded only when there
 //! is enough free memory.
@@ -20,49 +20,50 @@ use std::time::Duration;
 
 /// Maximum memory for incomplete received messages on all streams together, in bytes. This is enough for the largest
 /// possible message and some small ones. If the limit is exceeded, a stream is closed.
-pub(crate) const MAX_UNREAD: usize = 8704 * 1024;
+pub(crate) const MAX_UNREAD_BYTES: usize = 8704 * 1024;
 /// Maximum memory for unsent data on all streams together, in bytes. If the limit is exceeded, a stream is closed. A
 /// full state is only prepared when it fits.
-pub(crate) const MAX_UNSENT: usize = 6656 * 1024;
+pub(crate) const MAX_UNSENT_BYTES: usize = 6656 * 1024;
 /// Time without progress after which a sending stream may be closed, if syncs are waiting for memory.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl SyncActor {
     /// Returns the time at which the next stream expires or is considered stalled.
-    pub(super) fn next_memory_deadline(&self) -> Moment {
+    pub(super) fn next_stream_deadline(&self) -> Moment {
         let blocked = self.has_blocked_syncs();
-        let due = |(stream, _): &(Stream, StreamState)| match stream.unsent_bytes_since() {
+        let due = |(stream, _): &(Stream, StreamState)| match stream.send_buffer_usage() {
             (1.., since) if blocked => stream.deadline.min(since + STALL_TIMEOUT),
             _ => stream.deadline,
         };
         self.streams.values().map(due).min().unwrap_or(Moment::NEVER)
     }
 
-    /// Starts the waiting syncs, as far as there is enough memory. Syncs that are queued in the meantime wait for the
+    /// Starts the waiting syncs for which there is enough memory. Syncs that are queued in the meantime wait for the
     /// next call.
     pub(super) fn start_pending_syncs(&mut self) {
         for _ in 0..self.pending_syncs.len() {
-            let Some(sync) = self.next_pending_sync().and_then(|at| self.pending_syncs.remove(at)) else {
+            let Some(sync) = self.next_startable_sync().and_then(|at| self.pending_syncs.remove(at)) else {
                 return;
             };
             self.start_sync(sync);
         }
     }
 
-    /// Returns the index of the next sync to start, among those for which there is enough memory. Syncs started by
-    /// this agent come first, then those of the address with the fewest streams. Thus an address with many stalled
-    /// streams does not delay others.
-    pub(super) fn next_pending_sync(&self) -> Option<usize> {
+    /// Returns the index of the next sync to start, among those for which there is enough memory. Syncs that this agent
+    /// initiates have priority. After them, the peer address with the fewest open connections is served first, so that
+    /// a peer with many stalled connections does not delay others.
+    pub(super) fn next_startable_sync(&self) -> Option<usize> {
         if self.pending_syncs.is_empty() {
             return None;
         }
-        let buffered: usize = self.streams.values().map(|(stream, _)| stream.unsent_bytes_since().0).sum();
+        let buffered: usize = self.streams.values().map(|(stream, _)| stream.send_buffer_usage().0).sum();
         let full_state_size = self.shared.table.read().members.push_pull_size();
-        // If no data is waiting to be sent, a full state of any size is permitted.
+        // If no other data is waiting to be sent, the full push/pull state may be sent whatever its size.
         let full_state_fits = buffered == 0
-            || full_state_size <= MAX_UNSENT.saturating_sub(buffered + self.shared.user_events.memory_size());
+            || full_state_size
+                <= MAX_UNSENT_BYTES.saturating_sub(buffered + self.shared.user_events.memory_size());
         let fits = |sync: &PendingSync| match sync {
-            PendingSync::AnswerHello { .. } => !self.stream_protocol.is_overloaded(),
+            PendingSync::RespondToHello { .. } => !self.stream_protocol.is_overloaded(),
             sync => full_state_fits || !sync.needs_full_state(),
         };
         let streams_of_peer = |sync: &PendingSync| {
@@ -75,16 +76,16 @@ impl SyncActor {
 
     /// Returns whether syncs are waiting for free memory.
     fn has_blocked_syncs(&self) -> bool {
-        !self.pending_syncs.is_empty() && self.next_pending_sync().is_none()
+        !self.pending_syncs.is_empty() && self.next_startable_sync().is_none()
     }
 
     /// Closes streams until the buffers of all streams are within their limits.
     pub(super) fn enforce_buffer_limits(&mut self) {
-        self.enforce_limit(MAX_UNREAD, Stream::unread_bytes_since);
-        self.enforce_limit(MAX_UNSENT, Stream::unsent_bytes_since);
+        self.enforce_buffer_limit(MAX_UNREAD_BYTES, Stream::receive_buffer_usage);
+        self.enforce_buffer_limit(MAX_UNSENT_BYTES, Stream::send_buffer_usage);
     }
 
-    fn enforce_limit(&mut self, max_bytes: usize, buffered: impl Fn(&Stream) -> (usize, Moment)) {
+    fn enforce_buffer_limit(&mut self, max_bytes: usize, buffered: impl Fn(&Stream) -> (usize, Moment)) {
         let now = self.shared.now();
         loop {
             let streams = self.streams.iter().map(|(token, (stream, _))| {
@@ -101,18 +102,18 @@ impl SyncActor {
         counters::STREAMS_OVER_BUDGET.inc();
         if let Some((stream, _)) = self.streams.get(&token)
             && let peer = stream.peer
-            && let Some(permit) = self.allow_warning(peer, "budget")
+            && let Some(permit) = self.warning_permit(peer, "budget")
         {
             log::warn!(target: "memberlist", "Closing a stream with {peer}: {why}{permit}");
         }
         self.abort_stream(token, why);
     }
 
-    /// Closes one stream whose peer does not receive data, if syncs are waiting for memory.
+    /// Closes one stream whose peer has stopped reading, if syncs are waiting for memory.
     pub(super) fn close_stalled_stream(&mut self) {
         let now = self.shared.now();
         if self.has_blocked_syncs() {
-            let is_stalled = |stream: &Stream| matches!(stream.unsent_bytes_since(), (1.., since) if since + STALL_TIMEOUT <= now);
+            let is_stalled = |stream: &Stream| matches!(stream.send_buffer_usage(), (1.., since) if since + STALL_TIMEOUT <= now);
             let stalled = self.streams.iter().find(|(_, (s, _))| is_stalled(s)).map(|(token, _)| *token);
             if let Some(token) = stalled {
                 self.close_to_free_memory(
@@ -124,13 +125,12 @@ impl SyncActor {
     }
 }
 
-/// Memory usage of a stream.
 #[derive(Clone, Copy, Debug)]
 struct StreamMemory {
     token: Token,
     peer: IpAddr,
     bytes: usize,
-    /// Time since which the data has been buffered, or since the last progress.
+    /// Time at which the incomplete message began to arrive or, for a send buffer, at which data was last sent.
     since: Moment,
 }
 

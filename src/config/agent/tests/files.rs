@@ -104,7 +104,9 @@ fn settings_that_depend_on_each_other_are_validated() {
          (expected 0 to 65535)"
     );
     let path = scratch.file("one.json", "{\"validate_node_names\": true, \"node_name\": \"a_b\"}");
-    let Ok(Parsed::Run(flags)) = parse(&AGENT, vec!["-config-file".into(), path.into()]) else { panic!() };
+    let Ok(Parsed::Run(flags)) = parse_arguments(&AGENT, vec!["-config-file".into(), path.into()]) else {
+        panic!()
+    };
     assert!(AgentConfig::load(&flags, false).unwrap_err().contains("'a_b' (validate_node_names allows"));
     let text = "{\"reconnect_timeout\": \"1s\", \"reconnect_interval\": \"1ms\"}";
     assert_eq!(scratch.load(text).unwrap().1, ["Warning: 'ReconnectInterval' is too low. Setting to 1s"]);
@@ -119,7 +121,9 @@ fn unusable_files_are_rejected() {
     let deep = format!("{{\"tags\": {{\"a\": {}1{}}}}}", "[".repeat(200_000), "]".repeat(200_000));
     assert!(scratch.load_error(&deep).ends_with("(expected text in quotes)"));
     // A running agent must not block on a pipe without data.
-    let Ok(Parsed::Run(flags)) = parse(&AGENT, vec!["-config-file=/dev/zero".into()]) else { panic!() };
+    let Ok(Parsed::Run(flags)) = parse_arguments(&AGENT, vec!["-config-file=/dev/zero".into()]) else {
+        panic!()
+    };
     let again = AgentConfig::load(&flags, true).unwrap_err();
     assert_eq!(again, "Error reading '/dev/zero': a pipe or a device is read only when the agent starts");
     let many = scratch.path("many");
@@ -129,6 +133,20 @@ fn unusable_files_are_rejected() {
     }
     let refused = load_error(&["-config-file", &many]);
     assert_eq!(refused, format!("Error reading '{many}': more than 1024 files in it end in .json"));
+}
+
+#[test]
+fn null_counts_as_not_set_inside_checks_and_elections() {
+    let scratch = Scratch::new("null");
+    let read = |json: &str| config(&["-config-file", &scratch.file("a.json", json)]);
+    let with_null = read(
+        r#"{"checks": {"db": null, "web": {"script": "x", "interval": null, "failures": null}},
+            "leader": {"cron": null, "vip": {"start": "a", "stop": "b", "voters": 3, "check": null, "witness": null}}}"#,
+    );
+    let without = read(
+        r#"{"checks": {"web": {"script": "x"}}, "leader": {"vip": {"start": "a", "stop": "b", "voters": 3}}}"#,
+    );
+    assert_eq!(with_null, without);
 }
 
 /// HashiCorp's Serf accepts these files, although they contain mistakes. The agent starts and prints a warning.
@@ -193,6 +211,6 @@ proptest! {
         "\\{(\"(tags|mdns|protocol|start_join|log_level|bogus)\": ?([0-9.e-]{0,4}|\"[a-z\\\\]{0,3}\"|[\\[\\]{}:,\"a]{0,6}),?\\s?){0,4}\\}?"
             .prop_map(String::into_bytes),
     ]) {
-        let _ = crate::config::json::read(Path::new("x"), &bytes, &mut RawConfig::default());
+        let _ = crate::config::json::read_settings(Path::new("x"), &bytes, &mut RawConfig::default());
     }
 }

@@ -1,7 +1,7 @@
 //! Tests for all rows of the option table, including rows that are added later.
 
 use super::*;
-use crate::config::options::{DefaultValue, FILE_ONLY, Form, Limits, OptionSpec, SettingKind, settings};
+use crate::config::options::{DefaultValue, FILE_ONLY, Limits, OptionSpec, SettingKind, Syntax, settings};
 use serde_json::{Map, Value, json};
 
 const KEY: &str = "enjTwAFRe4IE71bOFhirzQ==";
@@ -12,13 +12,8 @@ fn base() -> Map<String, Value> {
     base
 }
 
-/// Loads a configuration file that sets `value` and the settings of `base`, together with these flags.
-fn load_with(
-    scratch: &Scratch,
-    row: &OptionSpec,
-    value: Option<Value>,
-    flags: &[String],
-) -> Result<(AgentConfig, Vec<String>), String> {
+/// Returns the content of a configuration file that sets `value` and the settings of `base`.
+fn file_with(row: &OptionSpec, value: Option<Value>) -> Value {
     let mut file = base();
     if let Some(value) = value {
         match row.key().split_once('.') {
@@ -26,9 +21,23 @@ fn load_with(
             None => file.insert(row.key().to_string(), value),
         };
     }
-    let path = scratch.file("row.json", Value::Object(file).to_string());
+    Value::Object(file)
+}
+
+/// Loads the result of [`file_with`], written as one line, together with these flags.
+fn load_with(
+    scratch: &Scratch,
+    row: &OptionSpec,
+    value: Option<Value>,
+    flags: &[String],
+) -> Result<(AgentConfig, Vec<String>), String> {
+    load_text(scratch, &file_with(row, value).to_string(), flags)
+}
+
+fn load_text(scratch: &Scratch, text: &str, flags: &[String]) -> Result<(AgentConfig, Vec<String>), String> {
+    let path = scratch.file("row.json", text);
     let arguments = [format!("-config-file={path}")].into_iter().chain(flags.iter().cloned());
-    match parse(&AGENT, arguments.map(Into::into).collect()) {
+    match parse_arguments(&AGENT, arguments.map(Into::into).collect()) {
         Ok(Parsed::Run(flags)) => AgentConfig::load(&flags, false),
         other => panic!("{flags:?}: {other:?}"),
     }
@@ -93,7 +102,7 @@ fn settings_reach_the_configuration_and_reload_as_their_rows_define() {
         let old = load(row, None, &[]);
         let new = load(row, Some(value.clone()), &[]);
         assert_ne!(new, old, "{key} = {value} changes nothing");
-        if row.flag().is_some() {
+        if row.flag_name().is_some() {
             assert_eq!(load(row, None, &[as_flag(row, &value)]), new, "-{} and {key} differ", row.name());
         }
         let mut reloaded = old.clone();
@@ -112,10 +121,10 @@ fn documented_defaults_are_the_real_defaults() {
     let given = AgentConfig::load(&Flags::default(), false).unwrap();
     for row in settings() {
         let text = row.default_text();
-        let value = match (row.default, row.kind.form()) {
-            (DefaultValue::None, Form::Switch) => json!(false),
+        let value = match (row.default, row.kind.syntax()) {
+            (DefaultValue::None, Syntax::Switch) => json!(false),
             (DefaultValue::None | DefaultValue::Words(_), _) => continue,
-            (_, Form::Switch | Form::Number) => serde_json::from_str(&text).unwrap(),
+            (_, Syntax::Switch | Syntax::Number) => serde_json::from_str(&text).unwrap(),
             _ => json!(text),
         };
         let file = json!({ row.key().split('.').next_back().unwrap(): value });
@@ -124,7 +133,8 @@ fn documented_defaults_are_the_real_defaults() {
             None => file,
         };
         let path = scratch.file("default.json", file.to_string());
-        let Ok(Parsed::Run(flags)) = parse(&AGENT, vec![format!("-config-file={path}").into()]) else {
+        let Ok(Parsed::Run(flags)) = parse_arguments(&AGENT, vec![format!("-config-file={path}").into()])
+        else {
             panic!()
         };
         assert_eq!(AgentConfig::load(&flags, false).unwrap(), given, "{} = {text}", row.key());
@@ -197,12 +207,12 @@ fn limits_are_enforced() {
 fn empty_text_and_zero_count_as_not_set() {
     let scratch = Scratch::new("nothing");
     for row in settings().filter(|row| !row.repeatable) {
-        let empty_values: &[Value] = match row.kind.form() {
-            Form::Switch | Form::Pair => continue,
-            Form::Text => &[json!(""), json!(null)],
-            Form::Number => &[json!(0), json!(-0.0), json!(null)],
-            Form::Duration if row.zero_counts => &[json!(""), json!(null)],
-            Form::Duration => &[json!(""), json!("0s"), json!(null)],
+        let empty_values: &[Value] = match row.kind.syntax() {
+            Syntax::Switch | Syntax::Pair => continue,
+            Syntax::Text => &[json!(""), json!(null)],
+            Syntax::Number => &[json!(0), json!(-0.0), json!(null)],
+            Syntax::Duration if row.allows_zero => &[json!(""), json!(null)],
+            Syntax::Duration => &[json!(""), json!("0s"), json!(null)],
         };
         let default = load_with(&scratch, row, None, &[]).unwrap();
         for value in empty_values {
@@ -220,17 +230,22 @@ fn values_of_the_wrong_type_are_rejected_with_their_position() {
     let scratch = Scratch::new("forms");
     for row in settings() {
         for wrong in [json!(true), json!(1), json!("no duration"), json!(["x"]), json!({"a": "b"})] {
-            let fits = match (row.kind.form(), row.repeatable) {
-                (Form::Switch, _) => wrong.is_boolean(),
-                (Form::Number, _) => wrong.is_number(),
-                (Form::Text, false) => wrong.is_string(),
-                (Form::Text, true) => wrong.is_array(),
-                (Form::Pair, _) => wrong.is_object(),
-                (Form::Duration, _) => false,
+            let fits = match (row.kind.syntax(), row.repeatable) {
+                (Syntax::Switch, _) => wrong.is_boolean(),
+                (Syntax::Number, _) => wrong.is_number(),
+                (Syntax::Text, false) => wrong.is_string(),
+                (Syntax::Text, true) => wrong.is_array(),
+                (Syntax::Pair, _) => wrong.is_object(),
+                (Syntax::Duration, _) => false,
             };
             if !fits {
-                let error = load_with(&scratch, row, Some(wrong.clone()), &[]).unwrap_err();
-                assert!(error.contains(&format!("key '{}': ", row.key())), "{error}");
+                // Each key is on a line of its own, before, between or after the keys of `base`.
+                let text = format!("{:#}", file_with(row, Some(wrong.clone())));
+                let key = format!("\"{}\":", row.key().rsplit('.').next().unwrap());
+                let line = 1 + text.lines().position(|line| line.contains(&key)).unwrap();
+                let error = load_text(&scratch, &text, &[]).unwrap_err();
+                let position = format!("row.json', line {line}, key '{}': ", row.key());
+                assert!(error.contains(&position), "{error}\n{text}");
                 assert!(!row.secret || error.contains("a value that is not shown"), "{error}");
             }
         }

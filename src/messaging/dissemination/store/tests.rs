@@ -14,7 +14,7 @@ fn number_of_stored_ids_is_limited() {
     for per_time in [1, 1_000, 1_000_000] {
         let mut store = Store::default();
         for i in 0..100_000 {
-            store.remember(i, &event(1 + i / per_time, 0), Moment::ZERO);
+            store.record_seen_id(i, &event(1 + i / per_time, 0), Moment::ZERO);
         }
         let seen = &store.seen[LamportKind::Events as usize];
         assert_eq!((seen.by_time.len(), seen.ids.len()), (MAX_SEEN, MAX_SEEN));
@@ -33,13 +33,13 @@ fn memory_for_many_small_broadcasts_is_limited_and_released() {
     for i in 0..20_000 {
         let broadcast = EncodedMessage::new(event(1, i));
         store.insert(
-            message_id(&broadcast),
+            broadcast_id_of(&broadcast),
             StoredBroadcast::new(broadcast, ReceivedVia::OffTree, Moment::ZERO),
         );
     }
     assert!(store.bytes <= MAX_BYTES && store.len() > 3_000, "{} items", store.len());
     assert_eq!(store.next_deadline(), Moment::ZERO + MESSAGE_RETENTION + EXPIRY_DELAY);
-    store.expire(Moment::ZERO + MESSAGE_RETENTION);
+    store.remove_expired(Moment::ZERO + MESSAGE_RETENTION);
     assert_eq!(store.next_deadline(), Moment::NEVER);
     assert_eq!((store.len(), store.bytes), (0, 0));
     assert!(store.items.capacity() < 16 * MIN_EXPIRY_BATCH, "{}", store.items.capacity());
@@ -52,9 +52,9 @@ fn new_intent_replaces_previous_one_of_the_same_member() {
     for ltime in 1..5_000 {
         let (ltime, node) = (LamportTime(ltime), NodeName::new("a").unwrap());
         let broadcast = EncodedMessage::new(JoinIntent { ltime, node }.into());
-        let id = message_id(&broadcast);
+        let id = broadcast_id_of(&broadcast);
         store.insert(id, StoredBroadcast::new(broadcast, ReceivedVia::OffTree, Moment::ZERO));
-        store.supersede(id);
+        store.remove_superseded(id);
         assert!(
             store.len() == 1 && store.order.len() <= MIN_EXPIRY_BATCH + 4,
             "{} entries",
@@ -68,10 +68,10 @@ fn digest_covers_ids_received_a_second_ago() {
     let at = |ms| Moment::from_start(Duration::from_millis(ms));
     let mut store = Store::default();
     for (ltime, ms) in [(5, 0), (6, 10), (7, 500)] {
-        store.remember(ltime, &event(ltime, 0), at(ms));
+        store.record_seen_id(ltime, &event(ltime, 0), at(ms));
     }
     for (ms, settled) in [(900, None), (1_000, Some(6)), (1_499, Some(6)), (1_500, Some(7))] {
-        store.expire(at(ms));
+        store.remove_expired(at(ms));
         assert_eq!(store.digest(LamportKind::Events).map(|digest| digest.to.0), settled, "{ms} ms");
     }
 }

@@ -36,12 +36,12 @@ impl Side {
 
     fn merge(&mut self, rows: Vec<PeerRow>) {
         let now = self.now;
-        let _ = self.table.change(|members, effects| merge(members, &push_pull(rows), now, effects));
+        let _ = self.table.apply_change(|members, effects| merge(members, &push_pull(rows), now, effects));
         self.check_if_small();
     }
 
     fn run(&mut self, input: impl FnOnce(&mut StreamProtocol, &mut StreamContext)) -> Vec<StreamEffect> {
-        let (mut output, mut effects) = (Output::default(), Vec::new());
+        let (mut output, mut effects) = (StreamOutput::default(), Vec::new());
         let Side { table, protocol, now, rng, .. } = self;
         let (table, output_list, effect_list) = (&mut &mut *table, &mut output, &mut effects);
         let mut ctx = StreamContext { table, now: *now, rng, output: output_list, effects: effect_list };
@@ -126,7 +126,7 @@ fn delta_sync(initiator: &mut Side, responder: &mut Side, breaks_after: usize) -
             responder.run(|e, ctx| e.handle_request(StreamId(7), addr(INITIATOR), message, ctx))
         } else {
             let purpose = StreamPurpose::DeltaSync(session_id.unwrap());
-            initiator.run(|e, ctx| e.handle_reply(purpose, addr(RESPONDER), message, ctx))
+            initiator.run(|e, ctx| e.handle_response(purpose, addr(RESPONDER), message, ctx))
         };
         is_initiators_turn = !is_initiators_turn;
         if last {
@@ -222,7 +222,7 @@ fn size_of_sync_is_proportional_to_the_differences() {
 fn new_member_receives_all_rows_in_chunks_and_broadcasts_none() {
     let (_, mut b) = pair(5_000);
     let mut a = Side::new("newcomer", 3);
-    a.table.broadcasts.take();
+    a.table.broadcasts.take_all();
     let cost = delta_sync(&mut a, &mut b, NEVER);
     assert!(agree(&a, &b));
     assert_eq!(a.table.members.num_active(), 5_003);
@@ -236,8 +236,8 @@ fn merge_of_two_clusters_broadcasts_only_some_rows() {
     let (mut a, mut b) = (Side::new(INITIATOR, 1), Side::new(RESPONDER, 2));
     a.merge(rows(0..2_000));
     b.merge(rows(2_000..4_000));
-    a.table.broadcasts.take();
-    b.table.broadcasts.take();
+    a.table.broadcasts.take_all();
+    b.table.broadcasts.take_all();
     delta_sync(&mut a, &mut b, NEVER);
     assert!(agree(&a, &b));
     assert_eq!(a.table.members.num_active(), 4_002);
@@ -279,7 +279,7 @@ fn push_pull_after_delta_sync_changes_nothing() {
         if rng.bool() {
             b.now += Duration::from_secs(rng.u64(0..100));
             let now = b.now;
-            let _ = b.table.change(|members, effects| members.tick(now, effects));
+            let _ = b.table.apply_change(|members, effects| members.tick(now, effects));
         }
         let breaks_after = if rng.u8(0..4) == 0 { rng.usize(0..5) } else { NEVER };
         delta_sync(&mut a, &mut b, breaks_after);
@@ -287,8 +287,8 @@ fn push_pull_after_delta_sync_changes_nothing() {
             delta_sync(&mut a, &mut b, NEVER);
         }
         let before = (a.table.members.full_digest(), b.table.members.full_digest());
-        b.merge(a.table.members.push_pull(false, EventHistory::default()).rows);
-        a.merge(b.table.members.push_pull(false, EventHistory::default()).rows);
+        b.merge(a.table.members.build_push_pull(false, EventHistory::default()).rows);
+        a.merge(b.table.members.build_push_pull(false, EventHistory::default()).rows);
         let after = (a.table.members.full_digest(), b.table.members.full_digest());
         assert_eq!(before, after, "seed {seed}");
     }
@@ -328,7 +328,7 @@ fn member_that_failed_here_and_left_there_counts_as_left() {
         let now = side.now;
         let from = if state == "left" { gone.node.clone() } else { name("x") };
         let dead = crate::wire::message::Dead { incarnation: Incarnation(1), node: gone.node.clone(), from };
-        let _ = side.table.change(|members, effects| members.mark_dead(&dead, now, effects));
+        let _ = side.table.apply_change(|members, effects| members.mark_failed_or_left(&dead, now, effects));
     }
     assert!(agree(&a, &b), "the digests do not cover failed and left members");
     delta_sync(&mut a, &mut b, NEVER);
@@ -433,7 +433,7 @@ fn lock_is_released_while_the_rows_of_a_message_are_merged() {
     let ids = Ids { buckets: Vec::new(), rows: rows(0..1500), event_history: None };
     for message in [DeltaMessage::Hello(hello_with_empty_table()), DeltaMessage::Ids(ids)] {
         let message = StreamMessage::Delta(message);
-        let output = &mut Output::default();
+        let output = &mut StreamOutput::default();
         let mut ctx = StreamContext { table: &mut table, now, rng: &mut rng, output, effects: &mut effects };
         protocol.handle_request(StreamId(1), addr("unknown"), message, &mut ctx);
         for effect in std::mem::take(&mut effects) {
@@ -465,7 +465,7 @@ fn memory_of_inbound_syncs_is_limited() {
             let message = StreamMessage::Delta(message);
             let mut effects = Vec::new();
             let Side { table, protocol, now, rng, .. } = &mut side;
-            let (table, output) = (&mut &mut *table, &mut Output::default());
+            let (table, output) = (&mut &mut *table, &mut StreamOutput::default());
             let mut ctx = StreamContext { table, now: *now, rng, output, effects: &mut effects };
             protocol.handle_request(StreamId(i), addr("unknown"), message, &mut ctx);
             for effect in std::mem::take(&mut effects) {

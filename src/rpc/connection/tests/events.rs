@@ -12,7 +12,7 @@ fn user(payload: &[u8]) -> Event {
 
 fn query(id: u32, deadline: Moment) -> Event {
     let key = QueryKey { ltime: LamportTime(2), id };
-    Event::Query(QueryEvent { key, name: "n".into(), payload: b"xyz".to_vec(), deadline })
+    Event::Query(QueryEvent { key, name: "n".into(), payload: b"xyz".to_vec(), deadline, job: None })
 }
 
 fn ack() -> QueryProgress {
@@ -26,8 +26,8 @@ impl TestClient {
     }
 
     fn start_query(&mut self, seq: u64) {
-        let (request_id, _) = self.ask(seq, &QueryCall::default()).unwrap();
-        assert!(self.connection.reply(request_id, &RpcReply::default()));
+        let (call_id, _) = self.ask(seq, &QueryCall::default()).unwrap();
+        assert!(self.connection.reply(call_id, &RpcReply::default()));
         assert_eq!(self.header(), (seq, String::new()));
     }
 
@@ -116,22 +116,35 @@ fn queries_have_a_different_number_for_each_client() {
 }
 
 #[test]
-fn expired_and_unknown_queries_cannot_be_answered() {
+fn client_cannot_respond_to_expired_or_unknown_queries() {
     let mut t = open();
     t.stream(1, "query");
     let deadline = START + Duration::from_secs(5);
     t.deliver(&query(8, deadline));
     t.records(1);
     let answer = RespondCall { id: 1, payload: b"up".to_vec() };
-    let (request_id, asked) = t.ask(2, &answer).unwrap();
+    let (call_id, asked) = t.ask(2, &answer).unwrap();
     let Request::Agent(AgentRequest::Respond(query, payload)) = asked else { panic!("{asked:?}") };
     assert_eq!((query.id, payload.as_slice()), (8, &b"up"[..]));
-    t.connection.reply(request_id, &RpcReply::default());
+    t.connection.reply(call_id, &RpcReply::default());
     t.header();
     for (id, now) in [(2, START), (0, START), (1, deadline)] {
         t.now = now;
         assert!(t.ask(3, &RespondCall { id, payload: vec![] }).is_none());
         assert_eq!(t.header(), (3, "No pending queries matching ID".into()));
+    }
+}
+
+#[test]
+fn end_of_a_query_is_delayed_unless_the_client_handles_records_in_order() {
+    for in_order in [false, true] {
+        let mut t = connect("");
+        t.ask(0, &ExtendedHandshakeCall { in_order, version: 1 });
+        t.header();
+        t.start_query(1);
+        t.connection.deliver_query_progress(1, &QueryProgress::Done, START);
+        t.connection.handle_deadlines(START);
+        assert_eq!(t.connection.unsent_output().is_empty(), !in_order);
     }
 }
 
@@ -206,9 +219,9 @@ fn each_lost_record_is_counted_once() {
     }
     t.connection.deliver_query_progress(2, &QueryProgress::Done, START);
     responses += 11;
-    assert!(t.connection.output().len() < MAX_STREAM_BACKLOG + 4096);
+    assert!(t.connection.unsent_output().len() < MAX_STREAM_BACKLOG + 4096);
     let dropped = t.connection.dropped_records;
-    let output = t.connection.output().to_vec();
+    let output = t.connection.unsent_output().to_vec();
     let mut at = 0;
     let mut read = 0;
     while at < output.len() {
@@ -217,7 +230,7 @@ fn each_lost_record_is_counted_once() {
             at += len;
             output[at - len..at].to_vec()
         };
-        let header: ResponseHeader = decode(&next()).unwrap();
+        let header: ReplyHeader = decode(&next()).unwrap();
         next();
         assert!(["", STREAM_ENDED, QUERY_ENDED].contains(&header.error.as_str()));
         read += u64::from(header.error.is_empty());

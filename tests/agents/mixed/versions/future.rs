@@ -38,10 +38,10 @@ fn member_with_newer_versions_is_accepted_and_may_change_its_versions() {
     let all = agents.each_ref();
     let [o1, o2, _] = all;
     let member = FakeMember::start("s", net.gossip(9), FUTURE_VERSIONS);
-    let answer = member.join(o1.gossip(), Dialect::Hashicorp, vec![]);
-    let StreamMessage::PushPull(state) = answer else { panic!("refused: {answer:?}") };
+    let response = member.join(o1.gossip(), Dialect::Hashicorp, vec![]);
+    let StreamMessage::PushPull(state) = response else { panic!("refused: {response:?}") };
     let listed: BTreeSet<String> = state.rows.iter().map(|row| row.node.to_string()).collect();
-    assert_eq!(listed, ["h1", "o1", "o2", "s"].map(String::from).into(), "the join reply lists all members");
+    assert_eq!(listed, ["h1", "o1", "o2", "s"].map(String::from).into(), "the response lists all members");
     wait_until(promised_within(10), "all agents list the fake member", || check_exact_members(&all, &FOUR));
     wait_until(soon(), "all agents list the versions of the fake member", || {
         check_protocol(&all, "s", [2, 9, 5])

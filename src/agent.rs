@@ -1,0 +1,44 @@
+//! A member of a cluster: its threads, sockets and table. The state machines of `node/` decide what the member does,
+//! and the threads perform the I/O.
+//!
+//! | module | threads | contents |
+//! | --- | --- | --- |
+//! | `handle`, `hooks` | | calls from the owner to the member, and from the member to its owner |
+//! | `addresses`, `keys` | | the sockets and the keyring, which the owner opens first |
+//! | `start`, `running` | | start and stop of the threads, in an order that loses no messages |
+//! | `net/` | `serf-probe`, `serf-gossip`, `serf-sync`, `serf-mdns`, `serf-resolve` | all network I/O |
+//! | `events` | `serf-events` | executes the output of the event protocol |
+//! | `lifecycle` | `serf-lifecycle` | repeated joins, the leave, changes of keys and of the address |
+//! | `snapshot/` | `serf-snapshot` | the snapshot file |
+//! | `shared_state`, `table`, `channels` | | state that the threads share, and the messages between them |
+//!
+//! The owner is `daemon/` or `embed/`. It creates a `PreparedMember` member, starts it, and then uses its `Handle`.
+//!
+//! Architecture invariant: the member does not interfere with its process. It handles no signals, prints nothing and
+//! starts no processes. The only environment variables that it reads are those of the DNS resolver.
+#![allow(clippy::disallowed_methods, reason = "this layer does I/O")]
+
+mod addresses;
+mod channels;
+mod events;
+mod handle;
+mod hooks;
+pub mod keys;
+mod lifecycle;
+mod net;
+mod running;
+mod shared_state;
+mod snapshot;
+mod start;
+mod table;
+#[cfg(test)]
+pub(crate) mod tests;
+
+pub(crate) use addresses::Sockets;
+pub(crate) use handle::{Handle, SubmitError};
+pub(crate) use hooks::{EndReason, Hooks, Requester, Watchdog};
+pub(crate) use keys::KeyringStore;
+pub(crate) use net::bind::{Endpoints, missing_address_error};
+pub(crate) use net::resolve::look_up_host;
+pub(crate) use running::RunningMember;
+pub(crate) use start::{PreparedMember, check_config};

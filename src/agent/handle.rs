@@ -1,0 +1,216 @@
+//! The handle through which the daemon and the public API access a running member.
+
+use super::channels::{JoinRequest, JoinResult, ToEvents, ToLifecycle};
+use super::hooks::Requester;
+use super::shared_state::{SharedGauges, SharedState};
+use crate::membership::{ChangeFlag, Changes, Members};
+use crate::messaging::event_filter::EventFilter;
+use crate::model::{JobOutcome, LamportTime, Member, Moment, NodeName, QueryKey, Tags, TagsError};
+use crate::node::inputs::{DatagramInput, EventInput, EventRequest};
+use crate::node::output::EventReply;
+use crate::node::{EventProtocol, SharedElections, Table};
+use crate::system::clock::Clock;
+use crate::telemetry::counters;
+use std::ops::Deref;
+use std::sync::{Arc, PoisonError, RwLockReadGuard};
+use std::time::Duration;
+
+/// Maximum gap between two user events that this member sends for them to count as part of the same burst.
+const BURST_GAP: Duration = Duration::from_millis(2);
+
+/// Handle to a member. It is cheap to clone, and its methods block only briefly, to take a lock. Requests that are made
+/// before the member has started are queued until it starts.
+#[derive(Clone)]
+pub(crate) struct Handle(pub(super) Arc<SharedState>);
+
+/// Reason why the member has not accepted a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SubmitError {
+    Busy,
+    Stopped,
+}
+
+/// Read lock on the membership table. Do not block, and do not use the handle to change the member, while you hold it.
+pub(crate) struct MembersGuard<'a>(RwLockReadGuard<'a, Table>);
+
+impl Deref for MembersGuard<'_> {
+    type Target = Members;
+
+    fn deref(&self) -> &Members {
+        &self.0.members
+    }
+}
+
+// ---- state ----
+
+impl Handle {
+    /// Returns the monotonic clock from which the member takes all its timestamps.
+    pub(crate) fn clock(&self) -> Clock {
+        self.0.clock
+    }
+
+    pub(crate) fn now(&self) -> Moment {
+        self.0.now()
+    }
+
+    pub(crate) fn members(&self) -> MembersGuard<'_> {
+        MembersGuard(self.0.table.read())
+    }
+
+    /// Copies the members for which `wanted` returns true, ordered by name, each with the time of its last status
+    /// change.
+    pub(crate) fn matching_members(&self, wanted: impl Fn(&Member) -> bool) -> Vec<(Member, Moment)> {
+        self.0.table.matching_members(wanted)
+    }
+
+    /// Starts recording membership changes, which [`Handle::take_member_changes`] returns.
+    pub(crate) fn start_recording_changes(&self) -> ChangeFlag {
+        self.0.table.write().members.enable_change_log()
+    }
+
+    pub(crate) fn take_member_changes(&self) -> Changes {
+        self.0.table.write().members.take_changes()
+    }
+
+    /// Returns the Lamport times of user events and of queries.
+    pub(crate) fn lamport_times(&self) -> [LamportTime; 2] {
+        self.0.lamport_times()
+    }
+
+    pub(crate) fn gauges(&self) -> &SharedGauges {
+        &self.0.gauges
+    }
+
+    /// Returns the state of the leader elections. After changing this member's candidacies, call
+    /// [`Handle::wake_election_thread`].
+    pub(crate) fn elections(&self) -> &SharedElections {
+        &self.0.elections
+    }
+
+    pub(crate) fn wake_election_thread(&self) {
+        self.0.channels.probe.wake();
+    }
+}
+
+// ---- membership ----
+
+impl Handle {
+    /// Replaces the tags of this member, and announces them to the cluster.
+    pub(crate) fn set_tags(&self, tags: Tags) -> Result<(), TagsError> {
+        let mut result = Ok(());
+        self.0.change_members(|members, now, effects| result = members.set_tags(tags, now, effects));
+        result
+    }
+
+    pub(crate) fn force_leave(&self, name: &NodeName, prune: bool) {
+        self.0.change_members(|members, now, effects| members.force_leave(name, prune, now, effects));
+    }
+
+    /// Joins the members at these addresses. `report` is called exactly once, and must not block.
+    pub(crate) fn join(
+        &self,
+        addrs: Vec<String>,
+        replay: bool,
+        report: impl FnOnce(JoinResult) + Send + 'static,
+    ) {
+        self.0.channels.send_join(JoinRequest::new(addrs, replay, Box::new(report)));
+    }
+
+    /// Starts the attempts to join the addresses of `retry_join`, if there are any.
+    pub(crate) fn start_retry_join(&self) {
+        self.0.channels.lifecycle.force_send(ToLifecycle::StartRetryJoin);
+    }
+
+    /// Replaces the addresses of `retry_join`. An attempt that is already running still uses the old ones.
+    pub(crate) fn set_retry_join(&self, addrs: Vec<String>) {
+        self.0.channels.lifecycle.force_send(ToLifecycle::SetRetryJoin(addrs));
+    }
+
+    /// Starts a graceful leave, unless one is in progress. When the leave is complete, the `on_end` hook receives
+    /// [`EndReason::Left`](super::EndReason::Left).
+    pub(crate) fn leave(&self, broadcast_timeout: Duration) {
+        self.0.channels.lifecycle.force_send(ToLifecycle::Leave { broadcast_timeout });
+    }
+}
+
+// ---- events and queries ----
+
+impl Handle {
+    /// Sends a user event, a query or a key command to the cluster.
+    pub(crate) fn submit_request(
+        &self,
+        request: EventRequest,
+        requester: impl Requester,
+    ) -> Result<(), SubmitError> {
+        match request {
+            EventRequest::SendUserEvent { name, payload, coalesce } if self.can_send_event_directly() => {
+                let created = self.0.user_events.create_event(name, payload, coalesce, self.now());
+                requester.reply(EventReply::EventSent(created.map(|event| {
+                    self.0.send_datagram_inputs(vec![DatagramInput::Broadcast(event.clone().into())]);
+                    self.0.send_event_inputs(vec![EventInput::UserEvent(Arc::new(event))]);
+                })));
+                Ok(())
+            }
+            request => self.send_to_event_thread(ToEvents::Request(request, Box::new(requester))),
+        }
+    }
+
+    /// Returns whether the calling thread may broadcast a user event itself, without waking `serf-events`. This halves
+    /// the CPU time during a burst of events. It is not allowed if local handlers or clients receive user events: going
+    /// through `serf-events` slows the sender down, which keeps their queues from overflowing.
+    fn can_send_event_directly(&self) -> bool {
+        let (now, mut burst_end) =
+            (self.now(), self.0.event_burst_end.lock().unwrap_or_else(PoisonError::into_inner));
+        let is_in_burst = now < std::mem::replace(&mut burst_end, now + BURST_GAP);
+        drop(burst_end);
+        is_in_burst
+            && !self.0.user_events.has_receivers()
+            && !self.0.is_stopping.is_raised()
+            && !EventProtocol::may_delay_requests(&self.members(), now)
+    }
+
+    /// Responds to a received query. `requester` receives the result.
+    pub(crate) fn respond_to_query(
+        &self,
+        query: QueryKey,
+        payload: Vec<u8>,
+        requester: impl Requester,
+    ) -> Result<(), SubmitError> {
+        self.send_to_event_thread(ToEvents::Respond(query, payload, Box::new(requester)))
+    }
+
+    /// Reports that the event handlers have finished with a received query, and sends their response if there is one.
+    pub(crate) fn finish_query(&self, query: QueryKey, response: Option<Vec<u8>>) {
+        if self.send_to_event_thread(EventInput::HandlerResponse { query, response }.into())
+            == Err(SubmitError::Busy)
+        {
+            counters::MESSAGES_DROPPED.inc();
+        }
+    }
+
+    /// Reports the end of a job of `serf run`. The report bypasses the channel's limit, which is safe because the
+    /// number of jobs is limited.
+    pub(crate) fn finish_job(&self, job: QueryKey, outcome: JobOutcome) {
+        self.0.channels.events.force_send(EventInput::JobFinished(job, Box::new(outcome)).into());
+    }
+
+    /// Sets the filters of the event handlers. The caller has to call [`Handle::finish_query`] for each query that
+    /// matches.
+    ///
+    /// The `on_event` hook receives all events regardless of the filters. The filters only determine whether the sender
+    /// of a query waits for this member's response, and how soon user events are delivered.
+    pub(crate) fn set_handler_filters(&self, filters: Vec<EventFilter>) {
+        self.0.channels.events.force_send(EventInput::SetHandlerFilters(filters).into());
+    }
+
+    /// Sets the filters of the clients that stream events. Unlike event handlers, these clients do not report when they
+    /// have finished with a query.
+    pub(crate) fn set_stream_filters(&self, filters: Vec<EventFilter>) -> Result<(), SubmitError> {
+        self.send_to_event_thread(EventInput::SetStreamFilters(filters).into())
+    }
+
+    fn send_to_event_thread(&self, message: ToEvents) -> Result<(), SubmitError> {
+        let sent = self.0.channels.events.try_send(message);
+        sent.map_err(|error| if error.is_full() { SubmitError::Busy } else { SubmitError::Stopped })
+    }
+}

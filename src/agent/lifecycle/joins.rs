@@ -1,0 +1,71 @@
+//! Joins that the member starts by itself: the attempts of `retry_join`, and joins of members from the snapshot.
+
+use super::LifecycleActor;
+use crate::agent::channels::{JoinRequest, JoinResult, ToLifecycle};
+use crate::agent::hooks::EndReason;
+use crate::membership::{RetryJoin, SeedOrigin};
+use crate::model::format_duration;
+use crate::node::rejoin::NextAttempt;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+impl LifecycleActor {
+    pub(super) fn start_retry_join(&mut self) {
+        let (interval, max) = (self.config.retry_interval, self.config.retry_max_attempts);
+        let is_wanted = !self.config.retry_join.is_empty() && self.leave.is_none();
+        self.retry_join = is_wanted.then(|| RetryJoin::new(interval, max, self.shared.now()));
+    }
+
+    /// Starts the next attempt of `retry_join` if it is due.
+    pub(super) fn advance_retry_join(&mut self) {
+        if self.retry_join.as_mut().is_some_and(|join| join.tick(self.shared.now())) {
+            let replay = self.config.replay_on_join;
+            log::info!(target: "agent", "Joining cluster...(replay: {replay})");
+            self.start_join(self.config.retry_join.clone(), replay, ToLifecycle::RetryJoinFinished);
+        }
+    }
+
+    pub(super) fn handle_retry_join_result(&mut self, result: JoinResult) {
+        let Some(mut join) = self.retry_join.take() else { return };
+        let why = match result {
+            Ok(n) => return log::info!(target: "agent", "Join completed. Synced with {n} initial agents"),
+            Err(why) => why,
+        };
+        let Some(after) = join.handle_failure(self.shared.now()) else {
+            log::warn!(target: "agent", "Join failed: {why}");
+            return (self.on_end)(EndReason::JoinAttemptsExhausted);
+        };
+        // Rounds the delay up to tenths of a second.
+        let after = format_duration(Duration::from_millis(100 * (after.as_millis() as u64).div_ceil(100)));
+        log::warn!(target: "agent", "Join failed: {why}, retrying in {after}");
+        self.retry_join = Some(join);
+    }
+
+    /// Starts the next rejoin attempt, which joins the next batch of members from the snapshot.
+    pub(super) fn continue_rejoin(&self) {
+        if let Some(rejoin) = &self.rejoin {
+            let addrs = rejoin.addresses_to_join().iter().map(SocketAddr::to_string).collect();
+            self.start_join(addrs, true, ToLifecycle::RejoinFinished);
+        }
+    }
+
+    pub(super) fn handle_rejoin_result(&mut self, result: JoinResult) {
+        match self.rejoin.take().map(|rejoin| rejoin.handle_join_result(result.map(|_| ()))) {
+            None | Some(NextAttempt::Rejoined) => {}
+            Some(NextAttempt::Join(rejoin)) => {
+                self.rejoin = Some(rejoin);
+                self.continue_rejoin();
+            }
+            Some(NextAttempt::KeepSeeds(seeds)) => {
+                self.shared.channels.add_seeds(seeds, SeedOrigin::FromSnapshot)
+            }
+        }
+    }
+
+    /// Starts a join. The `report` function converts the result into the message that is sent back to this thread.
+    fn start_join(&self, addrs: Vec<String>, replay: bool, report: fn(JoinResult) -> ToLifecycle) {
+        let mailbox = self.shared.channels.lifecycle.clone();
+        let reply = Box::new(move |result| mailbox.force_send(report(result)));
+        self.shared.channels.send_join(JoinRequest::new(addrs, replay, reply));
+    }
+}

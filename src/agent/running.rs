@@ -1,0 +1,51 @@
+//! The threads of a running member, and the order in which they stop.
+
+use super::shared_state::SharedState;
+use crate::system::thread::Thread;
+use fastrand::Rng;
+use std::sync::Arc;
+
+/// Threads of a running member. Stopping waits only a limited time for each thread.
+pub(crate) struct RunningMember {
+    pub(super) shared: Arc<SharedState>,
+    pub(super) rng: Rng,
+    /// `serf-lifecycle`, which also stops `serf-mdns`.
+    pub(super) lifecycle: Thread,
+    pub(super) probe: Thread,
+    pub(super) sync: Thread,
+    pub(super) gossip: Thread,
+    pub(super) events: Thread,
+    pub(super) snapshot: Option<Thread>,
+}
+
+impl RunningMember {
+    /// Delivers the remaining events and writes the snapshot. The member delivers no further events, but still responds
+    /// to pings, so that it is not declared failed while the daemon waits for its scripts.
+    pub(crate) fn stop_event_delivery(&mut self) {
+        self.shared.is_stopping.raise();
+        self.lifecycle.stop();
+        self.events.stop();
+        if self.snapshot.as_mut().is_some_and(|snapshot| !snapshot.stop()) {
+            log::error!(target: "serf", "The disk of the snapshot does not respond: its last lines may be missing");
+        }
+    }
+
+    /// Sends a final alive message before this member stops without leaving. The message makes other members fall back
+    /// to HashiCorp's dialect for this address, in case the next agent at this address runs HashiCorp's Serf.
+    pub(crate) fn announce_shutdown(&mut self) {
+        let rng = &mut self.rng;
+        self.shared.change_members(|members, now, effects| members.announce_shutdown(now, rng, effects));
+    }
+
+    /// Stops all threads, and frees the ports and the snapshot. The network threads stop before `serf-events` and
+    /// `serf-snapshot`, so that no received message is lost.
+    pub(crate) fn stop(mut self) {
+        self.shared.is_stopping.raise();
+        self.lifecycle.stop();
+        self.probe.stop();
+        self.sync.stop();
+        self.gossip.stop();
+        self.stop_event_delivery();
+        self.shared.sender.replace_socket(None);
+    }
+}

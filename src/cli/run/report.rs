@@ -1,0 +1,140 @@
+//! Collects the results of a run and prints them.
+//!
+//! Text from other hosts is escaped even if standard output is a pipe, and the output of handlers is indented, so that
+//! a member cannot forge a result line.
+
+use crate::cli::console::{Console, Failure};
+use crate::cli::format::{OutputFormat, OutputReader, escape_unsafe_chars};
+use crate::model::{JobOutcome, JobResult, Text, decode_utf8_lossy};
+use crate::rpc::record::RunRecord;
+use serde::Serialize;
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Default)]
+pub(super) struct Report {
+    waiting: BTreeSet<Text>,
+    /// Members of the current batch that have no result yet, each with its output so far and whether that output was
+    /// truncated.
+    running: BTreeMap<Text, (Vec<u8>, bool)>,
+    results: BTreeMap<Text, JobOutcome>,
+    /// First error from writing to standard output. The run continues anyway, so that a rollout is not left half done.
+    print_error: Option<Failure>,
+}
+
+#[derive(Serialize)]
+struct MemberResult<'a> {
+    name: &'a Text,
+    result: &'static str,
+    exit_status: Option<u8>,
+    signal: Option<u8>,
+    message: &'a Text,
+    output: Cow<'a, str>,
+    truncated: bool,
+}
+
+impl<'a> MemberResult<'a> {
+    fn new((name, outcome): (&'a Text, &'a JobOutcome)) -> MemberResult<'a> {
+        let JobOutcome { result, exit_status, signal, ref message, ref output, is_truncated } = *outcome;
+        let (result, output) = (result.as_str(), decode_utf8_lossy(output));
+        MemberResult { name, result, exit_status, signal, message, output, truncated: is_truncated }
+    }
+}
+
+impl Report {
+    pub(super) fn new(targets: Vec<Text>) -> Report {
+        Report { waiting: targets.into_iter().collect(), ..Report::default() }
+    }
+
+    pub(super) fn add_record(&mut self, mut record: RunRecord, console: &mut Console<'_>) {
+        for name in record.members {
+            self.waiting.remove(&name);
+            match record.kind.as_str() {
+                RunRecord::BATCH | RunRecord::OUTPUT => {
+                    self.running.insert(name, (std::mem::take(&mut record.output), record.truncated));
+                }
+                RunRecord::RESULT => {
+                    let result = JobResult::from_name(record.result.as_bytes()).unwrap_or(JobResult::Failed);
+                    let (exit_status, signal) = (record.exit_status, record.signal);
+                    let outcome =
+                        JobOutcome { exit_status, signal, ..result.with_message(record.message.clone()) };
+                    self.add_result(name, outcome, console);
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn add_result(&mut self, name: Text, mut outcome: JobOutcome, console: &mut Console<'_>) {
+        (outcome.output, outcome.is_truncated) = self.running.remove(&name).unwrap_or_default();
+        if console.format == OutputFormat::JsonLines {
+            let printed = console.print_json_line(&MemberResult::new((&name, &outcome)));
+            self.print_error = self.print_error.take().or(printed.err());
+            outcome.output = Vec::new();
+        }
+        self.results.insert(name, outcome);
+    }
+
+    pub(super) fn progress_line(&self) -> String {
+        let (done, running) = (self.results.len(), self.running.keys().collect::<Vec<_>>());
+        let all = done + running.len() + self.waiting.len();
+        format!(
+            "{done} of {all} done; running: {}",
+            decode_utf8_lossy(&OutputReader::Person.format_name_list(&running))
+        )
+    }
+
+    /// Prints the final report, and returns whether all members have succeeded. If the connection to the agent broke,
+    /// members without a result are reported as lost or skipped.
+    pub(super) fn print_final_report(mut self, console: &mut Console<'_>) -> Result<bool, Failure> {
+        let lost = JobResult::Lost.with_message("the local agent is gone");
+        // If the connection broke between two batches, the agent may have started the next batch without reporting it.
+        // The waiting members then count as lost instead of skipped.
+        let rest = if self.running.is_empty() { lost.clone() } else { JobResult::Skipped.with_message("") };
+        for name in self.running.keys().cloned().collect::<Vec<_>>() {
+            self.add_result(name, lost.clone(), console);
+        }
+        for name in std::mem::take(&mut self.waiting) {
+            self.add_result(name, rest.clone(), console);
+        }
+        let succeeded = self.results.values().filter(|outcome| outcome.result == JobResult::Ok).count();
+        let printed = match console.format {
+            OutputFormat::Text => self.print_grouped_results(succeeded, console),
+            _ => {
+                let members: Vec<_> = self.results.iter().map(MemberResult::new).collect();
+                console.print_json(&BTreeMap::from([("members", members)]))
+            }
+        };
+        match self.print_error.or(printed.err()) {
+            // A closed pipe, as in `serf run … | head`, must not hide failed members from the exit status.
+            None | Some(Failure::ReaderGone) => Ok(succeeded == self.results.len()),
+            Some(failure) => Err(failure),
+        }
+    }
+
+    fn print_grouped_results(&self, succeeded: usize, console: &mut Console<'_>) -> Result<(), Failure> {
+        let mut groups: BTreeMap<&JobOutcome, Vec<String>> = BTreeMap::new();
+        for (name, outcome) in &self.results {
+            groups.entry(outcome).or_default().push(escape_except_tabs(&name.to_lossy()));
+        }
+        let mut groups: Vec<_> = groups.into_iter().collect();
+        groups.sort_by(|a, b| (a.0.result, &a.1).cmp(&(b.0.result, &b.1)));
+        for (outcome, names) in groups {
+            let mut text = format!("{}: {}", names.join(", "), escape_except_tabs(&outcome.to_string()));
+            if outcome.is_truncated {
+                text += "\n  (the beginning of the output was cut)";
+            }
+            for line in decode_utf8_lossy(&outcome.output).lines() {
+                text.extend(["\n    ", &escape_except_tabs(line)]);
+            }
+            console.print_line(text)?;
+        }
+        let members = if self.results.len() == 1 { "member" } else { "members" };
+        console.print_line(format!("{succeeded} of {} {members} succeeded", self.results.len()))
+    }
+}
+
+/// Escapes text from another host, but keeps the tabs with which scripts align their output.
+fn escape_except_tabs(text: &str) -> String {
+    text.split('\t').map(escape_unsafe_chars).collect::<Vec<_>>().join("\t")
+}

@@ -1,0 +1,141 @@
+//! Finds failing checks and leaders in the tags of the members.
+//!
+//! Members publish checks and elections as ordinary tags, such as `web=critical` and `primary=active`. Such tags are
+//! recognised by comparing their values across the cluster. For example, `state=active` on all hosts is not an
+//! election, which has only one leader. The status page (`status.html`) applies the same rules.
+
+use super::screen::Style;
+use crate::model::{Status, Text};
+use crate::rpc::record::MemberInfo;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Values other than `passing` that a health check can publish in its tag.
+const OTHER_CHECK_STATES: [&str; 3] = ["warning", "critical", "maintenance"];
+/// Roles that a member can publish in the tag of an election.
+const ROLES: [&str; 7] = ["standby", "changing", "active", "isolated", "failed", "witness", "maintenance"];
+
+/// Reason to highlight a tag. The variants are ordered by urgency.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Highlight {
+    Critical,
+    Warning,
+    Leader,
+}
+
+impl Highlight {
+    pub(super) fn style(self) -> Style {
+        match self {
+            Highlight::Critical => Style::Bad,
+            Highlight::Warning => Style::Notice,
+            Highlight::Leader => Style::Accent,
+        }
+    }
+}
+
+/// Names of the tags that belong to checks and to elections.
+#[derive(Debug, Default)]
+pub(super) struct SpecialTags {
+    checks: BTreeSet<Text>,
+    elections: BTreeSet<Text>,
+}
+
+impl SpecialTags {
+    pub(super) fn from_members(members: &[MemberInfo]) -> SpecialTags {
+        let mut values_by_tag: BTreeMap<&Text, Vec<&Text>> = BTreeMap::new();
+        for member in members.iter().filter(|member| member.status != Status::Left.as_str()) {
+            member.tags.iter().for_each(|(tag, value)| values_by_tag.entry(tag).or_default().push(value));
+        }
+        let mut special = SpecialTags::default();
+        for (tag, values) in values_by_tag {
+            let count = |words: &[&str]| {
+                values.iter().filter(|value| words.iter().any(|word| ***value == *word)).count()
+            };
+            let has_only = |words: &[&str]| count(words) == values.len();
+            if count(&["passing"]) > 0 || has_only(&OTHER_CHECK_STATES) {
+                special.checks.insert(tag.clone());
+            } else if values.len() > 1
+                && has_only(&ROLES)
+                && (count(&["active"]) == 1 || !has_only(&["active", "maintenance"]))
+            {
+                special.elections.insert(tag.clone());
+            }
+        }
+        special
+    }
+
+    /// Returns the highlighted tags of a member, the most urgent first. The tags of members that have failed or left
+    /// are outdated, and are not highlighted.
+    pub(super) fn highlighted_tags(&self, member: &MemberInfo) -> Vec<(Highlight, Text)> {
+        if !matches!(Status::from_name(&member.status), Some(Status::Alive | Status::Leaving)) {
+            return Vec::new();
+        }
+        let highlight = |(tag, value): (&Text, &Text)| match value.as_bytes() {
+            b"critical" if self.checks.contains(tag) => Some((Highlight::Critical, tag.clone())),
+            b"warning" if self.checks.contains(tag) => Some((Highlight::Warning, tag.clone())),
+            b"active" if self.elections.contains(tag) => Some((Highlight::Leader, tag.clone())),
+            _ => None,
+        };
+        let mut highlights: Vec<_> = member.tags.iter().filter_map(highlight).collect();
+        highlights.sort();
+        highlights
+    }
+
+    /// Returns a short text for each failing check and each election, the most urgent first.
+    pub(super) fn summarize(&self, members: &[MemberInfo]) -> Vec<(String, Style)> {
+        let mut holders: BTreeMap<(Highlight, Text), Vec<&Text>> = BTreeMap::new();
+        holders.extend(self.elections.iter().map(|tag| ((Highlight::Leader, tag.clone()), Vec::new())));
+        for member in members {
+            for highlight in self.highlighted_tags(member) {
+                holders.entry(highlight).or_default().push(&member.name);
+            }
+        }
+        let describe = |((highlight, tag), names): ((Highlight, Text), Vec<&Text>)| {
+            let state = if highlight == Highlight::Critical { "critical" } else { "warning" };
+            match (highlight, &names[..]) {
+                (Highlight::Leader, []) => (format!("{tag} has no leader"), Style::Bad),
+                (Highlight::Leader, [name]) => (format!("{name} leads {tag}"), highlight.style()),
+                (Highlight::Leader, _) => (format!("{tag} has {} leaders", names.len()), Style::Bad),
+                (_, [name]) => (format!("{tag} {state} on {name}"), highlight.style()),
+                _ => (format!("{tag} {state} on {} members", names.len()), highlight.style()),
+            }
+        };
+        let mut summary: Vec<_> = holders.into_iter().map(describe).collect();
+        summary.sort_by_key(|(_, style)| *style != Style::Bad);
+        summary
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn checks_and_elections_are_recognised_by_the_values_of_all_members() {
+        // Each word is the value of the tag `x` on one member, which is alive unless a status follows.
+        for (values, expected) in [
+            ("passing critical warning warning", "x critical on m1, x warning on 2 members"),
+            ("critical", "x critical on m0"),
+            ("passing typo critical", "x critical on m2"),
+            ("passing maintenance critical:failed critical:left", ""),
+            ("info warning critical", ""),
+            ("standby active witness", "m1 leads x"),
+            ("active maintenance maintenance", "m0 leads x"),
+            ("active:failed standby isolated", "x has no leader"),
+            ("active:left standby active", "m2 leads x"),
+            ("active active standby", "x has 2 leaders"),
+            ("active active maintenance", ""),
+            ("active", ""),
+            ("primary standby", ""),
+        ] {
+            let member = |(index, word): (usize, &str)| {
+                let (value, status) = word.split_once(':').unwrap_or((word, "alive"));
+                let (name, tags) = (format!("m{index}").into(), [("x".into(), value.into())].into());
+                MemberInfo { name, status: status.into(), tags, ..MemberInfo::default() }
+            };
+            let members: Vec<_> = values.split(' ').enumerate().map(member).collect();
+            let summary = SpecialTags::from_members(&members).summarize(&members);
+            let texts: Vec<_> = summary.into_iter().map(|(text, _)| text).collect();
+            assert_eq!(texts.join(", "), expected, "{values}");
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! Polls the agent for changes, in a separate thread.
+//!
+//! The thread reads the agent's log, which shows when members have changed. It does not subscribe to queries, because
+//! the agent would then wait for responses from this program.
+
+use super::cluster::AgentUpdate;
+use crate::model::{Coordinate, Text};
+use crate::rpc::record::MemberInfo;
+use crate::rpc::{Client, ClientConfig, ClientError, Record};
+use std::time::{Duration, Instant};
+
+/// Time between two requests for the agent's statistics.
+const STATS_INTERVAL: Duration = Duration::from_secs(2);
+/// Time between two updates of a member's round-trip time. In a large cluster, updates can be less frequent.
+const RTT_INTERVAL: Duration = Duration::from_secs(5);
+/// Intervals between requests for the member list. The shorter one applies after the agent has logged a membership
+/// change. The longer one catches changes that are not logged. Both are multiplied by `1 + members / 1000`.
+const LIST_INTERVAL: Duration = Duration::from_secs(10);
+const LIST_INTERVAL_AFTER_CHANGE: Duration = Duration::from_millis(200);
+/// Limits for fetching coordinates. A round of requests ends after `MAX_ROUND` requests or after `ROUND_TIME`. If
+/// members remain, the next round starts after `NEXT_ROUND` and continues with them.
+const MAX_ROUND: usize = 200;
+const ROUND_TIME: Duration = Duration::from_millis(200);
+const NEXT_ROUND: Duration = Duration::from_secs(1);
+const RECONNECT_PAUSE: Duration = Duration::from_secs(1);
+
+/// Function that passes an update to the screen. Returns false if the screen has been closed.
+pub(super) type Deliver = dyn Fn(AgentUpdate) -> bool;
+
+/// Passes updates from the agent to the screen, and reconnects when the connection is lost. Returns when the screen has
+/// been closed.
+pub(super) fn poll_agent(first: Client, config: &ClientConfig, deliver: &Deliver) {
+    let mut client = Ok(first);
+    loop {
+        let ended = client.and_then(|client| AgentPoller::new(client, deliver)?.run());
+        let lost = match ended {
+            Ok(()) => return,
+            Err(ClientError::Closed) => "it has closed the connection".to_string(),
+            Err(error) => error.to_string(),
+        };
+        if !deliver(AgentUpdate::Lost(lost)) {
+            return;
+        }
+        std::thread::sleep(RECONNECT_PAUSE);
+        client = Client::connect(config);
+    }
+}
+
+struct AgentPoller<'a> {
+    client: Client,
+    deliver: &'a Deliver,
+    me: Text,
+    /// Names of the live members, and the index of the member whose coordinates were requested last.
+    names: Vec<Text>,
+    next: usize,
+    list_due: Instant,
+    /// Earliest time at which a change reported in the log may trigger another request for the member list.
+    changes_due: Instant,
+    stats_due: Instant,
+    trips_due: Instant,
+}
+
+impl AgentPoller<'_> {
+    fn new(mut client: Client, deliver: &Deliver) -> Result<AgentPoller<'_>, ClientError> {
+        client.monitor("info")?;
+        let now = Instant::now();
+        Ok(AgentPoller {
+            client,
+            deliver,
+            me: Text::default(),
+            names: Vec::new(),
+            next: 0,
+            list_due: now,
+            changes_due: now,
+            stats_due: now,
+            trips_due: now,
+        })
+    }
+
+    /// Polls the agent until the screen has been closed. Returns an error if the connection fails.
+    fn run(mut self) -> Result<(), ClientError> {
+        let mut is_open = (self.deliver)(AgentUpdate::Connected);
+        while is_open {
+            let now = Instant::now();
+            if now >= self.list_due {
+                is_open &= self.poll_members()?;
+            }
+            if now >= self.stats_due {
+                is_open &= self.poll_stats()?;
+            }
+            if now >= self.trips_due {
+                is_open &= self.poll_round_trips()?;
+            }
+            let due = self.list_due.min(self.stats_due).min(self.trips_due);
+            match self.client.next_record(Some(due.saturating_duration_since(Instant::now()))) {
+                Ok(Some((_, Record::Log(line)))) => {
+                    if line.to_lossy().contains(" serf: EventMember") {
+                        self.list_due = self.list_due.min(self.changes_due);
+                    }
+                    is_open &= (self.deliver)(AgentUpdate::Log(line));
+                }
+                Ok(Some(_)) | Err(ClientError::TimedOut(_)) => {}
+                Ok(None) => return Err(ClientError::Closed),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    fn poll_members(&mut self) -> Result<bool, ClientError> {
+        let members = self.client.members()?;
+        let present = |member: &&MemberInfo| ["alive", "leaving"].contains(&member.status.as_str());
+        self.names = members.iter().filter(present).map(|member| member.name.clone()).collect();
+        let thousands = u32::try_from(1 + members.len() / 1000).unwrap_or(u32::MAX);
+        let now = Instant::now();
+        self.list_due = now + LIST_INTERVAL.saturating_mul(thousands);
+        self.changes_due = now + LIST_INTERVAL_AFTER_CHANGE.saturating_mul(thousands);
+        Ok((self.deliver)(AgentUpdate::Members(members)))
+    }
+
+    fn poll_stats(&mut self) -> Result<bool, ClientError> {
+        let stats = self.client.stats()?;
+        self.me = stats.get("agent").and_then(|agent| agent.get(&b"name"[..])).cloned().unwrap_or_default();
+        self.stats_due = Instant::now() + STATS_INTERVAL;
+        Ok((self.deliver)(AgentUpdate::Stats(stats)))
+    }
+
+    /// Estimates the round-trip times of as many members as possible within the time limit. The next call continues
+    /// with the other members.
+    fn poll_round_trips(&mut self) -> Result<bool, ClientError> {
+        let (me, started) = (self.me.clone(), Instant::now());
+        self.trips_due = started + RTT_INTERVAL;
+        let Some(here) = self.fetch_coordinate(&me)? else { return Ok(true) };
+        let mut trips = Vec::new();
+        for requested in 0..self.names.len() {
+            if requested == MAX_ROUND || started.elapsed() >= ROUND_TIME {
+                self.trips_due = started + NEXT_ROUND;
+                break;
+            }
+            self.next = (self.next + 1) % self.names.len();
+            let Some(name) = self.names.get(self.next).filter(|name| **name != me).cloned() else { continue };
+            if let Some(there) = self.fetch_coordinate(&name)? {
+                trips.push((name, here.distance_to(&there)));
+            }
+        }
+        Ok((self.deliver)(AgentUpdate::RoundTrips(trips)))
+    }
+
+    /// Returns the network coordinate of a member. Returns `None` if the coordinate is unknown or invalid, or if the
+    /// agent has coordinates disabled.
+    fn fetch_coordinate(&mut self, node: &Text) -> Result<Option<Coordinate>, ClientError> {
+        match self.client.coordinate(node) {
+            Ok(coordinate) => Ok(coordinate.and_then(|coordinate| coordinate.try_into().ok())),
+            Err(ClientError::Server(_)) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+}

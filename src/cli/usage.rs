@@ -1,0 +1,149 @@
+//! Formats the help text of the commands.
+
+use crate::config::options::{CommandSpec, OptionSpec, Syntax};
+use crate::manual::wrap_words;
+use std::fmt::Write;
+
+/// Maximum width of the help text in columns, chosen to fit small terminals.
+const WIDTH: usize = 80;
+/// Column at which the description of each option starts.
+const TEXT_COLUMN: usize = 30;
+
+/// Returns the help text of a command, without a final line break.
+pub(super) fn command_help(program: &str, command: &CommandSpec) -> String {
+    let mut out = format!("Usage: {program} {}", command.name);
+    if !command.arguments.is_empty() {
+        out.push(' ');
+        out.push_str(command.arguments);
+    }
+    out.push_str("\n\n");
+    for line in wrap_words(command.about, WIDTH - 2) {
+        let _ = writeln!(out, "  {line}");
+    }
+    if !command.options.is_empty() {
+        out.push_str("\nOptions:\n\n");
+    }
+    for option in command.options {
+        write_option(&mut out, option);
+    }
+    out.truncate(out.trim_end().len());
+    out
+}
+
+/// Returns the program's usage line and the list of its commands.
+pub(super) fn format_command_list<'a>(
+    program: &str,
+    has_manual: bool,
+    commands: impl IntoIterator<Item = &'a CommandSpec>,
+) -> String {
+    let commands = commands.into_iter().map(|command| (command.name, command.synopsis)).collect();
+    let mut usage = format!("Usage: {program} [--version] [--help] <command> [<args>]");
+    if has_manual {
+        let _ = write!(usage, "\nManual: {program} help");
+    }
+    format!("{usage}\n\nAvailable commands are:\n{}", format_name_table(commands))
+}
+
+/// Formats names and their descriptions in two columns.
+pub(super) fn format_name_table(names: Vec<(&str, &str)>) -> String {
+    let width = names.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
+    names.iter().map(|(name, about)| format!("    {name:width$}    {about}\n")).collect()
+}
+
+/// Returns an option with a placeholder for its value, such as `-bind=<addr[:port]>`.
+pub(super) fn flag_with_placeholder(option: &OptionSpec) -> String {
+    match option.kind.syntax() {
+        Syntax::Switch => format!("-{}", option.name()),
+        Syntax::Text | Syntax::Pair | Syntax::Number | Syntax::Duration => {
+            format!("-{}=<{}>", option.name(), option.placeholder())
+        }
+    }
+}
+
+fn write_option(out: &mut String, option: &OptionSpec) {
+    let (mut head, text) = (flag_with_placeholder(option), option_description(option));
+    if head.len() + 4 > TEXT_COLUMN {
+        let _ = writeln!(out, "  {head}");
+        head.clear();
+    }
+    for line in wrap_words(&text, WIDTH - TEXT_COLUMN) {
+        let _ = writeln!(out, "  {head:width$}{line}", width = TEXT_COLUMN - 2);
+        head.clear();
+    }
+}
+
+/// Returns the description of an option, with notes that give its default and say whether it can be repeated.
+pub(super) fn option_description(option: &OptionSpec) -> String {
+    let (mut text, default) = (option.help(), option.default_text());
+    if option.repeatable {
+        text.push_str(" You can repeat this flag.");
+    }
+    if !default.is_empty() {
+        let _ = write!(text, " Default: {default}.");
+    }
+    text
+}
+
+/// Returns the first sentence of a text, without the full stop.
+pub(super) fn first_sentence(text: &str) -> String {
+    let end = text.find(". ").unwrap_or(text.len());
+    text[..end].trim_end_matches('.').to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::options;
+
+    #[test]
+    fn help_names_every_option() {
+        for command in crate::cli::commands() {
+            let text = command_help("serf", command);
+            assert!(text.starts_with(&format!("Usage: serf {}", command.name)));
+            for option in command.options {
+                let found = text.lines().any(|l| {
+                    let word = l.trim_start().split(['=', ' ']).next().unwrap_or("");
+                    word == format!("-{}", option.name())
+                });
+                assert!(found, "{} -{}\n{text}", command.name, option.name());
+                let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
+                assert!(words.contains(&option.default_text()), "{}", option.name());
+            }
+            assert!(text.lines().all(|l| l.chars().count() <= WIDTH), "{text}");
+            assert!(!text.lines().any(|l| l.ends_with(' ')), "{text}");
+        }
+    }
+
+    #[test]
+    fn help_has_the_expected_layout() {
+        assert_eq!(
+            command_help("serf", &crate::cli::version::COMMAND),
+            "Usage: serf version [options]\n\
+             \n\
+             \x20 Prints the version of this program and the versions of the Serf protocol that\n\
+             \x20 it supports.\n\
+             \n\
+             Options:\n\
+             \n\
+             \x20 -format=<text|json>         Print the output in this format: 'text' for\n\
+             \x20                             people, or 'json' for programs. Default: text."
+        );
+        assert!(command_help("serf", &options::AGENT).contains("Find other members on the local"));
+    }
+
+    #[test]
+    fn command_list_has_the_layout_of_hashicorp_serf() {
+        assert_eq!(
+            format_command_list(
+                "serf-ctl",
+                false,
+                [&crate::cli::force_leave::COMMAND, &crate::cli::info::COMMAND]
+            ),
+            "Usage: serf-ctl [--version] [--help] <command> [<args>]\n\
+             \n\
+             Available commands are:\n\
+             \x20   force-leave    Forces a member of the cluster to enter the \"left\" state\n\
+             \x20   info           Provides debugging information for operators\n"
+        );
+    }
+}

@@ -1,0 +1,43 @@
+//! Parses flags and configuration files into a validated configuration.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | `options` | types of commands and flags, and the table of all settings; how to add a setting |
+//! | `flags` | parses the arguments of a command |
+//! | `text_file` | opens and decodes text files, and describes errors in them |
+//! | `files`, `json` | find and parse configuration files |
+//! | `nearest` | suggests names for misspelled keys, flags and commands |
+//! | `raw` | all values by key, with their sources and the defaults of the option table |
+//! | `reading` | converts values to the types of the configuration |
+//! | `cross_checks`, `addresses`, `encryption`, `handlers`, `checks`, `leader` | settings that need more than the option table |
+//! | `agent` | the validated [`AgentConfig`], and which of its settings a reload changes |
+//! | `error_text` | prepares error messages for output |
+//!
+//! Architecture invariant: this module does not print, open sockets or end the process. `cli/` does.
+
+mod addresses;
+mod agent;
+mod checks;
+mod cross_checks;
+mod encryption;
+mod error_text;
+mod files;
+pub(crate) mod flags;
+mod handlers;
+pub mod json;
+mod leader;
+pub(crate) mod nearest;
+pub mod options;
+pub mod raw;
+mod reading;
+pub(crate) mod text_file;
+
+pub use crate::node::scripts::EventScript;
+pub use addresses::RpcAddress;
+pub(crate) use addresses::resolve_host;
+pub use agent::AgentConfig;
+pub use cross_checks::MdnsConfig;
+pub use encryption::KeySource;
+pub(crate) use error_text::sanitize_message;
+pub use flags::Flags;
+pub(crate) use flags::{Parsed, parse_arguments};

@@ -1,0 +1,42 @@
+//! The program `serf agent`: a member, and the parts that belong to the process, such as signals, scripts and servers.
+//! The daemon uses the member only through its [`Handle`](crate::agent::Handle).
+//!
+//! | module | threads | contents |
+//! | --- | --- | --- |
+//! | `process`, `main_loop`, `messages` | main | the logger and the exit status; the phases of the daemon: joining, serving, leaving |
+//! | `start`, `services` | | start and stop of the member and of the threads around it |
+//! | `changes`, `tags`, `leader` | main | reload of the configuration, this member's tags, the end of elections |
+//! | `signals`, `limits` | | signals; warnings about resource limits |
+//! | `dump`, `notify`, `terminal` | | metrics on standard error, notifications to the service manager, messages to the terminal |
+//! | `handlers/` | `serf-handlers` | runs event handlers, checks and the scripts of elections; reaps orphans |
+//! | `rpc/`, `requests`, `stats` | `serf-rpc` | RPC connections, and the requests that clients can send |
+//! | `metrics/`, `http/`, `gauges` | `serf-metrics` | statsd, statsite and the HTTP server |
+//! | `dns/` | `serf-dns` | the DNS server |
+#![allow(clippy::disallowed_methods, reason = "this layer does I/O")]
+
+mod changes;
+mod dns;
+mod dump;
+mod gauges;
+mod handlers;
+mod http;
+mod leader;
+mod limits;
+mod main_loop;
+mod messages;
+mod metrics;
+mod notify;
+mod process;
+mod requests;
+mod rpc;
+mod services;
+mod signals;
+mod start;
+mod stats;
+mod tags;
+mod terminal;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use process::run;
+pub(crate) use start::check_config;

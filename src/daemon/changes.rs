@@ -1,0 +1,106 @@
+//! Reloads the configuration and changes this member's tags. Both operations run on the main thread, because they read
+//! or write files, which can be slow.
+
+use super::main_loop::Daemon;
+use super::rpc::RpcMessage;
+use super::start::log_warning;
+use super::stats::scripts_by_filter;
+use super::terminal::print_line;
+use crate::config::AgentConfig;
+use crate::node::scripts::ScriptConfig;
+use crate::rpc::record::TagsCall;
+use crate::rpc::{CallId, RpcReply};
+use std::io;
+use std::time::Duration;
+
+impl Daemon {
+    /// Reloads the configuration after a SIGHUP. If the configuration contains an error, nothing changes.
+    pub(super) fn reload(&mut self) {
+        print_line(&self.logger, "Reloading configuration...");
+        let refuse = |why: String| {
+            log::error!(target: "agent", "Failed to reload configuration, nothing has changed: {why}");
+        };
+        let (new, warnings) = match AgentConfig::load(&self.flags, true) {
+            Ok(loaded) => loaded,
+            Err(why) => return refuse(why.to_string()),
+        };
+        let tags = match self.tags.with_config(new.tags.clone(), new.check_and_election_tags(), log_warning) {
+            Ok(tags) => tags,
+            Err(why) => return refuse(why.to_string()),
+        };
+        for warning in warnings {
+            log::warn!(target: "agent", "{warning}");
+        }
+        if tags.effective_tags() != self.tags.effective_tags()
+            && let Err(why) = self.handle.set_tags(tags.effective_tags())
+        {
+            return refuse(why.to_string());
+        }
+        self.tags = tags;
+        let changes = self.config.reload(new);
+        if changes.is_applied("log_level") {
+            self.logger.set_level(self.config.log_level);
+        }
+        if changes.is_applied("rpc_auth") {
+            self.services.set_auth_key(self.config.rpc_auth.clone().unwrap_or_default());
+        }
+        self.configure_scripts();
+        if changes.is_applied("event_handlers") {
+            self.services.rpc.sender.send(RpcMessage::Handlers(scripts_by_filter(&self.config)));
+            self.handle.set_handler_filters(self.config.handler_filters());
+        }
+        if changes.is_applied("retry_join") {
+            self.handle.set_retry_join(self.config.retry_join.clone());
+        }
+        log::info!(target: "agent", "Reloaded configuration; changed: {}", format_setting_names(&changes.applied));
+        if !changes.at_restart.is_empty() {
+            log::warn!(target: "agent", "These settings changed and take effect after a restart: {}", format_setting_names(&changes.at_restart));
+        }
+    }
+
+    /// Changes this member's tags at the request of an RPC client. The new tags are announced even if the tags file
+    /// cannot be written, because the client may be using them to report a fault on this host, such as a full disk.
+    pub(super) fn change_tags(&mut self, call: TagsCall, call_id: CallId) {
+        let changed = self.tags.set_and_delete(call.tags, call.delete_tags);
+        let announced = changed.and_then(|tags| self.handle.set_tags(tags).map_err(io::Error::other));
+        self.configure_scripts();
+        let result = announced.and_then(|()| self.tags.write_file());
+        if let Err(why) = &result {
+            log::error!(target: "agent", "{why}");
+        }
+        self.services.rpc.sender.reply(call_id, RpcReply::from_result::<TagsCall>(result));
+    }
+
+    /// Announces the results of health checks and the roles in elections if they have changed.
+    pub(super) fn announce_result_tags(&mut self) {
+        if let Some(results) = self.services.handlers.sender.status().results()
+            && self.tags.update_results(results.tags)
+            && let Err(why) = self.handle.set_tags(self.tags.effective_tags())
+        {
+            log::error!(target: "agent", "The results of checks cannot be announced: {why}");
+        }
+    }
+
+    /// Sends the configured scripts to the `serf-handlers` thread, along with the names of the checks and elections
+    /// that are in maintenance mode.
+    pub(super) fn configure_scripts(&mut self) {
+        let AgentConfig { event_handlers, checks, leader, .. } = &self.config;
+        let timeouts = leader.iter().map(|election| election.rules.timeout);
+        self.election_timeout = timeouts.fold(self.election_timeout, Duration::max);
+        self.services.handlers.sender.configure(ScriptConfig {
+            handlers: event_handlers.clone(),
+            checks: checks.clone(),
+            elections: leader.clone(),
+            maintenance: self
+                .config
+                .check_and_election_tags()
+                .filter(|name| self.tags.is_in_maintenance(name))
+                .cloned()
+                .collect(),
+        });
+    }
+}
+
+fn format_setting_names(keys: &[&str]) -> String {
+    if keys.is_empty() { "nothing".to_string() } else { keys.join(", ") }
+}

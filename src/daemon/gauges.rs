@@ -1,0 +1,43 @@
+//! Gauges for the membership table and the process. They are updated each time metrics are reported.
+
+use crate::agent::Handle;
+use crate::telemetry::metrics;
+use rustix::process::{Resource, getrlimit};
+use rustix::time::{ClockId, clock_gettime};
+use std::time::Duration;
+
+/// Updates the gauges that are reported to every kind of metrics destination.
+pub(super) fn update_gauges(handle: &Handle) {
+    let (all, failed, left, score) = {
+        let members = handle.members();
+        (members.len(), members.num_failed(), members.num_left(), members.awareness().score())
+    };
+    metrics::ALIVE_MEMBERS.set(all.saturating_sub(failed + left));
+    metrics::FAILED_MEMBERS.set(failed);
+    metrics::LEFT_MEMBERS.set(left);
+    metrics::HEALTH_SCORE.set(usize::try_from(score).unwrap_or(usize::MAX));
+    update_process_gauges();
+}
+
+/// Updates the gauges for this process's thread count and memory use. Both are 0 on systems without `/proc`.
+pub(super) fn update_process_gauges() {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let field = |name: &str| {
+        let line = status.lines().find_map(|line| line.strip_prefix(name))?;
+        line.split_whitespace().next()?.parse::<usize>().ok()
+    };
+    metrics::THREADS.set(field("Threads:").unwrap_or(0));
+    metrics::RESIDENT_BYTES.set(field("VmRSS:").unwrap_or(0).saturating_mul(1024));
+}
+
+/// Updates all gauges, including the gauges that only Prometheus receives.
+pub(super) fn update_prometheus_gauges(handle: &Handle) {
+    update_gauges(handle);
+    let cpu = Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default();
+    metrics::PROCESS_CPU.set(usize::try_from(cpu.as_millis()).unwrap_or(0));
+    // The listing of `/proc/self/fd` includes the file descriptor that is used to read this directory.
+    let files = std::fs::read_dir("/proc/self/fd").map_or(0, |files| files.count().saturating_sub(1));
+    metrics::PROCESS_FILES.set(files);
+    let most = getrlimit(Resource::Nofile).current.map_or(usize::MAX, |most| most as usize);
+    metrics::PROCESS_MAX_FILES.set(most);
+}

@@ -1,0 +1,516 @@
+//! The thread `serf-handlers`, which runs the scripts of event handlers, health checks and elections. A single loop
+//! manages all running scripts.
+//!
+//! The thread polls the pipes of the scripts without blocking, and SIGCHLD reports that a child process has ended.
+//! Other threads decide which events occur, and send the responses to queries.
+//!
+//! | queue | limit, and what happens if the queue is full |
+//! | --- | --- |
+//! | events on their way to the thread | [`EVENTS_CAPACITY`] events, [`MAX_EVENT_BYTES`]; new events are refused and counted |
+//! | events that wait for a script | [`MAX_QUEUED_EVENTS`] events, [`MAX_QUEUED_BYTES`](crate::node::scripts::MAX_QUEUED_BYTES); the oldest events are dropped and counted |
+//!
+//! Architecture invariant: the thread waits only for its poll, and never for a script.
+//!
+//! [`HandlerSender`] sends an event to the thread, whose state is [`HandlerActor`]. [`Scripts`] decides when each
+//! script runs, and `run` manages the process of a script. `orphans` handles processes that scripts leave behind.
+
+mod exit_code;
+mod job;
+mod orphans;
+mod output;
+mod response;
+mod run;
+mod status;
+#[cfg(test)]
+mod tests;
+
+use crate::channel::{Mailbox, Receiver, bounded_with_byte_limit};
+use crate::messaging::event_filter::any_matches;
+use crate::model::{Event, Footprint, JobKind, JobResult, Member, Moment, QueryEvent};
+use crate::node::SharedElections;
+use crate::node::scripts::{
+    Action, CheckState, Launch, MAX_QUEUED_EVENTS, RunResult, ScriptConfig, ScriptId, Scripts,
+};
+use crate::system::clock::Clock;
+use crate::system::shell::REAP_TIMEOUT;
+use crate::system::thread::{Actor, Service, StopFlag, Thread, wait_for_events};
+use crate::telemetry::{RateLimit, counters};
+use fastrand::Rng;
+use job::{JobOutcomeFn, JobSlot, PendingJob, ResultSlot};
+use mio::net::UnixStream;
+use mio::{Events, Interest, Poll, Registry, Token, Waker};
+use output::MAX_OUTPUT;
+use response::{PendingResponse, PendingResponses, ResponseFn, ResponseSlot};
+use run::{RunContext, RunProgress, ScriptRun, is_name_valid_in_env};
+use signal_hook::consts::SIGCHLD;
+use signal_hook::iterator::backend::SignalDelivery;
+use signal_hook::iterator::exfiltrator::SignalOnly;
+use status::ScriptResults;
+pub(crate) use status::ScriptStatus;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+/// Maximum number of events in the channel to `serf-handlers`. It equals the queue limit of a single script, because a
+/// whole burst can arrive while the thread starts a script.
+const EVENTS_CAPACITY: usize = MAX_QUEUED_EVENTS;
+/// Maximum total size of the events in the channel to `serf-handlers`, in bytes.
+pub(super) const MAX_EVENT_BYTES: usize = 512 * 1024;
+
+/// Maximum time for scripts to finish when the agent stops. After a graceful leave, the handlers for the agent's own
+/// leave event have only just started. HashiCorp's agent exits at once and leaves its scripts running.
+pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Time between SIGTERM and SIGKILL for scripts that still run when the agent stops.
+pub(crate) const STOP_GRACE: Duration = Duration::from_secs(1);
+
+/// Time between SIGTERM and SIGKILL for a script that is interrupted while the agent keeps running.
+const INTERRUPT_GRACE: Duration = Duration::from_millis(100);
+
+/// Minimum interval between two warnings of the same type about a script.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+
+const WAKER: Token = Token(0);
+const SIGCHLD_TOKEN: Token = Token(1);
+/// Token of all pipes. The thread checks all pipes after each wake-up, because there are few and checking an empty pipe
+/// is cheap.
+const PIPES: Token = Token(2);
+/// Key in the rate limiter for warnings that concern all scripts. The numbers of event handlers start at 1.
+const ALL_HANDLERS: usize = 0;
+
+pub(crate) struct HandlerSettings {
+    /// Initial configuration of the scripts.
+    pub(crate) scripts: ScriptConfig,
+    /// Maximum run time of an event handler. After that, its process group is terminated. If this is `None` or zero,
+    /// handlers of queries may run until the deadline of the query, and others have no limit.
+    pub(crate) timeout: Option<Duration>,
+    /// Maximum size of a query response, in bytes. The output of a script is kept up to this size, but at least
+    /// [`MAX_OUTPUT`].
+    pub(crate) response_limit: usize,
+    /// Receives the results of checks and the roles in elections.
+    pub(crate) status: ScriptStatus,
+    /// Called when [`ScriptStatus::results`] has changed.
+    pub(crate) on_results: Box<dyn Fn() + Send>,
+    pub(crate) elections: SharedElections,
+    /// Called when this member's candidacies in elections have changed, to wake the thread that advances the elections.
+    pub(crate) on_candidacies: Box<dyn Fn() + Send>,
+    /// Called once for each job of `serf run` that [`HandlerSender::send`] has accepted.
+    pub(crate) on_job_end: JobOutcomeFn,
+}
+
+/// Returns the current state of this member. The function is called on `serf-handlers` and must not block for long.
+pub(crate) type LocalMemberFn = Box<dyn Fn() -> Member + Send>;
+
+/// Starts the thread. When the thread is stopped, it gives scripts time to finish, drops the remaining events, and
+/// then ends the running scripts or leaves them running. `on_response` is called for each query that
+/// [`HandlerSender::send`] has accepted.
+pub(crate) fn spawn(
+    settings: HandlerSettings,
+    local_member: LocalMemberFn,
+    on_response: ResponseFn,
+    clock: Clock,
+) -> io::Result<Service<HandlerSender>> {
+    let poll = Poll::new()?;
+    let (sender, events) = channel(Waker::new(poll.registry(), WAKER)?, settings.status);
+    sender.configure(settings.scripts);
+    let adopts_orphans = orphans::process_adopts_orphans();
+    let sigchld = adopts_orphans.then(|| register_sigchld(poll.registry())).transpose()?;
+    let actor = HandlerActor {
+        poll,
+        sigchld,
+        sender: sender.clone(),
+        events,
+        config: Arc::default(),
+        scripts: Scripts::new(settings.timeout.filter(|timeout| !timeout.is_zero())),
+        runs: Vec::new(),
+        hanging: Vec::new(),
+        elections: settings.elections,
+        has_elections: false,
+        on_results: settings.on_results,
+        on_candidacies: settings.on_candidacies,
+        on_job_end: settings.on_job_end,
+        output_limit: settings.response_limit.max(MAX_OUTPUT),
+        local_member,
+        on_response,
+        pending_responses: PendingResponses::default(),
+        warning_limit: RateLimit::new(1, WARNING_INTERVAL),
+        clock,
+        rng: Rng::with_seed(getrandom::u64().unwrap_or_default()),
+        adopts_orphans,
+    };
+    let waker = sender.events.clone();
+    let thread = Thread::spawn(move || actor, move || waker.wake())?;
+    Ok(Service { sender, thread })
+}
+
+/// Sends events to the thread. Clones are cheap, and no method blocks.
+#[derive(Clone, Debug)]
+pub(crate) struct HandlerSender {
+    events: Mailbox<Arc<Event>>,
+    shared: Arc<SharedState>,
+}
+
+#[derive(Debug, Default)]
+struct SharedState {
+    status: ScriptStatus,
+    /// Number of events that were not delivered to handlers.
+    dropped_events: AtomicUsize,
+    /// Number of events that were refused since the last warning, because the channel was full.
+    unreported_drops: AtomicUsize,
+}
+
+/// Creates the channel to the thread, which polls with `waker`.
+fn channel(waker: Waker, status: ScriptStatus) -> (HandlerSender, Receiver<Arc<Event>>) {
+    let weigh = |event: &Arc<Event>| event.memory_size();
+    let (events, receiver) =
+        Mailbox::with_poll_waker(bounded_with_byte_limit(EVENTS_CAPACITY, MAX_EVENT_BYTES, weigh), waker);
+    (HandlerSender { events, shared: Arc::new(SharedState { status, ..SharedState::default() }) }, receiver)
+}
+
+impl HandlerSender {
+    /// Queues an event for all scripts whose filter matches. Returns `false` if no filter matches or the channel is
+    /// full; the thread then does not respond to the event if it is a query. Events that do not fit into the channel
+    /// are counted.
+    pub(crate) fn send(&self, event: &Arc<Event>) -> bool {
+        let is_job = matches!(&**event, Event::Query(query) if query.job.is_some());
+        if !is_job
+            && !self.status().config().handlers.iter().any(|script| any_matches(&script.filters, event))
+        {
+            return false;
+        }
+        let sent = self.events.send(Arc::clone(event)).is_ok();
+        if !sent {
+            self.count_dropped(1);
+            self.shared.unreported_drops.fetch_add(1, Ordering::Relaxed);
+        }
+        sent
+    }
+
+    pub(crate) fn status(&self) -> &ScriptStatus {
+        &self.shared.status
+    }
+
+    /// Replaces all scripts, as [`Scripts::configure`] describes.
+    pub(crate) fn configure(&self, scripts: ScriptConfig) {
+        if self.status().set_config(scripts) {
+            self.events.wake();
+        }
+    }
+
+    /// Wakes `serf-handlers` because this member's state in an election has changed.
+    pub(crate) fn notify_standings_changed(&self) {
+        self.events.wake();
+    }
+
+    fn count_dropped(&self, events: usize) {
+        self.shared.dropped_events.fetch_add(events, Ordering::Relaxed);
+        counters::HANDLER_EVENTS_DROPPED.add(events);
+    }
+
+    /// Returns the number of events that handlers have missed. An event that several scripts have missed counts once
+    /// per script, and an event that was refused counts once.
+    #[cfg(test)]
+    fn num_dropped_events(&self) -> usize {
+        self.shared.dropped_events.load(Ordering::Relaxed)
+    }
+}
+
+/// State of the thread `serf-handlers`.
+pub(crate) struct HandlerActor {
+    poll: Poll,
+    /// Receiver of SIGCHLD. Unless this process adopts orphans, it is registered only when the first script starts,
+    /// because an agent without scripts does not need the file descriptors.
+    sigchld: Option<SigchldSignals>,
+    sender: HandlerSender,
+    events: Receiver<Arc<Event>>,
+    /// Configuration that was last applied to `scripts`.
+    config: Arc<ScriptConfig>,
+    scripts: Scripts<ResultSlot>,
+    runs: Vec<ScriptRun>,
+    /// Killed scripts of checks and elections whose processes still exist, for example because they hang in the kernel.
+    hanging: Vec<ScriptRun>,
+    elections: SharedElections,
+    /// Whether `scripts` or `elections` had an election after the last step.
+    has_elections: bool,
+    on_results: Box<dyn Fn() + Send>,
+    on_candidacies: Box<dyn Fn() + Send>,
+    on_job_end: JobOutcomeFn,
+    output_limit: usize,
+    local_member: LocalMemberFn,
+    on_response: ResponseFn,
+    pending_responses: PendingResponses,
+    /// Limits warnings per event handler.
+    warning_limit: RateLimit<usize>,
+    clock: Clock,
+    rng: Rng,
+    /// Whether orphaned processes become children of this process.
+    adopts_orphans: bool,
+}
+
+impl Actor for HandlerActor {
+    const NAME: &'static str = "serf-handlers";
+    /// Maximum time for the thread to stop. It is slightly longer than the time needed to end all scripts.
+    const END_TIMEOUT: Duration = STOP_TIMEOUT
+        .saturating_add(STOP_GRACE)
+        .saturating_add(REAP_TIMEOUT)
+        .saturating_add(Duration::from_secs(1));
+
+    /// Runs scripts until the thread is stopped, then ends the running scripts.
+    fn run(mut self: Box<Self>, stop: &StopFlag) {
+        let mut polled = Events::with_capacity(64);
+        let mut busy = false;
+        loop {
+            let keep_running = self.wait_for_work(&mut polled, busy, Moment::NEVER) && !stop.is_raised();
+            self.update_config();
+            self.enqueue_events();
+            if !keep_running {
+                self.wait_for_scripts(&mut polled);
+                return self.shut_down(&mut polled);
+            }
+            busy = self.poll_runs();
+            busy |= self.advance_scripts();
+            self.publish_results();
+            self.pending_responses.tick(self.clock.now());
+        }
+    }
+}
+
+impl HandlerActor {
+    /// Waits until a pipe, a signal or the waker is ready, or until the next deadline, but not longer than `limit`.
+    fn wait_for_work(&mut self, polled: &mut Events, busy: bool, limit: Moment) -> bool {
+        let limit = limit.min(self.scripts.next_deadline()).min(self.pending_responses.next_deadline());
+        let deadline = self.runs.iter().map(ScriptRun::deadline).fold(limit, Moment::min);
+        let timeout = if busy { Some(Duration::ZERO) } else { self.clock.time_until(deadline) };
+        wait_for_events(Self::NAME, &mut self.poll, polled, timeout)
+    }
+
+    /// Applies the configuration if it has changed.
+    fn update_config(&mut self) {
+        let config = self.sender.status().config();
+        if !Arc::ptr_eq(&config, &self.config) {
+            self.scripts.configure(&config, self.clock.now());
+            self.has_elections |= !config.elections.is_empty();
+            self.config = config;
+        }
+    }
+
+    fn enqueue_events(&mut self) {
+        let refused = self.sender.shared.unreported_drops.swap(0, Ordering::Relaxed);
+        if refused > 0
+            && let Some(passed) = self.warning_limit.allow(ALL_HANDLERS, "refused", self.clock.now())
+        {
+            log::warn!(
+                target: "agent", "Too many events at once: {refused} were not delivered to handlers{passed}"
+            );
+        }
+        // Take a limited number of events. The sender of any further event has woken the poll again, so the next
+        // iteration of the main loop handles that event.
+        for _ in 0..2 * EVENTS_CAPACITY {
+            match self.events.try_recv() {
+                Ok(event) => self.enqueue_event(event),
+                Err(_) => return,
+            }
+        }
+    }
+
+    /// Adds an event to the queue of each script whose filter matches.
+    fn enqueue_event(&mut self, event: Arc<Event>) {
+        // An event that was sent after a configuration change belongs to the new scripts.
+        self.update_config();
+        let now = self.clock.now();
+        if let Event::Query(query @ QueryEvent { job: Some(kind), .. }) = &*event {
+            return self.enqueue_job(&event, query, kind, now);
+        }
+        // If no script takes a response slot, this value is dropped at the end of the function, which reports that the
+        // query has no response.
+        let response = match &*event {
+            Event::Query(query) => Some(PendingResponse::new(query, Arc::clone(&self.on_response), now)),
+            Event::Members(_) | Event::User(_) => None,
+        };
+        if !is_name_valid_in_env(&event) {
+            counters::HANDLER_EVENTS_INVALID.inc();
+            if let Some(passed) = self.warning_limit.allow(ALL_HANDLERS, "unfit", now) {
+                log::warn!(
+                    target: "agent",
+                    "An event with a NUL in its name was not given to handlers: no process can have it in its \
+                     environment{passed}"
+                );
+            }
+            return;
+        }
+        self.scripts.enqueue_event(
+            &event,
+            || response.as_ref().map(ResponseSlot::new).map(ResultSlot::Query),
+            now,
+        );
+        self.pending_responses.0.extend(response.as_ref().map(Arc::downgrade));
+    }
+
+    fn enqueue_job(&mut self, event: &Arc<Event>, job: &QueryEvent, kind: &JobKind, now: Moment) {
+        match kind {
+            JobKind::Check => self.scripts.start_waiting_for_check(job, now),
+            JobKind::Script { check: Some(check) } if !self.scripts.has_check(check) => {
+                let why = format!("there is no check '{check}'; the script has not run");
+                (self.on_job_end)(job.key, JobResult::Failed.with_message(why));
+            }
+            JobKind::Script { .. } => {
+                let pending = PendingJob::new(job, Arc::clone(&self.on_job_end), self.clock);
+                self.scripts.enqueue_event(event, || Some(ResultSlot::Job(JobSlot::new(&pending))), now);
+            }
+        }
+    }
+
+    /// Polls all running scripts and removes the finished ones. Returns whether a script has more work to do
+    /// immediately.
+    fn poll_runs(&mut self) -> bool {
+        let children = self.sigchld.as_mut().is_some_and(|children| children.pending().count() > 0);
+        let now = self.clock.now();
+        let mut busy = false;
+        let has_ended = |run: &mut ScriptRun| {
+            let progress = run.poll(now, children);
+            busy |= progress == RunProgress::Busy;
+            progress == RunProgress::Finished
+        };
+        for run in self.runs.extract_if(.., has_ended) {
+            self.scripts.finish_run(&run.id, run.result(), now);
+            self.hanging.extend(Some(run).filter(ScriptRun::may_be_hanging));
+            self.hanging.retain_mut(ScriptRun::is_hanging);
+        }
+        if self.adopts_orphans {
+            busy |= orphans::reap_children(self.runs.iter_mut().map(|run| &mut run.process));
+        }
+        busy
+    }
+
+    /// Starts and interrupts scripts as [`Scripts`] decides, and passes state between [`Scripts`] and the elections.
+    /// Returns whether there is more to do immediately.
+    fn advance_scripts(&mut self) -> bool {
+        for (job, outcome) in self.scripts.advance_check_jobs(self.clock.now()) {
+            (self.on_job_end)(job, outcome);
+        }
+        let election_results =
+            if self.has_elections { self.elections.lock().election_results() } else { Vec::new() };
+        let actions = self.scripts.tick(&election_results, self.clock.now(), &mut self.rng);
+        if self.has_elections {
+            let candidacies = self.scripts.candidacies();
+            self.has_elections = !candidacies.is_empty() || !election_results.is_empty();
+            if self.elections.lock().set_candidacies(candidacies) {
+                (self.on_candidacies)();
+            }
+        }
+        self.sender.count_dropped(self.scripts.take_dropped_count());
+        let is_busy = !actions.is_empty();
+        for action in actions {
+            match action {
+                Action::Start(launch) => self.start_run(launch),
+                Action::Interrupt(id) => {
+                    for run in self.runs.iter_mut().filter(|run| run.id == id) {
+                        run.interrupt(self.clock.now(), INTERRUPT_GRACE);
+                    }
+                }
+            }
+        }
+        is_busy
+    }
+
+    fn publish_results(&self) {
+        let results = ScriptResults { tags: self.scripts.tags(), has_elections: self.has_elections };
+        if self.sender.status().publish_results(&self.config, results, self.scripts.check_descriptions()) {
+            (self.on_results)();
+        }
+    }
+
+    /// Starts a script. If this is impossible, the run ends at once.
+    fn start_run(&mut self, launch: Launch<ResultSlot>) {
+        let (id, script, now) = (launch.id.clone(), launch.command.clone(), self.clock.now());
+        let Err(e) = self.try_start_run(launch, now) else { return };
+        if let ScriptId::Handler(number) = id {
+            counters::HANDLERS_FAILED.inc();
+            // The limit applies per script, because a script that fails to start usually fails for all events.
+            if let Some(passed) = self.warning_limit.allow(number, "start", now) {
+                log::error!(target: "agent", "Error invoking script '{script}': {e}{passed}");
+            }
+        }
+        self.scripts.finish_run(
+            &id,
+            Some(RunResult { state: CheckState::Critical, output: e.to_string() }),
+            now,
+        );
+    }
+
+    fn try_start_run(&mut self, launch: Launch<ResultSlot>, now: Moment) -> io::Result<()> {
+        // Do not start a script whose previous run still hangs, because hanging processes would accumulate.
+        if self.hanging.iter_mut().any(|run| run.is_same_script(&launch) && run.is_hanging()) {
+            return Err(io::Error::other("its last run hangs and cannot be ended"));
+        }
+        if self.sigchld.is_none() {
+            self.sigchld = Some(register_sigchld(self.poll.registry())?);
+        }
+        let (registry, me) = (self.poll.registry(), &(self.local_member)());
+        let context = RunContext { registry, token: PIPES, me, output_limit: self.output_limit, now };
+        self.runs.push(ScriptRun::start(launch, &context)?);
+        Ok(())
+    }
+
+    /// Gives event handlers time to finish, and starts those that still have queued events.
+    fn wait_for_scripts(&mut self, polled: &mut Events) {
+        let now = self.clock.now();
+        let give_up = now + STOP_TIMEOUT;
+        // Checks are ended at once, because their results are no longer announced.
+        self.scripts.remove_checks_and_elections();
+        self.has_elections = false;
+        for run in self.runs.iter_mut().filter(|run| !run.is_event_handler()) {
+            run.interrupt(now, STOP_GRACE);
+        }
+        let mut busy = self.advance_scripts();
+        while (busy || !self.runs.is_empty())
+            && self.clock.now() < give_up
+            && self.wait_for_work(polled, busy, give_up)
+        {
+            busy = self.poll_runs();
+            busy |= self.advance_scripts();
+            self.pending_responses.tick(self.clock.now());
+        }
+    }
+
+    /// Drops the queued events. Scripts that can run without the agent continue, and all others are ended and reaped.
+    fn shut_down(mut self, polled: &mut Events) {
+        let now = self.clock.now();
+        self.drop_queued_events();
+        self.runs = std::mem::take(&mut self.runs).into_iter().filter_map(ScriptRun::detach).collect();
+        self.runs.iter_mut().for_each(|run| run.interrupt(now, STOP_GRACE));
+        let give_up = now + STOP_GRACE + REAP_TIMEOUT;
+        let mut busy = true;
+        while !self.runs.is_empty() {
+            if self.clock.now() >= give_up || !self.wait_for_work(polled, busy, give_up) {
+                return log::error!(target: "agent", "Scripts could not be ended; leaving them behind");
+            }
+            busy = self.poll_runs();
+        }
+    }
+
+    fn drop_queued_events(&mut self) {
+        self.scripts.configure(&ScriptConfig::default(), self.clock.now());
+        self.sender.count_dropped(self.scripts.take_dropped_count());
+    }
+}
+
+impl Drop for HandlerActor {
+    /// Counts the events that were not delivered, and reports for each remaining query that there is no response.
+    fn drop(&mut self) {
+        self.scripts.configure(&self.config, self.clock.now());
+        self.enqueue_events();
+        self.drop_queued_events();
+    }
+}
+
+type SigchldSignals = SignalDelivery<UnixStream, SignalOnly>;
+
+/// Registers a handler for SIGCHLD with the poll. The signal does not disturb other threads, because interrupted system
+/// calls are restarted and all polls of the agent handle `EINTR`.
+fn register_sigchld(registry: &Registry) -> io::Result<SigchldSignals> {
+    let (mut read, write) = UnixStream::pair()?;
+    registry.register(&mut read, SIGCHLD_TOKEN, Interest::READABLE)?;
+    SignalDelivery::with_pipe(read, write, SignalOnly, [SIGCHLD])
+}

@@ -1,0 +1,63 @@
+//! Processes that outlive the script that started them. They become children of process 1 or of the nearest subreaper.
+//! If the agent is that process, for example in a container, it has to reap the orphans.
+//!
+//! Only the thread `serf-handlers` starts processes, so it can distinguish its scripts from such orphans.
+
+use crate::model::decode_utf8_lossy;
+use crate::system::shell::ShellProcess;
+use rustix::io::Errno;
+use rustix::process::{self, Pid, WaitOptions};
+use std::fs;
+use std::os::unix::process::ExitStatusExt;
+use std::process::ExitStatus;
+
+/// Returns whether orphaned processes become children of this process.
+pub(super) fn process_adopts_orphans() -> bool {
+    std::process::id() == 1 || is_subreaper()
+}
+
+#[cfg(target_os = "linux")]
+fn is_subreaper() -> bool {
+    matches!(process::child_subreaper(), Ok(Some(_)))
+}
+
+#[cfg(not(target_os = "linux"))]
+fn is_subreaper() -> bool {
+    false
+}
+
+/// Returns whether a process of this group is running. Zombies do not count, because in some containers process 1
+/// never reaps them.
+pub(super) fn is_group_running(group: Pid) -> bool {
+    if process::test_kill_process_group(group) == Err(Errno::SRCH) {
+        return false;
+    }
+    let Ok(processes) = fs::read_dir("/proc") else { return false };
+    let group = group.as_raw_nonzero().to_string();
+    processes.flatten().any(|process| {
+        let stat = fs::read(process.path().join("stat")).unwrap_or_default();
+        // The format is `pid (name) state parent group …`. The name can contain any character.
+        let stat = decode_utf8_lossy(&stat);
+        let mut fields = stat.rsplit_once(") ").map_or("", |(_, fields)| fields).split(' ');
+        !matches!(fields.next(), Some("Z" | "X")) && fields.nth(1) == Some(&group)
+    })
+}
+
+/// Reaps all child processes that have ended. If a child is one of the scripts in `runs`, records its exit status.
+/// Returns whether any script was reaped.
+///
+/// Nothing is reaped while a script is between SIGTERM and SIGKILL. Reaping that script would let its process group id
+/// be reused before the SIGKILL, and no safe API shows which child has ended without also reaping it.
+pub(super) fn reap_children<'a>(runs: impl Iterator<Item = &'a mut ShellProcess>) -> bool {
+    let mut runs: Vec<&mut ShellProcess> = runs.collect();
+    let mut reaped_run = false;
+    while !runs.iter().any(|run| run.is_terminating())
+        && let Ok(Some((pid, status))) = process::wait(WaitOptions::NOHANG)
+    {
+        if let Some(run) = runs.iter_mut().find(|run| run.pid() == pid) {
+            run.record_exit(ExitStatus::from_raw(status.as_raw()));
+            reaped_run = true;
+        }
+    }
+    reaped_run
+}

@@ -1,0 +1,88 @@
+//! State that the `serf-handlers` thread shares with other threads: the configuration of the scripts, and their
+//! results. The main thread announces the results as tags. They are also shown by `serf info` and the status page.
+
+use crate::model::Text;
+use crate::node::scripts::ScriptConfig;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// Shared handle to the configuration and the results of the scripts. Each thread has a clone.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ScriptStatus(Arc<Mutex<Inner>>);
+
+#[derive(Debug)]
+struct Inner {
+    config: Arc<ScriptConfig>,
+    /// Results of the scripts, or `None` until `serf-handlers` has applied the configuration.
+    results: Option<ScriptResults>,
+    check_descriptions: BTreeMap<Text, Text>,
+}
+
+impl Default for Inner {
+    /// Returns the state of an agent without scripts. The results are empty and available at once.
+    fn default() -> Inner {
+        Inner {
+            config: Arc::default(),
+            results: Some(ScriptResults::default()),
+            check_descriptions: BTreeMap::new(),
+        }
+    }
+}
+
+/// Results of checks and elections, which the main thread announces as tags.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ScriptResults {
+    /// States of the checks, and roles in elections.
+    pub(crate) tags: BTreeMap<Text, Text>,
+    /// Whether this member still takes part in any election. After an election is removed from the configuration, it
+    /// still counts until its `stop` script has ended and its votes have been released.
+    pub(crate) has_elections: bool,
+}
+
+impl ScriptStatus {
+    pub(super) fn config(&self) -> Arc<ScriptConfig> {
+        Arc::clone(&self.lock().config)
+    }
+
+    /// Replaces the configuration. Returns whether it has changed.
+    pub(super) fn set_config(&self, config: ScriptConfig) -> bool {
+        let mut inner = self.lock();
+        let has_changed = *inner.config != config;
+        if has_changed {
+            (inner.config, inner.results) = (Arc::new(config), None);
+        }
+        has_changed
+    }
+
+    /// Stores the results of the scripts, unless `config` is no longer the current configuration. Returns whether the
+    /// results have changed.
+    pub(super) fn publish_results(
+        &self,
+        config: &Arc<ScriptConfig>,
+        results: ScriptResults,
+        check_descriptions: BTreeMap<Text, Text>,
+    ) -> bool {
+        let mut inner = self.lock();
+        inner.check_descriptions = check_descriptions;
+        let is_new = Arc::ptr_eq(config, &inner.config) && inner.results.as_ref() != Some(&results);
+        if is_new {
+            inner.results = Some(results);
+        }
+        is_new
+    }
+
+    /// Returns the results, or `None` if `serf-handlers` has not applied the latest configuration yet.
+    pub(crate) fn results(&self) -> Option<ScriptResults> {
+        self.lock().results.clone()
+    }
+
+    /// Returns the state and the last output of each check, as text.
+    pub(crate) fn check_descriptions(&self) -> BTreeMap<Text, Text> {
+        self.lock().check_descriptions.clone()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        // Poisoning can be ignored, because a panic aborts the process.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

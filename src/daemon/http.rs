@@ -1,0 +1,24 @@
+//! The HTTP server of the agent, which runs on the thread `serf-metrics`. It serves a status page for people, and
+//! members, health and metrics for programs. Clients can only read.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | `server` | listeners and connections, with their deadlines |
+//! | `request`, `response` | parsing of requests and formatting of responses |
+//! | `router` | the paths, and the access rules |
+//! | `lists` | lists of members as JSON |
+//! | `state` | state that other threads publish for HTTP clients |
+//! | `status.html` | the status page |
+
+mod lists;
+mod request;
+mod response;
+mod router;
+mod server;
+mod state;
+
+pub(crate) use router::{Router, Scope};
+pub(crate) use server::HttpServer;
+#[cfg(test)]
+pub(super) use server::MAX_BUFFERED_BYTES;
+pub(crate) use state::HttpState;

@@ -1,0 +1,154 @@
+//! Lists of members as JSON. A list is created in pieces while the client reads it, which limits the memory use.
+
+use super::response::BodyStream;
+use super::state::RecentEvent;
+use crate::agent::Handle;
+use crate::model::{Member, Moment, Status, Text};
+use crate::rpc::MemberList;
+use crate::rpc::record::{MemberInfo, MembersFilteredCall};
+use serde::Serialize;
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+/// Minimum size of each piece of a list, in bytes. The last piece may be smaller.
+const PIECE: usize = 8 * 1024;
+
+/// Builds a member filter from the request parameters `name`, `status` and `tag.*`. Any other parameter is passed to
+/// the callback `other`, which returns whether it is valid.
+pub(super) fn parse_filter(
+    parameters: &[(Text, Text)],
+    mut other: impl FnMut(&Text, &Text) -> bool,
+) -> Result<MembersFilteredCall, String> {
+    let mut filter = MembersFilteredCall::default();
+    for (key, value) in parameters {
+        match key.as_bytes() {
+            b"name" => filter.name = value.clone(),
+            b"status" => filter.status = value.clone(),
+            bytes => match bytes.strip_prefix(b"tag.") {
+                Some(tag) => drop(filter.tags.insert(tag.into(), value.clone())),
+                None if other(key, value) => {}
+                None => return Err(format!("The parameter '{key}' does not exist.\n")),
+            },
+        }
+    }
+    Ok(filter)
+}
+
+/// Returns a response body that lists the members between the prefix `before` and the suffix `after`. The callback
+/// `row` formats each member as one line.
+fn stream_members(
+    before: String,
+    after: &'static str,
+    mut list: MemberList,
+    row: impl Fn(&Member, Moment) -> String + Send + 'static,
+) -> BodyStream {
+    let (mut next, mut line_end) = (Some(before), "\n");
+    Box::new(std::iter::from_fn(move || {
+        let mut piece = next.take()?;
+        while piece.len() < PIECE {
+            let [(member, since)] = list.next_members(1) else {
+                piece.push_str(after);
+                return Some(piece.into());
+            };
+            piece.push_str(line_end);
+            piece.push_str(&row(member, *since));
+            line_end = ",\n";
+        }
+        next = Some(String::new());
+        Some(piece.into())
+    }))
+}
+
+/// Converts a value to JSON. The values used here contain only text and numbers, so the conversion cannot fail.
+fn to_json(value: &impl Serialize) -> String {
+    serde_json::to_string(value).unwrap_or_default()
+}
+
+/// Returns the members in the format of `serf members -format=json`.
+pub(super) fn members_json(list: MemberList) -> BodyStream {
+    let row = |member: &Member, _| to_json(&MemberInfo::from(member));
+    stream_members("{\"members\":[".into(), "\n]}\n", list, row)
+}
+
+/// Returns the members as Prometheus targets with the given port (`http_sd_config`).
+pub(super) fn prometheus_targets_json(list: MemberList, port: u16) -> BodyStream {
+    let row = move |member: &Member, _| {
+        let tags = member.meta.tags().0;
+        let tags =
+            tags.iter().map(|(key, value)| (format!("tag_{}", sanitize_label_name(key)), value.to_string()));
+        let own = [("name", member.name.to_string()), ("status", member.status.to_string())];
+        let labels = own.into_iter().map(|(name, value)| (name.to_string(), value)).chain(tags);
+        let labels: BTreeMap<_, _> =
+            labels.map(|(name, value)| (format!("__meta_serf_{name}"), value)).collect();
+        json!({ "targets": [SocketAddr::new(member.addr.ip(), port)], "labels": labels }).to_string()
+    };
+    stream_members("[".into(), "\n]\n", list, row)
+}
+
+/// Replaces characters that are not allowed in Prometheus labels.
+fn sanitize_label_name(name: &Text) -> String {
+    name.to_lossy().chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '_' }).collect()
+}
+
+/// Data for the status page, without the list of members.
+#[derive(Serialize)]
+pub(super) struct Overview {
+    pub(super) me: String,
+    /// Version of this program.
+    pub(super) version: &'static str,
+    /// Reason why this agent is unhealthy, or `None` if it is healthy.
+    pub(super) trouble: Option<String>,
+    /// Health score of this agent. It is 0 for a healthy agent.
+    pub(super) score: u32,
+    /// State and last output of each health check.
+    pub(super) checks: BTreeMap<Text, Text>,
+    /// Recent events, the newest first.
+    pub(super) events: Vec<RecentEvent>,
+}
+
+#[derive(Serialize)]
+struct StatusRow<'a> {
+    name: &'a str,
+    addr: SocketAddr,
+    tags: BTreeMap<Text, Text>,
+    status: &'a str,
+    /// Seconds since the member's status last changed.
+    since: u64,
+    /// Estimated round-trip time in microseconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rtt: Option<u64>,
+    /// Network coordinate in microseconds: the position, followed by the height.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    at: Option<Vec<i32>>,
+}
+
+/// Returns all data that the status page shows.
+pub(super) fn status_page_json(
+    overview: Overview,
+    list: MemberList,
+    handle: Handle,
+    now: Moment,
+) -> BodyStream {
+    let before = to_json(&overview);
+    let before = format!("{},\"members\":[", before.strip_suffix('}').unwrap_or_default());
+    let row = move |member: &Member, since| {
+        let (here, there) = {
+            let members = handle.members();
+            (members.coordinate(members.local_name()).copied(), members.coordinate(&member.name).copied())
+        };
+        let is_other = member.status == Status::Alive && member.name.to_lossy() != overview.me;
+        let rtt = here.zip(there).filter(|_| is_other);
+        let micros = |seconds: &f64| (seconds * 1e6) as i32;
+        to_json(&StatusRow {
+            name: &member.name.to_lossy(),
+            addr: member.addr,
+            tags: member.meta.tags().0,
+            status: member.status.as_str(),
+            since: now.since(since).as_secs(),
+            rtt: rtt.map(|(here, there)| here.distance_to(&there).as_micros() as u64),
+            at: there.map(|there| there.position().iter().chain([&there.height()]).map(micros).collect()),
+        })
+    };
+    stream_members(before, "\n]}\n", list, row)
+}

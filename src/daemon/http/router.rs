@@ -1,0 +1,227 @@
+//! Routes HTTP requests by path, and checks whether the client may access the path.
+
+use super::lists::{self, Overview};
+use super::request::Request;
+use super::response::{BodyStream, Response};
+use super::state::HttpState;
+use crate::agent::Handle;
+use crate::daemon::gauges;
+use crate::membership::LocalStatus;
+use crate::model::Text;
+use crate::rpc::filter::MemberFilter;
+use crate::rpc::record::MembersFilteredCall;
+use crate::rpc::{ListBudget, MemberList};
+use crate::system::clock::Clock;
+use crate::telemetry::{counters, report};
+use std::net::IpAddr;
+use subtle::ConstantTimeEq;
+
+/// HTML of the status page, which uses no external resources. The placeholder `NONCE` on its script and style sheet is
+/// replaced with a random value for each request. The browser runs no script without this nonce, so text from the
+/// network, such as a member's name, cannot inject code.
+const STATUS_PAGE: &str = include_str!("status.html");
+
+/// Statuses of the members that Prometheus scrapes by default. Failed members are included, so that Prometheus
+/// reports them as down.
+const DEFAULT_SCRAPED_STATUSES: &str = "alive|leaving|failed";
+
+/// `Allow` header. All paths support the same methods.
+const ALLOW: &str = "Allow: GET, HEAD, OPTIONS\r\n";
+
+/// Set of paths that a listener serves: only `/metrics`, or all paths.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Scope {
+    Metrics,
+    All,
+}
+
+/// All paths that exist.
+const PATHS: [&str; 6] = ["/", "/healthz", "/members", "/metrics", "/prometheus/sd", "/status"];
+
+pub(crate) struct Router {
+    pub(crate) handle: Handle,
+    /// State that other threads publish.
+    pub(crate) http_state: HttpState,
+    /// Whether only clients on this host can connect.
+    pub(crate) is_local: bool,
+    /// Memory limit for lists of members.
+    pub(crate) lists: ListBudget,
+    pub(crate) clock: Clock,
+}
+
+impl Router {
+    /// Returns the response to a request. `scope` determines which paths are served on the listener that received it.
+    pub(super) fn respond(&self, scope: Scope, request: &Request) -> Response {
+        let path = request.path.as_str();
+        let not_found = match scope {
+            Scope::All if !PATHS.contains(&path) => {
+                Some("This path does not exist. 'serf help monitoring' lists the paths.\n")
+            }
+            Scope::Metrics if path != "/metrics" => Some("This address serves only /metrics.\n"),
+            Scope::All | Scope::Metrics => None,
+        };
+        if let Some(not_found) = not_found {
+            return Response::plain_text("404 Not Found", not_found);
+        }
+        let path = match request.method.as_str() {
+            "GET" | "HEAD" => path,
+            // HAProxy's `option httpchk` sends `OPTIONS /` and uses the status of the response as the health of the
+            // server.
+            "OPTIONS" => "/healthz",
+            _ => {
+                let why = "Only GET, HEAD and OPTIONS are supported here.\n";
+                return Response::plain_text("405 Method Not Allowed", why).with_headers(ALLOW);
+            }
+        };
+        if scope == Scope::All
+            && let Some(refusal) = self.access_error(request)
+        {
+            return refusal;
+        }
+        match path {
+            "/" => status_page(),
+            "/healthz" => match self.health_problem() {
+                None => Response::plain_text("200 OK", "ok\n").with_headers(ALLOW),
+                Some(why) => Response::plain_text("503 Service Unavailable", why + "\n").with_headers(ALLOW),
+            },
+            "/metrics" => {
+                gauges::update_prometheus_gauges(&self.handle);
+                Response::with_body("text/plain; version=0.0.4", report::format_prometheus())
+            }
+            "/members" => lists::parse_filter(&request.parameters, |_, _| false)
+                .and_then(|filter| self.serve_member_list(&filter, lists::members_json))
+                .unwrap_or_else(bad_request),
+            "/prometheus/sd" => self.serve_prometheus_targets(request).unwrap_or_else(bad_request),
+            _ => self.serve_status_json().unwrap_or_else(bad_request),
+        }
+    }
+
+    /// Returns an error response if the client may not read the path.
+    fn access_error(&self, request: &Request) -> Option<Response> {
+        let auth_key = self.http_state.auth_key();
+        if !auth_key.is_empty() {
+            // The status page itself contains no data and asks for the auth key. Health checks of load balancers
+            // usually cannot send an auth key.
+            let is_open = ["/", "/healthz"].contains(&request.path.as_str());
+            let bearer_token = request.bearer_token.as_deref().unwrap_or_default();
+            // The comparison takes the same time for all wrong auth keys of the same length, so that the auth key
+            // cannot be guessed from response times.
+            if is_open || bool::from(bearer_token.ct_eq(auth_key.as_bytes())) {
+                return None;
+            }
+            counters::RPC_UNAUTHENTICATED.inc();
+            let refusal = Response::plain_text(
+                "401 Unauthorized",
+                "This agent requires an auth key. Send the value of its setting rpc_auth as a bearer token.\n",
+            );
+            return Some(refusal.with_headers("WWW-Authenticate: Bearer\r\n"));
+        }
+        // Prevents DNS rebinding: another web site could let its host name point to this address, and its scripts
+        // could then read the responses.
+        let host = request.host.as_deref().unwrap_or("localhost");
+        let is_ours = host.eq_ignore_ascii_case("localhost") || host.parse::<IpAddr>().is_ok();
+        (self.is_local && !is_ours).then(|| {
+            let why = "At a loopback address, the agent only serves requests whose Host is an IP address or 'localhost'.\n\
+                       If a proxy sent this request, set the header 'Host: localhost' there; see 'serf help recipes'.\n";
+            Response::plain_text("421 Misdirected Request", why)
+        })
+    }
+
+    /// Returns the reason why this agent is unhealthy, or `None` if it is healthy.
+    fn health_problem(&self) -> Option<String> {
+        let members = self.handle.members();
+        if members.local_status() != LocalStatus::Alive {
+            Some("This agent is leaving the cluster".into())
+        } else if !self.http_state.is_serving() {
+            Some("This agent has not joined the cluster yet, or it is stopping".into())
+        } else if members.num_failed() > 0 && !members.has_alive_peers() {
+            Some(format!(
+                "This agent is isolated: it cannot reach any of {} other members",
+                members.num_failed()
+            ))
+        } else {
+            None
+        }
+    }
+
+    fn serve_prometheus_targets(&self, request: &Request) -> Result<Response, String> {
+        let mut port = None;
+        let is_port = |name: &Text, value: &Text| {
+            let is_port = name.as_bytes() == b"port";
+            if is_port {
+                port = value.to_lossy().parse().ok().filter(|port| *port > 0);
+            }
+            is_port
+        };
+        let mut filter = lists::parse_filter(&request.parameters, is_port)?;
+        let port = port.ok_or(
+            "The parameter 'port' needs a number from 1 to 65535, for example /prometheus/sd?port=9100\n",
+        )?;
+        if filter.status.is_empty() {
+            filter.status = DEFAULT_SCRAPED_STATUSES.into();
+        }
+        self.serve_member_list(&filter, |list| lists::prometheus_targets_json(list, port))
+    }
+
+    fn serve_status_json(&self) -> Result<Response, String> {
+        let now = self.clock.now();
+        let (me, score) = {
+            let members = self.handle.members();
+            (members.local_name().to_string(), members.awareness().score())
+        };
+        let (version, trouble, events) =
+            (env!("CARGO_PKG_VERSION"), self.health_problem(), self.http_state.recent_events());
+        let checks = self.http_state.check_descriptions();
+        let overview = Overview { me, version, trouble, score, checks, events };
+        let handle = self.handle.clone();
+        self.serve_member_list(&MembersFilteredCall::default(), |list| {
+            lists::status_page_json(overview, list, handle, now)
+        })
+    }
+
+    /// Returns the members that match `filter`, in the format that `format_list` creates. Fails if the filter is
+    /// invalid.
+    fn serve_member_list(
+        &self,
+        filter: &MembersFilteredCall,
+        format_list: impl FnOnce(MemberList) -> BodyStream,
+    ) -> Result<Response, String> {
+        let filter = MemberFilter::compile(filter).map_err(|why| format!("{why}\n"))?;
+        let members = self.handle.matching_members(|member| filter.matches(member));
+        Ok(match MemberList::new(members, self.clock.now(), &self.lists) {
+            Ok(list) => Response::with_stream("application/json", format_list(list)),
+            Err(why) => Response::plain_text("503 Service Unavailable", format!("{why}\n")),
+        })
+    }
+}
+
+fn bad_request(why: String) -> Response {
+    Response::plain_text("400 Bad Request", why)
+}
+
+fn status_page() -> Response {
+    let Ok(random) = getrandom::u64() else {
+        return Response::plain_text(
+            "503 Service Unavailable",
+            "The operating system did not provide random data.\n",
+        );
+    };
+    let nonce = format!("{random:016x}");
+    let policy = format!(
+        "Content-Security-Policy: default-src 'none'; script-src 'nonce-{nonce}'; style-src 'nonce-{nonce}'; \
+         img-src data:; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'\r\n\
+         Referrer-Policy: no-referrer\r\n"
+    );
+    let parts = STATUS_PAGE.split("NONCE").flat_map(move |part| [nonce.clone().into(), part.into()]).skip(1);
+    Response::with_stream("text/html; charset=utf-8", Box::new(parts)).with_headers(policy)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn published_paths_are_unchanged() {
+        crate::repository::promise::assert_surface_unchanged("routes", PATHS.map(str::to_string));
+    }
+}

@@ -1,0 +1,195 @@
+//! Listeners and connections of the HTTP server. The number of connections, the size of requests and the time for
+//! each step are limited. Each connection serves a single request.
+
+use super::request::{BadRequest, Request};
+use super::response::{BodyStream, Response};
+use super::router::{Router, Scope};
+use crate::model::Moment;
+use crate::system::sockets::{ACCEPT_RETRY, bind_with_retry, listen};
+use crate::telemetry::counters;
+use mio::net::{TcpListener, TcpStream};
+use mio::{Interest, Poll, Token};
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::io::{self, Read, Write};
+use std::net::{Shutdown, SocketAddr};
+use std::time::Duration;
+
+/// Maximum number of connections. If there are more, the connection that has been idle for the longest time is
+/// closed, so that idle clients cannot block others.
+const MAX_CLIENTS: usize = 8;
+/// Maximum total size of buffered requests and responses, in bytes. The largest response contains the metrics, which
+/// are formatted in one piece.
+#[cfg(test)]
+pub(crate) const MAX_BUFFERED_BYTES: usize = MAX_CLIENTS * 24 * 1024;
+/// Maximum time for a client to send its request, and to read each piece of the response.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(crate) struct HttpServer {
+    listeners: Vec<(TcpListener, Scope)>,
+    clients: BTreeMap<Token, Client>,
+    /// Poll token of the first listener. The other listeners and the clients have higher tokens.
+    first_token: usize,
+    next_token: usize,
+    /// Time at which to resume accepting connections after `accept` has failed.
+    retry_at: Moment,
+}
+
+struct Client {
+    stream: TcpStream,
+    scope: Scope,
+    deadline: Moment,
+    /// Received part of the request.
+    head: Vec<u8>,
+    /// Response being sent: the current piece, how many of its bytes have been sent, and the remaining pieces. `None`
+    /// until the request is complete.
+    outgoing: Option<(Cow<'static, str>, usize, BodyStream)>,
+}
+
+impl HttpServer {
+    /// Binds the listeners. The server uses `first_token` and all higher mio tokens.
+    pub(crate) fn bind(
+        addrs: &[(SocketAddr, Scope)],
+        poll: &Poll,
+        first_token: usize,
+    ) -> io::Result<HttpServer> {
+        let mut listeners = Vec::new();
+        for (i, (addr, scope)) in addrs.iter().enumerate() {
+            let what = if *scope == Scope::All { "HTTP" } else { "metrics" };
+            let mut listener = bind_with_retry(|| listen(*addr))
+                .map_err(|e| io::Error::new(e.kind(), format!("{what} listener on {addr}: {e}")))?;
+            poll.registry().register(&mut listener, Token(first_token + i), Interest::READABLE)?;
+            listeners.push((listener, *scope));
+        }
+        let next_token = first_token + listeners.len();
+        Ok(HttpServer {
+            listeners,
+            clients: BTreeMap::new(),
+            first_token,
+            next_token,
+            retry_at: Moment::NEVER,
+        })
+    }
+
+    /// Returns the time at which [`HttpServer::tick`] has to be called.
+    pub(crate) fn deadline(&self) -> Moment {
+        self.clients.values().map(|client| client.deadline).fold(self.retry_at, Moment::min)
+    }
+
+    pub(crate) fn handle_ready_socket(&mut self, token: Token, poll: &Poll, now: Moment, router: &Router) {
+        let listener = token.0.checked_sub(self.first_token).filter(|i| *i < self.listeners.len());
+        if let Some(listener) = listener {
+            return self.accept_connections(listener, poll, now, router);
+        }
+        if let Some(client) = self.clients.get_mut(&token)
+            && !client.serve_until_blocked(now, router)
+        {
+            self.clients.remove(&token);
+        }
+    }
+
+    /// Closes connections whose deadline has passed, and retries `accept` if it failed earlier.
+    pub(crate) fn tick(&mut self, poll: &Poll, now: Moment, router: &Router) {
+        self.clients.retain(|_, client| client.deadline > now);
+        if self.retry_at <= now {
+            self.retry_at = Moment::NEVER;
+            (0..self.listeners.len())
+                .for_each(|listener| self.accept_connections(listener, poll, now, router));
+        }
+    }
+
+    fn accept_connections(&mut self, listener: usize, poll: &Poll, now: Moment, router: &Router) {
+        let Some((listener, scope)) = self.listeners.get(listener) else { return };
+        loop {
+            match listener.accept() {
+                Ok((mut stream, _)) => {
+                    let token = Token(self.next_token);
+                    self.next_token =
+                        self.next_token.wrapping_add(1).max(self.first_token + self.listeners.len());
+                    let interest = Interest::READABLE | Interest::WRITABLE;
+                    if poll.registry().register(&mut stream, token, interest).is_err() {
+                        continue;
+                    }
+                    let (head, outgoing) = Default::default();
+                    let mut client =
+                        Client { stream, scope: *scope, deadline: now + TIMEOUT, head, outgoing };
+                    // Serve the client at once if its request has already arrived. Otherwise a newer client could evict
+                    // the connection first.
+                    if !client.serve_until_blocked(now, router) {
+                        continue;
+                    }
+                    if self.clients.len() >= MAX_CLIENTS
+                        && let Some((idle, _)) = self.clients.iter().min_by_key(|(_, client)| client.deadline)
+                    {
+                        counters::METRICS_REFUSED.inc();
+                        let idle = *idle;
+                        self.clients.remove(&idle);
+                    }
+                    self.clients.insert(token, client);
+                }
+                Err(e)
+                    if matches!(e.kind(), io::ErrorKind::Interrupted | io::ErrorKind::ConnectionAborted) => {}
+                Err(e) if e.kind() == io::ErrorKind::WouldBlock => return,
+                Err(_) => return self.retry_at = now + ACCEPT_RETRY,
+            }
+        }
+    }
+}
+
+impl Client {
+    /// Reads and writes until the socket would block or the connection ends. Returns whether the connection stays open.
+    fn serve_until_blocked(&mut self, now: Moment, router: &Router) -> bool {
+        let driven = self.serve_request(now, router);
+        driven.is_err_and(|e| e.kind() == io::ErrorKind::WouldBlock)
+    }
+
+    fn serve_request(&mut self, now: Moment, router: &Router) -> io::Result<()> {
+        if self.outgoing.is_none() {
+            let (response, head_only) = match self.read_request()? {
+                Ok(request) => (router.respond(self.scope, &request), request.method == "HEAD"),
+                Err((status, why)) => (Response::plain_text(status, why), false),
+            };
+            self.head = Vec::new();
+            self.outgoing = Some(("".into(), 0, response.into_stream(head_only)));
+        }
+        self.write_response(now)
+    }
+
+    /// Reads the request. Returns an error response if the request is invalid.
+    fn read_request(&mut self) -> io::Result<Result<Request, BadRequest>> {
+        let mut chunk = [0; 1024];
+        loop {
+            let read = self.stream.read(&mut chunk)?;
+            if read == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            self.head.extend_from_slice(&chunk[..read]);
+            if let Some(request) = Request::parse(&self.head).transpose() {
+                return Ok(request);
+            }
+        }
+    }
+
+    /// Sends the response, then waits until the client closes the connection. If the agent closed the connection with
+    /// unread bytes, the connection would be reset, and the client could lose the response.
+    fn write_response(&mut self, now: Moment) -> io::Result<()> {
+        let Some((piece, sent, more)) = &mut self.outgoing else { return Ok(()) };
+        loop {
+            while *sent < piece.len() {
+                *sent += self.stream.write(&piece.as_bytes()[*sent..])?;
+            }
+            let Some(next) = more.next() else { break };
+            (*piece, *sent) = (next, 0);
+            self.deadline = now + TIMEOUT;
+        }
+        // The client may already have closed the connection.
+        let _ = self.stream.shutdown(Shutdown::Write);
+        // The number of reads is limited, so that a client cannot keep the connection busy by sending endlessly.
+        for _ in 0..64 {
+            if self.stream.read(&mut [0; 1024])? == 0 {
+                break;
+            }
+        }
+        Ok(())
+    }
+}

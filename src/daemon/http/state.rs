@@ -1,0 +1,136 @@
+//! State that other threads publish for HTTP clients: whether the agent is ready, the auth key, and recent events. It
+//! exists only if `http_addr` is set.
+
+use crate::daemon::handlers::ScriptStatus;
+use crate::model::{Event, Text, decode_utf8_lossy};
+use serde::Serialize;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+/// Maximum number of events on the status page.
+const MAX_EVENTS: usize = 64;
+/// Maximum length of a name in an event on the status page, in characters.
+const MAX_NAME_LEN: usize = 128;
+/// Maximum number of member names stored for an event. If the event has more members, only `MAX_NAMES - 1` names are
+/// stored, so that the status page says at least "and 2 more" rather than "and 1 more".
+const MAX_NAMES: usize = 4;
+
+/// Handle to the published state. Each thread has a clone.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct HttpState(Arc<HttpStateInner>);
+
+#[derive(Debug, Default)]
+struct HttpStateInner {
+    serving: AtomicBool,
+    /// Value of `rpc_auth`, which a reload can change. It is empty if clients need no auth key.
+    auth_key: Mutex<String>,
+    recent: Mutex<VecDeque<RecentEvent>>,
+    checks: ScriptStatus,
+}
+
+/// Event that was delivered on this host.
+#[derive(Clone, Debug, Serialize)]
+pub(super) struct RecentEvent {
+    /// Type of the event, for example `member-join`, `user` or `query`.
+    kind: &'static str,
+    /// Name of the user event or query. For a member event, the name of the first member.
+    name: String,
+    /// Number of members in the event, not counting the first.
+    more: usize,
+    /// Names of the first few members in the event, for the status page.
+    names: Vec<String>,
+    /// Unix time in seconds.
+    at: u64,
+}
+
+impl HttpState {
+    pub(crate) fn new(checks: ScriptStatus) -> HttpState {
+        HttpState(Arc::new(HttpStateInner { checks, ..HttpStateInner::default() }))
+    }
+
+    /// Returns the state and the last output of each health check.
+    pub(super) fn check_descriptions(&self) -> BTreeMap<Text, Text> {
+        self.0.checks.check_descriptions()
+    }
+
+    /// Sets whether the agent is ready. The agent is ready once its initial join (`start_join`) has finished, and until
+    /// it begins to stop.
+    pub(crate) fn set_serving(&self, is_serving: bool) {
+        self.0.serving.store(is_serving, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_serving(&self) -> bool {
+        self.0.serving.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_auth_key(&self, auth_key: String) {
+        *self.0.auth_key.lock().unwrap_or_else(PoisonError::into_inner) = auth_key;
+    }
+
+    pub(super) fn auth_key(&self) -> String {
+        self.0.auth_key.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn record_event(&self, event: &Event) {
+        let shortened = |name: &[u8]| decode_utf8_lossy(name).chars().take(MAX_NAME_LEN).collect::<String>();
+        let (names, total): (Vec<String>, usize) = match event {
+            Event::Members(events) => {
+                let members = &events.members;
+                let named = if members.len() > MAX_NAMES { MAX_NAMES - 1 } else { members.len() };
+                let names = members.iter().take(named).map(|member| shortened(member.name.as_bytes()));
+                (names.collect(), members.len())
+            }
+            Event::User(event) => (vec![shortened(event.name.as_bytes())], 1),
+            Event::Query(query) => (vec![shortened(query.name.as_bytes())], 1),
+        };
+        let name = names.first().cloned().unwrap_or_default();
+        let more = total.saturating_sub(1);
+        let at = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+        let mut recent = self.lock();
+        if recent.len() >= MAX_EVENTS {
+            recent.pop_front();
+        }
+        recent.push_back(RecentEvent { kind: event.kind(), name, more, names, at });
+    }
+
+    /// Returns the recent events, the newest first.
+    pub(super) fn recent_events(&self) -> Vec<RecentEvent> {
+        self.lock().iter().rev().cloned().collect()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, VecDeque<RecentEvent>> {
+        self.0.recent.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::{
+        Incarnation, Member, MemberEventKind, MemberEvents, NodeName, Status, Tags, Versions,
+    };
+
+    #[test]
+    fn event_names_four_members_or_three_and_the_number_of_others() {
+        let member = |i: usize| Member {
+            name: NodeName::new(format!("db-{i}")).unwrap(),
+            addr: "10.0.0.1:7946".parse().unwrap(),
+            meta: Tags::default().encode().unwrap().into(),
+            status: Status::Alive,
+            versions: Versions::OURS,
+            incarnation: Incarnation::default(),
+        };
+        for (members, named) in [(1, 1), (2, 2), (4, 4), (5, 3), (300, 3)] {
+            let state = HttpState::default();
+            state.record_event(&Event::Members(MemberEvents {
+                kind: MemberEventKind::Join,
+                members: (0..members).map(member).collect(),
+            }));
+            let event = &state.recent_events()[0];
+            assert_eq!((event.names.len(), event.more), (named, members - 1), "{members} members");
+            assert_eq!(event.name, "db-0");
+        }
+    }
+}

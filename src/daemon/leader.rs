@@ -1,0 +1,44 @@
+//! Ends this member's part in elections before the agent stops.
+//!
+//! The `serf-probe` thread counts the votes, and the `serf-handlers` thread runs the scripts. The main thread only
+//! announces the tags. The other two threads never wait for the main thread, which may be blocked on disk I/O.
+
+use super::main_loop::Daemon;
+use super::messages::ToMain;
+use std::time::Duration;
+
+/// Extra time to wait for an election's `stop` script after the script's own timeout.
+const STOP_SCRIPT_MARGIN: Duration = Duration::from_secs(3);
+
+impl Daemon {
+    /// Withdraws from all elections before this agent leaves or stops. Waits until the `stop` scripts have ended.
+    /// Otherwise a new leader could start the service while it is still running here.
+    pub(super) fn withdraw_from_elections(&mut self) {
+        let status = self.services.handlers.sender.status().clone();
+        let have_ended = || status.results().is_some_and(|results| !results.has_elections);
+        if self.config.leader.is_empty() && have_ended() {
+            return;
+        }
+        let clock = self.handle.clock();
+        let timeout = self.election_timeout;
+        let give_up = clock.now() + timeout + STOP_SCRIPT_MARGIN;
+        self.notifier.extend_stop_timeout(timeout + STOP_SCRIPT_MARGIN);
+        self.config.leader.clear();
+        self.configure_scripts();
+        let mut postponed = Vec::new();
+        while !have_ended() && clock.now() < give_up {
+            postponed.extend(self.signals.wait(clock.time_until(give_up)).into_iter().map(ToMain::Signal));
+            self.announce_result_tags();
+            while let Ok(message) = self.messages.try_recv() {
+                match message {
+                    // Handle tag changes at once: the request may come from a `stop` script, which would wait for the
+                    // reply.
+                    ToMain::ChangeTags(call, call_id) => self.change_tags(call, call_id),
+                    message => postponed.push(message),
+                }
+            }
+        }
+        self.announce_result_tags();
+        postponed.into_iter().for_each(|message| self.mailbox.force_send(message));
+    }
+}

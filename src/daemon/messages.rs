@@ -1,0 +1,19 @@
+//! Messages from other threads to the main thread.
+
+use super::signals::Signal;
+use crate::agent::EndReason;
+use crate::node::stream_protocol::JoinError;
+use crate::rpc::CallId;
+use crate::rpc::record::TagsCall;
+
+/// Message to the main thread. When 256 messages are queued, further requests from RPC clients get an error reply.
+#[derive(Debug)]
+pub(super) enum ToMain {
+    /// The initial join (`start_join`) has finished.
+    StartJoinFinished(Result<usize, JoinError>),
+    /// A signal that was postponed because it arrived while the main thread was waiting for elections' `stop` scripts.
+    Signal(Signal),
+    Ended(EndReason),
+    Leave(CallId),
+    ChangeTags(TagsCall, CallId),
+}

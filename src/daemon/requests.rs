@@ -1,0 +1,197 @@
+//! Executes the requests of RPC clients through the local member's handle, and passes the results back to the clients.
+
+use super::messages::ToMain;
+use super::rpc::{RequestExecutor, RpcMessage, RpcSender};
+use super::stats::StatsSource;
+use crate::agent::{Handle, Requester, SubmitError};
+use crate::channel::Mailbox;
+use crate::messaging::event_filter::EventFilter;
+use crate::model::{NodeName, Text};
+use crate::node::inputs::EventRequest;
+use crate::node::output::EventReply;
+use crate::rpc::record::*;
+use crate::rpc::{AgentRequest, CallId, ListBudget, MemberList, RpcReply};
+use crate::telemetry::{LogLine, Logger};
+use log::LevelFilter;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+const OVERLOADED: &str = "the agent has too much to do; try again";
+
+pub(super) struct AgentExecutor {
+    pub(super) handle: Handle,
+    pub(super) main: Mailbox<ToMain>,
+    pub(super) rpc: RpcSender,
+    pub(super) logger: Logger,
+    pub(super) stats_source: StatsSource,
+    pub(super) lists: ListBudget,
+}
+
+impl AgentExecutor {
+    fn force_leave(&self, node: &Text, prune: bool) {
+        log::info!(target: "agent", "Force leaving node: {node}");
+        // An invalid name cannot belong to any member, so it is ignored like any other unknown name.
+        let Ok(node) = NodeName::new(node) else { return };
+        self.handle.force_leave(&node, prune);
+    }
+
+    fn join(&self, addrs: &[Text], replay: bool, call_id: CallId) {
+        // Invalid UTF-8 is replaced with U+FFFD. Joining such an address then fails with an error that shows the
+        // address.
+        let addrs: Vec<String> = addrs.iter().map(Text::to_string).collect();
+        log::info!(target: "agent", "joining: {addrs:?}");
+        let rpc = self.rpc.clone();
+        if addrs.is_empty() {
+            return rpc.reply(call_id, RpcReply::from_body::<JoinCall>(&JoinReply::default()));
+        }
+        self.handle.join(addrs, replay, move |result| {
+            let joined = |count| JoinReply { num: i32::try_from(count).unwrap_or(i32::MAX) };
+            rpc.reply(
+                call_id,
+                RpcReply::from_result::<JoinCall>(result.map(joined).map_err(|why| why.format_as_list())),
+            );
+        });
+    }
+
+    fn requester_for(&self, call_id: CallId) -> RpcRequester {
+        RpcRequester { rpc: self.rpc.clone(), call_id }
+    }
+
+    /// Passes a request to the local member. Returns an error reply if the request is refused.
+    fn submit_to_member(&self, request: EventRequest, call_id: CallId) -> Option<RpcReply> {
+        reply_if_refused(self.handle.submit_request(request, self.requester_for(call_id)))
+    }
+
+    /// Forwards a request to the main thread. If that thread's channel is full, returns an error reply with the text in
+    /// `refusal`.
+    fn send_to_main(&self, message: ToMain, refusal: &str) -> Option<RpcReply> {
+        self.main.send(message).err().map(|_| RpcReply::from_error(refusal))
+    }
+}
+
+impl RequestExecutor for AgentExecutor {
+    fn handle_request(&mut self, request: AgentRequest, call_id: CallId) -> Option<RpcReply> {
+        match request {
+            AgentRequest::Members(filter) => {
+                let members = self.handle.matching_members(|member| filter.matches(member));
+                Some(RpcReply::from_member_list(MemberList::new(members, self.handle.now(), &self.lists)))
+            }
+            AgentRequest::Stats => {
+                self.stats_source.update_process_gauges(self.handle.now());
+                Some(self.stats_source.collect_stats(&self.handle).into())
+            }
+            AgentRequest::Coordinate(node) => {
+                let coordinate = self.handle.members().coordinate(&node).copied();
+                Some(RpcReply::from_body::<CoordinateCall>(&coordinate.as_ref().into()))
+            }
+            AgentRequest::ForceLeave(call) => {
+                self.force_leave(&call.node, call.prune);
+                Some(RpcReply::default())
+            }
+            AgentRequest::Join(call) => {
+                self.join(&call.existing, call.replay, call_id);
+                None
+            }
+            AgentRequest::Leave => {
+                self.send_to_main(ToMain::Leave(call_id), "the agent is too busy to leave; try again")
+            }
+            AgentRequest::Tags(call) => self.send_to_main(ToMain::ChangeTags(call, call_id), OVERLOADED),
+            AgentRequest::Event(EventCall { name, payload, coalesce }) => {
+                log::debug!(
+                    target: "agent",
+                    "Requesting user event send: {name}. Coalesced: {coalesce}. Payload: {} bytes", payload.len()
+                );
+                let request = EventRequest::SendUserEvent { name, payload, coalesce };
+                self.submit_to_member(request, call_id)
+            }
+            AgentRequest::Query(params) => {
+                log::debug!(
+                    target: "agent",
+                    "Requesting query send: {}. Payload: {} bytes", params.name, params.payload.len()
+                );
+                let request = EventRequest::StartQuery(Box::new(params));
+                self.submit_to_member(request, call_id)
+            }
+            AgentRequest::Respond(query, payload) => {
+                reply_if_refused(self.handle.respond_to_query(query, payload, self.requester_for(call_id)))
+            }
+            AgentRequest::Run(request) => {
+                let members = self.handle.matching_members(|member| request.may_target(member));
+                match request.select_targets(members.into_iter().map(|(member, _)| member)) {
+                    Ok(params) => self.submit_to_member(EventRequest::StartRun(Box::new(params)), call_id),
+                    Err(why) => Some(RpcReply::from_error(why)),
+                }
+            }
+            AgentRequest::Keys(command) => {
+                self.submit_to_member(EventRequest::StartKeyQuery(command), call_id)
+            }
+        }
+    }
+
+    fn set_stream_filters(&mut self, filters: Vec<EventFilter>) {
+        if self.handle.set_stream_filters(filters).is_err() {
+            log::debug!(target: "agent", "serf-events is too busy to update the filters of event streams");
+        }
+    }
+
+    fn set_event_handlers(&mut self, handlers: BTreeMap<String, String>) {
+        self.stats_source.handlers = handlers;
+    }
+
+    fn set_monitor_level(&mut self, up_to: LevelFilter) {
+        let rpc = self.rpc.clone();
+        self.logger.set_monitor(up_to, move |line| {
+            // Log lines that do not fit into the channel are dropped and counted.
+            let _ = rpc.send(RpcMessage::Log(Arc::clone(line)));
+        });
+    }
+
+    fn recent_log_lines(&self) -> Vec<Arc<LogLine>> {
+        self.logger.recent_lines()
+    }
+}
+
+fn reply_if_refused(result: Result<(), SubmitError>) -> Option<RpcReply> {
+    match result.err()? {
+        SubmitError::Busy => Some(RpcReply::from_error(OVERLOADED)),
+        SubmitError::Stopped => Some(RpcReply::from_error("the agent is stopping")),
+    }
+}
+
+/// RPC client that is waiting for the local member to complete a request.
+struct RpcRequester {
+    rpc: RpcSender,
+    call_id: CallId,
+}
+
+impl Requester for RpcRequester {
+    fn reply(&self, reply: EventReply) {
+        let reply = match reply {
+            EventReply::Progress(progress) => {
+                self.rpc.send(RpcMessage::QueryProgress { call_id: self.call_id, progress });
+                return;
+            }
+            EventReply::Run(progress) => {
+                self.rpc.send(RpcMessage::RunProgress { call_id: self.call_id, progress });
+                return;
+            }
+            EventReply::EventSent(result) => RpcReply::from_result::<EventCall>(result),
+            EventReply::QueryStarted(result) => RpcReply::from_result::<QueryCall>(result.map(|_| ())),
+            // HashiCorp's Serf uses this wording for all queries, not only for key queries.
+            EventReply::Responded(result) => RpcReply::from_result::<RespondCall>(
+                result.map_err(|why| format!("failed to respond to key query: {why}")),
+            ),
+            // The replies to all four key commands have the same type of body.
+            EventReply::Keys(Ok(report)) => {
+                let error = report.error_message();
+                RpcReply::from_body::<ListKeysCall>(&(*report).into()).with_error(error)
+            }
+            EventReply::Keys(Err(why)) => RpcReply::from_error(why),
+        };
+        self.rpc.reply(self.call_id, reply);
+    }
+
+    fn has_room(&self, size: usize) -> bool {
+        self.rpc.has_room_for_response(self.call_id.connection, size)
+    }
+}

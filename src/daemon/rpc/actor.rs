@@ -1,0 +1,474 @@
+//! Main loop of the thread `serf-rpc`: accepts clients, processes messages from other threads, and serves the clients.
+
+use super::channels::{RpcMessage, RpcReceiver, RpcSender};
+use super::session::Session;
+use super::socket::{Listener, SessionSocket};
+use crate::messaging::event_filter::EventFilter;
+use crate::model::Moment;
+use crate::rpc::{AgentRequest, CallId, Connection, Phase, Request, RpcReply};
+use crate::system::clock::Clock;
+use crate::system::sockets::ACCEPT_RETRY;
+use crate::system::thread::{Actor, StopFlag, wait_for_events};
+use crate::telemetry::{LogLine, RateLimit, counters};
+use log::{Level, LevelFilter};
+use mio::{Events, Interest, Poll};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+pub(super) const LISTENER: mio::Token = mio::Token(0);
+pub(super) const WAKER: mio::Token = mio::Token(1);
+/// Maximum number of clients that are served at the same time.
+pub(super) const MAX_CLIENTS: usize = 128;
+/// Maximum number of unauthenticated clients, in addition to `MAX_CLIENTS`. At this limit, each new connection replaces
+/// an unauthenticated client, so that clients without the auth key cannot lock out others.
+const MAX_UNAUTHENTICATED_CLIENTS: usize = 32;
+/// Maximum memory for incomplete requests and unsent data of all clients together, in bytes. If the limit is exceeded,
+/// the client that uses the most memory is closed.
+pub(crate) const MAX_BUFFERED_BYTES: usize = 3584 * 1024;
+/// Maximum number of refused clients that are kept connected until they have received their error message. Clients are
+/// refused when [`MAX_CLIENTS`] is reached. Further refused clients are disconnected without a message.
+const MAX_REFUSED_CLIENTS: usize = 16;
+/// Maximum time for sending the last replies when the thread is stopped.
+const STOP_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum number of clients accepted in a row, before other clients are served.
+const ACCEPT_BATCH: usize = 32;
+/// Maximum number of messages from other threads that are processed in a row, before clients are served.
+const MESSAGE_BATCH: usize = 256;
+/// Maximum number of bytes per read from a socket.
+const CHUNK: usize = 16 * 1024;
+
+/// Number of the first client. Clients are numbered consecutively, and the number is also the client's mio token.
+const FIRST_CLIENT: u64 = 2;
+
+/// Executes the requests of RPC clients. None of the methods may block.
+pub(crate) trait RequestExecutor: Send {
+    /// Executes a request. Returns the reply, or `None` if the request takes longer. In this case an
+    /// [`RpcMessage::Reply`] with the same `call_id` follows.
+    ///
+    /// After a query, any number of [`RpcMessage::QueryProgress`] messages follow as well. The last one is `Done`.
+    fn handle_request(&mut self, request: AgentRequest, call_id: CallId) -> Option<RpcReply>;
+
+    /// Sets the combined event filters of all streaming clients. The agent uses them to decide whether to expect a
+    /// client's response to an incoming query, and how soon user events have to be delivered.
+    fn set_stream_filters(&mut self, filters: Vec<EventFilter>);
+
+    /// Sets the most verbose level of the log lines that are sent as [`RpcMessage::Log`], or `Off` if no client
+    /// monitors the log. Called before [`RequestExecutor::recent_log_lines`].
+    fn set_monitor_level(&mut self, up_to: LevelFilter);
+
+    /// Replaces the list of event handlers in the reply to `stats`. The key is the filter, and the value is the script.
+    fn set_event_handlers(&mut self, handlers: BTreeMap<String, String>);
+
+    /// Returns the most recent log lines, oldest first, for a client that starts to monitor the log. Some lines may
+    /// also arrive as [`RpcMessage::Log`]. Such duplicates are recognised by their line numbers and sent only once.
+    fn recent_log_lines(&self) -> Vec<Arc<LogLine>>;
+}
+
+pub(super) struct RpcActor {
+    poll: Poll,
+    /// RPC listener, or `None` while the thread is stopping.
+    listener: Option<Listener>,
+    sender: RpcSender,
+    receiver: RpcReceiver,
+    auth_key: Arc<str>,
+    clients: BTreeMap<u64, Session>,
+    next_client: u64,
+    /// Time of the next call of `accept` on the listener, or `NEVER` if no client is waiting.
+    accept_from: Moment,
+    /// Executes the requests.
+    executor: Box<dyn RequestExecutor>,
+    /// Most verbose log level that any client monitors. The logger sends lines up to this level to this thread.
+    monitor_level: LevelFilter,
+    /// Filters of the event streams of all clients.
+    stream_filters: BTreeSet<EventFilter>,
+    /// Total number of streams that the agent has ended because the client was not reading them.
+    ended_streams: u64,
+    /// Number of dropped messages that have not been reported in the log yet.
+    unreported_drops: u64,
+    warning_limit: RateLimit<()>,
+    clock: Clock,
+}
+
+impl Actor for RpcActor {
+    const NAME: &'static str = "serf-rpc";
+    /// Maximum time to wait for the thread to end. It exceeds `STOP_TIMEOUT`, so that the last replies can be sent.
+    const END_TIMEOUT: Duration = STOP_TIMEOUT.saturating_mul(2);
+
+    /// Serves clients until the thread is stopped. Then sends the queued replies and closes all connections.
+    fn run(mut self: Box<Self>, stop: &StopFlag) {
+        let mut events =
+            Events::with_capacity(MAX_CLIENTS + MAX_UNAUTHENTICATED_CLIENTS + MAX_REFUSED_CLIENTS);
+        let mut chunk = vec![0; CHUNK];
+        let mut busy = false;
+        loop {
+            let timeout = if busy { Some(Duration::ZERO) } else { self.poll_timeout() };
+            if !self.poll_sockets(&mut events, timeout) {
+                return;
+            }
+            if stop.is_raised() {
+                self.process_messages(self.receiver.queue_len());
+                return self.shut_down(&mut events, &mut chunk);
+            }
+            let more = self.process_messages(MESSAGE_BATCH);
+            let accepting = self.accept_clients();
+            let serving = self.serve_clients(&mut chunk);
+            busy = accepting || serving || more;
+        }
+    }
+}
+
+impl RpcActor {
+    pub(super) fn new(
+        poll: Poll,
+        listener: Listener,
+        sender: RpcSender,
+        receiver: RpcReceiver,
+        auth_key: String,
+        executor: Box<dyn RequestExecutor>,
+        clock: Clock,
+    ) -> RpcActor {
+        RpcActor {
+            poll,
+            listener: Some(listener),
+            sender,
+            receiver,
+            auth_key: auth_key.into(),
+            clients: BTreeMap::new(),
+            next_client: FIRST_CLIENT,
+            accept_from: Moment::NEVER,
+            executor,
+            monitor_level: LevelFilter::Off,
+            stream_filters: BTreeSet::new(),
+            ended_streams: 0,
+            unreported_drops: 0,
+            warning_limit: RateLimit::new(3, Duration::from_secs(60)),
+            clock,
+        }
+    }
+
+    fn now(&self) -> Moment {
+        self.clock.now()
+    }
+
+    /// Waits for sockets, the waker or the timeout, and records which sockets are ready.
+    fn poll_sockets(&mut self, events: &mut Events, timeout: Option<Duration>) -> bool {
+        if !wait_for_events(Self::NAME, &mut self.poll, events, timeout) {
+            return false;
+        }
+        for event in events.iter() {
+            match event.token() {
+                LISTENER => self.accept_from = Moment::ZERO,
+                WAKER => {}
+                mio::Token(id) => {
+                    if let Some(client) = self.clients.get_mut(&(id as u64)) {
+                        client.update_readiness(event);
+                    }
+                }
+            }
+        }
+        true
+    }
+
+    fn poll_timeout(&self) -> Option<Duration> {
+        let deadline = self
+            .clients
+            .values()
+            .map(|client| client.connection.deadline())
+            .fold(self.accept_from, Moment::min);
+        self.clock.time_until(deadline)
+    }
+
+    /// Processes up to `limit` messages from other threads. Returns whether there may be more.
+    fn process_messages(&mut self, limit: usize) -> bool {
+        let now = self.now();
+        self.receiver.reset_wake_flag();
+        self.warn_about_drops(now);
+        for _ in 0..limit {
+            let Some(message) = self.receiver.next() else { return false };
+            self.handle_message(message, now);
+        }
+        true
+    }
+
+    fn handle_message(&mut self, message: RpcMessage, now: Moment) {
+        match message {
+            RpcMessage::Reply { call_id, reply } => {
+                // The reply is dropped if the client has disconnected.
+                if let Some(client) = self.clients.get_mut(&call_id.connection) {
+                    client.connection.reply(call_id, &reply);
+                }
+            }
+            RpcMessage::Event(event) => {
+                self.send_to_streams(now, |connection| connection.deliver_event(&event, now));
+            }
+            RpcMessage::QueryProgress { call_id, progress } => {
+                match self.clients.get_mut(&call_id.connection) {
+                    Some(client) => {
+                        client.flush_if_large(now);
+                        client.connection.deliver_query_progress(call_id.seq, &progress, now);
+                        // Count dropped records now, so that the counter is up to date when the client reads the next
+                        // record.
+                        self.sender.count_dropped(std::mem::take(&mut client.connection.dropped_records));
+                    }
+                    None => {
+                        self.sender
+                            .release_response_bytes(call_id.connection, progress.large_response_size());
+                        self.sender.count_dropped(1);
+                    }
+                }
+            }
+            RpcMessage::RunProgress { call_id, progress } => {
+                match self.clients.get_mut(&call_id.connection) {
+                    Some(client) => {
+                        client.flush_if_large(now);
+                        client.connection.deliver_run_progress(call_id, progress);
+                    }
+                    None => self.sender.release_response_bytes(call_id.connection, progress.output_size()),
+                }
+            }
+            RpcMessage::Log(line) => {
+                self.send_to_streams(now, |connection| connection.deliver_log_line(&line))
+            }
+            RpcMessage::AuthKey(auth_key) => self.auth_key = auth_key.into(),
+            RpcMessage::Handlers(handlers) => self.executor.set_event_handlers(handlers),
+        }
+    }
+
+    /// Calls `deliver` on each client's connection to queue an event or a log line, then enforces the memory limit.
+    fn send_to_streams(&mut self, now: Moment, mut deliver: impl FnMut(&mut Connection)) {
+        for client in self.clients.values_mut() {
+            client.flush_if_large(now);
+            deliver(&mut client.connection);
+            self.sender.count_dropped(std::mem::take(&mut client.connection.dropped_records));
+        }
+        self.enforce_memory_limit(now);
+    }
+
+    /// Logs the number of dropped messages, at a limited rate.
+    fn warn_about_drops(&mut self, now: Moment) {
+        self.unreported_drops += self.receiver.take_unreported_drops();
+        if self.unreported_drops > 0
+            && let Some(permit) = self.warning_limit.allow((), "refused", now)
+        {
+            let unreported_drops = std::mem::take(&mut self.unreported_drops);
+            log::warn!(
+                target: "agent.ipc", "Dropped {unreported_drops} events and log lines: too many at once{permit}"
+            );
+        }
+    }
+
+    /// Accepts waiting clients. Returns whether more may be waiting.
+    fn accept_clients(&mut self) -> bool {
+        let now = self.now();
+        if now < self.accept_from {
+            return false;
+        }
+        for _ in 0..ACCEPT_BATCH {
+            let Some(listener) = &self.listener else { return false };
+            match listener.accept() {
+                Ok((socket, peer)) => self.add_client(socket, peer, now),
+                Err(e) => match e.kind() {
+                    io::ErrorKind::WouldBlock => {
+                        self.accept_from = Moment::NEVER;
+                        return false;
+                    }
+                    io::ErrorKind::Interrupted | io::ErrorKind::ConnectionAborted => {}
+                    _ => {
+                        log::error!(target: "agent.ipc", "Failed to accept client: {e}");
+                        self.accept_from = now + ACCEPT_RETRY;
+                        return false;
+                    }
+                },
+            }
+        }
+        true
+    }
+
+    fn add_client(&mut self, mut socket: Box<dyn SessionSocket>, peer: String, now: Moment) {
+        self.close_unauthenticated_client();
+        if self.clients.len() >= MAX_CLIENTS + MAX_UNAUTHENTICATED_CLIENTS + MAX_REFUSED_CLIENTS {
+            return;
+        }
+        let is_served = |c: &&Session| c.connection.is_open_and_accepted() && c.connection.authenticated;
+        let served = self.clients.values().filter(is_served).count();
+        let id = self.next_client;
+        let Ok(token) = usize::try_from(id) else { return };
+        let interest = Interest::READABLE | Interest::WRITABLE;
+        self.next_client += 1;
+        if let Err(e) = socket.register(self.poll.registry(), mio::Token(token), interest) {
+            log::error!(target: "agent.ipc", "Failed to accept client: {peer}: {e}");
+            return;
+        }
+        let mut connection = Connection::new(id, Arc::clone(&self.auth_key), now);
+        if served >= MAX_CLIENTS {
+            counters::RPC_REFUSED.inc();
+            log::warn!(target: "agent.ipc", "Refused client: {peer}: {MAX_CLIENTS} are connected");
+            connection.reject_with_error(format!("Too many clients (limit is {MAX_CLIENTS})"));
+        } else {
+            counters::RPC_ACCEPTED.inc();
+            log::info!(target: "agent.ipc", "Accepted client: {peer}");
+        }
+        self.clients.insert(id, Session::new(socket, peer, connection));
+    }
+
+    /// Closes an unauthenticated client if there are too many. Picks the oldest client that has not sent a handshake,
+    /// or else the oldest unauthenticated client.
+    fn close_unauthenticated_client(&mut self) {
+        let unauthenticated = || {
+            let clients = self.clients.iter();
+            clients.filter(|(_, c)| c.connection.is_open_and_accepted() && !c.connection.authenticated)
+        };
+        if unauthenticated().count() < MAX_UNAUTHENTICATED_CLIENTS {
+            return;
+        }
+        let silent = unauthenticated().find(|(_, c)| !c.connection.handshaken);
+        let Some(id) = silent.or_else(|| unauthenticated().next()).map(|(id, _)| *id) else { return };
+        if let Some(client) = self.clients.remove(&id) {
+            counters::RPC_REFUSED.inc();
+            log::debug!(target: "agent.ipc", "Dropped client: {}: it has not authenticated", client.peer);
+        }
+    }
+
+    /// Closes clients until the buffers of all clients together are within the limit.
+    fn enforce_memory_limit(&mut self, now: Moment) {
+        let buffered = |client: &Session| client.connection.buffered_bytes();
+        while self.clients.values().map(buffered).sum::<usize>() > MAX_BUFFERED_BYTES
+            && let Some(largest) = self.clients.values_mut().max_by_key(|client| buffered(client))
+        {
+            counters::RPC_EVICTED.inc();
+            if let Some(permit) = self.warning_limit.allow((), "memory", now) {
+                log::warn!(
+                    target: "agent.ipc",
+                    "Closing client {}: too much is held for all clients, and {} bytes of it for this one{permit}",
+                    largest.peer, buffered(largest)
+                );
+            }
+            largest.connection.abort();
+        }
+    }
+
+    /// Executes the requests of each client, then sends the replies and records. The work per client is limited, so
+    /// that no client starves the others. Returns whether any client can continue immediately.
+    fn serve_clients(&mut self, chunk: &mut [u8]) -> bool {
+        let now = self.now();
+        let mut busy = self.execute_requests(now, chunk);
+        // Update the subscriptions before sending the replies, so that a stream has really started or ended by the time
+        // its client is told so.
+        self.update_subscriptions();
+        for (id, client) in &mut self.clients {
+            busy |= client.write(now);
+            if client.failed {
+                client.connection.abort();
+            }
+            let read = client.connection.take_sent_response_bytes();
+            if read > 0 {
+                self.sender.release_response_bytes(*id, read);
+            }
+            let ended = std::mem::take(&mut client.connection.ended_streams);
+            if ended > 0 {
+                self.ended_streams += u64::from(ended);
+                log::warn!(
+                    target: "agent.ipc",
+                    "Dropping records to {}: it does not read; ended {ended} of its streams ({} in total)",
+                    client.peer, self.ended_streams
+                );
+            }
+            if let Some(warning) = client.connection.warning.take() {
+                log::error!(
+                    target: "agent.ipc", "Failed to evaluate request of {}: {warning}", client.peer
+                );
+            }
+        }
+        self.enforce_memory_limit(now);
+        let before = self.clients.len();
+        self.clients.retain(|id, client| {
+            let is_open = client.connection.phase != Phase::Closed;
+            if !is_open {
+                self.sender.release_response_bytes(*id, usize::MAX);
+            }
+            is_open
+        });
+        if self.clients.len() < before {
+            self.update_subscriptions();
+        }
+        busy
+    }
+
+    /// Reads and executes requests. Returns whether there were any.
+    fn execute_requests(&mut self, now: Moment, chunk: &mut [u8]) -> bool {
+        let mut busy = false;
+        for client in self.clients.values_mut() {
+            busy |= client.read(chunk);
+            while let Some((call_id, request)) = client.connection.next_request(now) {
+                busy = true;
+                counters::RPC_COMMANDS.inc();
+                match request {
+                    Request::Agent(request) => {
+                        if let Some(reply) = self.executor.handle_request(request, call_id) {
+                            client.connection.reply(call_id, &reply);
+                        }
+                    }
+                    Request::Monitor(level) => {
+                        // Subscribe to new log lines before reading the recent lines, so that no line is missed.
+                        if level > self.monitor_level {
+                            self.monitor_level = level.to_level_filter();
+                            self.executor.set_monitor_level(self.monitor_level);
+                        }
+                        client.connection.start_monitor(call_id, level, &self.executor.recent_log_lines());
+                    }
+                }
+            }
+            client.connection.handle_deadlines(now);
+        }
+        busy
+    }
+
+    /// Updates the agent's event filters and monitor log level if the subscriptions of the clients have changed.
+    fn update_subscriptions(&mut self) {
+        let connections = || self.clients.values().map(|client| &client.connection);
+        let level = connections().filter_map(Connection::monitor_level).max();
+        let level = level.as_ref().map_or(LevelFilter::Off, Level::to_level_filter);
+        if level != self.monitor_level {
+            self.monitor_level = level;
+            self.executor.set_monitor_level(level);
+        }
+        let filters: BTreeSet<&EventFilter> = connections().flat_map(Connection::stream_filters).collect();
+        if !filters.iter().copied().eq(&self.stream_filters) {
+            self.stream_filters = filters.into_iter().cloned().collect();
+            self.sender.set_wants_events(!self.stream_filters.is_empty());
+            self.executor.set_stream_filters(self.stream_filters.iter().cloned().collect());
+        }
+    }
+
+    /// Closes the listener, sends the queued data, and closes the connections.
+    fn shut_down(mut self, events: &mut Events, chunk: &mut [u8]) {
+        let deadline = self.now() + STOP_TIMEOUT;
+        // Close the listener first. A client that receives the reply to `leave` may immediately start a new agent,
+        // which needs the same address.
+        self.listener = None;
+        for client in self.clients.values_mut() {
+            client.connection.close(deadline);
+        }
+        loop {
+            let now = self.now();
+            self.clients.retain(|_, client| {
+                client.write(now);
+                let done = client.connection.unsent_output().is_empty() || client.failed;
+                if done {
+                    // Closing a socket with unread input would reset the connection, and the client could lose its last
+                    // reply.
+                    client.discard_input(chunk);
+                }
+                !done
+            });
+            if self.clients.is_empty()
+                || now >= deadline
+                || !self.poll_sockets(events, Some(deadline.remaining_at(now)))
+            {
+                break;
+            }
+        }
+    }
+}

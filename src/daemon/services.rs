@@ -1,0 +1,150 @@
+//! Starts and stops the daemon's service threads (RPC, event handlers, metrics and DNS) in the right order.
+
+use super::dns;
+use super::handlers::{self, HandlerSender, HandlerSettings, ScriptStatus};
+use super::http::HttpState;
+use super::messages::ToMain;
+use super::metrics;
+use super::requests::AgentExecutor;
+use super::rpc::{RpcMessage, RpcSender, RpcServer};
+use super::stats::StatsSource;
+use super::terminal::print_line;
+use crate::agent::{Handle, PreparedMember};
+use crate::channel::Mailbox;
+use crate::config::AgentConfig;
+use crate::model::{Event, JobResult};
+use crate::node::scripts::ScriptConfig;
+use crate::rpc::record::LeaveCall;
+use crate::rpc::{CallId, ListBudget, RpcReply};
+use crate::system::thread::{Service, Thread};
+use crate::system::with_context;
+use crate::telemetry::Logger;
+use std::io;
+use std::sync::Arc;
+
+pub(super) struct Services {
+    /// The `serf-metrics` thread, if metrics or the HTTP server are enabled.
+    metrics: Option<Thread>,
+    /// The `serf-dns` thread, if the DNS server is enabled.
+    dns: Option<Thread>,
+    /// State for HTTP clients. `None` if the HTTP server is disabled.
+    http: Option<HttpState>,
+    pub(super) rpc: Service<RpcSender>,
+    pub(super) handlers: Service<HandlerSender>,
+}
+
+impl Services {
+    /// Starts the service threads. This happens before the local member starts, so that the threads miss no event, and
+    /// so that an agent that cannot open its ports fails before it contacts the cluster.
+    pub(super) fn start(
+        config: &AgentConfig,
+        member: &PreparedMember,
+        main: &Mailbox<ToMain>,
+        logger: &Logger,
+    ) -> io::Result<Services> {
+        let (handle, scripts, lists) = (member.handle(), ScriptStatus::default(), ListBudget::default());
+        // HTTP and DNS start before the RPC listener, because users' scripts take an open RPC port as the sign that all
+        // servers are ready.
+        let http = config.http_addr.map(|_| HttpState::new(scripts.clone()));
+        let metrics = metrics::spawn(config, handle.clone(), http.clone().unwrap_or_default(), lists.clone())
+            .map_err(with_context("Failed to start HTTP and metrics"))?;
+        let dns = dns::spawn(config, member.will_rejoin(), handle.clone())
+            .map_err(with_context("Failed to start DNS"))?;
+
+        let server = RpcServer::bind(&config.rpc_addr, config.rpc_auth.clone().unwrap_or_default())
+            .map_err(with_context("Error starting RPC listener"))?;
+        print_line(logger, "Starting Serf agent RPC...");
+        let executor = AgentExecutor {
+            handle: handle.clone(),
+            main: main.clone(),
+            rpc: server.sender(),
+            logger: logger.clone(),
+            stats_source: StatsSource::new(config, scripts.clone()),
+            lists,
+        };
+        let rpc = server
+            .spawn(Box::new(executor), handle.clock())
+            .map_err(with_context("Error starting RPC listener"))?;
+        let handlers = start_handlers(config, handle, scripts, main.clone())?;
+        Ok(Services { metrics, dns, http, rpc, handlers })
+    }
+
+    /// Returns a callback that passes each event to the status page, the event handlers and the RPC event streams.
+    pub(super) fn event_dispatcher(&self, handle: Handle) -> impl FnMut(&Arc<Event>) + Send + use<> {
+        let (http, handlers, rpc) =
+            (self.http.clone(), self.handlers.sender.clone(), self.rpc.sender.clone());
+        move |event| {
+            if let Event::Query(query) = &**event
+                && query.job.is_some()
+            {
+                if !handlers.send(event) {
+                    handle
+                        .finish_job(query.key, JobResult::Failed.with_message("the handlers are overloaded"));
+                }
+                return;
+            }
+            if let Some(http) = &http {
+                http.record_event(event);
+            }
+            // If a channel is full, its sender drops the event and counts the drop.
+            if !handlers.send(event)
+                && let Event::Query(query) = &**event
+            {
+                handle.finish_query(query.key, None);
+            }
+            rpc.send(RpcMessage::Event(Arc::clone(event)));
+        }
+    }
+
+    /// Changes the auth key for new RPC connections and for HTTP requests.
+    pub(super) fn set_auth_key(&self, auth_key: String) {
+        if let Some(http) = &self.http {
+            http.set_auth_key(auth_key.clone());
+        }
+        self.rpc.sender.send(RpcMessage::AuthKey(auth_key));
+    }
+
+    /// Sets whether `/healthz` reports that the agent is ready.
+    pub(super) fn set_serving(&self, is_serving: bool) {
+        if let Some(http) = &self.http {
+            http.set_serving(is_serving);
+        }
+    }
+
+    /// Stops all service threads. Call this after the local member has stopped. The RPC `leave` requests in
+    /// `leave_calls` get their replies only when the ports and files are free, so that a client can start a new agent
+    /// at once.
+    pub(super) fn stop(mut self, leave_calls: Vec<CallId>) {
+        drop((self.metrics, self.dns));
+        for call_id in leave_calls {
+            self.rpc.sender.reply(call_id, RpcReply::from_body::<LeaveCall>(&()));
+        }
+        self.rpc.thread.stop();
+        // Stop the event handlers last, because a handler may itself be an RPC client that is waiting for a reply.
+        self.handlers.thread.stop();
+    }
+}
+
+fn start_handlers(
+    config: &AgentConfig,
+    handle: &Handle,
+    status: ScriptStatus,
+    main: Mailbox<ToMain>,
+) -> io::Result<Service<HandlerSender>> {
+    let [for_elections, for_member, for_queries, for_jobs] = [(); 4].map(|()| handle.clone());
+    let settings = HandlerSettings {
+        // The main thread adds checks and elections when the agent has started.
+        scripts: ScriptConfig { handlers: config.event_handlers.clone(), ..ScriptConfig::default() },
+        status,
+        on_results: Box::new(move || main.wake()),
+        elections: handle.elections().clone(),
+        on_candidacies: Box::new(move || for_elections.wake_election_thread()),
+        on_job_end: Arc::new(move |job, outcome| for_jobs.finish_job(job, outcome)),
+        timeout: config.handler_timeout,
+        response_limit: config.query_response_size_limit,
+    };
+    let local_member = Box::new(move || for_member.members().local_row().to_member());
+    let finish_query = Arc::new(move |query, response| for_queries.finish_query(query, response));
+    handle.set_handler_filters(config.handler_filters());
+    handlers::spawn(settings, local_member, finish_query, handle.clock())
+}

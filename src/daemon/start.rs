@@ -1,0 +1,132 @@
+//! Startup of the daemon. If an error occurs, the threads that are already running stop in reverse order.
+
+use super::dump::MetricsDump;
+use super::limits;
+use super::main_loop::{Daemon, Phase};
+use super::messages::ToMain;
+use super::notify::{self, Notifier};
+use super::services::Services;
+use super::signals::Signals;
+use super::tags::OwnTags;
+use super::terminal::{print_banner, print_line};
+use crate::agent::{self, Hooks, KeyringStore, PreparedMember, Sockets, missing_address_error};
+use crate::channel::{Mailbox, bounded};
+use crate::config::{AgentConfig, Flags, RpcAddress};
+use crate::node::scripts::initial_tags;
+use crate::system::sockets::is_local_address;
+use crate::system::with_context;
+use crate::telemetry::Logger;
+use std::io;
+use std::time::Duration;
+
+/// Interval between two attempts to find an address that does not exist yet.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// Extension of the startup timeout that the agent requests from the service manager each time it retries an address.
+const STARTUP_EXTENSION: Duration = Duration::from_secs(30);
+
+/// Checks whether an agent could start with this configuration. Conditions that can change, such as the addresses of
+/// the host, are not checked. `warn` receives warnings about the files that the configuration names.
+pub(crate) fn check_config(config: &AgentConfig, mut warn: impl FnMut(String)) -> io::Result<()> {
+    restore_tags(config, &mut warn)?;
+    agent::check_config(config, warn)
+}
+
+pub(super) fn log_warning(warning: String) {
+    log::warn!(target: "agent", "{warning}");
+}
+
+fn restore_tags(config: &AgentConfig, mut warn: impl FnMut(String)) -> io::Result<OwnTags> {
+    let tags = OwnTags::restore(config.tags.clone(), config.tags_file.clone(), &mut warn)?;
+    tags.with_config(config.tags.clone(), config.check_and_election_tags(), warn)
+}
+
+/// Starts the member and the other threads of the daemon.
+pub(super) fn start(config: AgentConfig, flags: Flags, logger: &Logger) -> io::Result<Daemon> {
+    let mut tags = restore_tags(&config, log_warning)?;
+    tags.update_results(initial_tags(&config.leader));
+    let notifier = Notifier::from_environment();
+    let keys = KeyringStore::load(&config.keys, log_warning)?;
+    let sockets = open_sockets(&config, logger, &notifier)?;
+    let endpoints = sockets.endpoints().clone();
+    endpoints.announce.iter().for_each(|line| print_line(logger, line));
+
+    // Before this point, signals have their default effect and end the process.
+    let signals = Signals::register().map_err(with_context("Failed to handle signals"))?;
+    let (mailbox, messages) = Mailbox::with_wake_fn(bounded(256), Signals::wake);
+    limits::resource_limit_warnings().into_iter().for_each(log_warning);
+    let prepared = PreparedMember::new(&config, tags.effective_tags(), keys, sockets)?;
+    let handle = prepared.handle().clone();
+    let services = Services::start(&config, &prepared, &mailbox, logger)?;
+    let (main, handlers) = (mailbox.clone(), services.handlers.sender.clone());
+    let running = prepared.start(Hooks {
+        on_election_results: Box::new(move || handlers.notify_standings_changed()),
+        watchdog: notify::watchdog_from_environment(),
+        ..Hooks::new(services.event_dispatcher(handle.clone()), move |ending| {
+            main.force_send(ToMain::Ended(ending))
+        })
+    })?;
+    print_line(logger, "Serf agent running!");
+    print_banner(&config, &endpoints, logger);
+    let mut daemon = Daemon {
+        config,
+        flags,
+        tags,
+        logger: logger.clone(),
+        notifier,
+        handle,
+        running,
+        services,
+        signals,
+        mailbox,
+        messages,
+        phase: Phase::Joining { reload: false },
+        leave_calls: Vec::new(),
+        interrupted: false,
+        election_timeout: Duration::ZERO,
+        dump: MetricsDump::default(),
+    };
+    daemon.configure_scripts();
+    Ok(daemon)
+}
+
+/// Opens the gossip sockets. With `wait_for_address`, waits until all configured addresses exist on this host.
+fn open_sockets(config: &AgentConfig, logger: &Logger, notifier: &Notifier) -> io::Result<Sockets> {
+    if !config.wait_for_address {
+        return Sockets::open(config);
+    }
+    let mut has_printed = false;
+    loop {
+        match check_listen_addresses(config).and_then(|()| Sockets::open(config)) {
+            Err(why) if why.kind() == io::ErrorKind::AddrNotAvailable => {
+                let status = format!("Waiting for an address: {why}");
+                notifier
+                    .send(&format!("EXTEND_TIMEOUT_USEC={}\nSTATUS={status}", STARTUP_EXTENSION.as_micros()));
+                if !std::mem::replace(&mut has_printed, true) {
+                    print_line(logger, &status);
+                }
+                std::thread::sleep(RETRY_INTERVAL);
+            }
+            opened => return opened,
+        }
+    }
+}
+
+/// Returns an `AddrNotAvailable` error if the address of the RPC, HTTP, metrics or DNS listener does not exist on this
+/// host. The check runs early, while a signal can still interrupt the wait for an address. By the time the listeners
+/// are opened, the signal handlers are installed, and waiting could no longer be interrupted.
+fn check_listen_addresses(config: &AgentConfig) -> io::Result<()> {
+    let rpc_addr = if let RpcAddress::Tcp(addr) = config.rpc_addr { Some(addr) } else { None };
+    let listeners = [
+        ("rpc_addr", rpc_addr),
+        ("http_addr", config.http_addr),
+        ("metrics_addr", config.metrics_addr),
+        ("dns_addr", config.dns_addr),
+    ];
+    for (setting, addr) in listeners {
+        if let Some(addr) = addr.filter(|addr| !is_local_address(*addr)) {
+            let why = format!("{setting} is {addr}, and this host has no such address");
+            return Err(missing_address_error(why));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,195 @@
+//! Collects the statistics for the reply to the RPC command `stats`.
+
+use super::gauges;
+use super::handlers::ScriptStatus;
+use crate::agent::Handle;
+use crate::config::{AgentConfig, EventScript, KeySource};
+use crate::membership::{Members, ProbeRecord, Row};
+use crate::model::{Moment, format_duration};
+use crate::node::leader::Role;
+use crate::rpc::stats_writer::StatsWriter;
+use crate::telemetry::metric_types::Value;
+use crate::telemetry::{counters, metrics};
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+/// Maximum time for which the thread count and the memory use of the process are cached.
+const PROCESS_GAUGES_LIFETIME: Duration = Duration::from_millis(100);
+
+/// Data for the `stats` command that comes from the daemon rather than from the local member's handle.
+#[derive(Debug)]
+pub(super) struct StatsSource {
+    /// Event handlers, as a map from filter to script.
+    pub(super) handlers: BTreeMap<String, String>,
+    checks: ScriptStatus,
+    /// Whether gossip is encrypted.
+    encrypted: bool,
+    /// Number of processors that were available to this process when it started.
+    cpus: usize,
+    /// Time at which the cached thread count and memory use expire.
+    gauges_expire_at: Moment,
+}
+
+/// Returns the configured event handlers as a map from filter to script, as `serf info` shows them.
+pub(super) fn scripts_by_filter(config: &AgentConfig) -> BTreeMap<String, String> {
+    let keys = |h: &EventScript| h.filter_names().map(|key| (key, h.script.to_string())).collect::<Vec<_>>();
+    config.event_handlers.iter().flat_map(keys).collect()
+}
+
+impl StatsSource {
+    pub(super) fn new(config: &AgentConfig, checks: ScriptStatus) -> StatsSource {
+        let cpus = std::thread::available_parallelism().map_or(1, usize::from);
+        StatsSource {
+            handlers: scripts_by_filter(config),
+            checks,
+            encrypted: config.keys != KeySource::None,
+            cpus,
+            gauges_expire_at: Moment::ZERO,
+        }
+    }
+
+    /// Reads the number of threads and the memory use, unless the cached values are still valid. Reading them takes
+    /// longer than collecting all other statistics.
+    pub(super) fn update_process_gauges(&mut self, now: Moment) {
+        if now >= self.gauges_expire_at {
+            self.gauges_expire_at = now + PROCESS_GAUGES_LIFETIME;
+            gauges::update_process_gauges();
+        }
+    }
+
+    /// Returns the statistics. Call [`StatsSource::update_process_gauges`] first.
+    pub(super) fn collect_stats(&self, handle: &Handle) -> StatsWriter {
+        let (members, mut out) = (&*handle.members(), StatsWriter::default());
+        out.add_text("name", members.local_name().as_bytes());
+        out.end_group("agent");
+        self.write_runtime_stats(&mut out);
+        self.write_serf_stats(members, handle, &mut out);
+        members.local_row().meta.tags().0.iter().for_each(|(key, value)| out.add_text(key, value));
+        out.end_group("tags");
+        self.handlers.iter().for_each(|(filter, script)| out.add_text(filter, script));
+        out.end_group("event_handlers");
+        write_native_stats(members, handle, &mut out);
+        write_counters(&mut out);
+        for row in members.rows().filter(|row| row.probes.has_failures()) {
+            let ProbeRecord { udp_ok, udp_failed, tcp_ok, tcp_failed, .. } = row.probes;
+            out.add_formatted(
+                row.name.as_bytes(),
+                format_args!("udp {udp_ok} ok, {udp_failed} failed; tcp {tcp_ok} ok, {tcp_failed} failed"),
+            );
+        }
+        out.end_group("probe_trouble");
+        self.checks.check_descriptions().iter().for_each(|(name, text)| out.add_text(name, text));
+        out.end_group_unless_empty("checks");
+        write_election_stats(members, handle, &mut out);
+        out
+    }
+
+    fn write_runtime_stats(&self, out: &mut StatsWriter) {
+        out.add_text("arch", go_arch(std::env::consts::ARCH));
+        out.add_formatted("cpu_count", self.cpus);
+        // HashiCorp's Serf reports its goroutines and the processors that Go uses. The closest equivalents here are
+        // threads and available processors.
+        out.add_formatted("goroutines", metrics::THREADS.value());
+        out.add_formatted("max_procs", self.cpus);
+        out.add_text("os", std::env::consts::OS);
+        out.add_text("version", env!("CARGO_PKG_VERSION"));
+        out.end_group("runtime");
+    }
+
+    fn write_serf_stats(&self, members: &Members, handle: &Handle, out: &mut StatsWriter) {
+        let ([event_time, query_time], gauges) = (handle.lamport_times(), handle.gauges());
+        out.add_formatted("members", members.len());
+        out.add_formatted("failed", members.num_failed());
+        out.add_formatted("left", members.num_left());
+        out.add_formatted("health_score", members.awareness().score());
+        out.add_formatted("member_time", members.lamport_time());
+        out.add_formatted("event_time", event_time);
+        out.add_formatted("query_time", query_time);
+        out.add_formatted("intent_queue", gauges.intents.load(Relaxed));
+        out.add_formatted("event_queue", gauges.events.load(Relaxed));
+        out.add_formatted("query_queue", gauges.queries.load(Relaxed));
+        out.add_formatted("encrypted", self.encrypted);
+        if let Some(resets) = members.coordinate_resets() {
+            out.add_formatted("coordinate_resets", resets);
+        }
+        out.end_group("serf");
+    }
+}
+
+/// Writes the statistics that HashiCorp's Serf does not have. None of their names ends with the name of one of
+/// HashiCorp's statistics, so that commands such as `serf info | grep 'members = '` still match a single line.
+fn write_native_stats(members: &Members, handle: &Handle, out: &mut StatsWriter) {
+    let hashicorp = members.rings().num_hashicorp_members();
+    out.add_formatted("incarnation", members.local_row().incarnation);
+    out.add_formatted("membership_queue", handle.gauges().membership.load(Relaxed));
+    out.add_formatted("news_unconfirmed", handle.gauges().unconfirmed.load(Relaxed));
+    out.add_formatted("resident_bytes", metrics::RESIDENT_BYTES.value());
+    out.add_formatted("speaking_hashicorp", hashicorp);
+    out.add_formatted("speaking_native", members.num_active() - hashicorp);
+    out.add_formatted("threads", metrics::THREADS.value());
+    out.end_group("native");
+}
+
+fn write_counters(out: &mut StatsWriter) {
+    for metric in counters::ALL {
+        if let Value::Counter(counter) = metric.value
+            && counter.value() > 0
+        {
+            out.add_formatted([metric.name, "_total"].concat(), counter.value());
+        }
+    }
+    out.end_group("counters");
+}
+
+fn write_election_stats(members: &Members, handle: &Handle, out: &mut StatsWriter) {
+    let (elections, now) = (handle.elections().lock(), handle.now());
+    elections.describe_elections(now).iter().for_each(|(name, text)| out.add_text(name, text));
+    out.end_group_unless_empty("leader");
+    // `serf leader` needs the next two groups to recognise a leader that has just failed.
+    let age = |since: Moment| format_duration(now.since(since));
+    elections.last_quorum_times().for_each(|(name, at)| out.add_text(name, at.map_or("never".into(), age)));
+    out.end_group_unless_empty("leader_confirmed");
+    let may_lead = |row: &&Row| row.meta.tags().0.values().any(|value| *value == Role::Active.as_str());
+    for row in members.rows().filter(|row| row.is_active() && !row.is_alive()).filter(may_lead) {
+        out.add_text(row.name.as_bytes(), age(row.state_since));
+    }
+    out.end_group_unless_empty("suspected_leaders");
+}
+
+/// Returns Go's name for a processor architecture, as HashiCorp's Serf reports it.
+fn go_arch(arch: &'static str) -> &'static str {
+    match arch {
+        "x86_64" => "amd64",
+        "x86" => "386",
+        "aarch64" => "arm64",
+        "powerpc64" => "ppc64",
+        "loongarch64" => "loong64",
+        other => other,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::agent::{PreparedMember, Sockets};
+    use crate::rpc::codec::decode;
+    use crate::rpc::record::Stats;
+
+    #[test]
+    fn published_statistics_are_unchanged() {
+        let config = AgentConfig::from_settings([("bind", vec!["127.0.0.1:0".into()])]).unwrap();
+        let member =
+            PreparedMember::new(&config, config.tags.clone(), None, Sockets::open(&config).unwrap()).unwrap();
+        let encoded =
+            StatsSource::new(&config, ScriptStatus::default()).collect_stats(member.handle()).finish();
+        let mut stats: Stats = decode(&encoded).unwrap();
+        // The names of counters are checked together with the metrics.
+        stats.remove("counters");
+        let keys = |(group, facts): (String, BTreeMap<_, _>)| {
+            let keys = facts.into_keys().map(|key| format!("{group}.{key}")).collect::<Vec<_>>();
+            if keys.is_empty() { vec![group] } else { keys }
+        };
+        crate::repository::promise::assert_surface_unchanged("info", stats.into_iter().flat_map(keys));
+    }
+}

@@ -1,0 +1,44 @@
+//! Limits of the memory that the agent uses for messages and clients, besides the membership table. Their sum must not
+//! exceed the value in `manual/limits.md`. The definition of each limit explains what happens when it is reached.
+
+use super::{handlers, http, rpc};
+use crate::rpc::member_list;
+use crate::{agent, messaging, model, node, telemetry, wire};
+
+/// Maximum sum of all limits, in bytes.
+const TOTAL: usize = 64 << 20;
+
+/// Purpose and size of each limit, in bytes.
+const BUDGETS: &[(&str, usize)] = &[
+    ("one message of a stream, decompressed", wire::MAX_DECOMPRESSED),
+    ("the members in one message of a stream, decoded", wire::MAX_ROW_BYTES),
+    ("the user events in one message of a stream, decoded", wire::MAX_EVENT_BYTES),
+    ("delta syncs that other members have started", node::stream_protocol::MAX_SESSION_BYTES),
+    ("user events that are remembered", messaging::user_events::MAX_BYTES),
+    ("user events that are being coalesced", messaging::coalesce::MAX_PENDING_BYTES),
+    ("messages of tree broadcasts", messaging::dissemination::MAX_BYTES),
+    ("ids of events and queries from tree broadcasts", 2 * messaging::dissemination::MAX_SEEN_BYTES),
+    ("queries that are remembered", messaging::queries::MAX_SEEN_BYTES),
+    ("queries that still wait for a response", messaging::queries::MAX_INBOUND_BYTES),
+    ("members in the results of this agent's queries", messaging::queries::MAX_NAME_BYTES),
+    ("unknown names in responses to these queries", messaging::queries::MAX_UNKNOWN_BYTES),
+    ("broadcasts that are gossiped", messaging::queue::MAX_BYTES),
+    ("broadcasts on their way from the table", node::table::MAX_BROADCAST_BYTES),
+    ("member events on their way from the table", MEMBER_EVENTS),
+    ("events for handlers", handlers::MAX_EVENT_BYTES + crate::node::scripts::MAX_QUEUED_BYTES),
+    ("requests and unread output of RPC clients", rpc::actor::MAX_BUFFERED_BYTES),
+    ("lists of members that RPC and HTTP clients read", member_list::MAX_LIST_BYTES),
+    ("requests and responses of HTTP clients", http::MAX_BUFFERED_BYTES),
+    ("records and log lines that wait", RECORDS_AND_LINES),
+];
+
+const MEMBER_EVENTS: usize = node::table::MAX_WAITING_EVENTS * size_of::<model::MemberEvent>();
+const RECORDS_AND_LINES: usize =
+    rpc::channels::MAX_QUEUED_BYTES + telemetry::MAX_QUEUE_BYTES + telemetry::MAX_RECENT_BYTES;
+
+#[test]
+fn sum_of_memory_limits_matches_manual() {
+    let sum: usize = BUDGETS.iter().chain(agent::tests::BUDGETS).map(|(_, bytes)| bytes).sum();
+    assert!(sum <= TOTAL, "{sum} bytes are {} too many", sum - TOTAL);
+    assert!(include_str!("../manual/limits.md").contains(&format!("at most {} MiB", TOTAL >> 20)));
+}

@@ -1,0 +1,105 @@
+//! Parser for DNS queries (RFC 1035) with EDNS (RFC 6891). It allocates nothing, follows no compression pointers, and
+//! reads each byte at most once.
+
+use super::name::{MAX_LABEL_LEN, MAX_NAME_LEN};
+
+/// Size of the header of a message, in bytes.
+pub(super) const HEADER_LEN: usize = 12;
+/// Bit in the flags of the header that marks a reply.
+pub(super) const REPLY_FLAG: u16 = 0x8000;
+/// Bits in the flags of the header that contain the operation. They are zero in an ordinary query.
+pub(super) const OPCODE: u16 = 0x7800;
+/// Type of the record that contains the parameters of EDNS.
+pub(super) const OPT: u16 = 41;
+
+/// Header of a query.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Header {
+    pub id: u16,
+    pub flags: u16,
+}
+
+/// Body of a query that asks for exactly one name.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Query<'a> {
+    /// Question section (name, type and class), exactly as the client has sent it.
+    pub section: &'a [u8],
+    /// Name as the client has spelled it, without the final empty label.
+    pub name: &'a [u8],
+    pub record_type: u16,
+    pub class: u16,
+    pub edns: Option<Edns>,
+}
+
+/// Parameters of the OPT record. Its options are ignored.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Edns {
+    /// Maximum size of a UDP reply, in bytes.
+    pub size: u16,
+    pub version: u8,
+    pub flags: u16,
+}
+
+/// Returns the header, and the body if it is valid. Returns `None` for a message that must get no reply: if servers
+/// replied to replies, two of them could send each other errors forever.
+pub(super) fn parse(message: &[u8]) -> Option<(Header, Option<Query<'_>>)> {
+    let mut reader = Reader(message);
+    let header = Header { id: reader.read_u16()?, flags: reader.read_u16()? };
+    let counts = [reader.read_u16()?, reader.read_u16()?, reader.read_u16()?, reader.read_u16()?];
+    (header.flags & REPLY_FLAG == 0).then(|| (header, reader.read_query(counts)))
+}
+
+/// Bytes that have not been read yet.
+struct Reader<'a>(&'a [u8]);
+
+impl<'a> Reader<'a> {
+    fn read_query(mut self, [names, answers, authorities, additionals]: [u16; 4]) -> Option<Query<'a>> {
+        let start = self.0;
+        let is_compressed = self.skip_name()?;
+        let name_len = start.len() - self.0.len() - 1;
+        // The first name cannot be compressed, because there is no earlier name to point to.
+        if names != 1 || is_compressed || name_len > MAX_NAME_LEN {
+            return None;
+        }
+        let (record_type, class) = (self.read_u16()?, self.read_u16()?);
+        let section = &start[..start.len() - self.0.len()];
+        let mut edns = None;
+        let first_additional = u32::from(answers) + u32::from(authorities);
+        for number in 0..first_additional + u32::from(additionals) {
+            let is_root = self.0.first() == Some(&0);
+            self.skip_name()?;
+            let [kind, size, version, flags, length] =
+                [self.read_u16()?, self.read_u16()?, self.read_u16()?, self.read_u16()?, self.read_u16()?];
+            self.read_bytes(length.into())?;
+            if kind == OPT {
+                if edns.is_some() || !is_root || number < first_additional {
+                    return None;
+                }
+                edns = Some(Edns { size, version: version as u8, flags });
+            }
+        }
+        Some(Query { section, name: &start[..name_len], record_type, class, edns })
+    }
+
+    /// Skips a name, and returns whether it ends with a compression pointer.
+    fn skip_name(&mut self) -> Option<bool> {
+        loop {
+            match usize::from(self.read_bytes(1)?[0]) {
+                0 => return Some(false),
+                length @ ..=MAX_LABEL_LEN => self.read_bytes(length)?,
+                0xc0.. => return self.read_bytes(1).map(|_| true),
+                _ => return None,
+            };
+        }
+    }
+
+    fn read_u16(&mut self) -> Option<u16> {
+        self.read_bytes(2).map(|bytes| u16::from_be_bytes([bytes[0], bytes[1]]))
+    }
+
+    fn read_bytes(&mut self, length: usize) -> Option<&'a [u8]> {
+        let (taken, rest) = self.0.split_at_checked(length)?;
+        self.0 = rest;
+        Some(taken)
+    }
+}

@@ -1,0 +1,314 @@
+//! The names below the domain, and the members that each name resolves to.
+//!
+//! Each member owns a few names: one for itself, and for each tag a tag name, a service name and an election name. A
+//! name exists while a member in the table owns it or a name below it. Whether the name resolves to the member depends
+//! on the member's status. Therefore a service whose members have all failed gets an empty reply instead of NXDOMAIN.
+
+use super::name::{self, Domain, MAX_NAME_LEN, split_first_label, strip_parent, suffixes};
+use crate::membership::MemberChange;
+use crate::model::{Member, NodeName, Status, Tags};
+use crate::node::leader::Role;
+use crate::telemetry::counters;
+use std::collections::{BTreeMap, HashMap};
+use std::hash::BuildHasher;
+use std::net::IpAddr;
+use std::ops::RangeInclusive;
+use std::rc::Rc;
+
+/// Value of the tag of a health check that has succeeded.
+const PASSING: &str = "passing";
+/// Maximum memory of the zone, in bytes. It is enough for the largest cluster with a dozen tags per member. A limit is
+/// needed because a member can have hundreds of tiny tags, and each takes a hundred times its size in the zone.
+const MAX_ZONE_BYTES: usize = 256 << 20;
+/// Estimated memory of a name in the zone, in bytes.
+const NAME_MEMORY: usize = 256;
+/// Estimated memory of a reference from a member to a name, in bytes.
+const REFERENCE_MEMORY: usize = 32;
+
+/// Kind of name, which is determined by the label before the domain.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum NameKind {
+    Node,
+    Service,
+    Tag,
+    Leader,
+}
+
+const KINDS: [(NameKind, &[u8]); 4] = [
+    (NameKind::Node, b"\x04node"),
+    (NameKind::Service, b"\x07service"),
+    (NameKind::Tag, b"\x03tag"),
+    (NameKind::Leader, b"\x06leader"),
+];
+
+#[derive(Debug)]
+pub(super) struct Host {
+    pub member: Member,
+    pub is_suspect: bool,
+    /// Whether the member has failed while this agent may have been isolated. Such a member is treated as alive.
+    pub is_unconfirmed: bool,
+    /// Fully qualified DNS name of the member, for SRV and PTR records. `None` if the member's name is not a valid DNS
+    /// name.
+    pub target: Option<Box<[u8]>>,
+    /// Keyed hashes of the names of the member's tags, for queries with several tags.
+    tag_hashes: Box<[u64]>,
+}
+
+/// Entry in the list of members that a name resolves to.
+#[derive(Debug)]
+pub(super) struct ListedHost {
+    pub host: Rc<Host>,
+    /// Copy of the member's address. In a large cluster, reading the address through `host` would cause CPU cache
+    /// misses.
+    pub ip: IpAddr,
+    /// Port for the SRV record, or 0 if there is none.
+    pub port: u16,
+}
+
+/// Index into the member lists of a name. Each record type has its own list, so that an AAAA query does not have to
+/// scan all members with IPv4 addresses.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum ListKind {
+    Ipv4,
+    Ipv6,
+    Srv,
+}
+
+/// Owners and member lists of a name in the zone.
+#[derive(Debug, Default)]
+struct NameEntry {
+    /// Number of members that own this name.
+    owners: u32,
+    /// Number of owners of this name and of all names below it.
+    references: u32,
+    /// Members for each [`ListKind`], ordered by name. The order makes truncated SRV replies the same on all agents.
+    lists: [Vec<ListedHost>; 3],
+}
+
+struct OwnedName {
+    kind: NameKind,
+    /// Labels to the left of the kind's label, such as `web` in `web.service.serf`.
+    name: Vec<u8>,
+    is_listed: bool,
+    port: u16,
+}
+
+/// Result of a successful lookup of a name.
+#[derive(Default)]
+pub(super) struct Selection<'a> {
+    /// Entry of the name. `None` if the name exists only because there are names below it.
+    entry: Option<&'a NameEntry>,
+    /// Hashes of the other tags in a query with several tags. A member has to have all of them.
+    tag_hashes: Vec<u64>,
+    pub is_election: bool,
+}
+
+impl<'a> Selection<'a> {
+    /// Returns the members that the name resolves to for one record type. The caller has to filter them with
+    /// [`Selection::contains`], because the query may require additional tags.
+    pub(super) fn candidates(&self, list: ListKind) -> &'a [ListedHost] {
+        self.entry.map_or(&[], |entry| &entry.lists[list as usize])
+    }
+
+    /// Returns whether the name exists only because there are names below it.
+    pub(super) fn has_only_descendants(&self) -> bool {
+        self.entry.is_none_or(|entry| entry.owners == 0)
+    }
+
+    pub(super) fn contains(&self, host: &Host) -> bool {
+        self.tag_hashes.iter().all(|hash| host.tag_hashes.contains(hash))
+    }
+
+    /// Returns all selected members: those with an IPv4 address, then the others.
+    pub(super) fn hosts(&self) -> impl Iterator<Item = &'a Host> {
+        let both = self.candidates(ListKind::Ipv4).iter().chain(self.candidates(ListKind::Ipv6));
+        both.map(|listed| &*listed.host).filter(|host| self.contains(host))
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Zone {
+    pub domain: Domain,
+    hosts: HashMap<NodeName, Rc<Host>>,
+    /// Names of each [`NameKind`], without the label of the kind and without the domain.
+    names: [HashMap<Box<[u8]>, NameEntry>; 4],
+    /// Members that have a DNS name and have not left, by address.
+    addresses: BTreeMap<IpAddr, Vec<ListedHost>>,
+    /// Sum of `references` over all name entries, which is used to estimate the memory of the zone.
+    references: usize,
+    /// Maximum memory of the zone, in bytes. When it is reached, new and changed members are left out.
+    pub max_memory: usize,
+}
+
+impl Zone {
+    pub(super) fn new(domain: Domain) -> Zone {
+        Zone {
+            domain,
+            hosts: HashMap::new(),
+            names: Default::default(),
+            addresses: BTreeMap::new(),
+            references: 0,
+            max_memory: MAX_ZONE_BYTES,
+        }
+    }
+
+    /// Replaces the names of one member.
+    pub(super) fn update_member(&mut self, name: NodeName, change: MemberChange) {
+        if let Some(old) = self.hosts.remove(&name) {
+            let owned = owned_names(&old.member, old.is_unconfirmed);
+            self.add_or_remove_names(&old, &owned, false);
+        }
+        let MemberChange { member: Some(member), is_suspect, is_unconfirmed, .. } = change else { return };
+        let names: usize = self.names.iter().map(HashMap::len).sum();
+        if names * NAME_MEMORY + self.references * REFERENCE_MEMORY >= self.max_memory {
+            return counters::DNS_LEFT_OUT.inc();
+        }
+        let owned = owned_names(&member, is_unconfirmed);
+        let tags = owned.iter().filter(|owned| owned.kind == NameKind::Tag);
+        let tag_hashes = tags.map(|tag| self.tag_hash(&tag.name)).collect();
+        let target = owned.iter().find(|owned| owned.kind == NameKind::Node);
+        let target =
+            target.map(|own| [&own.name, KINDS[NameKind::Node as usize].1, &self.domain.0, &[0]].concat());
+        let target = target.filter(|target| target.len() <= MAX_NAME_LEN + 1).map(Vec::into_boxed_slice);
+        let host = Rc::new(Host { member, is_suspect, is_unconfirmed, target, tag_hashes });
+        self.add_or_remove_names(&host, &owned, true);
+        self.hosts.insert(name, host);
+    }
+
+    /// Adds or removes the names and the address of a member.
+    fn add_or_remove_names(&mut self, host: &Rc<Host>, owned: &[OwnedName], is_added: bool) {
+        let (ip, step) = (host.member.addr.ip(), if is_added { 1 } else { -1 });
+        for OwnedName { kind, name, is_listed, port } in owned {
+            let names = &mut self.names[*kind as usize];
+            for suffix in suffixes(name) {
+                let entry = names.entry(suffix.into()).or_default();
+                let is_owned = suffix.len() == name.len();
+                self.references = self.references.wrapping_add_signed(step as isize);
+                entry.references = entry.references.wrapping_add_signed(step);
+                entry.owners = entry.owners.wrapping_add_signed(if is_owned { step } else { 0 });
+                if is_owned && *is_listed {
+                    let family = if ip.is_ipv4() { ListKind::Ipv4 } else { ListKind::Ipv6 };
+                    add_or_remove_host(&mut entry.lists[family as usize], host, 0, is_added);
+                    if *port != 0 && host.target.is_some() {
+                        add_or_remove_host(&mut entry.lists[ListKind::Srv as usize], host, *port, is_added);
+                    }
+                }
+                if entry.references == 0 {
+                    names.remove(suffix);
+                }
+            }
+        }
+        if host.target.is_some() {
+            let list = self.addresses.entry(ip).or_default();
+            add_or_remove_host(list, host, 0, is_added);
+            if list.is_empty() {
+                self.addresses.remove(&ip);
+            }
+        }
+    }
+
+    fn tag_hash(&self, tag: &[u8]) -> u64 {
+        self.hosts.hasher().hash_one(tag)
+    }
+
+    /// Finds the lowest address of a member in this range, and returns all members with that address.
+    pub(super) fn members_at_first_address(&self, range: RangeInclusive<IpAddr>) -> Option<&[ListedHost]> {
+        self.addresses.range(range).next().map(|(_, list)| list.as_slice())
+    }
+
+    /// Looks up a name without the domain. Returns `None` if it does not exist.
+    pub(super) fn look_up_name(&self, name: &[u8]) -> Option<Selection<'_>> {
+        if name.is_empty() {
+            return Some(Selection::default());
+        }
+        let (kind, name) =
+            KINDS.iter().find_map(|(kind, label)| Some((*kind, strip_parent(name, label)?)))?;
+        let names = &self.names[kind as usize];
+        let select =
+            |entry| Selection { entry, tag_hashes: Vec::new(), is_election: kind == NameKind::Leader };
+        let protocol = || strip_parent(name, b"\x04_tcp").or_else(|| strip_parent(name, b"\x04_udp"));
+        match kind {
+            _ if name.is_empty() => Some(Selection::default()),
+            NameKind::Tag => self.look_up_tags(name),
+            NameKind::Service | NameKind::Leader if protocol().is_some() => {
+                let name = protocol()?;
+                match split_first_label(name) {
+                    None => Some(Selection::default()),
+                    Some(([b'_', label @ ..], parent)) => {
+                        names.get(&*[&[label.len() as u8], label, parent].concat()).map(Some).map(select)
+                    }
+                    // A service name can contain dots, as in `_a.b._tcp`. Its parent `b._tcp` has no leading
+                    // underscore, but has to exist as well.
+                    Some(_) => {
+                        names.get(name).filter(|entry| entry.references > entry.owners).map(|_| select(None))
+                    }
+                }
+            }
+            _ => names.get(name).map(Some).map(select),
+        }
+    }
+
+    /// Looks up a sequence of tags from right to left. Keys and values can contain dots, so each step takes the longest
+    /// tag that exists.
+    fn look_up_tags(&self, mut name: &[u8]) -> Option<Selection<'_>> {
+        let names = &self.names[NameKind::Tag as usize];
+        let mut tags: Vec<(&[u8], &NameEntry)> = Vec::new();
+        let mut is_ancestor = false;
+        while !name.is_empty() {
+            is_ancestor |= names.contains_key(name);
+            let is_owned = |tag| names.get(tag).filter(|entry| entry.owners > 0).map(|entry| (tag, entry));
+            let Some((tag, entry)) = suffixes(name).find_map(is_owned) else {
+                return is_ancestor.then(Selection::default);
+            };
+            tags.push((tag, entry));
+            name = &name[..name.len() - tag.len()];
+        }
+        let size = |entry: &NameEntry| entry.lists.iter().map(Vec::len).sum::<usize>();
+        let (rarest, entry) = *tags.iter().min_by_key(|(_, entry)| size(entry))?;
+        let others = tags.iter().filter(|(tag, _)| *tag != rarest);
+        let tag_hashes = others.map(|(tag, _)| self.tag_hash(tag)).collect();
+        Some(Selection { entry: Some(entry), tag_hashes, is_election: false })
+    }
+}
+
+/// Adds a member to a list that is ordered by name, or removes it.
+fn add_or_remove_host(list: &mut Vec<ListedHost>, host: &Rc<Host>, port: u16, is_added: bool) {
+    match list.binary_search_by(|listed| listed.host.member.name.cmp(&host.member.name)) {
+        Err(at) if is_added => {
+            // Most lists have only one member, but `Vec` would allocate room for four.
+            list.reserve_exact(usize::from(list.is_empty()));
+            list.insert(at, ListedHost { host: Rc::clone(host), ip: host.member.addr.ip(), port });
+        }
+        Ok(at) if !is_added => drop(list.remove(at)),
+        // The member was already added or removed. This happens if two of its tags differ only in case.
+        Ok(_) | Err(_) => {}
+    }
+}
+
+/// Returns the names that a member owns. Member names and tags that are not valid in DNS are skipped.
+fn owned_names(member: &Member, is_unconfirmed: bool) -> Vec<OwnedName> {
+    let tags = member.meta.tags();
+    let is_alive = member.status == Status::Alive || is_unconfirmed;
+    let default_port = port_from_tag(&tags, b"port").unwrap_or_default();
+    let mut owned = Vec::new();
+    let mut add = |kind, name, is_listed, port| owned.push(OwnedName { kind, name, is_listed, port });
+    if let Some(name) = name::encode(member.name.as_bytes()).filter(|_| member.status != Status::Left) {
+        add(NameKind::Node, name, true, default_port);
+    }
+    for (key, value) in &tags.0 {
+        let Some(name) = name::encode(key.as_bytes()) else { continue };
+        let port = port_from_tag(&tags, &[key.as_bytes(), b"_port"].concat()).unwrap_or(default_port);
+        if let Some(value) = name::encode(value.as_bytes()) {
+            add(NameKind::Tag, [value, name.clone()].concat(), is_alive, default_port);
+        }
+        add(NameKind::Service, name.clone(), is_alive && *value == PASSING, port);
+        add(NameKind::Leader, name, member.status == Status::Alive && *value == Role::Active.as_str(), port);
+    }
+    owned
+}
+
+/// Returns the port number from the tag `key`, or `None` if the member lacks the tag. Returns 0 if the value is
+/// invalid, so that the caller does not fall back to the default port, which may belong to another service.
+fn port_from_tag(tags: &Tags, key: &[u8]) -> Option<u16> {
+    tags.value(key).map(|value| value.to_lossy().parse().unwrap_or_default())
+}

@@ -1,0 +1,21 @@
+//! The public API for programs that are members of a cluster themselves. It wraps [`Handle`](crate::agent::Handle),
+//! which never blocks, in functions that wait for their result.
+//!
+//! Architecture invariant: public names in this module are never removed or renamed. Internal types are therefore
+//! converted and not exported, and each public type has private fields or is `non_exhaustive`.
+
+mod agent;
+mod config;
+mod error;
+mod event;
+mod member;
+mod query;
+mod subscription;
+
+pub use agent::Agent;
+pub use config::{Config, Profile};
+pub use error::{Error, StopReason};
+pub use event::{Event, MemberEvent, MemberEventKind, UserEvent};
+pub use member::{Member, MemberStatus};
+pub use query::{Query, QueryRequest, Response, Responses};
+pub use subscription::Subscription;

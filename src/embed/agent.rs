@@ -1,0 +1,245 @@
+//! The handle of an embedded member.
+
+use super::config::Config;
+use super::error::{Error, StopReason};
+use super::member::Member;
+use super::query::{QueryRequest, Responses, reply_channel};
+use super::subscription::{Subscription, Subscriptions};
+use crate::agent::{
+    EndReason, Handle, Hooks, KeyringStore, PreparedMember, RunningMember, Sockets, SubmitError,
+};
+use crate::channel::Receiver;
+use crate::model::{NodeName, Tags};
+use crate::node::inputs::EventRequest;
+use crate::node::output::EventReply;
+use crate::node::stream_protocol::JoinError;
+use crate::system::thread;
+use std::fmt;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+/// A member of a cluster that runs in this process, in threads of its own. Share it between threads by reference or in
+/// an [`Arc`].
+///
+/// Dropping the agent ends its threads and frees its ports. Other members then report it as failed, unless a member
+/// with the same name starts within seconds. To remove the member permanently, call [`Agent::leave`] first.
+pub struct Agent {
+    name: NodeName,
+    handle: Handle,
+    state: Arc<State>,
+    broadcast_timeout: Duration,
+}
+
+/// State that the agent shares with the threads of the member.
+struct State {
+    /// Threads of the member, or `None` after they have ended. The mutex is held while they start or stop.
+    threads: Mutex<Option<RunningMember>>,
+    stop_reason: OnceLock<StopReason>,
+    subscriptions: Subscriptions,
+}
+
+impl Agent {
+    /// Opens the sockets and starts the member. The member is alone until it joins a cluster, or another member joins
+    /// it. Members from [`Config::seeds`] and [`Config::snapshot`] are joined in the background.
+    pub fn start(config: Config) -> Result<Agent, Error> {
+        Agent::start_with_subscriber(config, |_| ()).map(|(agent, ())| agent)
+    }
+
+    /// Like [`Agent::start`], but also returns a subscription that receives every event since startup. Use it with
+    /// seeds or a snapshot, because events can then arrive before [`Agent::subscribe`] is called.
+    pub fn start_and_subscribe(config: Config) -> Result<(Agent, Subscription), Error> {
+        Agent::start_with_subscriber(config, Subscriptions::subscribe)
+    }
+
+    fn start_with_subscriber<T>(
+        config: Config,
+        subscribe: fn(&Subscriptions) -> T,
+    ) -> Result<(Agent, T), Error> {
+        let config = config.validate()?;
+        let keys = KeyringStore::load(&config.keys, drop).map_err(Error::Start)?;
+        let sockets = Sockets::open(&config).map_err(Error::Start)?;
+        let prepared =
+            PreparedMember::new(&config, config.tags.clone(), keys, sockets).map_err(Error::Start)?;
+        let handle = prepared.handle().clone();
+        let subscriptions = Subscriptions::new(handle.clone());
+        let subscription = subscribe(&subscriptions);
+        let state =
+            Arc::new(State { threads: Mutex::default(), stop_reason: OnceLock::new(), subscriptions });
+        let (for_events, for_end) = (Arc::clone(&state), Arc::clone(&state));
+        let hooks = Hooks::new(
+            move |event| for_events.subscriptions.deliver(event),
+            move |ending| for_end.handle_member_stop(ending),
+        );
+        {
+            let mut threads = state.lock_threads();
+            *threads = Some(prepared.start(hooks).map_err(Error::Start)?);
+        }
+        handle.start_retry_join();
+        Ok((
+            Agent { name: config.node_name, handle, state, broadcast_timeout: config.broadcast_timeout },
+            subscription,
+        ))
+    }
+
+    /// Joins the cluster of the members at these addresses, and returns how many of them have responded. The join
+    /// succeeds if at least one responds. User events from before the join are not delivered.
+    ///
+    /// An address is a host name or an IP address, followed by `:` and the port. The default port is the port of this
+    /// member. `srv:NAME` stands for the hosts in the DNS SRV records of this name.
+    pub fn join(&self, addrs: impl IntoIterator<Item = impl ToString>) -> Result<usize, Error> {
+        self.check_is_running()?;
+        let (sender, result) = crossbeam_channel::bounded(1);
+        let addrs = addrs.into_iter().map(|addr| addr.to_string()).collect();
+        self.handle.join(addrs, false, move |joined| drop(sender.send(joined)));
+        match result.recv() {
+            Ok(Err(JoinError::Cancelled)) | Err(_) => Err(self.stopped_error()),
+            Ok(result) => result.map_err(Error::from_join),
+        }
+    }
+
+    /// Subscribes to all future events. A member can have several subscriptions, and each of them receives all events.
+    ///
+    /// To follow the list of members, subscribe first and call [`Agent::members`] afterwards.
+    #[must_use]
+    pub fn subscribe(&self) -> Subscription {
+        self.state.subscriptions.subscribe()
+    }
+
+    /// Returns all members ordered by name, including this one and those that have left or failed.
+    pub fn members(&self) -> Vec<Member> {
+        self.handle.matching_members(|_| true).iter().map(|(member, _)| Member::new(member)).collect()
+    }
+
+    /// Returns the address at which other members reach this one.
+    pub fn local_addr(&self) -> SocketAddr {
+        self.handle.members().local_row().addr
+    }
+
+    /// Replaces all tags of this member, and announces them to the cluster.
+    pub fn set_tags(
+        &self,
+        tags: impl IntoIterator<Item = (impl Into<String>, impl Into<String>)>,
+    ) -> Result<(), Error> {
+        self.check_is_running()?;
+        let tags = tags.into_iter().map(|(key, value)| (key.into().into(), value.into().into()));
+        self.handle.set_tags(Tags(tags.collect())).map_err(Error::from_tags)
+    }
+
+    /// Sends a user event to all members, without waiting until they have received it. The whole event can have up to
+    /// 512 bytes. Events are never coalesced, as with `serf event -coalesce=false`.
+    pub fn user_event(&self, name: impl Into<String>, payload: impl Into<Vec<u8>>) -> Result<(), Error> {
+        let request = EventRequest::SendUserEvent {
+            name: name.into().into(),
+            payload: payload.into(),
+            coalesce: false,
+        };
+        match self.submit_request(request)?.recv(None) {
+            Ok(EventReply::EventSent(result)) => result.map_err(Error::from_event),
+            _ => Err(self.stopped_error()),
+        }
+    }
+
+    /// Sends a query, and returns its responses as they arrive.
+    ///
+    /// This member receives the query as well, unless a filter excludes it. Read subscriptions in another thread: a
+    /// thread that waits for the responses cannot respond, so the query would last until its timeout.
+    pub fn query(&self, request: QueryRequest) -> Result<Responses, Error> {
+        let replies = self.submit_request(EventRequest::StartQuery(Box::new(request.validate()?)))?;
+        match replies.recv(None) {
+            Ok(EventReply::QueryStarted(result)) => {
+                result.map(|_| Responses(replies)).map_err(Error::from_query)
+            }
+            _ => Err(self.stopped_error()),
+        }
+    }
+
+    /// Leaves the cluster, so that other members list this one as left, and stops the member. Waits until others have
+    /// received the message, or for about 11 seconds if none of them responds. The ports are free afterwards.
+    pub fn leave(&self) -> Result<(), Error> {
+        self.handle.leave(self.broadcast_timeout);
+        let reason = self.state.stop_reason.wait();
+        self.state.stop();
+        if *reason == StopReason::Left { Ok(()) } else { Err(Error::Stopped(reason.clone())) }
+    }
+
+    /// Returns why the member has stopped, or `None` while it runs.
+    pub fn stop_reason(&self) -> Option<StopReason> {
+        self.state.stop_reason.get().cloned()
+    }
+
+    fn submit_request(&self, request: EventRequest) -> Result<Receiver<EventReply>, Error> {
+        self.check_is_running()?;
+        let (sender, replies) = reply_channel();
+        match self.handle.submit_request(request, sender) {
+            Ok(()) => Ok(replies),
+            Err(SubmitError::Busy) => Err(Error::Busy),
+            Err(SubmitError::Stopped) => Err(self.stopped_error()),
+        }
+    }
+
+    fn check_is_running(&self) -> Result<(), Error> {
+        self.stop_reason().map_or(Ok(()), |reason| Err(Error::Stopped(reason)))
+    }
+
+    /// Returns the error for a request that got no reply because the member has stopped. If no stop reason is set yet,
+    /// the thread that handled the request has panicked.
+    fn stopped_error(&self) -> Error {
+        Error::Stopped(self.stop_reason().unwrap_or(StopReason::Panicked))
+    }
+}
+
+impl State {
+    /// Records why the member has stopped, and ends its threads. Runs on one of these threads.
+    fn handle_member_stop(self: &Arc<State>, ending: EndReason) {
+        let reason = match ending {
+            EndReason::Left => StopReason::Left,
+            EndReason::NameLost(how) => StopReason::NameTaken(how.theirs),
+            EndReason::Panicked => StopReason::Panicked,
+            // This cannot happen, because `Config` does not limit the number of attempts.
+            EndReason::JoinAttemptsExhausted => return,
+        };
+        // After a leave, `Agent::leave` stops the threads.
+        if self.stop_reason.set(reason.clone()).is_ok() && reason != StopReason::Left {
+            let state = Arc::clone(self);
+            // A thread cannot join itself, so a new thread stops the member. If it cannot be started, the member's
+            // threads end when the `Agent` is dropped.
+            if thread::spawn_named("serf-stop", move || state.stop()).is_err() {
+                self.subscriptions.close_all();
+            }
+        }
+    }
+
+    fn stop(&self) {
+        let mut threads = self.lock_threads();
+        if let Some(mut running) = threads.take() {
+            running.stop_event_delivery();
+            if self.stop_reason.get().is_none() {
+                running.announce_shutdown();
+            }
+            running.stop();
+        }
+        self.subscriptions.close_all();
+    }
+
+    fn lock_threads(&self) -> MutexGuard<'_, Option<RunningMember>> {
+        self.threads.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Agent {
+    fn drop(&mut self) {
+        self.state.stop();
+    }
+}
+
+impl fmt::Debug for Agent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // Do not lock the membership table here. That could deadlock: the caller may hold the logger's lock, while
+        // another thread holds the table's lock and waits to log.
+        f.debug_struct("Agent")
+            .field("name", &self.name)
+            .field("stop_reason", &self.stop_reason())
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,101 @@
+//! The manual: one Markdown file per topic. `serf help TOPIC` prints a topic as plain text.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | `*.md` | topics, each with the first line `# NAME: DESCRIPTION` |
+//! | `markdown` | splits Markdown into headings, paragraphs, lists, tables and examples |
+//! | `plain` | formats topics as plain text |
+//! | `roff` | formats topics as manual pages for `man` |
+//! | `search` | finds the sections that contain given words |
+//! | `table` | formats tables as plain text |
+//!
+//! To add a topic, write its file and add its name to [`TOPICS`]. A guide explains how to complete a task; a reference
+//! lists facts to look up.
+//!
+//! Architecture invariant: only the program `serf` refers to [`TOPICS`], so that the linker omits the
+//! texts from `serf-ctl`.
+
+mod markdown;
+mod plain;
+pub(crate) mod roff;
+pub(crate) mod search;
+mod table;
+mod text;
+
+pub(crate) use text::wrap_words;
+
+/// Purpose of a topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TopicKind {
+    /// Explains how to complete a task.
+    Guide,
+    /// Lists facts to look up.
+    Reference,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Topic {
+    pub(crate) kind: TopicKind,
+    /// Name of the topic in `serf help NAME`.
+    pub(crate) name: &'static str,
+    /// Aliases of the topic: the names of earlier topics that were merged into it.
+    pub(crate) others: &'static [&'static str],
+    /// Text in Markdown.
+    pub(crate) text: &'static str,
+}
+
+macro_rules! topics {
+    ($($kind:ident $name:literal $(takes in $($other:literal)+)?,)+) => {
+        /// All topics in the order in which `serf help` lists them.
+        pub(crate) const TOPICS: &[Topic] = &[$(Topic {
+            kind: TopicKind::$kind,
+            name: $name,
+            others: &[$($($other),+)?],
+            text: include_str!(concat!("manual/", $name, ".md")),
+        }),+];
+    };
+}
+
+topics![
+    Guide "tour",
+    Guide "cluster",
+    Guide "running" takes in "containers" "logs" "minimal",
+    Guide "joining" takes in "names" "snapshot",
+    Guide "events" takes in "handlers",
+    Guide "rollouts",
+    Guide "recipes",
+    Guide "elections",
+    Guide "dns",
+    Guide "security" takes in "encryption",
+    Guide "monitoring" takes in "http" "metrics",
+    Guide "compatibility" takes in "changes" "mixed",
+    Guide "troubleshooting",
+    Reference "commands" takes in "coordinates" "json",
+    Reference "settings",
+    Reference "rpc",
+    Reference "timings",
+    Reference "limits",
+    Reference "performance" takes in "scale",
+    Reference "glossary",
+];
+
+impl Topic {
+    /// Returns whether `serf help WORD` prints this topic.
+    pub(crate) fn has_name(&self, word: &str) -> bool {
+        self.name == word || self.others.contains(&word)
+    }
+
+    /// Returns the description from the first line.
+    pub(crate) fn description(&self) -> &'static str {
+        let title = self.text.lines().next().unwrap_or_default();
+        title.split_once(": ").map_or("", |(_, about)| about)
+    }
+
+    /// Returns the topic as plain text, without a final line break.
+    pub(crate) fn plain_text(&self) -> String {
+        plain::render(self.text)
+    }
+}
+
+#[cfg(test)]
+mod tests;

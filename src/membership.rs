@@ -1,0 +1,78 @@
+//! The membership table and the rules that change it: failure detection, joins, leaves and syncs.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `receive` | dispatch of received messages, in the right order |
+//! | `config` | timing parameters and limits of each profile |
+//! | `table` | the membership table, with its indexes, queries and timers |
+//! | `change_log` | changes of the table for the DNS server, and detection of this agent's own isolation |
+//! | `row`, `row_store` | the row of a member, and the container for all rows |
+//! | `time_indexed_map` | a map with an additional index by time |
+//! | `swim` | alive, suspect and dead messages, refutation |
+//! | `versions` | compatibility of protocol versions |
+//! | `probe` | the failure detector |
+//! | `detection_time` | agreement of all members on the setting `detection_time` |
+//! | `suspicion`, `awareness` | suspicion timeout and local health (Lifeguard) |
+//! | `name_reclaims`, `conflict` | names that move to another address, and two processes with the same name |
+//! | `intent` | join and leave intents, graceful leave, `force-leave`, prune |
+//! | `push_pull`, `delta` | push/pull (whole table) and delta sync (differences) |
+//! | `rings` | the order of members for tree broadcast and repair |
+//! | `reconnect`, `seeds`, `retry_join` | attempts to contact missing members |
+//! | `shutdown` | the last message before the agent stops without leaving |
+//! | `reaped_members` | members that were removed from the table, so that outdated messages do not add them again |
+//! | `coordinates`, `vivaldi` | network coordinates |
+//! | `effects` | the actions that rules request |
+//!
+//! Each rule receives a message, the current time and a random number generator. It changes the table, and adds the
+//! resulting actions to [`Effects`]. The rules do no I/O, read no clocks and take no locks, so that the same code runs
+//! in the threads of the agent and, with virtual time, in the simulator.
+
+mod awareness;
+mod change_log;
+mod config;
+mod conflict;
+mod coordinates;
+mod delta;
+mod detection_time;
+mod effects;
+mod intent;
+mod name_reclaims;
+mod probe;
+pub(crate) mod push_pull;
+mod reaped_members;
+mod receive;
+mod reconnect;
+mod retry_join;
+mod rings;
+mod row;
+mod row_store;
+mod seeds;
+mod shutdown;
+mod suspicion;
+mod swim;
+mod table;
+#[cfg(test)]
+pub(crate) mod tests;
+mod time_indexed_map;
+mod versions;
+mod vivaldi;
+
+pub use awareness::Awareness;
+pub use change_log::{ChangeFlag, Changes, Contact, MemberChange};
+pub use config::{Config, Profile};
+pub(crate) use delta::{bucket_index, num_buckets, row_id};
+pub use effects::{Effects, StreamRequest, Target, TcpPingResult, Transmit};
+pub use probe::{MAX_INDIRECT_PINGS, ProbeOutcome, Prober};
+pub use push_pull::{PARTIAL_PUSH_PULL_ROWS, PushPullSchedule, RebroadcastBudget};
+pub use reaped_members::MAX_INTENTS;
+pub use receive::{handle_batch, handle_ping};
+pub use reconnect::ReconnectSchedule;
+pub use retry_join::RetryJoin;
+pub use rings::{
+    Direction, REPAIR_RING, Ring, Rings, TREE_RING, first_member_in_range, members_between, neighbours,
+    ring_position,
+};
+pub use row::{MemberCoordinate, ProbeRecord, Row, State};
+pub use seeds::{MAX_INTERVALS_BETWEEN_ATTEMPTS, MAX_SEEDS, SeedOrigin, Seeds};
+pub use table::{LocalStatus, MAX_ACTIVE, MAX_TOMBSTONES, Members, SelfDescription};
+pub use vivaldi::{MAX_ROUND_TRIP, Vivaldi};

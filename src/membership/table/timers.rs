@@ -1,0 +1,144 @@
+//! Timers of the membership table: suspicion timeouts, prunes, name claims, and the removal of failed and left members.
+
+use super::index::ByTime;
+use super::{MAX_NAMES_AND_TAGS_BYTES, MAX_TOMBSTONES, Members};
+use crate::membership::effects::Effects;
+use crate::membership::row::State;
+use crate::membership::suspicion::Suspicion;
+use crate::model::{Moment, NodeName};
+use std::time::Duration;
+
+/// Maximum number of actions of each kind in one tick. Thousands of members can fail at the same moment. The remaining
+/// actions follow in the next tick, so that other threads can use the table in between.
+const MAX_PER_TICK: usize = 256;
+
+impl Members {
+    /// Returns the time at which [`Members::tick`] has to be called next.
+    pub fn next_deadline(&self) -> Moment {
+        let config = &self.config;
+        let deadlines = [
+            self.index.suspects.first().map(|(due, _)| *due),
+            self.oldest_peer_entry(&self.index.failed).map(|(since, _)| *since + config.reconnect_timeout),
+            self.oldest_peer_entry(&self.index.left).map(|(since, _)| *since + config.tombstone_timeout),
+            Some(self.prunes.earliest_time()),
+            Some(self.name_reclaims.next_deadline()),
+            self.deferred_incarnation_raise.map(|(at, _)| at),
+            self.set_alive_at,
+        ];
+        deadlines.into_iter().flatten().min().unwrap_or(Moment::NEVER)
+    }
+
+    /// Performs the actions that are due: declares suspects failed or notifies them, prunes members, and removes old
+    /// tombstones. If some actions remain, the next deadline is in the past, and the caller has to call this function
+    /// again.
+    pub fn tick(&mut self, now: Moment, effects: &mut Effects) {
+        self.adapt_detection_time(now);
+        for _ in 0..MAX_PER_TICK {
+            let Some((_, name)) = self.index.suspects.first().filter(|(due, _)| *due <= now).cloned() else {
+                break;
+            };
+            self.handle_suspicion_timer(&name, now, effects);
+        }
+        for _ in 0..MAX_PER_TICK {
+            let Some(name) = self.prunes.next_due(now).cloned() else { break };
+            self.handle_prune_timer(&name, now, effects);
+        }
+        self.process_name_reclaims(now, effects);
+        self.raise_incarnation_if_due(now, effects);
+        self.rejoin_if_due(now, effects);
+        self.reap_expired_members(now, effects);
+    }
+
+    /// Extends all suspicions by `lateness`, the time for which this agent did not run. A refutation may have been sent
+    /// in this time.
+    pub fn extend_suspicions(&mut self, lateness: Duration) {
+        let suspects: Vec<NodeName> = self.index.suspects.iter().map(|(_, name)| name.clone()).collect();
+        let grace = self.config.probe_interval;
+        for name in suspects {
+            self.change_suspicion(&name, |suspicion| suspicion.extend_timeout(lateness, grace));
+        }
+    }
+
+    pub(in crate::membership) fn change_suspicion(
+        &mut self,
+        name: &NodeName,
+        f: impl FnOnce(&mut Suspicion),
+    ) {
+        self.change_row(name, |row| {
+            if let State::Suspect(suspicion) = &mut row.state {
+                f(suspicion);
+            }
+        });
+    }
+
+    /// Returns the oldest entry of another member. After this agent has left, the set of left members includes its own
+    /// row, which is never removed. If that entry were not skipped, it would block the removal of later entries, and
+    /// its timer would always be due.
+    fn oldest_peer_entry<'a>(&self, set: &'a ByTime) -> Option<&'a (Moment, NodeName)> {
+        set.iter().find(|(_, name)| *name != self.me)
+    }
+
+    fn reap_expired_members(&mut self, now: Moment, effects: &mut Effects) {
+        for _ in 0..MAX_PER_TICK {
+            let due = |set, timeout| self.oldest_peer_entry(set).filter(|(since, _)| *since + timeout <= now);
+            let failed = due(&self.index.failed, self.config.reconnect_timeout);
+            let due = failed.or_else(|| due(&self.index.left, self.config.tombstone_timeout));
+            let Some((_, name)) = due.cloned() else { break };
+            if let Some(row) = self.remove_member(&name, effects) {
+                self.reaped_members.insert_reaped(row);
+            }
+        }
+        let (reaped, others) =
+            (self.config.reaped_retention(self.num_active()), self.config.recent_intent_timeout);
+        self.reaped_members.remove_expired(reaped, others, MAX_PER_TICK, now);
+        self.enforce_tombstone_limit(now, effects);
+    }
+
+    /// Removes one tombstone from the table to make room. Returns `false` if there are no tombstones.
+    ///
+    /// Tombstones of members that have never responded to this agent are removed first, so that members forged by an
+    /// attacker cannot displace real ones. If there are none, the oldest tombstone is removed. To limit the search,
+    /// only the oldest and the newest [`MAX_PER_TICK`] tombstones of each kind are examined. Forged members are
+    /// normally among the newest.
+    fn evict_tombstone(&mut self, now: Moment, effects: &mut Effects) -> bool {
+        let is_unproven = |(_, name): &&(Moment, NodeName)| {
+            *name != self.me && self.row(name).is_some_and(|row| !row.probes.has_responded())
+        };
+        let sets = [&self.index.failed, &self.index.left];
+        let unproven = sets.iter().filter_map(|set| {
+            let among_latest = || set.iter().rev().take(MAX_PER_TICK).filter(is_unproven).min();
+            set.iter().take(MAX_PER_TICK).find(is_unproven).or_else(among_latest)
+        });
+        let oldest = || sets.iter().filter_map(|set| self.oldest_peer_entry(set)).min();
+        let Some((_, name)) = unproven.min().or_else(oldest).cloned() else { return false };
+        self.remove_member(&name, effects);
+        self.reaped_members.record_eviction(now);
+        true
+    }
+
+    /// Removes tombstones until the table has room for more names and tags, whose size in bytes is given by `text`.
+    /// Returns whether there is enough room.
+    pub(in crate::membership) fn evict_tombstones_to_fit(
+        &mut self,
+        text: usize,
+        now: Moment,
+        effects: &mut Effects,
+    ) -> bool {
+        while self.index.text_size + text > MAX_NAMES_AND_TAGS_BYTES {
+            if !self.evict_tombstone(now, effects) {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Removes tombstones beyond [`MAX_TOMBSTONES`], beginning with members that are already reaped.
+    pub(in crate::membership) fn enforce_tombstone_limit(&mut self, now: Moment, effects: &mut Effects) {
+        let [reaped, ..] = self.reaped_members.entry_counts();
+        for _ in MAX_TOMBSTONES..self.num_failed() + self.num_left() + reaped {
+            if !self.reaped_members.forget_oldest_reaped() && !self.evict_tombstone(now, effects) {
+                return;
+            }
+        }
+    }
+}

@@ -1,0 +1,21 @@
+//! Dissemination of messages: tree broadcast, gossip, user events and queries. The modules do no I/O.
+
+pub mod coalesce;
+pub mod dissemination;
+pub mod event_filter;
+pub mod expression;
+mod gossip;
+pub mod internal_queries;
+pub mod keys;
+pub mod name_vote;
+pub mod queries;
+mod query_params;
+pub(crate) mod queue;
+pub mod runs;
+#[cfg(test)]
+mod tests;
+pub mod user_events;
+
+pub use gossip::{Datagram, Gossip};
+pub use query_params::{QueryParams, QueryProgress};
+pub use queue::{BroadcastKind, BroadcastQueue, NotifyId};

@@ -1,0 +1,541 @@
+//! Dissemination of broadcasts among members that support tree broadcast.
+//!
+//! Every member has a table of all others, so the receivers need not be chosen at random. The origin divides the ring
+//! of members into ranges, and sends the message to one member of each range, which divides its range in the same way.
+//! Then neighbours on a second ring exchange the ids of their messages, and resend lost ones.
+//!
+//! (Broadcast by delegated intervals: El-Ansary et al. 2003; corrected gossip: Hoefler et al. 2017.)
+//!
+//! | file | content |
+//! | --- | --- |
+//! | this one | handling of received and new broadcasts, and their encoding in datagrams |
+//! | `tree` | the division of the ring into ranges |
+//! | `store` | recent broadcasts, and the ids of older ones |
+//! | `pacing` | schedules and rate limits |
+//! | `query_age`, `received_age` | the time that a query has left when it is resent |
+//! | `repair` | announcements, requests and retries; copies for members without tree broadcast |
+//!
+//! A member forwards each broadcast only once, within [`FORWARD_WINDOW`] of its first receipt, and only if the
+//! broadcast came from a member and is valid. A forged or repeated datagram is therefore forwarded to at most eight
+//! members, and to a few suspected members that the tree skips.
+
+mod pacing;
+mod query_age;
+mod received_age;
+mod repair;
+mod store;
+#[cfg(test)]
+mod tests;
+mod tree;
+
+use super::gossip::Datagram;
+use super::queue::NotifyId;
+use crate::membership::{Members, Row, State, TREE_RING, Target, ring_position};
+use crate::model::{LamportTime, Moment};
+use crate::telemetry::{counters, metrics};
+use crate::wire::datagram::{self, Packer};
+use crate::wire::message::{
+    BroadcastId, DisseminationMessage, EventHistory, Forward, MembershipMessage, Message,
+};
+use crate::wire::{Dialect, EncodedMessage, WireError, broadcast_id, decode, encode, may_be_broadcast};
+use fastrand::Rng;
+use pacing::{MembershipLoad, PendingTreeBroadcasts, RepairSchedule};
+use query_age::{Stall, Transmission, is_expired};
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+use store::{Confirmer, ReceivedVia, Store, StoredBroadcast, broadcast_id_of};
+use tree::{TreeChild, all_ring_members, split_range};
+
+pub use store::{MAX_BYTES, MAX_SEEN_BYTES};
+
+/// Maximum time between the first receipt of a broadcast and its forwarding.
+pub const FORWARD_WINDOW: Duration = Duration::from_secs(2);
+/// Maximum ratio of active members to members that support tree broadcast. If the ratio is higher, all broadcasts are
+/// gossiped.
+const MAX_MEMBERS_PER_PARTICIPANT: usize = 5;
+/// Maximum number of members on the ring, including this agent, for which the origin sends a broadcast directly to all
+/// of them.
+const MAX_DIRECT_RING_SIZE: usize = 17;
+
+/// Input and output of the dissemination rules.
+#[derive(Debug)]
+pub struct DisseminationContext<'a> {
+    pub members: &'a Members,
+    /// Lamport clocks for events and for queries.
+    pub clocks: [LamportTime; 2],
+    pub now: Moment,
+    pub rng: &'a mut Rng,
+    /// Datagrams to send.
+    pub out: &'a mut Vec<Datagram>,
+}
+
+/// Messages from one datagram or stream.
+#[derive(Debug, Default)]
+pub struct ReceivedPacket {
+    /// Messages that are not broadcasts, in the order of their arrival.
+    pub messages: Vec<Message>,
+    /// Broadcasts by id. The message is `None` if it was already stored when the packet was read.
+    broadcasts: Vec<(BroadcastId, Option<EncodedMessage>)>,
+    pub control_messages: Vec<DisseminationMessage>,
+}
+
+impl ReceivedPacket {
+    /// Adds a message. `bytes` is its encoding if it was received in a datagram, and empty otherwise.
+    pub fn push(&mut self, message: Message, bytes: &[u8]) {
+        match message {
+            Message::Dissemination(message) => self.control_messages.push(message),
+            message if message.is_broadcast() => {
+                let broadcast = EncodedMessage::from_received(message, bytes);
+                self.broadcasts.push((broadcast_id_of(&broadcast), Some(broadcast)));
+            }
+            message => self.messages.push(message),
+        }
+    }
+
+    pub fn message_count(&self) -> usize {
+        self.messages.len() + self.broadcasts.len() + self.control_messages.len()
+    }
+}
+
+/// State of all recent broadcasts: which were received, and which still have to be sent or confirmed.
+#[derive(Debug, Default)]
+pub struct Disseminator {
+    store: Store,
+    /// Broadcasts that wait for the next tree broadcast of this agent.
+    pending_tree_broadcasts: PendingTreeBroadcasts,
+    load: MembershipLoad,
+    repair_schedule: RepairSchedule,
+    /// Number of members on the ring when events were last merged from a push/pull.
+    last_ring_size: usize,
+    /// Broadcasts for members without tree broadcast, each with the time at which it is due.
+    off_ring_sends: Vec<(Moment, BroadcastId)>,
+    /// Broadcasts for the gossip queue.
+    gossip: Vec<(EncodedMessage, Option<NotifyId>)>,
+    finished: Vec<NotifyId>,
+    /// Lamport clocks from another member's digests, if they are far ahead of this agent's clocks.
+    clocks_ahead: Option<EventHistory>,
+    /// Time at which this process started.
+    started_at: Moment,
+    last_stall: Option<Stall>,
+}
+
+impl Disseminator {
+    pub fn new(now: Moment) -> Disseminator {
+        Disseminator { started_at: now, ..Disseminator::default() }
+    }
+
+    /// Returns when [`Disseminator::tick`] has to be called next.
+    pub fn next_deadline(&self) -> Moment {
+        let off_ring_deadline = self.off_ring_sends.iter().map(|(at, _)| *at).min().unwrap_or(Moment::NEVER);
+        self.pending_tree_broadcasts
+            .next_deadline()
+            .min(self.repair_schedule.next_deadline())
+            .min(off_ring_deadline)
+            .min(self.store.next_deadline())
+    }
+
+    /// Removes and returns the broadcasts for the gossip queue. The [`NotifyId`] is set if the sender has to be
+    /// notified when the broadcast has been sent.
+    pub fn take_gossip_broadcasts(&mut self) -> Vec<(EncodedMessage, Option<NotifyId>)> {
+        std::mem::take(&mut self.gossip)
+    }
+
+    /// Removes and returns the ids of finished broadcasts: confirmed by the neighbours, replaced by newer ones, or
+    /// dropped.
+    pub fn take_finished(&mut self) -> Vec<NotifyId> {
+        std::mem::take(&mut self.finished)
+    }
+
+    /// Removes and returns the Lamport clocks of a member that is far ahead, so that the event protocol can adopt them.
+    pub fn take_clocks_ahead(&mut self) -> Option<EventHistory> {
+        self.clocks_ahead.take()
+    }
+
+    /// Returns the number of broadcasts that still have to be sent or confirmed.
+    pub fn num_unconfirmed(&self) -> usize {
+        self.pending_tree_broadcasts.len()
+            + self.repair_schedule.unannounced.len()
+            + self.repair_schedule.retries.len()
+    }
+
+    // ---- received messages ----
+
+    /// Decodes a message from a datagram and adds it to the packet. Most broadcasts arrive about three times;
+    /// duplicates are recognised by the hash of their bytes and are not decoded.
+    pub fn decode_into_packet(&self, bytes: &[u8], packet: &mut ReceivedPacket) -> Result<(), WireError> {
+        let id = if may_be_broadcast(bytes) { Some(broadcast_id(bytes)) } else { None };
+        let stored = id.and_then(|id| Some((id, self.store.get(id)?)));
+        let is_serf_message = if let Some((id, item)) = stored {
+            packet.broadcasts.push((id, None));
+            item.message.message().is_serf_message()
+        } else {
+            let message = decode(bytes)?;
+            let is_serf_message = message.is_serf_message();
+            packet.push(message, bytes);
+            is_serf_message
+        };
+        if is_serf_message {
+            metrics::SERF_BYTES_RECEIVED.record_size(bytes.len());
+        }
+        Ok(())
+    }
+
+    /// Handles the messages from one address and forwards broadcasts. Returns the messages that other components have
+    /// to process: all messages that are not broadcasts, in their order, and the new broadcasts.
+    pub fn handle_packet(
+        &mut self,
+        from: SocketAddr,
+        packet: ReceivedPacket,
+        ctx: &mut DisseminationContext,
+    ) -> Vec<Message> {
+        let sender = ctx.members.active_row_at(from).filter(|row| row.name != *ctx.members.local_name());
+        let supporting_sender = sender.filter(|row| row.versions.supports_tree_broadcast());
+        // A leaving member requests confirmations of its leave. These requests may arrive after the table has marked
+        // the member as left.
+        let departed_sender = || ctx.members.rows_at(from).find(|row| matches!(row.state, State::Left));
+        let control_sender = supporting_sender
+            .or_else(|| departed_sender().filter(|row| row.versions.supports_tree_broadcast()));
+        let takes_part = |row: &Row| row.is_active() || ctx.now.since(row.state_since) < FORWARD_WINDOW;
+        let range_end = control_sender
+            .filter(|row| takes_part(row))
+            .and_then(|_| forward_range_end(&packet.control_messages));
+        let received_via = match (supporting_sender, range_end) {
+            (_, Some(_)) => ReceivedVia::Tree,
+            (Some(_), None) => ReceivedVia::Repair,
+            (None, None) => ReceivedVia::OffTree,
+        };
+        let confirmer = sender.map(|row| Confirmer::new(&row.name));
+        let mut messages = packet.messages;
+        messages.reserve(packet.broadcasts.len());
+        let mut accepted = Vec::new();
+        for (id, broadcast) in packet.broadcasts {
+            // The message was stored when the packet was read, and has expired since.
+            let Some(broadcast) = broadcast.or_else(|| self.store.get(id).map(|item| item.message.clone()))
+            else {
+                continue;
+            };
+            let message = broadcast.message();
+            let age = self.received_age((id, message), from, &packet.control_messages, ctx);
+            // After a stall of this process, the age of a query is only an upper bound. If the query has expired only
+            // by that estimate, it is not stored, so that repair resends it with its exact age.
+            let is_uncertain = is_expired(message, age.total()) && !is_expired(message, age.when_sent);
+            let is_new = if is_uncertain {
+                !self.store.contains(id, message)
+            } else {
+                self.handle_broadcast(id, &broadcast, age.total(), received_via, range_end, ctx)
+            };
+            if is_new {
+                messages.extend(self.deduct_query_age(message, age, ctx.now));
+            }
+            if let Some(item) = self.store.get_mut(id) {
+                if let Some(confirmer) = confirmer {
+                    item.record_confirmation(confirmer);
+                }
+                if item.accepted {
+                    accepted.push(id);
+                }
+            }
+        }
+        if let Some(end) = range_end {
+            self.forward_to_range(end, &accepted, ctx);
+        }
+        if let Some(row) = control_sender {
+            self.handle_control_messages(row, packet.control_messages, ctx);
+        }
+        self.report_confirmed_broadcasts(&accepted, ctx.members);
+        messages
+    }
+
+    /// Stores a received broadcast. Returns whether other components have to process it.
+    fn handle_broadcast(
+        &mut self,
+        id: BroadcastId,
+        broadcast: &EncodedMessage,
+        age: Duration,
+        received_via: ReceivedVia,
+        range_end: Option<u64>,
+        ctx: &mut DisseminationContext,
+    ) -> bool {
+        let (message, now) = (broadcast.message(), ctx.now);
+        if let Some(item) = self.store.get(id) {
+            // The table handles a repeated membership message again after a while, because the member's state may have
+            // changed. Events and queries are delivered only once.
+            return now.since(item.received_at) >= FORWARD_WINDOW
+                && store::lamport_time_of(message).is_none();
+        }
+        if self.store.contains(id, message) {
+            return false;
+        }
+        let mut item = StoredBroadcast::new(broadcast.clone(), received_via, now);
+        item.age = age;
+        let has_lamport_time = store::lamport_time_of(message).is_some();
+        let ceiling = ctx.members.config().ceilings.max_lamport_time(now);
+        if has_lamport_time && !self.store.is_plausible(message, ctx.clocks, ceiling) {
+            // The event protocol rejects the message and reports the reason.
+            return true;
+        }
+        // When many members join, a push/pull can add a member to the table before the tree broadcast arrives. The
+        // message still has to be forwarded, because other members of the range may lack it.
+        let is_in_table = range_end.is_some() && table_matches_alive(message, ctx.members);
+        let is_accepted = has_lamport_time || is_in_table;
+        if !is_accepted {
+            // Membership messages are forwarded only after the table has accepted them.
+            item.range_end = range_end;
+        }
+        self.store.insert(id, item);
+        if is_accepted {
+            let range_end = self.accept_broadcast(id, ctx);
+            debug_assert_eq!(range_end, None, "the caller forwards the whole datagram");
+        }
+        !is_in_table
+    }
+
+    /// Stores the new events from a push/pull, and announces them to the neighbours on the repair ring, which may lack
+    /// them as well.
+    pub fn handle_merged_events(&mut self, events: Vec<Message>, ctx: &mut DisseminationContext) {
+        for event in events {
+            let broadcast = EncodedMessage::new(event);
+            let id = broadcast_id_of(&broadcast);
+            if !self.store.contains(id, broadcast.message()) && fits_in_datagram(&broadcast, ctx.members) {
+                self.store.insert(id, StoredBroadcast::new(broadcast.clone(), ReceivedVia::Repair, ctx.now));
+                let range_end = self.accept_broadcast(id, ctx);
+                debug_assert_eq!(range_end, None, "merged events have no range");
+            }
+        }
+        let ring_size = ctx.members.rings().len();
+        if ring_size > 1 && ring_size >= 2 * self.last_ring_size {
+            // This agent has just joined, or the cluster has doubled in size by a merge.
+            self.store.raise_digest_floor(ctx.clocks);
+        }
+        self.last_ring_size = ring_size;
+    }
+
+    // ---- new broadcasts ----
+
+    /// Broadcasts messages of this agent, and forwards the membership messages that the table has accepted.
+    pub fn broadcast(
+        &mut self,
+        broadcasts: impl IntoIterator<Item = (Message, Option<NotifyId>)>,
+        ctx: &mut DisseminationContext,
+    ) {
+        // Broadcasts for the same range share datagrams, as they did when they arrived.
+        let mut forwards: BTreeMap<u64, Vec<BroadcastId>> = BTreeMap::new();
+        for (message, notify_id) in broadcasts {
+            let broadcast = EncodedMessage::new(message);
+            if !fits_in_datagram(&broadcast, ctx.members) {
+                counters::BROADCASTS_DROPPED.inc();
+                self.finished.extend(notify_id);
+                continue;
+            }
+            if !uses_tree_broadcast(ctx.members) {
+                self.gossip.push((broadcast, notify_id));
+                continue;
+            }
+            if let Message::Membership(message) = broadcast.message()
+                && (!message.is_intent() || self.has_heavy_membership_load(ctx))
+            {
+                self.gossip.push((broadcast.clone(), None));
+            }
+            let id = broadcast_id_of(&broadcast);
+            if self.store.get(id).is_none() {
+                self.store.insert(id, StoredBroadcast::new(broadcast.clone(), ReceivedVia::OffTree, ctx.now));
+            }
+            let Some(item) = self.store.get_mut(id) else {
+                self.finished.extend(notify_id);
+                continue;
+            };
+            let (needs_confirmation, accepted) = (notify_id.is_some(), item.accepted);
+            if let Some(notify_id) = notify_id {
+                self.finished.extend(item.notify_id.replace(notify_id));
+            }
+            if !accepted && let Some(range_end) = self.accept_broadcast(id, ctx) {
+                forwards.entry(range_end).or_default().push(id);
+            }
+            if needs_confirmation {
+                self.request_confirmation(id, ctx);
+            }
+        }
+        for (end, ids) in forwards {
+            self.forward_to_range(end, &ids, ctx);
+        }
+    }
+
+    /// Marks a broadcast as accepted, and schedules its transmission. If the message arrived by tree broadcast, returns
+    /// the end of the ring range in which the caller has to forward it.
+    #[must_use]
+    fn accept_broadcast(&mut self, id: BroadcastId, ctx: &mut DisseminationContext) -> Option<u64> {
+        let item = self.store.get_mut(id)?;
+        item.accepted = true;
+        let (received_via, range_end, broadcast, age) =
+            (item.received_via, item.range_end.take(), item.message.clone(), item.age);
+        self.finished.extend(self.store.remove_superseded(id));
+        if !uses_tree_broadcast(ctx.members) {
+            // Membership messages are added to the gossip queue in `broadcast`.
+            if store::lamport_time_of(broadcast.message()).is_some() && !is_expired(broadcast.message(), age)
+            {
+                self.gossip.push((broadcast, None));
+            }
+            return None;
+        }
+        if matches!(broadcast.message(), Message::Membership(_)) {
+            self.load.record_message(ctx.now);
+        }
+        if received_via == ReceivedVia::OffTree {
+            self.pending_tree_broadcasts.add(id, ctx.now);
+        } else {
+            self.schedule_repair(id, ctx);
+        }
+        if ctx.members.rings().num_without_tree_broadcast() > 0
+            && !matches!(broadcast.message(), Message::Membership(m) if !m.is_intent())
+        {
+            self.schedule_off_ring_sends(id, ctx);
+        }
+        range_end
+    }
+
+    /// Schedules the announcement of a broadcast to the neighbours on the repair ring.
+    fn schedule_repair(&mut self, id: BroadcastId, ctx: &mut DisseminationContext) {
+        let Some(item) = self.store.get(id) else { return };
+        let (received_via, is_membership) = (item.received_via, item.is_membership());
+        let can_wait = is_membership && self.has_heavy_membership_load(ctx);
+        self.repair_schedule.schedule_announcement(id, received_via, can_wait, ctx.now, ctx.rng);
+    }
+
+    /// Returns whether there are too many membership messages for tree broadcast. Gossip carries them in that case.
+    fn has_heavy_membership_load(&mut self, ctx: &DisseminationContext) -> bool {
+        self.load.is_heavy(ctx.members.rings().len(), ctx.now)
+    }
+
+    // ---- tree broadcast ----
+
+    /// Forwards broadcasts to all members up to the position `end` on the ring, unless this agent has forwarded them
+    /// before.
+    fn forward_to_range(&mut self, end: u64, ids: &[BroadcastId], ctx: &mut DisseminationContext) {
+        let broadcasts = self.take_unforwarded(ids, ctx);
+        if broadcasts.is_empty() {
+            return;
+        }
+        counters::TREE_BROADCASTS_FORWARDED.inc();
+        for child in split_range(ctx.members, end) {
+            send_to_child(&child, &broadcasts, ctx);
+        }
+    }
+
+    /// Marks broadcasts as forwarded. Returns the broadcasts that were not marked yet and still have to be sent.
+    fn take_unforwarded(&mut self, ids: &[BroadcastId], ctx: &DisseminationContext) -> Vec<Transmission> {
+        let (now, busy) = (ctx.now, self.has_heavy_membership_load(ctx));
+        let mut broadcasts = Vec::new();
+        for id in ids {
+            if let Some(item) = self.store.get_mut(*id)
+                && !std::mem::replace(&mut item.forwarded, true)
+                && now.since(item.received_at) < FORWARD_WINDOW
+                && !(busy && item.is_membership())
+            {
+                broadcasts.push(Transmission::new(*id, item, now));
+            }
+        }
+        broadcasts
+    }
+
+    /// Performs all actions that are due: tree broadcasts, repair, and the removal of expired broadcasts.
+    pub fn tick(&mut self, ctx: &mut DisseminationContext) {
+        let now = ctx.now;
+        if let Some(ids) = self.pending_tree_broadcasts.take_if_due(now) {
+            counters::TREE_BROADCASTS_STARTED.inc();
+            self.start_tree_broadcast(&ids, ctx);
+            // Repair begins after the tree broadcast. Otherwise neighbours would request messages that are about to
+            // reach them.
+            for id in ids {
+                self.schedule_repair(id, ctx);
+            }
+        }
+        self.send_to_off_ring_members(ctx);
+        self.run_repair(ctx);
+        self.store.remove_expired(now);
+    }
+
+    fn start_tree_broadcast(&mut self, ids: &[BroadcastId], ctx: &mut DisseminationContext) {
+        let broadcasts = self.take_unforwarded(ids, ctx);
+        if broadcasts.is_empty() {
+            return;
+        }
+        let me = ring_position(ctx.members.local_name(), TREE_RING);
+        let is_small = ctx.members.rings().len() <= MAX_DIRECT_RING_SIZE;
+        let children = if is_small { all_ring_members(ctx.members) } else { split_range(ctx.members, me) };
+        for child in children {
+            send_to_child(&child, &broadcasts, ctx);
+        }
+    }
+}
+
+/// Returns whether enough members support tree broadcast. If not, all broadcasts are gossiped.
+fn uses_tree_broadcast(members: &Members) -> bool {
+    let rings = members.rings();
+    rings.len() * MAX_MEMBERS_PER_PARTICIPANT >= rings.len() + rings.num_without_tree_broadcast()
+}
+
+/// Returns whether the table already contains exactly the state that an alive message announces.
+fn table_matches_alive(message: &Message, members: &Members) -> bool {
+    let Message::Membership(MembershipMessage::Alive(alive)) = message else { return false };
+    members.row(&alive.node).is_some_and(|row| row.is_alive() && row.alive_message() == *alive)
+}
+
+/// Returns the end of the range on the ring to which the broadcasts in a datagram have to be forwarded.
+fn forward_range_end(messages: &[DisseminationMessage]) -> Option<u64> {
+    messages.iter().find_map(|message| match message {
+        DisseminationMessage::Forward(Forward { ring: TREE_RING, end }) => Some(*end),
+        _ => None,
+    })
+}
+
+/// Returns whether a broadcast and its headers fit into one datagram, in every dialect that active members need.
+fn fits_in_datagram(broadcast: &EncodedMessage, members: &Members) -> bool {
+    broadcast.bytes_in(members.least_compact_dialect()).len()
+        <= datagram::max_broadcast_size(members.config().datagram_budget)
+}
+
+fn send_to_child(child: &TreeChild, broadcasts: &[Transmission], ctx: &mut DisseminationContext) {
+    let forward = Message::from(Forward { ring: TREE_RING, end: child.end });
+    send_broadcasts(child.row, Some(&forward), broadcasts, ctx);
+}
+
+// ---- datagrams ----
+
+/// Sends broadcasts to a member, in as many datagrams as necessary. Each datagram begins with the message `header`.
+fn send_broadcasts(
+    row: &Row,
+    header: Option<&Message>,
+    broadcasts: &[Transmission],
+    ctx: &mut DisseminationContext,
+) {
+    let (to, config) = (row.target(), ctx.members.config());
+    let header = header.map(|header| encode(Dialect::Native, header));
+    let new_packer = || {
+        let mut packer = Packer::new(config.datagram_budget);
+        let fits = header.as_ref().is_none_or(|header| packer.push(header));
+        debug_assert!(fits, "the header fits into an empty datagram");
+        packer
+    };
+    let mut packer = new_packer();
+    let mut has_content = broadcasts.is_empty();
+    for broadcast in broadcasts.iter().filter(|broadcast| broadcast.may_be_sent_to(row)) {
+        if !broadcast.append_to(&mut packer, row, to.dialect) {
+            finish_datagram(std::mem::replace(&mut packer, new_packer()), to, ctx);
+            // Broadcasts that do not fit into an empty datagram were rejected when they were queued.
+            has_content = broadcast.append_to(&mut packer, row, to.dialect);
+        } else {
+            has_content = true;
+        }
+    }
+    if has_content {
+        finish_datagram(packer, to, ctx);
+    }
+}
+
+fn finish_datagram(packer: Packer, to: Target, ctx: &mut DisseminationContext) {
+    if !packer.is_empty() {
+        let bytes = packer.finish_with(to.datagram_options(ctx.members.config()));
+        ctx.out.push(Datagram { to, bytes });
+    }
+}

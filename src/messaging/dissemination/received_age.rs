@@ -1,0 +1,79 @@
+//! Determines the age of a received query. This is the age that the sender reports, plus the time that the query may
+//! have waited in the socket buffer while this process was stalled.
+
+use super::query_age::{ReceivedAge, Stall, as_query};
+use super::store::MESSAGE_RETENTION;
+use super::{DisseminationContext, Disseminator, forward_range_end, uses_tree_broadcast};
+use crate::membership::Row;
+use crate::model::Moment;
+use crate::wire::message::{BroadcastId, DisseminationMessage, Message, Query, SerfMessage};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+/// How late a scheduled wake-up must be before this process is considered to have stalled.
+const MIN_STALL: Duration = Duration::from_millis(250);
+/// Datagrams read within this time after a stall are assumed to have waited in the socket buffer during the stall.
+const STALL_BACKLOG: Duration = Duration::from_millis(200);
+
+impl Disseminator {
+    /// Records a stall of this process if it has woken up much later than `planned`.
+    pub fn record_wake_up(&mut self, planned: Moment, now: Moment) {
+        let length = now.since(planned);
+        if length >= MIN_STALL {
+            self.last_stall = Some(Stall { end: now, length });
+        }
+    }
+
+    /// Returns the age of a received broadcast, which is zero unless it is a query. `control` contains the control
+    /// messages of the same datagram.
+    pub(super) fn received_age(
+        &self,
+        (id, message): (BroadcastId, &Message),
+        from: SocketAddr,
+        control: &[DisseminationMessage],
+        ctx: &DisseminationContext,
+    ) -> ReceivedAge {
+        let Some(query) = as_query(message) else { return ReceivedAge::default() };
+        let stated = control.iter().find_map(|message| match message {
+            DisseminationMessage::QueryAge(age) if age.id == id => Some(age.age_ms),
+            _ => None,
+        });
+        let omits_ages =
+            |row: &Row| row.versions.supports_tree_broadcast() && !row.versions.supports_query_ages();
+        let is_repair = uses_tree_broadcast(ctx.members) && forward_range_end(control).is_none();
+        let when_sent = match stated {
+            Some(age_ms) => Duration::from_millis(age_ms.into()),
+            None if is_repair && ctx.members.rows_at(from).any(omits_ages) => self.assumed_age(query, ctx),
+            None => Duration::ZERO,
+        };
+        let stall = self.last_stall.filter(|stall| ctx.now.since(stall.end) < STALL_BACKLOG);
+        ReceivedAge { when_sent, waited: stall.map_or(Duration::ZERO, |stall| stall.length) }
+    }
+
+    /// Estimates the age of a query that an agent of an earlier release has resent without an age. If the query's
+    /// origin has been reachable for all of the last [`MESSAGE_RETENTION`], the query counts as new: an old query would
+    /// have arrived long ago. Otherwise the maximum age is assumed.
+    fn assumed_age(&self, query: &Query, ctx: &DisseminationContext) -> Duration {
+        let is_recent = |at: Moment| ctx.now.since(at) < MESSAGE_RETENTION;
+        let origin = ctx.members.row(&query.source.node);
+        let was_reachable = origin.is_some_and(|row| row.is_alive() && !is_recent(row.state_since));
+        let has_stalled = self.last_stall.is_some_and(|stall| is_recent(stall.end));
+        if was_reachable && !has_stalled { Duration::ZERO } else { MESSAGE_RETENTION }
+    }
+
+    /// Returns a copy of a received broadcast for local delivery. For a query, the age is subtracted from the timeout.
+    /// Returns `None` if the query was sent before this process started, because the agent may already have handled it
+    /// before a restart.
+    pub(super) fn deduct_query_age(
+        &self,
+        message: &Message,
+        age: ReceivedAge,
+        now: Moment,
+    ) -> Option<Message> {
+        let mut message = message.clone();
+        if let Message::Serf(SerfMessage::Query(query)) = &mut message {
+            query.shorten_timeout(age.total());
+        }
+        (age.when_sent <= now.since(self.started_at)).then_some(message)
+    }
+}

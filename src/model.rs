@@ -1,0 +1,35 @@
+//! Basic types, such as members, tags, times and texts. They are independent of dialects, sockets, system clocks and
+//! threads.
+
+mod address;
+mod clocks;
+mod coordinate;
+mod duration;
+mod event;
+mod fnv;
+mod footprint;
+mod job;
+mod label;
+mod member;
+mod moment;
+mod name;
+mod number;
+mod tags;
+mod text;
+
+pub use address::{HostPort, SeedAddress, canonical_addr, canonical_ip, is_unicast};
+pub(crate) use address::{invalid_host_error, is_dns_name, is_valid_host};
+pub use clocks::{Ceilings, Incarnation, LamportClock, LamportTime};
+pub use coordinate::{Coordinate, DIMENSIONS, MAX_ERROR, MAX_EXTENT, MIN_HEIGHT};
+pub use duration::{format_duration, parse_duration};
+pub use event::{Event, MemberEvent, MemberEventKind, MemberEvents, QueryEvent, QueryKey, UserEvent};
+pub use fnv::{FNV_START, fnv1a};
+pub use footprint::{ALLOC_OVERHEAD, Footprint};
+pub use job::{JobKind, JobOutcome, JobResult, MAX_JOB_OUTPUT};
+pub use label::Label;
+pub use member::{Member, Status, Versions};
+pub use moment::Moment;
+pub use name::{MAX_NAME_LEN, MAX_STRICT_NAME_LEN, NodeName};
+pub use number::parse_number;
+pub use tags::{MAX_META_LEN, Meta, Tags, TagsError};
+pub use text::{Text, decode_utf8_lossy, describe_lookalike, is_unsafe_to_print, lookalike_hint};

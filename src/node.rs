@@ -1,0 +1,41 @@
+//! Protocol state machines of one member. They combine the rules of `membership/` and `messaging/`, and do no I/O.
+//!
+//! Each state machine is a struct with a single owner: a thread of the agent, or a `Node` in the simulator
+//! (`tests/simulation/node.rs`). It receives an input, the current time and a random number generator, and adds the
+//! resulting actions to an output parameter. The owner executes these actions.
+//!
+//! | file | content | thread that owns it |
+//! | --- | --- | --- |
+//! | `table` | membership table with its outboxes | shared by all threads, protected by a lock |
+//! | `datagram_protocol` | probes, broadcasts, and the order in which received datagrams are handled | `serf-probe` |
+//! | `stream_protocol` | joins, push/pull, delta sync, reconnects to failed members and seeds, TCP pings | `serf-sync` |
+//! | `event_protocol` | user events, queries, event coalescing, key management, name conflicts | `serf-events` |
+//! | `leader` | votes, by which a group elects its leader | `serf-probe`; others exchange messages with it through a lock |
+//! | `scripts` | when event handlers, checks and the scripts of elections run, and which tags result | `serf-handlers` |
+//! | `leave`, `rejoin` | graceful leave; rejoin of the members in the snapshot | `serf-lifecycle` |
+//! | `snapshot` | format and content of the snapshot file | `serf-snapshot` |
+//! | `packing` | packing of messages and broadcasts into a datagram | all threads that send datagrams |
+//! | `inputs`, `output` | messages between the state machines, and to the users of the agent | |
+//!
+//! Architecture invariant: all protocol decisions are made in this layer or a lower one. Examples are the response to a
+//! push/pull, the order of the steps of a leave, and the responses to internal queries.
+
+pub mod datagram_protocol;
+pub mod event_protocol;
+pub mod inputs;
+pub mod leader;
+pub mod leave;
+pub mod output;
+pub mod packing;
+pub mod rejoin;
+pub mod scripts;
+pub mod snapshot;
+pub mod stream_protocol;
+pub mod table;
+
+pub use event_protocol::EventProtocol;
+pub use leader::SharedElections;
+pub use leave::GracefulLeave;
+pub use rejoin::Rejoin;
+pub use stream_protocol::StreamProtocol;
+pub use table::Table;

@@ -1,0 +1,382 @@
+//! State machine for user events and queries. It detects duplicates, coalesces events, and delivers all events in
+//! order. It also handles key commands and name conflicts.
+//!
+//! This file handles member events and user events; the other files handle requests of RPC clients, queries, internal
+//! queries, keys and runs.
+
+mod admission;
+mod internal;
+mod keys;
+mod queries;
+mod requests;
+mod runs;
+#[cfg(test)]
+mod tests;
+
+use crate::membership::Members;
+use crate::messaging::coalesce::{MemberCoalescer, UserCoalescer};
+use crate::messaging::event_filter::EventFilter;
+use crate::messaging::keys::{KeyOrder, KeyReport};
+use crate::messaging::name_vote::NameVote;
+use crate::messaging::queries::{Queries, QueryLimits};
+use crate::messaging::runs::{Jobs, RUN_QUERY, Rollout};
+use crate::messaging::user_events::{EventTooLarge, UserEvents};
+use crate::model::{
+    Ceilings, Event, LamportTime, MemberEvent, MemberEventKind, Moment, NodeName, QueryKey, Text, UserEvent,
+};
+use crate::node::inputs::RequestId;
+use crate::node::inputs::{DatagramInput, EventInput, EventRequest, HistorySource};
+use crate::node::output::EventOutput;
+pub use crate::node::output::{EventReply, StartedQuery};
+use crate::node::snapshot::line::{ClockKind, Clocks, Line};
+use crate::telemetry::{RateLimit, counters, metrics};
+use crate::wire::message::{EventHistory, Message, Query};
+use crate::wire::seal::SharedKeyring;
+use fastrand::Rng;
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Configuration of [`EventProtocol`].
+#[derive(Clone, Debug)]
+pub struct EventSettings {
+    /// Store of the recent user events, which is shared with other threads.
+    pub user_events: UserEvents,
+    /// Maximum sizes of queries and responses.
+    pub query_limits: QueryLimits,
+    /// Whether the other members are asked to vote if another process claims the name of this agent.
+    pub resolve_names: bool,
+    /// Keyring for responses to the query that lists the keys. `None` if encryption is disabled.
+    pub keyring: Option<SharedKeyring>,
+    /// Lamport clocks from the snapshot of the previous run.
+    pub restored_clocks: Clocks,
+    /// Maximum plausible Lamport times. Messages with higher Lamport times are ignored.
+    pub ceilings: Ceilings,
+}
+
+/// Context of a call: membership table, current time, random number generator, and the output of the call.
+#[derive(Debug)]
+pub struct EventContext<'a> {
+    pub members: &'a Members,
+    pub now: Moment,
+    pub rng: &'a mut Rng,
+    pub output: &'a mut EventOutput,
+}
+
+/// Origin of a query that this agent has sent. Determines who receives the responses.
+#[derive(Clone, Copy, Debug)]
+enum QueryOwner {
+    Client(RequestId),
+    /// Key command of an RPC client.
+    Keys(RequestId),
+    /// Vote on the name of this agent.
+    NameVote,
+}
+
+/// Requests that wait until this agent has received the current Lamport clocks from another member.
+#[derive(Debug, Default)]
+struct PendingRequests {
+    requests: Vec<(RequestId, EventRequest)>,
+    /// Time at which the requests are sent even without current clocks.
+    until: Moment,
+    /// Time at which another member last responded with its Lamport clocks.
+    clocks_received_at: Moment,
+}
+
+impl PendingRequests {
+    fn next_deadline(&self) -> Moment {
+        if self.requests.is_empty() { Moment::NEVER } else { self.until }
+    }
+}
+
+/// State that determines which queries of other members are handled; see `admission`.
+#[derive(Debug, Default)]
+struct QueryAdmission {
+    /// Minimum Lamport time of admitted queries. `None` before the first sync.
+    min_time: Option<LamportTime>,
+    /// Queries that wait for the first sync, each with the time of its arrival.
+    early: Vec<(Moment, Query)>,
+}
+
+/// State of user events and queries.
+#[derive(Debug)]
+pub struct EventProtocol {
+    member_coalescer: MemberCoalescer,
+    user_coalescer: UserCoalescer,
+    events: UserEvents,
+    queries: Queries,
+    admission: QueryAdmission,
+    pending: PendingRequests,
+    /// Origin of each open query of this agent.
+    query_owners: BTreeMap<QueryKey, QueryOwner>,
+    /// Responses received so far for the open queries about keys, and the members that have yet to respond.
+    key_reports: BTreeMap<QueryKey, (KeyReport, BTreeSet<NodeName>)>,
+    key_order: KeyOrder,
+    /// Runs that clients of this agent have started.
+    rollouts: BTreeMap<RequestId, Rollout>,
+    jobs: Jobs,
+    /// State of the vote on the name of this agent.
+    name_vote: NameVote,
+    keyring: Option<SharedKeyring>,
+    handlers: Vec<EventFilter>,
+    /// Filters of all RPC streams.
+    streams: Vec<EventFilter>,
+    /// Rate limit for log messages that other members can cause, by kind of message.
+    warning_limit: RateLimit<()>,
+}
+
+impl EventProtocol {
+    pub fn new(settings: EventSettings, now: Moment) -> Self {
+        let events = settings.user_events;
+        events.resume_from(settings.restored_clocks.event, now);
+        let mut queries = Queries::new(settings.query_limits, settings.ceilings);
+        queries.resume_from(settings.restored_clocks.query, now);
+        EventProtocol {
+            member_coalescer: MemberCoalescer::default(),
+            user_coalescer: UserCoalescer::default(),
+            events,
+            queries,
+            admission: QueryAdmission::default(),
+            pending: PendingRequests::default(),
+            query_owners: BTreeMap::new(),
+            key_reports: BTreeMap::new(),
+            key_order: KeyOrder::default(),
+            rollouts: BTreeMap::new(),
+            jobs: Jobs::default(),
+            name_vote: NameVote::new(settings.resolve_names),
+            keyring: settings.keyring,
+            handlers: Vec::new(),
+            streams: Vec::new(),
+            warning_limit: RateLimit::new(5, Duration::from_secs(60)),
+        }
+    }
+
+    /// Replaces the filters of the event handlers. `filters` contains the filters of all handlers.
+    pub fn set_handler_filters(&mut self, filters: Vec<EventFilter>) {
+        self.handlers = filters;
+        self.update_event_receivers();
+    }
+
+    /// Records whether any event handler or RPC stream receives user events. Call this function when the filters
+    /// change.
+    fn update_event_receivers(&self) {
+        let selects_user_events =
+            |filter: &EventFilter| matches!(filter, EventFilter::All | EventFilter::User(_));
+        self.events.set_has_receivers(self.handlers.iter().chain(&self.streams).any(selects_user_events));
+    }
+
+    /// Returns the Lamport clocks of user events and of queries.
+    pub fn lamport_times(&self) -> (LamportTime, LamportTime) {
+        (self.events.lamport_time(), self.queries.lamport_time())
+    }
+
+    /// Returns the number of queries of this agent that are still waiting for responses.
+    pub fn num_outbound_queries(&self) -> usize {
+        self.queries.num_outbound()
+    }
+
+    // ---- time --------------------------------------------------------------------------
+
+    /// Returns when [`EventProtocol::tick`] has to be called next.
+    pub fn next_deadline(&self) -> Moment {
+        let coalesced = self.member_coalescer.next_deadline().min(self.user_coalescer.next_deadline());
+        let waiting = self.events.next_deadline().min(self.pending.next_deadline());
+        let waiting = self.rollouts.values().map(Rollout::next_deadline).fold(waiting, Moment::min);
+        coalesced.min(waiting).min(self.queries.next_deadline()).min(self.name_vote.next_deadline())
+    }
+
+    /// Delivers the coalesced events that are due, sends waiting requests, and ends queries that have timed out.
+    pub fn tick(&mut self, ctx: &mut EventContext) {
+        for events in self.member_coalescer.tick(ctx.now) {
+            emit_event(Event::Members(events), ctx);
+        }
+        for event in self.user_coalescer.tick(ctx.now) {
+            emit_event(Event::User(event), ctx);
+        }
+        self.events.tick(ctx.now);
+        self.send_pending_requests(ctx);
+        let finished = self.queries.tick(ctx.now);
+        self.finish_queries(finished, ctx);
+        self.resolve_name_conflict(ctx);
+        self.tick_runs(ctx);
+    }
+
+    /// Delivers all events that wait to be coalesced, because the agent is about to stop.
+    pub fn flush_events(&mut self, ctx: &mut EventContext) {
+        for events in self.member_coalescer.flush() {
+            emit_event(Event::Members(events), ctx);
+        }
+        for event in self.user_coalescer.flush() {
+            emit_event(Event::User(event), ctx);
+        }
+    }
+
+    // ---- members -----------------------------------------------------------------------
+
+    /// Handles the events from the outbox of the membership table, in order. `claimant` is the address of another
+    /// process that claims the name of this agent.
+    pub fn handle_member_events(
+        &mut self,
+        events: impl IntoIterator<Item = MemberEvent>,
+        claimant: Option<SocketAddr>,
+        ctx: &mut EventContext,
+    ) {
+        if let Some(claimant) = claimant {
+            self.name_vote.handle_conflict(claimant, ctx.members, ctx.now);
+        }
+        for event in events {
+            if event.kind == MemberEventKind::Join {
+                ctx.output.hashicorp_joined |= !event.member.versions.supports_native_dialect();
+            } else if event.kind.is_departure() {
+                let finished = self.queries.handle_member_gone(&event.member.name);
+                self.finish_queries(finished, ctx);
+            }
+            ctx.output.snapshot_lines.push(Line::from_event(&event));
+            for events in self.member_coalescer.coalesce(event, ctx.now) {
+                emit_event(Event::Members(events), ctx);
+            }
+        }
+    }
+
+    // ---- inputs ------------------------------------------------------------------------
+
+    /// Compiles the filters of the query in this input, if it contains one. Call this function before the membership
+    /// table is locked for [`EventProtocol::handle_input`], because the compilation can take milliseconds.
+    pub fn compile_filters(&mut self, input: &EventInput) {
+        match input {
+            EventInput::Query(query) => {
+                self.queries.compile_filters(query.filters.clone());
+            }
+            EventInput::Request(_, EventRequest::StartQuery(params)) => {
+                self.queries.compile_filters(params.filters());
+            }
+            _ => {}
+        }
+    }
+
+    /// Handles an input from another state machine, an RPC client or the agent.
+    pub fn handle_input(&mut self, input: EventInput, ctx: &mut EventContext) {
+        match input {
+            EventInput::UserEvent(event) => self.handle_user_event(event, ctx),
+            EventInput::Query(query) if query.name == RUN_QUERY => self.handle_job_request(&query, ctx),
+            EventInput::Query(query) => self.admit_query(query, ctx),
+            EventInput::QueryResponse(response) | EventInput::ReceivedOnStream(_, response) => {
+                self.handle_query_response(response, ctx);
+            }
+            EventInput::Relay(relay) => self.relay_response(relay, ctx),
+            EventInput::RemoteEventHistory { theirs, source } => {
+                self.merge_event_history(theirs, source, ctx);
+            }
+            EventInput::Request(request_id, request) => self.submit_request(request_id, request, ctx),
+            EventInput::Respond { query, payload, request_id } => {
+                self.send_client_response(query, payload, request_id, ctx);
+            }
+            EventInput::HandlerResponse { query, response: Some(payload) } => {
+                self.send_handler_response(query, payload, ctx);
+            }
+            EventInput::HandlerResponse { query, response: None } => self.decline_query(query, ctx),
+            EventInput::JobFinished(key, outcome) => self.finish_job(key, *outcome, ctx),
+            EventInput::KeyChangeFinished { query, step, result } => {
+                self.handle_key_change_result(query, step, result, ctx);
+            }
+            EventInput::SetHandlerFilters(filters) => self.set_handler_filters(filters),
+            EventInput::SetStreamFilters(filters) => {
+                self.streams = filters;
+                self.update_event_receivers();
+            }
+        }
+    }
+
+    /// Delivers a new user event of another member, unless the event was sent before this agent restarted, or before it
+    /// joined without replay.
+    fn handle_user_event(&mut self, event: Arc<UserEvent>, ctx: &mut EventContext) {
+        if self.events.is_deliverable(&event) {
+            self.deliver_user_event(Arc::unwrap_or_clone(event), ctx);
+        }
+    }
+
+    /// Delivers a new event, or adds it to the events that wait to be coalesced.
+    fn deliver_user_event(&mut self, event: UserEvent, ctx: &mut EventContext) {
+        counters::USER_EVENTS.inc();
+        metrics::USER_EVENTS_BY_NAME.inc(&event.name.to_lossy());
+        for event in self.user_coalescer.coalesce(event, ctx.now) {
+            emit_event(Event::User(event), ctx);
+        }
+    }
+
+    fn send_user_event(
+        &mut self,
+        name: Text,
+        payload: Vec<u8>,
+        coalesce: bool,
+        ctx: &mut EventContext,
+    ) -> Result<(), EventTooLarge> {
+        let event = self.events.create_event(name, payload, coalesce, ctx.now)?;
+        self.deliver_user_event(event.clone(), ctx);
+        request_broadcast(event, ctx);
+        Ok(())
+    }
+
+    // ---- push/pull and delta sync ------------------------------------------------------
+
+    /// Adopts the Lamport clocks of another member, and delivers those of its user events that are new to this agent.
+    fn merge_event_history(&mut self, theirs: EventHistory, source: HistorySource, ctx: &mut EventContext) {
+        self.events.witness_clock(theirs.event_ltime, ctx.now);
+        self.queries.witness_clock(theirs.query_ltime, ctx.now);
+        if source == HistorySource::Ping {
+            return;
+        }
+        let is_joining = matches!(source, HistorySource::JoinWithReplay | HistorySource::JoinWithoutReplay);
+        self.exclude_earlier_queries(theirs.query_ltime, is_joining, ctx);
+        if source != HistorySource::Request {
+            self.handle_clocks_received(ctx);
+        }
+        if source == HistorySource::JoinWithoutReplay {
+            self.events.set_min_time(theirs.event_ltime, ctx.now);
+        }
+        // Deliver the events in the order of their Lamport times, even if the other member has sent them in another
+        // order.
+        let mut events = theirs.events;
+        events.sort_by_key(|event| event.ltime);
+        let mut new_events = Vec::new();
+        for event in events {
+            if let Some(event) = self.events.store_received(Cow::Borrowed(&event), ctx.now)
+                && self.events.is_deliverable(&event)
+                && source != HistorySource::OtherCluster
+            {
+                new_events.push(Message::from(UserEvent::clone(&event)));
+                self.deliver_user_event(Arc::unwrap_or_clone(event), ctx);
+            }
+        }
+        // Most other members already have these events, so they are not broadcast. Instead, the disseminator offers
+        // them to its neighbours by their ids.
+        if !new_events.is_empty() {
+            ctx.output.datagram_inputs.push(DatagramInput::MergedEvents(new_events));
+        }
+    }
+}
+
+/// Requests a broadcast to all members.
+fn request_broadcast(message: impl Into<Message>, ctx: &mut EventContext) {
+    ctx.output.datagram_inputs.push(DatagramInput::Broadcast(message.into()));
+}
+
+/// Logs and counts an event, and adds it to the output for event handlers and RPC streams.
+fn emit_event(event: Event, ctx: &mut EventContext) {
+    match &event {
+        Event::Members(events) => log::info!(target: "agent", "Received event: {}", events.kind),
+        Event::User(event) => log::info!(target: "agent", "Received event: user-event: {}", event.name),
+        Event::Query(query) => log::info!(target: "agent", "Received event: query: {}", query.name),
+    }
+    match &event {
+        Event::Query(_) => counters::QUERIES_DELIVERED.inc(),
+        Event::Members(_) => counters::EVENTS_DELIVERED.inc(),
+        Event::User(user) => {
+            counters::EVENTS_DELIVERED.inc();
+            ctx.output.snapshot_lines.push(Line::Clock(ClockKind::Event, user.ltime));
+        }
+    }
+    ctx.output.events.push(event);
+}

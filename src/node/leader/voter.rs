@@ -1,0 +1,107 @@
+//! The votes that this member grants: at most one in each election at any time.
+
+use crate::model::{Moment, NodeName, Text};
+use crate::wire::ballot::{Ballot, BallotKind, Turn};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Minimum delay between the start of the agent and its first vote. It equals the default lease plus the default
+/// `stop_time`. Even if this agent is configured with shorter times, it may have voted for a candidate with the default
+/// settings before it restarted, and that vote has to expire first.
+const MIN_STARTUP_VOTING_DELAY: Duration = Duration::from_secs(3);
+
+/// The most recent vote that this member has cast in an election.
+#[derive(Debug)]
+pub(super) struct Vote {
+    pub(super) holder: NodeName,
+    process: u64,
+    round: u32,
+    pub(super) until: Moment,
+    /// Whether the candidate may count the vote. If false, the vote is only reserved, so no other candidate can get it.
+    is_granted: bool,
+    /// Set once the candidate has released the vote. The value determines how soon this member may become a candidate.
+    pub(super) released: Option<Turn>,
+}
+
+/// Votes of this member in all elections. They are kept when an election is removed from the configuration, so that a
+/// reload cannot make this member vote twice.
+#[derive(Debug)]
+pub(super) struct Voter {
+    started: Moment,
+    votes: BTreeMap<Text, Vote>,
+}
+
+/// Extends a time by 3 %, because the clock of the candidate may be slower than that of the voter.
+fn add_drift_margin(time: Duration) -> Duration {
+    time * 103 / 100
+}
+
+/// Returns how long an agent waits after its start before it grants a vote with the duration `hold`.
+pub(super) fn startup_voting_delay(hold: Duration) -> Duration {
+    add_drift_margin(hold.max(MIN_STARTUP_VOTING_DELAY))
+}
+
+impl Voter {
+    pub(super) fn new(now: Moment) -> Voter {
+        Voter { started: now, votes: BTreeMap::new() }
+    }
+
+    pub(super) fn latest_vote(&self, election: &Text) -> Option<&Vote> {
+        self.votes.get(election)
+    }
+
+    /// Returns the earliest time at which this process may grant a vote with the duration `hold`. By then, any such
+    /// vote from before a restart has expired.
+    pub(super) fn startup_delay_end(&self, hold: Duration) -> Moment {
+        self.started + startup_voting_delay(hold)
+    }
+
+    /// Returns the earliest time at which this member is free to grant any candidate a vote with the duration `hold`.
+    pub(super) fn next_vote_time(&self, election: &Text, hold: Duration) -> Moment {
+        self.latest_vote(election).map_or(Moment::ZERO, |vote| vote.until).max(self.startup_delay_end(hold))
+    }
+
+    /// Handles a vote request, and returns whether the vote is granted. `hold` is the requested duration of the vote,
+    /// and `own_hold` the duration that this member would request as a candidate.
+    pub(super) fn try_grant_vote(
+        &mut self,
+        request: &Ballot,
+        hold: Duration,
+        own_hold: Duration,
+        now: Moment,
+    ) -> bool {
+        let last = self.latest_vote(&request.election);
+        let own = last.filter(|vote| vote.process == request.process);
+        // Ignore a delayed request from a round that has ended, because it would tie up the vote for nothing.
+        let is_outdated = own.is_some_and(|vote| {
+            request.round < vote.round || request.round == vote.round && vote.released.is_some()
+        });
+        let renewed = own.filter(|vote| now < vote.until);
+        let is_bound = renewed.is_none() && last.is_some_and(|vote| now < vote.until);
+        let is_granted =
+            renewed.is_some_and(|vote| vote.is_granted) || now >= self.startup_delay_end(hold.max(own_hold));
+        // During its startup delay, an agent cannot grant its vote, but reserves it for the current leader. Otherwise
+        // many new members could together elect a second leader once their delays end.
+        let is_from_leader = matches!(request.kind, BallotKind::Request { confirmed_ms: Some(_), .. });
+        if hold.is_zero() || is_outdated || is_bound || !is_granted && !is_from_leader {
+            return false;
+        }
+        let until = last.map_or(Moment::ZERO, |vote| vote.until).max(now + add_drift_margin(hold));
+        if last.is_none() {
+            self.votes.retain(|_, vote| now < vote.until);
+        }
+        let Ballot { election, from: holder, process, round, .. } = request.clone();
+        self.votes.insert(election, Vote { holder, process, round, until, is_granted, released: None });
+        is_granted
+    }
+
+    /// Frees this member's vote at the request of the candidate that holds it. Ignores a release from an earlier round.
+    pub(super) fn release_vote(&mut self, release: &Ballot, turn: Turn, now: Moment) {
+        if let Some(vote) = self.votes.get_mut(&release.election)
+            && vote.process == release.process
+            && vote.round <= release.round
+        {
+            (vote.round, vote.until, vote.released) = (release.round, vote.until.min(now), Some(turn));
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! Health checks: their schedule, and the state that results from their runs.
+
+use super::run::{Action, CheckState, Run, RunResult, ScriptId};
+use crate::model::{Moment, Text};
+use fastrand::Rng;
+use std::time::Duration;
+
+/// Minimum pause after a run has timed out. The killed processes may need some time to exit, and would otherwise be
+/// reported as hanging.
+const PAUSE_AFTER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Maximum time between two runs of a health check while `serf run -check` is waiting for it to pass.
+const MAX_INTERVAL_DURING_JOB: Duration = Duration::from_secs(1);
+
+/// Script that runs at an interval, and publishes its result as a tag.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Check {
+    /// Key of the tag with the result.
+    pub name: Text,
+    /// Command that is passed to `/bin/sh -c`.
+    pub script: Text,
+    pub interval: Duration,
+    /// Maximum run time of the script.
+    pub timeout: Duration,
+    /// Number of consecutive failed runs after which the tag changes to `warning` or `critical`.
+    pub failures: u32,
+    /// Number of consecutive successful runs after which the tag changes to `passing`.
+    pub successes: u32,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct CheckSchedule {
+    /// Configuration, or `None` if the check was removed and its last run has not ended yet.
+    config: Option<Check>,
+    run: Run,
+    /// Time of the next run, or `None` if the check has not run with its current configuration.
+    due: Option<Moment>,
+    /// Time at which the last run reaches its timeout.
+    timeout_at: Moment,
+    /// Start of the current or last run.
+    started: Moment,
+    /// Start and end time of the last run that produced a result. Interrupted runs are ignored.
+    last_result: Option<(Moment, Moment)>,
+    /// State that is announced to the cluster. `None` until enough results in a row agree.
+    state: Option<CheckState>,
+    /// Output of the last run.
+    output: String,
+    /// Whether the last result was `passing`.
+    is_good: bool,
+    /// Number of consecutive good results or consecutive bad results, including the last result.
+    streak: u32,
+}
+
+impl CheckSchedule {
+    pub(super) fn new(config: Check) -> CheckSchedule {
+        CheckSchedule { config: Some(config), ..CheckSchedule::default() }
+    }
+
+    /// Applies a new configuration. A changed check runs at once, and keeps its state until enough new results agree.
+    pub(super) fn configure(&mut self, config: Option<&Check>) {
+        if self.config.as_ref() != config {
+            self.state = self.state.filter(|_| config.is_some());
+            (self.config, self.due, self.streak) = (config.cloned(), None, 0);
+        }
+    }
+
+    /// Starts a run if it is due. The first run starts immediately, and the second after a random part of the interval.
+    /// This distributes the checks of all hosts over the interval.
+    pub(super) fn tick<S>(&mut self, now: Moment, rng: &mut Rng) -> Option<Action<S>> {
+        if self.run != Run::None {
+            return if self.due.is_none() { self.run.interrupt() } else { None };
+        }
+        let check = self.config.as_ref().filter(|_| self.due <= Some(now))?;
+        let part = if self.due.is_none() { rng.f64() } else { 1.0 };
+        (self.due, self.timeout_at) = (Some(now + check.interval.mul_f64(part)), now + check.timeout);
+        self.started = now;
+        Some(self.run.start(ScriptId::Check(check.name.clone()), check.script.clone(), self.timeout_at))
+    }
+
+    pub(super) fn finish_run(&mut self, result: Option<RunResult>, now: Moment) {
+        let counts = self.run.finish();
+        let (true, Some(check), Some(due), Some(result)) = (counts, &self.config, &mut self.due, result)
+        else {
+            return;
+        };
+        if now >= self.timeout_at {
+            *due = (now + PAUSE_AFTER_TIMEOUT).max(*due);
+        }
+        let is_good = result.state == CheckState::Passing;
+        self.streak = if is_good == self.is_good { self.streak.saturating_add(1) } else { 1 };
+        (self.is_good, self.output) = (is_good, result.output);
+        self.last_result = Some((self.started, now));
+        let needed = if is_good { check.successes } else { check.failures };
+        if self.streak >= needed && self.state.replace(result.state) != Some(result.state) {
+            let level = if is_good { log::Level::Info } else { log::Level::Warn };
+            log::log!(target: "agent", level, "Check '{}' is {}: {}", check.name, result.state.as_str(), self.output);
+        }
+    }
+
+    /// Returns `Ok` if the check passes, or `Err` with its output if it does not. Returns `None` until a run that began
+    /// at or after `since` has ended. While the check is not passing, also schedules its next run early.
+    pub(super) fn poll_result_since(&mut self, since: Moment) -> Option<Result<(), String>> {
+        let ended = self.last_result.filter(|(started, _)| *started >= since).map(|(_, ended)| ended);
+        if ended.is_some() && self.is_good && self.state == Some(CheckState::Passing) {
+            return Some(Ok(()));
+        }
+        if self.run == Run::None {
+            self.due = self.due.min(Some(ended.map_or(since, |ended| ended + MAX_INTERVAL_DURING_JOB)));
+        }
+        ended.map(|_| Err(self.output.clone()))
+    }
+
+    pub(super) fn next_deadline(&self) -> Moment {
+        self.due.filter(|_| self.run == Run::None).unwrap_or(Moment::NEVER)
+    }
+
+    pub(super) fn state(&self) -> Option<CheckState> {
+        self.state
+    }
+
+    /// Returns whether the check was removed from the configuration and its script is no longer running.
+    pub(super) fn has_ended(&self) -> bool {
+        self.config.is_none() && self.run == Run::None
+    }
+
+    /// Returns the state and the last output, or `None` if the check was removed.
+    pub(super) fn describe(&self) -> Option<String> {
+        self.config.as_ref()?;
+        Some(format!("{}: {}", self.state.map_or("no result counts yet", CheckState::as_str), self.output))
+    }
+}

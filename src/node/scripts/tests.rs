@@ -1,0 +1,230 @@
+//! Tests of the schedules of scripts. `tests/simulation/leader.rs` runs them together with the votes.
+
+use super::*;
+use crate::membership::tests::{MS, S};
+use crate::messaging::event_filter::EventFilter;
+use crate::model::{LamportTime, UserEvent};
+use crate::node::leader::VotingRules;
+use CheckState::{Critical, Passing, Warning};
+
+struct Bench {
+    scripts: Scripts<()>,
+    config: ScriptConfig,
+    election_result: ElectionResult,
+    running: Vec<ScriptId>,
+    now: Moment,
+}
+
+impl Bench {
+    fn new(change: impl FnOnce(&mut ScriptConfig)) -> Bench {
+        let (config, running, now) = Default::default();
+        let election_result = ElectionResult { name: "vip".into(), ..ElectionResult::default() };
+        let mut bench = Bench { scripts: Scripts::new(None), config, election_result, running, now };
+        bench.reload(change);
+        bench
+    }
+
+    /// Creates a leader whose `start` has succeeded, and whose lease ends after a minute.
+    fn leader() -> Bench {
+        let rules = VotingRules { voters: None, priority: 0, stop_time: S(1), timeout: S(5) };
+        let (name, start, stop) = ("vip".into(), "start".into(), "stop".into());
+        let election =
+            ElectionConfig { name, start, stop, interval: S(5), check: None, is_witness: false, rules };
+        let mut bench = Bench::new(|config| config.elections.push(election));
+        assert_eq!((bench.tick(), bench.tags()), ("stop".into(), "vip=changing".into()));
+        assert_eq!((bench.finish(Passing), bench.tags()), (String::new(), "vip=standby".into()));
+        (bench.election_result.term, bench.election_result.lease_until) = (1, bench.now + S(60));
+        bench.election_result.start_until = bench.election_result.lease_until;
+        assert_eq!(bench.tick(), "start");
+        assert_eq!((bench.finish(Passing), bench.tags()), (String::new(), "vip=active".into()));
+        bench
+    }
+
+    fn reload(&mut self, change: impl FnOnce(&mut ScriptConfig)) {
+        change(&mut self.config);
+        self.scripts.configure(&self.config, self.now);
+    }
+
+    /// Returns the actions as text: the payload or the command of each started script, and `interrupt`.
+    fn tick(&mut self) -> String {
+        let actions =
+            self.scripts.tick(std::slice::from_ref(&self.election_result), self.now, &mut Rng::with_seed(1));
+        let describe = |action| match action {
+            Action::Start(Launch { id, command, event, .. }) => {
+                self.running.push(id);
+                if let Some(Event::User(event)) = event.as_deref() {
+                    event.name.to_string()
+                } else {
+                    command.to_string()
+                }
+            }
+            Action::Interrupt(_) => "interrupt".to_string(),
+        };
+        actions.into_iter().map(describe).collect::<Vec<_>>().join(",")
+    }
+
+    /// Ends the oldest run, and returns the following actions.
+    fn finish(&mut self, state: CheckState) -> String {
+        self.scripts.finish_run(
+            &self.running.remove(0),
+            Some(RunResult { state, output: "said".into() }),
+            self.now,
+        );
+        self.tick()
+    }
+
+    /// Advances the time to the next deadline, and returns the actions.
+    fn wait(&mut self) -> String {
+        self.now = self.scripts.next_deadline();
+        self.tick()
+    }
+
+    fn tags(&self) -> String {
+        crate::model::Tags(self.scripts.tags()).to_string()
+    }
+
+    fn send(&mut self, name: &str, size: usize) -> usize {
+        let event =
+            UserEvent { ltime: LamportTime(1), name: name.into(), payload: vec![0; size], coalesce: false };
+        self.scripts.enqueue_event(&Arc::new(Event::User(event)), || None, self.now);
+        self.scripts.take_dropped_count()
+    }
+}
+
+fn add_handler(config: &mut ScriptConfig) {
+    config.handlers.push(EventScript { filters: vec![EventFilter::All], script: "true".into() });
+}
+
+fn add_check(config: &mut ScriptConfig) {
+    let (name, script) = ("web".into(), "check".into());
+    config.checks.push(Check { name, script, interval: S(2), timeout: S(1), failures: 2, successes: 2 });
+}
+
+#[test]
+fn oldest_events_are_dropped_if_queue_has_too_many() {
+    let mut bench = Bench::new(add_handler);
+    assert_eq!((0..MAX_QUEUED_EVENTS).map(|n| bench.send(&n.to_string(), 0)).sum::<usize>(), 0);
+    assert_eq!(bench.send(&MAX_QUEUED_EVENTS.to_string(), 0), 1);
+    assert_eq!(bench.tick(), "1");
+    for n in 2..=MAX_QUEUED_EVENTS {
+        assert_eq!(bench.finish(Passing), n.to_string());
+    }
+    assert_eq!(bench.finish(Passing), "");
+}
+
+#[test]
+fn oldest_events_are_dropped_if_queue_is_too_large() {
+    let mut bench = Bench::new(add_handler);
+    assert_eq!([256 * 1024; 5].map(|size| bench.send("x", size)), [0, 0, 0, 1, 1]);
+    // An event above the limit is accepted if it is the only one in the queue.
+    assert_eq!((bench.send("x", MAX_QUEUED_BYTES), bench.send("y", 0)), (3, 1));
+    bench.reload(|config| config.handlers.clear());
+    assert_eq!((bench.scripts.take_dropped_count(), bench.tick()), (1, String::new()));
+}
+
+#[test]
+fn start_is_repeated_only_after_the_lease_was_renewed() {
+    let mut bench = Bench::leader();
+    bench.election_result.start_until = bench.now + S(4);
+    for _ in 0..10 {
+        assert_eq!((bench.wait(), bench.tags()), (String::new(), "vip=active".into()));
+    }
+    bench.election_result.start_until = bench.now + S(1);
+    assert_eq!(bench.wait(), "start");
+}
+
+#[test]
+fn check_changes_state_after_enough_equal_results() {
+    let mut bench = Bench::new(add_check);
+    assert_eq!(bench.tick(), "check");
+    for (found, expected) in [
+        (Critical, ""),
+        (Passing, ""),
+        (Passing, "web=passing"),
+        (Critical, "web=passing"),
+        (Passing, "web=passing"),
+        (Warning, "web=passing"),
+        (Critical, "web=critical"),
+        (Warning, "web=warning"),
+        (Passing, "web=warning"),
+        (Passing, "web=passing"),
+    ] {
+        let before = bench.now;
+        assert_eq!((bench.finish(found), bench.tags()), (String::new(), expected.into()));
+        assert!(bench.wait() == "check" && bench.now <= before + S(2));
+    }
+    assert_eq!(bench.scripts.check_descriptions()[&b"web"[..]], "passing: said");
+    bench.reload(|config| (config.checks[0].script, config.checks[0].failures) = ("new".into(), 1));
+    assert_eq!((bench.tick(), bench.finish(Critical)), ("interrupt".into(), "new".into()));
+    assert_eq!(bench.tags(), "web=passing", "the result of the old script does not count");
+    bench.reload(|config| config.checks.clear());
+    assert_eq!(
+        (bench.tick(), bench.finish(Critical), bench.tags()),
+        ("interrupt".into(), String::new(), String::new())
+    );
+    assert_eq!(bench.scripts.next_deadline(), Moment::NEVER);
+}
+
+#[test]
+fn stop_runs_when_the_lease_ends_even_without_a_message() {
+    let mut bench = Bench::leader();
+    bench.election_result.lease_until = bench.now + MS(5500);
+    assert_eq!((bench.wait(), bench.wait()), ("start".into(), "interrupt".into()));
+    assert_eq!(bench.now, bench.election_result.lease_until);
+    assert_eq!((bench.finish(Critical), bench.scripts.candidacies()[0].finished_term), ("stop".into(), 0));
+    assert_eq!((bench.finish(Critical), bench.scripts.candidacies()[0].finished_term), (String::new(), 1));
+    assert_eq!(bench.tags(), "vip=standby", "an interrupted `start` has not failed");
+}
+
+#[test]
+fn reload_changes_the_scripts_of_a_leader_in_place() {
+    let mut bench = Bench::leader();
+    bench.reload(|config| config.elections[0].stop = "stop 2".into());
+    assert_eq!(bench.tick(), "");
+    bench.reload(|config| config.elections[0].start = "start 2".into());
+    assert_eq!((bench.tick(), bench.finish(Passing)), ("start 2".into(), String::new()));
+    bench.reload(|config| {
+        (config.elections[0].start, config.elections[0].stop) = ("start 3".into(), "stop 3".into())
+    });
+    assert_eq!((bench.tick(), bench.finish(Passing)), ("stop 2".into(), "start 3".into()));
+    assert_eq!((bench.finish(Passing), bench.tags()), (String::new(), "vip=active".into()));
+    assert_eq!(bench.scripts.candidacies()[0].finished_term, 0, "the term continues");
+    bench.reload(|config| config.elections.clear());
+    assert_eq!((bench.tick(), bench.tags()), ("stop 3".into(), "vip=changing".into()));
+    assert_eq!((bench.finish(Passing), bench.scripts.candidacies()), (String::new(), Vec::new()));
+}
+
+#[test]
+fn leader_that_becomes_a_witness_runs_its_old_stop() {
+    let mut bench = Bench::leader();
+    bench.reload(|config| {
+        (config.elections[0].is_witness, config.elections[0].stop) = (true, Text::default())
+    });
+    assert_eq!(
+        (bench.tick(), bench.finish(Passing), bench.tags()),
+        ("stop".into(), String::new(), "vip=witness".into())
+    );
+}
+
+#[test]
+fn leader_continues_until_its_new_check_has_a_bad_result_or_is_in_maintenance() {
+    let with_check = || {
+        let mut bench = Bench::leader();
+        bench.reload(add_check);
+        bench.reload(|config| config.elections[0].check = Some("web".into()));
+        assert_eq!(
+            (bench.tick(), bench.finish(Warning), bench.tags()),
+            ("check".into(), String::new(), "vip=active".into())
+        );
+        bench
+    };
+    let mut bench = with_check();
+    assert_eq!(
+        (bench.wait(), bench.finish(Warning), bench.finish(Passing)),
+        ("check".into(), "stop".into(), String::new())
+    );
+    assert_eq!(bench.tags(), "vip=failed,web=warning");
+    let mut bench = with_check();
+    bench.reload(|config| config.maintenance = ["web".into()].into());
+    assert_eq!(bench.tick(), "stop");
+}

@@ -1,0 +1,585 @@
+//! State machine for TCP streams: joins, push/pull, delta sync, reconnects to failed members and seeds, and TCP pings.
+//!
+//! This module decides which messages to send, and handles the received ones. The calling code opens the streams, and
+//! enforces their timeouts and size limits.
+
+mod delta_dispatch;
+mod delta_session;
+mod effects;
+mod join_state;
+mod joining;
+mod large_responses;
+mod merge;
+mod table_changes;
+#[cfg(test)]
+mod tests;
+
+pub use effects::{
+    DeltaSessionId, LargeResponseId, MAX_SESSION_BYTES, OutboundSessionId, PendingSync, StreamContext,
+    StreamEffect, StreamFailure, StreamId, StreamPurpose,
+};
+pub use join_state::{JoinError, JoinId};
+pub use large_responses::response_ack;
+
+use crate::membership::{
+    LocalStatus, Members, PARTIAL_PUSH_PULL_ROWS, ProbeRecord, PushPullSchedule, ReconnectSchedule, Row,
+    Seeds, StreamRequest, Target, TcpPingResult,
+};
+use crate::model::{Moment, NodeName};
+use crate::node::inputs::{DatagramInput, HistorySource};
+use crate::telemetry::{LogPermit, RateLimit, counters};
+use crate::wire::delta::DeltaMessage;
+use crate::wire::message::{
+    Ack, EventHistory, MembershipMessage, Message, PeerRow, PeerState, Ping, ProbeMessage, PushPull,
+    SerfMessage, SkippedEntries,
+};
+use crate::wire::stream::StreamMessage;
+use delta_session::DeltaSession;
+use fastrand::Rng;
+use join_state::Join;
+use large_responses::LargeResponses;
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+use table_changes::change_table;
+
+/// Maximum number of log messages of one kind about one IP address within [`WARNING_INTERVAL`].
+const MAX_WARNINGS: u32 = 3;
+/// If a join takes at least this long, the contacted member is considered overloaded, for example because many others
+/// join at the same time. The rest of the membership table is then requested from another member.
+const SLOW_JOIN_THRESHOLD: Duration = Duration::from_secs(1);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// State of all joins and syncs.
+#[derive(Debug)]
+pub struct StreamProtocol {
+    pub push_pull_schedule: PushPullSchedule,
+    reconnect: ReconnectSchedule,
+    pub seeds: Seeds,
+    joins: BTreeMap<JoinId, Join>,
+    next_join: u64,
+    /// Whether the agent was started with a join without replay, see [`StreamProtocol::ignore_old_events`].
+    ignores_old_events: bool,
+    /// Whether an address of a join has responded, or all addresses of a join have failed.
+    has_tried_join: bool,
+    /// Whether this process has received the state of another member.
+    has_synced: bool,
+    sessions: BTreeMap<DeltaSessionId, DeltaSession>,
+    next_session_id: u64,
+    large_responses: LargeResponses,
+    warning_limit: RateLimit<IpAddr>,
+}
+
+impl StreamProtocol {
+    pub fn new(members: &Members, now: Moment, rng: &mut Rng) -> Self {
+        let schedule = PushPullSchedule::new(members, now, rng);
+        let reconnect = ReconnectSchedule::new(members, now, rng);
+        StreamProtocol {
+            push_pull_schedule: schedule,
+            reconnect,
+            seeds: Seeds::new(members, now, rng),
+            joins: BTreeMap::new(),
+            next_join: 0,
+            ignores_old_events: false,
+            has_tried_join: false,
+            has_synced: false,
+            sessions: BTreeMap::new(),
+            next_session_id: 0,
+            large_responses: LargeResponses::default(),
+            warning_limit: RateLimit::new(MAX_WARNINGS, WARNING_INTERVAL),
+        }
+    }
+
+    // ---- time --------------------------------------------------------------------------
+
+    /// Returns when [`StreamProtocol::tick`] has to be called next.
+    pub fn next_deadline(&self) -> Moment {
+        let recovery = self.reconnect.next_deadline().min(self.seeds.next_deadline());
+        self.push_pull_schedule.next_deadline().min(recovery).min(self.large_responses.next_deadline())
+    }
+
+    /// Starts the syncs, reconnects and retries that are due.
+    pub fn tick(&mut self, members: &Members, now: Moment, rng: &mut Rng, effects: &mut Vec<StreamEffect>) {
+        let push_pull = self.push_pull_schedule.tick(members, now, rng);
+        let failed = self.reconnect.tick(members, now, rng);
+        let seed = self.seeds.tick(members, now, rng);
+        for request in push_pull.into_iter().chain(failed) {
+            self.start_request(request, effects);
+        }
+        effects.extend(seed.map(StreamEffect::LookUp));
+        self.large_responses.tick(now, effects);
+    }
+
+    /// Handles the result of resolving the host name of a seed. `addrs` is empty if the name could not be resolved.
+    pub fn handle_seed_lookup(
+        &mut self,
+        seed: &str,
+        addrs: Vec<SocketAddr>,
+        members: &Members,
+        rng: &mut Rng,
+        effects: &mut Vec<StreamEffect>,
+    ) {
+        if let Some(request) = self.seeds.handle_lookup_result(seed, addrs, members, rng) {
+            self.start_request(request, effects);
+        }
+    }
+
+    // ---- streams of other members ------------------------------------------------------
+
+    /// Handles a message on a stream that another member has opened.
+    pub fn handle_request(
+        &mut self,
+        stream: StreamId,
+        peer: SocketAddr,
+        message: StreamMessage,
+        ctx: &mut StreamContext,
+    ) {
+        match message {
+            StreamMessage::PushPull(remote_state) => self.handle_push_pull(stream, peer, remote_state, ctx),
+            StreamMessage::Delta(DeltaMessage::Hello(hello)) => self.handle_sync_hello(stream, hello, ctx),
+            StreamMessage::Delta(message) => {
+                self.handle_sync_message(DeltaSessionId::Inbound(stream), peer, message, ctx);
+            }
+            StreamMessage::Ping(ping) => {
+                let response = tcp_ping_response(&ping, &ctx.table.members);
+                ctx.effects.push(StreamEffect::Response(stream, response));
+            }
+            StreamMessage::Error(error) => {
+                if let Some(permit) = self.allow_warning(peer, "error", ctx.now) {
+                    log::warn!(target: "memberlist", "{peer} reports an error: {error}{permit}");
+                }
+                ctx.effects.push(StreamEffect::Close(stream));
+            }
+            StreamMessage::User(Message::Serf(SerfMessage::QueryResponse(mut response))) => {
+                response.is_relayed = ctx.table.members.is_relayed(&response.from, peer);
+                ctx.effects.push(StreamEffect::DeliverQueryResponse(stream, response));
+            }
+            StreamMessage::User(message) => {
+                self.handle_user_message(message, peer, ctx);
+                ctx.effects.push(StreamEffect::Close(stream));
+            }
+            StreamMessage::Ack(_) => {
+                if let Some(permit) = self.allow_warning(peer, "response", ctx.now) {
+                    log::debug!(target: "memberlist", "{peer} sent an ack without a request{permit}");
+                }
+                ctx.effects.push(StreamEffect::Close(stream));
+            }
+        }
+    }
+
+    /// Handles a push/pull of another member. The received state is merged before the response is built, so that the
+    /// response refutes false information about this agent. The event history in the response does not include the
+    /// merged events.
+    fn handle_push_pull(
+        &mut self,
+        stream: StreamId,
+        peer: SocketAddr,
+        remote_state: PushPull,
+        ctx: &mut StreamContext,
+    ) {
+        if let Some(error) = rejection_reason(&remote_state, &ctx.table.members) {
+            if let Some(permit) = self.allow_warning(peer, "versions", ctx.now) {
+                log::warn!(target: "memberlist", "Refusing a push/pull from {peer}: {error}{permit}");
+            }
+            return ctx.effects.push(StreamEffect::Response(stream, StreamMessage::Error(error)));
+        }
+        self.log_skipped_entries(peer, &remote_state, ctx.now);
+        let is_present = |row: &&PeerRow| matches!(row.state, PeerState::Alive | PeerState::Suspect);
+        let supports_delta_sync =
+            remote_state.rows.iter().filter(is_present).all(|row| row.versions.supports_delta_sync());
+        let sync = PendingSync::Respond { stream, join: remote_state.join, supports_delta_sync };
+        ctx.effects.push(StreamEffect::StartSync(sync));
+        self.merge_push_pull(remote_state, self.history_source(HistorySource::Request), ctx);
+    }
+
+    /// Handles a message that is normally received in a datagram.
+    fn handle_user_message(&mut self, message: Message, peer: SocketAddr, ctx: &mut StreamContext) {
+        let now = ctx.now;
+        match message {
+            Message::Serf(message) => {
+                let input = DatagramInput::ReceivedOnStream(peer, message);
+                ctx.output.datagram_inputs.push(input);
+            }
+            Message::Membership(MembershipMessage::JoinIntent(m)) => {
+                change_table(ctx, |members, _, effects| members.handle_join_intent(&m, now, effects));
+            }
+            Message::Membership(MembershipMessage::LeaveIntent(m)) => {
+                change_table(ctx, |members, _, effects| members.handle_leave_intent(&m, now, effects));
+            }
+            Message::Membership(
+                MembershipMessage::Alive(_) | MembershipMessage::Suspect(_) | MembershipMessage::Dead(_),
+            )
+            | Message::Probe(
+                ProbeMessage::Ping(_)
+                | ProbeMessage::IndirectPing(_)
+                | ProbeMessage::Ack(_)
+                | ProbeMessage::Nack(_)
+                | ProbeMessage::TcpProbeRequest(_)
+                | ProbeMessage::TcpProbeRefused(_)
+                | ProbeMessage::Ballot(_),
+            )
+            | Message::Dissemination(_) => {
+                // memberlist also rejects these messages on streams.
+                if let Some(permit) = self.allow_warning(peer, "datagram message", now) {
+                    log::debug!(target: "memberlist", "{peer} sent a message over TCP that is only valid in a datagram{permit}");
+                }
+            }
+        }
+    }
+
+    // ---- streams of this agent ---------------------------------------------------------
+
+    /// Starts a TCP operation that another state machine has requested.
+    pub fn start_request(&mut self, request: StreamRequest, effects: &mut Vec<StreamEffect>) {
+        effects.push(match request {
+            StreamRequest::Ping { to, ping } => {
+                let purpose = StreamPurpose::Ping(ping.seq_no);
+                StreamEffect::Connect { to, message: StreamMessage::Ping(ping), purpose }
+            }
+            StreamRequest::PushPull { node, to, supports_delta_sync: true } => {
+                StreamEffect::StartSync(PendingSync::DeltaSync { node, to, is_newcomer: false })
+            }
+            StreamRequest::PushPull { node, to, supports_delta_sync: false } => {
+                StreamEffect::StartSync(PendingSync::OpenPushPull { to, purpose: StreamPurpose::PushPull(node) })
+            }
+            StreamRequest::VerifyState { node, to, since } => {
+                StreamEffect::StartSync(PendingSync::OpenPushPull { to, purpose: StreamPurpose::VerifyState { node, since } })
+            }
+            StreamRequest::Reconnect { to, ping, has_left } => {
+                if has_left {
+                    log::debug!(target: "serf", "checking whether {} {} is running, although it is listed as left", ping.node, to.addr);
+                } else {
+                    log_reconnect(&ping.node, to.addr);
+                }
+                let purpose =
+                    StreamPurpose::Reconnect { node: ping.node.clone(), seq_no: ping.seq_no, to, has_left };
+                StreamEffect::Connect { to, message: StreamMessage::Ping(ping), purpose }
+            }
+            StreamRequest::JoinAddress { display_name, to } => {
+                log_reconnect(&display_name, to.addr);
+                StreamEffect::StartSync(PendingSync::OpenPushPull { to, purpose: StreamPurpose::JoinAddress(display_name) })
+            }
+            StreamRequest::QueryResponse { to, response, deadline } => {
+                return self.large_responses.send(to, response, deadline, effects);
+            }
+        });
+    }
+
+    /// Starts a push/pull or delta sync. `event_history` contains the recent events of this agent.
+    pub fn start_sync(
+        &mut self,
+        sync: PendingSync,
+        event_history: EventHistory,
+        members: &Members,
+        rng: &mut Rng,
+        effects: &mut Vec<StreamEffect>,
+    ) {
+        effects.push(match sync {
+            PendingSync::Respond { stream, join, supports_delta_sync } => {
+                let state = if supports_delta_sync {
+                    members.build_partial_push_pull(join, event_history, rng)
+                } else {
+                    members.build_push_pull(join, event_history)
+                };
+                StreamEffect::Response(stream, StreamMessage::PushPull(state))
+            }
+            PendingSync::RespondToHello { stream, hello } => {
+                let session = DeltaSession::accept(*hello, event_history, members, rng);
+                self.sessions.insert(DeltaSessionId::Inbound(stream), session);
+                return;
+            }
+            PendingSync::DeltaSync { node, to, is_newcomer } => {
+                return self.start_session((node, to), is_newcomer, event_history, members, rng, effects);
+            }
+            PendingSync::OpenPushPull { to, purpose } => {
+                let state = match purpose {
+                    StreamPurpose::PushPull(_) => members.build_push_pull(false, event_history),
+                    _ => members.build_partial_push_pull(
+                        matches!(purpose, StreamPurpose::Join(_)),
+                        event_history,
+                        rng,
+                    ),
+                };
+                StreamEffect::Connect { to, message: StreamMessage::PushPull(state), purpose }
+            }
+        });
+    }
+
+    /// Starts a delta sync after a push/pull with a partial state, unless both members already have the complete state.
+    /// `num_rows` is the number of rows in the received state, and `was_alone` states whether this agent had
+    /// no other active members before.
+    fn continue_with_delta_sync(
+        &self,
+        peer: SocketAddr,
+        was_alone: bool,
+        num_rows: usize,
+        ctx: &mut StreamContext,
+    ) {
+        let members = &ctx.table.members;
+        // A received state with `PARTIAL_PUSH_PULL_ROWS + 1` rows may be partial: it contains the sender and
+        // `PARTIAL_PUSH_PULL_ROWS` random members, of which this agent may be one.
+        let is_complete = members.len() <= PARTIAL_PUSH_PULL_ROWS + 1 && num_rows <= PARTIAL_PUSH_PULL_ROWS;
+        let Some(row) =
+            members.active_row_at(peer).filter(|row| row.name != *members.local_name() && !is_complete)
+        else {
+            return;
+        };
+        let (node, to) = (row.name.clone(), row.target());
+        let sync = if row.versions.supports_delta_sync() {
+            PendingSync::DeltaSync { node, to, is_newcomer: was_alone }
+        } else if was_alone {
+            // Members without delta sync always send their complete state, and this agent had only its own row to send.
+            return;
+        } else {
+            PendingSync::OpenPushPull { to, purpose: StreamPurpose::PushPull(node) }
+        };
+        ctx.effects.push(StreamEffect::StartSync(sync));
+    }
+
+    /// Handles the response on a stream that this agent has opened.
+    pub fn handle_response(
+        &mut self,
+        purpose: StreamPurpose,
+        peer: SocketAddr,
+        message: StreamMessage,
+        ctx: &mut StreamContext,
+    ) {
+        if let StreamMessage::PushPull(remote_state) = &message {
+            if let Some(error) = rejection_reason(remote_state, &ctx.table.members) {
+                let failure = StreamFailure::RejectedLocally(error);
+                return self.handle_stream_failure(purpose, peer, &failure, ctx);
+            }
+            self.log_skipped_entries(peer, remote_state, ctx.now);
+        }
+        match (purpose, message) {
+            (StreamPurpose::Join(id), StreamMessage::PushPull(remote_state)) => {
+                let join = self.joins.get(&id);
+                let source = join.map_or(HistorySource::Response, |join| {
+                    join.history_source(peer, &remote_state, &ctx.table.members)
+                });
+                let was_slow = join.is_some_and(|join| ctx.now.since(join.began) >= SLOW_JOIN_THRESHOLD);
+                let (was_alone, num_rows) = (ctx.table.members.num_active() <= 1, remote_state.rows.len());
+                self.merge_push_pull(remote_state, source, ctx);
+                self.handle_address_joined(id, peer, ctx);
+                let other_addr = if was_slow && was_alone { pick_other_member_addr(peer, ctx) } else { None };
+                self.continue_with_delta_sync(other_addr.unwrap_or(peer), was_alone, num_rows, ctx);
+            }
+            (StreamPurpose::DeltaSync(id), StreamMessage::Delta(message)) => {
+                self.has_synced = true;
+                self.handle_sync_message(DeltaSessionId::Outbound(id), peer, message, ctx);
+            }
+            (StreamPurpose::PushPull(node), StreamMessage::PushPull(remote_state)) => {
+                self.merge_push_pull(remote_state, self.history_source(HistorySource::Response), ctx);
+                ctx.table.members.record_sync_result(&node, true);
+            }
+            (StreamPurpose::VerifyState { node, since }, StreamMessage::PushPull(remote_state)) => {
+                let now = ctx.now;
+                let response = (peer, &remote_state.rows[..]);
+                change_table(ctx, |members, _, effects| {
+                    members.handle_verified_state(&node, since, response, now, effects)
+                });
+                self.merge_push_pull(remote_state, self.history_source(HistorySource::Response), ctx);
+            }
+            (StreamPurpose::JoinAddress(display_name), StreamMessage::PushPull(remote_state)) => {
+                log::info!(target: "serf", "{display_name} ({peer}) responds");
+                let (was_alone, num_rows) = (ctx.table.members.num_active() <= 1, remote_state.rows.len());
+                self.merge_push_pull(remote_state, self.history_source(HistorySource::Response), ctx);
+                self.continue_with_delta_sync(peer, was_alone, num_rows, ctx);
+                self.push_pull_schedule.schedule_after_join(ctx.now, ctx.rng);
+            }
+            // An ack without a digest means that this agent is not in the member's table. The member therefore belongs
+            // to another cluster now.
+            (
+                StreamPurpose::Reconnect { node, has_left: true, .. },
+                StreamMessage::Ack(Ack { digest: None, .. }),
+            ) => ctx.table.members.update_probe_record(&node, |probes| *probes = ProbeRecord::default()),
+            (StreamPurpose::Reconnect { node, seq_no, to, has_left }, StreamMessage::Ack(ack))
+                if ack.seq_no == seq_no =>
+            {
+                start_reconnect_sync(&node, to, has_left, ctx);
+            }
+            (StreamPurpose::Ping(seq_no), StreamMessage::Ack(ack)) if ack.seq_no == seq_no => {
+                let input = DatagramInput::TcpPingResult(seq_no, TcpPingResult::Acked);
+                ctx.output.datagram_inputs.push(input);
+            }
+            (StreamPurpose::QueryResponse(id), StreamMessage::Ack(_)) => self.large_responses.handle_ack(id),
+            (purpose, StreamMessage::Error(error)) => {
+                self.handle_stream_failure(purpose, peer, &StreamFailure::RejectedByPeer(error), ctx);
+            }
+            (
+                purpose,
+                StreamMessage::PushPull(_)
+                | StreamMessage::Ping(_)
+                | StreamMessage::Ack(_)
+                | StreamMessage::Delta(_)
+                | StreamMessage::User(_),
+            ) => self.handle_stream_failure(purpose, peer, &StreamFailure::Unexpected, ctx),
+        }
+    }
+
+    /// Handles the failure of a stream that this agent has opened.
+    pub fn handle_stream_failure(
+        &mut self,
+        purpose: StreamPurpose,
+        peer: SocketAddr,
+        error: &StreamFailure,
+        ctx: &mut StreamContext,
+    ) {
+        counters::STREAMS_FAILED.inc();
+        let now = ctx.now;
+        match purpose {
+            StreamPurpose::DeltaSync(id) => {
+                let session = self.sessions.remove(&DeltaSessionId::Outbound(id));
+                if let Some(node) = session.and_then(|session| session.remote_name) {
+                    self.handle_push_pull_failure(&node, peer, error, ctx);
+                }
+            }
+            StreamPurpose::Join(id) => {
+                log::debug!(target: "memberlist", "Failed to join {peer}: {error}");
+                self.handle_address_failed(id, format!("Failed to join {peer}: {error}"), ctx.effects);
+            }
+            StreamPurpose::PushPull(node) => self.handle_push_pull_failure(&node, peer, error, ctx),
+            StreamPurpose::JoinAddress(display_name) if error.is_rejection() => {
+                if let Some(permit) = self.allow_warning(peer, "reach", now) {
+                    log::warn!(target: "serf", "Cannot reconnect to {display_name} ({peer}): {error}{permit}");
+                }
+            }
+            // Another process is running at the address: native agents respond with their name, and HashiCorp agents
+            // close the stream.
+            StreamPurpose::Reconnect { node, has_left: false, .. }
+                if error.is_rejection() || matches!(error, StreamFailure::Closed) =>
+            {
+                if let Some(permit) = self.allow_warning(peer, "reconnect", now) {
+                    log::warn!(
+                        target: "serf",
+                        "Not reconnecting to {node}: what is at {peer} now does not respond to that name: {error}{permit}"
+                    );
+                }
+            }
+            StreamPurpose::Reconnect { node, has_left: true, .. } => {
+                // After a timeout or a network error, the member may be only temporarily unreachable, so this agent
+                // will contact it again. After any other failure, this agent does not contact the member again.
+                if !matches!(error, StreamFailure::Broken(_)) {
+                    ctx.table.members.update_probe_record(&node, |probes| *probes = ProbeRecord::default());
+                }
+            }
+            StreamPurpose::Reconnect { node, .. } => {
+                log::debug!(target: "serf", "{node} ({peer}) is unreachable: {error}");
+            }
+            // The member may have stopped, or may never have existed.
+            StreamPurpose::VerifyState { node, .. } => {
+                log::debug!(target: "memberlist", "{node} ({peer}) does not respond: {error}")
+            }
+            // Failed members and seeds are often unreachable.
+            StreamPurpose::JoinAddress(display_name) => {
+                log::debug!(target: "serf", "{display_name} ({peer}) is unreachable: {error}")
+            }
+            StreamPurpose::Ping(seq_no) => {
+                if let Some(permit) = self.allow_warning(peer, "ping", now) {
+                    log::debug!(target: "memberlist", "Failed fallback TCP ping of {peer}: {error}{permit}");
+                }
+                let is_refused = matches!(error, StreamFailure::ConnectionRefused);
+                let result = if is_refused { TcpPingResult::Refused } else { TcpPingResult::Failed };
+                let input = DatagramInput::TcpPingResult(seq_no, result);
+                ctx.output.datagram_inputs.push(input);
+            }
+            StreamPurpose::QueryResponse(id) => {
+                log::debug!(target: "serf", "{peer} has not accepted a query response yet: {error}");
+                self.large_responses.schedule_retry(id, now);
+            }
+        }
+    }
+
+    fn handle_push_pull_failure(
+        &mut self,
+        node: &NodeName,
+        peer: SocketAddr,
+        error: &StreamFailure,
+        ctx: &mut StreamContext,
+    ) {
+        if let Some(request) = ctx.table.members.fallback_push_pull_request(node, ctx.rng) {
+            self.start_request(request, ctx.effects);
+        }
+        ctx.table.members.record_sync_result(node, false);
+        if let Some(permit) = self.allow_warning(peer, "sync", ctx.now) {
+            let hint = push_pull_failure_hint(node, &ctx.table.members);
+            log::error!(target: "memberlist", "Push/Pull with {node} ({peer}) failed: {error}{hint}{permit}");
+        }
+    }
+
+    /// Logs how many entries of a push/pull were skipped because they could not be decoded.
+    fn log_skipped_entries(&mut self, peer: SocketAddr, remote_state: &PushPull, now: Moment) {
+        let SkippedEntries { count, first } = &remote_state.skipped;
+        if *count > 0
+            && let Some(permit) = self.allow_warning(peer, "left out", now)
+        {
+            log::warn!(
+                target: "memberlist",
+                "Skipped {count} invalid entries of a push/pull with {peer}; the first is {first}{permit}"
+            );
+        }
+    }
+
+    /// Returns a permit to log a message of this kind about this peer, or `None` if the rate limit is reached.
+    fn allow_warning(&mut self, peer: SocketAddr, kind: &'static str, now: Moment) -> Option<LogPermit> {
+        self.warning_limit.allow(peer.ip(), kind, now)
+    }
+}
+
+/// Returns a hint for the operator if syncs with a member fail repeatedly. A single failure is normal, for example if
+/// the process has just ended.
+fn push_pull_failure_hint(node: &NodeName, members: &Members) -> &'static str {
+    let is_tcp_blocked =
+        |probes: &ProbeRecord| probes.udp_ok > 0 && probes.tcp_ok == 0 && probes.tcp_failed > 1;
+    match members.row(node) {
+        Some(row) if row.is_alive() && is_tcp_blocked(&row.probes) => {
+            ". It responds over UDP: is TCP blocked?"
+        }
+        _ => "",
+    }
+}
+
+fn log_reconnect(display_name: &dyn std::fmt::Display, addr: SocketAddr) {
+    log::info!(target: "serf", "attempting reconnect to {display_name} {addr}");
+}
+
+/// Starts a push/pull with a failed or left member, after the process at its address has confirmed the name.
+fn start_reconnect_sync(node: &NodeName, to: Target, has_left: bool, ctx: &mut StreamContext) {
+    if has_left && let Some(since) = ctx.table.members.row(node).map(|row| row.state_since) {
+        // A member that was listed as left is running. The member's report of its own state has precedence over the
+        // reports of other members.
+        let purpose = StreamPurpose::VerifyState { node: node.clone(), since };
+        ctx.effects.push(StreamEffect::StartSync(PendingSync::OpenPushPull { to, purpose }));
+    }
+    let purpose = StreamPurpose::JoinAddress(node.to_string());
+    ctx.effects.push(StreamEffect::StartSync(PendingSync::OpenPushPull { to, purpose }));
+}
+
+/// Returns the reason for which a push/pull is rejected as a whole, if there is one.
+fn rejection_reason(remote_state: &PushPull, members: &Members) -> Option<String> {
+    let reason = members.incompatibility_reason(remote_state);
+    if reason.is_some() {
+        counters::REFUSED_MALFORMED.inc();
+    }
+    reason
+}
+
+/// Returns the response to a TCP ping. The ack contains a digest only if the sender of the ping is in the table.
+fn tcp_ping_response(Ping { node, seq_no, source }: &Ping, members: &Members) -> StreamMessage {
+    if node == members.local_name() {
+        let knows_sender = members.local_status() == LocalStatus::Alive
+            && members.row_at(&source.node, source.addr).is_some();
+        let digest = knows_sender.then(|| members.digest());
+        StreamMessage::Ack(Ack { seq_no: *seq_no, digest, payload: Vec::new() })
+    } else {
+        StreamMessage::Error(format!("this is '{}', not '{node}'", members.local_name()))
+    }
+}
+
+/// Returns the address of a random member other than `peer` that supports delta sync.
+fn pick_other_member_addr(peer: SocketAddr, ctx: &mut StreamContext) -> Option<SocketAddr> {
+    let (members, rng) = (&ctx.table.members, &mut *ctx.rng);
+    let is_other = |row: &Row| row.name != *members.local_name() && row.addr != peer;
+    let is_candidate = |row: &Row| row.is_alive() && row.versions.supports_delta_sync() && is_other(row);
+    members.random_rows(1, rng, is_candidate).first().map(|row| row.addr)
+}

@@ -1,0 +1,101 @@
+//! Joins of this agent.
+
+use super::StreamProtocol;
+use super::effects::{PendingSync, StreamContext, StreamEffect, StreamPurpose};
+use super::join_state::{Join, JoinId};
+use super::table_changes::change_table;
+use crate::node::inputs::HistorySource;
+use std::net::SocketAddr;
+
+impl StreamProtocol {
+    /// Prevents past user events from being delivered. Call this function if the agent joins without replay at startup.
+    /// It stays in effect until the join gets its first response or, if the join fails, until the first sync with any
+    /// member.
+    ///
+    /// After a quick restart, other members still list this agent as alive, and may start a push/pull with it before
+    /// the join gets a response. Without this function, that push/pull would replay the old events.
+    pub fn ignore_old_events(&mut self) {
+        self.ignores_old_events = true;
+    }
+
+    /// Returns [`HistorySource::JoinWithoutReplay`] while past user events are being ignored, and `normal_source`
+    /// otherwise.
+    pub(super) fn history_source(&self, normal_source: HistorySource) -> HistorySource {
+        if self.ignores_old_events && !self.has_joined_cluster() {
+            HistorySource::JoinWithoutReplay
+        } else {
+            normal_source
+        }
+    }
+
+    /// Returns whether this agent has become part of a cluster. From then on, it has to deliver all events.
+    fn has_joined_cluster(&self) -> bool {
+        self.has_synced && (self.has_tried_join || !self.ignores_old_events)
+    }
+
+    pub fn next_join_id(&mut self) -> JoinId {
+        self.next_join += 1;
+        JoinId(self.next_join)
+    }
+
+    /// Joins the cluster through all addresses in parallel. `errors` contains one message for each host name that could
+    /// not be resolved. [`StreamEffect::Joined`] reports the result.
+    pub fn join(
+        &mut self,
+        id: JoinId,
+        addrs: Vec<SocketAddr>,
+        errors: Vec<String>,
+        replay: bool,
+        ctx: &mut StreamContext,
+    ) {
+        let now = ctx.now;
+        change_table(ctx, |members, _, effects| members.set_alive(now, effects));
+        self.joins.insert(id, Join::new(addrs.len(), errors, replay, self.has_joined_cluster(), now));
+        for addr in addrs {
+            // Do not use the dialect of an earlier member at this address, because a different kind of agent may be
+            // running there now.
+            let (to, purpose) = (ctx.table.members.target_for_unknown_peer(addr), StreamPurpose::Join(id));
+            ctx.effects.push(StreamEffect::StartSync(PendingSync::OpenPushPull { to, purpose }));
+        }
+        self.finish_join_if_complete(id, ctx.effects);
+    }
+
+    /// Records that one address of a join has responded. The first such response makes this agent announce its join.
+    pub(super) fn handle_address_joined(&mut self, id: JoinId, peer: SocketAddr, ctx: &mut StreamContext) {
+        let now = ctx.now;
+        let members = &mut ctx.table.members;
+        if let Some(seed) = members.active_row_at(peer).map(|row| row.name.clone()) {
+            members.record_sync_result(&seed, true);
+        }
+        self.has_tried_join = true;
+        let Some(join) = self.joins.get_mut(&id) else { return };
+        if join.record_success() {
+            change_table(ctx, |members, _, effects| members.announce_join(now, effects));
+            self.push_pull_schedule.schedule_after_join(now, ctx.rng);
+        }
+        self.finish_join_if_complete(id, ctx.effects);
+    }
+
+    /// Records that one address of a join has failed, and ends the join if no other address is pending.
+    pub(super) fn handle_address_failed(
+        &mut self,
+        id: JoinId,
+        error: String,
+        effects: &mut Vec<StreamEffect>,
+    ) {
+        if let Some(join) = self.joins.get_mut(&id) {
+            join.record_failure(error);
+            self.finish_join_if_complete(id, effects);
+        }
+    }
+
+    /// Ends a join if there is a result for each address.
+    fn finish_join_if_complete(&mut self, id: JoinId, effects: &mut Vec<StreamEffect>) {
+        if self.joins.get(&id).is_some_and(Join::is_complete)
+            && let Some(join) = self.joins.remove(&id)
+        {
+            self.has_tried_join = true;
+            effects.push(StreamEffect::Joined(id, join.into_result()));
+        }
+    }
+}

@@ -1,0 +1,33 @@
+//! Helpers that change the membership table without holding its lock for long.
+
+use super::effects::StreamContext;
+use crate::membership::{Effects, Members};
+use fastrand::Rng;
+
+/// Maximum number of entries that are merged while the table is locked. Merging a large state at once could take 100
+/// ms, during which this agent would not respond to pings.
+pub(super) const MERGE_CHUNK_ENTRIES: usize = 512;
+
+/// Calls `merge` for the entries in chunks, and releases the lock on the table in between.
+pub(super) fn merge_in_chunks<T>(
+    entries: &[T],
+    ctx: &mut StreamContext,
+    mut merge: impl FnMut(&[T], &mut StreamContext),
+) {
+    for (index, chunk) in entries.chunks(MERGE_CHUNK_ENTRIES).enumerate() {
+        if index > 0 {
+            ctx.table.yield_lock();
+        }
+        merge(chunk, ctx);
+    }
+}
+
+/// Applies a change to the membership table, and adds the resulting actions to the output.
+pub(super) fn change_table(
+    ctx: &mut StreamContext,
+    change: impl FnOnce(&mut Members, &mut Rng, &mut Effects),
+) {
+    let rng = &mut *ctx.rng;
+    let out = ctx.table.apply_change(|members, effects| change(members, rng, effects));
+    ctx.output.outgoing.append(out);
+}

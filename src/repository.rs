@@ -1,0 +1,30 @@
+//! Tests that check the code's internal tables (of settings, commands and metrics) against the manual, and against the
+//! names and sample data of released versions in `tests/promise`.
+#![allow(clippy::disallowed_methods, reason = "these tests read files")]
+
+mod options;
+pub(crate) mod promise;
+mod reference;
+
+use std::path::Path;
+
+/// Name of an environment variable. If it is set, these tests update the manual's tables and the lists of names in
+/// `tests/promise` instead of checking them.
+const UPDATE: &str = "SERF_UPDATE";
+
+/// Returns the text of each Rust file below `src`, except for files that contain only tests.
+fn read_production_sources() -> Vec<String> {
+    let mut texts = Vec::new();
+    let mut paths = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join("src")];
+    while let Some(path) = paths.pop() {
+        if path.file_stem().is_some_and(|name| name == "tests" || name == "repository") {
+            continue;
+        }
+        if path.is_dir() {
+            paths.extend(std::fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path()));
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
+            texts.push(std::fs::read_to_string(path).unwrap());
+        }
+    }
+    texts
+}

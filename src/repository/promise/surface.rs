@@ -1,0 +1,157 @@
+//! Checks that the code still defines all names that users rely on: settings, commands, RPC fields and metrics. Names
+//! that are defined privately in a module are checked by that module's tests.
+
+use super::assert_surface_unchanged;
+use crate::cli::tests::{UNREACHABLE_AGENT, serf};
+use crate::config::options::{DefaultValue, Limits, OptionSpec, SettingKind, settings};
+use crate::manual::TOPICS;
+use crate::repository::read_production_sources;
+use crate::rpc::Command;
+use crate::telemetry::{metrics, older_names};
+use serde_json::{Deserializer, Value};
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::process::ExitCode;
+
+/// Returns the lines that describe an option in the compatibility list: its value syntax, and each accepted word.
+fn describe_option_values(at: &str, option: &OptionSpec) -> Vec<String> {
+    let how_often = if option.repeatable { ", any number" } else { "" };
+    let mut lines = vec![format!("{at}: {:?}{how_often}", option.kind.syntax())];
+    if let SettingKind::Choice(words) = option.kind {
+        lines.extend(words.iter().map(|word| format!("{at}={word}")));
+    }
+    lines
+}
+
+#[test]
+fn settings_are_compatible() {
+    let lines = settings().flat_map(|setting| {
+        let key = setting.key();
+        let mut lines = describe_option_values(key, setting);
+        if !matches!(setting.default, DefaultValue::None) {
+            lines.push(format!("{key}: by default {}", setting.default_text()));
+        }
+        if !matches!(setting.limits, Limits::None) {
+            lines.push(format!("{key}: {:?}", setting.limits));
+        }
+        if setting.is_reloadable {
+            lines.push(format!("{key}: reloaded"));
+        }
+        lines
+    });
+    assert_surface_unchanged("settings", lines);
+}
+
+#[test]
+fn commands_are_compatible() {
+    let mut lines = vec![describe_exit_code(&["no-such-command"]), describe_exit_code(&["-version"])];
+    let topics = TOPICS.iter().flat_map(|topic| [topic.name].into_iter().chain(topic.others.iter().copied()));
+    lines.extend(topics.map(|name| describe_exit_code(&["help", name])));
+    for command in crate::cli::commands() {
+        let name = command.name;
+        lines.extend([describe_exit_code(&[name, "-h"]), describe_exit_code(&[name, "-no-such-flag"])]);
+        if command.find_option("rpc-addr").is_some() && name != "agent" {
+            lines.push(describe_exit_code(&[name, UNREACHABLE_AGENT]));
+        }
+        lines.extend(command.operands.accepted_words().iter().map(|word| format!("serf {name} {word}")));
+        lines.extend(
+            command
+                .options
+                .iter()
+                .flat_map(|o| describe_option_values(&format!("serf {name} -{}", o.name()), o)),
+        );
+    }
+    assert_surface_unchanged("commands", lines);
+}
+
+fn describe_exit_code(arguments: &[&str]) -> String {
+    let code = serf(arguments).code;
+    let number = (0..=u8::MAX).find(|number| code == ExitCode::from(*number)).unwrap();
+    format!("serf {} ends with {number}", arguments.join(" "))
+}
+
+#[test]
+fn rpc_requests_and_records_are_compatible() {
+    assert_surface_unchanged(
+        "rpc",
+        Command::ALL
+            .iter()
+            .flat_map(|command| command.describe_encoding())
+            .chain(crate::rpc::record::describe_streamed_records()),
+    );
+}
+
+#[test]
+fn metrics_are_compatible() {
+    // Each row of the table has two names, for statsd and for Prometheus.
+    let rows = metrics::markdown_table().into_iter().skip(2);
+    let names = rows.flat_map(|row| row.split(" | ").take(2).map(str::to_string).collect::<Vec<_>>());
+    assert_surface_unchanged(
+        "metrics",
+        names.map(|name| name.replace(['|', '`', ' '], "")).filter(|name| name.contains('_')),
+    );
+}
+
+/// Checks that `serf info -format=json` still prints renamed fields under their old names too.
+#[test]
+fn older_names_of_info_are_compatible() {
+    assert_surface_unchanged(
+        "older-info",
+        older_names::renamed_stats().map(|([group, key], _)| format!("{group}.{key}")),
+    );
+}
+
+/// Takes the JSON fields from the examples in the manual topic `commands`. Tests with real agents check that the
+/// programs print the same fields.
+#[test]
+fn json_fields_are_compatible() {
+    let text = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("src/manual/commands.md"))
+        .unwrap();
+    let mut lines = Vec::new();
+    for example in text.split("    $ serf ").skip(1) {
+        let (command, printed) = example.split_once('\n').unwrap();
+        let printed: Vec<&str> = printed.lines().take_while(|line| line.starts_with("    ")).collect();
+        let command: Vec<&str> = command.split(' ').take_while(|word| !word.contains("-format")).collect();
+        for value in Deserializer::from_str(&printed.join("\n")).into_iter::<Value>() {
+            let value = value.unwrap();
+            let kind = value["type"].as_str().unwrap_or_default().to_string();
+            collect_json_fields(format!("serf {} {kind}", command.join(" ")).trim_end(), &value, &mut lines);
+        }
+    }
+    assert!(lines.len() > 50, "{lines:?}");
+    assert_surface_unchanged("json", lines);
+}
+
+fn collect_json_fields(at: &str, value: &Value, lines: &mut Vec<String>) {
+    match value {
+        Value::Object(object) => {
+            object.iter().for_each(|(key, value)| collect_json_fields(&format!("{at}.{key}"), value, lines))
+        }
+        Value::Array(items) => {
+            items.iter().for_each(|item| collect_json_fields(&format!("{at}[]"), item, lines))
+        }
+        Value::String(_) => lines.push(format!("{at}: text")),
+        Value::Number(_) => lines.push(format!("{at}: number")),
+        Value::Bool(_) => lines.push(format!("{at}: true or false")),
+        Value::Null => lines.push(format!("{at}: null")),
+    }
+}
+
+/// Checks the environment variables that the programs read, or set for event handlers. The test treats every string
+/// literal in capital letters with an underscore as the name of a variable.
+#[test]
+fn environment_variables_are_compatible() {
+    let mut found = BTreeSet::new();
+    for text in read_production_sources() {
+        let code = text.split("#[cfg(test)]\nmod tests").next().unwrap_or_default();
+        let is_variable = |word: &&str| {
+            word.contains('_')
+                && word.len() > 1
+                && word.bytes().all(|b| b.is_ascii_uppercase() || b == b'_')
+                && !word.starts_with("CARGO")
+        };
+        found.extend(code.split('"').filter(is_variable).map(str::to_string));
+    }
+    assert!(found.contains("SERF_EVENT") && found.contains("SERF_RPC_ADDR"), "{found:?}");
+    assert_surface_unchanged("variables", found);
+}

@@ -1,0 +1,107 @@
+//! Checks that the program accepts each example command of the manual. Tests with real agents check the output.
+
+use super::{topic_names, topic_path};
+use crate::cli::tests::{CommandOutput, UNREACHABLE_AGENT, serf};
+use crate::repository::read_production_sources;
+
+/// Returns the arguments of each `serf` command in the examples of a topic. Skips commands that contain `$(`, and cuts
+/// off redirections and `&`.
+fn extract_commands(text: &str) -> Vec<Vec<String>> {
+    let examples: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix("    ")).collect();
+    let joined = examples.join("\n").replace("\\\n", " ");
+    let lines = joined.lines().map(|line| line.trim_start_matches("$ ").trim());
+    let commands = lines.filter(|line| line.starts_with("serf ") && !line.contains("$("));
+    commands.map(|line| split_arguments(line.split(['&', '>']).next().unwrap_or_default())).collect()
+}
+
+/// Splits a command line into arguments, respecting single quotes. Omits the name of the program.
+fn split_arguments(line: &str) -> Vec<String> {
+    let mut words = vec![String::new()];
+    for (i, part) in line.split('\'').enumerate() {
+        for (j, piece) in part.split(|c: char| c == ' ' && i % 2 == 0).enumerate() {
+            if j > 0 {
+                words.push(String::new());
+            }
+            words.last_mut().expect("there is one").push_str(piece);
+        }
+    }
+    words.into_iter().filter(|word| !word.is_empty()).skip(1).collect()
+}
+
+/// Runs a command against an address at which no agent listens. `serf agent` is run with `-check-config` instead, so
+/// that no agent starts.
+fn run_without_agent(command: &[String]) -> CommandOutput {
+    let (name, rest) = command.split_first().expect("the command has a name");
+    let flag = if name == "agent" { "-check-config" } else { UNREACHABLE_AGENT };
+    let rest = rest.iter().map(String::as_str).filter(|word| !word.starts_with("-rpc-addr"));
+    let takes_flag = !["keygen", "help", "version", "completion"].contains(&name.as_str());
+    serf(&[name.as_str()].into_iter().chain(takes_flag.then_some(flag)).chain(rest).collect::<Vec<_>>())
+}
+
+/// Returns whether a command succeeded, or failed only because the agent or a file does not exist.
+fn arguments_were_accepted(ran: &CommandOutput) -> bool {
+    let absent = ["Error connecting to Serf agent", "No such file", "No file was checked"];
+    ran.err.is_empty() || absent.iter().any(|why| ran.err.contains(why)) && !ran.err.contains("Usage:")
+}
+
+#[test]
+fn example_commands_are_accepted() {
+    let mut tested = 0;
+    // Skip the topic `recipes`. Its examples are whole scripts, and `tests/agents/recipes.rs` runs them.
+    for topic in topic_names().into_iter().filter(|topic| topic != "recipes") {
+        for command in extract_commands(&std::fs::read_to_string(topic_path(&topic)).unwrap()) {
+            let ran = run_without_agent(&command);
+            assert!(arguments_were_accepted(&ran), "{topic}: {command:?}: {}", ran.err);
+            tested += 1;
+        }
+    }
+    assert!(tested > 30, "{tested} examples");
+}
+
+/// The listed manual topics contain complete configuration files, so the program has to accept them unchanged.
+#[test]
+fn examples_of_configuration_files_are_valid() {
+    for topic in ["cluster", "events", "settings"] {
+        let text = std::fs::read_to_string(topic_path(topic)).unwrap();
+        let (_, example) = text.split_once("\n    {\n").expect("the topic has a configuration file");
+        let (example, _) = example.split_once("\n    }\n").expect("the example ends");
+        let path = std::env::temp_dir().join(format!("serf-{}-{topic}.json", std::process::id()));
+        std::fs::write(&path, format!("{{{example}}}")).unwrap();
+        let ran = serf(&["agent", "-check-config", "-config-file", path.to_str().unwrap()]);
+        std::fs::remove_file(&path).unwrap();
+        assert!(arguments_were_accepted(&ran), "{topic}: {}", ran.err);
+    }
+}
+
+/// Checks that the source code contains each log line that the tables of the manual quote. Example names and numbers in
+/// the lines are ignored.
+#[test]
+fn the_program_writes_the_log_lines_of_the_manual() {
+    let text = ["troubleshooting", "events"]
+        .map(|topic| std::fs::read_to_string(topic_path(topic)).unwrap())
+        .concat();
+    let code = read_production_sources().concat();
+    let tables = ["| log line |", "| after `Failed to join` |", "| its log says |", "| message in the log |"]
+        .map(|head| {
+            let rows = text
+                .lines()
+                .skip_while(move |line| !line.starts_with(head))
+                .take_while(|l| l.starts_with('|'));
+            rows.skip(2).filter_map(|row| row.split('`').nth(1)).collect::<Vec<_>>()
+        });
+    for line in tables.iter().flatten() {
+        let plain = line.replace("db-2", "\n").replace("'x'", "\n").replace("'agent.json', line 2", "\n");
+        let missing = plain.split('\n').find(|piece| !code.contains(piece.trim()));
+        assert_eq!(missing, None, "{line}");
+    }
+    assert!(tables.iter().all(|table| table.len() > 2), "{tables:?}");
+}
+
+#[test]
+fn invalid_example_commands_are_detected() {
+    let found = extract_commands("x\n    $ serf event 'a  b' c \\\n        -d &\n    1 serf\n");
+    assert_eq!(found, [["event", "a  b", "c", "-d"]]);
+    for line in ["serf members -bogus", "serf agent -tag a=b -tags-file=/x", "serf memebers"] {
+        assert!(!arguments_were_accepted(&run_without_agent(&split_arguments(line))), "{line}");
+    }
+}

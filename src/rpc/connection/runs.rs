@@ -1,0 +1,38 @@
+//! Handles a client's `run` requests (`serf run`), and streams their progress to the client.
+
+use super::state::Connection;
+use crate::messaging::runs::RunProgress;
+use crate::rpc::call_id::CallId;
+use crate::rpc::codec::encode;
+use crate::rpc::commands::{AgentRequest, RpcReply};
+use crate::rpc::record::{RunCall, RunRecord, RunReply};
+use crate::rpc::run_request::RunRequest;
+use std::sync::Arc;
+
+impl Connection {
+    pub(super) fn handle_run(&mut self, seq: u64, call: RunCall) -> Result<AgentRequest, String> {
+        if self.runs.contains_key(&seq) {
+            return Err("Run with given sequence exists".into());
+        }
+        let client = Arc::new(());
+        let request = RunRequest::new(call, Arc::downgrade(&client))?;
+        self.runs.insert(seq, Some(client));
+        Ok(AgentRequest::Run(Box::new(request)))
+    }
+
+    /// Sends a progress record for a `run` request. These records never have to be dropped: the agent accepts large
+    /// script outputs only as fast as the client reads them, and the number of target members bounds the other records.
+    pub(crate) fn deliver_run_progress(&mut self, call_id: CallId, progress: RunProgress) {
+        self.large_response_bytes += progress.output_size();
+        if let RunProgress::Started(targets) = &progress {
+            self.reply(call_id, &RpcReply::from_result::<RunCall>(targets.as_deref().map(RunReply::new)));
+        }
+        let is_last = progress == RunProgress::Done;
+        if let Some(record) = RunRecord::new(progress).filter(|_| self.runs.contains_key(&call_id.seq)) {
+            self.output.push(call_id.seq, "", Some(&encode(&record)));
+        }
+        if is_last {
+            self.runs.remove(&call_id.seq);
+        }
+    }
+}

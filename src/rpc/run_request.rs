@@ -1,0 +1,111 @@
+//! Validates a `run` request, and selects the members on which the script runs (the targets).
+
+use super::filter::MemberFilter;
+use super::record::{MembersFilteredCall, RunCall};
+use crate::messaging::runs::{BatchSize, MAX_TIMEOUT, RunParams};
+use crate::model::{Member, Status, Text, format_duration};
+use std::collections::BTreeSet;
+use std::sync::Weak;
+use std::time::Duration;
+
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Validated `run` request whose target members have not been selected yet.
+#[derive(Clone, Debug)]
+pub struct RunRequest {
+    params: RunParams,
+    nodes: BTreeSet<Text>,
+    filter: MemberFilter,
+    /// Names of the tags that a target must have. Without this check, a misspelled tag name could select every member,
+    /// because the filter treats a missing tag as empty, and `.*` matches an empty value.
+    required_tags: Vec<Text>,
+    /// Whether to exclude members that are leaving or have left. Set if the request has no status filter.
+    excludes_left: bool,
+}
+
+impl RunRequest {
+    /// Validates a `run` request. The run is cancelled when the last strong reference to `client` is dropped.
+    pub(super) fn new(call: RunCall, client: Weak<()>) -> Result<RunRequest, String> {
+        if call.name.is_empty() || call.name.starts_with("_serf_") || call.name.as_bytes().contains(&0) {
+            return Err(format!("{:?} cannot be the name of a handler", call.name));
+        }
+        let timeout = match u64::try_from(call.timeout).map(Duration::from_nanos) {
+            Ok(Duration::ZERO) => DEFAULT_TIMEOUT,
+            Ok(timeout) if timeout <= MAX_TIMEOUT => timeout,
+            _ => return Err(format!("the timeout must be between 0 and {}", format_duration(MAX_TIMEOUT))),
+        };
+        if let Some((key, _)) = call.filter_tags.iter().find(|(_, expression)| expression.is_empty()) {
+            return Err(format!("the expression for the tag '{key}' is empty"));
+        }
+        // The filter adds `^` and `$` to each expression. Without parentheses, `web|db` would then mean "begins with
+        // web, or ends with db".
+        let whole = |text: &Text| Text::from([b"(?:", text.as_bytes(), b")"].concat());
+        let excludes_left = call.filter_status.is_empty();
+        let filter = MemberFilter::compile(&MembersFilteredCall {
+            status: if excludes_left { Text::default() } else { whole(&call.filter_status) },
+            tags: call.filter_tags.iter().map(|(key, value)| (key.clone(), whole(value))).collect(),
+            ..MembersFilteredCall::default()
+        })?;
+        let params = RunParams {
+            name: call.name,
+            payload: call.payload,
+            targets: Vec::new(),
+            batch: parse_batch_size(&call.batch)?,
+            check: Some(call.check).filter(|check| !check.is_empty()),
+            reboot: call.reboot,
+            timeout,
+            client,
+        };
+        let nodes = call.filter_nodes.into_iter().collect();
+        Ok(RunRequest {
+            params,
+            nodes,
+            filter,
+            required_tags: call.filter_tags.into_keys().collect(),
+            excludes_left,
+        })
+    }
+
+    fn matches(&self, member: &Member) -> bool {
+        self.filter.matches(member)
+            && self.required_tags.iter().all(|key| member.meta.tags().value(key).is_some())
+    }
+
+    /// Returns whether a member may be a target. If the request lists members by name, only the name is checked here,
+    /// and `select_targets` applies the filters.
+    pub(crate) fn may_target(&self, member: &Member) -> bool {
+        if !self.nodes.is_empty() {
+            return self.nodes.contains(member.name.as_bytes());
+        }
+        let has_left = matches!(member.status, Status::Leaving | Status::Left);
+        !(has_left && self.excludes_left) && self.matches(member)
+    }
+
+    /// Selects the targets among the members for which [`RunRequest::may_target`] is true.
+    pub(crate) fn select_targets(
+        mut self,
+        members: impl Iterator<Item = Member>,
+    ) -> Result<RunParams, String> {
+        for member in members {
+            self.nodes.remove(member.name.as_bytes());
+            if self.matches(&member) {
+                self.params.targets.push(member.name);
+            }
+        }
+        match self.nodes.first() {
+            Some(unknown) => Err(format!("there is no member '{unknown}'")),
+            None => Ok(self.params),
+        }
+    }
+}
+
+fn parse_batch_size(text: &str) -> Result<Option<BatchSize>, String> {
+    match (text.parse(), text.strip_suffix('%').map(str::parse)) {
+        _ if text.is_empty() => Ok(None),
+        (Ok(count @ 1..), _) => Ok(Some(BatchSize::Members(count))),
+        (_, Some(Ok(percent @ 1..=100))) => Ok(Some(BatchSize::Percent(percent))),
+        _ => {
+            Err(format!("invalid batch size '{text:.64}': use a number such as 2, or a part from 1% to 100%"))
+        }
+    }
+}

@@ -1,0 +1,18 @@
+//! Operating system helpers that are shared by the cluster member, the daemon and the command-line tools. They are
+//! independent of the gossip protocol.
+#![allow(clippy::disallowed_methods, reason = "this layer does I/O")]
+
+pub(crate) mod atomic_file;
+pub(crate) mod children;
+pub(crate) mod clock;
+pub(crate) mod shell;
+pub(crate) mod sockets;
+pub(crate) mod thread;
+
+use std::fmt::Display;
+use std::io;
+
+/// Returns a function for `map_err` that prefixes the error message with `what` and a colon.
+pub(crate) fn with_context<E: Display>(what: &str) -> impl Fn(E) -> io::Error {
+    move |why| io::Error::other(format!("{what}: {why}"))
+}

@@ -1,0 +1,249 @@
+//! Atomic replacement of files. After a crash, a file has either its old or its new content. New files are readable
+//! only by their owner, except files that other programs read.
+//!
+//! If the path is a symbolic link, the target of the link is replaced and the link stays. Some files cannot be
+//! replaced, because they are mount points or because their directory is not writable. Such a file is overwritten in
+//! place, so a crash during the write may leave it incomplete.
+
+use rustix::fs::Access;
+use std::ffi::OsString;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
+use std::path::{Path, PathBuf};
+
+/// Permissions of new files. The files contain tags, keys and addresses, which other users should not read.
+pub(crate) const MODE: u32 = 0o600;
+
+/// Suffix of the temporary file that is renamed to the final name. An existing file with this name is deleted.
+const TEMP_FILE_SUFFIX: &str = ".serf-new";
+
+/// Maximum number of symbolic links to follow, as in the Linux kernel. A longer chain is treated as a loop.
+const MAX_LINKS: u32 = 40;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum FileAccess {
+    /// Only the owner can read and write the file.
+    Owner,
+    /// The file keeps its owner and permissions. A new file gets the permissions that the umask allows.
+    KeepPermissions,
+}
+
+/// Replaces the file at `path` atomically. Readers see either the complete old content or the complete new content,
+/// even after a power failure. If permissions or a mount point prevent the replacement, the file is overwritten
+/// instead, which is not atomic. If an error is returned, the old file is unchanged.
+pub(crate) fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
+    replace_and_open(path, content).map(drop)
+}
+
+/// Returns whether the permissions of the file at `path` and of its directory allow [`replace`] to replace or
+/// overwrite the file.
+pub(crate) fn is_replaceable(path: &Path) -> bool {
+    let path = resolve_symlinks(path);
+    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    [directory, &path].iter().any(|path| rustix::fs::access(*path, Access::WRITE_OK).is_ok())
+}
+
+/// Replaces a file that other programs read. The file keeps its owner and permissions.
+pub(crate) fn replace_keeping_permissions(path: &Path, content: &[u8]) -> io::Result<()> {
+    replace_or_overwrite(path, content, FileAccess::KeepPermissions).map(drop)
+}
+
+/// Replaces the file at `path` as [`replace`] does, and returns the new file, opened for appending.
+pub(crate) fn replace_and_open(path: &Path, content: &[u8]) -> io::Result<File> {
+    replace_or_overwrite(path, content, FileAccess::Owner)
+}
+
+fn replace_or_overwrite(path: &Path, content: &[u8], readers: FileAccess) -> io::Result<File> {
+    let path = resolve_symlinks(path);
+    if fs::metadata(&path).is_ok_and(|found| !found.is_file()) {
+        return Err(io::Error::other("it is no regular file"));
+    }
+    replace_atomically(&path, content, readers).or_else(|why| match why.kind() {
+        io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem | io::ErrorKind::ResourceBusy => {
+            overwrite(&path, content).map_err(|_| why)
+        }
+        _ => Err(why),
+    })
+}
+
+/// Writes a temporary file and renames it to `path`.
+fn replace_atomically(path: &Path, content: &[u8], readers: FileAccess) -> io::Result<File> {
+    let temporary = append_to_file_name(path, TEMP_FILE_SUFFIX);
+    // Delete any temporary file left over from a crash. Reusing that file could give the result the wrong permissions.
+    match fs::remove_file(&temporary) {
+        Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
+        _ => {}
+    }
+    let before = fs::metadata(path).ok().filter(|_| readers == FileAccess::KeepPermissions);
+    let mode = if readers == FileAccess::KeepPermissions && before.is_none() { 0o666 } else { MODE };
+    let written = create_with_mode(&temporary, mode).and_then(|mut file| {
+        file.write_all(content)?;
+        if let Some(before) = before {
+            fchown(&file, Some(before.uid()), Some(before.gid()))?;
+            file.set_permissions(before.permissions())?;
+        }
+        file.sync_all()?;
+        Ok(file)
+    });
+    let moved = written.and_then(|file| move_into_place(&temporary, path).map(|()| file));
+    if moved.is_err() {
+        let _ = fs::remove_file(&temporary);
+    }
+    moved
+}
+
+/// Overwrites the existing file. If this fails, restores the old content.
+fn overwrite(path: &Path, content: &[u8]) -> io::Result<File> {
+    fn write_and_sync(mut file: &File, content: &[u8]) -> io::Result<()> {
+        file.set_len(0)?;
+        file.write_all(content)?;
+        file.sync_all()
+    }
+    let before = fs::read(path)?;
+    let file = OpenOptions::new().append(true).open(path)?;
+    if let Err(why) = write_and_sync(&file, content) {
+        // The old content fitted on the disk before, so restoring it normally succeeds.
+        let _ = write_and_sync(&file, &before);
+        return Err(why);
+    }
+    Ok(file)
+}
+
+/// Follows symbolic links and returns the path of the target, which need not exist. If the links form a loop, the
+/// returned path is still a link.
+pub(crate) fn resolve_symlinks(path: &Path) -> PathBuf {
+    let mut path = path.to_path_buf();
+    for _ in 0..MAX_LINKS {
+        match fs::read_link(&path) {
+            // The target of a link is relative to the directory of the link.
+            Ok(target) => path = path.parent().unwrap_or(Path::new("")).join(target),
+            Err(_) => break,
+        }
+    }
+    path
+}
+
+/// Creates a new file and opens it for appending. Fails if the file exists.
+pub(crate) fn create_private_file(path: &Path) -> io::Result<File> {
+    create_with_mode(path, MODE)
+}
+
+fn create_with_mode(path: &Path, mode: u32) -> io::Result<File> {
+    OpenOptions::new().append(true).create_new(true).mode(mode).open(path)
+}
+
+/// Renames a complete, synced file to its final name, and syncs the directory so that the new name survives a power
+/// failure. If the file system cannot sync directories, the file is still replaced.
+fn move_into_place(temporary: &Path, path: &Path) -> io::Result<()> {
+    fs::rename(temporary, path)?;
+    let directory = match path.parent() {
+        Some(directory) if !directory.as_os_str().is_empty() => directory,
+        _ => Path::new("."),
+    };
+    if let Err(why) = File::open(directory).and_then(|directory| directory.sync_all()) {
+        log::debug!(target: "agent", "A power failure may undo the last change of {}: {why}", path.display());
+    }
+    Ok(())
+}
+
+pub(crate) fn append_to_file_name(path: &Path, suffix: &str) -> PathBuf {
+    let mut name = OsString::from(path);
+    name.push(suffix);
+    PathBuf::from(name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::fs::Permissions;
+    use std::os::unix::fs::PermissionsExt;
+
+    /// Temporary directory, which is deleted on drop.
+    struct Scratch(PathBuf);
+
+    impl Scratch {
+        fn new(name: &str) -> Scratch {
+            let path = std::env::temp_dir().join(format!("serf-{name}-{}", std::process::id()));
+            fs::create_dir_all(&path).unwrap();
+            Scratch(path)
+        }
+    }
+
+    impl Drop for Scratch {
+        fn drop(&mut self) {
+            let _ = fs::remove_dir_all(&self.0);
+        }
+    }
+
+    #[test]
+    fn replaced_file_has_new_content_and_private_permissions() {
+        let scratch = Scratch::new("durable");
+        let path = scratch.0.join("tags");
+        replace(&path, b"one").unwrap();
+        // Simulates a temporary file that remains from a crash.
+        fs::write(append_to_file_name(&path, TEMP_FILE_SUFFIX), b"half").unwrap();
+        replace(&path, b"two").unwrap();
+        assert_eq!(fs::read(&path).unwrap(), b"two");
+        assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, MODE);
+        assert_eq!(fs::read_dir(&scratch.0).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn owner_and_permissions_are_kept_on_request() {
+        let scratch = Scratch::new("shared");
+        let path = scratch.0.join("hosts");
+        let described =
+            || fs::metadata(&path).map(|m| (m.uid(), m.gid(), m.permissions().mode() & 0o777)).unwrap();
+        replace_keeping_permissions(&path, b"one").unwrap();
+        assert_ne!(described().2, MODE, "other users must be able to read a new file");
+        fs::set_permissions(&path, Permissions::from_mode(0o640)).unwrap();
+        // Only root can change the owner of a file.
+        let _ = std::os::unix::fs::chown(&path, Some(7), Some(8));
+        let before = described();
+        replace_keeping_permissions(&path, b"two").unwrap();
+        assert_eq!((described(), fs::read(&path).unwrap()), (before, b"two".to_vec()));
+    }
+
+    #[test]
+    fn target_of_symbolic_link_is_replaced() {
+        let scratch = Scratch::new("linked");
+        let path = |name: &str| scratch.0.join(name);
+        fs::create_dir(path("data")).unwrap();
+        std::os::unix::fs::symlink("second", path("first")).unwrap();
+        std::os::unix::fs::symlink("data/file", path("second")).unwrap();
+        for content in [b"one", b"two"] {
+            replace(&path("first"), content).unwrap();
+            assert_eq!(fs::read(path("data/file")).unwrap(), content);
+        }
+        assert!(path("first").is_symlink() && path("second").is_symlink());
+        std::os::unix::fs::symlink("circle", path("circle")).unwrap();
+        assert!(resolve_symlinks(&path("circle")).is_symlink());
+        // Tests that run as root cannot make `replace` fail, so `overwrite` is called directly.
+        fs::write(path("file"), b"a longer one").unwrap();
+        overwrite(&path("file"), b"short").unwrap().write_all(b"er").unwrap();
+        assert_eq!(fs::read(path("file")).unwrap(), b"shorter");
+        assert!(overwrite(&path("none"), b"x").is_err() && !path("none").exists());
+    }
+
+    #[test]
+    fn file_is_replaced_if_directory_cannot_be_synced() {
+        let scratch = Scratch::new("unreadable");
+        // The directory can be written but not opened, except by root.
+        fs::set_permissions(&scratch.0, Permissions::from_mode(0o300)).unwrap();
+        let replaced = replace(&scratch.0.join("tags"), b"new");
+        fs::set_permissions(&scratch.0, Permissions::from_mode(0o700)).unwrap();
+        assert!(replaced.is_ok(), "{replaced:?}");
+    }
+
+    #[test]
+    fn old_file_is_unchanged_after_error() {
+        let scratch = Scratch::new("undurable");
+        let path = scratch.0.join("taken");
+        fs::create_dir(&path).unwrap();
+        fs::write(path.join("inside"), b"x").unwrap();
+        assert!(replace(&path, b"new").is_err());
+        assert!(path.join("inside").exists() && !append_to_file_name(&path, TEMP_FILE_SUFFIX).exists());
+        assert!(replace(&scratch.0.join("no/such/directory"), b"new").is_err());
+    }
+}

@@ -1,0 +1,178 @@
+//! Supervision of a shell command: enforces its time limit by sending SIGTERM and then SIGKILL. No function blocks.
+//!
+//! A command usually leads its own process group, so that it can be ended together with all processes that it has
+//! started. After SIGTERM, the shell process is not reaped until the group has also received SIGKILL. This keeps the
+//! group id reserved, so that SIGKILL cannot hit an unrelated process group.
+
+use crate::model::{Moment, Text};
+use crate::telemetry::explain_spawn_error;
+use rustix::process::{self, Pid, Signal, WaitId, WaitIdOptions};
+use std::io;
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Command, ExitStatus};
+use std::time::Duration;
+
+pub(crate) const SHELL: &str = "/bin/sh";
+
+/// Time between SIGTERM and SIGKILL for a command that has run for too long.
+pub(crate) const TERM_GRACE: Duration = Duration::from_secs(2);
+
+/// Maximum time to wait until a killed command has ended. Only a process that hangs in the kernel takes longer.
+pub(crate) const REAP_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Returns the command that runs `script` in the shell.
+pub(crate) fn shell_command(script: &Text) -> Command {
+    let mut command = Command::new(SHELL);
+    command.arg("-c").arg(script.as_os_str());
+    command
+}
+
+#[derive(Debug)]
+pub(crate) struct ShellProcess {
+    child: Child,
+    has_own_group: bool,
+    stage: Stage,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    Running {
+        until: Moment,
+    },
+    /// The process has received SIGTERM.
+    Ending {
+        kill_at: Moment,
+    },
+    /// The process has received SIGKILL.
+    Killed {
+        give_up_at: Moment,
+    },
+    /// The process has been reaped. The status is `None` if the system did not report it.
+    Reaped(Option<ExitStatus>),
+}
+
+/// Result of [`ShellProcess::poll`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Progress {
+    Running,
+    /// The time limit was reached, and the process has received SIGTERM. Reported once.
+    TimedOut,
+    /// The process has not ended although it was killed. Reported once.
+    Hanging,
+    Ended,
+}
+
+impl ShellProcess {
+    /// Starts a command that was created by [`shell_command`]. The command may run until `deadline`.
+    pub(crate) fn spawn(
+        command: &mut Command,
+        has_own_group: bool,
+        deadline: Moment,
+    ) -> io::Result<ShellProcess> {
+        if has_own_group {
+            command.process_group(0);
+        }
+        let explain = |e: io::Error| io::Error::new(e.kind(), format!("{SHELL}: {}", explain_spawn_error(e)));
+        let child = command.spawn().map_err(explain)?;
+        Ok(ShellProcess { child, has_own_group, stage: Stage::Running { until: deadline } })
+    }
+
+    pub(crate) fn pid(&self) -> Pid {
+        Pid::from_child(&self.child)
+    }
+
+    /// Returns the time at which [`ShellProcess::poll`] has to be called even if the process has not ended.
+    pub(crate) fn deadline(&self) -> Moment {
+        match self.stage {
+            Stage::Running { until: at }
+            | Stage::Ending { kill_at: at }
+            | Stage::Killed { give_up_at: at } => at,
+            Stage::Reaped(_) => Moment::ZERO,
+        }
+    }
+
+    /// Checks whether the process has ended, and sends the signals that are due. If `is_output_open` is set, SIGKILL
+    /// waits for the full grace period even if the shell has exited, because other processes of the group may still be
+    /// writing.
+    pub(crate) fn poll(&mut self, now: Moment, is_output_open: bool) -> Progress {
+        if let Stage::Ending { kill_at } = self.stage {
+            if now < kill_at && (is_output_open || !self.has_exited()) {
+                return Progress::Running;
+            }
+            // Send SIGKILL even if the group seems to be empty. This is the last safe moment, because the group id can
+            // be reused once the shell has been reaped.
+            self.send_signal(Signal::KILL);
+            self.stage = Stage::Killed { give_up_at: now + REAP_TIMEOUT };
+        }
+        if self.try_reap() {
+            return Progress::Ended;
+        }
+        match self.stage {
+            Stage::Running { until } if now >= until => {
+                self.terminate(now, TERM_GRACE);
+                Progress::TimedOut
+            }
+            Stage::Killed { give_up_at } if now >= give_up_at => {
+                self.stage = Stage::Killed { give_up_at: Moment::NEVER };
+                Progress::Hanging
+            }
+            _ => Progress::Running,
+        }
+    }
+
+    /// Sends SIGTERM unless it was already sent, and schedules SIGKILL for no later than `grace` from now. Returns
+    /// whether this call sent SIGTERM.
+    pub(crate) fn terminate(&mut self, now: Moment, grace: Duration) -> bool {
+        let is_running = matches!(self.stage, Stage::Running { .. });
+        if is_running {
+            self.send_signal(Signal::TERM);
+            self.stage = Stage::Ending { kill_at: now + grace };
+        } else if let Stage::Ending { kill_at } = &mut self.stage {
+            *kill_at = (now + grace).min(*kill_at);
+        }
+        is_running
+    }
+
+    /// Reaps the process if it has ended, except between SIGTERM and SIGKILL. Returns whether it has been reaped.
+    pub(crate) fn try_reap(&mut self) -> bool {
+        if let Stage::Running { .. } | Stage::Killed { .. } = self.stage {
+            match self.child.try_wait() {
+                Ok(None) => {}
+                ended => self.stage = Stage::Reaped(ended.ok().flatten()),
+            }
+        }
+        matches!(self.stage, Stage::Reaped(_))
+    }
+
+    /// Returns the exit status, once the process has been reaped.
+    pub(crate) fn exit_status(&self) -> Option<ExitStatus> {
+        if let Stage::Reaped(status) = self.stage { status } else { None }
+    }
+
+    pub(crate) fn has_no_time_limit(&self) -> bool {
+        self.stage == Stage::Running { until: Moment::NEVER }
+    }
+
+    /// Returns whether the process has received SIGTERM but not yet SIGKILL. It must not be reaped in this state,
+    /// because its group id could be reused before SIGKILL is sent.
+    pub(crate) fn is_terminating(&self) -> bool {
+        matches!(self.stage, Stage::Ending { .. })
+    }
+
+    /// Records that the caller has reaped the process.
+    pub(crate) fn record_exit(&mut self, status: ExitStatus) {
+        self.stage = Stage::Reaped(Some(status));
+    }
+
+    fn has_exited(&self) -> bool {
+        // `NOWAIT` leaves the process unreaped.
+        let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+        !matches!(process::waitid(WaitId::Pid(self.pid()), options), Ok(None))
+    }
+
+    fn send_signal(&self, signal: Signal) {
+        let send = if self.has_own_group { process::kill_process_group } else { process::kill_process };
+        // The error is ignored, because it only means that no process is left to signal.
+        let _ = send(self.pid(), signal);
+    }
+}

@@ -1,0 +1,31 @@
+//! Metrics and the logger. All layers can use them.
+//!
+//! Logging and counting never wait for I/O, because threads also log and count while the membership table is locked.
+//! Incrementing a counter is one atomic addition. A log line is formatted and stored by the thread that logs it. Lines
+//! for the terminal or syslog are then passed to the thread `serf-log`, which does all writes that can block.
+//! `daemon/metrics.rs` sends the metrics to monitoring systems.
+
+pub mod counters;
+mod lines;
+mod logger;
+pub mod metric_types;
+pub mod metrics;
+pub(crate) mod older_names;
+mod rate_limit;
+pub mod report;
+mod syslog;
+#[cfg(test)]
+mod tests;
+mod timestamps;
+mod writer;
+
+pub use lines::{LogLine, parse_level};
+pub(crate) use logger::explain_spawn_error;
+pub use logger::{LogOptions, Logger};
+pub use rate_limit::{LogPermit, RateLimit};
+pub use syslog::Facility;
+pub use timestamps::format_rfc3339;
+pub(crate) use timestamps::http_date;
+pub use writer::Format;
+#[cfg(test)]
+pub(crate) use {lines::MAX_RECENT_BYTES, logger::MAX_QUEUE_BYTES};

@@ -1,0 +1,61 @@
+//! Messages of elections (`node/leader.rs`). They exist only in the native dialect.
+
+use crate::model::{NodeName, Text};
+use serde::{Deserialize, Serialize};
+
+/// Message between a candidate and a voter.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ballot {
+    /// Name of the election.
+    pub election: Text,
+    /// Name of the sender.
+    pub from: NodeName,
+    /// Random id of the candidate's process. The id changes when the agent restarts.
+    pub process: u64,
+    /// Sequence number of the candidacy. It increases each time this process becomes a candidate.
+    pub round: u32,
+    pub kind: BallotKind,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BallotKind {
+    /// Requests or renews a vote.
+    Request {
+        /// Time at which the request was sent, on the candidate's clock, in nanoseconds. The response repeats it.
+        sent: u64,
+        /// Time for which the voter must not vote for another process, in milliseconds. A value of 0 means that the
+        /// sender only tests whether the voter responds.
+        hold_ms: u32,
+        /// Time since a quorum last confirmed the sender as the leader, in milliseconds. `None` if the sender is not
+        /// the leader.
+        confirmed_ms: Option<u32>,
+    },
+    /// Responds to a request.
+    Response {
+        sent: u64,
+        is_granted: bool,
+        /// The voter's own offer to become the leader, or `None` if it is not ready to lead.
+        offer: Option<Offer>,
+    },
+    /// Releases the receiver's vote before it expires, so that the receiver can vote for another candidate.
+    Release(Turn),
+}
+
+/// Offer of a voter to become the leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Offer {
+    pub priority: u32,
+    /// Whether the voter has been healthy for long enough to replace a leader.
+    pub is_steady: bool,
+}
+
+/// Tells a voter whose vote is released how soon it may become a candidate itself, relative to the other voters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Turn {
+    /// The sender has not chosen a successor, so the names of the candidates determine the order.
+    ByName,
+    /// The sender has chosen the receiver as its successor, so the receiver may become a candidate first.
+    First,
+    /// The sender has chosen another member as its successor, so the receiver waits before it becomes a candidate.
+    Later,
+}

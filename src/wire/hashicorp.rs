@@ -1,0 +1,55 @@
+//! Dialect of HashiCorp agents: memberlist's messages, some of which contain Serf's messages. With this dialect, native
+//! members and HashiCorp agents can form one cluster.
+//!
+//! A message consists of a type byte and a MessagePack map. Data that only native members support is omitted, for
+//! example the digest in an ack.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `memberlist`, `serf` | the messages of both layers, with their types |
+//! | `push_pull` | push/pull, which has parts of both layers |
+//! | `stream` | messages over TCP |
+
+mod memberlist;
+mod push_pull;
+mod serf;
+pub(super) mod stream;
+
+use super::error::WireError;
+use super::message::{MembershipMessage, Message, SerfMessage};
+
+pub(crate) fn encode(message: &Message) -> Vec<u8> {
+    match message {
+        Message::Probe(m) => memberlist::encode(m),
+        Message::Membership(m) => match m {
+            MembershipMessage::Alive(m) => memberlist::write_alive(m),
+            MembershipMessage::Suspect(m) => memberlist::write_suspect(m),
+            MembershipMessage::Dead(m) => memberlist::write_dead(m),
+            MembershipMessage::JoinIntent(m) => serf::write_join(m),
+            MembershipMessage::LeaveIntent(m) => serf::write_leave(m),
+        },
+        Message::Serf(m) => serf::encode(m),
+        // HashiCorp's dialect has no encoding for these messages, because its agents do not support tree broadcast.
+        Message::Dissemination(_) => Vec::new(),
+    }
+}
+
+/// Returns the size of a user event, query or query response in HashiCorp's dialect, in bytes. As in Serf, memberlist's
+/// type byte is not counted. Size limits apply to this size in both dialects, so that all members accept the same
+/// messages.
+pub fn serf_encoded_size(message: &SerfMessage) -> usize {
+    serf::encode(message).len().saturating_sub(size_of_val(&serf::USER))
+}
+
+/// Returns whether `tag` is the type of a ping, an ack or a nack.
+pub(crate) fn is_probe_type(tag: u8) -> bool {
+    matches!(tag, memberlist::PING | memberlist::INDIRECT_PING | memberlist::ACK | memberlist::NACK)
+}
+
+pub(crate) fn decode(bytes: &[u8]) -> Result<Message, WireError> {
+    let (&tag, body) = bytes.split_first().ok_or(WireError::Empty)?;
+    if tag == serf::USER { serf::decode(body) } else { memberlist::decode(tag, body) }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,210 @@
+//! Members that run in this process, through the public API, beside each other and beside daemons.
+
+use crate::harness::peers::hashicorp_serf;
+use crate::harness::{Network, Scratch, check_statuses, soon, wait_until};
+use serf::{
+    Agent, Config, Error, Event, MemberEventKind, MemberStatus, Profile, QueryRequest, StopReason,
+    Subscription,
+};
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::thread;
+use std::time::{Duration, Instant};
+
+const KEY: &str = "HvY8ubRZMgafUOWvrOadwckVa1wN3QWAo46FVKbVN8o=";
+const OTHER_KEY: &str = "enjTwAFRe4IE71bOFhirzQ==";
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+const _: fn() = || {
+    fn is_shareable<T: Send + Sync + 'static>() {}
+    is_shareable::<(Agent, Config, Error, Event, Subscription, serf::Responses)>();
+};
+
+/// Skips events until `pick` returns a value.
+#[track_caller]
+fn next<T>(events: &mut Subscription, mut pick: impl FnMut(Event) -> Option<T>) -> T {
+    loop {
+        if let Some(value) = pick(events.next_timeout(TIMEOUT).expect("the event arrives")) {
+            return value;
+        }
+    }
+}
+
+fn next_user_event(events: &mut Subscription) -> String {
+    next(events, |event| if let Event::User(event) = event { Some(event.name) } else { None })
+}
+
+fn wait_for_member_event(events: &mut Subscription, kind: MemberEventKind, name: &str) {
+    let is_wanted = |event: serf::MemberEvent| {
+        event.kind == kind && event.members.iter().any(|member| member.name == name)
+    };
+    next(
+        events,
+        |event| if let Event::Members(event) = event { is_wanted(event).then_some(()) } else { None },
+    );
+}
+
+#[test]
+fn member_exchanges_events_and_queries_with_daemons_of_both_programs() {
+    let Some(hashicorp) = hashicorp_serf() else { return };
+    let net = Network::claim();
+    let spec = |name, host| {
+        net.agent(name, host)
+            .flag(format!("-encrypt={KEY}"))
+            .flag("-event-handler=query:who=printf $SERF_SELF_NAME")
+    };
+    let ours = spec("ours", 1).start();
+    let theirs = spec("theirs", 2).program(&hashicorp).join(ours.gossip()).start();
+    let config = Config::new("app").bind(net.gossip(3)).tag("role", "app").encryption_keys([KEY, OTHER_KEY]);
+    let (app, mut events) = Agent::start_and_subscribe(config).unwrap();
+    assert_eq!(app.join([ours.gossip(), theirs.gossip()]).unwrap(), 2);
+    wait_until(soon(), "the daemons list the member", || {
+        check_statuses(&[&ours, &theirs], &[("app", "alive")])
+    });
+    wait_for_member_event(&mut events, MemberEventKind::Join, "theirs");
+
+    for daemon in [&ours, &theirs] {
+        daemon.ctl(&["event", "-coalesce=false", daemon.name()]).expect_success();
+        assert_eq!(next_user_event(&mut events), daemon.name());
+        thread::scope(|scope| {
+            let asked = scope.spawn(|| daemon.ctl(&["query", "-node=app", "-timeout=10s", "load", "now"]));
+            let query =
+                next(&mut events, |event| if let Event::Query(query) = event { Some(query) } else { None });
+            assert_eq!((query.name(), query.payload()), ("load", &b"now"[..]));
+            assert!(matches!(query.respond(vec![0; 2000]), Err(Error::TooLarge { limit: 1024, .. })));
+            query.respond("0.42").unwrap();
+            assert!(matches!(query.respond("again"), Err(Error::QueryClosed)));
+            assert!(asked.join().unwrap().expect_success().contains("Response from 'app': 0.42"));
+        });
+    }
+    app.user_event("deploy", "v1").unwrap();
+    [&ours, &theirs].iter().for_each(|daemon| daemon.wait_logged(1, "user-event: deploy"));
+    let responses =
+        app.query(QueryRequest::new("who").member("ours").member("theirs").timeout(TIMEOUT)).unwrap();
+    let responses: BTreeMap<_, _> = responses.map(|response| (response.from, response.payload)).collect();
+    assert_eq!(responses, ["ours", "theirs"].map(|name| (name.to_string(), name.as_bytes().to_vec())).into());
+
+    app.set_tags([("role", "db")]).unwrap();
+    wait_until(soon(), "the new tag is visible", || {
+        let listed = theirs.ctl(&["members", "-tag", "role=db"]).expect_success().to_string();
+        if listed.contains("app") { Ok(()) } else { Err(listed) }
+    });
+    app.leave().unwrap();
+    wait_until(soon(), "the member has left", || check_statuses(&[&ours, &theirs], &[("app", "left")]));
+    assert!(matches!(app.user_event("late", ""), Err(Error::Stopped(StopReason::Left))));
+    assert!(app.leave().is_ok() && app.subscribe().next().is_none());
+}
+
+#[test]
+fn slow_reader_is_told_how_many_events_it_has_missed() {
+    let net = Network::claim();
+    let agent = Agent::start(Config::new("a").bind(net.gossip(1))).unwrap();
+    let (slow, mut fast) = (agent.subscribe(), agent.subscribe());
+    for i in 0..5000 {
+        agent.user_event(i.to_string(), "").unwrap();
+        assert_eq!(next_user_event(&mut fast), i.to_string());
+    }
+    drop(agent);
+    let events: Vec<Event> = slow.collect();
+    let delivered = events.iter().filter(|event| matches!(event, Event::User(_))).count() as u64;
+    assert!(
+        matches!(events.last(), Some(Event::Lagged(missed)) if delivered + missed == 5000),
+        "{:?}",
+        events.last()
+    );
+}
+
+#[test]
+fn burst_of_a_member_without_subscriptions_arrives_completely() {
+    let net = Network::claim();
+    let (a, mut events) = Agent::start_and_subscribe(Config::new("a").bind(net.gossip(1))).unwrap();
+    let b = Agent::start(Config::new("b").bind(net.gossip(2))).unwrap();
+    b.join([a.local_addr()]).unwrap();
+    (0..100).for_each(|i| b.user_event(i.to_string(), "").unwrap());
+    assert!(matches!(b.user_event("long", [0; 600]), Err(Error::TooLarge { .. })));
+    let mut received: Vec<u32> = (0..100).map(|_| next_user_event(&mut events).parse().unwrap()).collect();
+    received.sort_unstable();
+    assert!(received.into_iter().eq(0..100));
+}
+
+#[test]
+fn dropped_query_does_not_make_its_sender_wait() {
+    let net = Network::claim();
+    let (a, events) = Agent::start_and_subscribe(Config::new("a").bind(net.gossip(1))).unwrap();
+    let b = Agent::start(Config::new("b").bind(net.gossip(2))).unwrap();
+    b.join([a.local_addr()]).unwrap();
+    let reader = thread::spawn(|| events.filter(|event| matches!(event, Event::Query(_))).count());
+    let start = Instant::now();
+    assert_eq!(b.query(QueryRequest::new("ignored").timeout(TIMEOUT * 2)).unwrap().count(), 0);
+    assert!(start.elapsed() < TIMEOUT * 2);
+    drop(a);
+    assert_eq!(reader.join().unwrap(), 1);
+}
+
+#[test]
+fn member_finds_a_late_seed_and_rejoins_from_its_snapshot() {
+    let (net, scratch) = (Network::claim(), Scratch::new("embedded"));
+    let config = |name, host| Config::new(name).bind(net.gossip(host)).label("shop").profile(Profile::Local);
+    let with_snapshot = || config("a", 1).snapshot(scratch.path().join("snapshot"));
+    let (a, mut events) = Agent::start_and_subscribe(with_snapshot().seeds([net.gossip(2)])).unwrap();
+    let (b, mut seen_by_b) =
+        Agent::start_and_subscribe(config("b", 2).detection_time(Duration::from_secs(3))).unwrap();
+    wait_for_member_event(&mut events, MemberEventKind::Join, "b");
+    a.user_event("before", "").unwrap();
+    assert_eq!(next_user_event(&mut seen_by_b), "before");
+    drop(a);
+    wait_for_member_event(&mut seen_by_b, MemberEventKind::Failed, "a");
+    assert_eq!(b.members()[0].status, MemberStatus::Failed);
+    b.user_event("meanwhile", "").unwrap();
+    let (_a, mut events) = Agent::start_and_subscribe(with_snapshot()).unwrap();
+    assert_eq!(next_user_event(&mut events), "meanwhile");
+}
+
+#[test]
+fn member_with_a_used_name_stops_and_reports_the_holder() {
+    let net = Network::claim();
+    let start =
+        |name, host| Agent::start(Config::new(name).bind(net.gossip(host)).profile(Profile::Local)).unwrap();
+    let [a, b, c, second_a] = [("a", 1), ("b", 2), ("c", 3), ("a", 4)].map(|(name, host)| start(name, host));
+    b.join([a.local_addr(), c.local_addr()]).unwrap();
+    // Otherwise `c` could receive the second address first, and vote for it.
+    wait_until(soon(), "c lists a", || {
+        if c.members().len() == 3 { Ok(()) } else { Err(format!("{:?}", c.members())) }
+    });
+    second_a.join([b.local_addr()]).unwrap();
+    let reason = wait_until(soon(), "the member stops", || second_a.stop_reason().ok_or("it runs".into()));
+    assert_eq!((reason, a.stop_reason()), (StopReason::NameTaken(a.local_addr()), None));
+    second_a.subscribe().for_each(drop);
+    drop(start("d", 4));
+}
+
+#[test]
+fn errors_are_typed_and_name_their_cause_without_keys() {
+    let net = Network::claim();
+    let config = || Config::new("a").bind(net.gossip(1));
+    for (invalid, cause) in [
+        (Config::new(""), "node_name"),
+        (config().bind(""), "bind"),
+        (config().advertise("0.0.0.0"), "advertise"),
+        (config().detection_time(Duration::ZERO), "detection_time"),
+        (config().seeds(["a b"]), "'a b'"),
+        (config().encryption_keys([&KEY[1..]]), "encryption keys"),
+        (config().encryption_keys([""; 0]), "encryption keys"),
+    ] {
+        assert!(!format!("{invalid:?}").contains(&KEY[1..]));
+        let error = Agent::start(invalid).unwrap_err();
+        assert!(
+            matches!(&error, Error::Invalid(text) if text.contains(cause) && !text.contains(&KEY[1..])),
+            "{error}"
+        );
+    }
+    let agent = Agent::start(config().encryption_keys([KEY])).unwrap();
+    assert!(!format!("{agent:?}").contains(KEY));
+    assert!(matches!(Agent::start(config()), Err(Error::Start(why)) if why.kind() == ErrorKind::AddrInUse));
+    assert!(matches!(agent.join([net.gossip(2)]), Err(Error::Join(reasons)) if reasons.len() == 1));
+    assert!(matches!(agent.set_tags([("a", "x".repeat(600))]), Err(Error::TooLarge { limit: 512, .. })));
+    assert!(matches!(agent.user_event("a", [0; 600]), Err(Error::TooLarge { limit: 512, .. })));
+    for request in [QueryRequest::new("_serf_list-keys"), QueryRequest::new("a").tag("role", "(")] {
+        assert!(matches!(agent.query(request), Err(Error::Invalid(_))));
+    }
+}

@@ -1,0 +1,145 @@
+//! Runs examples of the manual on virtual hosts. Each host has its own network, host name, processes and files. Its
+//! `/etc` is a copy of this machine's.
+
+use super::agent::Agent;
+use super::netns::Hosts;
+use super::program::{RunningCommand, command, run, run_command, serf};
+use super::scratch::Scratch;
+use super::wait::{soon, wait_until};
+use std::fs;
+use std::path::Path;
+use std::process::Child;
+use std::time::Duration;
+
+/// Maximum number of lines of an example.
+pub(crate) const MAX_LINES: usize = 18;
+
+/// Returns the indented examples below a heading in a topic of the manual.
+pub(crate) fn examples(topic: &str, heading: &str) -> Vec<String> {
+    let printed = run(&serf(), ["help", topic]);
+    let text = format!("{}\n", printed.expect_success());
+    let (_, section) =
+        text.split_once(&format!("\n{heading}\n---")).unwrap_or_else(|| panic!("no {heading}: {text}"));
+    let section = section.split("\n---").next().unwrap();
+    let mut examples = vec![String::new()];
+    for line in section.lines() {
+        match line.starts_with("    ") {
+            true => *examples.last_mut().unwrap() += &format!("{line}\n"),
+            false if examples.last().unwrap().is_empty() => {}
+            false => examples.push(String::new()),
+        }
+    }
+    examples.retain(|example| !example.is_empty());
+    assert!(examples.iter().all(|example| example.lines().count() <= MAX_LINES), "{examples:?}");
+    examples
+}
+
+/// Virtual host that behaves like a separate machine.
+pub(crate) struct Machine {
+    /// Process 1 of the host. All other processes of the host end with it.
+    init: Child,
+    pub(crate) name: String,
+    path: String,
+    pub(crate) files: Scratch,
+}
+
+impl Machine {
+    /// Starts the host with this number, which is called `n` followed by the number. The programs under test are in
+    /// its search path.
+    pub(crate) fn boot(hosts: &Hosts, number: u8) -> Machine {
+        const SETUP: &str = "hostname $1
+            mkdir $2/etc && cp -a /etc/. $2/etc && mount --bind $2/etc /etc
+            for directory in /run /var/log /var/lib/nginx /var/lib/serf /usr/local/bin; do
+                mkdir -p $directory && mount -t tmpfs none $directory
+            done
+            mkdir -p /run/dnsmasq /var/log/nginx /etc/dnsmasq.d /etc/wireguard /etc/serf $2/bin
+            ln -s $3 $2/bin/serf
+            echo nameserver 127.0.0.1 > $2/etc/resolv.conf
+            touch $2/ready
+            exec sleep infinity";
+        let (name, files) = (format!("n{number}"), Scratch::new("machine"));
+        let directory = files.path().to_str().unwrap().to_string();
+        let mut init = hosts.command("unshare", number);
+        init.args(["--mount", "--uts", "--pid", "--fork", "--kill-child", "--mount-proc"]);
+        init.args(["sh", "-ec", SETUP, "sh", &name, &directory]).arg(serf());
+        let init = init.spawn().unwrap();
+        wait_until(soon(), "the virtual host has started", || {
+            if files.path().join("ready").exists() { Ok(()) } else { Err(String::new()) }
+        });
+        let path = format!("{directory}/bin:/usr/sbin:/usr/bin:/sbin:/bin");
+        Machine { init, name, path, files }
+    }
+
+    /// Returns the command prefix that runs a command on this host. `nsenter` runs the command in a child process,
+    /// which is killed when `nsenter` ends.
+    pub(crate) fn command_prefix(&self) -> Vec<String> {
+        let (pid, path) = (self.init.id(), &self.path);
+        let enter = format!("nsenter -m -u -n -t {pid} --pid=/proc/{pid}/ns/pid_for_children");
+        let run = format!("{enter} setpriv --pdeathsig KILL env PATH={path}");
+        run.split(' ').map(str::to_string).collect()
+    }
+
+    pub(crate) fn agent(&self, hosts: &Hosts, number: u8, flags: &[&str]) -> Agent {
+        let spec = hosts.agent(&self.name, number).run_through(self.command_prefix());
+        let spec = if number == 1 { spec } else { spec.flag(format!("-retry-join={}", hosts.ip(1))) };
+        flags.iter().fold(spec, |spec, flag| spec.flag(*flag)).start()
+    }
+
+    /// Runs a shell script on this host and returns its output.
+    pub(crate) fn try_run(&self, script: &str) -> Result<String, String> {
+        let command_prefix = self.command_prefix();
+        let mut command = command(Path::new(&command_prefix[0]));
+        command.args(&command_prefix[1..]).args(["sh", "-ec", script]);
+        let output = run_command(command, Duration::from_secs(30));
+        if output.code() == Some(0) { Ok(output.stdout) } else { Err(output.to_string()) }
+    }
+
+    #[track_caller]
+    pub(crate) fn run(&self, script: &str) -> String {
+        self.try_run(script).unwrap_or_else(|why| panic!("{why}"))
+    }
+
+    /// Starts a recipe that runs until it is stopped.
+    pub(crate) fn start_recipe(&self, recipe: &str) -> RunningCommand {
+        let command_prefix = self.command_prefix();
+        let rest = command_prefix[1..].iter().map(String::as_str);
+        RunningCommand::watch(
+            Path::new(&command_prefix[0]),
+            &rest.chain(["sh", "-ec", recipe]).collect::<Vec<_>>(),
+        )
+    }
+
+    /// Writes a file there.
+    pub(crate) fn write(&self, path: &str, text: &str) {
+        fs::write(self.files.path().join(path), text).unwrap();
+    }
+
+    /// Serves its name at port 80, and a page about its health.
+    pub(crate) fn serve_pages(&self) {
+        let pages = self.files.path().join("pages");
+        fs::create_dir(&pages).unwrap();
+        fs::write(pages.join("name"), &self.name).unwrap();
+        fs::write(pages.join("health"), "well").unwrap();
+        self.run(&format!("python3 -m http.server 80 -d {} > /dev/null 2>&1 &", pages.display()));
+        wait_until(soon(), "the pages are served", || self.try_run("curl -fs localhost/health"));
+    }
+}
+
+impl Drop for Machine {
+    fn drop(&mut self) {
+        let _ = self.init.kill();
+        let _ = self.init.wait();
+    }
+}
+
+pub(crate) fn boot<const N: usize>(hosts: &Hosts) -> [Machine; N] {
+    std::array::from_fn(|i| Machine::boot(hosts, i as u8 + 1))
+}
+
+/// Sends several requests to a load balancer and returns the names of the hosts that responded.
+pub(crate) fn responding_hosts(balancer: &Machine, port: u16) -> Result<String, String> {
+    let names = balancer.try_run(&format!(
+        "for i in 1 2 3 4 5 6; do curl -fs -m 2 localhost:{port}/name; echo; done | sort -u"
+    ))?;
+    Ok(names.split_whitespace().collect::<Vec<_>>().join(" "))
+}

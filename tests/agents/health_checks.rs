@@ -1,0 +1,82 @@
+//! Checks: what their scripts do wrong, and what operators do with their tags.
+
+use crate::harness::hanging_disk::HangingDisk;
+use crate::harness::{Agent, Network, Scratch, check_throughout, promised_within, soon, wait_until};
+use std::fs;
+use std::time::Duration;
+
+/// Compares the agent's own tags.
+fn has_tags(agent: &Agent, expected: &str) -> Result<(), String> {
+    let tags = agent.members()?.remove(0).tags;
+    let tags = tags.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(",");
+    if tags == expected { Ok(()) } else { Err(tags) }
+}
+
+#[test]
+fn a_check_that_hangs_in_the_kernel_is_critical_and_not_started_again() {
+    let (net, directory) = (Network::claim(), Scratch::new("hanging-check"));
+    let Some(disk) = HangingDisk::mount(directory.path().join("disk")) else { return };
+    let (at, starts) = (disk.path().display(), directory.path().join("starts"));
+    // The shell itself hangs in one of them, and a program that it has started in the other.
+    let check = |script: &str| {
+        let script = format!("echo >> {}; {script}", starts.display());
+        format!(r#"{{"script": "{script}", "interval": "1s", "timeout": "1s", "failures": 1}}"#)
+    };
+    let checks = [check(&format!("test -d {at}")), check(&format!("stat {at}; exit $?"))];
+    let config = format!(r#"{{"checks": {{"builtin": {}, "program": {}}}}}"#, checks[0], checks[1]);
+    let agent = net.agent("n1", 1).settings(&directory, &config).start();
+    wait_until(soon(), "both pass", || has_tags(&agent, "builtin=passing,program=passing"));
+    disk.hang();
+    wait_until(promised_within(7), "both are critical", || {
+        has_tags(&agent, "builtin=critical,program=critical")
+    });
+    let count = || fs::read_to_string(&starts).unwrap_or_default().len();
+    let before = count();
+    check_throughout(Duration::from_secs(4), "neither is started again", || match count() {
+        now if now == before => Ok(()),
+        now => Err(format!("{} more", now - before)),
+    });
+    // Without the mounted disk, the checks read the directory of the mount point.
+    drop(disk);
+    wait_until(soon(), "both pass again", || has_tags(&agent, "builtin=passing,program=passing"));
+}
+
+#[test]
+fn a_check_can_be_in_maintenance() {
+    let (net, directory) = (Network::claim(), Scratch::new("maintenance"));
+    let file = directory.file("tags", r#"{"db": "passing", "rack": "7"}"#);
+    // The check `db` never fails often enough to get a result.
+    let spec = net
+        .agent("n1", 1)
+        .flag(format!("-tags-file={file}"))
+        .flag("-check=web=echo fine")
+        .settings(&directory, r#"{"checks": {"db": {"script": "false", "failures": 1000}}}"#);
+    let agent = spec.start();
+    agent.wait_logged(1, "[WARN] agent: Tag 'db=passing' is ignored");
+    wait_until(soon(), "only a result counts", || has_tags(&agent, "rack=7,web=passing"));
+    let refusal = agent.ctl(&["tags", "-set=web=critical"]).expect_failure();
+    assert!(
+        refusal.contains("'web' has the result of a check") && refusal.contains("maintenance"),
+        "{refusal}"
+    );
+    agent.ctl(&["tags", "-set=web=maintenance"]).expect_success();
+    wait_until(soon(), "the tag says so", || has_tags(&agent, "rack=7,web=maintenance"));
+    assert_eq!(agent.info("checks", "web").unwrap(), "passing: fine", "the check goes on");
+    drop(agent);
+    let agent = spec.start();
+    agent.wait_logged(1, "'web' is in maintenance; 'serf tags -delete web' ends that");
+    wait_until(soon(), "it outlives a restart", || has_tags(&agent, "rack=7,web=maintenance"));
+    agent.ctl(&["tags", "-delete=web"]).expect_success();
+    wait_until(soon(), "the result is back", || has_tags(&agent, "rack=7,web=passing"));
+}
+
+#[test]
+fn a_plugin_of_nagios_is_shown_by_its_summary() {
+    let (net, directory) = (Network::claim(), Scratch::new("plugin"));
+    let output = "DISK OK - free: / 3326 MB (56%); | /=2643MB;5948;5958;0;5968\n/ 15272 MB (77%);\n/boot 68 MB (69%); | \
+                  /boot=68MB;88;93;0;98\n";
+    let output = directory.file("output", output);
+    let agent = net.agent("n1", 1).flag(format!("-check=disk=cat {output}")).start();
+    wait_until(soon(), "it passes", || has_tags(&agent, "disk=passing"));
+    assert_eq!(agent.info("checks", "disk").unwrap(), "passing: DISK OK - free: / 3326 MB (56%);");
+}

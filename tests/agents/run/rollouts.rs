@@ -1,0 +1,244 @@
+//! Batches, checks and reboots, and runs that are interrupted.
+
+use super::{run, wait_for_all, with_handlers};
+use crate::harness::{
+    Agent, Network, Scratch, check_statuses, check_throughout, command, serf_ctl, soon, wait_until,
+};
+use rustix::process::{Pid, Signal, kill_process};
+use std::fs;
+use std::process::{Child, Stdio};
+use std::time::Duration;
+
+/// Cluster of the members `a` to `d`, whose scripts are controlled by files.
+struct Site {
+    agents: [Agent; 4],
+    directory: Scratch,
+    _net: Network,
+}
+
+impl Site {
+    /// The handler `step` notes its member, waits while `hold-NAME` exists, and fails if `fail-NAME` exists. The check
+    /// `web` fails if `sick-NAME` exists.
+    fn start() -> Site {
+        let (net, directory) = (Network::claim(), Scratch::new("rollout"));
+        let at = directory.path().display().to_string();
+        let step = format!(
+            "query:step=cd {at}; n=$SERF_SELF_NAME; echo $n >> steps; \
+             while test -e hold-$n; do sleep 0.05; done; test ! -e fail-$n"
+        );
+        let check = format!("cd {at}; test ! -e sick-$SERF_SELF_NAME");
+        let settings = format!(r#"{{"checks": {{"web": {{"script": "{check}", "interval": "1h"}}}}}}"#);
+        let settings = format!("-config-file={}", directory.file("settings.json", &settings));
+        let agents = net.cluster_with(["a", "b", "c", "d"], |spec| {
+            with_handlers(spec, &[&step]).flag(&settings).flag("-detection-time=5s")
+        });
+        wait_for_all(&agents);
+        Site { agents, directory, _net: net }
+    }
+
+    fn create(&self, name: &str) {
+        self.directory.file(name, "");
+    }
+
+    fn remove(&self, name: &str) {
+        fs::remove_file(self.directory.path().join(name)).unwrap();
+    }
+
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.directory.path().join(name)).unwrap_or_default()
+    }
+
+    /// Compares the members that have begun the script, in alphabetical order.
+    fn has_begun(&self, expected: &str) -> Result<(), String> {
+        let mut names: Vec<char> = self.read("steps").replace('\n', "").chars().collect();
+        names.sort_unstable();
+        if names.iter().copied().eq(expected.chars()) { Ok(()) } else { Err(format!("{names:?}")) }
+    }
+
+    #[track_caller]
+    fn stops_at(&self, expected: &str) {
+        wait_until(soon(), &format!("{expected} have begun"), || self.has_begun(expected));
+        check_throughout(Duration::from_millis(700), "no other member begins", || self.has_begun(expected));
+    }
+
+    /// Starts `serf run` on `b`.
+    fn spawn(&self, arguments: &str) -> Child {
+        self.create("steps");
+        let mut command = command(&serf_ctl());
+        command.args(["run", &format!("-rpc-addr={}", self.agents[1].rpc())]).args(arguments.split(' '));
+        command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
+    }
+
+    fn restart(&mut self, index: usize) {
+        self.agents[index].kill();
+        self.agents[index] = self.agents[index].spec().clone().join(self.agents[1].gossip()).start();
+    }
+}
+
+#[track_caller]
+fn assert_ends(mut child: Child, code: i32, expected: &str) {
+    wait_until(soon(), "the command ends", || child.try_wait().unwrap().ok_or(String::new()));
+    let output = child.wait_with_output().unwrap();
+    let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    assert!(
+        output.status.code() == Some(code) && printed.starts_with(expected),
+        "{}\n{printed}",
+        output.status
+    );
+}
+
+#[test]
+fn batches_go_by_name_with_the_own_host_last_and_stop_at_a_failure() {
+    let mut site = Site::start();
+    assert_ends(site.spawn("-batch=1 step"), 0, "a, b, c, d: ok\n");
+    assert_eq!(site.read("steps"), "a\nc\nd\nb\n");
+
+    site.create("hold-c");
+    let child = site.spawn("-batch=50% step");
+    site.stops_at("ac");
+    site.create("fail-c");
+    site.remove("hold-c");
+    assert_ends(child, 1, "a: ok\nb, d: skipped\nc: failed with status 1\n1 of 4 members succeeded\n");
+    site.remove("fail-c");
+
+    site.create("hold-d");
+    let child = site.spawn("step");
+    site.stops_at("abcd");
+    site.agents[3].kill();
+    assert_ends(child, 1, "a, b, c: ok\nd: lost (the member has failed or left)\n");
+    site.remove("hold-d");
+    wait_until(soon(), "d has failed", || check_statuses(&[&site.agents[1]], &[("d", "failed")]));
+    assert_ends(site.spawn("-batch=1 step"), 1, "a, b, c: skipped\nd: down\n0 of 4 members succeeded\n");
+    site.has_begun("").unwrap();
+}
+
+#[test]
+fn rollout_stops_if_a_member_fails_after_its_turn() {
+    let mut site = Site::start();
+    site.create("hold-c");
+    let child = site.spawn("-batch=1 step");
+    site.stops_at("ac");
+    site.agents[0].kill();
+    wait_until(soon(), "a has failed", || check_statuses(&[&site.agents[1]], &[("a", "failed")]));
+    site.remove("hold-c");
+    assert_ends(child, 1, "a, c: ok\nb, d: skipped ('a' has failed after its turn)\n");
+}
+
+#[test]
+fn interrupt_stops_the_rollout_while_the_output_is_blocked() {
+    let (net, directory) = (Network::claim(), Scratch::new("blocked"));
+    let at = directory.path().display();
+    let step = format!(
+        "query:step=cd {at}; touch $SERF_SELF_NAME; while test -e hold-$SERF_SELF_NAME; do sleep 0.05; done; seq 30000"
+    );
+    let agents = net.cluster_with(["a", "b", "c"], |spec| with_handlers(spec, &[&step]));
+    wait_for_all(&agents);
+    let hold = directory.file("hold-b", "");
+    let mut command = command(&serf_ctl());
+    command.args(["run", &format!("-rpc-addr={}", agents[2].rpc()), "-format=jsonl", "-batch=1", "step"]);
+    let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let has_begun = |name| directory.path().join(name).exists();
+    wait_until(soon(), "b has begun", || has_begun("b").then_some(()).ok_or(String::new()));
+    kill_process(Pid::from_child(&child), Signal::INT).unwrap();
+    let check_c = || if has_begun("c") { Err("c has begun".into()) } else { Ok(()) };
+    check_throughout(Duration::from_secs(3), "c waits for b", check_c);
+    fs::remove_file(hold).unwrap();
+    check_throughout(Duration::from_secs(2), "c is skipped", check_c);
+    assert_eq!(child.wait_with_output().unwrap().status.code(), Some(1));
+}
+
+#[test]
+fn timeout_applies_to_each_batch() {
+    let net = Network::claim();
+    let agents = net.cluster_with(["a", "b", "c"], |spec| with_handlers(spec, &["query:slow=sleep 5"]));
+    wait_for_all(&agents);
+    // The three batches together take longer than the timeout.
+    run(&agents[0], "-batch=1 -timeout=14s slow").expect_success();
+}
+
+#[test]
+fn only_a_check_that_begins_after_the_script_counts() {
+    let site = Site::start();
+    wait_until(soon(), "a passes", || {
+        site.agents[0].members()?[0].tags.first().cloned().ok_or(String::new())
+    });
+    site.create("sick-a");
+    let failed = "b, c, d: skipped\na: failed (check 'web' does not pass: exit status 1)\n";
+    assert_ends(site.spawn("-batch=1 -check=web -timeout=4s step"), 1, failed);
+
+    let child = site.spawn("-batch=1 -check=web step");
+    site.stops_at("a");
+    site.remove("sick-a");
+    assert_ends(child, 0, "a, b, c, d: ok\n");
+}
+
+#[test]
+fn reboot_waits_for_a_new_agent_and_its_check() {
+    let mut site = Site::start();
+    let child = site.spawn("-batch=3 -reboot -check=web -node=a -node=b -node=c step");
+    for index in [0, 2] {
+        site.agents[index].wait_logged(1, "Run 'step' for b has ended: ok");
+    }
+    site.stops_at("ac");
+    site.restart(2);
+    site.create("sick-a");
+    site.restart(0);
+    wait_until(soon(), "the rollout waits for the check", || site.agents[0].logged("Wait for check 'web'"));
+    site.stops_at("ac");
+    site.remove("sick-a");
+    site.stops_at("abc");
+    site.agents[1].kill();
+    assert_ends(
+        child,
+        1,
+        "a, c: ok\nb: lost (the local agent is gone)\n2 of 3 members succeeded\nError reading",
+    );
+}
+
+#[test]
+fn host_that_does_not_return_stops_the_rollout() {
+    let mut site = Site::start();
+    let child = site.spawn("-batch=1 -reboot -timeout=4s step");
+    site.stops_at("a");
+    site.agents[0].kill();
+    assert_ends(child, 1, "b, c, d: skipped\na: timeout (the agent has not re");
+    site.has_begun("a").unwrap();
+}
+
+#[test]
+fn interrupt_and_restarts_start_nothing_further() {
+    let mut site = Site::start();
+    site.create("hold-c");
+    let child = site.spawn("-batch=1 step");
+    site.stops_at("ac");
+    kill_process(Pid::from_child(&child), Signal::INT).unwrap();
+    assert_ends(child, 1, "a: ok\nb, d: skipped\nc: lost (interrupted: the script is still running)\n");
+    site.remove("hold-c");
+    site.agents[2].wait_logged(1, "Run 'step' for b has ended: ok");
+    site.stops_at("ac");
+
+    site.create("hold-a");
+    let mut child = site.spawn("-batch=1 step");
+    site.stops_at("a");
+    child.kill().unwrap();
+    child.wait().unwrap();
+    // The agent handles the closed connection before it replies to a later client.
+    site.agents[1].members().unwrap();
+    site.stops_at("a");
+    site.remove("hold-a");
+    site.stops_at("a");
+
+    site.create("hold-c");
+    let child = site.spawn("-batch=1 step");
+    site.stops_at("ac");
+    site.restart(2);
+    assert_ends(child, 1, "a: ok\nb, d: skipped\nc: lost (");
+    site.stops_at("ac");
+
+    wait_for_all(&site.agents);
+    let child = site.spawn("-batch=1 step");
+    site.stops_at("ac");
+    site.agents[1].kill();
+    assert_ends(child, 1, "a: ok\nb, d: skipped\nc: lost (the local agent is gone)\n");
+    site.remove("hold-c");
+}

@@ -1,0 +1,254 @@
+//! Elections with `voters` under random faults that overlap. Two laws have to hold:
+//!
+//! * There are never two leaders ([`Contest::step`]).
+//! * There is a leader within [`MAX_VACANCY`] whenever a majority is connected and one of its members is healthy.
+//!
+//! `SERF_SIM_RUNS=2000` runs 2,000 seeds.
+
+use super::contest::{Contest, Host, INTERRUPT_TIME, MS, S, STEP, election};
+use crate::chaos::{run, runs};
+use crate::network::NetworkFaults;
+use crate::setup::lan;
+use crate::tally::Tally;
+use fastrand::Rng;
+use serf::model::{Moment, Status};
+use serf::node::scripts::ElectionConfig;
+use std::time::Duration;
+
+const MAX_VACANCY: Duration = Duration::from_secs(6);
+const FAULTS_PER_RUN: usize = 24;
+/// Duration of faults that last until they are repaired.
+const LONG: Duration = Duration::from_secs(1000);
+
+struct Run {
+    contest: Contest,
+    rng: Rng,
+    /// First configuration of each host.
+    elections: Vec<ElectionConfig>,
+    /// Time by which all delayed datagrams have arrived.
+    delays_end: Moment,
+    /// Time without a leader since the last fault, in which there should have been one.
+    vacancy: Duration,
+    longest_vacancy: Duration,
+}
+
+fn pick<T: Copy>(rng: &mut Rng, values: &[T]) -> T {
+    values[rng.usize(..values.len())]
+}
+
+impl Run {
+    /// Starts all hosts at once, with mixed settings.
+    fn new(seed: u64) -> Run {
+        let mut rng = Rng::with_seed(seed);
+        let (n, mut contest, mut elections) =
+            (pick(&mut rng, &[2, 3, 3, 3, 4, 5, 5, 7]), Contest::new(seed, lan()), vec![]);
+        // A lease plus `stop_time` above three seconds has to be the same on all hosts.
+        let has_long_stop_time = rng.u8(..8) == 0;
+        for number in 0..n {
+            let mut config = election(Some(n));
+            config.rules.priority = pick(&mut rng, &[0, 0, 0, 1, 2]);
+            config.rules.stop_time =
+                MS(if has_long_stop_time { 1500 } else { pick(&mut rng, &[300, 1000, 1000]) });
+            config.is_witness = number > 0 && rng.u8(..8) == 0;
+            let detection_time = S(if has_long_stop_time { 5 } else { pick(&mut rng, &[1, 3, 5, 5]) });
+            let longest_stop = config.rules.stop_time - INTERRUPT_TIME - STEP * 4;
+            elections.push(config.clone());
+            contest.add_host(&format!("m{number}"), Some(config), |host| {
+                host.settings = lan().with_detection_time(detection_time);
+                host.drift = pick(&mut rng, &[-0.01, 0.0, 0.01]);
+                host.start_takes = MS(pick(&mut rng, &[10, 100, 1500]));
+                host.stop_takes = pick(&mut rng, &[STEP, longest_stop, longest_stop]);
+            });
+        }
+        let (delays_end, vacancy) = Default::default();
+        Run { contest, rng, elections, delays_end, vacancy, longest_vacancy: vacancy }
+    }
+
+    fn set_network(&mut self, faults: NetworkFaults) {
+        let world = &mut self.contest.world;
+        self.delays_end = self.delays_end.max(world.now + world.network.faults.delay);
+        world.network.set_faults(faults, world.now);
+    }
+
+    fn heal_links(&mut self) {
+        let world = &mut self.contest.world;
+        for id in world.network.cuts.keys().copied().collect::<Vec<u64>>() {
+            world.network.heal(id, world.now);
+        }
+    }
+
+    fn disturb_network(&mut self, at: usize) -> &'static str {
+        let (all, faults) = (self.contest.all_but(&[]), self.contest.world.network.faults.clone());
+        let side: Vec<usize> =
+            all.iter().copied().filter(|other| *other == at || self.rng.u8(..4) == 0).collect();
+        let others = self.contest.all_but(&side);
+        if self.rng.bool() {
+            self.heal_links();
+        }
+        let fault = pick(
+            &mut self.rng,
+            &["split", "split", "mute", "deaf", "links", "loss", "delay", "heal", "heal"],
+        );
+        match fault {
+            "split" => self.contest.split(&side, LONG),
+            "mute" => self.contest.cut(&side, &others, LONG),
+            "deaf" => self.contest.cut(&others, &side, LONG),
+            "links" => {
+                for from in &all {
+                    let to: Vec<usize> = all.iter().copied().filter(|_| self.rng.u8(..10) < 3).collect();
+                    self.contest.cut(&[*from], &to, LONG);
+                }
+            }
+            "loss" => {
+                let loss = pick(&mut self.rng, &[0.2, 0.5]);
+                self.set_network(NetworkFaults { loss, ..faults });
+            }
+            "delay" => {
+                let (late, delay) =
+                    (pick(&mut self.rng, &[0.5, 1.0]), MS(pick(&mut self.rng, &[300, 1000, 4000])));
+                self.set_network(NetworkFaults { late, delay, duplicate: 0.1, ..faults });
+            }
+            _ => {
+                self.heal_links();
+                self.set_network(NetworkFaults::default());
+            }
+        }
+        fault
+    }
+
+    fn disturb_agent(&mut self, at: usize) -> &'static str {
+        let fault = pick(&mut self.rng, &["off", "reboot", "kill", "kill", "shutdown", "leave", "pause"]);
+        match fault {
+            "off" | "reboot" => self.contest.switch_off(at),
+            "kill" => self.contest.kill(at),
+            "shutdown" | "leave" => self.contest.shut_down(at, fault == "leave"),
+            _ => self.contest.pause(at, MS(pick(&mut self.rng, &[300, 2000, 6000]))),
+        }
+        if matches!(fault, "reboot" | "kill") {
+            self.contest.boot(at, self.rng.bool());
+        }
+        fault
+    }
+
+    fn reconfigure(&mut self, at: usize) -> &'static str {
+        let faults =
+            ["maintenance", "service", "start fails", "reload", "reload", "removal", "repair", "repair"];
+        let (fault, rng, first) = (pick(&mut self.rng, &faults), &mut self.rng, &self.elections[at]);
+        self.contest.reload(at, |host| match fault {
+            "maintenance" => host.in_maintenance ^= true,
+            "service" => host.is_service_down ^= true,
+            "start fails" => host.start_fails ^= true,
+            "removal" => host.election = None,
+            "reload" => {
+                let mut new = first.clone();
+                (new.start, new.stop) = (pick(rng, &["a", "b"]).into(), pick(rng, &["c", "d"]).into());
+                (new.interval, new.rules.priority, new.is_witness) =
+                    (S(rng.u64(1..5)), rng.u32(..3), rng.u8(..5) == 0);
+                host.election = Some(new);
+            }
+            _ => repair(host, first),
+        });
+        fault
+    }
+
+    fn inject_fault(&mut self) {
+        let any = self.rng.usize(..self.contest.hosts.len());
+        let at = self.contest.leaders().first().copied().filter(|_| self.rng.u8(..3) == 0).unwrap_or(any);
+        let fault = match self.rng.u8(..10) {
+            _ if !self.contest.has_agent(at) => {
+                self.contest.boot(at, self.rng.bool());
+                "boot"
+            }
+            4..7 if self.contest.is_running(at) => self.disturb_agent(at),
+            7.. if self.contest.is_running(at) => self.reconfigure(at),
+            _ => self.disturb_network(at),
+        };
+        self.contest.world.trace(|| format!("FAULT {fault} at m{at}{}", self.contest.describe()));
+        self.contest.world.tally.count(fault);
+        self.vacancy = Duration::ZERO;
+    }
+
+    /// Returns whether a majority with a healthy member exists in which all have joined and can reach each other.
+    fn has_connected_majority(&self) -> bool {
+        let Contest { world, hosts, .. } = &self.contest;
+        let votes = |at: usize| {
+            self.contest.is_running(at) && hosts[at].election.is_some() && hosts[at].exit.is_none()
+        };
+        let reaches = |a: usize, b: usize| {
+            let row = world.node(hosts[a].pid).members().row(&hosts[b].name);
+            let is_known =
+                row.is_some_and(|row| row.status() != Status::Left && row.meta.tags().value("vip").is_some());
+            is_known && (a == b || world.network.loss(hosts[a].addr, hosts[b].addr) == 0.0)
+        };
+        let is_connected = |set: u32| {
+            let members = || (0..hosts.len()).filter(move |at| set >> at & 1 == 1);
+            members().all(votes)
+                && members().any(|at| hosts[at].is_healthy())
+                && members().all(|a| members().all(|b| reaches(a, b)))
+        };
+        let mut majorities =
+            (0..1 << hosts.len()).filter(|set: &u32| set.count_ones() as usize == hosts.len() / 2 + 1);
+        world.network.faults.delay.is_zero() && world.now >= self.delays_end && majorities.any(is_connected)
+    }
+
+    /// Advances the time, and checks the time without a leader. A leader whose `start` fails does not end a vacancy,
+    /// but the time of its scripts does not count.
+    fn run_for(&mut self, length: Duration) {
+        const INTERVAL: Duration = Duration::from_millis(50);
+        for _ in 0..length.as_millis() / INTERVAL.as_millis() {
+            let (vacant, terms) = (self.contest.vacant, self.contest.terms);
+            self.contest.run_for(INTERVAL);
+            let is_working =
+                |at: &usize| self.contest.is_running(*at) && !self.contest.hosts[*at].start_fails;
+            if self.contest.leaders().iter().any(is_working) || !self.has_connected_majority() {
+                self.vacancy = Duration::ZERO;
+            } else if terms == self.contest.terms {
+                self.vacancy += self.contest.vacant - vacant;
+            }
+            self.longest_vacancy = self.longest_vacancy.max(self.vacancy);
+            assert!(
+                self.vacancy <= MAX_VACANCY,
+                "no leader at {}: {}",
+                self.contest.world.now,
+                self.contest.describe()
+            );
+        }
+    }
+}
+
+fn repair(host: &mut Host, election: &ElectionConfig) {
+    (host.in_maintenance, host.is_service_down, host.start_fails) = (false, false, false);
+    host.election = Some(election.clone());
+}
+
+fn run_one(seed: u64) -> (Tally, Duration) {
+    let mut run = Run::new(seed);
+    let warm_up = pick(&mut run.rng, &[0, 1, 4, 4]);
+    run.run_for(S(warm_up));
+    for _ in 0..FAULTS_PER_RUN {
+        run.inject_fault();
+        let length = pick(&mut run.rng, &[50, 50, 500, 2000, 4000, 8000]);
+        run.run_for(MS(length));
+    }
+    run.heal_links();
+    run.set_network(NetworkFaults::default());
+    run.contest.world.calm();
+    for at in run.contest.all_but(&[]) {
+        run.contest.reload(at, |host| repair(host, &run.elections[at]));
+        if !run.contest.has_agent(at) {
+            run.contest.boot(at, true);
+        }
+    }
+    run.vacancy = Duration::ZERO;
+    run.run_for(S(11));
+    let mut tally = run.contest.world.tally;
+    tally.add("terms", run.contest.terms);
+    (tally, run.longest_vacancy)
+}
+
+#[test]
+fn never_two_leaders_and_a_connected_majority_has_one() {
+    let expected =
+        ["terms", "split", "deaf", "delay", "kill", "leave", "pause", "reload", "removal", "start fails"];
+    run("leader::random_faults", 0..runs(30), &expected, run_one);
+}
