@@ -9,6 +9,7 @@ use super::log_warnings::{ExpectedWarning, LoggedWarning, parse_warning, without
 use super::machine::start_stall_detector;
 use super::members::check_exact_members;
 use super::network::Network;
+use super::notes::test_name;
 use super::program::serf;
 use super::spec::AgentSpec;
 use super::wait::{promised_within, soon, wait_until};
@@ -151,15 +152,11 @@ impl MixedCluster {
 
     /// Makes an agent leave the cluster and waits until its process exits.
     pub(crate) fn leave(&mut self, name: &str) {
-        // HashiCorp's agent sometimes logs these warnings during the shutdown that it requested itself.
-        self.expect_warnings([
-            ExpectedWarning::new(name, "[WARN] agent: Serf shutdown detected, quitting"),
-            ExpectedWarning::new(
-                name,
-                "[ERR] memberlist: Failed to send *: use of closed network connection",
-            ),
-        ]);
         let at = self.position(name);
+        if Kind::from_name(name) == Kind::Hashicorp {
+            let expected_warnings = warnings_about_leaving_hashicorp(&self.agents[at].agent);
+            self.expect_warnings(expected_warnings);
+        }
         let KnownAgent { agent, has_stopped, .. } = &mut self.agents[at];
         agent.ctl(&["leave"]).expect_success();
         agent.wait_exit(soon());
@@ -262,6 +259,21 @@ fn warnings_about_killed(agent: &Agent) -> Vec<ExpectedWarning> {
     ]
 }
 
+/// Returns the warnings that are normal when this HashiCorp agent leaves.
+fn warnings_about_leaving_hashicorp(agent: &Agent) -> Vec<ExpectedWarning> {
+    let own_warnings = [
+        // The agent sometimes logs these two during the shutdown that it requested itself.
+        "[WARN] agent: Serf shutdown detected, quitting",
+        "[ERR] memberlist: Failed to send *: use of closed network connection",
+        // After two seconds, Rust agents verify the leave with a native ping. The agent may still be running then.
+        "[ERR] memberlist: Received invalid msgType (161) from=*",
+    ];
+    // HashiCorp's gossip can miss a member, which treats the agent as crashed until the next push/pull.
+    let mut warnings = warnings_about_killed(agent);
+    warnings.extend(own_warnings.map(|line| ExpectedWarning::new(agent.name(), line)));
+    warnings
+}
+
 /// Returns the warnings that are normal when this agent is paused and resumed.
 fn warnings_about_paused(agent: &Agent) -> Vec<ExpectedWarning> {
     let (name, addr) = (agent.name(), agent.gossip());
@@ -288,13 +300,16 @@ pub(crate) fn run_in_parallel<T: Sync>(cases: &[T], at_once: usize, act: impl Fn
     let next = Mutex::new(cases.iter());
     thread::scope(|scope| {
         for _ in 0..at_once {
-            scope.spawn(|| {
+            // The name appears in panics and notices, so that they can be attributed to the test.
+            let named = thread::Builder::new().name(test_name());
+            let run_cases = || {
                 loop {
                     let case = next.lock().expect("no thread panics while it holds the lock").next();
                     let Some(case) = case else { return };
                     act(case);
                 }
-            });
+            };
+            named.spawn_scoped(scope, run_cases).expect("a thread can be started");
         }
     });
 }

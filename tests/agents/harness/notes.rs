@@ -34,6 +34,6 @@ pub(crate) fn seed(default: u64) -> u64 {
     seed
 }
 
-fn test_name() -> String {
+pub(super) fn test_name() -> String {
     thread::current().name().unwrap_or("a test").to_string()
 }

@@ -72,6 +72,13 @@ fn check_cluster_operations(hashicorp: &Path, flags: &[&str]) {
         |name: &str| detailed.stdout.lines().any(|l| l.starts_with(name) && l.ends_with("native"));
     assert!(is_native("o2") && !is_native("h2"), "{detailed}");
 
+    // With the local profile, HashiCorp's agent sends its leave only twice, and also to members that have just failed.
+    // It has to leave before the crashes, or the leave could be lost for good.
+    mixed.leave("h2");
+    wait_until(soon(), "both implementations list HashiCorp's agent as left", || {
+        check_statuses(&mixed.running_agents(), &[("h2", "left")])
+    });
+
     for name in ["h3", "o3"] {
         mixed.kill(name);
     }
@@ -86,7 +93,7 @@ fn check_cluster_operations(hashicorp: &Path, flags: &[&str]) {
     });
     mixed.agent("h1").ctl(&["force-leave", "-prune", "h3"]).expect_success();
     mixed.agent("o1").ctl(&["force-leave", "-prune", "o3"]).expect_success();
-    let alive = [("h1", "alive"), ("h2", "alive"), ("o1", "alive"), ("o2", "alive")];
+    let remaining = |status| [("h1", "alive"), ("h2", "left"), ("o1", "alive"), ("o2", status)];
     // With the local profile, HashiCorp's agent sends a prune message only twice. If both copies go to failed
     // members, the message is lost and the command has to be repeated. The Rust agent sends it often enough.
     let mut last_prune = Instant::now();
@@ -95,14 +102,11 @@ fn check_cluster_operations(hashicorp: &Path, flags: &[&str]) {
             mixed.agent("h1").ctl(&["force-leave", "-prune", "h3"]).expect_success();
             last_prune = Instant::now();
         }
-        check_exact_members(&mixed.running_agents(), &alive)
+        check_exact_members(&mixed.running_agents(), &remaining("alive"))
     });
-    for name in ["h2", "o2"] {
-        mixed.leave(name);
-    }
-    let left = [("h1", "alive"), ("h2", "left"), ("o1", "alive"), ("o2", "left")];
-    wait_until(soon(), "both implementations list the members that left", || {
-        check_exact_members(&mixed.running_agents(), &left)
+    mixed.leave("o2");
+    wait_until(soon(), "both implementations list the Rust agent as left", || {
+        check_exact_members(&mixed.running_agents(), &remaining("left"))
     });
 }
 
