@@ -14,7 +14,9 @@ const TEN: [&str; 10] = ["n01", "n02", "n03", "n04", "n05", "n06", "n07", "n08",
 const DEFAULT_TIMEOUT: Duration = Duration::from_millis(6400);
 
 fn start_ten_agents(net: &Network) -> [Agent; 10] {
-    let agents = net.cluster_with(TEN, |spec| spec.flag("-event-handler=query:load=uptime"));
+    // A paused agent has to remain a member for the duration of a query.
+    let agents = net
+        .cluster_with(TEN, |spec| spec.flag("-event-handler=query:load=uptime").flag("-detection-time=30s"));
     let all_alive = TEN.map(|name| (name, "alive"));
     wait_until(soon(), "the ten agents agree", || check_exact_members(&agents.each_ref(), &all_alive));
     agents
