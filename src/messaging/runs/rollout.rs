@@ -191,12 +191,12 @@ impl Rollout {
         if self.has_failure && (self.params.batch.is_some() || self.deadline != Moment::NEVER) {
             return self.cancel(out);
         }
-        // Stop if a member that succeeded in an earlier batch has since failed. A deployment that crashes hosts after a
-        // delay must not spread to all hosts.
-        let has_failed =
-            |name: &&NodeName| members.row(*name).is_some_and(|row| row.status() == Status::Failed);
-        if let Some(failed) = self.succeeded.iter().find(has_failed) {
-            let outcome = JobResult::Skipped.with_message(format!("'{failed}' has failed after its turn"));
+        // Stop if a member that succeeded in an earlier batch is down by now. A deployment that crashes hosts or shuts
+        // them down after a delay must not spread to all hosts.
+        if let Some(name) = self.succeeded.iter().find(|name| !is_up(name)) {
+            let has_failed = members.row(name).is_some_and(|row| row.status() == Status::Failed);
+            let what = if has_failed { "failed" } else { "left" };
+            let outcome = JobResult::Skipped.with_message(format!("'{name}' has {what} after its turn"));
             let skipped = self.waiting.drain(..).collect();
             return self.report_result(skipped, outcome, out);
         }

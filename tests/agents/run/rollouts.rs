@@ -113,15 +113,17 @@ fn batches_go_by_name_with_the_own_host_last_and_stop_at_a_failure() {
 }
 
 #[test]
-fn rollout_stops_if_a_member_fails_after_its_turn() {
-    let mut site = Site::start();
-    site.create("hold-c");
-    let child = site.spawn("-batch=1 step");
-    site.stops_at("ac");
-    site.agents[0].kill();
-    wait_until(soon(), "a has failed", || check_statuses(&[&site.agents[1]], &[("a", "failed")]));
-    site.remove("hold-c");
-    assert_ends(child, 1, "a, c: ok\nb, d: skipped ('a' has failed after its turn)\n");
+fn rollout_stops_if_a_member_fails_or_leaves_after_its_turn() {
+    for (signal, status) in [("KILL", "failed"), ("INT", "left")] {
+        let mut site = Site::start();
+        site.create("hold-c");
+        let child = site.spawn("-batch=1 step");
+        site.stops_at("ac");
+        site.agents[0].send_signal(signal);
+        wait_until(soon(), "a is down", || check_statuses(&[&site.agents[1]], &[("a", status)]));
+        site.remove("hold-c");
+        assert_ends(child, 1, &format!("a, c: ok\nb, d: skipped ('a' has {status} after its turn)\n"));
+    }
 }
 
 #[test]
