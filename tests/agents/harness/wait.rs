@@ -8,8 +8,9 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Interval between two checks. A check may start processes, so shorter intervals would load the machine.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Minimum and maximum pause between two checks. A check may start processes, so shorter pauses would load the machine.
+const MIN_PAUSE: Duration = Duration::from_millis(50);
+const MAX_PAUSE: Duration = Duration::from_millis(250);
 
 /// Number of lines from the end of each agent's log that a failure message shows.
 const SHOWN_LOG_LINES: usize = 15;
@@ -75,8 +76,13 @@ pub(crate) fn wait_until<T>(limit: Within, what: &str, mut check: impl FnMut() -
                 last_logs()
             );
         }
-        thread::sleep(POLL_INTERVAL);
+        pause_after_check(start.elapsed() - elapsed);
     }
+}
+
+/// Sleeps longer after a slow check, so that polling does not add to the overload of a busy machine.
+fn pause_after_check(check_time: Duration) {
+    thread::sleep((2 * check_time).clamp(MIN_PAUSE, MAX_PAUSE));
 }
 
 /// Calls `check` repeatedly for the whole `time` and fails at the first error. Use this function for events that must
@@ -85,6 +91,7 @@ pub(crate) fn wait_until<T>(limit: Within, what: &str, mut check: impl FnMut() -
 pub(crate) fn check_throughout(time: Duration, what: &str, mut check: impl FnMut() -> Result<(), String>) {
     let start = Instant::now();
     while start.elapsed() < time {
+        let check_start = Instant::now();
         if let Err(last_error) = check() {
             panic!(
                 "after {:.1} s no longer true: {what}\n  error: {last_error}\n{}",
@@ -92,7 +99,7 @@ pub(crate) fn check_throughout(time: Duration, what: &str, mut check: impl FnMut
                 last_logs()
             );
         }
-        thread::sleep(POLL_INTERVAL);
+        pause_after_check(check_start.elapsed());
     }
 }
 
