@@ -76,13 +76,13 @@ pub(crate) fn wait_until<T>(limit: Within, what: &str, mut check: impl FnMut() -
                 last_logs()
             );
         }
-        pause_after_check(start.elapsed() - elapsed);
+        thread::sleep(pause_after_check(start.elapsed() - elapsed));
     }
 }
 
-/// Sleeps longer after a slow check, so that polling does not add to the overload of a busy machine.
-fn pause_after_check(check_time: Duration) {
-    thread::sleep((2 * check_time).clamp(MIN_PAUSE, MAX_PAUSE));
+/// Returns a longer pause after a slow check, so that polling does not add to the overload of a busy machine.
+fn pause_after_check(check_time: Duration) -> Duration {
+    (2 * check_time).clamp(MIN_PAUSE, MAX_PAUSE)
 }
 
 /// Calls `check` repeatedly for the whole `time` and fails at the first error. Use this function for events that must
@@ -99,7 +99,8 @@ pub(crate) fn check_throughout(time: Duration, what: &str, mut check: impl FnMut
                 last_logs()
             );
         }
-        pause_after_check(check_start.elapsed());
+        // Some tests keep an agent paused until this function returns, so it must not return late.
+        thread::sleep(pause_after_check(check_start.elapsed()).min(time.saturating_sub(start.elapsed())));
     }
 }
 

@@ -184,7 +184,12 @@ fn vector_that_blocks_hashicorps_push_pulls_does_not_affect_rust_agents() {
         check_statuses(&[h1], &[("unfit", "alive")])
     });
     for agent in [o1, o2] {
-        wait_until(soon(), "the Rust agent refuses the forwarded vector", || agent.logged(REFUSAL));
+        wait_until(soon(), "the Rust agent refuses the forwarded vector", || {
+            // Only HashiCorp's agent forwards the vector, and its gossip can miss a member.
+            let announce_again =
+                |_: &String| member.announce_versions(too_old, h1.gossip(), Dialect::Hashicorp);
+            agent.logged(REFUSAL).inspect_err(announce_again)
+        });
     }
     let refused = h1.ctl(&["join", &o1.gossip().to_string()]);
     assert!(
