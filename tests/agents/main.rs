@@ -67,7 +67,6 @@ mod amplification;
 #[path = "../attacks/attacks.rs"]
 mod attacks;
 mod floods;
-mod large_tables;
 
 // Compatibility with HashiCorp's agents
 mod mixed;

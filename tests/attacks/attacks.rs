@@ -26,6 +26,7 @@ mod faults;
 mod handlers;
 mod idle_connections;
 mod invented_members;
+mod large_tables;
 mod memory;
 mod name_claims;
 mod partitions;

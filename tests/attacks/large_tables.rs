@@ -46,7 +46,8 @@ fn check_member_count(agent: &Agent, expected: RangeInclusive<u32>) -> Result<()
 
 #[test]
 fn agents_can_join_and_list_fifty_thousand_members_with_full_tags() {
-    let net = Network::claim_isolated();
+    // Each join transfers up to 27 MB and has to end within ten seconds, which needs most of a processor core.
+    let net = Network::claim_isolated_exclusive();
     let scratch = Scratch::new("large");
     // New agents do not receive failed members. Setting `crash_patience` to 0 delays the detection of failures, so
     // that no invented member fails before the second agent has joined.
