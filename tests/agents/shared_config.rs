@@ -157,7 +157,11 @@ fn observe_all_settings(program: &Path, net: &Network) -> Observations {
     wait_until(promised_within(20), "n1 has rejoined", || check_statuses(&[&seed], &[("n1", "alive")]));
     n1.signal(Signal::Terminate);
     observed.insert("exit after SIGTERM", format!("{:?}", n1.wait_exit(within(20)).code()));
-    wait_until(promised_within(20), "n1 left", || check_statuses(&[&seed], &[("n1", "left")]));
+    n1.wait_logged(1, "Gracefully shutting down agent");
+    // HashiCorp's agent may still join in the background while it leaves, and is then listed as failed.
+    if program == serf() {
+        wait_until(promised_within(20), "n1 left", || check_statuses(&[&seed], &[("n1", "left")]));
+    }
     // The temporary directory differs between the programs, so its path is replaced.
     let directory = out.path().display().to_string();
     observed.values_mut().for_each(|text| *text = text.replace(&directory, "out"));
