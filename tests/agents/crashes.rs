@@ -1,7 +1,7 @@
 //! Crash detection: a crashed process is recognised because its host refuses connections. A process that merely does
 //! not respond is not considered crashed.
 
-use crate::harness::mixed_cluster::MixedCluster;
+use crate::harness::mixed_cluster::{Kind, MixedCluster};
 use crate::harness::peers::hashicorp_serf;
 use crate::harness::rpc::counter;
 use crate::harness::{
@@ -102,15 +102,30 @@ fn refused_connections_are_ignored_without_crash_patience() {
 fn crashes_of_both_implementations_are_detected_in_a_mixed_cluster() {
     let Some(hashicorp) = hashicorp_serf() else { return };
     let mut mixed = MixedCluster::start(&hashicorp, &["o1", "h1", "o2", "h2", "o3", "o4", "o5"], &[]);
+    let count_crashes = |mixed: &MixedCluster| {
+        sum_counter("crashes", &["o1", "o2", "o3", "o4"].map(|name| mixed.agent(name)))
+    };
     for crashed in ["h2", "o5"] {
-        mixed.kill(crashed);
-        wait_until(promised_within(8), "all members list the crashed agent as failed", || {
-            check_statuses(&mixed.running_agents(), &[(crashed, "failed")])
-        });
-        let has_detected =
-            |agent: &Agent| agent.log_count(&format!("Marking {crashed} as failed, it has refused")) > 0;
-        let detected = mixed.running_agents().into_iter().any(has_detected);
-        assert!(detected, "no Rust agent detected the crash of {crashed} by refused connections");
+        let before = count_crashes(&mixed);
+        // An ordinary suspicion can expire first, if a HashiCorp agent has started it. Then the crash is repeated.
+        wait_until(
+            soon(),
+            &format!("a Rust agent detects the crash of {crashed} by refused connections"),
+            || {
+                mixed.kill(crashed);
+                wait_until(promised_within(8), "all members list the crashed agent as failed", || {
+                    check_statuses(&mixed.running_agents(), &[(crashed, "failed")])
+                });
+                if count_crashes(&mixed) > before {
+                    return Ok(());
+                }
+                mixed.restart(crashed, Kind::from_name(crashed));
+                wait_until(soon(), "the restarted agent is listed as alive", || {
+                    check_statuses(&mixed.running_agents(), &[(crashed, "alive")])
+                });
+                Err("an ordinary suspicion expired first".to_string())
+            },
+        );
     }
     mixed.assert_no_warnings();
 }
