@@ -72,10 +72,19 @@ fn top_shows_changes_of_the_cluster() {
     terminal.press(&["/", "n2", "Enter"]);
     terminal.wait_for_texts(&["1 of 3 shown: n2"]);
     terminal.press(&["Enter"]);
-    terminal.wait_for_texts(&["n2   alive for", "address      127.", "tags         odd="]);
+    terminal.wait_for_texts(&[
+        "n2   alive for",
+        "address      127.",
+        "protocol     Serf protocol 5",
+        "tags         odd=",
+    ]);
     terminal.press(&["Escape"]);
+    terminal.wait_for_texts(&["MEMBER  STATUS"]);
     terminal.tmux_command(&["resize-window", "-x", "120", "-y", "40"]);
-    terminal.wait_for_texts(&["protocol     Serf protocol 5"]);
+    wait_until(soon(), "the list of keys moves to the new last row", || {
+        let screen = terminal.tmux_command(&["capture-pane", "-p"]);
+        if screen.lines().nth(39).is_some_and(|row| row.contains("q quit")) { Ok(()) } else { Err(screen) }
+    });
 
     n1.kill();
     terminal.wait_for_texts(&["No connection to the agent, trying again: "]);
