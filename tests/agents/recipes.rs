@@ -269,10 +269,12 @@ fn deploy_behind_haproxy_loses_no_request_and_stops_at_a_bad_version() {
         server.write("etc/serf/deploy.sh", &script);
         server.write("etc/serf/deploy.json", &handler);
         server.write("etc/serf/check.json", &recipe("A check takes a host out of rotation"));
-        // The server is gone for a moment, and the version `bad` has no pages.
+        // The server is gone for a moment, and the version `bad` has no pages. The script waits for the new server,
+        // which starts slowly on a busy machine.
         let install = "#!/bin/sh\n[ ! -e /run/pid ] || kill $(cat /run/pid)\nmkdir -p /run/$1; cd /run/$1\n\
                        [ $1 = bad ] || { printf $1 > name; echo well > health; }\n\
-                       (sleep 0.3; exec python3 -m http.server 80) > /dev/null 2>&1 &\necho $! > /run/pid";
+                       (sleep 0.3; exec python3 -m http.server 80) > /dev/null 2>&1 &\necho $! > /run/pid\n\
+                       until curl -s localhost > /dev/null; do sleep 0.2; done";
         server.write("etc/install", install);
         server.run("install /etc/install /usr/local/bin/install-version; /usr/local/bin/install-version v1");
         wait_until(soon(), "the pages are served", || server.try_run("curl -fs localhost/health"));

@@ -22,7 +22,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 const AGENTS: u8 = 10;
-/// Time between two events.
+/// Minimum time between two events.
 const EVENT_INTERVAL: Duration = Duration::from_millis(50);
 /// An agent may miss events that were sent less than this time before its shutdown or after its restart. The events
 /// may still be in transit, or not all members may list the agent as alive yet.
@@ -64,7 +64,7 @@ fn hosts(net: &Network, scratch: &Scratch) -> Vec<Host> {
             "snapshot_path": path("snapshot"),
             "retry_join": [net.gossip(1).to_string(), net.gossip(2).to_string()],
             "retry_interval": "1s",
-            "event_handlers": [format!("user=cat > /dev/null; echo $SERF_USER_EVENT >> {}", record.display())],
+            "event_handlers": [format!("user=read -r payload; echo $SERF_USER_EVENT >> {}", record.display())],
         });
         fs::write(path("json"), config.to_string()).expect("the file can be written");
         let rpc = net.rpc(number);
@@ -138,11 +138,13 @@ impl Load {
             }
             let address = format!("-rpc-addr={}", lock(&self.through));
             let name = format!("event-{event}");
+            let start = Instant::now();
             if run(&serf_ctl(), ["event", &address, "-coalesce=false", &name, "x"]).code() == Some(0) {
                 lock(&self.event_log.sent).insert(event, Instant::now());
             }
-            // This pause sets the rate of the events. It does not wait for a condition.
-            thread::sleep(EVENT_INTERVAL);
+            // This pause sets the rate of the events. It grows with the time that a process needs on a busy machine,
+            // because the event handlers would otherwise never catch up.
+            thread::sleep(EVENT_INTERVAL.max(4 * start.elapsed()));
         }
     }
 }
