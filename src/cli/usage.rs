@@ -72,7 +72,7 @@ fn write_option(out: &mut String, option: &OptionSpec) {
     }
 }
 
-/// Returns the description of an option, with notes that give its default and say whether it can be repeated.
+/// Returns the description of an option, with notes on its default and on whether it can be repeated.
 pub(super) fn option_description(option: &OptionSpec) -> String {
     let (mut text, default) = (option.help(), option.default_text());
     if option.repeatable {

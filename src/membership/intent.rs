@@ -130,9 +130,9 @@ impl Members {
         }
     }
 
-    /// Removes a member that an operator wants pruned, once it has been failed or left for `PRUNE_DELAY`. Until then,
-    /// the timer is restarted. The leave intent alone is not enough to remove an active member: the intent can be
-    /// forged, and an attacker may prevent the member from refuting it.
+    /// Removes a member that is marked for pruning, once it has been failed or left for `PRUNE_DELAY`. Until then, the
+    /// timer is restarted. The leave intent alone is not enough to remove an active member: the intent can be forged,
+    /// and an attacker may prevent the member from refuting it.
     pub(super) fn handle_prune_timer(&mut self, name: &NodeName, now: Moment, effects: &mut Effects) {
         self.prunes.remove(name);
         let Some(row) = self.rows.get(name) else { return };

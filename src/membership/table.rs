@@ -60,7 +60,7 @@ pub struct Members {
     pub(super) me: NodeName,
     pub(super) rows: Rows,
     index: Index,
-    /// Members that an operator wants pruned, each with the time at which to remove it. The removal is deferred if the
+    /// Members that are marked for pruning, each with the time at which to remove it. The removal is deferred if the
     /// member is still active, or has only just failed or left.
     pub(super) prunes: TimeIndexedMap<()>,
     pub(super) reaped_members: ReapedMembers,

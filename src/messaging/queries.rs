@@ -57,7 +57,7 @@ const MAX_RELAYED_QUERIES_PER_SECOND: u32 = 16;
 const MAX_CLAIMANT_RESPONSES: u32 = 2;
 const CLAIMANT_INTERVAL: Duration = Duration::from_secs(30);
 
-/// What the caller has to do after a query was received.
+/// Action that the caller has to take after a query was received.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QueryAction {
     /// Event to deliver if the filters of the query match this agent.

@@ -30,7 +30,7 @@ const MAX_STALE_BYTES: usize = MAX_BYTES / 2;
 const SLACK_EVENTS: usize = 128;
 /// Number of bytes by which the store may exceed [`MAX_STALE_BYTES`] before a cleanup is scheduled.
 const SLACK_BYTES: usize = 64 * 1024;
-/// How long cleanup is postponed after the oldest event expires, so that one wake-up can remove a whole burst.
+/// Delay of the cleanup after the oldest event expires, so that one wake-up can remove a whole burst.
 const EXPIRY_DELAY: Duration = Duration::from_secs(2);
 /// Maximum number of events with the same Lamport time. Events that several members send at the same moment can have
 /// the same Lamport time.

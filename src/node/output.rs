@@ -89,7 +89,7 @@ impl Outgoing {
     }
 }
 
-/// How soon `EventProtocol` has to fetch the member events that are queued in the table.
+/// Urgency with which `EventProtocol` has to fetch the member events that are queued in the table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FetchUrgency {
     #[default]

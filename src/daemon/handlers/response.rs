@@ -7,7 +7,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-/// How long before a query's deadline the agent stops waiting for slower scripts and sends the responses it has. A
+/// Time before a query's deadline at which the agent stops waiting for slower scripts and sends the responses it has. A
 /// response sent at the deadline itself would arrive too late. The margin is at most half of the query's duration.
 pub(super) const RESPONSE_MARGIN: Duration = Duration::from_millis(200);
 

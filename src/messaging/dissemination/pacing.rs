@@ -17,8 +17,8 @@ const MAX_MEMBERSHIP_PER_SECOND: usize = 5000;
 const MIN_MEMBERSHIP_PER_SECOND: usize = 10;
 /// Delay between receiving a broadcast and announcing its id to the neighbours on the repair ring, in milliseconds.
 const REPAIR_DELAY_MS: std::ops::Range<u64> = 15..25;
-/// How much earlier than scheduled an announcement (IHAVE) may be sent if the agent is already awake. This saves a
-/// wake-up, which costs more than sending the message.
+/// Maximum time by which an announcement (IHAVE) is sent early if the agent is already awake. This saves a wake-up,
+/// which costs more than sending the message.
 pub(super) const REPAIR_LEEWAY: Duration = Duration::from_millis(9);
 /// Rate limit for announcing broadcast ids (IHAVE) to the neighbours on the repair ring.
 const ANNOUNCEMENT_LIMIT: BurstLimit = BurstLimit { spacing: Duration::from_millis(150), burst: 8 };

@@ -10,7 +10,7 @@ use crate::wire::message::{BroadcastId, DisseminationMessage, Message, Query, Se
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// How late a scheduled wake-up must be before this process is considered to have stalled.
+/// Minimum delay of a scheduled wake-up that counts as a stall of this process.
 const MIN_STALL: Duration = Duration::from_millis(250);
 /// Datagrams read within this time after a stall are assumed to have waited in the socket buffer during the stall.
 const STALL_BACKLOG: Duration = Duration::from_millis(200);

@@ -22,7 +22,7 @@ pub const MAX_BYTES: usize = 2560 * 1024;
 const SEARCH_FACTOR: usize = 4;
 /// The agent schedules a wake-up to remove expired broadcasts only if at least this many broadcasts are stored.
 const MIN_EXPIRY_BATCH: usize = 256;
-/// How long cleanup is postponed after the oldest broadcast expires, so that one wake-up can remove a whole burst.
+/// Delay of the cleanup after the oldest broadcast expires, so that one wake-up can remove a whole burst.
 const EXPIRY_DELAY: Duration = Duration::from_secs(2);
 /// Memory for a stored broadcast, excluding the message, in bytes.
 const ITEM_OVERHEAD: usize = size_of::<StoredBroadcast>() + 128;

@@ -6,8 +6,9 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Maximum number of stored addresses. At the limit, a new address replaces one that is waiting for a retry, and is
-/// ignored if there is none. This does no harm, because joining one member is enough to find the whole cluster.
+/// Maximum number of stored addresses. At the limit, a new address replaces an address that is waiting for a retry, or
+/// is ignored if no address is waiting. This does no harm, because joining one member is enough to find the whole
+/// cluster.
 const MAX_PEERS: usize = 256;
 /// Maximum number of addresses in one join.
 const MAX_BATCH: usize = 16;
