@@ -147,19 +147,43 @@ mod tests {
         }
     }
 
+    /// Returns the minimum and maximum of each component: the position, the error, the adjustment and the height.
+    fn limits() -> Vec<(f64, f64)> {
+        let mut limits = vec![(-MAX_EXTENT, MAX_EXTENT); DIMENSIONS];
+        limits.extend([(0.0, MAX_ERROR), (-MAX_EXTENT, MAX_EXTENT), (0.0, MAX_EXTENT)]);
+        limits
+    }
+
+    /// Generates the components of a valid coordinate. Many of them are at their limits.
+    fn valid_components() -> impl Strategy<Value = Vec<f64>> {
+        let component = |(min, max): (f64, f64)| prop_oneof![Just(min), Just(max), Just(0.0), min..=max];
+        limits().into_iter().map(component).collect::<Vec<_>>()
+    }
+
+    fn from_components(v: &[f64]) -> Result<Coordinate, String> {
+        Coordinate::from_parts(&v[..DIMENSIONS], v[DIMENSIONS], v[DIMENSIONS + 1], v[DIMENSIONS + 2])
+    }
+
     proptest! {
         #[test]
-        fn any_two_valid_coordinates_have_a_finite_distance(
-            a in proptest::array::uniform11(proptest::num::f64::ANY),
-            b in proptest::array::uniform11(-12.0..12.0),
+        fn any_two_valid_coordinates_have_a_finite_distance(a in valid_components(), b in valid_components()) {
+            let (a, b) = (from_components(&a).unwrap(), from_components(&b).unwrap());
+            // The diagonal of the space, two heights and two adjustments.
+            let longest = MAX_EXTENT * (2.0 * (DIMENSIONS as f64).sqrt() + 4.0);
+            prop_assert!(a.distance_to(&b).as_secs_f64() <= longest + 1e-6);
+            prop_assert!(b.distance_to(&b).as_secs_f64() <= MAX_EXTENT * 4.0);
+        }
+
+        /// Replaces one component of a valid coordinate. About half of the results are valid.
+        #[test]
+        fn coordinate_is_accepted_only_if_each_component_is_within_its_limits(
+            mut components in valid_components(),
+            at in 0..DIMENSIONS + 3,
+            value in prop_oneof![proptest::num::f64::ANY, -2.0 * MAX_EXTENT..2.0 * MAX_EXTENT],
         ) {
-            let made = |v: &[f64]| Coordinate::<DIMENSIONS>::from_parts(&v[..DIMENSIONS], v[8], v[9], v[10]);
-            if let (Ok(a), Ok(b)) = (made(&a), made(&b)) {
-                let _ = a.distance_to(&b);
-            }
-            if let Ok(b) = made(&b) {
-                prop_assert!(b.distance_to(&b) <= Duration::from_secs(80));
-            }
+            components[at] = value;
+            let (min, max) = limits()[at];
+            prop_assert_eq!(from_components(&components).is_ok(), min <= value && value <= max);
         }
     }
 }
