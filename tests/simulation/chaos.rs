@@ -1,14 +1,15 @@
 //! Random faults in clusters of several sizes. After the faults have ended, all membership tables have to agree.
 //!
-//! `SERF_SIM_SEED=n` replays the run with this seed and prints a trace. `SERF_SIM_RUNS=n` runs this number of
-//! additional seeds with small clusters.
+//! `SERF_SIM_SEED=n` replays the run with this seed and prints a trace. `SERF_SIM_RUNS=n` runs this number of seeds
+//! with small and tiny clusters.
 
 use crate::agreement::settling_bound;
 use crate::scenario::{Kind, MAX_DELAY, Scenario, bridge};
+use crate::setup::by_effort;
 use crate::tally::Tally;
 use crate::world::World;
 use serf::model::NodeName;
-use std::ops::{Range, RangeInclusive};
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 /// Prints the command that replays the run, if the run panics.
@@ -29,13 +30,13 @@ impl Drop for Replay {
 /// time until the tables agreed. Panics if an event in `expected` never happened in any run.
 pub(crate) fn run(
     test: &'static str,
-    seeds: Range<u64>,
+    seeds: impl Iterator<Item = u64>,
     expected: &[&str],
     scenario: impl Fn(u64) -> (Tally, Duration),
 ) {
     let asked_for = std::env::var("SERF_SIM_SEED").ok().map(|s| s.parse().expect("a seed is a number"));
     let (mut tally, mut settled) = (Tally::default(), Vec::new());
-    for seed in asked_for.map_or(seeds, |seed| seed..seed + 1) {
+    for seed in asked_for.map_or_else(|| seeds.collect(), |seed| vec![seed]) {
         let _replay = Replay(test, seed);
         let (one, took) = scenario(seed);
         tally.absorb(&one);
@@ -172,34 +173,26 @@ const NOT_VACUOUS: &[&str] = &[
     "wild scenarios",
 ];
 
-fn small(test: &'static str, first: u64, count: u64) {
-    run(test, first..first + count, NOT_VACUOUS, |seed| run_one(seed, 3..=30));
-}
-
 #[test]
 fn random_faults_in_small_clusters() {
-    small("random_faults_in_small_clusters", 0, 40);
-}
-
-#[test]
-fn more_random_faults_in_small_clusters() {
-    small("more_random_faults_in_small_clusters", 1_000, runs(40));
+    let seeds = (0..by_effort(0, 80)).chain(1_000..1_000 + runs(by_effort(8, 80)));
+    run("random_faults_in_small_clusters", seeds, NOT_VACUOUS, |seed| run_one(seed, 3..=30));
 }
 
 /// These clusters are small enough for hundreds of seeds, which the laws in `script_checks` need to meet rare orders.
 #[test]
 fn random_faults_in_tiny_clusters() {
-    run("random_faults_in_tiny_clusters", 30_000..30_000 + runs(40), NOT_VACUOUS, |seed| {
-        run_one(seed, 3..=8)
+    let seeds = 30_000..30_000 + runs(by_effort(20, 80));
+    run("random_faults_in_tiny_clusters", seeds, NOT_VACUOUS, |seed| run_one(seed, 3..=8));
+}
+
+/// The seed determines the range of sizes, so that `SERF_SIM_SEED` replays each run.
+#[test]
+fn random_faults_in_large_clusters() {
+    let seeds = by_effort(&[5_000][..], &[5_000, 10_000, 10_001, 10_002, 10_003, 20_000, 20_001]);
+    run("random_faults_in_large_clusters", seeds.iter().copied(), &[], |seed| match seed {
+        ..10_000 => run_one(seed, 36..=40),
+        10_000..20_000 => run_one(seed, 80..=130),
+        20_000.. => run_one(seed, 300..=300),
     });
-}
-
-#[test]
-fn random_faults_with_100_members() {
-    run("random_faults_with_100_members", 10_000..10_002, &[], |seed| run_one(seed, 80..=130));
-}
-
-#[test]
-fn random_faults_with_300_members() {
-    run("random_faults_with_300_members", 20_000..20_001, &[], |seed| run_one(seed, 300..=300));
 }

@@ -359,12 +359,15 @@ fn health_check_detects_lost_query_responses() {
 fn same_seed_produces_same_run() {
     let run = |seed| {
         let mut scenario = crate::scenario::Scenario::from_seed(seed, 5..=8);
+        scenario.length =
+            scenario.length.min(crate::setup::by_effort(Duration::from_secs(30), Duration::MAX));
         let mut world = World::new(seed, scenario.config.clone());
         world.log = Some(Vec::new());
         scenario.start_members(&mut world);
         scenario.run(&mut world);
         world.log.take()
     };
-    assert_eq!(run(7), run(7));
-    assert_ne!(run(7), run(8));
+    let first = run(7);
+    assert_eq!(first, run(7));
+    assert_ne!(first, run(8));
 }

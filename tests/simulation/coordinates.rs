@@ -1,7 +1,7 @@
 //! Accuracy of network coordinates in a cluster with three sites, also if a member sends false coordinates.
 
 use crate::process::Pid;
-use crate::setup::{lan, start_unjoined};
+use crate::setup::{by_effort, lan, start_unjoined};
 use crate::world::World;
 use fastrand::Rng;
 use serf::model::Coordinate;
@@ -62,7 +62,7 @@ fn errors(world: &World, except: Option<Pid>) -> (f64, f64) {
 
 #[test]
 fn estimated_round_trip_times_converge() {
-    for seed in 0..5 {
+    for seed in 0..by_effort(2, 5) {
         let mut world = three_sites(seed);
         let before = errors(&world, None);
         world.run_for(TIME);
@@ -116,7 +116,7 @@ fn send_invalid_coordinates(bytes: Vec<u8>, rng: &mut Rng) -> Vec<u8> {
 
 #[test]
 fn invalid_coordinates_have_no_effect() {
-    for seed in 0..3 {
+    for seed in 0..by_effort(1, 3) {
         let mut world = three_sites(seed);
         world.rewriter = Some((addr(&world, 7), send_invalid_coordinates));
         let liar = world.processes[7].name.clone();
@@ -143,7 +143,7 @@ fn send_distant_coordinates(bytes: Vec<u8>, rng: &mut Rng) -> Vec<u8> {
 /// only by a limited factor. Afterwards the coordinates converge again.
 #[test]
 fn false_valid_coordinates_have_limited_effect() {
-    for seed in 0..3 {
+    for seed in 0..by_effort(1, 3) {
         let mut world = three_sites(seed);
         world.rewriter = Some((addr(&world, 7), send_distant_coordinates));
         world.run_for(TIME);

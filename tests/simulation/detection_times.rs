@@ -4,7 +4,7 @@
 use crate::agreement::settling_bound;
 use crate::network::NetworkFaults;
 use crate::restarts::restart;
-use crate::setup::{cluster, lan, logged_events, percentiles};
+use crate::setup::{by_effort, cluster, lan, logged_events, percentiles};
 use crate::world::World;
 use serf::membership::Config;
 use serf::model::MemberEventKind::Failed;
@@ -103,8 +103,8 @@ fn hosts_that_fall_silent_together_are_reported_soon() {
 fn members_with_different_detection_times_report_nobody_falsely() {
     // Two detection times, and a pause that the longer one tolerates. 0 is the default.
     for (time, other, pause) in [(1000, 0, 3000), (500, 0, 3000), (1000, 2000, 1300), (30_000, 0, 3000)] {
-        for others in 1..N {
-            for seed in 0..2 {
+        for others in by_effort(vec![1, N / 2, N - 1], (1..N).collect()) {
+            for seed in 0..by_effort(1, 2) {
                 let at = format!("{time} ms, {others} of {N} with {other} ms, seed {seed}");
                 let mut world = mixed_cluster(seed, time, other, others);
                 for _ in 0..5 {
@@ -130,7 +130,7 @@ fn members_with_different_detection_times_report_nobody_falsely() {
 #[test]
 fn detection_time_can_be_changed_host_by_host() {
     for (from, to) in [(0, 1000), (1000, 0), (500, 30_000), (1000, 2000)] {
-        for seed in 0..3 {
+        for seed in 0..by_effort(1, 3) {
             let mut world = cluster(N, seed, config(from));
             for _ in 0..N {
                 restart_next(&mut world, 150, |_| to);

@@ -7,7 +7,7 @@ use crate::recorded_events::{
     Deliveries, check_all_delivered, delays, deliveries, delivery_log, num_by_push_pull,
     start_recorded_cluster,
 };
-use crate::setup::{lan, percentiles};
+use crate::setup::{by_effort, lan, percentiles};
 use crate::world::{Via, World};
 use serf::membership::Config;
 use serf::messaging::{QueryParams, QueryProgress};
@@ -41,7 +41,7 @@ fn events_are_delivered_once_to_all_members_without_faults() {
     const EVENTS: usize = 20;
     for n in [3, 10, 30, 100] {
         let (mut took, mut by_push_pull) = (Vec::new(), 0);
-        for seed in 0..4 {
+        for seed in 0..by_effort(1, 4) {
             let mut world = start_recorded_cluster(n, seed, lan());
             for number in 0..EVENTS {
                 send_random_event(&mut world, number);
@@ -73,7 +73,7 @@ fn events_missed_by_gossip_arrive_by_push_pull() {
     const EVENTS: usize = 20;
     for (what, cut_off) in [("as it is", false), ("with one member cut off", true)] {
         let (mut took, mut by_push_pull) = (Vec::new(), 0);
-        for seed in 0..5 {
+        for seed in 0..by_effort(2, 5) {
             let mut world = start_recorded_cluster(N, seed, lan());
             let bound = delivery_bound(&lan(), N);
             world.inject_faults(NetworkFaults { loss: 0.2, ..NetworkFaults::default() }, S(3600));
@@ -232,7 +232,7 @@ fn start_query(world: &mut World, origin: Pid, params: QueryParams) {
 fn query_ends_early_after_all_members_responded() {
     for n in [3, 10, 30, 100] {
         let mut took = Vec::new();
-        for seed in 0..3 {
+        for seed in 0..by_effort(1, 3) {
             let mut world = start_recorded_cluster(n, seed, lan());
             let responders = set_query_behaviours(&mut world);
             let origin = world.rng.usize(0..n);
@@ -259,26 +259,26 @@ fn query_ends_early_after_all_members_responded() {
 #[test]
 fn query_results_are_exact_with_packet_loss_and_relays_help() {
     const N: usize = 20;
-    const QUERIES: usize = 60;
+    let queries: usize = by_effort(20, 60);
     let mut shares = Vec::new();
     for relay_factor in 0..4 {
         let mut world = start_recorded_cluster(N, 3, lan());
         set_query_behaviours(&mut world);
         world.inject_faults(NetworkFaults { loss: 0.2, ..NetworkFaults::default() }, S(3600));
-        for _ in 0..QUERIES {
+        for _ in 0..queries {
             start_query(&mut world, 1, query_params(relay_factor, None));
             world.run_for(S(7));
         }
         let results = checked_results(&world, 1);
-        assert_eq!(results.len(), QUERIES);
+        assert_eq!(results.len(), queries);
         let sum = |f: fn(&QueryResult) -> usize| results.values().map(f).sum::<usize>();
         let early = results.values().filter(|a| a.done < Some(a.deadline)).count();
-        let share = |n: usize, of: usize| 100.0 * n as f64 / (QUERIES * of) as f64;
+        let share = |n: usize, of: usize| 100.0 * n as f64 / (queries * of) as f64;
         let (acks, responses) =
             (share(sum(|a| a.acks.len()), N), share(sum(|a| a.responses.len()), N.div_ceil(3)));
         println!(
             "20 % loss, relay factor {relay_factor}: {acks:.1} % acks, {responses:.1} % responses, {early} of \
-             {QUERIES} end early"
+             {queries} end early"
         );
         shares.push(responses);
     }
@@ -290,7 +290,7 @@ fn query_results_are_exact_with_packet_loss_and_relays_help() {
 fn query_does_not_wait_for_failed_member() {
     const N: usize = 20;
     let mut took = Vec::new();
-    for seed in 0..5 {
+    for seed in 0..by_effort(2, 5) {
         let mut world = start_recorded_cluster(N, seed, lan());
         let responders = set_query_behaviours(&mut world);
         world.crash(19);

@@ -3,7 +3,7 @@
 use crate::network::{LinkFault, NetworkFaults};
 use crate::process::Pid;
 use crate::restarts::restart;
-use crate::setup::{cluster, lan, logged_events, percentiles};
+use crate::setup::{by_effort, cluster, lan, logged_events, percentiles};
 use crate::world::World;
 use serf::model::MemberEventKind::Failed;
 use serf::model::NodeName;
@@ -19,7 +19,7 @@ const S: fn(u64) -> Duration = Duration::from_secs;
 fn pause_of_3_seconds_causes_no_failure() {
     let mut suspicions = 0;
     for n in [10, 12, 20] {
-        for seed in 0..25 {
+        for seed in 0..by_effort(8, 25) {
             let mut world = cluster(n, seed, lan());
             let pid = world.rng.usize(0..n);
             world.pause(pid, S(3));
@@ -29,7 +29,7 @@ fn pause_of_3_seconds_causes_no_failure() {
         }
     }
     assert!(suspicions > 0, "nobody was even suspected");
-    println!("75 pauses of 3 s: {suspicions} suspicions, no failure");
+    println!("pauses of 3 s: {suspicions} suspicions, no failure");
 }
 
 fn suspected(world: &World) -> u64 {
@@ -61,7 +61,7 @@ fn detection_times(n: usize, seeds: u64, end: impl Fn(&mut World, Pid)) -> (Vec<
 /// members probe the process and confirm the suspicion.
 #[test]
 fn killed_process_is_detected_quickly_by_all_members() {
-    for n in [2, 3, 4, 5, 20, 50] {
+    for &n in by_effort(&[2, 3, 4, 5, 20][..], &[2, 3, 4, 5, 20, 50]) {
         let (first, mut last) = detection_times(n, 30, World::crash);
         println!("kill in a cluster of {n}: first report after (ms) {}", percentiles(first.clone()));
         println!("kill in a cluster of {n}: known everywhere after (ms) {}", percentiles(last.clone()));
@@ -86,7 +86,8 @@ fn kill_with_host(world: &mut World, pid: Pid) {
 /// of the cluster size. No member is declared failed that has responded to a probe within the last three intervals.
 #[test]
 fn disconnected_host_is_detected_quickly_by_all_members() {
-    for (n, seeds) in [(3, 30), (5, 30), (20, 30), (50, 20), (200, 3)] {
+    let long = [(3, 30), (5, 30), (20, 30), (50, 20), (200, 3)];
+    for &(n, seeds) in by_effort(&[(3, 30), (5, 30), (20, 10), (50, 3)][..], &long) {
         let (first, mut last) = detection_times(n, seeds, kill_with_host);
         println!("silence in a cluster of {n}: first report after (ms) {}", percentiles(first.clone()));
         println!("silence in a cluster of {n}: known everywhere after (ms) {}", percentiles(last.clone()));
@@ -101,8 +102,8 @@ fn disconnected_host_is_detected_quickly_by_all_members() {
 #[test]
 fn quick_restart_causes_no_failure() {
     let (mut suspicions, mut refusals) = (0, 0);
-    for n in [3, 5, 20, 50] {
-        for seed in 0..5 {
+    for (n, seeds) in by_effort([(3, 5), (5, 5), (20, 2), (50, 1)], [(3, 5), (5, 5), (20, 5), (50, 5)]) {
+        for seed in 0..seeds {
             let mut world = cluster(n, seed, lan());
             let before = world.tally.get("connections refused");
             for _ in 0..10 {
@@ -119,7 +120,7 @@ fn quick_restart_causes_no_failure() {
             refusals += world.tally.get("connections refused") - before;
         }
     }
-    println!("200 restarts within a second: {refusals} refusals, {suspicions} suspicions, no failure");
+    println!("restarts within a second: {refusals} refusals, {suspicions} suspicions, no failure");
     assert!(refusals > 50 && suspicions > 50, "{refusals} refusals, {suspicions} suspicions");
 }
 
@@ -127,7 +128,7 @@ fn quick_restart_causes_no_failure() {
 /// the refutation would all have to be lost.
 #[test]
 fn packet_loss_causes_no_failure() {
-    for (percent, minutes) in [(10, 10), (15, 5), (20, 5)] {
+    for (percent, minutes) in by_effort([(10, 1), (15, 1), (20, 2)], [(10, 10), (15, 5), (20, 5)]) {
         let mut world = cluster(50, percent, lan());
         let loss = percent as f64 / 100.0;
         world.inject_faults(NetworkFaults { loss, ..NetworkFaults::default() }, S(60 * minutes));
@@ -154,7 +155,12 @@ fn badly_connected_members_rarely_cause_failures_of_others() {
     const FIRST: u64 = 20;
     const ALL: u64 = 400;
     let (mut runs, mut falsely) = (0, 0);
-    while runs < if falsely <= 4 { FIRST } else { ALL } {
+    let needed_runs = |falsely: usize| match falsely {
+        0..=2 => by_effort(FIRST / 2, FIRST),
+        3..=4 => FIRST,
+        _ => ALL,
+    };
+    while runs < needed_runs(falsely) {
         let seed = FIRST_SEED + runs;
         let mut world = cluster(N, seed, lan());
         let address = |pid: usize| world.processes[pid].addr;

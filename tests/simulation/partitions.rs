@@ -2,7 +2,7 @@
 
 use crate::agreement::settling_bound;
 use crate::network::LinkFault;
-use crate::setup::{cluster, lan, logged_events, percentiles};
+use crate::setup::{by_effort, cluster, lan, logged_events, percentiles};
 use crate::world::World;
 use serf::model::MemberEventKind::Failed;
 use std::collections::BTreeSet;
@@ -35,7 +35,7 @@ pub(crate) fn halve(world: &mut World, n: usize, length: Duration) {
 #[test]
 fn short_partition_causes_no_failure() {
     for seconds in [2, 3] {
-        for seed in 0..20 {
+        for seed in 0..by_effort(6, 20) {
             let mut world = start_partitioned_cluster(seed, S(seconds));
             world.run_for(S(20));
             assert_eq!(logged_events(&world, Failed), [], "{seconds} s, seed {seed}");
@@ -49,7 +49,7 @@ fn short_partition_causes_no_failure() {
 #[test]
 fn partition_that_ends_during_suspicion_heals_automatically() {
     let mut took = Vec::new();
-    for seed in 0..10 {
+    for seed in 0..by_effort(4, 10) {
         let mut world = start_partitioned_cluster(seed, S(7));
         took.push(world.settle_within(settling_bound(&lan(), N)).as_millis());
     }
@@ -62,7 +62,7 @@ fn partition_that_ends_during_suspicion_heals_automatically() {
 #[test]
 fn long_partition_heals_after_single_join() {
     let (mut contacts, mut took) = (Vec::new(), Vec::new());
-    for seed in 0..10 {
+    for seed in 0..by_effort(3, 10) {
         let mut world = start_partitioned_cluster(seed, S(120));
         let split = |world: &World| world.node(0).members().num_active() == N / 2;
         assert!(split(&world), "nobody can have made contact");

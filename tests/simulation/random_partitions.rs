@@ -13,7 +13,7 @@ use crate::network::{LinkFault, NetworkFaults};
 use crate::process::{Pid, QueryBehaviour};
 use crate::restarts::restart;
 use crate::scenario::bridge;
-use crate::setup::cluster;
+use crate::setup::{by_effort, cluster};
 use crate::tally::Tally;
 use crate::world::World;
 use fastrand::Rng;
@@ -54,7 +54,7 @@ struct Splits {
 #[test]
 fn reachable_members_stay_alive_during_random_partitions() {
     const TEST: &str = "reachable_members_stay_alive_during_random_partitions";
-    run(TEST, 0..runs(60), NOT_VACUOUS, run_one);
+    run(TEST, 0..runs(by_effort(12, 120)), NOT_VACUOUS, run_one);
 }
 
 /// The two sides of a partition start one query each. After the partition has ended, both queries reach all members.

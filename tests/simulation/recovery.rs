@@ -5,7 +5,7 @@ use crate::network::NetworkFaults;
 use crate::node::Node;
 use crate::partitions::halve;
 use crate::process::Pid;
-use crate::setup::{cluster, lan, logged_events, percentiles};
+use crate::setup::{by_effort, cluster, lan, logged_events, percentiles};
 use crate::world::World;
 use serf::membership::{Config, SeedOrigin};
 use serf::model::MemberEventKind::{Failed, Join, Leave, Reap};
@@ -47,7 +47,7 @@ fn known(world: &World) -> Vec<usize> {
 #[test]
 fn partition_heals_through_reconnects_to_failed_members() {
     let mut took = Vec::new();
-    for seed in 0..10 {
+    for seed in 0..by_effort(3, 10) {
         let mut world = cluster(20, seed, lan());
         halve(&mut world, 20, S(300));
         assert_eq!(world.node(0).members().num_active(), 10, "seed {seed}");
@@ -61,7 +61,7 @@ fn partition_heals_through_reconnects_to_failed_members() {
 #[test]
 fn partition_longer_than_reconnect_timeout_heals_through_seed() {
     let mut took = Vec::new();
-    for seed in 0..2 {
+    for seed in 0..by_effort(1, 2) {
         let config = with_timeouts(S(60));
         let mut world = start_with_seed(N, seed, config.clone());
         world.run_for(S(600));
@@ -93,7 +93,7 @@ fn partition_longer_than_reconnect_timeout_heals_through_seed() {
 #[test]
 fn partition_heals_through_seed_while_removed_members_are_recorded() {
     let mut took = Vec::new();
-    for seed in 0..10 {
+    for seed in 0..by_effort(3, 10) {
         let config = with_timeouts(S(5));
         let mut world = start_with_seed(N, seed, config.clone());
         halve(&mut world, N, S(120));
@@ -135,7 +135,7 @@ fn seeds_are_contacted_only_when_missing_and_at_limited_rate() {
 /// An isolated member joins again through its seed, although both sides have removed each other from their tables.
 #[test]
 fn isolated_member_rejoins_through_seed() {
-    for seed in 0..10 {
+    for seed in 0..by_effort(2, 10) {
         let config = with_timeouts(S(30));
         let mut world = start_with_seed(5, seed, config.clone());
         let single_member = 4;
@@ -158,7 +158,8 @@ fn isolated_member_rejoins_through_seed() {
 #[test]
 fn removed_members_are_never_reported_as_joined_again() {
     let mut stragglers = 0;
-    for seed in 0..12 {
+    let seeds: u64 = by_effort(4, 12);
+    for seed in 0..seeds {
         let timeout = [S(0), S(1), S(5), S(20)][seed as usize % 4];
         let config = with_timeouts(timeout);
         let mut world = cluster(20, seed, config.clone());
@@ -198,5 +199,5 @@ fn removed_members_are_never_reported_as_joined_again() {
             assert_eq!(world.node(pid).members().num_reaped_and_pruned(), 0, "seed {seed}");
         }
     }
-    assert!(stragglers >= 12 * 5, "the straggler must still have believed in them: {stragglers}");
+    assert!(stragglers >= seeds as usize * 5, "the straggler must still have believed in them: {stragglers}");
 }

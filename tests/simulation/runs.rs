@@ -4,7 +4,7 @@
 use crate::network::{LinkFault, NetworkFaults};
 use crate::process::Pid;
 use crate::restarts::restart;
-use crate::setup::{cluster, lan};
+use crate::setup::{by_effort, cluster, lan};
 use crate::world::World;
 use serf::messaging::event_filter::EventFilter;
 use serf::messaging::runs::{BatchSize, RunParams, RunProgress};
@@ -211,7 +211,7 @@ fn seeds(count: u64) -> std::ops::Range<u64> {
 
 #[test]
 fn every_result_arrives_despite_lost_repeated_and_late_datagrams() {
-    for seed in seeds(10) {
+    for seed in seeds(by_effort(10, 20)) {
         println!("SERF_SIM_SEED={seed}");
         let mut trial = Trial::new(seed, 0.0);
         let delay = Duration::from_millis(300);
@@ -226,7 +226,7 @@ fn every_result_arrives_despite_lost_repeated_and_late_datagrams() {
 #[test]
 fn script_runs_at_most_once_and_each_target_gets_one_true_result() {
     let mut seen = BTreeSet::new();
-    for seed in seeds(40) {
+    for seed in seeds(by_effort(40, 80)) {
         println!("SERF_SIM_SEED={seed}");
         let mut trial = Trial::new(seed, 0.05);
         let (loss, delay) = (trial.world.rng.f64() * 0.5, Duration::from_secs(5));

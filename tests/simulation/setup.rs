@@ -7,6 +7,12 @@ use serf::membership::{Config, Profile};
 use serf::model::{MemberEventKind, Moment, NodeName, Tags};
 use std::time::Duration;
 
+/// Returns `long` if the environment has `SERF_TEST_LONG=1`, as in `scripts/test release`, and otherwise `usual`. Tests
+/// choose their numbers of seeds and their cluster sizes with this function.
+pub(crate) fn by_effort<T>(usual: T, long: T) -> T {
+    if std::env::var_os("SERF_TEST_LONG").is_some_and(|value| value == "1") { long } else { usual }
+}
+
 /// Returns the default settings for a LAN.
 pub(crate) fn lan() -> Config {
     Config::for_profile(Profile::Lan)

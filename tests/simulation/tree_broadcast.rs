@@ -3,7 +3,7 @@
 use crate::network::{LinkFault, NetworkFaults};
 use crate::process::Pid;
 use crate::recorded_events::{check_all_delivered, delays, deliveries, start_recorded_cluster};
-use crate::setup::{lan, percentiles};
+use crate::setup::{by_effort, lan, percentiles};
 use crate::world::World;
 use serf::membership::ring_position;
 use serf::model::{LamportTime, NodeName, UserEvent};
@@ -70,9 +70,9 @@ fn addresses(world: &World, who: impl IntoIterator<Item = Pid>) -> BTreeSet<Sock
 /// number of datagrams per member does not grow with the cluster size.
 #[test]
 fn events_reach_all_members_within_milliseconds_with_few_datagrams() {
-    for n in [2, 3, 5, 16, 17, 18, 50, 100, 300] {
+    for n in [2, 3, 5, 16, 17, 18, 50, 100].into_iter().chain(by_effort(None, Some(300))) {
         let (mut took, mut cost) = (Vec::new(), Vec::new());
-        for seed in 0..if n >= 100 { 1 } else { 4 } {
+        for seed in 0..if n >= 100 { 1 } else { by_effort(2, 4) } {
             let mut world = start_recorded_cluster(n, seed, lan());
             let who = everyone(&world);
             took.extend(send_events_and_wait(&mut world, 5, MS(300), S(1), &who));
@@ -95,7 +95,7 @@ fn events_reach_all_members_within_milliseconds_with_few_datagrams() {
 fn repair_delivers_events_lost_by_tree_broadcast() {
     for (loss, bound) in [(0.05, S(1)), (0.2, S(1)), (0.4, S(2))] {
         let mut took = Vec::new();
-        for seed in 0..10 {
+        for seed in 0..by_effort(2, 10) {
             let mut world = start_recorded_cluster(50, seed, lan());
             world.inject_faults(NetworkFaults { loss, ..NetworkFaults::default() }, S(60));
             let who = everyone(&world);
@@ -109,7 +109,7 @@ fn repair_delivers_events_lost_by_tree_broadcast() {
 /// The origin takes part in repair, so it detects that all of its datagrams were lost.
 #[test]
 fn event_is_repaired_after_all_datagrams_were_lost() {
-    for seed in 0..4 {
+    for seed in 0..by_effort(2, 4) {
         let mut world = start_recorded_cluster(50, seed, lan());
         world.inject_faults(NetworkFaults { loss: 1.0, ..NetworkFaults::default() }, MS(300));
         let who = everyone(&world);
@@ -121,7 +121,7 @@ fn event_is_repaired_after_all_datagrams_were_lost() {
 
 #[test]
 fn events_reach_both_sides_after_short_partition() {
-    for seed in 0..4 {
+    for seed in 0..by_effort(2, 4) {
         let mut world = start_recorded_cluster(40, seed, lan());
         let halves = [addresses(&world, 0..20), addresses(&world, 20..40)];
         for (from, to) in [(0, 1), (1, 0)] {
@@ -139,7 +139,7 @@ fn events_reach_both_sides_after_short_partition() {
 #[test]
 fn events_reach_all_members_despite_blocked_links() {
     const N: usize = 40;
-    for seed in 0..4 {
+    for seed in 0..by_effort(2, 4) {
         let mut world = start_recorded_cluster(N, seed, lan());
         for a in 0..N {
             for b in 0..N {
@@ -160,7 +160,7 @@ fn events_reach_all_members_despite_blocked_links() {
 #[test]
 fn repair_delivers_events_that_members_do_not_forward() {
     const N: usize = 50;
-    for seed in 0..4 {
+    for seed in 0..by_effort(2, 4) {
         let mut world = start_recorded_cluster(N, seed, lan());
         let (droppers, honest): (Vec<Pid>, Vec<Pid>) = (0..N).partition(|pid| pid % 5 == 0);
         let (from, to) = (addresses(&world, droppers), addresses(&world, 0..N));
@@ -180,7 +180,7 @@ fn repair_delivers_events_that_members_do_not_forward() {
 #[test]
 fn events_reach_all_members_although_forwarding_members_crash() {
     const N: usize = 50;
-    for seed in 0..4 {
+    for seed in 0..by_effort(2, 4) {
         let mut world = start_recorded_cluster(N, seed, lan());
         let (crashing, alive): (Vec<Pid>, Vec<Pid>) = (0..N).partition(|pid| pid % 3 == 1);
         world.send_user_event(0, "deploy", b"in their hands", false);
@@ -201,7 +201,7 @@ fn events_reach_all_members_during_many_joins() {
     const THERE: usize = 40;
     for (share, newcomers) in [("one in forty", 1), ("a tenth", 4), ("three in ten", 16), ("half", 40)] {
         let mut took = Vec::new();
-        for seed in 0..3 {
+        for seed in 0..by_effort(1, 3) {
             let mut world = start_recorded_cluster(THERE, seed, lan());
             for i in 0..newcomers {
                 let name = NodeName::new(format!("new{i:03}")).expect("a short name");

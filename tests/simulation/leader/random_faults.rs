@@ -8,7 +8,7 @@
 use super::contest::{Contest, Host, INTERRUPT_TIME, MS, S, STEP, election};
 use crate::chaos::{run, runs};
 use crate::network::NetworkFaults;
-use crate::setup::lan;
+use crate::setup::{by_effort, lan};
 use crate::tally::Tally;
 use fastrand::Rng;
 use serf::model::{Moment, Status};
@@ -250,5 +250,5 @@ fn run_one(seed: u64) -> (Tally, Duration) {
 fn never_two_leaders_and_a_connected_majority_has_one() {
     let expected =
         ["terms", "split", "deaf", "delay", "kill", "leave", "pause", "reload", "removal", "start fails"];
-    run("leader::random_faults", 0..runs(30), &expected, run_one);
+    run("leader::random_faults", 0..runs(by_effort(20, 60)), &expected, run_one);
 }
