@@ -43,6 +43,9 @@ const FAILURES: &[Scenario] = &[
     scenario("nothing", &[2, 3], 0, |_, _, _| ()),
     scenario("the leader is switched off", &[3, 8], 3200, |contest, leader, _| contest.switch_off(leader)),
     scenario("the leader leaves", &[3, 8], 100, |contest, leader, _| contest.shut_down(leader, true)),
+    scenario("the leader ends without a leave", &[3], 100, |contest, leader, _| {
+        contest.shut_down(leader, false)
+    }),
     scenario("the leader is killed and restarts", &[2, 3], 3600, |contest, leader, _| {
         contest.kill(leader);
         contest.boot(leader, true);

@@ -35,6 +35,7 @@ mod network;
 mod node;
 mod partitions;
 mod process;
+mod promised_times;
 mod random_events;
 mod random_partitions;
 mod reachability_checks;
