@@ -3,15 +3,28 @@
 //!
 //! The simulator makes the choices with a random number generator, the fuzzer with its input bytes.
 
-use serf::model::{Ceilings, Incarnation, LamportTime, Moment, NodeName, Tags, UserEvent, Versions};
+use serf::messaging::runs::RUN_QUERY;
+use serf::model::{
+    Ceilings, Coordinate, Incarnation, JobKind, JobOutcome, JobResult, LamportTime, MAX_ERROR, MAX_EXTENT,
+    Member, Moment, NodeName, QueryKey, Status, Tags, Text, UserEvent, Versions,
+};
+use serf::wire::ballot::{Ballot, BallotKind, Offer, Turn};
+use serf::wire::coordinate;
 use serf::wire::delta::{Compare, DeltaMessage, Hello, Ids, Rows};
 use serf::wire::message::{
     Ack, Alive, BroadcastDigest, Dead, Digests, EventHistory, Forward, IHave, IWant, IdRequest, IndirectPing,
-    JoinIntent, LeaveIntent, Message, Nack, PeerRow, PeerState, Ping, PushPull, Query, QueryFilter,
-    QueryResponse, Relay, ResponseKind, Source, Suspect, TcpProbeRefused, TcpProbeRequest,
+    JoinIntent, LeaveIntent, Message, Nack, PeerIntent, PeerRow, PeerState, Ping, PushPull, Query, QueryAge,
+    QueryFilter, QueryResponse, Relay, ResponseKind, Source, Suspect, TcpProbeRefused, TcpProbeRequest,
 };
+use serf::wire::payload::job::{JobRequest, JobState, Ticket};
+use serf::wire::payload::keys::{NodeKeyResponse, write_key_request, write_key_response};
+use serf::wire::payload::write_conflict_response;
 use serf::wire::stream::StreamMessage;
 use std::net::SocketAddr;
+use std::time::Duration;
+
+/// Name of the election in most ballots.
+pub(crate) const ELECTION: &str = "vip";
 
 /// A source of choices.
 pub(crate) trait Choices {
@@ -42,11 +55,24 @@ pub(crate) struct Scene {
     pub numbers: Vec<u32>,
     /// Ids of broadcast messages.
     pub broadcast_ids: Vec<u64>,
+    /// Queries that wait for a response.
+    pub queries: Vec<QueryKey>,
+    /// Ballots that members have sent.
+    pub ballots: Vec<Ballot>,
+    /// Ids of the processes that have issued a ticket for a job.
+    pub processes: Vec<u64>,
+    /// Members in the table of the receiver, with their addresses.
+    pub members: Vec<Source>,
+    /// Member that receives the messages, if it is always the same one.
+    pub receiver: Option<NodeName>,
+    /// Current time.
+    pub now: Moment,
 }
 
 impl Scene {
-    /// Adds the current limits of incarnations and Lamport times.
+    /// Sets the time, and adds the current limits of incarnations and Lamport times.
     pub(crate) fn limits(&mut self, now: Moment) {
+        self.now = now;
         let ceilings = Ceilings::default();
         self.incarnations.extend([
             ceilings.max_incarnation(now),
@@ -70,7 +96,7 @@ impl<C: Choices> Liar<'_, C> {
 
     /// Returns a message for a datagram.
     pub(crate) fn message(&mut self) -> Message {
-        match self.choices.below(25) {
+        match self.choices.below(30) {
             0..5 => self.alive().into(),
             5 | 6 => {
                 let (incarnation, node, from) = (self.incarnation(), self.name(), self.name());
@@ -101,9 +127,18 @@ impl<C: Choices> Liar<'_, C> {
             21 => self.ping_response(),
             22 => Forward { ring: self.choices.below(4) as u8, end: self.word() }.into(),
             23 => IHave { ids: self.ids(), wants_response: self.coin() }.into(),
-            _ => match self.choices.below(3) {
+            24 | 25 => self.ballot().into(),
+            26 | 27 => self.job_query().into(),
+            28 => QueryResponse {
+                kind: ResponseKind::Payload,
+                payload: self.job_state().encode(),
+                ..self.response()
+            }
+            .into(),
+            _ => match self.choices.below(4) {
                 0 => IWant { ids: self.ids() }.into(),
                 1 => IdRequest { max_ids: self.word() as u32 }.into(),
+                2 => QueryAge { id: self.word(), age_ms: self.millis() }.into(),
                 _ => Digests { events: self.digest(), queries: self.digest() }.into(),
             },
         }
@@ -122,7 +157,15 @@ impl<C: Choices> Liar<'_, C> {
     /// Returns an ack for a ping, possibly with a digest and a payload.
     pub(crate) fn ack(&mut self, seq_no: u32) -> Ack {
         let digest = self.coin().then(|| self.word());
-        Ack { seq_no, digest, payload: self.bytes(64) }
+        let payload = if self.coin() { self.bytes(64) } else { coordinate::encode(&self.coordinate()) };
+        Ack { seq_no, digest, payload }
+    }
+
+    fn coordinate(&mut self) -> Coordinate {
+        let extents = [0.0, 0.001, MAX_EXTENT, -MAX_EXTENT];
+        let (position, error) = (self.pick(&extents), self.pick(&[0.0, MAX_ERROR]));
+        let (adjustment, height) = (self.pick(&extents), self.pick(&extents).abs());
+        Coordinate::new([position; _], error, adjustment, height).expect("all values are within the limits")
     }
 
     fn alive(&mut self) -> Alive {
@@ -136,13 +179,14 @@ impl<C: Choices> Liar<'_, C> {
     }
 
     fn query(&mut self) -> Query {
-        const NAMES: [&str; 8] = [
+        const NAMES: [&str; 9] = [
             "load",
             "load",
             "_serf_conflict",
             "_serf_ping",
             "_serf_list-keys",
             "_serf_install-key",
+            "_serf_use-key",
             "_serf_remove-key",
             "_serf_?",
         ];
@@ -155,7 +199,11 @@ impl<C: Choices> Liar<'_, C> {
         };
         let timeout_ms = [0, 1, 15_000, 3_600_000, u64::MAX][self.choices.below(5)];
         let name = NAMES[self.choices.below(NAMES.len())].into();
-        let payload = if self.coin() { self.name().as_bytes().to_vec() } else { self.bytes(40) };
+        let payload = match self.choices.below(5) {
+            0 | 1 => self.name().as_bytes().to_vec(),
+            2 => write_key_request(&vec![self.choices.below(4) as u8; self.pick(&[0, 16, 17, 32])]),
+            _ => self.bytes(40),
+        };
         let (ack, no_broadcast, relay_factor) = (self.coin(), self.coin(), self.choices.below(256) as u8);
         Query { ltime, id, source, filters, ack, no_broadcast, relay_factor, timeout_ms, name, payload }
     }
@@ -163,12 +211,130 @@ impl<C: Choices> Liar<'_, C> {
     fn response(&mut self) -> QueryResponse {
         let kind = [ResponseKind::Ack, ResponseKind::AckOnly, ResponseKind::Declined, ResponseKind::Payload]
             [self.choices.below(4)];
-        let (ltime, id, from) = (self.time(), self.number(), self.name());
-        QueryResponse { ltime, id, from, kind, payload: self.bytes(40), is_relayed: false }
+        let scene = self.scene;
+        let known = self.one_of(&scene.queries).filter(|_| self.choices.below(4) > 0);
+        let QueryKey { ltime, id } =
+            known.unwrap_or_else(|| QueryKey { ltime: self.time(), id: self.number() });
+        QueryResponse {
+            ltime,
+            id,
+            from: self.name(),
+            kind,
+            payload: self.response_payload(),
+            is_relayed: false,
+        }
+    }
+
+    /// Returns the payload of a response to a name vote or to a key query, or arbitrary bytes.
+    fn response_payload(&mut self) -> Vec<u8> {
+        match self.choices.below(4) {
+            0 => {
+                let holder = self.coin().then(|| {
+                    let Alive { incarnation, node, addr, meta, versions } = self.alive();
+                    let status = self.pick(&[Status::Alive, Status::Leaving, Status::Left, Status::Failed]);
+                    Member { name: node, addr, meta: meta.into(), status, versions, incarnation }
+                });
+                write_conflict_response(holder.as_ref())
+            }
+            1 => {
+                let keys = ["", "?", "AQEBAQEBAQEBAQEBAQEBAQ=="];
+                write_key_response(&NodeKeyResponse {
+                    done: self.coin(),
+                    message: self.pick(&["", "no"]).into(),
+                    keys: (0..self.choices.below(3)).map(|_| self.pick(&keys).into()).collect(),
+                    primary: self.pick(&keys).into(),
+                })
+            }
+            _ => self.bytes(40),
+        }
     }
 
     fn digest(&mut self) -> Option<BroadcastDigest> {
         self.coin().then(|| BroadcastDigest { from: self.time(), to: self.time(), ids: self.word() })
+    }
+
+    // ---- elections and jobs --------------------------------------------------------------
+
+    /// Returns a ballot. Most ballots repeat the process, round and time of a known one, as a valid response does.
+    fn ballot(&mut self) -> Ballot {
+        let scene = self.scene;
+        let (process, round, sent) = match self.one_of(&scene.ballots).filter(|_| self.choices.below(4) > 0) {
+            Some(Ballot { process, round, kind: BallotKind::Request { sent, .. }, .. }) => {
+                (process, round, sent)
+            }
+            Some(Ballot { process, round, .. }) => (process, round, self.moment().as_nanos()),
+            None => (self.word(), self.pick(&[0, 1, 2, u32::MAX]), self.moment().as_nanos()),
+        };
+        let kind = match self.choices.below(5) {
+            0 | 1 => {
+                let (hold_ms, confirmed_ms) = (self.millis(), self.coin().then(|| self.millis()));
+                BallotKind::Request { sent, hold_ms, confirmed_ms }
+            }
+            2 | 3 => {
+                let offer = self
+                    .coin()
+                    .then(|| Offer { priority: self.pick(&[0, 1, u32::MAX]), is_steady: self.coin() });
+                BallotKind::Response { sent, is_granted: self.coin(), offer }
+            }
+            _ => BallotKind::Release(self.pick(&[Turn::ByName, Turn::First, Turn::Later])),
+        };
+        let election = self.pick(&[ELECTION, ELECTION, ELECTION, "version", ""]).into();
+        Ballot { election, from: self.name(), process, round, kind }
+    }
+
+    /// Returns a query of `serf run`, which asks for a ticket or starts a job.
+    fn job_query(&mut self) -> Query {
+        let payload = if self.choices.below(3) == 0 { Vec::new() } else { self.job_request().encode() };
+        let query = Query { name: RUN_QUERY.into(), payload, ..self.query() };
+        if self.choices.below(4) == 0 {
+            return query;
+        }
+        // A member handles a job only if the sender is a member, and if the filter names the receiver alone.
+        let scene = self.scene;
+        let source = self.one_of(&scene.members).unwrap_or_else(|| self.source());
+        let receiver = scene.receiver.clone().unwrap_or_else(|| self.name());
+        Query { source, filters: vec![QueryFilter::Nodes(vec![receiver])], no_broadcast: true, ..query }
+    }
+
+    fn job_request(&mut self) -> JobRequest {
+        let now = self.scene.now;
+        let (issued, deadline) =
+            if self.coin() { (now, Moment::NEVER) } else { (self.moment(), self.moment()) };
+        let ticket = Ticket { process: self.process(), issued, deadline };
+        let kind = if self.coin() {
+            JobKind::Script { check: self.coin().then(|| self.text()) }
+        } else {
+            JobKind::Check
+        };
+        JobRequest { ticket, kind, name: self.text(), payload: self.bytes(40) }
+    }
+
+    fn job_state(&mut self) -> JobState {
+        match self.choices.below(7) {
+            0 | 1 => JobState::Ready { process: self.process(), now: self.moment() },
+            2 => JobState::Running,
+            3 => JobState::Restarted,
+            4 => JobState::Expired,
+            _ => JobState::Ended { outcome: self.job_outcome(), output_follows: self.coin() },
+        }
+    }
+
+    fn job_outcome(&mut self) -> JobOutcome {
+        use JobResult::{Down, Failed, Lost, NoHandler, Ok, Skipped, Timeout};
+        JobOutcome {
+            result: self.pick(&[Ok, Skipped, NoHandler, Timeout, Failed, Lost, Down]),
+            exit_status: self.coin().then(|| self.pick(&[0, 1, u8::MAX])),
+            signal: self.coin().then(|| self.pick(&[0, 9, u8::MAX])),
+            message: self.text(),
+            output: self.bytes(256),
+            is_truncated: self.coin(),
+        }
+    }
+
+    /// Returns the id of a process for a ticket.
+    fn process(&mut self) -> u64 {
+        let scene = self.scene;
+        self.one_of(&scene.processes).filter(|_| self.choices.below(4) > 0).unwrap_or_else(|| self.word())
     }
 
     // ---- streams -------------------------------------------------------------------------
@@ -197,6 +363,9 @@ impl<C: Choices> Liar<'_, C> {
             join,
             ltime,
             rows: self.rows(),
+            intents: (0..self.choices.below(3))
+                .map(|_| PeerIntent { node: self.name(), ltime: self.time(), left: self.coin() })
+                .collect(),
             event_history: self.event_history(),
             ..PushPull::default()
         }
@@ -269,6 +438,25 @@ impl<C: Choices> Liar<'_, C> {
 
     fn one_of<T: Clone>(&mut self, known: &[T]) -> Option<T> {
         (!known.is_empty()).then(|| known[self.choices.below(known.len())].clone())
+    }
+
+    fn pick<T: Copy>(&mut self, values: &[T]) -> T {
+        values[self.choices.below(values.len())]
+    }
+
+    fn text(&mut self) -> Text {
+        self.pick(&["deploy", "deploy", "web", "", "\0"]).into()
+    }
+
+    /// Returns a duration in milliseconds. 150,000 is the longest time for which a voter holds its vote.
+    fn millis(&mut self) -> u32 {
+        self.pick(&[0, 1, 3_000, 150_000, 150_001, u32::MAX])
+    }
+
+    /// Returns the current time, a time in the near future, or a limit of the type.
+    fn moment(&mut self) -> Moment {
+        let now = self.scene.now;
+        self.pick(&[now, now + Duration::from_secs(10), Moment::ZERO, Moment::NEVER])
     }
 
     fn name(&mut self) -> NodeName {
@@ -345,7 +533,10 @@ impl<C: Choices> Liar<'_, C> {
             0 => self.bytes(600),
             1 => Vec::new(),
             _ => {
-                let tags = Tags::from_pairs([format!("version={}", self.choices.below(4))]);
+                let role = self.pick(&["standby", "active", "changing", "witness"]);
+                let role = self.coin().then(|| format!("{ELECTION}={role}"));
+                let version = format!("version={}", self.choices.below(4));
+                let tags = Tags::from_pairs([version].into_iter().chain(role));
                 tags.ok().and_then(|tags| tags.encode().ok()).unwrap_or_default()
             }
         }

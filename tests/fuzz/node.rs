@@ -1,23 +1,28 @@
 //! Tests a whole member, which receives messages that depend on the input bytes. Its invariants must always hold. Some
 //! time after the last message, only tombstones may be left of the invented data.
 
-use super::hostile::{Choices, Liar, Scene};
+use super::hostile::{Choices, ELECTION, Liar, Scene};
 use super::simulated::Node;
 use super::simulated::NodeSettings;
 use super::simulated::Outbox;
 use serf::membership::{Config, Profile, SelfDescription};
+use serf::messaging::event_filter::EventFilter;
 use serf::messaging::queries::QueryLimits;
+use serf::messaging::runs::{BatchSize, RunParams};
 use serf::messaging::user_events::UserEvents;
 use serf::messaging::{BroadcastKind, QueryParams};
-use serf::model::{Ceilings, Moment, NodeName, Status, Tags};
+use serf::model::{Ceilings, Event, JobResult, Moment, NodeName, QueryKey, Status, Tags};
 use serf::node::event_protocol::EventSettings;
-use serf::node::inputs::RequestId;
+use serf::node::inputs::{EventInput, EventRequest, RequestId};
+use serf::node::leader::{Candidacy, Readiness, Role, VotingRules};
 use serf::node::snapshot::Clocks;
 use serf::node::stream_protocol::{StreamFailure, StreamId, StreamPurpose};
 use serf::wire::datagram::Packer;
-use serf::wire::message::{DisseminationMessage, Message, ProbeMessage, SerfMessage};
+use serf::wire::message::{DisseminationMessage, Message, ProbeMessage, SerfMessage, Source};
+use serf::wire::payload::job::JobState;
 use serf::wire::{Dialect, decode_datagram, encode};
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Maximum number of wake-ups at the same moment. More of them mean that the member is in an endless loop.
@@ -51,6 +56,10 @@ struct Environment {
     opened: Vec<(StreamPurpose, SocketAddr)>,
     /// Number of streams that other members have opened.
     inbound_streams: usize,
+    /// Jobs of `serf run` that the member has passed to its event handlers, and that have not ended.
+    jobs: Vec<QueryKey>,
+    /// The RPC client of all runs. A run is cancelled when its client is dropped.
+    client: Arc<()>,
     has_ended: bool,
 }
 
@@ -86,15 +95,25 @@ impl Environment {
             snapshot: None,
         };
         let (now, mut out) = (Moment::ZERO, Outbox::default());
-        let node = Node::new(settings, me, now, fastrand::Rng::with_seed(1), &mut out).expect("no tags");
+        let mut node = Node::new(settings, me, now, fastrand::Rng::with_seed(1), &mut out).expect("no tags");
+        node.event_protocol.set_handler_filters(vec![EventFilter::Query(Some("deploy".into()))]);
         let scene = Scene {
             names: names.to_vec(),
             addrs: (1..=4).map(addr).collect(),
             outsiders: vec![SocketAddr::from(([203, 0, 113, 1], 7946))],
+            receiver: Some(names[0].clone()),
             ..Scene::default()
         };
-        let mut environment =
-            Environment { node, now, scene, opened: Vec::new(), inbound_streams: 0, has_ended: false };
+        let mut environment = Environment {
+            node,
+            now,
+            scene,
+            opened: Vec::new(),
+            inbound_streams: 0,
+            jobs: Vec::new(),
+            client: Arc::new(()),
+            has_ended: false,
+        };
         environment.process_output(out);
         environment
     }
@@ -161,7 +180,7 @@ impl Environment {
     /// Runs a command of an operator.
     fn run_command(&mut self, script: &mut Script, out: &mut Outbox) {
         let (now, request_id) = (self.now, RequestId(1));
-        match script.below(6) {
+        match script.below(9) {
             0 => self.node.send_user_event("deploy", b"x", script.below(2) == 0, request_id, now, out),
             1 => {
                 let params = QueryParams { name: "load".into(), relay_factor: 2, ..QueryParams::default() };
@@ -176,8 +195,48 @@ impl Environment {
                 self.node.force_leave(&name, script.below(2) == 0, now, out);
             }
             4 => self.node.leave(now, out),
-            _ => drop(self.node.join(vec![addr(2)], script.below(2) == 0, now, out)),
+            5 => drop(self.node.join(vec![addr(2)], script.below(2) == 0, now, out)),
+            6 => self.join_election(script, out),
+            7 => self.start_run(script, out),
+            _ => {
+                if let Some(key) = self.jobs.pop() {
+                    let input = EventInput::JobFinished(key, Box::new(JobResult::Ok.with_message("")));
+                    self.node.handle_event_input(input, now, out);
+                }
+            }
         }
+    }
+
+    /// Makes the member a candidate of the election that most ballots name.
+    fn join_election(&mut self, script: &mut Script, out: &mut Outbox) {
+        let (stop_time, timeout) = (Duration::from_secs(1), Duration::from_secs(5));
+        let rules = VotingRules {
+            voters: [None, Some(2), Some(3)][script.below(3)],
+            priority: 0,
+            stop_time,
+            timeout,
+        };
+        let (name, readiness, role) = (ELECTION.into(), Readiness::Ready, Role::Standby);
+        let candidacy = Candidacy { name, rules, readiness, role, finished_term: 0 };
+        self.node.datagram_protocol.elections.lock().set_candidacies(vec![candidacy]);
+        let tags = Tags::from_pairs([format!("{ELECTION}=standby")]).expect("a small tag");
+        self.node.set_tags(tags, self.now, out).expect("a small tag");
+    }
+
+    /// Starts `serf run` on the other members.
+    fn start_run(&mut self, script: &mut Script, out: &mut Outbox) {
+        let params = RunParams {
+            name: "deploy".into(),
+            targets: self.scene.names[1..].to_vec(),
+            batch: (script.below(2) == 0).then_some(BatchSize::Members(2)),
+            check: (script.below(2) == 0).then(|| "web".into()),
+            reboot: script.below(2) == 0,
+            timeout: Duration::from_secs(20),
+            client: Arc::downgrade(&self.client),
+            ..RunParams::default()
+        };
+        let input = EventInput::Request(RequestId(2), EventRequest::StartRun(Box::new(params)));
+        self.node.handle_event_input(input, self.now, out);
     }
 
     /// Updates the values that the insider knows.
@@ -185,6 +244,8 @@ impl Environment {
         let (events, queries) = self.node.event_protocol.lamport_times();
         self.scene.times = vec![self.node.members().lamport_time(), events, queries];
         self.scene.incarnations = self.node.members().rows().map(|row| row.incarnation).take(8).collect();
+        let rows = self.node.members().rows();
+        self.scene.members = rows.map(|row| Source { node: row.name.clone(), addr: row.addr }).collect();
         self.scene.limits(self.now);
     }
 
@@ -207,19 +268,35 @@ impl Environment {
         self.now = end;
     }
 
-    /// Checks the datagrams that the member sends, and remembers its streams.
+    /// Checks the datagrams that the member sends, and remembers its streams and jobs.
     fn process_output(&mut self, out: Outbox) {
         let budget = self.node.members().config().datagram_budget;
         for datagram in &out.datagrams {
             assert!(datagram.bytes.len() <= budget, "a datagram of {} bytes", datagram.bytes.len());
             let _ = decode_datagram(&datagram.bytes, None, |message, _| match message {
                 Message::Probe(ProbeMessage::Ping(ping)) => remember(&mut self.scene.numbers, ping.seq_no),
-                Message::Serf(SerfMessage::Query(query)) => remember(&mut self.scene.numbers, query.id),
+                Message::Serf(SerfMessage::Query(query)) => {
+                    remember(&mut self.scene.numbers, query.id);
+                    remember(&mut self.scene.queries, query.key());
+                }
+                Message::Probe(ProbeMessage::Ballot(ballot)) => remember(&mut self.scene.ballots, ballot),
+                Message::Serf(SerfMessage::QueryResponse(response)) => {
+                    if let Some(JobState::Ready { process, .. }) = JobState::decode(&response.payload) {
+                        remember(&mut self.scene.processes, process);
+                    }
+                }
                 Message::Dissemination(DisseminationMessage::IHave(have)) => {
                     have.ids.into_iter().for_each(|id| remember(&mut self.scene.broadcast_ids, id));
                 }
                 _ => {}
             });
+        }
+        for event in &out.delivered {
+            if let Event::Query(query) = event
+                && query.job.is_some()
+            {
+                remember(&mut self.jobs, query.key);
+            }
         }
         self.opened.extend(out.connects.into_iter().map(|(to, _, purpose)| (purpose, to.addr)));
         self.has_ended |= out.name_lost.is_some();
@@ -282,4 +359,26 @@ fn remember<T>(values: &mut Vec<T>, new: T) {
         values.remove(0);
     }
     values.push(new);
+}
+
+/// Runs the member with random inputs, and checks that such inputs get past the checks of senders and tickets.
+#[test]
+fn random_inputs_reach_votes_and_jobs() {
+    use serf::wire::ballot::BallotKind;
+    let is_long = std::env::var_os("SERF_TEST_LONG").is_some_and(|value| value == "1");
+    let (mut has_voted, mut has_started_job) = (false, false);
+    for seed in 0..if is_long { 1000 } else { 40 } {
+        println!("seed {seed}");
+        let mut bytes = vec![0; 20_000];
+        fastrand::Rng::with_seed(seed).fill(&mut bytes);
+        let (mut script, mut environment) = (Script(&bytes), Environment::new());
+        while !script.0.is_empty() && !environment.has_ended {
+            environment.step(&mut script);
+            let mut kinds = environment.scene.ballots.iter().map(|ballot| ballot.kind);
+            has_voted |= kinds.any(|kind| matches!(kind, BallotKind::Response { is_granted: true, .. }));
+            has_started_job |= !environment.jobs.is_empty();
+        }
+        environment.check_settled_state();
+    }
+    assert!(has_voted && has_started_job, "vote: {has_voted}, job: {has_started_job}");
 }

@@ -30,6 +30,7 @@ mod key_operator;
 mod key_rotation;
 mod leader;
 mod membership_checks;
+mod message_kinds;
 mod name_votes;
 mod network;
 mod node;
