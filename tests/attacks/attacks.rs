@@ -7,8 +7,12 @@
 //! | `insider` | sends datagrams, streams and push/pulls in both dialects |
 //! | `cluster`, `health` | the attacked agents, and the checks that a healthy cluster passes |
 //! | `measurements` | measures the memory and the ping responses of agents during an attack |
-//! | `faults`, `bad_links`, `soak` | faults without an attacker: paused members, mass joins, packet loss, crashes |
+//! | `faults`, `bad_links`, `soak` | faults without an attacker: many connections, small MTU, packet loss, crashes |
+//! | `clocks` | the ceilings that an agent derives from the wall clock |
 //! | other files | one kind of attack each |
+//!
+//! Attacks on the rules of the protocol that need no real process are in `tests/simulation`: `clock_ceilings`,
+//! `name_claims` and `invented_members`.
 //!
 //! Each attack lasts 4 seconds, or as many seconds as the environment variable `SERF_TEST_ATTACK_SECONDS` contains. The
 //! tests print their measurements.
@@ -28,7 +32,6 @@ mod idle_connections;
 mod invented_members;
 mod large_tables;
 mod memory;
-mod name_claims;
 mod partitions;
 mod queries;
 mod relays;

@@ -47,11 +47,6 @@ impl Cluster {
         Cluster { agents: (1..=count).map(agent).collect(), net }
     }
 
-    /// Starts another agent at this host, which joins the cluster.
-    pub(super) fn add(&mut self, host: u8) {
-        self.agents.push(spec(&self.net, host).join(self.net.gossip(1)).start());
-    }
-
     pub(super) fn refs(&self) -> Vec<&Agent> {
         self.agents.iter().collect()
     }

@@ -55,7 +55,7 @@ impl Insider {
     }
 
     /// Encrypts a datagram.
-    pub(super) fn seal(&self, datagram: &[u8]) -> Vec<u8> {
+    fn seal(&self, datagram: &[u8]) -> Vec<u8> {
         self.envelope.wrap_datagram(datagram).expect("the kernel has random bytes").into_owned()
     }
 

@@ -1,18 +1,16 @@
 //! Attacks with thousands of invented members, and messages about them. The attacked agents have to respond to pings in
-//! the meantime. These tests do not limit the time until a crash is detected, because the invented members are probed
-//! as well.
+//! the meantime. The simulation (`invented_members.rs`) tests queries and failure detection among invented members.
 
 use super::attack_time;
 use super::cluster::Cluster;
 use super::health;
-use super::insider::{Insider, claim, invented_name, invented_rows, name, pack_datagrams, row};
+use super::insider::{Insider, claim, invented_name, invented_rows, name, pack_datagrams};
 use super::measurements::Watch;
 use crate::harness::notes::note;
-use crate::harness::{Agent, Network, check_statuses, wait_until, within};
+use crate::harness::{Agent, Network, wait_until, within};
 use serf::model::{Incarnation, LamportTime, Versions};
-use serf::wire::message::{Dead, JoinIntent, LeaveIntent, Message, PeerRow, Ping, Source, Suspect};
+use serf::wire::message::{Dead, JoinIntent, LeaveIntent, Message, PeerRow, Suspect};
 use serf::wire::{Dialect, encode};
-use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::time::{Duration, Instant};
 
 /// Messages per second to each agent.
@@ -70,75 +68,6 @@ fn agents_respond_to_pings_during_intents_about_50_000_invented_members() {
     const COUNT: u32 = 50_000;
     let (mut cluster, insider) = start_with_invented_members(COUNT);
     flood("1,500 intents a second about 50,000", &cluster, &insider, |number| intent(number, COUNT));
-    health::check_with_invented_members(&mut cluster);
-}
-
-/// The insider sends no more messages once it has added the invented members. The agents probe them and declare them
-/// failed.
-#[test]
-fn queries_and_crash_detection_work_among_2_000_invented_members() {
-    let cluster = Cluster::start(Network::claim(), 4);
-    let (insider, rows) = (cluster.insider(), invented_rows(2_000, 0));
-    cluster.addrs().into_iter().for_each(|agent| insider.push_rows(agent, &rows));
-    health::check_queries(&cluster);
-    let (mut agents, start) = (cluster.agents, Instant::now());
-    agents.pop().expect("there are four").kill();
-    let others: Vec<&Agent> = agents.iter().collect();
-    wait_until(within(120), "the other agents list n4 as failed", || {
-        check_statuses(&others, &[("n4", "failed")])
-    });
-    note(&format!(
-        "among 2,000 invented members, all agents detected the crash within {:.1} s",
-        start.elapsed().as_secs_f64()
-    ));
-}
-
-/// The invented members are at ports of one host, which accepts all messages. Each of them sends a single ping and
-/// never responds.
-#[test]
-fn queries_reach_agents_despite_silent_members_that_have_pinged_once() {
-    const PORTS: u16 = 200;
-    let mut cluster = Cluster::start(Network::claim(), 4);
-    let (insider, host) = (cluster.insider(), cluster.insider_addr().ip());
-    let bound_sockets = (0..)
-        .map(|port| SocketAddr::new(host, 10_000 + port))
-        .filter_map(|addr| Some((addr, UdpSocket::bind(addr).ok()?, TcpListener::bind(addr).ok()?)));
-    let silent: Vec<_> = bound_sockets.take(PORTS.into()).collect();
-    let rows: Vec<PeerRow> =
-        silent.iter().zip(0..).map(|((addr, ..), number)| row(&invented_name(number), *addr)).collect();
-    for agent in &cluster.agents {
-        insider.push_rows(agent.gossip(), &rows);
-        for (row, (addr, socket, _)) in rows.iter().zip(&silent) {
-            let source = Source { node: row.node.clone(), addr: *addr };
-            let ping = Message::from(Ping { seq_no: 1, node: name(agent.name()), source });
-            let _ = socket.send_to(&insider.seal(&encode(Dialect::Native, &ping)), agent.gossip());
-        }
-    }
-    health::check_queries(&cluster);
-    health::check_with_invented_members(&mut cluster);
-}
-
-/// In addition, the insider declares each agent failed once. The agent refutes this, and is alive again at its address.
-#[test]
-fn invented_members_at_the_addresses_of_agents_do_not_replace_them() {
-    const PER_AGENT: u32 = 20;
-    let mut cluster = Cluster::start(Network::claim(), 4);
-    let insider = cluster.insider();
-    // A version that belongs to a native agent without tree broadcast.
-    let versions = Versions { protocol_max: 64, ..Versions::OURS };
-    let addrs = cluster.addrs();
-    let at_agent_addrs = addrs.iter().zip(cluster.names()).flat_map(|(addr, owner)| {
-        (0..PER_AGENT).map(move |number| PeerRow { versions, ..row(&format!("!{owner}-{number}"), *addr) })
-    });
-    let rows: Vec<PeerRow> = invented_rows(2_000, 0).into_iter().chain(at_agent_addrs).collect();
-    addrs.iter().for_each(|agent| insider.push_rows(*agent, &rows));
-    for (agent, owner) in
-        addrs.iter().flat_map(|agent| cluster.names().into_iter().map(move |owner| (agent, owner)))
-    {
-        let dead = Dead { incarnation: Incarnation(9), node: name(&owner), from: name("n1") };
-        insider.send_message(*agent, Dialect::Native, dead);
-    }
-    health::check_queries(&cluster);
     health::check_with_invented_members(&mut cluster);
 }
 

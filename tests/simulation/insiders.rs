@@ -30,6 +30,8 @@ pub(crate) enum InterceptedPacket {
     /// The first message on a stream.
     Request {
         id: u64,
+        at: SocketAddr,
+        bytes: Vec<u8>,
     },
 }
 
@@ -43,6 +45,16 @@ pub(crate) struct InsiderAddresses {
 }
 
 impl InsiderAddresses {
+    /// Adds an address at which an insider accepts packets.
+    pub(crate) fn listen(&mut self, addr: SocketAddr) {
+        self.addrs.insert(addr);
+    }
+
+    /// Makes all insiders stop accepting packets.
+    pub(crate) fn stop_listening(&mut self) {
+        self.have_stopped = true;
+    }
+
     /// Returns whether an insider accepts packets at an address.
     pub(crate) fn is_listening(&self, addr: SocketAddr) -> bool {
         !self.have_stopped && self.includes(addr)
@@ -103,7 +115,7 @@ impl Insiders {
 
     /// Ends the attack and closes all streams of the insiders.
     pub(crate) fn stop(self, world: &mut World) {
-        world.insiders.have_stopped = true;
+        world.insiders.stop_listening();
         for (id, at) in self.streams {
             world.notify_closed(id, at);
         }
@@ -162,7 +174,7 @@ impl Insiders {
                         }
                     }
                 }
-                InterceptedPacket::Request { id } => {
+                InterceptedPacket::Request { id, .. } => {
                     let bytes = self.stream_bytes();
                     let arrival = world.now + self.reaction;
                     world.calendar.enter(arrival, Event::Stream(StreamEvent::Reply { id, bytes }));

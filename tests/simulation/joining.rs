@@ -1,9 +1,14 @@
-//! Joins of many members at the same time, and the first push/pull of a new member.
+//! Joins of many members at the same time, the first push/pull of a new member, the merge of two clusters, and the
+//! return of members after a long pause.
 
-use crate::setup::{cluster, lan, percentiles, start_unjoined};
+use crate::recovery_checks::{RECOVERY_TIME, check_recovery, wait_until};
+use crate::setup::{cluster, lan, logged_events, percentiles, start_unjoined};
+use crate::world::World;
 use serf::membership::Config;
-use serf::model::{NodeName, Tags};
+use serf::model::{LamportTime, MemberEventKind, NodeName, Tags};
 use std::time::Duration;
+
+const S: fn(u64) -> Duration = Duration::from_secs;
 
 /// Fifty processes join through the same member within 100 ms. Tree broadcast informs each of them about the members
 /// that joined later. A member that missed a broadcast receives the update with the second push/pull, 1 to 3 s after
@@ -51,5 +56,83 @@ fn new_member_receives_all_members_independent_of_cluster_size() {
             world.run_for(Duration::from_millis(200));
             assert_eq!(world.node(newcomer).members().num_active(), n + 1, "{n} members, seed {seed}");
         }
+    }
+}
+
+#[test]
+fn hundred_members_can_join_through_one_member_at_once() {
+    const N: usize = 101;
+    let mut world = start_unjoined(N, 0, lan());
+    world.log = Some(Vec::new());
+    world.processes[0].joined = true;
+    (1..N).for_each(|pid| world.join(pid, world.processes[0].addr));
+    world.settle_within(S(5));
+    // The complete health checks would take many processor seconds with so many members.
+    world.send_user_event(N - 1, "joined", &[], false);
+    world.run_for(S(2));
+    assert!(world.processes.iter().all(|process| process.listener.num_delivered("joined") == 1));
+    assert_eq!(logged_events(&world, MemberEventKind::Failed), []);
+}
+
+/// The Lamport clocks of the clusters are far apart, and the second cluster has events that the first has not received.
+/// After the merge, members deliver them at most once, which the simulation checks for each delivery. The member that
+/// joins ignores all of them, because they are from before its join.
+#[test]
+fn two_clusters_merge_when_a_member_joins_the_other_one() {
+    const EVENTS: u16 = 300;
+    const JOINING: usize = 2;
+    let (first, second) = (0..6, 6..9);
+    for seed in 0..2 {
+        println!("seed {seed}");
+        let mut world = start_unjoined(second.end, seed, lan());
+        for pids in [first.clone(), second.clone()] {
+            world.processes[pids.start].joined = true;
+            pids.clone().skip(1).for_each(|pid| world.join(pid, world.processes[pids.start].addr));
+            wait_until(&mut world, S(5), "the members of a cluster list each other", |world| {
+                pids.clone().all(|pid| world.node(pid).members().num_active() == pids.len())
+            });
+        }
+        let num_delivered = |world: &World, pid: usize| world.processes[pid].listener.num_delivered("past");
+        world.send_user_events(second.start, "past", (0..EVENTS).map(u16::to_be_bytes));
+        wait_until(&mut world, S(5), "the second cluster has delivered the events", |world| {
+            second.clone().all(|pid| num_delivered(world, pid) == usize::from(EVENTS))
+        });
+        world.run_for(S(5));
+        assert!(first.clone().all(|pid| num_delivered(&world, pid) == 0));
+
+        world.join(JOINING, world.processes[second.start + 1].addr);
+        world.settle_within(S(10));
+        wait_until(&mut world, RECOVERY_TIME, "all event clocks have caught up", |world| {
+            (0..second.end)
+                .all(|pid| world.node(pid).event_protocol.lamport_times().0 >= LamportTime(EVENTS.into()))
+        });
+        world.run_for(RECOVERY_TIME);
+        assert_eq!(num_delivered(&world, JOINING), 0, "events from before the join");
+        check_recovery(&mut world);
+    }
+}
+
+#[test]
+fn members_rejoin_after_a_long_pause() {
+    const N: usize = 7;
+    const RUNNING: usize = 4;
+    for (seed, pause) in [(0, S(30)), (2, S(120))] {
+        println!("seed {seed}");
+        let mut world = cluster(N, seed, lan());
+        let end = world.now + pause;
+        (RUNNING..N).for_each(|pid| world.pause(pid, pause));
+        let are_failed =
+            |world: &World| (0..RUNNING).all(|pid| world.node(pid).members().num_failed() == N - RUNNING);
+        wait_until(&mut world, S(25), "the other members list the paused ones as failed", are_failed);
+        world.run_until(end);
+        assert!(are_failed(&world));
+        assert_eq!(logged_events(&world, MemberEventKind::Join), [], "the paused members stay failed");
+
+        world.settle_within(S(10));
+        // The paused members must not accuse others because of the acks that they have missed.
+        world.log = Some(Vec::new());
+        world.run_for(RECOVERY_TIME);
+        assert_eq!(logged_events(&world, MemberEventKind::Failed), []);
+        check_recovery(&mut world);
     }
 }

@@ -127,7 +127,7 @@ impl World {
         match event {
             StreamEvent::Request { id, at, from, bytes } => match self.at(at) {
                 None if self.insiders.is_listening(at) => {
-                    self.insiders.received.push(InterceptedPacket::Request { id })
+                    self.insiders.received.push(InterceptedPacket::Request { id, at, bytes })
                 }
                 // If the opener is paused, the event waits until it resumes.
                 None => self.stream(StreamEvent::Refused { id }),
