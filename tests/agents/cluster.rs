@@ -2,8 +2,8 @@
 
 use crate::harness::machine::MachineLease;
 use crate::harness::{
-    Agent, AgentSpec, Network, Signal, check_exact_members, check_statuses, free_ipv6_addresses,
-    promised_within, soon, wait_until,
+    Agent, AgentSpec, Network, Signal, check_exact_members, check_statuses, free_ipv6_addresses, soon,
+    wait_until,
 };
 
 /// Tests five agents with a crash, a restart, a leave and a termination by SIGTERM.
@@ -12,13 +12,13 @@ fn five_agents_agree_after_crash_restart_leave_and_termination() {
     let net = Network::claim();
     let [n1, n2, mut n3, mut n4, mut n5] = net.cluster(["n1", "n2", "n3", "n4", "n5"]);
     let all_alive = ["n1", "n2", "n3", "n4", "n5"].map(|name| (name, "alive"));
-    wait_until(promised_within(5), "five agents all list five members alive", || {
+    wait_until(soon(), "five agents all list five members alive", || {
         check_exact_members(&[&n1, &n2, &n3, &n4, &n5], &all_alive)
     });
     let incarnation_before = incarnation(&n5);
 
     n5.kill();
-    wait_until(promised_within(20), "the other four see that n5 was killed", || {
+    wait_until(soon(), "the other four see that n5 was killed", || {
         check_statuses(&[&n1, &n2, &n3, &n4], &[("n5", "failed")])
     });
     wait_until(soon(), "the other four report the failure of n5", || {
@@ -33,14 +33,14 @@ fn five_agents_agree_after_crash_restart_leave_and_termination() {
     let incarnation_after = incarnation(&n5);
 
     n4.signal(Signal::Interrupt);
-    wait_until(promised_within(3), "the others see that n4 left after SIGINT", || {
+    wait_until(soon(), "the others see that n4 left after SIGINT", || {
         check_statuses(&[&n1, &n2, &n3, &n5], &[("n4", "left")])
     });
     assert_eq!(n4.wait_exit(soon()).code(), Some(0), "exit code after SIGINT");
 
     n3.signal(Signal::Terminate);
     assert_eq!(n3.wait_exit(soon()).code(), Some(1), "exit code after SIGTERM");
-    wait_until(promised_within(20), "the others see that n3 failed after SIGTERM", || {
+    wait_until(soon(), "the others see that n3 failed after SIGTERM", || {
         check_statuses(&[&n1, &n2, &n5], &[("n3", "failed")])
     });
 
@@ -77,9 +77,7 @@ fn name_can_be_reused_immediately_after_a_leave() {
 
     let output = n3.ctl(&["leave"]);
     assert_eq!(output.expect_success().trim(), "Graceful leave complete");
-    wait_until(promised_within(3), "the others see that n3 left", || {
-        check_statuses(&[&n1, &n2], &[("n3", "left")])
-    });
+    wait_until(soon(), "the others see that n3 left", || check_statuses(&[&n1, &n2], &[("n3", "left")]));
     assert_eq!(n3.wait_exit(soon()).code(), Some(0), "exit code after a leave");
 
     let mut again = n3.spec().start();
@@ -115,9 +113,7 @@ fn failed_member_can_be_forced_to_leave_and_pruned() {
     wait_until(soon(), "three agents agree", || check_exact_members(&[&n1, &n2, &n3], &all_alive));
 
     n3.kill();
-    wait_until(promised_within(20), "n3 is seen as failed", || {
-        check_statuses(&[&n1, &n2], &[("n3", "failed")])
-    });
+    wait_until(soon(), "n3 is seen as failed", || check_statuses(&[&n1, &n2], &[("n3", "failed")]));
     n1.ctl(&["force-leave", "n3"]).expect_success();
     wait_until(soon(), "all agents list n3 as left", || check_statuses(&[&n1, &n2], &[("n3", "left")]));
 
@@ -138,9 +134,7 @@ fn failed_member_can_be_pruned_directly() {
     wait_until(soon(), "three agents agree", || check_exact_members(&[&n1, &n2, &n3], &all_alive));
 
     n3.kill();
-    wait_until(promised_within(20), "n3 is seen as failed", || {
-        check_statuses(&[&n1, &n2], &[("n3", "failed")])
-    });
+    wait_until(soon(), "n3 is seen as failed", || check_statuses(&[&n1, &n2], &[("n3", "failed")]));
     n1.ctl(&["force-leave", "-prune", "n3"]).expect_success();
     wait_until(soon(), "no agent lists n3 any more", || {
         check_exact_members(&[&n1, &n2], &[("n1", "alive"), ("n2", "alive")])
@@ -197,7 +191,7 @@ fn agents_form_a_cluster_over_ipv6() {
     assert_eq!(addresses, expected);
 
     six2.signal(Signal::Interrupt);
-    wait_until(promised_within(3), "the leave message arrives over IPv6", || {
+    wait_until(soon(), "the leave message arrives over IPv6", || {
         check_statuses(&[&six1], &[("six2", "left")])
     });
     assert_eq!(six2.wait_exit(soon()).code(), Some(0));

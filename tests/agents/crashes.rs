@@ -5,8 +5,8 @@ use crate::harness::mixed_cluster::{Kind, MixedCluster};
 use crate::harness::peers::hashicorp_serf;
 use crate::harness::rpc::counter;
 use crate::harness::{
-    Agent, AgentSpec, Network, Scratch, Signal, check_exact_members, check_statuses, check_throughout,
-    promised_within, soon, wait_until,
+    Agent, AgentSpec, Network, Scratch, Signal, check_exact_members, check_statuses, check_throughout, soon,
+    wait_until,
 };
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ fn sum_counter(name: &str, agents: &[&Agent]) -> u64 {
 
 fn wait_for_agreement(agents: &[&Agent]) {
     let alive: Vec<(&str, &str)> = agents.iter().map(|agent| (agent.name(), "alive")).collect();
-    wait_until(promised_within(5), "all agents agree", || check_exact_members(agents, &alive));
+    wait_until(soon(), "all agents agree", || check_exact_members(agents, &alive));
 }
 
 #[test]
@@ -28,7 +28,7 @@ fn killed_process_is_detected_by_refused_connections() {
     wait_for_agreement(&[&n1, &n2, &n3, &n4, &n5]);
     n5.kill();
     let others = [&n1, &n2, &n3, &n4];
-    wait_until(promised_within(6), "the other members detect the failure", || {
+    wait_until(soon(), "the other members detect the failure", || {
         check_statuses(&others, &[("n5", "failed")])
     });
     assert!(sum_counter("crashes", &others) > 0, "no member detected the crash by refused connections");
@@ -43,7 +43,7 @@ fn paused_process_is_not_considered_crashed() {
     wait_for_agreement(&[&n1, &n2, &n3, &n4, &n5]);
     n5.signal(Signal::Stop);
     let others = [&n1, &n2, &n3, &n4];
-    wait_until(promised_within(30), "the other members detect the failure", || {
+    wait_until(soon(), "the other members detect the failure", || {
         check_statuses(&others, &[("n5", "failed")])
     });
     n5.signal(Signal::Continue);
@@ -90,7 +90,7 @@ fn refused_connections_are_ignored_without_crash_patience() {
     wait_for_agreement(&[&n1, &n2, &n3, &n4, &n5]);
     n5.kill();
     let others = [&n1, &n2, &n3, &n4];
-    wait_until(promised_within(30), "the other members detect the failure", || {
+    wait_until(soon(), "the other members detect the failure", || {
         check_statuses(&others, &[("n5", "failed")])
     });
     assert_eq!(sum_counter("crashes", &others), 0);
@@ -113,7 +113,7 @@ fn crashes_of_both_implementations_are_detected_in_a_mixed_cluster() {
             &format!("a Rust agent detects the crash of {crashed} by refused connections"),
             || {
                 mixed.kill(crashed);
-                wait_until(promised_within(8), "all members list the crashed agent as failed", || {
+                wait_until(soon(), "all members list the crashed agent as failed", || {
                     check_statuses(&mixed.running_agents(), &[(crashed, "failed")])
                 });
                 if count_crashes(&mixed) > before {

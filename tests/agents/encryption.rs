@@ -2,8 +2,8 @@
 //! encryption in a running cluster.
 
 use crate::harness::{
-    Agent, AgentSpec, Network, Relay, Scratch, Signal, check_exact_members, check_statuses, poll_until,
-    promised_within, soon, wait_until,
+    Agent, AgentSpec, Network, Relay, Scratch, Signal, check_exact_members, check_statuses, poll_until, soon,
+    wait_until,
 };
 use std::net::UdpSocket;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -34,9 +34,7 @@ fn encrypted_cluster_works_like_an_unencrypted_one() {
     let net = Network::claim();
     let [n1, n2, mut n3] = net.cluster_with(["n1", "n2", "n3"], encrypted);
     let alive = ["n1", "n2", "n3"].map(|name| (name, "alive"));
-    wait_until(promised_within(5), "the three agents agree", || {
-        check_exact_members(&[&n1, &n2, &n3], &alive)
-    });
+    wait_until(soon(), "the three agents agree", || check_exact_members(&[&n1, &n2, &n3], &alive));
     assert_eq!(n1.info("serf", "encrypted").unwrap(), "true");
     n1.wait_logged(1, "Encrypted: true");
 
@@ -51,7 +49,7 @@ fn encrypted_cluster_works_like_an_unencrypted_one() {
     assert!(output.expect_success().contains("Total Acks: 3"), "{output}");
 
     n3.kill();
-    wait_until(promised_within(20), "the other agents detect the crash", || {
+    wait_until(soon(), "the other agents detect the crash", || {
         check_statuses(&[&n1, &n2], &[("n3", "failed")])
     });
     let n3 = n3.spec().start();

@@ -5,7 +5,7 @@ use crate::harness::machine::MachineLease;
 use crate::harness::peers::hashicorp_serf;
 use crate::harness::{
     Agent, AgentSpec, Network, RunningCommand, Scratch, Signal, check_exact_members, check_statuses,
-    free_ipv6_addresses, promised_within, serf, soon, wait_until, within,
+    free_ipv6_addresses, serf, soon, wait_until, within,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -203,7 +203,7 @@ impl Cluster {
     fn kill(&mut self, name: &str) {
         self.agent(name).kill();
         let watcher = &self.agents[3];
-        wait_until(promised_within(20), "the member is listed as failed", || {
+        wait_until(soon(), "the member is listed as failed", || {
             check_statuses(&[watcher], &[(name, "failed")])
         });
     }

@@ -40,6 +40,4 @@ pub(crate) use program::{
 pub(crate) use relay::Relay;
 pub(crate) use scratch::Scratch;
 pub(crate) use spec::AgentSpec;
-pub(crate) use wait::{
-    Within, check_throughout, last_logs, poll_until, promised_within, soon, wait_until, within,
-};
+pub(crate) use wait::{Deadline, check_throughout, last_logs, poll_until, soon, wait_until, within};

@@ -1,7 +1,7 @@
 //! Checks: what their scripts do wrong, and what operators do with their tags.
 
 use crate::harness::hanging_disk::HangingDisk;
-use crate::harness::{Agent, Network, Scratch, check_throughout, promised_within, soon, wait_until};
+use crate::harness::{Agent, Network, Scratch, check_throughout, soon, wait_until};
 use std::fs;
 use std::time::Duration;
 
@@ -27,9 +27,7 @@ fn a_check_that_hangs_in_the_kernel_is_critical_and_not_started_again() {
     let agent = net.agent("n1", 1).settings(&directory, &config).start();
     wait_until(soon(), "both pass", || has_tags(&agent, "builtin=passing,program=passing"));
     disk.hang();
-    wait_until(promised_within(7), "both are critical", || {
-        has_tags(&agent, "builtin=critical,program=critical")
-    });
+    wait_until(soon(), "both are critical", || has_tags(&agent, "builtin=critical,program=critical"));
     let count = || fs::read_to_string(&starts).unwrap_or_default().len();
     let before = count();
     check_throughout(Duration::from_secs(4), "neither is started again", || match count() {

@@ -1,7 +1,7 @@
 //! The HTTP interface of an agent, tested with plain sockets, a browser and Prometheus's `promtool`.
 
 use crate::harness::notes::note;
-use crate::harness::{Agent, Network, Scratch, Signal, promised_within, soon, wait_until, within};
+use crate::harness::{Agent, Network, Scratch, Signal, soon, wait_until, within};
 use serde_json::Value;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -72,7 +72,7 @@ fn members_are_served_as_json() {
 
     // Prometheus still has to scrape failed members. An agent that has lost all other members is unhealthy.
     n2.kill();
-    wait_until(promised_within(20), "n1 is isolated", || match get(addr, "/healthz") {
+    wait_until(soon(), "n1 is isolated", || match get(addr, "/healthz") {
         (status, _, why) if status.contains(" 503 ") && why.contains("isolated") => Ok(()),
         other => Err(format!("{other:?}")),
     });

@@ -2,9 +2,7 @@
 //! (`tests/simulation/leader.rs`), and `recipes` tests a floating address.
 
 use crate::harness::peers::hashicorp_serf;
-use crate::harness::{
-    Agent, Network, Scratch, Signal, check_throughout, promised_within, run, serf, soon, wait_until,
-};
+use crate::harness::{Agent, Network, Scratch, Signal, check_throughout, run, serf, soon, wait_until};
 use std::fs;
 use std::time::Duration;
 
@@ -56,9 +54,7 @@ fn task_moves_when_the_leader_stops_or_is_excluded() {
     let n2 = spec("n2", 2).join(net.gossip(1)).start();
     let witness = net.agent("n3", 3).tag("job", "witness").join(net.gossip(1)).start();
     let wait_for = |agents: &[&Agent], expected: &str| {
-        wait_until(promised_within(10), &format!("{expected} leads"), || {
-            check_leader(&directory, agents, expected)
-        });
+        wait_until(soon(), &format!("{expected} leads"), || check_leader(&directory, agents, expected));
     };
     wait_until(soon(), "a member leads", || {
         check_leader(&directory, &[&n1, &n2], "n1").or_else(|_| check_leader(&directory, &[&n1, &n2], "n2"))
@@ -80,7 +76,7 @@ fn task_moves_when_the_leader_stops_or_is_excluded() {
     wait_for(&[&n1, &n2], "n1");
 
     n1.signal(Signal::Terminate);
-    n1.wait_exit(promised_within(10));
+    n1.wait_exit(soon());
     wait_for(&[&n2], "n2");
     assert!(!directory.path().join("n1").exists(), "`stop` has run before the exit");
     let mut n1 = spec("n1", 1).join(net.gossip(2)).start();
@@ -90,7 +86,7 @@ fn task_moves_when_the_leader_stops_or_is_excluded() {
     // Only n1 and the witness remain, and then the witness alone.
     assert!(witness.ctl(&["leader", "-self", "job"]).expect_failure().contains("takes no part"));
     n1.kill();
-    wait_until(promised_within(10), "no member leads", || match witness.ctl(&["leader", "job"]) {
+    wait_until(soon(), "no member leads", || match witness.ctl(&["leader", "job"]) {
         shown if shown.code() == Some(1) && shown.stderr.contains("has no leader") => Ok(()),
         shown => Err(shown.to_string()),
     });

@@ -7,8 +7,8 @@ use crate::harness::mixed_cluster::MixedCluster;
 use crate::harness::notes::note;
 use crate::harness::peers::hashicorp_serf;
 use crate::harness::{
-    Agent, Network, RunningCommand, Scratch, Signal, check_throughout, poll_until, promised_within, rpc,
-    serf_ctl, soon, wait_until,
+    Agent, Network, RunningCommand, Scratch, Signal, check_throughout, poll_until, rpc, serf_ctl, soon,
+    wait_until,
 };
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -155,10 +155,10 @@ fn ten_hosts_reload_once_after_a_failure() {
     }
     victim.kill();
     let viewers: Vec<&Agent> = others.iter().collect();
-    wait_until(promised_within(10), "all agents list the failure", || {
+    wait_until(soon(), "all agents list the failure", || {
         crate::harness::check_statuses(&viewers, &[("victim", "failed")])
     });
-    wait_until(promised_within(2), "all files are updated after the failure", || all(&alive));
+    wait_until(soon(), "all files are updated after the failure", || all(&alive));
     check_throughout(Duration::from_secs(5), "each host reloads at most once", || {
         let runs: Vec<usize> =
             reload_counts().iter().zip(&before).map(|(now, before)| now - before).collect();
@@ -193,9 +193,7 @@ fn hundred_changes_in_a_second_cause_at_most_two_reloads() {
         poll_until((Duration::from_millis(10) * port).saturating_sub(start.elapsed()), || false);
     }
     let took = start.elapsed().as_secs_f64();
-    wait_until(promised_within(3), "the file contains the last change", || {
-        watched.check_names("n1 0 n2 100")
-    });
+    wait_until(soon(), "the file contains the last change", || watched.check_names("n1 0 n2 100"));
     let reloads = settled_runs() - before;
     note(&format!("100 changes within {took:.2} s: {reloads} reloads"));
     // If the machine stalls, the changes arrive over more than a second and may cause more reloads.
@@ -228,13 +226,13 @@ fn check_results_are_visible_to_hashicorps_agents() {
     mixed
         .expect_warnings([ExpectedWarning::new("o2", "[WARN] agent: Check 'web' is warning: exit status 1")]);
     fs::write(directory.path().join("o2"), "1").unwrap();
-    wait_until(promised_within(6), "the member with the failed check is removed", || all("o1 o3"));
+    wait_until(soon(), "the member with the failed check is removed", || all("o1 o3"));
     wait_until(soon(), "HashiCorp's command lists the member", || {
         let seen = mixed.agent("h1").ctl_with(&hashicorp, &["members", "-tag=web=warning"]);
         if seen.expect_success().starts_with("o2 ") { Ok(()) } else { Err(seen.to_string()) }
     });
     fs::write(directory.path().join("o2"), "0").unwrap();
-    wait_until(promised_within(4), "the member is added again", || all("o1 o2 o3"));
+    wait_until(soon(), "the member is added again", || all("o1 o2 o3"));
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! Two agents with the same name: which of them continues, and what both report.
 
 use crate::harness::{
-    Agent, AgentSpec, Network, Scratch, check_alive_at, check_exact_members, check_throughout,
-    promised_within, soon, wait_until, within,
+    Agent, AgentSpec, Network, Scratch, check_alive_at, check_exact_members, check_throughout, soon,
+    wait_until, within,
 };
 use std::time::Duration;
 
@@ -115,7 +115,7 @@ fn restarted_member_keeps_its_name_at_a_new_address() {
 
     let mut new = local(net.agent("phoenix", 9)).join(net.gossip(1)).start();
     let addr = net.gossip(9).to_string();
-    wait_until(promised_within(15), "all members list the new address", || {
+    wait_until(soon(), "all members list the new address", || {
         if !new.is_running() {
             panic!("the restarted agent has quit:\n{}", new.log());
         }

@@ -3,8 +3,7 @@
 
 use crate::harness::peers::hashicorp_serf;
 use crate::harness::{
-    Agent, AgentSpec, Network, Signal, check_exact_members, check_throughout, promised_within, soon,
-    wait_until,
+    Agent, AgentSpec, Network, Signal, check_exact_members, check_throughout, soon, wait_until,
 };
 use std::time::Duration;
 
@@ -21,7 +20,7 @@ fn member_that_pauses_for_three_seconds_is_not_reported_as_failed() {
     let names = ["n01", "n02", "n03", "n04", "n05", "n06", "n07", "n08", "n09", "n10"];
     let mut agents = net.cluster(names);
     let all_alive = names.map(|name| (name, "alive"));
-    wait_until(promised_within(5), "ten agents all list ten members alive", || {
+    wait_until(soon(), "ten agents all list ten members alive", || {
         check_exact_members(&agents.each_ref(), &all_alive)
     });
 
@@ -55,14 +54,12 @@ fn member_that_remains_paused_is_reported_as_failed() {
     let all_alive = [("n1", "alive"), ("n2", "alive"), ("n3", "alive")];
     wait_until(soon(), "three agents agree", || check_exact_members(&agents.each_ref(), &all_alive));
     agents[2].signal(Signal::Stop);
-    wait_until(promised_within(20), "a member that stays paused is reported", || {
-        match check_no_failures(&agents) {
-            Ok(()) => Err("no failure is reported yet".to_string()),
-            Err(_) => Ok(()),
-        }
+    wait_until(soon(), "a member that stays paused is reported", || match check_no_failures(&agents) {
+        Ok(()) => Err("no failure is reported yet".to_string()),
+        Err(_) => Ok(()),
     });
     agents[2].signal(Signal::Continue);
-    wait_until(promised_within(20), "all three list all three alive again", || {
+    wait_until(soon(), "all three list all three alive again", || {
         check_exact_members(&agents.each_ref(), &all_alive)
     });
 }
@@ -76,7 +73,7 @@ fn detection_time_applies_if_all_members_have_one() {
     let all_alive = ["n1", "n2", "n3", "n4"].map(|name| (name, "alive"));
     wait_until(soon(), "four agents agree", || check_exact_members(&agents.each_ref(), &all_alive));
     agents[3].signal(Signal::Stop);
-    wait_until(promised_within(3), "a silent member is reported", || match check_no_failures(&agents) {
+    wait_until(soon(), "a silent member is reported", || match check_no_failures(&agents) {
         Ok(()) => Err("nobody was reported".to_string()),
         Err(_) => Ok(()),
     });

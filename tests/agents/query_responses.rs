@@ -4,7 +4,7 @@ use crate::harness::peers::hashicorp_serf;
 use crate::harness::raw_rpc::{RpcBody, rpc_request};
 use crate::harness::rpc::client;
 use crate::harness::{
-    Agent, AgentSpec, Network, Within, check_exact_members, serf, soon, wait_until, within,
+    Agent, AgentSpec, Deadline, Network, check_exact_members, serf, soon, wait_until, within,
 };
 use serf::rpc::Client;
 use serf::rpc::record::QueryCall;
@@ -25,7 +25,7 @@ fn timeout(program: &Path) -> &'static str {
     if program == serf() { "-timeout=30s" } else { "-timeout=1s" }
 }
 
-fn retry_limit(program: &Path) -> Within {
+fn retry_limit(program: &Path) -> Deadline {
     if program == serf() { within(0) } else { soon() }
 }
 

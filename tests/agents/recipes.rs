@@ -6,8 +6,7 @@ use crate::harness::notes::{note, skip};
 use crate::harness::peers::tool;
 use crate::harness::virtual_host::{MAX_LINES, Machine, boot, examples, responding_hosts};
 use crate::harness::{
-    Agent, Scratch, check_throughout, command, last_logs, promised_within, run, run_command, serf, soon,
-    wait_until, within,
+    Agent, Scratch, check_throughout, command, last_logs, run, run_command, serf, soon, wait_until, within,
 };
 use std::fs;
 use std::path::Path;
@@ -27,14 +26,12 @@ fn steps<const N: usize>(heading: &str) -> [String; N] {
 
 #[track_caller]
 fn wait_for(balancer: &Machine, port: u16, expected: &str) {
-    wait_until(
-        promised_within(15),
-        &format!("{expected} respond at port {port}"),
-        || match responding_hosts(balancer, port)? {
+    wait_until(soon(), &format!("{expected} respond at port {port}"), || {
+        match responding_hosts(balancer, port)? {
             names if names == expected => Ok(()),
             names => Err(names),
-        },
-    );
+        }
+    });
 }
 
 #[test]
@@ -99,7 +96,7 @@ fn load_balancers_and_name_server_follow_healthy_members() {
     // The configurations of haproxy and nginx are valid even without any web server.
     fs::remove_file(&health).unwrap();
     n2.ctl(&["tags", "-delete", "role"]).expect_success();
-    wait_until(promised_within(15), "no server is left", || {
+    wait_until(soon(), "no server is left", || {
         balancer.try_run("! grep 10.99 /etc/haproxy/haproxy.cfg /etc/nginx/web.servers")
     });
     balancer.run("haproxy -c -f /etc/haproxy/haproxy.cfg; nginx -t");
@@ -165,7 +162,7 @@ fn floating_address_belongs_to_one_host_and_never_to_both_sides_of_a_split() {
         history.last().and_then(|hosts| hosts.first().copied())
     };
     let wait_for = |expected: &[u8]| {
-        wait_until(promised_within(15), &format!("one of the hosts {expected:?} has the address"), || {
+        wait_until(soon(), &format!("one of the hosts {expected:?} has the address"), || {
             let found = holder();
             found.filter(|host| expected.contains(host)).ok_or(format!("{found:?}"))
         })
@@ -181,7 +178,7 @@ fn floating_address_belongs_to_one_host_and_never_to_both_sides_of_a_split() {
     }
     let changes = holders.history().len();
     machines[0].run("ip addr flush dev eth0 to 10.99.0.100");
-    wait_until(promised_within(2), "the leader adds the address again", || match holders.history() {
+    wait_until(soon(), "the leader adds the address again", || match holders.history() {
         history if history.len() >= changes + 2 => Ok(()),
         history => Err(format!("{history:?}")),
     });
@@ -241,7 +238,7 @@ fn members_become_wireguard_peers() {
             .push((machine.agent(&hosts, number, &["-config-dir=/etc/serf"]), machine.start_recipe(&script)));
     }
     machines[1].serve_pages();
-    wait_until(promised_within(10), "the second host is reachable through the tunnel", || {
+    wait_until(soon(), "the second host is reachable through the tunnel", || {
         machines[0].try_run("curl -fs -m 2 10.9.0.2/name && wg show wg0 latest-handshakes")
     });
 }

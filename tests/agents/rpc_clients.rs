@@ -4,8 +4,8 @@
 use crate::harness::peers::{hashicorp_serf, python_with_clients};
 use crate::harness::raw_rpc::{RpcBody, rpc_request};
 use crate::harness::{
-    Agent, CommandOutput, Network, RunningCommand, check_exact_members, check_statuses, promised_within, run,
-    serf, soon, wait_until, within,
+    Agent, CommandOutput, Network, RunningCommand, check_exact_members, check_statuses, run, serf, soon,
+    wait_until, within,
 };
 use serde_json::Value;
 use std::io::{Read, Write};
@@ -42,9 +42,7 @@ fn hashicorps_commands_drive_our_agents() {
     );
 
     n3.kill();
-    wait_until(promised_within(20), "n3 is seen as failed", || {
-        check_statuses(&[&n1, &n2], &[("n3", "failed")])
-    });
+    wait_until(soon(), "n3 is seen as failed", || check_statuses(&[&n1, &n2], &[("n3", "failed")]));
     n1.ctl_with(&hashicorp, &["force-leave", "n3"]).expect_success();
     wait_until(soon(), "n3 is listed as left", || check_statuses(&[&n1, &n2], &[("n3", "left")]));
     n1.ctl_with(&hashicorp, &["force-leave", "-prune", "n3"]).expect_success();
@@ -58,7 +56,7 @@ fn hashicorps_commands_drive_our_agents() {
     let mut n2 = n2;
     assert_eq!(n2.ctl_with(&hashicorp, &["leave"]).expect_success().trim(), "Graceful leave complete");
     assert_eq!(n2.wait_exit(soon()).code(), Some(0), "exit code after HashiCorp's leave");
-    wait_until(promised_within(3), "n2 left", || check_statuses(&[&n1], &[("n2", "left")]));
+    wait_until(soon(), "n2 left", || check_statuses(&[&n1], &[("n2", "left")]));
 }
 
 /// Checks the fields of `members -format=json` that scripts read.

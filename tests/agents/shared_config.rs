@@ -3,8 +3,8 @@
 use crate::harness::machine::MachineLease;
 use crate::harness::peers::hashicorp_serf;
 use crate::harness::{
-    Agent, AgentSpec, Network, Scratch, Signal, check_statuses, free_ipv6_addresses, promised_within, serf,
-    soon, wait_until, within,
+    Agent, AgentSpec, Network, Scratch, Signal, check_statuses, free_ipv6_addresses, serf, soon, wait_until,
+    within,
 };
 use serde_json::{Map, Value, json};
 use serf::config::options::settings;
@@ -150,17 +150,17 @@ fn observe_all_settings(program: &Path, net: &Network) -> Observations {
 
     n1.signal(Signal::Interrupt);
     observed.insert("exit after SIGINT", format!("{:?}", n1.wait_exit(within(20)).code()));
-    wait_until(promised_within(20), "n1 is listed as failed, because it did not leave", || {
+    wait_until(soon(), "n1 is listed as failed, because it did not leave", || {
         check_statuses(&[&seed], &[("n1", "failed")])
     });
     let mut n1 = spec.start();
-    wait_until(promised_within(20), "n1 has rejoined", || check_statuses(&[&seed], &[("n1", "alive")]));
+    wait_until(soon(), "n1 has rejoined", || check_statuses(&[&seed], &[("n1", "alive")]));
     n1.signal(Signal::Terminate);
     observed.insert("exit after SIGTERM", format!("{:?}", n1.wait_exit(within(20)).code()));
     n1.wait_logged(1, "Gracefully shutting down agent");
     // HashiCorp's agent may still join in the background while it leaves, and is then listed as failed.
     if program == serf() {
-        wait_until(promised_within(20), "n1 left", || check_statuses(&[&seed], &[("n1", "left")]));
+        wait_until(soon(), "n1 left", || check_statuses(&[&seed], &[("n1", "left")]));
     }
     // The temporary directory differs between the programs, so its path is replaced.
     let directory = out.path().display().to_string();

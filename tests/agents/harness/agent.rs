@@ -3,7 +3,7 @@
 use super::program::{COMMAND_DEADLINE, CommandOutput, run_command, serf_ctl, wait_or_kill};
 use super::scratch::Scratch;
 use super::spec::AgentSpec;
-use super::wait::{Within, forget_log, last_logs, remember_log, soon, wait_until};
+use super::wait::{Deadline, forget_log, last_logs, remember_log, soon, wait_until};
 use serde_json::Value;
 use std::fs::{self, File};
 use std::net::{SocketAddr, TcpStream};
@@ -206,7 +206,7 @@ impl Agent {
 
     /// Waits until the process exits by itself, and returns its exit status.
     #[track_caller]
-    pub(crate) fn wait_exit(&mut self, limit: Within) -> ExitStatus {
+    pub(crate) fn wait_exit(&mut self, limit: Deadline) -> ExitStatus {
         let what = format!("the process of {} ends", self.name());
         let child = &mut self.child;
         wait_until(limit, &what, || {

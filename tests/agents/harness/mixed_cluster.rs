@@ -12,7 +12,7 @@ use super::network::Network;
 use super::notes::test_name;
 use super::program::serf;
 use super::spec::AgentSpec;
-use super::wait::{promised_within, soon, wait_until};
+use super::wait::{soon, wait_until};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::thread;
@@ -122,7 +122,7 @@ impl MixedCluster {
         let present = self.running_agents();
         let alive: Vec<(&str, &str)> = present.iter().map(|agent| (agent.name(), "alive")).collect();
         let who = alive.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(" ");
-        wait_until(promised_within(10), &format!("{who} agree on the members {:?}", self.flags), || {
+        wait_until(soon(), &format!("{who} agree on the members {:?}", self.flags), || {
             check_exact_members(&present, &alive)
         });
     }

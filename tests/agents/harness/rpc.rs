@@ -2,7 +2,7 @@
 //! start.
 
 use super::agent::Agent;
-use super::wait::{Within, wait_until};
+use super::wait::{Deadline, wait_until};
 use serf::rpc::record::UserEventRecord;
 use serf::rpc::{Client, ClientConfig, ClientError, Record};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -73,7 +73,7 @@ impl Listener {
 
     /// Waits until at least `count` records have been received.
     #[track_caller]
-    pub(crate) fn wait_for(&self, count: usize, limit: Within) {
+    pub(crate) fn wait_for(&self, count: usize, limit: Deadline) {
         wait_until(limit, &format!("{count} records at {}", self.name), || {
             let so_far = self.count();
             if so_far >= count { Ok(()) } else { Err(format!("{so_far}")) }

@@ -1,7 +1,6 @@
 //! Functions that wait by polling with a deadline. If the deadline passes, the test fails with the last state and the
 //! end of the agents' logs.
 
-use super::notes::note;
 use std::cell::RefCell;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,66 +14,34 @@ const MAX_PAUSE: Duration = Duration::from_millis(250);
 /// Number of lines from the end of each agent's log that a failure message shows.
 const SHOWN_LOG_LINES: usize = 15;
 
-/// Maximum time to wait, and optionally the documented time that should be sufficient.
+/// Time after which a test stops waiting and fails. It only detects that something never happens: on a busy machine,
+/// real agents cannot show how fast they are. The simulation asserts the documented times.
 #[derive(Clone, Copy)]
-pub(crate) struct Within {
-    timeout: Duration,
-    promise: Option<Duration>,
+pub(crate) struct Deadline(Duration);
+
+/// Returns a deadline for an operation that needs another one than [`soon`].
+pub(crate) fn within(seconds: u64) -> Deadline {
+    Deadline(Duration::from_secs(seconds))
 }
 
-/// Additional time for a busy machine.
-const BUSY_MACHINE_ALLOWANCE: Duration = Duration::from_secs(60);
-
-/// Limit for an operation with a documented maximum time. Prints the measured time. The test only fails if the
-/// operation takes a minute longer than documented, because the machine may be busy.
-pub(crate) fn promised_within(seconds: u64) -> Within {
-    let promise = Duration::from_secs(seconds);
-    Within { timeout: promise + BUSY_MACHINE_ALLOWANCE, promise: Some(promise) }
-}
-
-/// Limit for an operation without a documented maximum time.
-pub(crate) fn within(seconds: u64) -> Within {
-    Within { timeout: Duration::from_secs(seconds), promise: None }
-}
-
-/// Limit for an operation that normally finishes immediately.
-pub(crate) fn soon() -> Within {
-    Within { timeout: BUSY_MACHINE_ALLOWANCE, promise: None }
+/// Returns the deadline for an operation that takes at most some seconds on a quiet machine.
+pub(crate) fn soon() -> Deadline {
+    within(60)
 }
 
 /// Calls `check` until it returns `Ok`, and returns the value. If the time limit passes first, the test fails and
 /// shows the last error.
 #[track_caller]
-pub(crate) fn wait_until<T>(limit: Within, what: &str, mut check: impl FnMut() -> Result<T, String>) -> T {
+pub(crate) fn wait_until<T>(limit: Deadline, what: &str, mut check: impl FnMut() -> Result<T, String>) -> T {
     let start = Instant::now();
-    let mut promise_broken = false;
     loop {
         let elapsed = start.elapsed();
         let last_error = match check() {
-            Ok(value) => {
-                if let Some(promise) = limit.promise {
-                    let late = if elapsed > promise { " (LATE)" } else { "" };
-                    let (took, promised) = (elapsed.as_secs_f64(), promise.as_secs());
-                    note(&format!("{what}: {took:.2} s, promised {promised} s{late}"));
-                }
-                return value;
-            }
+            Ok(value) => return value,
             Err(last_error) => last_error,
         };
-        if !promise_broken && limit.promise.is_some_and(|promise| elapsed > promise) {
-            promise_broken = true;
-            note(&format!("{what}: LATE, still {last_error}"));
-        }
-        if elapsed >= limit.timeout {
-            let promise = match limit.promise {
-                Some(p) => format!(" (promised within {} s)", p.as_secs()),
-                None => String::new(),
-            };
-            panic!(
-                "not within {} s{promise}: {what}\n  last seen: {last_error}\n{}",
-                limit.timeout.as_secs(),
-                last_logs()
-            );
+        if elapsed >= limit.0 {
+            panic!("not within {} s: {what}\n  last seen: {last_error}\n{}", limit.0.as_secs(), last_logs());
         }
         thread::sleep(pause_after_check(start.elapsed() - elapsed));
     }

@@ -4,7 +4,7 @@
 use crate::harness::mixed_cluster::MixedCluster;
 use crate::harness::peers::hashicorp_serf;
 use crate::harness::rpc::{Listener, client};
-use crate::harness::{Agent, promised_within, run, serf_ctl, soon, wait_until, within};
+use crate::harness::{Agent, run, serf_ctl, soon, wait_until, within};
 use serf::model::Text;
 use serf::rpc::QueryAnswer;
 use serf::rpc::record::QueryCall;
@@ -119,7 +119,7 @@ fn force_leave_by_printed_name(mixed: &mut MixedCluster, label: &str, through: &
         lines.filter_map(|line| Some(line.split(|byte| *byte == b' ').next()?.to_vec())).next()
     };
     let failed_name = || names_of("failed").ok_or("the member is not listed as failed".to_string());
-    let name = wait_until(promised_within(20), "the crash is detected", failed_name);
+    let name = wait_until(soon(), "the crash is detected", failed_name);
     let rpc = format!("-rpc-addr={}", agent.rpc());
     let arguments = ["force-leave".into(), rpc.into(), OsString::from_vec(name.clone())];
     run(&serf_ctl(), arguments).expect_success();

@@ -5,7 +5,7 @@ use super::{KEY, THREE_OF_EACH, check_handled_once, check_query_responses};
 use crate::harness::mixed_cluster::{Kind, MixedCluster, run_in_parallel};
 use crate::harness::peers::hashicorp_serf;
 use crate::harness::{
-    Agent, check_exact_members, check_statuses, check_throughout, promised_within, soon, wait_until, within,
+    Agent, check_exact_members, check_statuses, check_throughout, soon, wait_until, within,
 };
 use std::path::Path;
 use std::thread;
@@ -83,7 +83,7 @@ fn check_cluster_operations(hashicorp: &Path, flags: &[&str]) {
         mixed.kill(name);
     }
     let rest = |status| [("h1", "alive"), ("h3", status), ("o1", "alive"), ("o3", status)];
-    wait_until(promised_within(20), "both implementations detect the crashes", || {
+    wait_until(soon(), "both implementations detect the crashes", || {
         check_statuses(&mixed.running_agents(), &rest("failed"))
     });
     mixed.agent("h1").ctl(&["force-leave", "o3"]).expect_success();
@@ -143,11 +143,11 @@ fn killed_agent_can_return_with_either_implementation() {
         // The last two restarts change the implementation while name and address stay the same.
         for kind in [kind, other, kind] {
             mixed.kill(name);
-            wait_until(promised_within(20), "the killed agent is listed as failed", || {
+            wait_until(soon(), "the killed agent is listed as failed", || {
                 check_statuses(&mixed.running_agents(), &[(name, "failed")])
             });
             mixed.restart(name, kind);
-            wait_until(promised_within(10), "the restarted agent is listed as alive", || {
+            wait_until(soon(), "the restarted agent is listed as alive", || {
                 check_statuses(&mixed.running_agents(), &[(name, "alive")])
             });
             let natives = if kind == Kind::Rust { "3" } else { "2" };

@@ -9,7 +9,7 @@ mod old_protocols;
 
 use crate::harness::log_warnings::{self, ExpectedWarning};
 use crate::harness::machine::start_stall_detector;
-use crate::harness::{Agent, AgentSpec, Network, check_exact_members, promised_within, wait_until};
+use crate::harness::{Agent, AgentSpec, Network, check_exact_members, soon, wait_until};
 use serde_json::Value;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -60,9 +60,7 @@ fn start_three_agents(hashicorp: &Path, net: &Network) -> [Agent; 3] {
     let o2 = spec(net, "o2", 2).join(o1.gossip()).start();
     let h1 = spec(net, "h1", 3).program(hashicorp).join(o1.gossip()).start();
     let all = [o1, o2, h1];
-    wait_until(promised_within(10), "the three agents agree", || {
-        check_exact_members(&all.each_ref(), &THREE)
-    });
+    wait_until(soon(), "the three agents agree", || check_exact_members(&all.each_ref(), &THREE));
     all
 }
 

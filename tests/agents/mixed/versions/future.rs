@@ -4,7 +4,7 @@
 use super::{FOUR, HASHICORP_VERSIONS, assert_no_warnings, check_protocol, start_three_agents};
 use crate::harness::fake_member::{FakeMember, RecordedPacket};
 use crate::harness::peers::hashicorp_serf;
-use crate::harness::{Agent, Network, check_exact_members, promised_within, soon, wait_until, within};
+use crate::harness::{Agent, Network, check_exact_members, soon, wait_until, within};
 use serf::model::Versions;
 use serf::wire::Dialect;
 use serf::wire::stream::StreamMessage;
@@ -42,7 +42,7 @@ fn member_with_newer_versions_is_accepted_and_may_change_its_versions() {
     let StreamMessage::PushPull(state) = response else { panic!("refused: {response:?}") };
     let listed: BTreeSet<String> = state.rows.iter().map(|row| row.node.to_string()).collect();
     assert_eq!(listed, ["h1", "o1", "o2", "s"].map(String::from).into(), "the response lists all members");
-    wait_until(promised_within(10), "all agents list the fake member", || check_exact_members(&all, &FOUR));
+    wait_until(soon(), "all agents list the fake member", || check_exact_members(&all, &FOUR));
     wait_until(soon(), "all agents list the versions of the fake member", || {
         check_protocol(&all, "s", [2, 9, 5])
     });

@@ -4,9 +4,7 @@ use super::{FOUR, HASHICORP_VERSIONS, THREE, assert_no_warnings, check_protocol,
 use crate::harness::fake_member::FakeMember;
 use crate::harness::peers::hashicorp_serf;
 use crate::harness::rpc::counter;
-use crate::harness::{
-    Agent, Network, check_exact_members, check_statuses, promised_within, soon, wait_until,
-};
+use crate::harness::{Agent, Network, check_exact_members, check_statuses, soon, wait_until};
 use crate::mixed::check_handled_once;
 use serf::model::{Incarnation, Versions};
 use serf::wire::message::{Message, PeerRow, PeerState};
@@ -102,7 +100,7 @@ fn invalid_version_vector_is_rejected_without_side_effects() {
         "an invalid entry must not block the join: {response:?}"
     );
 
-    wait_until(promised_within(10), "all agents list the valid member", || check_exact_members(&all, &FOUR));
+    wait_until(soon(), "all agents list the valid member", || check_exact_members(&all, &FOUR));
     // Joins and push/pulls still work with both implementations.
     let o3 = spec(&net, "o3", 4).join(o1.gossip()).start();
     let h2 = spec(&net, "h2", 5).program(&hashicorp).join(o1.gossip()).start();
@@ -110,9 +108,7 @@ fn invalid_version_vector_is_rejected_without_side_effects() {
     o3.ctl(&["join", &h1.gossip().to_string()]).expect_success();
     let six = [&FOUR[..], &[("h2", "alive"), ("o3", "alive")]].concat();
     let all_agents = [o1, o2, h1, &o3, &h2];
-    wait_until(promised_within(10), "all agents list the new members", || {
-        check_exact_members(&all_agents, &six)
-    });
+    wait_until(soon(), "all agents list the new members", || check_exact_members(&all_agents, &six));
 
     // Only the agent that received the invalid vectors logs them, once for each name. It does not forward them.
     for about in ["unfit", "o2", "h1"] {
@@ -134,7 +130,7 @@ fn member_keeps_its_versions_when_it_announces_invalid_ones() {
     let [o1, o2, h1] = all;
     let member = FakeMember::start("s", net.gossip(9), HASHICORP_VERSIONS);
     member.join(o1.gossip(), Dialect::Hashicorp, vec![]);
-    wait_until(promised_within(10), "all agents list the fake member", || check_exact_members(&all, &FOUR));
+    wait_until(soon(), "all agents list the fake member", || check_exact_members(&all, &FOUR));
 
     let (before, start) = (counter(o1, "refused_malformed"), Instant::now());
     let mut incarnation = 1;
@@ -164,9 +160,7 @@ fn member_keeps_its_versions_when_it_announces_invalid_ones() {
     assert_no_warnings(&all, &[REFUSAL]);
     // The failure of the member is detected as usual.
     drop(member);
-    wait_until(promised_within(30), "the failure of the member is detected", || {
-        check_statuses(&all, &[("s", "failed")])
-    });
+    wait_until(soon(), "the failure of the member is detected", || check_statuses(&all, &[("s", "failed")]));
 }
 
 /// Sends an invalid vector to a HashiCorp agent. memberlist accepts the vector from gossip and afterwards rejects all
@@ -201,9 +195,7 @@ fn vector_that_blocks_hashicorps_push_pulls_does_not_affect_rust_agents() {
     o1.ctl(&["join", &h1.gossip().to_string()]).expect_success();
     let ours = [o1, o2, &o3];
     let four = [&THREE[..], &[("o3", "alive")]].concat();
-    wait_until(promised_within(10), "Rust agents can still join in both directions", || {
-        check_exact_members(&ours, &four)
-    });
+    wait_until(soon(), "Rust agents can still join in both directions", || check_exact_members(&ours, &four));
     wait_until(soon(), "HashiCorp's agent lists the new member", || check_statuses(&[h1], &four));
     o3.ctl(&["event", "deploy", "after the refusal"]).expect_success();
     wait_until(soon(), "each handler runs once", || {

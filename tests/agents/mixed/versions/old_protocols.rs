@@ -2,7 +2,7 @@
 
 use super::{assert_no_warnings, check_protocol, spec};
 use crate::harness::peers::hashicorp_serf;
-use crate::harness::{Network, check_exact_members, promised_within, soon, wait_until};
+use crate::harness::{Network, check_exact_members, soon, wait_until};
 use crate::mixed::{check_handled_once, check_query_responses};
 use std::path::Path;
 
@@ -37,7 +37,7 @@ fn check_old_protocol(hashicorp: &Path, protocol: u64) {
     {
         let all = [&o1, &h1, &o2, &h2, &new];
         let names = ["h1", "h2", "h3", "o1", "o2"];
-        wait_until(promised_within(10), "all agents agree on the members", || {
+        wait_until(soon(), "all agents agree on the members", || {
             check_exact_members(&all, &names.map(|name| (name, "alive")))
         });
         for name in names {
