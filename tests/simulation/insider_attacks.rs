@@ -6,6 +6,7 @@ use crate::chaos::{run, runs};
 use crate::health_checks;
 use crate::insiders::Insiders;
 use crate::scenario::Scenario;
+use crate::setup::by_effort;
 use crate::tally::Tally;
 use crate::world::World;
 use std::time::Duration;
@@ -33,5 +34,10 @@ fn run_attack(seed: u64) -> (Tally, Duration) {
 #[test]
 fn cluster_recovers_after_attack_by_insiders() {
     const EXPECTED: &[&str] = &["forged datagrams", "repeated datagrams", "streams of insiders"];
-    run("cluster_recovers_after_attack_by_insiders", 50_000..50_000 + runs(6), EXPECTED, run_attack);
+    run(
+        "cluster_recovers_after_attack_by_insiders",
+        50_000..50_000 + runs(by_effort(3, 12)),
+        EXPECTED,
+        run_attack,
+    );
 }

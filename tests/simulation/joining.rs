@@ -2,7 +2,7 @@
 //! return of members after a long pause.
 
 use crate::recovery_checks::{RECOVERY_TIME, check_recovery, wait_until};
-use crate::setup::{cluster, lan, logged_events, percentiles, start_unjoined};
+use crate::setup::{by_effort, cluster, lan, logged_events, percentiles, start_unjoined};
 use crate::world::World;
 use serf::membership::Config;
 use serf::model::{LamportTime, MemberEventKind, NodeName, Tags};
@@ -22,7 +22,7 @@ fn fifty_simultaneous_joins_complete_quickly() {
 fn measure(what: &str, config: Config) {
     const N: usize = 50;
     let mut took = Vec::new();
-    for seed in 0..20 {
+    for seed in 0..by_effort(6, 20) {
         let mut world = start_unjoined(N, seed, config.clone());
         let first = world.processes[0].addr;
         world.processes[0].joined = true;
@@ -48,7 +48,7 @@ fn measure(what: &str, config: Config) {
 #[test]
 fn new_member_receives_all_members_independent_of_cluster_size() {
     for n in 64..68 {
-        for seed in 0..4 {
+        for seed in 0..by_effort(1, 4) {
             let mut world = cluster(n, seed, lan());
             let name = NodeName::new("newcomer").expect("a short name");
             let newcomer = world.start(&name, world.fresh_address(), Tags::default());
