@@ -15,7 +15,7 @@ mod starts;
 
 use self::expectation::Expected::{Meant, Otherwise, Same};
 use self::expectation::{At, Row};
-use crate::harness::notes::print_notice;
+use crate::harness::notes::note_skipped;
 use crate::harness::peers::hashicorp_serf;
 use crate::harness::{Agent, Network, Scratch, command, run, run_command, serf};
 use std::path::{Path, PathBuf};
@@ -194,8 +194,8 @@ fn both_programs_behave_alike_except_for_declared_differences() {
     let Some(hashicorp) = hashicorp_serf() else { return };
     let version = run(&hashicorp, ["version"]);
     if !version.expect_success().starts_with("0.8.") {
-        return print_notice(&format!(
-            "SKIPPED: the table describes version 0.8, but HashiCorp's program is version {}",
+        return note_skipped(&format!(
+            "the table describes version 0.8, but HashiCorp's program is version {}",
             version.expect_success()
         ));
     }

@@ -100,9 +100,9 @@ fn slow_reader_is_told_how_many_events_it_has_missed() {
     let net = Network::claim();
     let agent = Agent::start(Config::new("a").bind(net.gossip(1))).unwrap();
     let (slow, mut fast) = (agent.subscribe(), agent.subscribe());
-    for i in 0..5000 {
-        agent.user_event(i.to_string(), "").unwrap();
-        assert_eq!(next_user_event(&mut fast), i.to_string());
+    for batch in (0..5000).step_by(50).map(|first| first..first + 50) {
+        batch.clone().for_each(|i| agent.user_event(i.to_string(), "").unwrap());
+        batch.for_each(|i| assert_eq!(next_user_event(&mut fast), i.to_string()));
     }
     drop(agent);
     let events: Vec<Event> = slow.collect();

@@ -8,14 +8,14 @@ use crate::harness::kernel::{dropped_datagrams, unaccepted_connections, unread_b
 use crate::harness::notes::{note, seed};
 use crate::harness::raw_rpc::{RpcBody, rpc_request};
 use crate::harness::{
-    Agent, Network, Relay, check_exact_members, check_statuses, check_throughout, poll_until, soon,
-    wait_until, within,
+    Agent, Network, Relay, check_exact_members, check_statuses, check_throughout, is_long_run, poll_until,
+    soon, wait_until, within,
 };
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream, UdpSocket};
 use std::time::Duration;
 
-/// Number of datagrams in the flood. Together with [`STREAMS`], 100,000 packets are sent.
+/// Number of datagrams in the flood of a long run. Together with [`STREAMS`], 100,000 packets are sent.
 const DATAGRAMS: usize = 80_000;
 const STREAMS: usize = 20_000;
 
@@ -120,6 +120,11 @@ impl Memory {
     }
 }
 
+/// Returns the size of a flood: all packets in a long run, and a tenth of them otherwise.
+fn scaled(count: usize) -> usize {
+    if is_long_run() { count } else { count / 10 }
+}
+
 /// Checks that the agent replies to commands.
 #[track_caller]
 fn check_replies_to_commands(agent: &Agent) {
@@ -182,15 +187,15 @@ fn agent_survives_a_flood_of_random_and_damaged_packets() {
 
     let seed = seed(DEFAULT_SEED);
     let mut datagrams = Mutator::new(seed, targets.datagrams.clone());
-    flood_datagrams(n1, net.gossip(15), DATAGRAMS, &mut datagrams, &mut memory);
+    flood_datagrams(n1, net.gossip(15), scaled(DATAGRAMS), &mut datagrams, &mut memory);
     assert_eq!(targets.check_no_failures(), Ok(()), "after the flood of datagrams");
 
     let mut streams = Mutator::new(seed, targets.streams.clone());
-    flood_streams(n1, n1.gossip(), STREAMS, &mut streams, &mut memory);
+    flood_streams(n1, n1.gossip(), scaled(STREAMS), &mut streams, &mut memory);
     assert_eq!(targets.check_no_failures(), Ok(()), "after the flood of streams");
 
     let requests = vec![rpc_request(1, "handshake", Some(RpcBody::Handshake { version: 1 }))];
-    flood_streams(n1, n1.rpc(), STREAMS / 10, &mut Mutator::new(seed, requests), &mut memory);
+    flood_streams(n1, n1.rpc(), scaled(STREAMS) / 10, &mut Mutator::new(seed, requests), &mut memory);
 
     wait_until(soon(), "both agents still agree", || check_exact_members(&[n1, &targets.n2], &BOTH_ALIVE));
     // By now, a probe that was lost during the flood would have led to a failure report.
@@ -211,9 +216,9 @@ fn agent_survives_damaged_packets_with_correct_checksums() {
     let mut memory = Memory::start(n1);
     let seed = seed(DEFAULT_SEED);
     let mut packets = Mutator::new(seed, targets.datagrams.clone()).repairing_checksums();
-    flood_datagrams(n1, net.gossip(15), REPAIRED_DATAGRAMS, &mut packets, &mut memory);
+    flood_datagrams(n1, net.gossip(15), scaled(REPAIRED_DATAGRAMS), &mut packets, &mut memory);
     let mut packets = Mutator::new(seed, targets.streams.clone()).repairing_checksums();
-    flood_streams(n1, n1.gossip(), REPAIRED_STREAMS, &mut packets, &mut memory);
+    flood_streams(n1, n1.gossip(), scaled(REPAIRED_STREAMS), &mut packets, &mut memory);
     check_replies_to_commands(n1);
     wait_until(soon(), "the running members are listed as alive", || {
         check_statuses(&[n1, &targets.n2], &BOTH_ALIVE)

@@ -1,13 +1,12 @@
 //! Shared code of these tests: starts real agents on loopback addresses and drives them through their command line,
 //! the RPC protocol and their sockets.
 //!
-//! Only `rpc`, `raw_rpc` and `fake_member` use the library, for its RPC client and its codecs. The tests therefore
+//! The harness uses the library only for its RPC client and its codecs. The tests therefore
 //! also work with other programs that have Serf's command line, such as HashiCorp's agent (see `program`).
 //!
 //! All tests run in one process. To keep them independent of each other, each test claims its own [`Network`] and
 //! uses unique names and directories. Waiting always means polling with a deadline ([`wait_until`]). Dropping an
-//! [`Agent`] ends its process. A test that loads the machine, or needs a quiet one, uses [`Network::claim_exclusive`]
-//! or [`Network::claim_quiet`].
+//! [`Agent`] ends its process. A test that loads the machine, or needs a quiet one, uses [`Network::claim_exclusive`].
 
 mod agent;
 pub(crate) mod fake_member;
@@ -34,6 +33,7 @@ mod wait;
 pub(crate) use agent::{Agent, Signal};
 pub(crate) use members::{check_alive_at, check_exact_members, check_statuses};
 pub(crate) use network::{Network, free_ipv6_addresses};
+pub(crate) use notes::is_long_run;
 pub(crate) use program::{
     CommandOutput, RunningCommand, command, run, run_command, run_with_env, serf, serf_ctl,
 };

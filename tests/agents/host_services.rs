@@ -1,6 +1,6 @@
 //! Integration with the host: syslog, systemd, s6, init scripts, JSON logs and the keys of `info`.
 
-use crate::harness::notes::note;
+use crate::harness::notes::note_skipped;
 use crate::harness::{Network, Scratch, Signal, serf, soon, wait_until, within};
 use serde_json::Value;
 use std::os::unix::net::UnixDatagram;
@@ -163,7 +163,7 @@ fn info_has_the_same_keys_as_hashicorps() {
 #[test]
 fn agent_with_syslog_enabled_fails_without_syslog() {
     if Path::new("/dev/log").exists() {
-        note("SKIPPED: this host has a syslog");
+        note_skipped("this host has a syslog");
         return;
     }
     let net = Network::claim();
@@ -187,7 +187,7 @@ fn log_is_sent_to_syslog() {
         .args(["-m", "--propagation=private", "sh", "-c", &script, "sh", &dir])
         .output();
     if !is_permitted.is_ok_and(|output| output.status.success()) {
-        note("SKIPPED: log_is_sent_to_syslog: needs root and unshare for a mount namespace");
+        note_skipped("needs root and unshare for a mount namespace");
         return;
     }
     let syslog = UnixDatagram::bind(devices.join("log")).unwrap();

@@ -1,6 +1,6 @@
 //! The HTTP interface of an agent, tested with plain sockets, a browser and Prometheus's `promtool`.
 
-use crate::harness::notes::note;
+use crate::harness::notes::skip;
 use crate::harness::{Agent, Network, Scratch, Signal, soon, wait_until, within};
 use serde_json::Value;
 use std::io::{Read, Write};
@@ -159,15 +159,11 @@ fn reload_adds_replaces_and_removes_the_auth_key() {
     }
 }
 
-/// Returns the first of these programs that is installed. Otherwise, the test is skipped even in CI, because the
-/// programs are not required for development.
+/// Returns the first of these programs that is installed, or skips the test.
 fn installed(programs: &[&str]) -> Option<String> {
     let runs = |program: &&&str| Command::new(program).arg("--version").output().is_ok();
     let found = programs.iter().find(runs).map(|program| program.to_string());
-    if found.is_none() {
-        note(&format!("SKIPPED: none of {programs:?} is installed"));
-    }
-    found
+    found.or_else(|| skip(&format!("none of {programs:?} is installed")))
 }
 
 #[test]

@@ -2,7 +2,8 @@
 //! operators, clients and other members do.
 //!
 //! Each module covers one subject, and `scripts/test NAME` runs a single module. The shared test code is in
-//! `harness`.
+//! `harness`. Only `scripts/test release` runs `attacks` and the modules named `release`, whose tests take minutes or
+//! need the machine for themselves.
 #![allow(clippy::disallowed_methods, reason = "tests read clocks, files and sockets; rules do not")]
 
 mod harness;
@@ -11,9 +12,9 @@ mod harness;
 mod cluster;
 mod coordinates;
 mod crashes;
+mod detection_time;
 mod discovery;
 mod name_conflicts;
-mod pauses;
 mod recovery;
 mod seeds_by_dns;
 mod snapshot;

@@ -1,7 +1,6 @@
 //! Files that `serf members -output` updates for other programs, and health checks that determine which members the
 //! files contain.
 
-use crate::harness::log_warnings::ExpectedWarning;
 use crate::harness::machine::{stall_since, start_stall_detector};
 use crate::harness::mixed_cluster::MixedCluster;
 use crate::harness::notes::note;
@@ -223,8 +222,6 @@ fn check_results_are_visible_to_hashicorps_agents() {
     });
     let all = |expected: &str| watched.iter().try_for_each(|watched| watched.check_names(expected));
     wait_until(soon(), "all checks pass", || all("o1 o2 o3"));
-    mixed
-        .expect_warnings([ExpectedWarning::new("o2", "[WARN] agent: Check 'web' is warning: exit status 1")]);
     fs::write(directory.path().join("o2"), "1").unwrap();
     wait_until(soon(), "the member with the failed check is removed", || all("o1 o3"));
     wait_until(soon(), "HashiCorp's command lists the member", || {

@@ -1,4 +1,4 @@
-//! Clusters of Rust and HashiCorp agents. Each test also checks the logs of all agents for unexpected warnings.
+//! Clusters of Rust and HashiCorp agents. Each test also checks the logs of all agents for signs of an incompatibility.
 
 mod agreement;
 mod arbitrary_bytes;
@@ -6,6 +6,7 @@ mod dialects;
 mod everyday_operation;
 mod keys;
 mod name_conflicts;
+mod release;
 mod rolling_replacement;
 mod versions;
 

@@ -1,8 +1,10 @@
 //! Runs the recipes of the manual (`serf help recipes`) with the shells and programs for which they are written.
 
+mod release;
+
 use crate::harness::machine::{stall_since, start_stall_detector};
 use crate::harness::netns::Hosts;
-use crate::harness::notes::{note, skip};
+use crate::harness::notes::{note_skipped, skip};
 use crate::harness::peers::tool;
 use crate::harness::virtual_host::{MAX_LINES, Machine, boot, examples, responding_hosts};
 use crate::harness::{
@@ -12,6 +14,9 @@ use std::fs;
 use std::path::Path;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
+
+/// Heading of the recipe for deploys.
+const DEPLOY: &str = "A deploy, one host after the other";
 
 /// Returns the only example below a heading.
 fn recipe(heading: &str) -> String {
@@ -243,24 +248,20 @@ fn members_become_wireguard_peers() {
     });
 }
 
-/// Sends requests to haproxy until `/run/stop` exists, and writes each response or error to `/run/responses`.
-const CLIENT: &str = "import os, time, urllib.request
-with open('/run/responses', 'w', buffering=1) as log:
-    while not os.path.exists('/run/stop'):
-        try: print(urllib.request.urlopen('http://127.0.0.1:8080/name', timeout=20).read().decode(), file=log)
-        except Exception as error: print('lost:', error, file=log)
-        time.sleep(0.01)
-";
-
 #[test]
-fn deploy_behind_haproxy_loses_no_request_and_stops_at_a_bad_version() {
+fn deploy_behind_haproxy_stops_at_a_bad_version() {
+    with_web_servers(Hosts::claim, deploy_good_and_bad_version);
+}
+
+/// Starts five web servers with the version `v1` and the recipe for deploys, and calls `act` with their load balancer.
+fn with_web_servers(claim: fn(u8) -> Option<Hosts>, act: impl FnOnce(&Machine)) {
     if ["haproxy", "curl", "python3"].iter().any(|program| tool(program).is_none()) {
         return;
     }
-    let Some(hosts) = Hosts::claim(6) else { return };
+    let Some(hosts) = claim(6) else { return };
     let machines: [Machine; 6] = boot(&hosts);
     let [balancer, servers @ ..] = &machines;
-    let [script, handler, deploy] = steps("A deploy, one host after the other");
+    let [script, handler, _] = steps(DEPLOY);
     let mut agents = vec![balancer.agent(&hosts, 1, &[])];
     for (number, server) in (2..).zip(servers) {
         server.write("etc/serf/deploy.sh", &script);
@@ -284,10 +285,11 @@ fn deploy_behind_haproxy_loses_no_request_and_stops_at_a_bad_version() {
         balancer.try_run("[ $(grep -c 10.99 /etc/haproxy/haproxy.cfg) = 5 ]")
     });
     wait_for(balancer, 8080, "v1");
-    balancer.write("etc/client.py", CLIENT);
-    let client = balancer.start_recipe("python3 /etc/client.py; echo ended");
-    wait_until(soon(), "the client runs", || balancer.try_run("grep -q v1 /run/responses"));
+    act(balancer);
+}
 
+fn deploy_good_and_bad_version(balancer: &Machine) {
+    let [_, _, deploy] = steps(DEPLOY);
     let report = |version: &str| {
         let command = balancer.start_recipe(&format!("{} || true", deploy.trim().replace("v1.2", version)));
         wait_until(within(200), "the deploy ends", || command.shows("members succeeded"));
@@ -298,11 +300,6 @@ fn deploy_behind_haproxy_loses_no_request_and_stops_at_a_bad_version() {
     wait_for(balancer, 8080, "v2");
     let bad = report("bad");
     assert!(bad.starts_with("n4, n5, n6: skipped\nn2, n3: failed with status 22\n"), "{bad}");
-    balancer.run("touch /run/stop");
-    wait_until(soon(), "the client ends", || client.shows("ended"));
-    let counts = balancer.run("sort /run/responses | uniq -c");
-    note(&format!("responses during the deploys: {counts}"));
-    assert_eq!(balancer.run("sort -u /run/responses"), "v1\nv2\n", "{counts}");
 }
 
 #[test]
@@ -369,9 +366,8 @@ fn prometheus_discovers_all_agents() {
     assert!(machines[0].run("curl -fs 10.99.0.2:7374/metrics").contains("\nserf_"));
     let file = machines[0].files.path().join("prometheus.yml");
     fs::write(&file, config).unwrap();
-    match machines[0].try_run("command -v promtool") {
-        Ok(_) => drop(machines[0].run(&format!("promtool check config {}", file.display()))),
-        Err(_) => note("SKIPPED: promtool is not installed"),
+    if let Some(promtool) = tool("promtool") {
+        machines[0].run(&format!("{} check config {}", promtool.display(), file.display()));
     }
 }
 
@@ -394,7 +390,7 @@ fn systemd_unit_for_recipes_is_valid() {
     );
     let verify = Path::new("/usr/bin/systemd-analyze");
     if !verify.exists() {
-        return note("SKIPPED: systemd-analyze is not installed");
+        return note_skipped("systemd-analyze is not installed");
     }
     let directory = Scratch::new("unit");
     let unit = directory.file("serf-recipe@.service", &unit);

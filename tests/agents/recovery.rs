@@ -6,7 +6,7 @@ use crate::harness::{
     Agent, AgentSpec, Network, Relay, Scratch, Signal, check_exact_members, check_statuses, check_throughout,
     soon, wait_until, within,
 };
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The seed starts after the agent, which joins without further action.
 #[test]
@@ -176,8 +176,12 @@ fn a_split_fails_nobody_within_a_half() {
         }
     });
     hosts.reconnect_switches();
-    wait_until(within(60), "all members are alive again", || see(&agents, &names, "alive"));
-    check_throughout(Duration::from_secs(3), "they stay alive", || see(&agents, &names, "alive"));
+    // A suspicion about the other half can still expire just after the split has ended.
+    let mut last_failure = Instant::now();
+    wait_until(within(60), "all members are alive again, and stay so", || {
+        see(&agents, &names, "alive").inspect_err(|_| last_failure = Instant::now())?;
+        if last_failure.elapsed() > Duration::from_secs(3) { Ok(()) } else { Err("not for long".into()) }
+    });
     for (half, names) in [(left, left_names), (right, right_names)] {
         for (agent, name) in half.iter().flat_map(|agent| names.iter().map(move |name| (agent, name))) {
             let failures = agent.log_count(&format!("EventMemberFailed: {name} "));

@@ -1,6 +1,8 @@
 //! Reload of the configuration by SIGHUP: either all changes apply, or none.
 
-use crate::harness::{Agent, Network, Scratch, Signal, check_statuses, soon, wait_until, within};
+use crate::harness::{
+    Agent, Network, Scratch, Signal, check_statuses, is_long_run, soon, wait_until, within,
+};
 use serde_json::{Value, json};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -109,7 +111,7 @@ fn invalid_join_address_causes_a_warning() {
 
 #[test]
 fn no_event_is_lost_during_reloads() {
-    let rounds = if std::env::var_os("SERF_TEST_LONG").is_some() { 100 } else { 20 };
+    let rounds = if is_long_run() { 100 } else { 20 };
     let net = Network::claim();
     let scratch = Scratch::new("reload-load");
     let file = File(scratch.path().join("serf.json"));

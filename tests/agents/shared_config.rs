@@ -155,6 +155,8 @@ fn observe_all_settings(program: &Path, net: &Network) -> Observations {
     });
     let mut n1 = spec.start();
     wait_until(soon(), "n1 has rejoined", || check_statuses(&[&seed], &[("n1", "alive")]));
+    // HashiCorp's agent installs its signal handlers after the last line of its startup. This line follows a second later.
+    wait_until(soon(), "n1 has completed its startup", || n1.logged("Received event: member-join"));
     n1.signal(Signal::Terminate);
     observed.insert("exit after SIGTERM", format!("{:?}", n1.wait_exit(within(20)).code()));
     n1.wait_logged(1, "Gracefully shutting down agent");

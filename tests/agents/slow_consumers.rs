@@ -4,7 +4,7 @@
 use crate::harness::notes::note;
 use crate::harness::rpc::{Listener, client, counter};
 use crate::harness::{
-    Agent, Network, Scratch, Signal, check_exact_members, poll_until, soon, wait_until, within,
+    Agent, Network, Scratch, Signal, check_exact_members, is_long_run, poll_until, soon, wait_until, within,
 };
 use serf::rpc::{Client, ClientError, Record};
 use std::collections::BTreeMap;
@@ -32,8 +32,7 @@ const MAX_GROWTH_KIB: u64 = 24 * 1024;
 const MAX_RESPONSE_TIME: Duration = Duration::from_secs(2);
 
 fn duration() -> usize {
-    let long = std::env::var("SERF_TEST_LONG").is_ok_and(|value| value == "1");
-    if long { 30 } else { 8 }
+    if is_long_run() { 30 } else { 8 }
 }
 
 fn lines(path: &Path) -> Vec<String> {
@@ -67,7 +66,7 @@ fn payload(n: usize) -> Vec<u8> {
 
 #[test]
 fn stuck_consumers_do_not_affect_others() {
-    let net = Network::claim_quiet();
+    let net = Network::claim();
     let scratch = Scratch::new("consumers");
     let [good, child] = ["good", "child"].map(|name| scratch.path().join(name));
     let n1 = net

@@ -56,11 +56,6 @@ impl Files {
     }
 }
 
-/// Checks whether thorough tests with many rounds were requested (`SERF_TEST_LONG=1`).
-fn is_thorough_run() -> bool {
-    std::env::var("SERF_TEST_LONG").is_ok_and(|value| value == "1")
-}
-
 /// Checks that the agent has rejoined the cluster by itself exactly once since its start.
 fn check_rejoined(agent: &Agent) -> Result<(), String> {
     let count = agent.log_count("Re-joined to previously known node: ");

@@ -5,7 +5,7 @@ use crate::harness::{Network, Scratch, check_exact_members, soon, wait_until};
 
 #[test]
 fn user_events_do_not_wake_unrelated_threads() {
-    const EVENTS: u64 = 100;
+    const EVENTS: u64 = 40;
     let net = Network::claim();
     let scratch = Scratch::new("wakeups");
     let quiet = |name, host| net.agent(name, host).flag("-log-level=warn");

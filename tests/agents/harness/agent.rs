@@ -5,6 +5,7 @@ use super::scratch::Scratch;
 use super::spec::AgentSpec;
 use super::wait::{Deadline, forget_log, last_logs, remember_log, soon, wait_until};
 use serde_json::Value;
+use serf::rpc::{Client, ClientConfig, ClientError};
 use std::fs::{self, File};
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
@@ -230,8 +231,25 @@ impl Agent {
         run_command(command, COMMAND_DEADLINE)
     }
 
+    /// Makes an RPC call from this process, because polls that start a process for each agent would overload the
+    /// machine. Returns `None` if the agent runs with a command prefix, which may put it into another network.
+    pub(super) fn call_directly<T>(
+        &self,
+        call: impl FnOnce(&mut Client) -> Result<T, ClientError>,
+    ) -> Option<Result<T, String>> {
+        self.spec.command_prefix.is_empty().then(|| {
+            let client = Client::connect(&ClientConfig::new(self.rpc().to_string()));
+            client.and_then(|mut client| call(&mut client)).map_err(|e| format!("{}: {e}", self.name()))
+        })
+    }
+
     /// Returns a value from the output of `info`, by section and key.
     pub(crate) fn info(&self, section: &str, key: &str) -> Result<String, String> {
+        if let Some(stats) = self.call_directly(Client::stats) {
+            let value = stats?.get_mut(section).and_then(|values| values.remove(key.as_bytes()));
+            let missing = || format!("info of {} has no {section}: {key}", self.name());
+            return value.map(|value| value.to_lossy().into_owned()).ok_or_else(missing);
+        }
         let output = self.ctl(&["info", "-format=json"]);
         let info: Value = serde_json::from_str(&output.stdout).map_err(|e| format!("{e}: {output}"))?;
         match &info[section][key] {

@@ -1,6 +1,7 @@
 //! Socket statistics from the kernel (`/proc/net`).
 
-use std::fs;
+use std::fs::File;
+use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
 
 /// Returns the number of received bytes that the owner of a UDP socket has not read yet. IPv4 only.
@@ -33,7 +34,8 @@ fn socket_columns(table: &str, socket: SocketAddr) -> Vec<String> {
     let SocketAddr::V4(v4) = socket else { panic!("{socket} is not IPv4") };
     // The kernel prints the address as one hexadecimal number in native byte order.
     let local = format!(" {:08X}:{:04X} 00000000:0000 ", u32::from_ne_bytes(v4.ip().octets()), v4.port());
-    let table = fs::read_to_string(table).expect("the kernel lists its sockets");
-    let row = table.lines().find(|line| line.contains(&local)).unwrap_or_default();
+    // The kernel lists listeners first. Reading all the thousands of connections after them would take long.
+    let table = BufReader::new(File::open(table).expect("the kernel lists its sockets"));
+    let row = table.lines().map_while(Result::ok).find(|line| line.contains(&local)).unwrap_or_default();
     row.split_whitespace().map(str::to_string).collect()
 }

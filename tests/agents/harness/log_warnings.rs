@@ -1,24 +1,51 @@
-//! Checks the logs of agents. A test fails on each error or warning that it does not expect, unless a stall of the
-//! machine explains the warning.
+//! Checks the logs of agents for signs that two programs do not understand each other.
+//!
+//! Other warnings do not fail a test. HashiCorp's gossip is random and can miss a member, and a busy machine delays
+//! replies, so that correct agents also log refused connections, timeouts and refutations.
 
 use super::agent::Agent;
-use super::machine::{STALL_EFFECTS, stall_since};
-use super::notes::print_notice;
-use std::time::Instant;
 
-/// Patterns of warnings about late replies and slow scripts. A stall of the machine can cause each of them.
-const STALL_WARNINGS: [&str; 7] = [
-    "[ERR] memberlist: Push/Pull with * failed: *i/o timeout",
-    "[ERR] memberlist: Push/Pull with * failed: timed out*",
-    "[ERR] memberlist: Failed fallback ping: *i/o timeout",
-    "[WARN] memberlist: Was able to connect to *",
-    "[WARN] memberlist: Refuting a suspect message (from: *)",
-    "[WARN] memberlist: This process did not run for *",
-    "[WARN] agent: Script * slow, execution exceeding *",
+/// Parts of the warnings, in lower case, with which either program reports a message that it cannot read or does not
+/// accept, or its own crash.
+const INCOMPATIBILITIES: &[&str] = &[
+    // The bytes cannot be read.
+    "decod",
+    "decompress",
+    "decrypt",
+    "checksum",
+    "failed to convert",
+    "failed to parse",
+    "truncated messages",
+    "too short",
+    "zero bytes",
+    "invalid",
+    "ignoring a stream",
+    // The type or the version is unknown.
+    "bad type",
+    "unknown type",
+    "unrecognized",
+    "unhandled",
+    "not supported",
+    "unsupported",
+    "incompatible",
+    // The content is refused.
+    "conflict",
+    "mismatch",
+    "unexpected node",
+    "rejected",
+    "refusing",
+    "ignoring an alive message",
+    "ignoring alive message",
+    "ignoring what is said",
+    "failed push/pull merge",
+    "reports an error",
+    // The program has crashed.
+    "panic",
+    "fatal error",
 ];
 
-/// Name of the agent and the warning that it logged.
-pub(crate) type LoggedWarning = (String, String);
+/// Start of the line that a Rust agent logs for a datagram that it cannot read. Its level is usually `debug`.
+const UNREADABLE_DATAGRAM: &str = "memberlist: Ignoring a datagram";
 
 /// Returns the error or warning in a line of a log, without the timestamp.
 pub(crate) fn parse_warning(line: &str) -> Option<&str> {
@@ -59,39 +86,51 @@ pub(crate) fn matches_pattern(pattern: &str, text: &str) -> bool {
     text.ends_with(end)
 }
 
-/// Fails if one of the agents has logged an error or warning that the test does not expect. Warnings that a stall of
-/// the machine explains are ignored if the stall was detected after `since`.
-#[track_caller]
-pub(crate) fn assert_no_warnings<'a>(
-    agents: impl IntoIterator<Item = &'a Agent>,
-    expected_warnings: &[ExpectedWarning],
-    since: Instant,
-) {
-    let mut warnings = Vec::new();
-    for agent in agents {
-        let (who, log) = (agent.name(), agent.log());
-        let is_expected = |line: &&str| expected_warnings.iter().any(|expect| expect.matches(who, line));
-        // Warnings after a shutdown signal concern the shutdown itself and are not checked.
-        let life = log.split("==> Caught signal: ").next().unwrap_or_default();
-        let lines = life.lines().filter_map(parse_warning).filter(|line| !is_expected(line));
-        warnings.extend(lines.map(|line| (who.to_string(), line.to_string())));
+/// Returns the line of a log without its timestamp, if it shows an incompatibility.
+fn parse_incompatibility(line: &str) -> Option<&str> {
+    if let Some(at) = line.find(UNREADABLE_DATAGRAM) {
+        return Some(&line[at..]);
     }
-    let warnings = without_stall_warnings(warnings, since);
-    assert!(warnings.is_empty(), "unexpected warnings: {warnings:#?}");
+    // HashiCorp's agent calls it a failure to decode if an RPC client closes its connection abruptly.
+    let warning =
+        parse_warning(line).filter(|warning| !warning.contains("failed to decode request header"))?;
+    let lower_case = warning.to_lowercase();
+    INCOMPATIBILITIES.iter().any(|part| lower_case.contains(part)).then_some(warning)
 }
 
-/// Removes the warnings that a stall of the machine explains, if there was a stall since `since`.
-pub(crate) fn without_stall_warnings(mut warnings: Vec<LoggedWarning>, since: Instant) -> Vec<LoggedWarning> {
-    if let Some(stall) = stall_since(since.checked_sub(STALL_EFFECTS).unwrap_or(since)) {
-        warnings.retain(|(who, line)| {
-            let late = STALL_WARNINGS.iter().any(|pattern| matches_pattern(pattern, line));
-            if late {
-                print_notice(&format!("ignored because {stall}: {who} logged {line}"));
-            }
-            !late
-        });
+/// Fails if one of the agents has logged an incompatibility that the test does not expect.
+#[track_caller]
+pub(crate) fn assert_compatible<'a>(
+    agents: impl IntoIterator<Item = &'a Agent>,
+    expected: &[ExpectedWarning],
+) {
+    let mut found = Vec::new();
+    for agent in agents {
+        let (who, log) = (agent.name(), agent.log());
+        // The last line may be incomplete, and would then not match its pattern.
+        let lines = log.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n'));
+        let is_expected = |line: &&str| expected.iter().any(|warning| warning.matches(who, line));
+        let unexpected = lines.filter_map(parse_incompatibility).filter(|line| !is_expected(line));
+        found.extend(unexpected.map(|line| format!("{who}: {line}")));
     }
-    warnings
+    assert!(found.is_empty(), "agents do not understand each other: {found:#?}");
+}
+
+#[test]
+fn unreadable_messages_are_incompatibilities_but_lost_and_late_ones_are_not() {
+    for (line, is_incompatibility) in [
+        ("[ERR] memberlist: Failed to decode ack response: EOF from=127.0.0.2:7946", true),
+        ("[ERR] serf: Error decoding query message: msgpack decode error", true),
+        ("[WARN] serf: Received message of unknown type: 12", true),
+        ("[DEBUG] memberlist: Ignoring a datagram from 127.0.0.2:7946: it is truncated", true),
+        ("thread 'serf-probe' panicked at src/agent/probe.rs", true),
+        ("[ERR] memberlist: Failed fallback ping: dial tcp 127.0.0.3:7946: connection refused", false),
+        ("[WARN] memberlist: Refuting a suspect message (from: h1)", false),
+        ("[WARN] memberlist: This process did not run for 1.2 s; ignoring missing acks", false),
+        ("[INFO] agent: Received event: user-event: invalid", false),
+    ] {
+        assert_eq!(parse_incompatibility(line).is_some(), is_incompatibility, "{line}");
+    }
 }
 
 #[test]

@@ -1,77 +1,80 @@
-//! Coordinates tests that share one machine: locks for tests that need the machine for themselves, and a detector for
+//! Coordinates tests that share one machine: a lock for tests that need the machine for themselves, and a detector for
 //! stalls, in which the machine is paused or overloaded.
 
+use super::notes::test_name;
+use rustix::fs::{FlockOperation, flock};
 use std::cell::Cell;
-use std::fs;
-use std::sync::{Mutex, Once, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::fs::{self, File};
+use std::path::Path;
+use std::sync::{Mutex, Once};
 use std::thread;
 use std::time::{Duration, Instant};
 
-// ---- Locks ----
+// ---- Lock ----
 
-/// Read-locked by each test that runs agents. A test that needs the machine for itself takes the write lock.
-static RUNNING_TESTS: RwLock<()> = RwLock::new(());
-/// Read-locked by tests that continue after they released their exclusive use of the machine. Only tests that need a
-/// quiet machine wait for these.
-static CONTINUING_TESTS: RwLock<()> = RwLock::new(());
+/// Name of the lock file in the temporary directory. All test processes of this machine use the same file.
+const LOCK_FILE: &str = "serf-tests.lock";
 
 thread_local! {
     static HAS_LEASE: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Permission to run agents, held until dropped. A test may hold only one: with two, it could wait for an exclusive
-/// test that in turn waits for the first lease.
+/// Permission to run agents, held until dropped. A test may hold only one: with two, it could wait for itself.
+///
+/// The kernel grants a shared lock even if an exclusive one is waiting. Ordinary tests therefore keep running in
+/// parallel, and the exclusive ones follow them.
 pub(crate) struct MachineLease {
-    _guards: Guards,
-}
-
-#[expect(dead_code, reason = "held until it is dropped")]
-enum Guards {
-    Shared(RwLockReadGuard<'static, ()>),
-    Exclusive(RwLockWriteGuard<'static, ()>),
-    Quiet([RwLockWriteGuard<'static, ()>; 2]),
+    _lock: File,
 }
 
 impl MachineLease {
-    /// Waits for exclusive tests to finish, then runs in parallel with other tests.
+    /// Waits until no exclusive test runs, then runs in parallel with other tests.
     pub(crate) fn shared() -> MachineLease {
-        MachineLease::acquire(|| Guards::Shared(read(&RUNNING_TESTS)))
+        MachineLease::acquire(FlockOperation::LockShared)
     }
 
-    /// Runs in parallel with all other tests, unless a test needs a quiet machine.
-    pub(crate) fn shared_unless_quiet() -> MachineLease {
-        MachineLease::acquire(|| Guards::Shared(read(&CONTINUING_TESTS)))
-    }
-
-    /// Waits until no other test runs, except tests that released their exclusive use.
+    /// Waits until no test of any process holds a lease. Only tests of `scripts/test release` may call this function,
+    /// because they hold up all others.
     pub(crate) fn exclusive() -> MachineLease {
-        MachineLease::acquire(|| Guards::Exclusive(write(&RUNNING_TESTS)))
+        let name = test_name();
+        assert!(
+            name.starts_with("attacks::") || name.contains("::release::"),
+            "a test that needs the machine for itself belongs into `attacks`, or into a module `release`"
+        );
+        MachineLease::acquire(FlockOperation::LockExclusive)
     }
 
-    /// Waits until no other test of this process runs. A test that is just releasing its exclusive use may still have
-    /// running agents.
-    pub(crate) fn quiet() -> MachineLease {
-        MachineLease::acquire(|| Guards::Quiet([write(&CONTINUING_TESTS), write(&RUNNING_TESTS)]))
-    }
-
-    fn acquire(lock: impl FnOnce() -> Guards) -> MachineLease {
+    fn acquire(operation: FlockOperation) -> MachineLease {
         assert!(!HAS_LEASE.replace(true), "a test may hold only one lease");
-        MachineLease { _guards: lock() }
+        MachineLease { _lock: lock_file(&std::env::temp_dir().join(LOCK_FILE), operation) }
     }
-}
-
-fn read(lock: &'static RwLock<()>) -> RwLockReadGuard<'static, ()> {
-    lock.read().unwrap_or_else(PoisonError::into_inner)
-}
-
-fn write(lock: &'static RwLock<()>) -> RwLockWriteGuard<'static, ()> {
-    lock.write().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Drop for MachineLease {
     fn drop(&mut self) {
         HAS_LEASE.set(false);
     }
+}
+
+/// Waits for a lock on a file, which is created if necessary. Closing the returned file releases the lock.
+pub(super) fn lock_file(path: &Path, operation: FlockOperation) -> File {
+    // The file may belong to another user. A lock needs no permission to write.
+    let file = File::open(path).or_else(|_| File::create(path));
+    let file = file.unwrap_or_else(|e| panic!("cannot open {}: {e}", path.display()));
+    rustix::io::retry_on_intr(|| flock(&file, operation)).expect("the file system supports locks");
+    file
+}
+
+#[test]
+fn lease_is_visible_to_other_processes() {
+    let _lease = MachineLease::shared();
+    let can_lock = |mode: &str| {
+        let path = std::env::temp_dir().join(LOCK_FILE);
+        let status =
+            std::process::Command::new("flock").args(["--nonblock", mode]).arg(path).arg("true").status();
+        status.expect("flock is installed").success()
+    };
+    assert!(can_lock("--shared") && !can_lock("--exclusive"));
 }
 
 // ---- Stalls ----

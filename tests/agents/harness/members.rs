@@ -1,9 +1,12 @@
 //! Member lists of agents, and checks that several agents agree.
 
 use super::agent::Agent;
-use super::program::{CommandOutput, serf_ctl};
+use super::program::CommandOutput;
 use serde_json::Value;
-use std::path::Path;
+use serf::model::Text;
+use serf::rpc::Client;
+use serf::rpc::record::MemberInfo;
+use std::net::SocketAddr;
 
 /// Member as printed by `members -format=json`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,15 +18,25 @@ pub(crate) struct Member {
 }
 
 impl Agent {
-    /// Returns the members that this agent lists, in the agent's order.
+    /// Returns the members that this agent lists, sorted by name.
     pub(crate) fn members(&self) -> Result<Vec<Member>, String> {
-        self.members_with(&serf_ctl())
-    }
-
-    /// Returns the members that this agent lists, using the given client program.
-    pub(crate) fn members_with(&self, program: &Path) -> Result<Vec<Member>, String> {
-        let output = self.ctl_with(program, &["members", "-format=json"]);
+        if let Some(records) = self.call_directly(Client::members) {
+            let mut members: Vec<Member> = records?.iter().map(convert_record).collect();
+            members.sort_by(|a, b| a.name.cmp(&b.name));
+            return Ok(members);
+        }
+        let output = self.ctl(&["members", "-format=json"]);
         parse_members(&output).ok_or_else(|| format!("{} gave no list of members: {output}", self.name()))
+    }
+}
+
+fn convert_record(record: &MemberInfo) -> Member {
+    let text = |text: &Text| text.to_lossy().into_owned();
+    Member {
+        name: text(&record.name),
+        addr: SocketAddr::new(record.addr.0, record.port).to_string(),
+        status: record.status.clone(),
+        tags: record.tags.iter().map(|(key, value)| (text(key), text(value))).collect(),
     }
 }
 

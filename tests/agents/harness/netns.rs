@@ -2,19 +2,19 @@
 //! interrupted, which partitions the network. The machine's own network is not affected.
 //!
 //! The hosts need root privileges and `ip` (Debian package `iproute2`). Without these, the tests are skipped with a
-//! notice, or fail if `SERF_REQUIRE_PEERS=1` or `CI=true` is set.
+//! notice, or fail if `CI=true` is set.
 
-use super::machine::MachineLease;
+use super::machine::{MachineLease, lock_file};
 use super::notes::skip;
 use super::program::RunningCommand;
 use super::spec::AgentSpec;
 use super::wait::{soon, wait_until};
+use rustix::fs::FlockOperation;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 /// Gossip port. Each host has its own network namespace, so all hosts use the same ports.
 const GOSSIP_PORT: u16 = 7946;
@@ -29,16 +29,24 @@ pub(crate) struct Hosts {
     _lease: MachineLease,
 }
 
-/// Serializes the creation of networks. `ip` initializes the machine for its first namespace, which fails if two
-/// processes do it at the same time.
-static BUILDING: Mutex<()> = Mutex::new(());
+/// Name of the lock file that serializes the creation of networks. `ip` initializes the machine for its first
+/// namespace, which fails if two processes do it at the same time.
+const BUILD_LOCK_FILE: &str = "serf-tests-namespaces.lock";
 
 impl Hosts {
     /// Creates the hosts. Returns `None` if this machine does not permit network namespaces.
     pub(crate) fn claim(count: u8) -> Option<Hosts> {
+        Hosts::with_lease(count, MachineLease::shared())
+    }
+
+    /// Creates the hosts like [`Hosts::claim`], and no other test runs at the same time.
+    pub(crate) fn claim_exclusive(count: u8) -> Option<Hosts> {
+        Hosts::with_lease(count, MachineLease::exclusive())
+    }
+
+    fn with_lease(count: u8, lease: MachineLease) -> Option<Hosts> {
         static COUNT: AtomicU32 = AtomicU32::new(0);
-        let lease = MachineLease::shared();
-        let _building = BUILDING.lock().unwrap_or_else(PoisonError::into_inner);
+        let _building = lock_file(&std::env::temp_dir().join(BUILD_LOCK_FILE), FlockOperation::LockExclusive);
         remove_stale_namespaces();
         let number = COUNT.fetch_add(1, Ordering::Relaxed);
         // From here on, dropping `hosts` removes the namespaces that exist.

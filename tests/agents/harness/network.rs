@@ -41,15 +41,10 @@ impl Network {
         Network::find(&PORTS, MachineLease::shared())
     }
 
-    /// Reserves a network for a test that loads the machine so much that it would disturb other tests. No other test
-    /// runs at the same time.
+    /// Reserves a network for a test that loads the machine so much that it would disturb other tests, or that needs a
+    /// quiet machine. No other test runs at the same time.
     pub(crate) fn claim_exclusive() -> Network {
         Network::find(&PORTS, MachineLease::exclusive())
-    }
-
-    /// Reserves a network for a test that measures time and would fail on a busy machine.
-    pub(crate) fn claim_quiet() -> Network {
-        Network::find(&PORTS, MachineLease::quiet())
     }
 
     /// Reserves a network for a test that invents members. Their addresses may differ by one bit from those of
@@ -63,11 +58,9 @@ impl Network {
         Network::find(&ISOLATED_PORTS, MachineLease::exclusive())
     }
 
-    /// Allows other tests to start while this test continues. Only tests that need a quiet machine still wait until
-    /// this test ends.
+    /// Allows all other tests to start while this test continues.
     pub(crate) fn release_exclusive(&mut self) {
         drop(self.lease.take());
-        self.lease = Some(MachineLease::shared_unless_quiet());
     }
 
     fn find(ports: &[(u16, u16)], lease: MachineLease) -> Network {

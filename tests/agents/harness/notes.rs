@@ -7,20 +7,25 @@ use std::thread;
 /// Prints a line to standard error.
 pub(crate) fn note(text: &str) {
     // If standard error is closed, the line is lost, but the test continues.
-    let _ = writeln!(std::io::stderr(), "{text}");
+    // A single write keeps the line apart from the output of other tests.
+    let _ = std::io::stderr().write_all(format!("{text}\n").as_bytes());
 }
 
-/// Prints a conspicuous message with the name of the test.
-pub(crate) fn print_notice(text: &str) {
-    note(&format!("\n**** {}: {text}\n", test_name()));
-}
-
-/// Reports that the test is skipped and returns `None`. Fails the test if `SERF_REQUIRE_PEERS=1` or `CI=true` is set.
-pub(crate) fn skip<T>(why: &str) -> Option<T> {
-    let required = |name: &str, value: &str| std::env::var(name).is_ok_and(|v| v == value);
-    assert!(!required("SERF_REQUIRE_PEERS", "1") && !required("CI", "true"), "required, but {why}");
+/// Reports that the test or a part of it is skipped. `scripts/test` repeats these lines at its end.
+pub(crate) fn note_skipped(why: &str) {
     note(&format!("SKIPPED: {}: {why}", test_name()));
+}
+
+/// Reports that the test is skipped and returns `None`. Fails the test if `CI=true` is set.
+pub(crate) fn skip<T>(why: &str) -> Option<T> {
+    assert!(!std::env::var("CI").is_ok_and(|value| value == "true"), "required, but {why}");
+    note_skipped(why);
     None
+}
+
+/// Returns whether tests should run more rounds (`SERF_TEST_LONG=1`), as in `scripts/test release`.
+pub(crate) fn is_long_run() -> bool {
+    std::env::var("SERF_TEST_LONG").is_ok_and(|value| value == "1")
 }
 
 /// Returns the seed for the random choices of a test: `SERF_TEST_SEED`, or else `default`. Tests have to pass with

@@ -1,8 +1,7 @@
 //! External programs that have to work with these agents: HashiCorp's `serf`, Python RPC clients, shells and
 //! terminals.
 //!
-//! Tests whose program is not installed are skipped with a notice, or fail if `SERF_REQUIRE_PEERS=1` or `CI=true` is
-//! set.
+//! Tests whose program is not installed are skipped with a notice, or fail if `CI=true` is set.
 
 use super::notes::skip;
 use std::path::{Path, PathBuf};
@@ -30,7 +29,7 @@ pub(crate) fn python_with_clients() -> Option<PathBuf> {
 pub(crate) fn tool(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let found = std::env::split_paths(&path).map(|folder| folder.join(name)).find(|path| path.is_file());
-    found.or_else(|| skip(&format!("{name} is not installed (Debian package `{name}`)")))
+    found.or_else(|| skip(&format!("{name} is not installed (scripts/test-setup peers)")))
 }
 
 /// Returns a shell command that runs systemd-resolved from the folder into which `scripts/test-setup` unpacks it.

@@ -1,12 +1,13 @@
 //! Paths of the programs under test, and functions that run commands.
 
+use super::wait::poll_until;
 use std::ffi::OsStr;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::{Arc, Mutex};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Maximum run time of a command. A command that takes longer is considered hung and killed.
 pub(crate) const COMMAND_DEADLINE: Duration = Duration::from_secs(30);
@@ -138,17 +139,10 @@ pub(crate) fn run_command(mut command: Command, deadline: Duration) -> CommandOu
 
 /// Waits until a child process exits, and kills it after `deadline`. Returns the exit status.
 pub(crate) fn wait_or_kill(child: &mut Child, deadline: Duration) -> ExitStatus {
-    let start = Instant::now();
-    loop {
-        if let Some(status) = child.try_wait().expect("a child can be waited for") {
-            return status;
-        }
-        if start.elapsed() > deadline {
-            let _ = child.kill();
-            return child.wait().expect("a killed child can be waited for");
-        }
-        thread::sleep(Duration::from_millis(2));
+    if !poll_until(deadline, || child.try_wait().expect("a child can be waited for").is_some()) {
+        let _ = child.kill();
     }
+    child.wait().expect("a child can be waited for")
 }
 
 /// Command that runs in the background while its standard output is collected. The process is killed on drop.

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Minimum and maximum pause between two checks. A check may start processes, so shorter pauses would load the machine.
-const MIN_PAUSE: Duration = Duration::from_millis(50);
-const MAX_PAUSE: Duration = Duration::from_millis(250);
+/// Minimum and maximum pause between two checks.
+const MIN_PAUSE: Duration = Duration::from_millis(10);
+const MAX_PAUSE: Duration = Duration::from_millis(400);
 
 /// Number of lines from the end of each agent's log that a failure message shows.
 const SHOWN_LOG_LINES: usize = 15;
@@ -43,13 +43,14 @@ pub(crate) fn wait_until<T>(limit: Deadline, what: &str, mut check: impl FnMut()
         if elapsed >= limit.0 {
             panic!("not within {} s: {what}\n  last seen: {last_error}\n{}", limit.0.as_secs(), last_logs());
         }
-        thread::sleep(pause_after_check(start.elapsed() - elapsed));
+        thread::sleep(pause_after_check(elapsed, start.elapsed() - elapsed));
     }
 }
 
-/// Returns a longer pause after a slow check, so that polling does not add to the overload of a busy machine.
-fn pause_after_check(check_time: Duration) -> Duration {
-    (2 * check_time).clamp(MIN_PAUSE, MAX_PAUSE)
+/// Returns a pause that grows with the time of waiting and with the duration of the check, so that polls do not add to
+/// the overload of a busy machine.
+fn pause_after_check(waited: Duration, check_time: Duration) -> Duration {
+    (waited / 8).max(4 * check_time).clamp(MIN_PAUSE, MAX_PAUSE)
 }
 
 /// Calls `check` repeatedly for the whole `time` and fails at the first error. Use this function for events that must
@@ -67,12 +68,13 @@ pub(crate) fn check_throughout(time: Duration, what: &str, mut check: impl FnMut
             );
         }
         // Some tests keep an agent paused until this function returns, so it must not return late.
-        thread::sleep(pause_after_check(check_start.elapsed()).min(time.saturating_sub(start.elapsed())));
+        let pause = pause_after_check(start.elapsed(), check_start.elapsed());
+        thread::sleep(pause.min(time.saturating_sub(start.elapsed())));
     }
 }
 
-/// Polls every millisecond until `done` returns true or `limit` has passed. Returns whether `done` returned true. The
-/// function only controls the pace of a test, so a timeout is not a failure.
+/// Polls every few milliseconds until `done` returns true or `limit` has passed. Returns whether `done` returned true.
+/// The function only controls the pace of a test, so a timeout is not a failure.
 pub(crate) fn poll_until(limit: Duration, mut done: impl FnMut() -> bool) -> bool {
     let start = Instant::now();
     loop {
@@ -82,7 +84,8 @@ pub(crate) fn poll_until(limit: Duration, mut done: impl FnMut() -> bool) -> boo
         if start.elapsed() >= limit {
             return false;
         }
-        thread::sleep(Duration::from_millis(1));
+        let pause = (start.elapsed() / 8).clamp(Duration::from_millis(1), 2 * MIN_PAUSE);
+        thread::sleep(pause.min(limit.saturating_sub(start.elapsed())));
     }
 }
 

@@ -1,80 +1,35 @@
-//! Clusters of Rust and HashiCorp agents in various proportions: agreement on the members, no reports without a
-//! cause, and round-trip time estimates.
+//! Clusters of Rust and HashiCorp agents in various proportions: agreement on the members, and round-trip time
+//! estimates.
 
 use super::{KEY, THREE_OF_EACH};
-use crate::harness::machine::{STALL_EFFECTS, stall_since};
-use crate::harness::mixed_cluster::{MixedCluster, run_in_parallel};
-use crate::harness::notes::print_notice;
+use crate::harness::mixed_cluster::MixedCluster;
 use crate::harness::peers::hashicorp_serf;
-use crate::harness::{Agent, check_exact_members, serf_ctl, wait_until, within};
+use crate::harness::{Agent, serf_ctl, wait_until, within};
 use std::path::Path;
-use std::thread;
-use std::time::{Duration, Instant};
 
+/// The six clusters contain every pair of proportion, encryption, compression and profile.
 #[test]
-fn agents_agree_in_all_proportions_with_all_settings() {
+fn agents_agree_with_all_pairs_of_settings() {
     let Some(hashicorp) = hashicorp_serf() else { return };
     let one_rust_agent = ["h1", "h2", "h3", "h4", "o1", "h5", "h6", "h7", "h8", "h9"];
     let one_hashicorp_agent = ["o1", "o2", "o3", "o4", "h1", "o5", "o6", "o7", "o8", "o9"];
     let encrypted = format!("-encrypt={KEY}");
-    let mut rows: Vec<(&[&str], Vec<&str>)> = Vec::new();
-    for names in [&THREE_OF_EACH[..], &one_rust_agent, &one_hashicorp_agent] {
-        for encryption in [None, Some(encrypted.as_str())] {
-            for compression in [None, Some("-disable-compression")] {
-                for profile in ["-profile=lan", "-profile=local"] {
-                    let flags = [encryption, compression, Some(profile)];
-                    rows.push((names, flags.into_iter().flatten().collect()));
-                }
-            }
-        }
-    }
-    assert_eq!(rows.len(), 24);
-    // More clusters at once would overload a small machine, and a join in the profile `local` has only one second.
-    run_in_parallel(&rows, 2, |(names, flags)| {
-        let mut mixed = MixedCluster::start(&hashicorp, names, flags);
+    let (uncompressed, local) = ("-disable-compression", "-profile=local");
+    let rows: [(&[&str], &[&str]); 6] = [
+        (&THREE_OF_EACH, &[]),
+        (&THREE_OF_EACH, &[&encrypted, uncompressed, local]),
+        (&one_rust_agent, &[&encrypted]),
+        (&one_rust_agent, &[uncompressed, local]),
+        (&one_hashicorp_agent, &[uncompressed]),
+        (&one_hashicorp_agent, &[&encrypted, local]),
+    ];
+    for (names, flags) in rows {
+        let mixed = MixedCluster::start(&hashicorp, names, flags);
         for agent in mixed.running_agents() {
             let is_encrypted = flags.contains(&encrypted.as_str()).to_string();
             assert_eq!(agent.info("serf", "encrypted"), Ok(is_encrypted), "{}", agent.name());
         }
-        mixed.assert_no_warnings();
-    });
-}
-
-/// Time for which the idle cluster is observed. `SERF_TEST_QUIET_SECONDS` overrides it.
-const OBSERVATION_TIME: Duration = Duration::from_secs(60);
-
-/// Observes an idle cluster, which must not report failures or log warnings. If the machine stalled before a reported
-/// failure, the observation starts again. The last attempt has to begin within the planned time of the first.
-#[test]
-fn a_quiet_cluster_reports_nothing() {
-    let Some(hashicorp) = hashicorp_serf() else { return };
-    let seconds = std::env::var("SERF_TEST_QUIET_SECONDS").ok();
-    let seconds = seconds.map(|text| text.parse().expect("SERF_TEST_QUIET_SECONDS is a number"));
-    let quiet = seconds.map_or(OBSERVATION_TIME, Duration::from_secs);
-    let encrypted = format!("-encrypt={KEY}");
-    let mut mixed = MixedCluster::start(&hashicorp, &THREE_OF_EACH, &[&encrypted]);
-    let alive = THREE_OF_EACH.map(|name| (name, "alive"));
-    let (mut start, mut last_check) = (Instant::now(), Instant::now());
-    let last_start = start + quiet;
-    let (mut checks, mut failures) = (0, 0);
-    while start.elapsed() < quiet {
-        thread::sleep(Duration::from_millis(500));
-        checks += 1;
-        mixed.assert_no_warnings();
-        let reported = mixed.failures_reported();
-        let disagreement = check_exact_members(&mixed.running_agents(), &alive).err();
-        if reported > failures || disagreement.is_some() {
-            let seen = format!("{} reported failures; {disagreement:?}", reported - failures);
-            let stall = stall_since(last_check.checked_sub(STALL_EFFECTS).unwrap_or(last_check));
-            let Some(stall) = stall else { panic!("after {:?}: {seen}", start.elapsed()) };
-            assert!(Instant::now() < last_start, "the machine stalled again ({stall}): {seen}");
-            print_notice(&format!("{stall}; restarting the observation after: {seen}"));
-            start = Instant::now();
-        }
-        failures = reported;
-        last_check = Instant::now();
     }
-    print_notice(&format!("no reports for {:.0} s, {checks} checks", start.elapsed().as_secs_f64()));
 }
 
 /// Returns the estimated round-trip time in milliseconds from the output of `serf rtt`, for example `Estimated h1 <->

@@ -4,14 +4,14 @@
 use crate::harness::mixed_cluster::MixedCluster;
 use crate::harness::peers::hashicorp_serf;
 use crate::harness::rpc::{Listener, client};
-use crate::harness::{Agent, run, serf_ctl, soon, wait_until, within};
+use crate::harness::{Agent, is_long_run, run, serf_ctl, soon, wait_until, within};
 use serf::model::Text;
 use serf::rpc::QueryAnswer;
 use serf::rpc::record::QueryCall;
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Returns a short label for each agent and the agent's name in the cluster.
 fn names() -> Vec<(&'static str, Vec<u8>)> {
@@ -45,15 +45,6 @@ const MESSAGES: [(&[u8], &[u8]); 5] = [
 
 fn flag(text: &[u8]) -> OsString {
     OsString::from_vec(text.to_vec())
-}
-
-/// Returns the duration of the test: one minute in CI and a few rounds elsewhere, unless `SERF_TEST_QUIET_SECONDS` is
-/// set.
-fn duration() -> Duration {
-    let seconds = std::env::var("SERF_TEST_QUIET_SECONDS").ok();
-    let seconds = seconds.map(|text| text.parse().expect("SERF_TEST_QUIET_SECONDS is a number"));
-    let usual = if std::env::var_os("CI").is_some() { 60 } else { 5 };
-    Duration::from_secs(seconds.unwrap_or(usual))
 }
 
 fn contains(text: &[u8], part: &[u8]) -> bool {
@@ -94,11 +85,9 @@ fn arbitrary_bytes_pass_unchanged_between_both_implementations() {
     for agent in mixed.running_agents() {
         wait_until(within(30), "all members list all names and tags", || check_names_and_tags(agent));
     }
-    let (begun, end) = (Instant::now(), duration());
-    let mut round = 0;
-    while round == 0 || begun.elapsed() < end {
+    // In two rounds, both implementations send each message.
+    for round in 0..if is_long_run() { 6 } else { 2 } {
         send_all(&mixed, round);
-        round += 1;
     }
     for agent in mixed.running_agents() {
         check_names_and_tags(agent).expect("names and tags have not changed");

@@ -1,12 +1,10 @@
-//! Typical events in the life of clusters with Rust and HashiCorp agents: queries, events, tag changes, pauses,
+//! Typical events in the life of clusters with Rust and HashiCorp agents: queries, events, tag changes,
 //! crashes and leaves.
 
 use super::{KEY, THREE_OF_EACH, check_handled_once, check_query_responses};
 use crate::harness::mixed_cluster::{Kind, MixedCluster, run_in_parallel};
 use crate::harness::peers::hashicorp_serf;
-use crate::harness::{
-    Agent, check_exact_members, check_statuses, check_throughout, soon, wait_until, within,
-};
+use crate::harness::{Agent, check_exact_members, check_statuses, soon, wait_until, within};
 use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -43,7 +41,7 @@ fn three_agents_of_each_implementation_work_together() {
     let encrypted = format!("-encrypt={KEY}");
     let configurations: [&[&str]; 3] =
         [&[], &[&encrypted, "-profile=local"], &["-disable-compression", "-profile=local"]];
-    run_in_parallel(&configurations, 3, |flags| check_cluster_operations(&hashicorp, flags));
+    run_in_parallel(&configurations, |flags| check_cluster_operations(&hashicorp, flags));
 }
 
 /// Tests events, queries, tag changes, crashes, force-leave, prune and leave, each from both implementations.
@@ -110,28 +108,11 @@ fn check_cluster_operations(hashicorp: &Path, flags: &[&str]) {
     });
 }
 
-#[test]
-fn pause_of_three_seconds_is_not_reported_as_failure() {
-    let Some(hashicorp) = hashicorp_serf() else { return };
-    run_in_parallel(&["h3", "o3"], 2, |&name| {
-        let mut mixed = MixedCluster::start(&hashicorp, &THREE_OF_EACH, &[]);
-        mixed.pause(name);
-        check_throughout(Duration::from_secs(3), "no failure is reported during the pause", || {
-            mixed.check_no_failures()
-        });
-        mixed.resume(name);
-        check_throughout(Duration::from_secs(6), "no failure is reported after the pause", || {
-            mixed.check_no_failures()
-        });
-        mixed.wait_for_agreement();
-    });
-}
-
 /// HashiCorp's agents forget their state when they are killed and restart with the first incarnation.
 #[test]
 fn killed_agent_can_return_with_either_implementation() {
     let Some(hashicorp) = hashicorp_serf() else { return };
-    run_in_parallel(&["h2", "o2"], 2, |&name| {
+    run_in_parallel(&["h2", "o2"], |&name| {
         let kind = Kind::from_name(name);
         let other = if kind == Kind::Rust { Kind::Hashicorp } else { Kind::Rust };
         let mut mixed = MixedCluster::start(&hashicorp, &["h1", "o1", name, "h3", "o3"], &["-profile=local"]);

@@ -11,7 +11,7 @@ use crate::harness::{check_alive_at, soon, wait_until, within};
 #[test]
 fn new_agent_with_a_used_name_loses_the_vote_and_quits() {
     let Some(hashicorp) = hashicorp_serf() else { return };
-    run_in_parallel(&["h3", "o3"], 2, |&name| {
+    run_in_parallel(&["h3", "o3"], |&name| {
         let mut mixed = MixedCluster::start(&hashicorp, &THREE_OF_EACH, &["-profile=local"]);
         let (a, through) = (mixed.agent(name).gossip(), mixed.agent("h2").gossip());
         let other = if Kind::from_name(name) == Kind::Rust { Kind::Hashicorp } else { Kind::Rust };

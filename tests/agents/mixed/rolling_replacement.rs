@@ -1,14 +1,13 @@
-//! Rolling replacement: ten HashiCorp agents are replaced by Rust agents one by one, and then back, with the same
+//! Rolling replacement: HashiCorp agents are replaced by Rust agents one by one, and then back, with the same
 //! files and while events are sent. `scripts/test released` runs this test with an older release instead of
 //! HashiCorp's program.
 
 use super::KEY;
-use crate::harness::log_warnings::{ExpectedWarning, assert_no_warnings};
-use crate::harness::machine::start_stall_detector;
+use crate::harness::log_warnings::assert_compatible;
 use crate::harness::peers::hashicorp_serf;
 use crate::harness::{
-    Agent, AgentSpec, Network, Scratch, Signal, check_exact_members, run, serf, serf_ctl, soon, wait_until,
-    within,
+    Agent, AgentSpec, Network, Scratch, Signal, check_exact_members, is_long_run, run, serf, serf_ctl, soon,
+    wait_until, within,
 };
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +20,6 @@ use std::sync::{Mutex, MutexGuard};
 use std::thread;
 use std::time::{Duration, Instant};
 
-const AGENTS: u8 = 10;
 /// Minimum time between two events.
 const EVENT_INTERVAL: Duration = Duration::from_millis(50);
 /// An agent may miss events that were sent less than this time before its shutdown or after its restart. The events
@@ -71,7 +69,7 @@ fn hosts(net: &Network, scratch: &Scratch) -> Vec<Host> {
         let spec = AgentSpec::new(&name, net.gossip(number), rpc).named_in_files();
         Host { spec: spec.flag(format!("-config-file={}", path("json").display())), name, rpc, record }
     };
-    (1..=AGENTS).map(host).collect()
+    (1..=if is_long_run() { 10 } else { 5 }).map(host).collect()
 }
 
 /// Events that were sent, and the times at which each host was stopped.
@@ -170,32 +168,16 @@ fn failures(agents: &[Agent], hosts: &[Host], except: usize) -> Vec<usize> {
     reporters.flat_map(|agent| others().map(|host| agent.failures_reported(&host.name))).collect()
 }
 
-/// Returns the warnings that are normal when other members are restarted.
-fn warnings_about_restarts() -> Vec<ExpectedWarning> {
-    let lines = [
-        // Other members still gossip about the agent's earlier run.
-        "[WARN] memberlist: Refuting an alive message for *",
-        // A connection to the restarted agent was refused or interrupted.
-        "[ERR] memberlist: *connection refused",
-        "[ERR] memberlist: *connection reset by peer",
-        "[ERR] memberlist: *: EOF",
-        "[ERR] memberlist: *: closed by the other side before a message was complete",
-    ];
-    lines.map(|line| ExpectedWarning::new("*", line)).to_vec()
-}
-
 #[test]
-fn ten_agents_are_replaced_one_by_one_and_back_again() {
+fn agents_are_replaced_one_by_one_and_back_again() {
     let Some(hashicorp) = hashicorp_serf() else { return };
-    start_stall_detector();
-    let start = Instant::now();
     let (net, scratch) = (Network::claim(), Scratch::new("replacement"));
     let hosts = hosts(&net, &scratch);
     let mut agents: Vec<Agent> =
         hosts.iter().map(|host| host.spec.clone().program(&hashicorp).start()).collect();
     let all = all_alive(&hosts);
     let agree = |agents: &[Agent]| check_exact_members(&agents.iter().collect::<Vec<_>>(), &all);
-    wait_until(within(60), "ten HashiCorp agents agree", || agree(&agents));
+    wait_until(within(60), "the HashiCorp agents agree", || agree(&agents));
 
     let load = Load {
         event_log: EventLog::default(),
@@ -240,7 +222,7 @@ fn ten_agents_are_replaced_one_by_one_and_back_again() {
         }
     });
     let sent = event_log.newest();
-    assert!(sent > 100, "there was load: {sent} events");
+    assert!(sent > 10 * former.len(), "there was load: {sent} events");
     wait_until(
         within(90),
         "all hosts have received all events that were sent while they were running",
@@ -252,6 +234,6 @@ fn ten_agents_are_replaced_one_by_one_and_back_again() {
         let repeated = record.iter().find(|event| !seen.insert(**event));
         assert_eq!(repeated, None, "{} received an event twice", host.name);
     }
-    assert_no_warnings(agents.iter().chain(&former), &warnings_about_restarts(), start);
-    println!("{sent} events were sent while twenty agents were replaced");
+    assert_compatible(agents.iter().chain(&former), &[]);
+    println!("{sent} events were sent while {} agents were replaced", former.len());
 }

@@ -1,42 +1,33 @@
 //! Protocol version vectors in clusters of real agents: old and future versions, members whose versions change, and
 //! invalid vectors. Members that no HashiCorp release can imitate are fake members (`harness::fake_member`).
 //!
-//! Each test ends with a check of all logs for unexpected warnings.
+//! Each test ends with a check of all logs for signs of an incompatibility.
 
 mod future;
 mod invalid_vectors;
 mod old_protocols;
 
 use crate::harness::log_warnings::{self, ExpectedWarning};
-use crate::harness::machine::start_stall_detector;
 use crate::harness::{Agent, AgentSpec, Network, check_exact_members, soon, wait_until};
 use serde_json::Value;
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 /// Version vector of HashiCorp's current agent.
 const HASHICORP_VERSIONS: [u8; 6] = [1, 5, 2, 2, 5, 5];
 
 /// Creates the specification of an agent whose handlers log the events that they receive.
 fn spec(net: &Network, name: &str, host: u8) -> AgentSpec {
-    start_stall_detector();
     let spec = net.agent(name, host).flag("-log-level=debug").tag("role", name);
     let spec = spec.flag("-event-handler=query:load=cat >/dev/null; echo up");
     spec.flag("-event-handler=user:deploy=echo handled: `cat`")
 }
 
-/// Fails if an agent has logged a warning that contains none of the texts in `expected`.
+/// Fails if an agent has logged an incompatibility that contains none of the texts in `expected`.
 #[track_caller]
-fn assert_no_warnings(agents: &[&Agent], expected: &[&str]) {
-    // HashiCorp's agent logs these warnings if a handler does not read its standard input.
-    let handler_warnings = ["Error writing payload", "Error invoking script"];
+fn assert_compatible(agents: &[&Agent], expected: &[&str]) {
     let pattern = |text: &&str| ExpectedWarning::new("*", format!("*{text}*"));
-    let expected_warnings: Vec<ExpectedWarning> =
-        handler_warnings.iter().chain(expected).map(pattern).collect();
-    // All tests that use this function take less than two minutes.
-    let now = Instant::now();
-    let start = now.checked_sub(Duration::from_secs(120)).unwrap_or(now);
-    log_warnings::assert_no_warnings(agents.iter().copied(), &expected_warnings, start);
+    let expected: Vec<ExpectedWarning> = expected.iter().map(pattern).collect();
+    log_warnings::assert_compatible(agents.iter().copied(), &expected);
 }
 
 /// Checks the Serf protocol versions that each viewer lists for a member: minimum, maximum and current version.

@@ -1,6 +1,7 @@
 //! Snapshots on disks that are temporarily full or read-only.
 
-use super::{check_snapshot, is_thorough_run};
+use super::check_snapshot;
+use crate::harness::is_long_run;
 use crate::harness::notes::skip;
 use crate::harness::rpc::{client, counter};
 use crate::harness::{Agent, Network, Scratch, check_exact_members, soon, wait_until, within};
@@ -98,7 +99,7 @@ fn full_disk_is_reported_and_agent_continues() {
         _ => Ok(()),
     });
     n2.wait_logged(1, &warning);
-    if is_thorough_run() {
+    if is_long_run() {
         wait_until(within(60), "the agent repeats the warning after a while", || {
             match n2.log_count(&warning) {
                 1 => Err("not yet".to_string()),

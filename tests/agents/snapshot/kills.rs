@@ -1,10 +1,12 @@
 //! Agents that are killed at random moments.
 
-use super::{Files, check_rejoined, check_snapshot, is_thorough_run};
+use super::{Files, check_rejoined, check_snapshot};
 use crate::harness::machine::{stall_since, start_stall_detector};
 use crate::harness::notes::note;
 use crate::harness::rpc::{client, counter};
-use crate::harness::{Agent, Network, Signal, check_statuses, poll_until, soon, wait_until, within};
+use crate::harness::{
+    Agent, Network, Signal, check_statuses, is_long_run, poll_until, soon, wait_until, within,
+};
 use std::fs;
 use std::io::Write;
 use std::sync::Arc;
@@ -54,7 +56,7 @@ impl Drop for Sender {
 
 #[test]
 fn agent_killed_at_random_rejoins_without_repeating_old_events() {
-    let rounds = if is_thorough_run() { 200 } else { 20 };
+    let rounds = if is_long_run() { 200 } else { 20 };
     start_stall_detector();
     let seed = u64::from(std::process::id());
     let mut rng = fastrand::Rng::with_seed(seed);
@@ -128,7 +130,7 @@ fn agent_killed_at_random_rejoins_without_repeating_old_events() {
 /// compaction. The snapshot must be valid in both cases.
 #[test]
 fn agent_killed_during_snapshot_compaction_rejoins() {
-    let rounds = if is_thorough_run() { 100 } else { 8 };
+    let rounds = if is_long_run() { 100 } else { 8 };
     let mut rng = fastrand::Rng::with_seed(u64::from(std::process::id()));
     let net = Network::claim();
     let files = Files::new();

@@ -13,7 +13,7 @@ const HASHICORP_SERF: &str = "/usr/bin/serf";
 fn installed() -> bool {
     let is_installed = Path::new(HASHICORP_SERF).is_file();
     if !is_installed {
-        let required = std::env::var("SERF_REQUIRE_PEERS").is_ok_and(|v| v == "1");
+        let required = std::env::var("CI").is_ok_and(|v| v == "true");
         assert!(!required, "required, but {HASHICORP_SERF} is not installed");
         // `eprintln!` is not suitable, because the test runner hides its output if the test passes.
         let _ = writeln!(io::stderr(), "SKIPPED: {HASHICORP_SERF} is not installed");

@@ -1,7 +1,7 @@
 //! Fake members with newer protocol versions than any current agent, and members whose versions change while they are
 //! running.
 
-use super::{FOUR, HASHICORP_VERSIONS, assert_no_warnings, check_protocol, start_three_agents};
+use super::{FOUR, HASHICORP_VERSIONS, assert_compatible, check_protocol, start_three_agents};
 use crate::harness::fake_member::{FakeMember, RecordedPacket};
 use crate::harness::peers::hashicorp_serf;
 use crate::harness::{Agent, Network, check_exact_members, soon, wait_until, within};
@@ -83,7 +83,7 @@ fn member_with_newer_versions_is_accepted_and_may_change_its_versions() {
             "a change of versions is no member-update event"
         );
     }
-    assert_no_warnings(&all, &[]);
+    assert_compatible(&all, &[]);
 }
 
 /// Checks that each viewer lists this dialect for the member.

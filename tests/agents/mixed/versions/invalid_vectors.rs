@@ -1,6 +1,6 @@
 //! Fake members with invalid protocol version vectors.
 
-use super::{FOUR, HASHICORP_VERSIONS, THREE, assert_no_warnings, check_protocol, spec, start_three_agents};
+use super::{FOUR, HASHICORP_VERSIONS, THREE, assert_compatible, check_protocol, spec, start_three_agents};
 use crate::harness::fake_member::FakeMember;
 use crate::harness::peers::hashicorp_serf;
 use crate::harness::rpc::counter;
@@ -118,7 +118,7 @@ fn invalid_version_vector_is_rejected_without_side_effects() {
     for agent in all_agents {
         assert_eq!(agent.log_count("EventMemberFailed") + agent.log_count("EventMemberLeave"), 0);
     }
-    assert_no_warnings(&all_agents, &[REFUSAL, "Refusing a push/pull from"]);
+    assert_compatible(&all_agents, &[REFUSAL, "Refusing a push/pull from"]);
 }
 
 #[test]
@@ -157,7 +157,7 @@ fn member_keeps_its_versions_when_it_announces_invalid_ones() {
     for agent in [o1, o2, h1] {
         assert_eq!(agent.failures_reported("s"), 0, "{}", agent.name());
     }
-    assert_no_warnings(&all, &[REFUSAL]);
+    assert_compatible(&all, &[REFUSAL]);
     // The failure of the member is detected as usual.
     drop(member);
     wait_until(soon(), "the failure of the member is detected", || check_statuses(&all, &[("s", "failed")]));
@@ -201,6 +201,6 @@ fn vector_that_blocks_hashicorps_push_pulls_does_not_affect_rust_agents() {
     wait_until(soon(), "each handler runs once", || {
         check_handled_once(&[o1, o2, h1, &o3], "after the refusal")
     });
-    assert_no_warnings(&ours, &[REFUSAL]);
-    assert_no_warnings(&[h1], &["is incompatible", "agent: error joining"]);
+    assert_compatible(&ours, &[REFUSAL]);
+    assert_compatible(&[h1], &["is incompatible", "agent: error joining"]);
 }

@@ -1,6 +1,6 @@
 //! HashiCorp agents that use an old Serf protocol version.
 
-use super::{assert_no_warnings, check_protocol, spec};
+use super::{assert_compatible, check_protocol, spec};
 use crate::harness::peers::hashicorp_serf;
 use crate::harness::{Network, check_exact_members, soon, wait_until};
 use crate::mixed::{check_handled_once, check_query_responses};
@@ -76,7 +76,7 @@ fn check_old_protocol(hashicorp: &Path, protocol: u64) {
                 Ok(())
             });
         }
-        assert_no_warnings(&all, &["Feature not supported"]);
+        assert_compatible(&all, &["Feature not supported"]);
     }
     for leaver in [&mut h2, &mut o2] {
         leaver.ctl(&["leave"]).expect_success();
@@ -85,5 +85,5 @@ fn check_old_protocol(hashicorp: &Path, protocol: u64) {
     let rest = [&o1, &h1, &new];
     let expected = [("h1", "alive"), ("h2", "left"), ("h3", "alive"), ("o1", "alive"), ("o2", "left")];
     wait_until(soon(), "all members list the members that left", || check_exact_members(&rest, &expected));
-    assert_no_warnings(&rest, &["Feature not supported"]);
+    assert_compatible(&rest, &["Feature not supported"]);
 }
