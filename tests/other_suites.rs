@@ -3,6 +3,6 @@
 fn main() {
     println!(
         "\nLeft out: the tests with real agents, and the simulation of clusters.\n\
-         Run all of them with scripts/test, or one subject with scripts/test NAME, as in scripts/test handlers.\n"
+         Run them with scripts/test, or one subject with scripts/test NAME, as in scripts/test handlers.\n"
     );
 }
