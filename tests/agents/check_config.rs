@@ -5,9 +5,14 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-/// Runs `serf agent -check-config` with these arguments.
+/// Runs `serf agent -check-config` with these arguments. Root runs it without the right to read all files.
 fn check(args: &[&str]) -> CommandOutput {
-    run(&serf(), ["agent", "-check-config", "-node=n"].iter().chain(args))
+    let program = serf();
+    let mut line = vec![program.to_str().expect("the path is UTF-8"), "agent", "-check-config", "-node=n"];
+    if rustix::process::geteuid().is_root() {
+        line.splice(..0, ["setpriv", "--inh-caps=-all", "--bounding-set=-dac_override,-dac_read_search"]);
+    }
+    run(Path::new(line[0]), line[1..].iter().chain(args))
 }
 
 /// Returns the error message for an invalid configuration, without the path of the temporary directory. Fails unless
@@ -85,10 +90,6 @@ fn unreadable_files_are_named() {
     let scratch = Scratch::new("unreadable");
     let file = scratch.file("c.json", "{}");
     fs::set_permissions(&file, fs::Permissions::from_mode(0o000)).unwrap();
-    if fs::read(&file).is_ok() {
-        // Root can read all files, so the test cannot continue.
-        return;
-    }
     assert_eq!(
         error_message(&scratch, &["-config-file", &file]),
         "Error reading 'c.json': Permission denied"

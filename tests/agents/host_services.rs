@@ -1,6 +1,6 @@
 //! Integration with the host: syslog, systemd, s6, init scripts, JSON logs and the keys of `info`.
 
-use crate::harness::notes::note_skipped;
+use crate::harness::notes::{note_skipped, skip};
 use crate::harness::{Network, Scratch, Signal, serf, soon, wait_until, within};
 use serde_json::Value;
 use std::os::unix::net::UnixDatagram;
@@ -187,8 +187,7 @@ fn log_is_sent_to_syslog() {
         .args(["-m", "--propagation=private", "sh", "-c", &script, "sh", &dir])
         .output();
     if !is_permitted.is_ok_and(|output| output.status.success()) {
-        note_skipped("needs root and unshare for a mount namespace");
-        return;
+        return skip("a mount namespace needs root and unshare").unwrap_or_default();
     }
     let syslog = UnixDatagram::bind(devices.join("log")).unwrap();
     syslog.set_read_timeout(Some(Duration::from_secs(20))).unwrap();

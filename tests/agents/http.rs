@@ -222,7 +222,7 @@ fn rendered_page(chromium: &str, addr: SocketAddr) -> String {
     browser.args(["--headless", "--disable-gpu", "--no-first-run", "--disable-background-networking"]);
     browser.args(["--disable-component-update", "--disable-sync"]);
     browser.args(["--virtual-time-budget=5000", "--dump-dom"]);
-    if is_root() {
+    if rustix::process::geteuid().is_root() {
         // Chromium refuses to start as root without this flag.
         browser.arg("--no-sandbox");
     }
@@ -277,10 +277,6 @@ fn page_shows_the_number_of_failed_members_and_the_last_response_of_its_agent() 
             if head.contains(title) && head.contains(icon) { Ok(()) } else { Err(head.to_string()) }
         });
     }
-}
-
-fn is_root() -> bool {
-    std::fs::metadata("/proc/self").is_ok_and(|own| std::os::unix::fs::MetadataExt::uid(&own) == 0)
 }
 
 #[test]

@@ -4,7 +4,7 @@ mod release;
 
 use crate::harness::machine::{stall_since, start_stall_detector};
 use crate::harness::netns::Hosts;
-use crate::harness::notes::{note_skipped, skip};
+use crate::harness::notes::skip;
 use crate::harness::peers::tool;
 use crate::harness::virtual_host::{MAX_LINES, Machine, boot, examples, responding_hosts};
 use crate::harness::{
@@ -388,13 +388,10 @@ fn systemd_unit_for_recipes_is_valid() {
         pause.is_some_and(|pause| 5 * pause > 10),
         "the service stays stopped if the agent is late: {unit}"
     );
-    let verify = Path::new("/usr/bin/systemd-analyze");
-    if !verify.exists() {
-        return note_skipped("systemd-analyze is not installed");
-    }
+    let Some(verify) = tool("systemd-analyze") else { return };
     let directory = Scratch::new("unit");
     let unit = directory.file("serf-recipe@.service", &unit);
-    let mut command = command(verify);
+    let mut command = command(&verify);
     command.args(["verify", "--man=no", "--recursive-errors=no", &unit]).stdin(Stdio::null());
     let result = run_command(command, Duration::from_secs(30));
     assert!(result.code() == Some(0) && result.stderr.is_empty(), "{result}");

@@ -14,7 +14,9 @@ impl Terminal {
     /// Opens a terminal with 80 columns and 24 rows. Returns `None` if tmux is not installed.
     fn open() -> Option<Terminal> {
         let terminal = Terminal { tmux: tool("tmux")?, scratch: Scratch::new("tmux") };
-        terminal.tmux_command(&["-f", "/dev/null", "new-session", "-d", "-x", "80", "-y", "24", "exec sh"]);
+        // The time limit ends tmux if the tests are interrupted.
+        let shell = "exec timeout --foreground --signal=KILL 600 sh";
+        terminal.tmux_command(&["-f", "/dev/null", "new-session", "-d", "-x", "80", "-y", "24", shell]);
         Some(terminal)
     }
 

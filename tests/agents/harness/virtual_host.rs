@@ -8,7 +8,7 @@ use super::scratch::Scratch;
 use super::wait::{soon, wait_until};
 use std::fs;
 use std::path::Path;
-use std::process::Child;
+use std::process::{Child, Stdio};
 use std::time::Duration;
 
 /// Maximum number of lines of an example.
@@ -56,13 +56,14 @@ impl Machine {
             ln -s $3 $2/bin/serf
             echo nameserver 127.0.0.1 > $2/etc/resolv.conf
             touch $2/ready
-            exec sleep infinity";
+            exec cat";
         let (name, files) = (format!("n{number}"), Scratch::new("machine"));
         let directory = files.path().to_str().unwrap().to_string();
         let mut init = hosts.command("unshare", number);
         init.args(["--mount", "--uts", "--pid", "--fork", "--kill-child", "--mount-proc"]);
         init.args(["sh", "-ec", SETUP, "sh", &name, &directory]).arg(serf());
-        let init = init.spawn().unwrap();
+        // `unshare` and process 1 ignore signals. The end of their input stops them if the tests are interrupted.
+        let init = init.stdin(Stdio::piped()).spawn().unwrap();
         wait_until(soon(), "the virtual host has started", || {
             if files.path().join("ready").exists() { Ok(()) } else { Err(String::new()) }
         });

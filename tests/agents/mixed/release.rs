@@ -26,6 +26,7 @@ fn a_quiet_cluster_reports_nothing() {
     let mut warning_counts = vec![0; agents.len()];
     check_throughout(time, "the cluster reports nothing", || {
         mixed.check_no_failures()?;
+        check_exact_members(&agents, &THREE_OF_EACH.map(|name| (name, "alive")))?;
         for (agent, count) in agents.iter().zip(&mut warning_counts) {
             for warning in agent.log().lines().filter_map(parse_warning).skip(*count) {
                 let seen = format!("{} logged {warning}", agent.name());
@@ -37,7 +38,6 @@ fn a_quiet_cluster_reports_nothing() {
         last_check = Instant::now();
         Ok(())
     });
-    assert_eq!(check_exact_members(&agents, &THREE_OF_EACH.map(|name| (name, "alive"))), Ok(()));
 }
 
 #[test]
