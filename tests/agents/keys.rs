@@ -262,6 +262,11 @@ fn no_event_is_lost_during_a_key_rotation() {
         21 => Ok(()),
         count => Err(format!("{count} members")),
     });
+    // A leave ends the snapshot, even if joins of the last milliseconds have not reached it yet.
+    wait_until(soon(), "the snapshot contains the seed", || match fs::read_to_string(&snapshot) {
+        Ok(text) if text.contains("alive: n1 ") => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
     absent.signal(Signal::Interrupt);
     absent.wait_exit(soon());
     agents[0].ctl(&["force-leave", "-prune", "away"]).expect_success();
