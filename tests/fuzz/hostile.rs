@@ -165,7 +165,8 @@ impl<C: Choices> Liar<'_, C> {
         let extents = [0.0, 0.001, MAX_EXTENT, -MAX_EXTENT];
         let (position, error) = (self.pick(&extents), self.pick(&[0.0, MAX_ERROR]));
         let (adjustment, height) = (self.pick(&extents), self.pick(&extents).abs());
-        Coordinate::new([position; _], error, adjustment, height).expect("all values are within the limits")
+        Coordinate::new(std::array::from_fn(|_| position), error, adjustment, height)
+            .expect("all values are within the limits")
     }
 
     fn alive(&mut self) -> Alive {

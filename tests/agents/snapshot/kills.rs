@@ -2,7 +2,7 @@
 
 use super::{Files, check_rejoined, check_snapshot};
 use crate::harness::machine::{stall_since, start_stall_detector};
-use crate::harness::notes::note;
+use crate::harness::notes::{note, note_skipped};
 use crate::harness::rpc::{client, counter};
 use crate::harness::{
     Agent, Network, Signal, check_statuses, is_long_run, poll_until, soon, wait_until, within,
@@ -116,6 +116,9 @@ fn agent_killed_at_random_rejoins_without_repeating_old_events() {
         );
         in_window += since.iter().filter(|event| at_kill.contains(event)).count();
         assert_eq!(counter(&phoenix, "snapshot_news_superseded"), 0);
+    }
+    if stalled_rounds == rounds {
+        note_skipped("the check for repeated events, because the machine stalled in every round");
     }
     let delivered_events = files.delivered_events();
     note(&format!(
