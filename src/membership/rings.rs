@@ -92,7 +92,7 @@ impl Rings {
         self.tree_ring.len()
     }
 
-    /// Returns whether no member supports tree broadcast. Always false once the table contains this agent.
+    /// Returns whether no member supports tree broadcast.
     pub fn is_empty(&self) -> bool {
         self.tree_ring.is_empty()
     }

@@ -77,8 +77,10 @@ fn nearest_neighbour(members: &Members, side: usize) -> Option<&Row> {
 /// Returns the number of sides (0 to 2) on which this agent has a neighbour on the repair ring. If there is only one
 /// other member, only side 0 counts.
 fn num_neighbour_sides(members: &Members) -> usize {
-    let others = members.rings().len() - usize::from(members.local_row().is_active());
-    others.min(2)
+    // An agent that has left or is stopping is not on the ring itself.
+    let me = members.local_row();
+    let is_on_ring = me.is_active() && me.versions.supports_tree_broadcast();
+    (members.rings().len() - usize::from(is_on_ring)).min(2)
 }
 
 impl Disseminator {

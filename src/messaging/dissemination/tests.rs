@@ -549,3 +549,21 @@ fn clock_that_is_far_ahead_is_announced_and_adopted() {
         [4, 0]
     );
 }
+
+/// An agent that stops announces versions without tree broadcast, which takes it off its own rings.
+#[test]
+fn stopping_agent_still_announces_broadcasts_to_its_neighbours() {
+    for others in 0..=3 {
+        let mut sender = TestDisseminator::with_many(others);
+        sender.run_rule(|disseminator, ctx| disseminator.broadcast([(event(1, "pending"), None)], ctx));
+        let TestMember { members, now, rng, .. } = &mut sender.member;
+        members.announce_shutdown(*now, rng, &mut Default::default());
+        let message = event(2, "last");
+        let mut sent = sender.broadcast(message.clone(), None);
+        sent.extend(sender.run(Duration::from_secs(5)).into_iter().map(|(_, sent)| sent));
+        let is_announcement = |sent: &Message| matches!(sent, Message::Dissemination(DisseminationMessage::IHave(have)) if have.ids.contains(&id(&message)));
+        let announced = sent.iter().filter(|(_, messages)| messages.iter().any(is_announcement));
+        let receivers: BTreeSet<SocketAddr> = announced.map(|(to, _)| *to).collect();
+        assert!(receivers.len() >= others.min(2), "{others} other members: {sent:?}");
+    }
+}
