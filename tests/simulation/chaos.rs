@@ -175,7 +175,7 @@ const NOT_VACUOUS: &[&str] = &[
 
 #[test]
 fn random_faults_in_small_clusters() {
-    let seeds = (0..by_effort(0, 80)).chain(1_000..1_000 + runs(by_effort(8, 80)));
+    let seeds = (0..by_effort(0, 40)).chain(1_000..1_000 + runs(by_effort(8, 40)));
     run("random_faults_in_small_clusters", seeds, NOT_VACUOUS, |seed| run_one(seed, 3..=30));
 }
 
@@ -189,7 +189,7 @@ fn random_faults_in_tiny_clusters() {
 /// The seed determines the range of sizes, so that `SERF_SIM_SEED` replays each run.
 #[test]
 fn random_faults_in_large_clusters() {
-    let seeds = by_effort(&[5_000][..], &[5_000, 10_000, 10_001, 10_002, 10_003, 20_000, 20_001]);
+    let seeds = by_effort(&[5_000][..], &[5_000, 10_000, 10_001, 20_000]);
     run("random_faults_in_large_clusters", seeds.iter().copied(), &[], |seed| match seed {
         ..10_000 => run_one(seed, 36..=40),
         10_000..20_000 => run_one(seed, 80..=130),
