@@ -20,6 +20,10 @@ const INCOMPATIBILITIES: &[&str] = &[
     "zero bytes",
     "invalid",
     "ignoring a stream",
+    "failed to read full user state",
+    "larger than limit",
+    "remote state is encrypted",
+    "remote state is not encrypted",
     // The type or the version is unknown.
     "bad type",
     "unknown type",
@@ -28,6 +32,7 @@ const INCOMPATIBILITIES: &[&str] = &[
     "not supported",
     "unsupported",
     "incompatible",
+    "unexpected msgtype",
     // The content is refused.
     "conflict",
     "mismatch",
@@ -39,6 +44,10 @@ const INCOMPATIBILITIES: &[&str] = &[
     "ignoring what is said",
     "failed push/pull merge",
     "reports an error",
+    "sequence number from ack",
+    "received old event",
+    "received old query",
+    "filter regex",
     // The program has crashed.
     "panic",
     "fatal error",
