@@ -2,28 +2,34 @@
 
 use crate::harness::peers::tool;
 use crate::harness::{Network, Scratch, check_exact_members, command, run, serf, serf_ctl, soon, wait_until};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
 
 /// Terminal that runs a shell. Both end when the value is dropped.
 struct Terminal {
     tmux: PathBuf,
+    server: Child,
     scratch: Scratch,
 }
 
 impl Terminal {
     /// Opens a terminal with 80 columns and 24 rows. Returns `None` if tmux is not installed.
     fn open() -> Option<Terminal> {
-        let terminal = Terminal { tmux: tool("tmux")?, scratch: Scratch::new("tmux") };
-        // The time limit ends tmux if the tests are interrupted.
-        let shell = "exec timeout --foreground --signal=KILL 600 sh";
-        terminal.tmux_command(&["-f", "/dev/null", "new-session", "-d", "-x", "80", "-y", "24", shell]);
+        let (tmux, scratch) = (tool("tmux")?, Scratch::new("tmux"));
+        // With `-D`, the server stays in the process group of the tests, and ends with them if they are interrupted.
+        let server = build_tmux_command(&tmux, &scratch, &["-f", "/dev/null", "-D"]).spawn();
+        let terminal = Terminal { server: server.expect("tmux starts"), tmux, scratch };
+        wait_until(soon(), "tmux has a session", || {
+            let session = terminal.tmux_command(&["new-session", "-dP", "-x", "80", "-y", "24", "exec sh"]);
+            if session.is_empty() { Err(String::new()) } else { Ok(()) }
+        });
         Some(terminal)
     }
 
     fn tmux_command(&self, arguments: &[&str]) -> String {
-        let mut tmux = command(&self.tmux);
-        tmux.arg("-u").arg("-S").arg(self.scratch.path().join("socket")).args(arguments);
-        let output = tmux.env("LC_ALL", "C.UTF-8").env("PS1", "$ ").output().expect("tmux starts");
+        // With `-N`, a command does not start a server of its own.
+        let mut tmux = build_tmux_command(&self.tmux, &self.scratch, &[&["-N"], arguments].concat());
+        let output = tmux.output().expect("tmux starts");
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
@@ -48,8 +54,16 @@ impl Terminal {
 
 impl Drop for Terminal {
     fn drop(&mut self) {
-        self.tmux_command(&["kill-server"]);
+        let _ = self.server.kill();
+        let _ = self.server.wait();
     }
+}
+
+fn build_tmux_command(tmux: &Path, scratch: &Scratch, arguments: &[&str]) -> Command {
+    let mut tmux = command(tmux);
+    tmux.arg("-u").arg("-S").arg(scratch.path().join("socket")).args(arguments);
+    tmux.env("LC_ALL", "C.UTF-8").env("PS1", "$ ").stdin(Stdio::null());
+    tmux
 }
 
 #[test]
