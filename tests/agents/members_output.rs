@@ -3,7 +3,7 @@
 
 use crate::harness::machine::{stall_since, start_stall_detector};
 use crate::harness::mixed_cluster::MixedCluster;
-use crate::harness::notes::note;
+use crate::harness::notes::{note, note_skipped};
 use crate::harness::peers::hashicorp_serf;
 use crate::harness::{
     Agent, Network, RunningCommand, Scratch, Signal, check_throughout, poll_until, rpc, serf_ctl, soon,
@@ -196,7 +196,10 @@ fn hundred_changes_in_a_second_cause_at_most_two_reloads() {
     let reloads = settled_runs() - before;
     note(&format!("100 changes within {took:.2} s: {reloads} reloads"));
     // If the machine stalls, the changes arrive over more than a second and may cause more reloads.
-    assert!(reloads <= 2 || took > 1.2 || stall_since(start).is_some(), "{reloads}");
+    if reloads > 2 {
+        assert!(took > 1.2 || stall_since(start).is_some(), "{reloads}");
+        note_skipped("the number of reloads, because the machine has stalled");
+    }
 }
 
 #[test]
