@@ -74,6 +74,8 @@ pub(crate) struct Process {
     pub paused: bool,
     /// Time of the start, or of the last resume after a pause.
     pub runs_since: Moment,
+    /// Time at which another member first appears in the table of the process.
+    pub meets_others_at: Moment,
     /// Whether the process has joined the cluster.
     pub joined: bool,
     /// Whether the process joins again after a graceful leave.
@@ -124,6 +126,7 @@ impl Process {
             clock: ProcessClock { started: now, drift: 0.0 },
             paused: false,
             runs_since: now,
+            meets_others_at: Moment::NEVER,
             joined: false,
             returns: false,
             observer: Observer::default(),

@@ -30,7 +30,9 @@ impl World {
         let since = Moment::ZERO + self.now.since(Moment::ZERO + self.aftermath());
         let is_steady = |process: &Process| {
             let has_joined = process.node.as_ref().is_some_and(|node| node.members().num_active() > 1);
-            has_joined && process.is_active() && !process.paused && process.runs_since <= since
+            // A process whose first join has taken long has had no time to refute what happened before its start.
+            let is_member = has_joined && process.meets_others_at <= since;
+            is_member && process.is_active() && !process.paused && process.runs_since <= since
         };
         let observer = &self.processes[pid];
         let Some(other) = self.at(addr).map(|pid| &self.processes[pid]) else { return false };

@@ -481,7 +481,11 @@ impl World {
         if let Some(log) = &mut self.log {
             log.push((self.now, pid, event.kind, event.member.name.clone()));
         }
-        self.processes[pid].record.last_member_event = self.now;
+        let process = &mut self.processes[pid];
+        process.record.last_member_event = self.now;
+        if event.member.name != process.name {
+            process.meets_others_at = process.meets_others_at.min(self.now);
+        }
         let verdict = self.processes[pid].observer.event(event);
         self.assert_valid(pid, verdict);
         self.assert_valid(pid, self.check_failure(pid, event));
