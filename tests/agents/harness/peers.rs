@@ -5,14 +5,18 @@
 
 use super::notes::skip;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 /// Returns HashiCorp's `serf` (Debian package `serf`), or the program that `SERF_TEST_PEER` names.
 pub(crate) fn hashicorp_serf() -> Option<PathBuf> {
-    let candidates = match std::env::var_os("SERF_TEST_PEER") {
-        Some(path) => vec![PathBuf::from(path)],
-        None => vec![PathBuf::from("/usr/bin/serf"), PathBuf::from("/usr/local/bin/serf")],
+    // Our own program is installed under the same names. Only HashiCorp's contains the runtime of Go.
+    let is_go = |path: &&str| {
+        Command::new("grep").args(["-qsF", "runtime.goexit", path]).status().is_ok_and(|it| it.success())
     };
-    let found = candidates.into_iter().find(|path| path.is_file());
+    let found = match std::env::var_os("SERF_TEST_PEER") {
+        Some(path) => Some(PathBuf::from(path)).filter(|path| path.is_file()),
+        None => ["/usr/bin/serf", "/usr/local/bin/serf"].into_iter().find(is_go).map(PathBuf::from),
+    };
     found.or_else(|| skip("HashiCorp's serf is not installed (Debian package `serf`)"))
 }
 

@@ -4,19 +4,19 @@
 use super::*;
 use crate::messaging::QueryProgress;
 use std::io::{BufRead, BufReader};
-use std::path::Path;
 use std::process::{Command, Stdio};
 
 const HASHICORP_SERF: &str = "/usr/bin/serf";
 
-/// Returns whether HashiCorp's program is installed.
+/// Returns whether HashiCorp's program is installed. Our package uses the same path, but has no runtime of Go.
 fn installed() -> bool {
-    let is_installed = Path::new(HASHICORP_SERF).is_file();
+    let search = Command::new("grep").args(["-qsF", "runtime.goexit", HASHICORP_SERF]).status();
+    let is_installed = search.unwrap().success();
     if !is_installed {
         let required = std::env::var("CI").is_ok_and(|v| v == "true");
-        assert!(!required, "required, but {HASHICORP_SERF} is not installed");
+        assert!(!required, "required, but HashiCorp's {HASHICORP_SERF} is not installed");
         // `eprintln!` is not suitable, because the test runner hides its output if the test passes.
-        let _ = writeln!(io::stderr(), "SKIPPED: {HASHICORP_SERF} is not installed");
+        let _ = writeln!(io::stderr(), "SKIPPED: HashiCorp's {HASHICORP_SERF} is not installed");
     }
     is_installed
 }
