@@ -179,7 +179,7 @@ fn random_faults_in_small_clusters() {
     run("random_faults_in_small_clusters", seeds, NOT_VACUOUS, |seed| run_one(seed, 3..=30));
 }
 
-/// These clusters are small enough for hundreds of seeds, which the laws in `script_checks` need to meet rare orders.
+/// Tiny clusters run quickly and allow more seeds, which reach the rare orders of events that `script_checks` tests.
 #[test]
 fn random_faults_in_tiny_clusters() {
     let seeds = 30_000..30_000 + runs(by_effort(20, 80));
