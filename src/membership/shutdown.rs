@@ -20,7 +20,7 @@ impl Members {
         if self.local_status() != LocalStatus::Alive || self.config().native_only {
             return;
         }
-        self.change_local_row(|row| row.versions = Versions::WITHOUT_NATIVE_DIALECT);
+        self.change_local_row(|row| row.versions = Versions::STOPPED);
         self.raise_incarnation(Incarnation::default(), now, effects);
         let last = Message::from(self.local_row().alive_message());
         let receivers = self

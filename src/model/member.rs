@@ -89,8 +89,10 @@ impl Versions {
         [20_000, 15_000, 10_000, 7_000, 5_000, 3_000, 2_000, 1_500, 1_000, 700, 500];
     /// Maximum of [`Versions::detection_time_level`].
     pub const MAX_DETECTION_LEVEL: usize = 11;
-    /// Latest version of memberlist's own protocol. The versions between this one and [`Versions::NATIVE_BASE`] are
-    /// undefined.
+    /// Replaces [`Versions::NATIVE_BASE`] in `protocol_max` of a member that has stopped without leaving. The value
+    /// still names the member's features, but selects HashiCorp's dialect.
+    const STOPPED_BASE: u8 = Versions::NATIVE_BASE - Versions::DETECTION_STEP;
+    /// Latest version of memberlist's own protocol.
     pub const MEMBERLIST_MAX: u8 = 5;
     /// Minimum version of the Serf protocol, for this agent and for other members.
     pub const SERF_PROTOCOL_MIN: u8 = 2;
@@ -108,6 +110,12 @@ impl Versions {
 
     /// Versions that this agent announces when it shuts down without leaving. They omit the native dialect, so they
     /// remain valid for any agent that later starts at the same address, even a HashiCorp agent.
+    pub const STOPPED: Versions = Versions {
+        protocol_max: Versions::OURS.protocol_max - Versions::NATIVE_BASE + Versions::STOPPED_BASE,
+        ..Versions::OURS
+    };
+
+    /// Versions of HashiCorp's agent. Release 1.1.0 and earlier ones also announce them when they shut down.
     pub const WITHOUT_NATIVE_DIALECT: Versions = Versions { protocol_max: 5, ..Versions::OURS };
 
     /// Encodes the versions in memberlist's order.
@@ -156,19 +164,31 @@ impl Versions {
     }
 
     pub fn supports_query_ages(&self) -> bool {
-        let feature = |version: u8| version.saturating_sub(Versions::NATIVE_BASE) % Versions::DETECTION_STEP;
-        feature(self.protocol_max) >= feature(Versions::QUERY_AGES)
+        self.supports_native_dialect() && self.has_feature(Versions::QUERY_AGES)
+    }
+
+    /// Returns whether the member's program has the features of this protocol version. Unlike the dialect, the answer
+    /// does not change when the member stops.
+    fn has_feature(&self, version: u8) -> bool {
+        self.protocol_max >= Versions::STOPPED_BASE
+            && self.protocol_max % Versions::DETECTION_STEP >= version % Versions::DETECTION_STEP
     }
 
     /// Returns whether the member can vote in elections. Votes were added in the same protocol version as query ages.
     pub fn supports_votes(&self) -> bool {
-        self.supports_query_ages()
+        self.has_feature(Versions::QUERY_AGES)
     }
 
     /// Returns whether the member runs the jobs of `serf run`. Jobs were added in the same protocol version as query
     /// ages.
     pub fn supports_jobs(&self) -> bool {
-        self.supports_query_ages()
+        self.has_feature(Versions::QUERY_AGES)
+    }
+
+    /// Returns the member's highest version of memberlist's own protocol, without the features that `protocol_max`
+    /// encodes.
+    pub fn memberlist_max(&self) -> u8 {
+        if self.protocol_max >= Versions::STOPPED_BASE { Versions::MEMBERLIST_MAX } else { self.protocol_max }
     }
 
     /// Returns whether the member supports the native dialect.
@@ -194,6 +214,16 @@ pub struct Member {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn stopped_member_keeps_its_features_but_not_its_dialect() {
+        let stopped = Versions::STOPPED;
+        assert!(stopped.supports_jobs() && stopped.supports_votes());
+        assert!(!stopped.supports_native_dialect() && !stopped.supports_query_ages());
+        assert_eq!((stopped.memberlist_max(), stopped.detection_time_level()), (5, 0));
+        let before_jobs = Versions { protocol_max: Versions::LARGE_RESPONSES, ..Versions::OURS };
+        assert!(!before_jobs.supports_jobs() && !Versions::WITHOUT_NATIVE_DIALECT.supports_jobs());
+    }
 
     #[test]
     fn announced_detection_times_are_rounded_up_and_keep_all_features() {

@@ -124,10 +124,7 @@ impl From<&Member> for MemberInfo {
             name: (&member.name).into(),
             port: member.addr.port(),
             protocol_cur: versions.protocol_cur,
-            protocol_max: match versions.supports_native_dialect() {
-                true => Versions::MEMBERLIST_MAX,
-                false => versions.protocol_max,
-            },
+            protocol_max: versions.memberlist_max(),
             protocol_min: versions.protocol_min,
             status: member.status.to_string(),
             status_age: None,
