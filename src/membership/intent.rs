@@ -230,6 +230,11 @@ impl Members {
         self.enforce_tombstone_limit(now, effects);
     }
 
+    /// Returns whether this agent is leaving or has left, and is not only changing its address.
+    pub fn is_leaving_for_good(&self) -> bool {
+        self.local_status != LocalStatus::Alive && self.set_alive_at.is_none()
+    }
+
     /// Changes the address that this agent advertises.
     ///
     /// Other members do not accept a name at a new address while its holder may still be active at the old one.

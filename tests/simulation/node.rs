@@ -296,6 +296,8 @@ impl Node {
     ) -> JoinId {
         if self.has_left() {
             self.leave = None;
+            let outgoing = self.table.apply_change(|members, effects| members.set_alive(now, effects));
+            self.execute_outgoing(outgoing, now, out);
         }
         let id = self.stream_protocol.next_join_id();
         self.run_stream_protocol(now, out, |protocol, ctx| protocol.join(id, addrs, Vec::new(), replay, ctx));

@@ -22,7 +22,7 @@ pub enum JoinError {
     /// The maximum number of parallel joins is reached.
     #[error("too many joins at once; try again")]
     TooMany,
-    /// The agent has stopped before the end of the join.
+    /// The agent is leaving, or has stopped before the end of the join.
     #[error("the join was cancelled because the agent is stopping")]
     Cancelled,
 }

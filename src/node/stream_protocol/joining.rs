@@ -2,7 +2,7 @@
 
 use super::StreamProtocol;
 use super::effects::{PendingSync, StreamContext, StreamEffect, StreamPurpose};
-use super::join_state::{Join, JoinId};
+use super::join_state::{Join, JoinError, JoinId};
 use super::table_changes::change_table;
 use crate::node::inputs::HistorySource;
 use std::net::SocketAddr;
@@ -48,6 +48,10 @@ impl StreamProtocol {
         replay: bool,
         ctx: &mut StreamContext,
     ) {
+        // The process ends after its leave. If a join undid the leave, the other members would report a failure.
+        if ctx.table.members.is_leaving_for_good() {
+            return ctx.effects.push(StreamEffect::Joined(id, Err(JoinError::Cancelled)));
+        }
         let now = ctx.now;
         change_table(ctx, |members, _, effects| members.set_alive(now, effects));
         self.joins.insert(id, Join::new(addrs.len(), errors, replay, self.has_joined_cluster(), now));
@@ -69,7 +73,7 @@ impl StreamProtocol {
         }
         self.has_tried_join = true;
         let Some(join) = self.joins.get_mut(&id) else { return };
-        if join.record_success() {
+        if join.record_success() && !ctx.table.members.is_leaving_for_good() {
             change_table(ctx, |members, _, effects| members.announce_join(now, effects));
             self.push_pull_schedule.schedule_after_join(now, ctx.rng);
         }

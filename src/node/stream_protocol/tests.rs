@@ -229,7 +229,7 @@ fn failed_push_pull_with_unverified_member_is_replaced() {
 }
 
 #[test]
-fn join_after_leave_makes_the_member_alive_again() {
+fn join_does_not_undo_a_leave() {
     let mut peer = Peer::with(&["a"]);
     let now = peer.now;
     let _ = peer.table.apply_change(|members, effects| {
@@ -239,7 +239,7 @@ fn join_after_leave_makes_the_member_alive_again() {
     assert_eq!(peer.table.members.local_status(), LocalStatus::Left);
     let id = peer.protocol.next_join_id();
     peer.run(|e, ctx| e.join(id, vec![peer_addr()], Vec::new(), true, ctx));
-    assert_eq!(peer.table.members.local_status(), LocalStatus::Alive);
+    assert_eq!(peer.table.members.local_status(), LocalStatus::Left);
 }
 
 #[test]
