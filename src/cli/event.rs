@@ -3,7 +3,7 @@
 use super::connection::{RPC_ADDR, RPC_AUTH, connect};
 use super::console::{Console, Failure};
 use super::format::FORMAT;
-use super::payload::read_name_and_payload;
+use super::payload::{read_name_and_payload, warn_of_flag_like_payload};
 use crate::config::Flags;
 use crate::config::options::{CommandSpec, DefaultValue, Flag, Operands, SettingKind, option};
 use serde_json::json;
@@ -31,6 +31,7 @@ const COALESCE: Flag<bool> = option(
 
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
     let (name, payload) = read_name_and_payload("An event", &flags.rest, std::io::stdin())?;
+    warn_of_flag_like_payload(flags, console);
     let coalesce = flags.is_enabled(&COALESCE);
     connect(flags)?
         .event(name, &payload, coalesce)

@@ -1,12 +1,29 @@
-//! Reads the payload of `serf event` and `serf query` from the second argument or from standard input.
+//! Reads the payload of `serf event`, `serf query` and `serf run` from the second argument or from standard input.
 
-use super::console::Failure;
+use super::console::{Console, Failure};
+use crate::config::{Flags, sanitize_message};
 use crate::model::Text;
 use std::io::Read;
 
 /// Maximum number of bytes that are read from standard input. This is more than any agent accepts; the agent then
 /// reports its own limit.
 const MAX_INPUT: u64 = 256 * 1024;
+
+/// Returns a message if the name or the payload is probably a misspelled or misplaced flag.
+pub(super) fn describe_flag_like_operand(flags: &Flags) -> Option<String> {
+    let word = flags.flag_among_operands()?;
+    Some(format!(
+        "'{word:.64}' looks like a flag, but flags have to come before the name. If it is the payload, put '--' \
+         before the name."
+    ))
+}
+
+/// Prints a warning if the payload looks like a flag. HashiCorp's Serf accepts such payloads, so they are no error.
+pub(super) fn warn_of_flag_like_payload(flags: &Flags, console: &mut Console<'_>) {
+    if let Some(warning) = describe_flag_like_operand(flags) {
+        console.print_error_line(sanitize_message(&format!("Warning: {warning}")));
+    }
+}
 
 /// Returns the name and the payload from the arguments. `what` is "An event" or "A query", for error messages.
 pub(super) fn read_name_and_payload<'a>(

@@ -4,7 +4,7 @@ use super::connection::{RPC_ADDR, RPC_AUTH, connect};
 use super::console::{Console, Failure};
 use super::format::OutputFormat;
 use super::interrupt;
-use super::payload::read_name_and_payload;
+use super::payload::{read_name_and_payload, warn_of_flag_like_payload};
 use crate::config::Flags;
 use crate::config::options::{CommandSpec, DefaultValue, Flag, Operands, SettingKind, option};
 use crate::model::{Status, Tags, Text, decode_utf8_lossy};
@@ -99,6 +99,7 @@ const MAX_DEFAULT_QUERY_TIMEOUT: Duration = Duration::from_secs(300);
 
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
     let request = parse_query(flags)?;
+    warn_of_flag_like_payload(flags, console);
     let mut client = connect(flags)?;
     interrupt::exit_on_interrupt(1, None).map_err(|e| Failure::with_context("Error sending query", e))?;
     // The members are listed before the query is sent. Members that join later do not receive the query, and must not

@@ -22,6 +22,8 @@ pub struct Flags {
     given: Vec<(&'static str, Text)>,
     /// The arguments after the last flag.
     pub(crate) rest: Vec<Text>,
+    /// Whether `--` has ended the flags.
+    has_terminator: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,6 +71,11 @@ impl Flags {
         }
     }
 
+    /// Returns the first argument after the flags that looks like a flag, unless `--` precedes it.
+    pub(crate) fn flag_among_operands(&self) -> Option<&Text> {
+        self.rest.iter().find(|word| !self.has_terminator && guess_flag_name(&word.to_lossy()).is_some())
+    }
+
     pub(crate) fn num_given(&self) -> usize {
         self.given.len()
     }
@@ -112,7 +119,7 @@ pub(crate) fn parse_arguments(command: &CommandSpec, arguments: Vec<OsString>) -
         // meant as flags, so they are checked for misplaced flags below.
         if argument == "--" && command.operands != Operands::None {
             flags.rest.extend(arguments);
-            return Ok(Parsed::Run(flags));
+            return Ok(Parsed::Run(Flags { has_terminator: true, ..flags }));
         }
         let Some(body) =
             argument.as_bytes().strip_prefix(b"-").filter(|body| ![&b""[..], b"-"].contains(body))
