@@ -155,6 +155,9 @@ impl Program {
 
 /// Runs a program with the arguments and standard streams of the process. Returns the exit status.
 pub fn run_program(program: Program) -> ExitCode {
+    if std::env::args_os().nth(1).is_some_and(|argument| argument == crate::daemon::KEEPER_FLAG) {
+        return crate::daemon::run_keeper(&std::env::args_os().skip(2).collect::<Vec<_>>());
+    }
     let (mut out, mut err) = (std::io::stdout(), std::io::stderr());
     let mut console = Console::for_std_streams(&mut out, &mut err);
     dispatch_command(program, std::env::args_os().skip(1).collect(), &mut console)

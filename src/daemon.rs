@@ -5,10 +5,10 @@
 //! | --- | --- | --- |
 //! | `process`, `main_loop`, `messages` | main | the logger and the exit status; the phases of the daemon: joining, serving, leaving |
 //! | `start`, `services` | | start and stop of the member and of the threads around it |
-//! | `changes`, `tags`, `leader` | main | reload of the configuration, this member's tags, the end of elections |
+//! | `changes`, `tags`, `leader` | main | reload of the configuration, changes of tags, the tags file, the end of elections |
 //! | `signals`, `limits` | | signals; warnings about resource limits |
 //! | `dump`, `notify`, `terminal` | | metrics on standard error, notifications to the service manager, messages to the terminal |
-//! | `handlers/` | `serf-handlers` | runs event handlers, checks and the scripts of elections; reaps orphans |
+//! | `handlers/` | `serf-handlers` | runs event handlers, jobs, checks and the scripts of elections; reaps orphans |
 //! | `rpc/`, `requests`, `stats` | `serf-rpc` | RPC connections, and the requests that clients can send |
 //! | `metrics/`, `http/`, `gauges` | `serf-metrics` | statsd, statsite and the HTTP server |
 //! | `dns/` | `serf-dns` | the DNS server |
@@ -38,5 +38,6 @@ mod terminal;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use handlers::{KEEPER_FLAG, run_keeper};
 pub(crate) use process::run;
 pub(crate) use start::check_config;

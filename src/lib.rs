@@ -82,6 +82,8 @@ pub mod node;
 #[cfg(test)]
 mod repository;
 pub mod rpc;
+#[cfg_attr(not(internals), doc(hidden))]
+pub mod scripts;
 mod system;
 #[cfg_attr(not(internals), doc(hidden))]
 pub mod telemetry;

@@ -25,7 +25,10 @@ pub use duration::{format_duration, parse_duration};
 pub use event::{Event, MemberEvent, MemberEventKind, MemberEvents, QueryEvent, QueryKey, UserEvent};
 pub use fnv::{FNV_START, fnv1a};
 pub use footprint::{ALLOC_OVERHEAD, Footprint};
-pub use job::{JobKind, JobOutcome, JobResult, MAX_JOB_OUTPUT};
+pub use job::{
+    CheckFacts, DRAINED, HostFacts, Job, JobEvent, JobId, JobOptions, JobOutcome, JobRecord, JobResult,
+    JobUpdate, MAX_JOB_OUTPUT,
+};
 pub use label::Label;
 pub use member::{Member, Status, Versions};
 pub use moment::Moment;

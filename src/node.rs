@@ -11,7 +11,6 @@
 //! | `stream_protocol` | joins, push/pull, delta sync, reconnects to failed members and seeds, TCP pings | `serf-sync` |
 //! | `event_protocol` | user events, queries, event coalescing, key management, name conflicts | `serf-events` |
 //! | `leader` | votes, by which a group elects its leader | `serf-probe`; others exchange messages with it through a lock |
-//! | `scripts` | when event handlers, checks and the scripts of elections run, and which tags result | `serf-handlers` |
 //! | `leave`, `rejoin` | graceful leave; rejoin of the members in the snapshot | `serf-lifecycle` |
 //! | `snapshot` | format and content of the snapshot file | `serf-snapshot` |
 //! | `packing` | packing of messages and broadcasts into a datagram | all threads that send datagrams |
@@ -28,7 +27,6 @@ pub mod leave;
 pub mod output;
 pub mod packing;
 pub mod rejoin;
-pub mod scripts;
 pub mod snapshot;
 pub mod stream_protocol;
 pub mod table;

@@ -41,7 +41,9 @@ mod run_request;
 pub(crate) mod stats_writer;
 
 pub use crate::model::Text;
-pub use client::{Answers, Client, ClientConfig, ClientError, KeyAction, KeyOutcome, QueryAnswer, Record};
+pub use client::{
+    Answers, Client, ClientConfig, ClientError, KeyAction, KeyOutcome, QueryAnswer, Record, Run,
+};
 pub use commands::RpcCommand;
 pub(crate) use commands::RpcReply;
 #[cfg_attr(not(internals), doc(hidden))]

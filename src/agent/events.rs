@@ -4,7 +4,7 @@
 //! for this consumer are dropped.
 
 use super::channels::{EVENT_FETCH_INTERVAL, ToEvents, ToLifecycle, ToSync};
-use super::hooks::{EndReason, OnEnd, OnEvent, Requester};
+use super::hooks::{EndReason, OnEnd, OnEvent, OnJobEvent, Requester};
 use super::shared_state::SharedState;
 use super::snapshot::SnapshotSender;
 use crate::channel::ParkedReceiver;
@@ -27,6 +27,7 @@ pub(crate) struct EventActor {
     /// Inputs from other threads.
     pub messages: ParkedReceiver<ToEvents>,
     pub on_event: OnEvent,
+    pub on_job_event: OnJobEvent,
     pub on_end: OnEnd,
     /// Callers that wait for replies, by the id of their request.
     pub requesters: BTreeMap<RequestId, Box<dyn Requester>>,
@@ -163,6 +164,7 @@ impl EventActor {
             outgoing,
             replies,
             events,
+            job_events,
             key_changes,
             name_lost,
         } = output;
@@ -192,6 +194,7 @@ impl EventActor {
             }
         }
         events.into_iter().for_each(|event| (self.on_event)(&Arc::new(event)));
+        job_events.into_iter().for_each(&self.on_job_event);
         for (change, query) in key_changes {
             let step = change.step;
             if self.shared.channels.lifecycle.send(ToLifecycle::ChangeKey { change, query }).is_err() {

@@ -5,7 +5,7 @@ use super::hooks::Requester;
 use super::shared_state::{SharedGauges, SharedState};
 use crate::membership::{ChangeFlag, Changes, Members};
 use crate::messaging::event_filter::EventFilter;
-use crate::model::{JobOutcome, LamportTime, Member, Moment, NodeName, QueryKey, Tags, TagsError};
+use crate::model::{JobId, JobUpdate, LamportTime, Member, Moment, NodeName, QueryKey, Tags, TagsError};
 use crate::node::inputs::{DatagramInput, EventInput, EventRequest};
 use crate::node::output::EventReply;
 use crate::node::{EventProtocol, SharedElections, Table};
@@ -188,10 +188,15 @@ impl Handle {
         }
     }
 
-    /// Reports the end of a job of `serf run`. The report bypasses the channel's limit, which is safe because the
-    /// number of jobs is limited.
-    pub(crate) fn finish_job(&self, job: QueryKey, outcome: JobOutcome) {
-        self.0.channels.events.force_send(EventInput::JobFinished(job, Box::new(outcome)).into());
+    /// Reports the progress of the jobs of `serf run`. The report bypasses the channel's limit, which is safe because
+    /// the numbers of jobs and checks are limited.
+    pub(crate) fn update_jobs(&self, update: JobUpdate) {
+        self.0.channels.events.force_send(EventInput::JobUpdate(Box::new(update)).into());
+    }
+
+    /// Cancels a run of this member. The request bypasses the channel's limit, because it must not be lost.
+    pub(crate) fn cancel_run(&self, id: JobId) {
+        self.0.channels.events.force_send(EventInput::CancelRun(id).into());
     }
 
     /// Sets the filters of the event handlers. The caller has to call [`Handle::finish_query`] for each query that

@@ -2,12 +2,13 @@
 //! member while the table is not locked, and must not block.
 
 use crate::messaging::name_vote::NameLost;
-use crate::model::{Event, Moment};
+use crate::model::{Event, JobEvent, Moment};
 use crate::node::output::EventReply;
 use crate::system::thread::OnPanic;
 use std::sync::Arc;
 
 pub(super) type OnEvent = Box<dyn FnMut(&Arc<Event>) + Send>;
+pub(super) type OnJobEvent = Box<dyn Fn(JobEvent) + Send>;
 pub(super) type OnEnd = Arc<dyn Fn(EndReason) + Send + Sync>;
 /// Callback that receives the current time and returns the time at which it should be called next.
 pub(crate) type Watchdog = Box<dyn FnMut(Moment) -> Moment + Send>;
@@ -15,6 +16,8 @@ pub(crate) type Watchdog = Box<dyn FnMut(Moment) -> Moment + Send>;
 pub(crate) struct Hooks {
     /// Receives all events, in order.
     pub(crate) on_event: OnEvent,
+    /// Receives the events of `serf run`, in order. The owner reports their progress to `Handle::update_jobs`.
+    pub(crate) on_job_event: OnJobEvent,
     /// Receives the reason why the member cannot continue. The owner then has to stop the member.
     pub(crate) on_end: OnEnd,
     /// Called when the state of this member in a leader election has changed.
@@ -30,6 +33,7 @@ impl Hooks {
     ) -> Hooks {
         Hooks {
             on_event: Box::new(on_event),
+            on_job_event: Box::new(drop),
             on_end: Arc::new(on_end),
             on_election_results: Box::new(|| ()),
             watchdog: None,

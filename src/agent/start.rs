@@ -162,6 +162,7 @@ impl<'a> PreparedMember<'a> {
             shared: Arc::clone(&shared),
             messages: ends.events,
             on_event: hooks.on_event,
+            on_job_event: hooks.on_job_event,
             on_end: Arc::clone(on_end),
             requesters: BTreeMap::new(),
             last_request: RequestId(0),

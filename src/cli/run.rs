@@ -4,16 +4,17 @@ mod report;
 
 use super::connection::{RPC_ADDR, RPC_AUTH, connect};
 use super::console::{Console, Failure};
-use super::payload::read_name_and_payload;
+use super::payload::{describe_flag_like_operand, read_name_and_payload};
 use crate::config::Flags;
 use crate::config::options::{CommandSpec, DefaultValue, Flag, Operands, SettingKind, option};
 use crate::model::{Tags, Text};
-use crate::rpc::record::{RunCall, RunRecord, StopCall};
-use crate::rpc::{Client, ClientError};
-use crate::system::thread;
+use crate::rpc::record::{RunCall, RunRecord};
+use crate::rpc::{ClientError, Run};
+use crate::system::{children, thread};
 use report::Report;
-use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
+use std::ffi::c_int;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -25,8 +26,8 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
     synopsis: "Run a handler on members and report each result",
     about: "Runs the event handlers 'query:NAME' on the selected members, and prints the result and the output of \
             each member. The exit status is 0 only if all of them have succeeded. The payload is optional text \
-            for the handlers. If it is '-', the command reads it from standard input. 'serf help rollouts' \
-            explains the results.",
+            for the handlers. If it is '-', the command reads it from standard input. If it looks like a \
+            flag, put '--' before the name. 'serf help rollouts' explains the results.",
     options: &[
         FORMAT.spec,
         NODE.spec,
@@ -35,7 +36,10 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
         TIMEOUT.spec,
         BATCH.spec,
         CHECK.spec,
+        DRAIN.spec,
         REBOOT.spec,
+        EXPECT.spec,
+        DRY_RUN.spec,
         RPC_ADDR.spec,
         RPC_AUTH.spec,
     ],
@@ -109,43 +113,92 @@ const REBOOT: Flag<bool> = option(
 )
 .into_flag();
 
+const DRAIN: Flag<Duration> = option(
+    SettingKind::Duration,
+    "--drain",
+    "Take each member out of the tag of -check, and wait this long before its script starts, for example '5s'. \
+     The member returns when the check passes. After a failure, it stays out.",
+)
+.into_flag();
+
+const EXPECT: Flag<i64> = option(
+    SettingKind::Number,
+    "--expect",
+    "Run nothing unless at least this many of the selected members are alive.",
+)
+.into_flag();
+
+const DRY_RUN: Flag<bool> = option(
+    SettingKind::Switch,
+    "--dry-run",
+    "Run nothing. Only ask the members whether they have the handler and the check, and print the batches.",
+)
+.into_flag();
+
 /// Interval at which the progress line is updated, and at which an interrupt is noticed.
 const REFRESH: Duration = Duration::from_millis(100);
-/// Time that the command waits for data from the agent in addition to `-timeout`. After that, the connection counts as
-/// broken.
-const EXTRA_TIMEOUT: Duration = Duration::from_secs(90);
+/// Timeout of a batch if `-timeout` is missing.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time that the command waits for data from the agent in addition to the longest possible batch. After that, the
+/// connection counts as broken.
+const EXTRA_TIMEOUT: Duration = Duration::from_secs(150);
 /// Maximum time to wait for the agent's remaining records after an interrupt.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
     let call = parse_run_call(flags)?;
     let mut client = connect(flags)?;
-    let (interrupted, mut signals) =
-        catch_interrupts().map_err(|e| Failure::with_context("Error starting the run", e))?;
-    let (seq, targets) = client.start_run(&call).map_err(|error| match error {
-        ClientError::Server(why) if why == "Unsupported command" => {
-            Failure::with_context("Error starting the run", "this agent does not support 'run'; upgrade it")
+    let starting = |error| Failure::with_context("Error starting the run", error);
+    // Only a run in batches gives this host a batch of its own, which the command can follow across a restart.
+    let stats =
+        (!call.batch.is_empty() || call.drain > 0).then(|| client.stats()).transpose().map_err(starting)?;
+    let local_name = stats.and_then(|stats| stats.get("agent")?.get(&b"name"[..]).cloned());
+    let interrupted = Arc::new(AtomicBool::new(false));
+    let signals =
+        catch_interrupts(&interrupted).map_err(|e| Failure::with_context("Error starting the run", e))?;
+    let run = client.run(&call).map_err(starting)?;
+    let (mut report, id) = (Report::new(run.members(), call.dry_run), run.reply().id);
+    let timeout = flags.duration_value(&TIMEOUT).filter(|time| !time.is_zero()).unwrap_or(DEFAULT_TIMEOUT);
+    let max_silence = 2 * timeout + flags.duration_value(&DRAIN).unwrap_or_default() + EXTRA_TIMEOUT;
+    let follow = |run, report: &mut Report, console: &mut Console<'_>| {
+        cancel_on_signal(run, &signals, &interrupted, |run| {
+            follow_run(run, max_silence, &interrupted, report, console)
+        })
+    };
+    let mut ending = follow(run, &mut report, console);
+    if let (Err(ClientError::Closed | ClientError::Io(_)), Some(name), Some(_)) = (&ending, local_name, id)
+        && report.is_only_running(&name)
+    {
+        console.show_progress("waiting for the local agent to restart");
+        let (filter_tags, filter_status) = Default::default();
+        let call =
+            RunCall { filter_nodes: vec![name], filter_tags, filter_status, expect: 0, resume: id, ..call };
+        if let Some(run) = resume_run(flags, &call, timeout, &interrupted) {
+            ending = follow(run, &mut report, console);
         }
-        error => Failure::with_context("Error starting the run", error),
-    })?;
-    // A separate thread cancels the run on a signal, because the main thread may be blocked by a full pipe.
-    let cancel = client
-        .prepare_deferred_call(&StopCall { stop: seq })
-        .map_err(|e| Failure::with_context("Error following the run", e))?;
-    let stop_waiting = signals.handle();
-    let canceller =
-        thread::spawn_named("serf-interrupt", move || drop(signals.forever().next().map(|_| cancel())));
-    let canceller = canceller.map_err(|e| Failure::with_context("Error following the run", e))?;
-    let mut report = Report::new(targets);
-    let max_silence = flags.duration_value(&TIMEOUT).unwrap_or_default().saturating_add(EXTRA_TIMEOUT);
-    let ending = collect_run_records(&mut client, seq, max_silence, &interrupted, &mut report, console);
-    // Closing the connection cancels the run, so that no batch starts while the report is printed.
-    stop_waiting.close();
-    drop((canceller.join(), client));
+    }
     console.show_progress("");
-    let all_succeeded = report.print_final_report(console)?;
-    ending.map_err(|error| Failure::with_context("Error reading from the agent", error))?;
-    if all_succeeded { Ok(()) } else { Err(Failure::Printed) }
+    report.has_ended = ending.is_ok();
+    let has_succeeded = report.print_final_report(console)?;
+    match ending.map_err(|error| Failure::with_context("Error reading from the agent", error))? {
+        Some(why) => Err(Failure::with_context("The rollout has stopped", why)),
+        None if has_succeeded => Ok(()),
+        None => Err(Failure::Printed),
+    }
+}
+
+/// Waits until the local agent, which its own script has restarted, accepts the request to report that script.
+fn resume_run(flags: &Flags, call: &RunCall, timeout: Duration, interrupted: &AtomicBool) -> Option<Run> {
+    let give_up = Instant::now() + timeout;
+    while Instant::now() < give_up && !interrupted.load(Ordering::Relaxed) {
+        std::thread::sleep(REFRESH);
+        match connect(flags).map(|client| client.run(call)) {
+            Ok(Ok(run)) => return Some(run),
+            Ok(Err(ClientError::Server(_))) => return None,
+            Ok(Err(_)) | Err(_) => {}
+        }
+    }
+    None
 }
 
 fn parse_run_call(flags: &Flags) -> Result<RunCall, Failure> {
@@ -163,49 +216,86 @@ fn parse_run_call(flags: &Flags) -> Result<RunCall, Failure> {
             "-tag has the same key twice. For either value, write 'key=one|two'.".into(),
         ));
     }
+    if let Some(message) = describe_flag_like_operand(flags) {
+        return Err(Failure::Misuse(message));
+    }
+    let (drain, expect) = (flags.duration_value(&DRAIN), flags.number_value(&EXPECT));
+    if drain.is_some_and(|time| time.is_zero()) || expect.is_some_and(|count| count < 1) {
+        return Err(Failure::Misuse("-drain and -expect have to be greater than 0.".into()));
+    }
+    let nanos =
+        |time: Option<Duration>| time.map_or(0, |time| i64::try_from(time.as_nanos()).unwrap_or(i64::MAX));
     let (name, payload) = read_name_and_payload("A handler", &flags.rest, std::io::stdin())?;
     Ok(RunCall {
         batch: text(&BATCH)?.to_string(),
         check: text(&CHECK)?,
+        drain: nanos(drain),
+        dry_run: flags.is_enabled(&DRY_RUN),
+        expect: expect.unwrap_or_default().unsigned_abs(),
         filter_nodes: flags.text_values(&NODE),
         filter_status: text(&STATUS)?,
         filter_tags,
         name: name.clone(),
         payload,
         reboot: flags.is_enabled(&REBOOT),
-        timeout: flags
-            .duration_value(&TIMEOUT)
-            .map_or(0, |t| i64::try_from(t.as_nanos()).unwrap_or(i64::MAX)),
+        resume: None,
+        timeout: nanos(flags.duration_value(&TIMEOUT)),
     })
 }
 
-/// Returns a flag that the first SIGINT or SIGTERM sets, and an iterator over these signals. A second signal ends the
-/// process.
-fn catch_interrupts() -> std::io::Result<(Arc<AtomicBool>, Signals)> {
-    let interrupted = Arc::new(AtomicBool::new(false));
-    for signal in [SIGINT, SIGTERM] {
-        signal_hook::flag::register_conditional_shutdown(signal, 1, Arc::clone(&interrupted))?;
-        signal_hook::flag::register(signal, Arc::clone(&interrupted))?;
+/// Makes SIGINT, SIGTERM and SIGHUP set the flag, and returns these signals. Once the flag is set,
+/// SIGINT and SIGTERM end the process. SIGHUP does not, because a terminal that closes sends it twice.
+fn catch_interrupts(interrupted: &Arc<AtomicBool>) -> std::io::Result<Vec<c_int>> {
+    // `nohup` asks for the run to go on without its terminal.
+    let signals =
+        [SIGINT, SIGTERM].into_iter().chain(Some(SIGHUP).filter(|signal| !children::is_ignored(*signal)));
+    let signals: Vec<_> = signals.collect();
+    for signal in &signals {
+        if *signal != SIGHUP {
+            signal_hook::flag::register_conditional_shutdown(*signal, 1, Arc::clone(interrupted))?;
+        }
+        signal_hook::flag::register(*signal, Arc::clone(interrupted))?;
     }
-    Ok((interrupted, Signals::new([SIGINT, SIGTERM])?))
+    Ok(signals)
 }
 
-/// Adds the agent's records for this run to the report until the run has ended. `seq` is the run's RPC sequence number.
-fn collect_run_records(
-    client: &mut Client,
-    seq: u64,
+/// Calls `follow` with the run. A separate thread cancels the run on a signal, because `follow` may be blocked by a full
+/// pipe.
+fn cancel_on_signal<T>(
+    mut run: Run,
+    signals: &[c_int],
+    interrupted: &AtomicBool,
+    follow: impl FnOnce(Run) -> Result<T, ClientError>,
+) -> Result<T, ClientError> {
+    let (mut signals, cancel) =
+        Signals::new(signals).and_then(|signals| Ok((signals, run.canceller()?))).map_err(ClientError::Io)?;
+    let (stop_waiting, is_late) = (signals.handle(), interrupted.load(Ordering::Relaxed));
+    let wait = move || drop((is_late || signals.forever().next().is_some()).then(cancel));
+    let canceller = thread::spawn_named("serf-interrupt", wait).map_err(ClientError::Io)?;
+    let ending = follow(run);
+    stop_waiting.close();
+    drop(canceller.join());
+    ending
+}
+
+/// Adds the records of a run to the report until the run has ended. Returns the reason if the run has failed as a whole.
+/// The connection is closed afterwards, so that no batch starts while the report is printed.
+fn follow_run(
+    mut run: Run,
     mut max_silence: Duration,
     interrupted: &AtomicBool,
     report: &mut Report,
     console: &mut Console<'_>,
-) -> Result<(), ClientError> {
+) -> Result<Option<Text>, ClientError> {
     let (mut received_at, mut shown_at, mut is_stopping) = (Instant::now(), Instant::now(), false);
     loop {
         if interrupted.load(Ordering::Relaxed) && !is_stopping {
             (received_at, max_silence, is_stopping) = (Instant::now(), STOP_TIMEOUT, true);
         }
-        match client.next_run_record(seq, REFRESH) {
-            Ok(record) if record.kind == RunRecord::DONE => return Ok(()),
+        match run.next_timeout(REFRESH) {
+            Ok(record) if record.kind == RunRecord::DONE => {
+                return Ok(Some(record.message).filter(|why| !why.is_empty()));
+            }
             Ok(record) => {
                 report.add_record(record, console);
                 received_at = Instant::now();

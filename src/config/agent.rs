@@ -18,7 +18,7 @@ use crate::dns::Domain;
 use crate::membership::Profile;
 use crate::messaging::event_filter::EventFilter;
 use crate::model::{Label, NodeName, Tags, Text};
-use crate::node::scripts::{Check, ElectionConfig};
+use crate::scripts::{Check, ElectionConfig};
 use crate::system::shell::SHELL;
 use crate::telemetry::{Facility, Format};
 use log::LevelFilter;

@@ -7,7 +7,7 @@ use super::cross_checks::tags_error;
 use super::json::{NUMBER, TEXT, parse_whole_number, shorten_for_message};
 use super::raw::{RawConfig, Value};
 use crate::model::{Tags, Text, parse_duration};
-use crate::node::scripts::{Check, CheckState};
+use crate::scripts::{Check, CheckState};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -4,7 +4,7 @@
 
 use crate::messaging::event_filter::{EventFilter, MAX_EVENT_FILTERS};
 use crate::model::{Text, decode_utf8_lossy};
-pub(super) use crate::node::scripts::EventScript;
+pub(super) use crate::scripts::EventScript;
 
 impl EventScript {
     /// Parses `script`, `event=script` or `event,event=script`. The text before the first `=` is the filter; an empty

@@ -9,7 +9,7 @@ use super::json::TEXT;
 use super::raw::{RawConfig, Value};
 use crate::model::{Tags, Text};
 use crate::node::leader::{MAX_STOP_TIME, Role, VotingRules};
-use crate::node::scripts::{Check, CheckState, ElectionConfig};
+use crate::scripts::{Check, CheckState, ElectionConfig};
 use std::time::Duration;
 
 fn parse_election(name: &Text, json: &[u8], checks: &[Check]) -> Result<ElectionConfig, String> {

@@ -1,16 +1,19 @@
 //! Reloads the configuration and changes this member's tags. Both operations run on the main thread, because they read
 //! or write files, which can be slow.
 
+use super::handlers::JobFiles;
 use super::main_loop::Daemon;
 use super::rpc::RpcMessage;
 use super::start::log_warning;
 use super::stats::scripts_by_filter;
+use super::tags::write_tags_file;
 use super::terminal::print_line;
 use crate::config::AgentConfig;
-use crate::node::scripts::ScriptConfig;
+use crate::model::Text;
 use crate::rpc::record::TagsCall;
 use crate::rpc::{CallId, RpcReply};
-use std::io;
+use crate::scripts::{ScriptConfig, ScriptInput};
+use std::path::PathBuf;
 use std::time::Duration;
 
 impl Daemon {
@@ -26,7 +29,7 @@ impl Daemon {
         };
         let tags = match self.tags.with_config(new.tags.clone(), new.check_and_election_tags(), log_warning) {
             Ok(tags) => tags,
-            Err(why) => return refuse(why.to_string()),
+            Err(why) => return refuse(why),
         };
         for warning in warnings {
             log::warn!(target: "agent", "{warning}");
@@ -61,23 +64,35 @@ impl Daemon {
     /// Changes this member's tags at the request of an RPC client. The new tags are announced even if the tags file
     /// cannot be written, because the client may be using them to report a fault on this host, such as a full disk.
     pub(super) fn change_tags(&mut self, call: TagsCall, call_id: CallId) {
-        let changed = self.tags.set_and_delete(call.tags, call.delete_tags);
-        let announced = changed.and_then(|tags| self.handle.set_tags(tags).map_err(io::Error::other));
+        let changed = self.tags.set_and_delete(call.tags, call.delete_tags.clone());
+        let announced =
+            changed.and_then(|tags| self.handle.set_tags(tags).map_err(|error| error.to_string()));
         self.configure_scripts();
-        let result = announced.and_then(|()| self.tags.write_file());
+        let is_drained =
+            |name: &Text| self.published_drains.as_ref().is_some_and(|drains| drains.contains_key(name));
+        for check in call.delete_tags.into_iter().filter(|name| announced.is_ok() && is_drained(name)) {
+            self.services.handlers.sender.send_input(ScriptInput::EndDrain(check));
+        }
+        let store = |path: &PathBuf| write_tags_file(path, &self.tags.tags_to_store());
+        let result = announced.and_then(|()| self.config.tags_file.as_ref().map_or(Ok(()), store));
         if let Err(why) = &result {
             log::error!(target: "agent", "{why}");
         }
         self.services.rpc.sender.reply(call_id, RpcReply::from_result::<TagsCall>(result));
     }
 
-    /// Announces the results of health checks and the roles in elections if they have changed.
+    /// Announces the results of health checks and the roles in elections if they have changed, and stores the drains.
     pub(super) fn announce_result_tags(&mut self) {
-        if let Some(results) = self.services.handlers.sender.status().results()
-            && self.tags.update_results(results.tags)
+        let Some(results) = self.services.handlers.sender.status().results() else { return };
+        if self.tags.update_results(results.tags)
             && let Err(why) = self.handle.set_tags(self.tags.effective_tags())
         {
-            log::error!(target: "agent", "The results of checks cannot be announced: {why}");
+            return log::error!(target: "agent", "The results of checks cannot be announced: {why}");
+        }
+        if self.published_drains.as_ref() != Some(&results.drains) {
+            JobFiles::beside_snapshot(&self.config).inspect(|files| files.write_drains(&results.drains));
+            self.services.handlers.sender.send_input(ScriptInput::DrainsPublished(results.drains.clone()));
+            self.published_drains = Some(results.drains);
         }
     }
 
@@ -91,6 +106,7 @@ impl Daemon {
             handlers: event_handlers.clone(),
             checks: checks.clone(),
             elections: leader.clone(),
+            is_stopping: self.is_stopping,
             maintenance: self
                 .config
                 .check_and_election_tags()

@@ -7,18 +7,20 @@
 //! | queue | limit, and what happens if the queue is full |
 //! | --- | --- |
 //! | events on their way to the thread | [`EVENTS_CAPACITY`] events, [`MAX_EVENT_BYTES`]; new events are refused and counted |
-//! | events that wait for a script | [`MAX_QUEUED_EVENTS`] events, [`MAX_QUEUED_BYTES`](crate::node::scripts::MAX_QUEUED_BYTES); the oldest events are dropped and counted |
+//! | events that wait for a script | [`MAX_QUEUED_EVENTS`] events, [`MAX_QUEUED_BYTES`](crate::scripts::MAX_QUEUED_BYTES); the oldest events are dropped and counted |
 //!
 //! Architecture invariant: the thread waits only for its poll, and never for a script.
 //!
 //! [`HandlerSender`] sends an event to the thread, whose state is [`HandlerActor`]. [`Scripts`] decides when each
-//! script runs, and `run` manages the process of a script. `orphans` handles processes that scripts leave behind.
+//! script runs, and `run` manages the process of a script. `orphans` handles processes that scripts leave behind. If the
+//! agent has a snapshot, each script of `serf run` has a `keeper` process, which records its outcome in `job_files`.
 
+mod environment;
 mod exit_code;
-mod job;
+mod job_files;
+mod keeper;
 mod orphans;
 mod output;
-mod response;
 mod run;
 mod status;
 #[cfg(test)]
@@ -26,25 +28,22 @@ mod tests;
 
 use crate::channel::{Mailbox, Receiver, bounded_with_byte_limit};
 use crate::messaging::event_filter::any_matches;
-use crate::model::{Event, Footprint, JobKind, JobResult, Member, Moment, QueryEvent};
+use crate::model::{Event, Footprint, HostFacts, JobEvent, JobResult, JobUpdate, Member, Moment, QueryKey};
 use crate::node::SharedElections;
-use crate::node::scripts::{
-    Action, CheckState, Launch, MAX_QUEUED_EVENTS, RunResult, ScriptConfig, ScriptId, Scripts,
+use crate::scripts::{
+    Action, Launch, MAX_QUEUED_EVENTS, RunEnd, ScriptConfig, ScriptId, ScriptInput, Scripts,
 };
 use crate::system::clock::Clock;
 use crate::system::shell::REAP_TIMEOUT;
 use crate::system::thread::{Actor, Service, StopFlag, Thread, wait_for_events};
 use crate::telemetry::{RateLimit, counters};
 use fastrand::Rng;
-use job::{JobOutcomeFn, JobSlot, PendingJob, ResultSlot};
-use mio::net::UnixStream;
-use mio::{Events, Interest, Poll, Registry, Token, Waker};
+pub(crate) use job_files::JobFiles;
+pub(crate) use keeper::{KEEPER_FLAG, run_keeper};
+use mio::{Events, Poll, Token, Waker};
+use orphans::{SigchldSignals, register_sigchld};
 use output::MAX_OUTPUT;
-use response::{PendingResponse, PendingResponses, ResponseFn, ResponseSlot};
-use run::{RunContext, RunProgress, ScriptRun, is_name_valid_in_env};
-use signal_hook::consts::SIGCHLD;
-use signal_hook::iterator::backend::SignalDelivery;
-use signal_hook::iterator::exfiltrator::SignalOnly;
+use run::{RunContext, RunProgress, ScriptRun};
 use status::ScriptResults;
 pub(crate) use status::ScriptStatus;
 use std::io;
@@ -95,9 +94,16 @@ pub(crate) struct HandlerSettings {
     pub(crate) elections: SharedElections,
     /// Called when this member's candidacies in elections have changed, to wake the thread that advances the elections.
     pub(crate) on_candidacies: Box<dyn Fn() + Send>,
-    /// Called once for each job of `serf run` that [`HandlerSender::send`] has accepted.
-    pub(crate) on_job_end: JobOutcomeFn,
+    pub(crate) on_job_update: Box<dyn Fn(JobUpdate) + Send>,
+    /// Number that changes with each boot of the host.
+    pub(crate) boot: Option<u64>,
+    /// Place for the records of jobs and drains. `None` without a snapshot.
+    pub(crate) job_files: Option<JobFiles>,
 }
+
+/// Callback that receives the output of a successful script as a query response, or `None` if no script will respond.
+/// It may be called several times for one query. It runs on `serf-handlers` and must not block.
+pub(crate) type ResponseFn = Box<dyn Fn(QueryKey, Option<Vec<u8>>) + Send>;
 
 /// Returns the current state of this member. The function is called on `serf-handlers` and must not block for long.
 pub(crate) type LocalMemberFn = Box<dyn Fn() -> Member + Send>;
@@ -115,31 +121,40 @@ pub(crate) fn spawn(
     let (sender, events) = channel(Waker::new(poll.registry(), WAKER)?, settings.status);
     sender.configure(settings.scripts);
     let adopts_orphans = orphans::process_adopts_orphans();
-    let sigchld = adopts_orphans.then(|| register_sigchld(poll.registry())).transpose()?;
-    let actor = HandlerActor {
+    let sigchld = adopts_orphans.then(|| register_sigchld(poll.registry(), SIGCHLD_TOKEN)).transpose()?;
+    let keeps_jobs = settings.job_files.as_ref().is_some_and(JobFiles::can_keep_jobs);
+    let mut actor = HandlerActor {
         poll,
         sigchld,
         sender: sender.clone(),
         events,
         config: Arc::default(),
-        scripts: Scripts::new(settings.timeout.filter(|timeout| !timeout.is_zero())),
+        scripts: Scripts::new(
+            settings.timeout.filter(|timeout| !timeout.is_zero()),
+            HostFacts { boot: settings.boot, keeps_jobs },
+        ),
         runs: Vec::new(),
         hanging: Vec::new(),
         elections: settings.elections,
         has_elections: false,
         on_results: settings.on_results,
         on_candidacies: settings.on_candidacies,
-        on_job_end: settings.on_job_end,
+        on_job_update: settings.on_job_update,
+        job_files: settings.job_files,
         output_limit: settings.response_limit.max(MAX_OUTPUT),
         local_member,
         on_response,
-        pending_responses: PendingResponses::default(),
         warning_limit: RateLimit::new(1, WARNING_INTERVAL),
         clock,
         rng: Rng::with_seed(getrandom::u64().unwrap_or_default()),
         adopts_orphans,
     };
+    // The member has to know the recovered jobs and the checks before it receives the first request of `serf run`.
+    actor.recover_jobs();
+    actor.update_config();
+    actor.advance_scripts();
     let waker = sender.events.clone();
+    waker.wake();
     let thread = Thread::spawn(move || actor, move || waker.wake())?;
     Ok(Service { sender, thread })
 }
@@ -147,7 +162,7 @@ pub(crate) fn spawn(
 /// Sends events to the thread. Clones are cheap, and no method blocks.
 #[derive(Clone, Debug)]
 pub(crate) struct HandlerSender {
-    events: Mailbox<Arc<Event>>,
+    events: Mailbox<ScriptInput>,
     shared: Arc<SharedState>,
 }
 
@@ -161,8 +176,9 @@ struct SharedState {
 }
 
 /// Creates the channel to the thread, which polls with `waker`.
-fn channel(waker: Waker, status: ScriptStatus) -> (HandlerSender, Receiver<Arc<Event>>) {
-    let weigh = |event: &Arc<Event>| event.memory_size();
+fn channel(waker: Waker, status: ScriptStatus) -> (HandlerSender, Receiver<ScriptInput>) {
+    let weigh =
+        |input: &ScriptInput| if let ScriptInput::Event(event) = input { event.memory_size() } else { 0 };
     let (events, receiver) =
         Mailbox::with_poll_waker(bounded_with_byte_limit(EVENTS_CAPACITY, MAX_EVENT_BYTES, weigh), waker);
     (HandlerSender { events, shared: Arc::new(SharedState { status, ..SharedState::default() }) }, receiver)
@@ -173,18 +189,24 @@ impl HandlerSender {
     /// full; the thread then does not respond to the event if it is a query. Events that do not fit into the channel
     /// are counted.
     pub(crate) fn send(&self, event: &Arc<Event>) -> bool {
-        let is_job = matches!(&**event, Event::Query(query) if query.job.is_some());
-        if !is_job
-            && !self.status().config().handlers.iter().any(|script| any_matches(&script.filters, event))
-        {
+        if !self.status().config().handlers.iter().any(|script| any_matches(&script.filters, event)) {
             return false;
         }
-        let sent = self.events.send(Arc::clone(event)).is_ok();
+        let sent = self.events.send(ScriptInput::Event(Arc::clone(event))).is_ok();
         if !sent {
             self.count_dropped(1);
             self.shared.unreported_drops.fetch_add(1, Ordering::Relaxed);
         }
         sent
+    }
+
+    /// Sends an input that must not be lost. It bypasses the channel's limit, which is safe because the number of jobs
+    /// is limited. Only the request to watch a check is dropped if the channel is full, because it is repeated.
+    pub(crate) fn send_input(&self, input: ScriptInput) {
+        match input {
+            ScriptInput::Job(JobEvent::WatchCheck(_)) => drop(self.events.send(input)),
+            input => self.events.force_send(input),
+        }
     }
 
     pub(crate) fn status(&self) -> &ScriptStatus {
@@ -223,10 +245,10 @@ pub(crate) struct HandlerActor {
     /// because an agent without scripts does not need the file descriptors.
     sigchld: Option<SigchldSignals>,
     sender: HandlerSender,
-    events: Receiver<Arc<Event>>,
+    events: Receiver<ScriptInput>,
     /// Configuration that was last applied to `scripts`.
     config: Arc<ScriptConfig>,
-    scripts: Scripts<ResultSlot>,
+    scripts: Scripts,
     runs: Vec<ScriptRun>,
     /// Killed scripts of checks and elections whose processes still exist, for example because they hang in the kernel.
     hanging: Vec<ScriptRun>,
@@ -235,11 +257,11 @@ pub(crate) struct HandlerActor {
     has_elections: bool,
     on_results: Box<dyn Fn() + Send>,
     on_candidacies: Box<dyn Fn() + Send>,
-    on_job_end: JobOutcomeFn,
+    on_job_update: Box<dyn Fn(JobUpdate) + Send>,
+    job_files: Option<JobFiles>,
     output_limit: usize,
     local_member: LocalMemberFn,
     on_response: ResponseFn,
-    pending_responses: PendingResponses,
     /// Limits warnings per event handler.
     warning_limit: RateLimit<usize>,
     clock: Clock,
@@ -271,7 +293,6 @@ impl Actor for HandlerActor {
             busy = self.poll_runs();
             busy |= self.advance_scripts();
             self.publish_results();
-            self.pending_responses.tick(self.clock.now());
         }
     }
 }
@@ -279,10 +300,44 @@ impl Actor for HandlerActor {
 impl HandlerActor {
     /// Waits until a pipe, a signal or the waker is ready, or until the next deadline, but not longer than `limit`.
     fn wait_for_work(&mut self, polled: &mut Events, busy: bool, limit: Moment) -> bool {
-        let limit = limit.min(self.scripts.next_deadline()).min(self.pending_responses.next_deadline());
+        let limit = limit.min(self.scripts.next_deadline());
         let deadline = self.runs.iter().map(ScriptRun::deadline).fold(limit, Moment::min);
         let timeout = if busy { Some(Duration::ZERO) } else { self.clock.time_until(deadline) };
         wait_for_events(Self::NAME, &mut self.poll, polled, timeout)
+    }
+
+    /// Takes over the drains and the jobs of earlier agents. For a job that is still running, starts a process that waits
+    /// for its outcome.
+    fn recover_jobs(&mut self) {
+        let Some(files) = &self.job_files else { return };
+        let (jobs, now) = (files.read_jobs(), self.clock.now());
+        self.scripts.recover(files.read_drains(), jobs.iter().map(|(record, _)| record.clone()).collect());
+        for (record, parts) in jobs {
+            for (part, outcome) in parts.into_iter().enumerate() {
+                let id = ScriptId::Job(record.id, part);
+                let outcome = outcome.or_else(|| {
+                    let command = self.job_files.as_ref()?.waiting_command(record.id, part);
+                    let pipes = (self.poll.registry(), PIPES);
+                    let run = ensure_sigchld(&mut self.sigchld, &self.poll).and_then(|()| {
+                        ScriptRun::spawn(
+                            id.clone(),
+                            record.name.clone(),
+                            command,
+                            Vec::new(),
+                            Moment::NEVER,
+                            pipes,
+                            now,
+                        )
+                    });
+                    let unknown =
+                        |why| JobResult::Lost.with_message(format!("the script cannot be followed: {why}"));
+                    run.map(|run| self.runs.push(run.into_keeper())).err().map(unknown)
+                });
+                if let Some(outcome) = outcome {
+                    self.scripts.finish_run(&id, RunEnd { outcome, ..RunEnd::default() }, now);
+                }
+            }
+        }
     }
 
     /// Applies the configuration if it has changed.
@@ -307,57 +362,10 @@ impl HandlerActor {
         // Take a limited number of events. The sender of any further event has woken the poll again, so the next
         // iteration of the main loop handles that event.
         for _ in 0..2 * EVENTS_CAPACITY {
-            match self.events.try_recv() {
-                Ok(event) => self.enqueue_event(event),
-                Err(_) => return,
-            }
-        }
-    }
-
-    /// Adds an event to the queue of each script whose filter matches.
-    fn enqueue_event(&mut self, event: Arc<Event>) {
-        // An event that was sent after a configuration change belongs to the new scripts.
-        self.update_config();
-        let now = self.clock.now();
-        if let Event::Query(query @ QueryEvent { job: Some(kind), .. }) = &*event {
-            return self.enqueue_job(&event, query, kind, now);
-        }
-        // If no script takes a response slot, this value is dropped at the end of the function, which reports that the
-        // query has no response.
-        let response = match &*event {
-            Event::Query(query) => Some(PendingResponse::new(query, Arc::clone(&self.on_response), now)),
-            Event::Members(_) | Event::User(_) => None,
-        };
-        if !is_name_valid_in_env(&event) {
-            counters::HANDLER_EVENTS_INVALID.inc();
-            if let Some(passed) = self.warning_limit.allow(ALL_HANDLERS, "unfit", now) {
-                log::warn!(
-                    target: "agent",
-                    "An event with a NUL in its name was not given to handlers: no process can have it in its \
-                     environment{passed}"
-                );
-            }
-            return;
-        }
-        self.scripts.enqueue_event(
-            &event,
-            || response.as_ref().map(ResponseSlot::new).map(ResultSlot::Query),
-            now,
-        );
-        self.pending_responses.0.extend(response.as_ref().map(Arc::downgrade));
-    }
-
-    fn enqueue_job(&mut self, event: &Arc<Event>, job: &QueryEvent, kind: &JobKind, now: Moment) {
-        match kind {
-            JobKind::Check => self.scripts.start_waiting_for_check(job, now),
-            JobKind::Script { check: Some(check) } if !self.scripts.has_check(check) => {
-                let why = format!("there is no check '{check}'; the script has not run");
-                (self.on_job_end)(job.key, JobResult::Failed.with_message(why));
-            }
-            JobKind::Script { .. } => {
-                let pending = PendingJob::new(job, Arc::clone(&self.on_job_end), self.clock);
-                self.scripts.enqueue_event(event, || Some(ResultSlot::Job(JobSlot::new(&pending))), now);
-            }
+            let Ok(input) = self.events.try_recv() else { return };
+            // An event that was sent after a configuration change belongs to the new scripts.
+            self.update_config();
+            self.scripts.handle_input(input, self.clock.now());
         }
     }
 
@@ -370,10 +378,17 @@ impl HandlerActor {
         let has_ended = |run: &mut ScriptRun| {
             let progress = run.poll(now, children);
             busy |= progress == RunProgress::Busy;
+            if let ScriptId::Job(job, _) = run.id
+                && progress != RunProgress::Finished
+                && run.take_start()
+            {
+                self.scripts.confirm_start(job);
+            }
             progress == RunProgress::Finished
         };
-        for run in self.runs.extract_if(.., has_ended) {
-            self.scripts.finish_run(&run.id, run.result(), now);
+        for mut run in self.runs.extract_if(.., has_ended).collect::<Vec<_>>() {
+            let end = run.finish(now);
+            self.scripts.finish_run(&run.id, end, now);
             self.hanging.extend(Some(run).filter(ScriptRun::may_be_hanging));
             self.hanging.retain_mut(ScriptRun::is_hanging);
         }
@@ -386,9 +401,6 @@ impl HandlerActor {
     /// Starts and interrupts scripts as [`Scripts`] decides, and passes state between [`Scripts`] and the elections.
     /// Returns whether there is more to do immediately.
     fn advance_scripts(&mut self) -> bool {
-        for (job, outcome) in self.scripts.advance_check_jobs(self.clock.now()) {
-            (self.on_job_end)(job, outcome);
-        }
         let election_results =
             if self.has_elections { self.elections.lock().election_results() } else { Vec::new() };
         let actions = self.scripts.tick(&election_results, self.clock.now(), &mut self.rng);
@@ -404,6 +416,8 @@ impl HandlerActor {
         for action in actions {
             match action {
                 Action::Start(launch) => self.start_run(launch),
+                Action::Respond(query, response) => (self.on_response)(query, response),
+                Action::Report(update) => (self.on_job_update)(update),
                 Action::Interrupt(id) => {
                     for run in self.runs.iter_mut().filter(|run| run.id == id) {
                         run.interrupt(self.clock.now(), INTERRUPT_GRACE);
@@ -415,40 +429,37 @@ impl HandlerActor {
     }
 
     fn publish_results(&self) {
-        let results = ScriptResults { tags: self.scripts.tags(), has_elections: self.has_elections };
+        let (tags, drains) = (self.scripts.tags(), self.scripts.drains().clone());
+        let results = ScriptResults { tags, drains, has_elections: self.has_elections };
         if self.sender.status().publish_results(&self.config, results, self.scripts.check_descriptions()) {
             (self.on_results)();
         }
     }
 
     /// Starts a script. If this is impossible, the run ends at once.
-    fn start_run(&mut self, launch: Launch<ResultSlot>) {
+    fn start_run(&mut self, launch: Launch) {
         let (id, script, now) = (launch.id.clone(), launch.command.clone(), self.clock.now());
         let Err(e) = self.try_start_run(launch, now) else { return };
-        if let ScriptId::Handler(number) = id {
+        if let ScriptId::Handler(number) | ScriptId::Job(_, number) = id {
             counters::HANDLERS_FAILED.inc();
             // The limit applies per script, because a script that fails to start usually fails for all events.
             if let Some(passed) = self.warning_limit.allow(number, "start", now) {
                 log::error!(target: "agent", "Error invoking script '{script}': {e}{passed}");
             }
         }
-        self.scripts.finish_run(
-            &id,
-            Some(RunResult { state: CheckState::Critical, output: e.to_string() }),
-            now,
-        );
+        self.scripts.finish_run(&id, RunEnd::not_started(e.to_string()), now);
     }
 
-    fn try_start_run(&mut self, launch: Launch<ResultSlot>, now: Moment) -> io::Result<()> {
+    fn try_start_run(&mut self, launch: Launch, now: Moment) -> io::Result<()> {
         // Do not start a script whose previous run still hangs, because hanging processes would accumulate.
         if self.hanging.iter_mut().any(|run| run.is_same_script(&launch) && run.is_hanging()) {
             return Err(io::Error::other("its last run hangs and cannot be ended"));
         }
-        if self.sigchld.is_none() {
-            self.sigchld = Some(register_sigchld(self.poll.registry())?);
-        }
+        ensure_sigchld(&mut self.sigchld, &self.poll)?;
         let (registry, me) = (self.poll.registry(), &(self.local_member)());
-        let context = RunContext { registry, token: PIPES, me, output_limit: self.output_limit, now };
+        let job_files = self.job_files.as_ref().filter(|files| files.can_keep_jobs());
+        let context =
+            RunContext { registry, token: PIPES, me, output_limit: self.output_limit, job_files, now };
         self.runs.push(ScriptRun::start(launch, &context)?);
         Ok(())
     }
@@ -458,19 +469,18 @@ impl HandlerActor {
         let now = self.clock.now();
         let give_up = now + STOP_TIMEOUT;
         // Checks are ended at once, because their results are no longer announced.
-        self.scripts.remove_checks_and_elections();
+        self.scripts.shut_down();
         self.has_elections = false;
         for run in self.runs.iter_mut().filter(|run| !run.is_event_handler()) {
             run.interrupt(now, STOP_GRACE);
         }
         let mut busy = self.advance_scripts();
-        while (busy || !self.runs.is_empty())
+        while (busy || !self.runs.iter().all(ScriptRun::is_kept))
             && self.clock.now() < give_up
             && self.wait_for_work(polled, busy, give_up)
         {
             busy = self.poll_runs();
             busy |= self.advance_scripts();
-            self.pending_responses.tick(self.clock.now());
         }
     }
 
@@ -491,8 +501,9 @@ impl HandlerActor {
     }
 
     fn drop_queued_events(&mut self) {
-        self.scripts.configure(&ScriptConfig::default(), self.clock.now());
-        self.sender.count_dropped(self.scripts.take_dropped_count());
+        self.scripts
+            .configure(&ScriptConfig { is_stopping: true, ..ScriptConfig::default() }, self.clock.now());
+        self.advance_scripts();
     }
 }
 
@@ -501,16 +512,14 @@ impl Drop for HandlerActor {
     fn drop(&mut self) {
         self.scripts.configure(&self.config, self.clock.now());
         self.enqueue_events();
+        self.scripts.shut_down();
         self.drop_queued_events();
     }
 }
 
-type SigchldSignals = SignalDelivery<UnixStream, SignalOnly>;
-
-/// Registers a handler for SIGCHLD with the poll. The signal does not disturb other threads, because interrupted system
-/// calls are restarted and all polls of the agent handle `EINTR`.
-fn register_sigchld(registry: &Registry) -> io::Result<SigchldSignals> {
-    let (mut read, write) = UnixStream::pair()?;
-    registry.register(&mut read, SIGCHLD_TOKEN, Interest::READABLE)?;
-    SignalDelivery::with_pipe(read, write, SignalOnly, [SIGCHLD])
+fn ensure_sigchld(sigchld: &mut Option<SigchldSignals>, poll: &Poll) -> io::Result<()> {
+    if sigchld.is_none() {
+        *sigchld = Some(register_sigchld(poll.registry(), SIGCHLD_TOKEN)?);
+    }
+    Ok(())
 }

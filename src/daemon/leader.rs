@@ -12,18 +12,16 @@ const STOP_SCRIPT_MARGIN: Duration = Duration::from_secs(3);
 
 impl Daemon {
     /// Withdraws from all elections before this agent leaves or stops. Waits until the `stop` scripts have ended.
-    /// Otherwise a new leader could start the service while it is still running here.
+    /// Otherwise a new leader could start the service while it is still running here. Jobs that have not started end too.
     pub(super) fn withdraw_from_elections(&mut self) {
         let status = self.services.handlers.sender.status().clone();
         let have_ended = || status.results().is_some_and(|results| !results.has_elections);
-        if self.config.leader.is_empty() && have_ended() {
-            return;
-        }
         let clock = self.handle.clock();
         let timeout = self.election_timeout;
         let give_up = clock.now() + timeout + STOP_SCRIPT_MARGIN;
-        self.notifier.extend_stop_timeout(timeout + STOP_SCRIPT_MARGIN);
-        self.config.leader.clear();
+        if !std::mem::replace(&mut self.is_stopping, true) && !timeout.is_zero() {
+            self.notifier.extend_stop_timeout(timeout + STOP_SCRIPT_MARGIN);
+        }
         self.configure_scripts();
         let mut postponed = Vec::new();
         while !have_ended() && clock.now() < give_up {

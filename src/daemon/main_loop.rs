@@ -5,13 +5,13 @@ use super::messages::ToMain;
 use super::notify::Notifier;
 use super::services::Services;
 use super::signals::{Signal, Signals};
-use super::tags::OwnTags;
 use super::terminal::{print_error, print_indented, print_line};
 use crate::agent::{EndReason, Handle, RunningMember};
 use crate::channel::{Mailbox, Receiver};
 use crate::config::{AgentConfig, Flags};
 use crate::membership::LocalStatus;
 use crate::rpc::CallId;
+use crate::scripts::{DrainMap, OwnTags};
 use crate::telemetry::Logger;
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::process::ExitCode;
@@ -58,6 +58,10 @@ pub(super) struct Daemon {
     pub(super) leave_calls: Vec<CallId>,
     /// Whether a signal has already started a graceful leave. A second signal forces the exit.
     pub(super) interrupted: bool,
+    /// Whether the agent has begun to leave or to stop.
+    pub(super) is_stopping: bool,
+    /// Drains that were last announced and stored. `None` before the first results of the scripts.
+    pub(super) published_drains: Option<DrainMap>,
     /// Longest script timeout of any election. Removed elections count too, because their `stop` script may still run.
     pub(super) election_timeout: Duration,
     pub(super) dump: MetricsDump,

@@ -6,7 +6,7 @@ use super::stats::StatsSource;
 use crate::agent::{Handle, Requester, SubmitError};
 use crate::channel::Mailbox;
 use crate::messaging::event_filter::EventFilter;
-use crate::model::{NodeName, Text};
+use crate::model::{JobId, NodeName, Text};
 use crate::node::inputs::EventRequest;
 use crate::node::output::EventReply;
 use crate::rpc::record::*;
@@ -126,6 +126,10 @@ impl RequestExecutor for AgentExecutor {
                 self.submit_to_member(EventRequest::StartKeyQuery(command), call_id)
             }
         }
+    }
+
+    fn cancel_run(&mut self, id: JobId) {
+        self.handle.cancel_run(id);
     }
 
     fn set_stream_filters(&mut self, filters: Vec<EventFilter>) {

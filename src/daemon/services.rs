@@ -1,7 +1,7 @@
 //! Starts and stops the daemon's service threads (RPC, event handlers, metrics and DNS) in the right order.
 
 use super::dns;
-use super::handlers::{self, HandlerSender, HandlerSettings, ScriptStatus};
+use super::handlers::{self, HandlerSender, HandlerSettings, JobFiles, ScriptStatus};
 use super::http::HttpState;
 use super::messages::ToMain;
 use super::metrics;
@@ -12,10 +12,10 @@ use super::terminal::print_line;
 use crate::agent::{Handle, PreparedMember};
 use crate::channel::Mailbox;
 use crate::config::AgentConfig;
-use crate::model::{Event, JobResult};
-use crate::node::scripts::ScriptConfig;
+use crate::model::{Event, FNV_START, fnv1a};
 use crate::rpc::record::LeaveCall;
 use crate::rpc::{CallId, ListBudget, RpcReply};
+use crate::scripts::ScriptConfig;
 use crate::system::thread::{Service, Thread};
 use crate::system::with_context;
 use crate::telemetry::Logger;
@@ -74,15 +74,6 @@ impl Services {
         let (http, handlers, rpc) =
             (self.http.clone(), self.handlers.sender.clone(), self.rpc.sender.clone());
         move |event| {
-            if let Event::Query(query) = &**event
-                && query.job.is_some()
-            {
-                if !handlers.send(event) {
-                    handle
-                        .finish_job(query.key, JobResult::Failed.with_message("the handlers are overloaded"));
-                }
-                return;
-            }
             if let Some(http) = &http {
                 http.record_event(event);
             }
@@ -125,6 +116,12 @@ impl Services {
     }
 }
 
+/// Returns a number that changes with each boot of the host, if the system has one.
+fn read_boot_id() -> Option<u64> {
+    let id = std::fs::read("/proc/sys/kernel/random/boot_id").ok().filter(|id| !id.is_empty())?;
+    Some(fnv1a(FNV_START, &id))
+}
+
 fn start_handlers(
     config: &AgentConfig,
     handle: &Handle,
@@ -133,18 +130,24 @@ fn start_handlers(
 ) -> io::Result<Service<HandlerSender>> {
     let [for_elections, for_member, for_queries, for_jobs] = [(); 4].map(|()| handle.clone());
     let settings = HandlerSettings {
-        // The main thread adds checks and elections when the agent has started.
-        scripts: ScriptConfig { handlers: config.event_handlers.clone(), ..ScriptConfig::default() },
+        // The main thread adds the elections when the agent has started.
+        scripts: ScriptConfig {
+            handlers: config.event_handlers.clone(),
+            checks: config.checks.clone(),
+            ..ScriptConfig::default()
+        },
         status,
         on_results: Box::new(move || main.wake()),
         elections: handle.elections().clone(),
         on_candidacies: Box::new(move || for_elections.wake_election_thread()),
-        on_job_end: Arc::new(move |job, outcome| for_jobs.finish_job(job, outcome)),
+        on_job_update: Box::new(move |update| for_jobs.update_jobs(update)),
+        boot: read_boot_id(),
+        job_files: JobFiles::beside_snapshot(config),
         timeout: config.handler_timeout,
         response_limit: config.query_response_size_limit,
     };
     let local_member = Box::new(move || for_member.members().local_row().to_member());
-    let finish_query = Arc::new(move |query, response| for_queries.finish_query(query, response));
+    let finish_query = Box::new(move |query, response| for_queries.finish_query(query, response));
     handle.set_handler_filters(config.handler_filters());
     handlers::spawn(settings, local_member, finish_query, handle.clock())
 }

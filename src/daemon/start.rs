@@ -7,12 +7,12 @@ use super::messages::ToMain;
 use super::notify::{self, Notifier};
 use super::services::Services;
 use super::signals::Signals;
-use super::tags::OwnTags;
+use super::tags::read_tags_file;
 use super::terminal::{print_banner, print_line};
 use crate::agent::{self, Hooks, KeyringStore, PreparedMember, Sockets, missing_address_error};
 use crate::channel::{Mailbox, bounded};
 use crate::config::{AgentConfig, Flags, RpcAddress};
-use crate::node::scripts::initial_tags;
+use crate::scripts::{OwnTags, ScriptInput, initial_tags};
 use crate::system::sockets::is_local_address;
 use crate::system::with_context;
 use crate::telemetry::Logger;
@@ -36,8 +36,9 @@ pub(super) fn log_warning(warning: String) {
 }
 
 fn restore_tags(config: &AgentConfig, mut warn: impl FnMut(String)) -> io::Result<OwnTags> {
-    let tags = OwnTags::restore(config.tags.clone(), config.tags_file.clone(), &mut warn)?;
-    tags.with_config(config.tags.clone(), config.check_and_election_tags(), warn)
+    let stored = config.tags_file.as_ref().map(|path| read_tags_file(path, &mut warn)).transpose()?;
+    let tags = OwnTags::new(config.tags.clone(), stored.unwrap_or_default());
+    tags.with_config(config.tags.clone(), config.check_and_election_tags(), warn).map_err(io::Error::other)
 }
 
 /// Starts the member and the other threads of the daemon.
@@ -57,9 +58,10 @@ pub(super) fn start(config: AgentConfig, flags: Flags, logger: &Logger) -> io::R
     let prepared = PreparedMember::new(&config, tags.effective_tags(), keys, sockets)?;
     let handle = prepared.handle().clone();
     let services = Services::start(&config, &prepared, &mailbox, logger)?;
-    let (main, handlers) = (mailbox.clone(), services.handlers.sender.clone());
+    let (main, [handlers, for_jobs]) = (mailbox.clone(), [(); 2].map(|()| services.handlers.sender.clone()));
     let running = prepared.start(Hooks {
         on_election_results: Box::new(move || handlers.notify_standings_changed()),
+        on_job_event: Box::new(move |event| for_jobs.send_input(ScriptInput::Job(event))),
         watchdog: notify::watchdog_from_environment(),
         ..Hooks::new(services.event_dispatcher(handle.clone()), move |ending| {
             main.force_send(ToMain::Ended(ending))
@@ -82,6 +84,8 @@ pub(super) fn start(config: AgentConfig, flags: Flags, logger: &Logger) -> io::R
         phase: Phase::Joining { reload: false },
         leave_calls: Vec::new(),
         interrupted: false,
+        is_stopping: false,
+        published_drains: None,
         election_timeout: Duration::ZERO,
         dump: MetricsDump::default(),
     };

@@ -3,7 +3,7 @@
 //!
 //! A burst ends when no event has arrived for [`QUIESCENT_PERIOD`], and at the latest [`COALESCE_PERIOD`] after its
 //! first event. Unlike in Serf, the first member event after a quiet period is delivered at once, and only the
-//! following ones are delayed.
+//! following ones are delayed. A member that is drained ends the burst at once.
 
 use crate::model::{
     Footprint, Member, MemberEvent, MemberEventKind, MemberEvents, Moment, NodeName, Status, Text, UserEvent,
@@ -67,9 +67,9 @@ impl MemberCoalescer {
     pub fn coalesce(&mut self, event: MemberEvent, now: Moment) -> Vec<MemberEvents> {
         let quiet = self.last_event.is_none_or(|last| now.since(last) >= QUIESCENT_PERIOD);
         self.last_event = Some(now);
-        let idle = self.pending.is_empty();
+        let is_due = quiet && self.pending.is_empty() || event.is_drain();
         self.add_pending(event);
-        if quiet && idle {
+        if is_due {
             return self.flush();
         }
         self.burst.extend(now);
@@ -231,6 +231,22 @@ mod tests {
         );
         assert_eq!(c.next_deadline(), Moment::NEVER);
         assert!(c.flush().is_empty(), "the burst was delivered twice");
+    }
+
+    #[test]
+    fn drained_member_ends_the_burst() {
+        let tagged = |tag: &str| {
+            let meta = Tags::from_pairs([tag]).unwrap().encode().unwrap().into();
+            MemberEvent { kind: Update, member: Member { meta, ..member("a") } }
+        };
+        let mut c = MemberCoalescer::default();
+        c.coalesce(event(Join, "a"), at(0));
+        assert!(c.coalesce(event(Join, "b"), at(10)).is_empty());
+        assert!(c.coalesce(tagged("drained=no"), at(20)).is_empty());
+        assert_eq!(
+            delivered(&c.coalesce(tagged("web=drained"), at(30))),
+            [(Join, vec!["b".to_string()]), (Update, vec!["a".to_string()])]
+        );
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Event filters, which select the events for an event handler or a stream.
 
-use crate::model::{Event, JobKind, MemberEventKind, QueryEvent, Text};
+use crate::model::{Event, MemberEventKind, Text};
 
 /// Maximum number of items in an event filter.
 pub const MAX_EVENT_FILTERS: usize = 256;
@@ -68,13 +68,15 @@ impl EventFilter {
         }
     }
 
+    /// Returns whether a job of `serf run` with this name matches. Only the exact name does, so that a misspelled name
+    /// runs no script.
+    pub fn matches_job(&self, name: &Text) -> bool {
+        matches!(self, EventFilter::Query(Some(wanted)) if wanted == name)
+    }
+
     pub fn matches(&self, event: &Event) -> bool {
         let named = |wanted: &Option<Text>, name: &Text| wanted.as_ref().is_none_or(|w| w == name);
         match (self, event) {
-            // A job of `serf run` matches only a filter with its exact name, so that a misspelled name runs no script.
-            (_, Event::Query(QueryEvent { job: Some(kind), name, .. })) => {
-                *kind != JobKind::Check && matches!(self, EventFilter::Query(Some(wanted)) if wanted == name)
-            }
             (EventFilter::All, _) => true,
             (EventFilter::Member(kind), Event::Members(events)) => *kind == events.kind,
             (EventFilter::User(name), Event::User(event)) => named(name, &event.name),

@@ -359,7 +359,7 @@ impl Queries {
                 InboundQuery { source, deadline, relay_factor, responded, declined, for_claimant };
             self.inbound.insert(key, inbound_query);
             let (name, payload) = (query.name.clone(), query.payload.clone());
-            action.event = Some(QueryEvent { key, name, payload, deadline, job: None });
+            action.event = Some(QueryEvent { key, name, payload, deadline });
         }
         action
     }

@@ -4,16 +4,32 @@
 //! The caller sends the query `_serf_run` directly to each target, and repeats it until the job's result arrives:
 //!
 //! 1. A query without a payload asks for a ticket: the id of the target's process, and the time on its clock.
-//! 2. A query with the ticket starts the job. The target responds to each repetition with the job's current state.
-//! 3. The target also sends the outcome as soon as the job has ended. A large output is sent over TCP.
+//! 2. A query with the ticket requests the job. The target responds to each repetition with the job's current state.
+//! 3. The target also sends the state when the script starts and ends. A large output is sent over TCP.
 //!
-//! A job runs at most once. The process that issued the ticket recognizes repeated queries, and after a restart the new
-//! process refuses the ticket. This refusal also proves to the caller that the target has restarted.
+//! A job runs at most once. The process that issued the ticket recognizes repeated queries. After a restart, the new
+//! process either has a record of the job and reports its state, or refuses the ticket.
+//!
+//! A run in batches, a *rollout*, also sends a question to all targets before each batch and once per second. The
+//! question reserves the handler for a few seconds, and the answer tells whether the target is healthy.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `rollout` | the caller's order of batches, and when it stops |
+//! | `group` | the caller's questions to all targets, and what follows from the answers |
+//! | `turn` | the caller's steps for one target: script, reboot and check |
+//! | `jobs`, `claims` | the target's jobs, and the reservations of its handlers |
 
+mod claims;
+mod group;
 mod jobs;
 mod params;
 mod rollout;
+#[cfg(test)]
+mod tests;
+mod turn;
 
-pub use jobs::{JobReport, Jobs};
+pub use claims::CLAIM_TIME;
+pub use jobs::{JobOutput, JobResponse, Jobs};
 pub use params::{BatchSize, MAX_TIMEOUT, OUTPUT_GRACE, RUN_QUERY, RunParams, RunProgress};
-pub use rollout::{Rollout, RolloutOutput};
+pub use rollout::{Rollout, RolloutOutput, RunContext};

@@ -1,7 +1,7 @@
 //! Events that are delivered to event handlers, streams and the log.
 
 use super::clocks::LamportTime;
-use super::job::JobKind;
+use super::job::DRAINED;
 use super::member::Member;
 use super::moment::Moment;
 use super::text::Text;
@@ -71,6 +71,17 @@ pub struct MemberEvent {
     pub member: Member,
 }
 
+impl MemberEvent {
+    /// Returns whether a rollout has taken the member out of service. Such an event must not be delayed, because the
+    /// member stops its service after a fixed time.
+    pub fn is_drain(&self) -> bool {
+        // The search in the encoded tags spares decoding them for nearly all events.
+        self.kind == MemberEventKind::Update
+            && self.member.meta.as_bytes().windows(DRAINED.len()).any(|bytes| bytes == DRAINED.as_bytes())
+            && self.member.meta.tags().0.values().any(|value| *value == DRAINED)
+    }
+}
+
 /// Events of the same kind for several members, delivered as one event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberEvents {
@@ -106,9 +117,6 @@ pub struct QueryEvent {
     pub payload: Vec<u8>,
     /// Time after which responses are ignored.
     pub deadline: Moment,
-    /// Set if the query is a job of `serf run`. A job goes only to event handlers whose filter has the job's exact
-    /// name.
-    pub job: Option<JobKind>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -182,7 +182,8 @@ impl EventProtocol {
     /// Returns when [`EventProtocol::tick`] has to be called next.
     pub fn next_deadline(&self) -> Moment {
         let coalesced = self.member_coalescer.next_deadline().min(self.user_coalescer.next_deadline());
-        let waiting = self.events.next_deadline().min(self.pending.next_deadline());
+        let waiting =
+            self.events.next_deadline().min(self.pending.next_deadline()).min(self.jobs.next_deadline());
         let waiting = self.rollouts.values().map(Rollout::next_deadline).fold(waiting, Moment::min);
         coalesced.min(waiting).min(self.queries.next_deadline()).min(self.name_vote.next_deadline())
     }
@@ -277,7 +278,8 @@ impl EventProtocol {
                 self.send_handler_response(query, payload, ctx);
             }
             EventInput::HandlerResponse { query, response: None } => self.decline_query(query, ctx),
-            EventInput::JobFinished(key, outcome) => self.finish_job(key, *outcome, ctx),
+            EventInput::JobUpdate(update) => self.handle_job_update(*update, ctx),
+            EventInput::CancelRun(id) => self.cancel_run(id, ctx),
             EventInput::KeyChangeFinished { query, step, result } => {
                 self.handle_key_change_result(query, step, result, ctx);
             }

@@ -6,7 +6,7 @@ use crate::messaging::QueryParams;
 use crate::messaging::event_filter::EventFilter;
 use crate::messaging::keys::{KeyCommand, KeyOperation};
 use crate::messaging::runs::RunParams;
-use crate::model::{Footprint, JobOutcome, QueryKey, Text, UserEvent};
+use crate::model::{Footprint, JobId, JobUpdate, QueryKey, Text, UserEvent};
 use crate::wire::message::{EventHistory, Message, Query, QueryResponse, Relay, SerfMessage};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -77,8 +77,10 @@ pub enum EventInput {
         /// Output of the handler. `None` if no handler responds.
         response: Option<Vec<u8>>,
     },
-    /// A job of `serf run` has ended on this member.
-    JobFinished(QueryKey, Box<JobOutcome>),
+    /// Report of this member's scripts about the jobs of `serf run`.
+    JobUpdate(Box<JobUpdate>),
+    /// The client of this run has cancelled it, or has disappeared.
+    CancelRun(JobId),
     /// The agent has tried to change the keyring.
     KeyChangeFinished {
         /// Query that requested the change.
@@ -134,10 +136,14 @@ impl EventInput {
             EventInput::Request(_, request) => request.memory_size(),
             EventInput::Respond { payload, .. } => payload.len(),
             EventInput::HandlerResponse { response, .. } => response.as_ref().map_or(0, Vec::len),
-            EventInput::JobFinished(_, outcome) => outcome.output.len(),
+            EventInput::JobUpdate(update) => match &**update {
+                JobUpdate::Ended(_, outcome) => outcome.output.len(),
+                _ => 0,
+            },
             // The remaining inputs count as 0 bytes. They come from the configuration, or their size is already limited
             // by the code that creates them.
             EventInput::KeyChangeFinished { .. }
+            | EventInput::CancelRun(_)
             | EventInput::SetHandlerFilters(_)
             | EventInput::SetStreamFilters(_) => 0,
         }

@@ -19,7 +19,7 @@
 //! declared failed.
 //!
 //! This state machine runs no scripts and sets no tags. It receives a [`Candidacy`] for each election from
-//! [`Scripts`](super::scripts::Scripts), and returns an [`ElectionResult`].
+//! [`Scripts`](crate::scripts::Scripts), and returns an [`ElectionResult`].
 
 mod election;
 mod group;
@@ -33,7 +33,7 @@ use crate::wire::ballot::{Ballot, BallotKind, Turn};
 use crate::wire::message::{Ack, Message, Ping};
 use election::{Election, Stage, StepContext};
 use fastrand::Rng;
-pub(super) use roles::NO_QUORUM;
+pub(crate) use roles::NO_QUORUM;
 pub use roles::{Candidacy, ElectionResult, Readiness, Role, VotingRules, choose_leader};
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -210,7 +210,7 @@ impl Elections {
     pub fn handle_ack(&mut self, ack: &Ack, from: SocketAddr, members: &Members) -> bool {
         let Some(at) = self.pings.iter().position(|(known, ..)| *known == ack.seq_no) else { return false };
         let (_, node, sent) = self.pings.swap_remove(at);
-        // Only native agents put a digest in their acks, and they are listed as HashiCorp agents after they shut down.
+        // Only native agents put a digest in their acks, and they are listed with HashiCorp's dialect after they stop.
         // A digest from a member that is listed this way therefore means that the member has restarted. It may now vote
         // for another candidate, so its ack does not count.
         let is_outdated = |row: &Row| ack.digest.is_some() && !row.versions.supports_native_dialect();
@@ -335,7 +335,7 @@ impl Elections {
             let must_wait = is_silent && peer.record.asked.is_some_and(|at| now < at + FAILED_VOTER_INTERVAL);
             let Some(row) = members.row(&peer.name).filter(|_| !must_wait) else { continue };
             peer.record.asked = Some(now);
-            if peer.can_vote {
+            if peer.can_vote && row.versions.supports_native_dialect() {
                 send_ballot(request.clone(), row, effects);
                 continue;
             }

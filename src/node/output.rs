@@ -12,7 +12,7 @@ use crate::messaging::queries::QueryError;
 use crate::messaging::runs::RunProgress;
 use crate::messaging::user_events::EventTooLarge;
 use crate::messaging::{Datagram, NotifyId, QueryProgress};
-use crate::model::{Event, Moment, QueryKey};
+use crate::model::{Event, JobEvent, Moment, QueryKey};
 use crate::node::inputs::RequestId;
 use crate::node::snapshot::line::Line;
 use crate::wire::EncodedMessage;
@@ -51,6 +51,8 @@ pub struct EventOutput {
     pub replies: Vec<(RequestId, EventReply)>,
     /// Events to deliver to the daemon, or to the program that embeds the member.
     pub events: Vec<Event>,
+    /// Events of `serf run` for the scripts. A member without handlers and checks has none.
+    pub job_events: Vec<JobEvent>,
     /// Changes of the keyring and its file, each with the query that has requested the change.
     /// [`EventInput::KeyChangeFinished`] reports the result.
     pub key_changes: Vec<(KeyChange, QueryKey)>,
@@ -96,8 +98,8 @@ pub enum FetchUrgency {
     Nothing,
     /// Members have joined or changed. These events are coalesced anyway, so they can wait a moment for further events.
     Soon,
-    /// Used when members have failed or left, because queries may be waiting for their responses. Also used when
-    /// another process claims the name of this agent.
+    /// Used when members have failed or left, because queries may be waiting for their responses. Also used when a
+    /// member is drained, or another process claims the name of this agent.
     Now,
 }
 
@@ -131,7 +133,9 @@ impl EventReply {
         match self {
             EventReply::QueryStarted(result) => result.is_err(),
             EventReply::Progress(progress) => *progress == QueryProgress::Done,
-            EventReply::Run(progress) => matches!(progress, RunProgress::Started(Err(_)) | RunProgress::Done),
+            EventReply::Run(progress) => {
+                matches!(progress, RunProgress::Started(Err(_)) | RunProgress::Done(_))
+            }
             EventReply::EventSent(_) | EventReply::Responded(_) | EventReply::Keys(_) => true,
         }
     }

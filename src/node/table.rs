@@ -82,8 +82,9 @@ impl YieldingTable for &mut Table {
 
 /// Returns how soon `EventProtocol` has to handle the events that a change has caused.
 fn fetch_urgency(effects: &Effects) -> FetchUrgency {
-    let urgency =
-        |event: &MemberEvent| if event.kind.is_departure() { FetchUrgency::Now } else { FetchUrgency::Soon };
+    let urgency = |event: &MemberEvent| {
+        if event.kind.is_departure() || event.is_drain() { FetchUrgency::Now } else { FetchUrgency::Soon }
+    };
     let claimant = if effects.claimant.is_some() { FetchUrgency::Now } else { FetchUrgency::Nothing };
     effects.events.iter().map(urgency).max().unwrap_or_default().max(claimant)
 }

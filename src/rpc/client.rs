@@ -10,6 +10,7 @@
 mod calls;
 mod error;
 mod keys;
+mod runs;
 mod shorthands;
 mod socket;
 mod streamed;
@@ -17,5 +18,6 @@ mod streamed;
 pub use calls::{Client, ClientConfig};
 pub use error::ClientError;
 pub use keys::{KeyAction, KeyOutcome};
+pub use runs::Run;
 pub use shorthands::Answers;
 pub use streamed::{QueryAnswer, Record};

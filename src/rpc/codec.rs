@@ -112,6 +112,7 @@ macro_rules! number {
 number! {
     u8: write_uint as u64;
     u16: write_uint as u64;
+    u32: write_uint as u64;
     u64: write_uint as u64;
     i32: write_sint as i64;
     i64: write_sint as i64;

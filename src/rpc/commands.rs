@@ -123,6 +123,8 @@ commands! {
     "list-keys" ListKeys(ListKeysCall) -> KeyResponse, Long;
     /// Runs a handler on members and streams the results.
     "run" Run(RunCall) -> RunReply, Usual;
+    /// The same as `run`, with the same fields. Agents that would ignore some of the fields refuse this name.
+    "rollout" Rollout(RolloutCall) -> RunReply, Usual;
 }
 
 #[cfg(test)]
@@ -147,7 +149,7 @@ macro_rules! public_commands {
         impl Command {
             /// Returns the public [`RpcCommand`] that error messages show for this command.
             pub(super) fn to_public_command(self) -> RpcCommand {
-                match self { $( Command::$name => RpcCommand::$name, )* Command::Run => RpcCommand::Query }
+                match self { $( Command::$name => RpcCommand::$name, )* Command::Run | Command::Rollout => RpcCommand::Query }
             }
         }
     };
@@ -313,7 +315,7 @@ mod tests {
         assert_eq!(pick(|c| !c.properties().has_request_body), "members stats leave list-keys");
         assert_eq!(
             pick(|c| c.properties().has_reply_body),
-            "members members-filtered stats get-coordinate join install-key use-key remove-key list-keys run"
+            "members members-filtered stats get-coordinate join install-key use-key remove-key list-keys run rollout"
         );
         assert_eq!(
             pick(|c| c.properties().timeout == ReplyTimeout::Long),

@@ -21,7 +21,7 @@ pub use coordinates::*;
 pub use keys::*;
 pub use members::*;
 pub use messages::*;
-pub(crate) use runs::*;
+pub use runs::*;
 pub use session::*;
 
 /// Describes the encoding of streamed records, as `Command::describe_encoding` does for requests and replies.

@@ -3,9 +3,8 @@
 use super::filter::MemberFilter;
 use super::record::{MembersFilteredCall, RunCall};
 use crate::messaging::runs::{BatchSize, MAX_TIMEOUT, RunParams};
-use crate::model::{Member, Status, Text, format_duration};
+use crate::model::{JobId, Member, Status, Text, format_duration};
 use std::collections::BTreeSet;
-use std::sync::Weak;
 use std::time::Duration;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -24,8 +23,8 @@ pub struct RunRequest {
 }
 
 impl RunRequest {
-    /// Validates a `run` request. The run is cancelled when the last strong reference to `client` is dropped.
-    pub(super) fn new(call: RunCall, client: Weak<()>) -> Result<RunRequest, String> {
+    /// Validates a `run` request.
+    pub(super) fn new(call: RunCall) -> Result<RunRequest, String> {
         if call.name.is_empty() || call.name.starts_with("_serf_") || call.name.as_bytes().contains(&0) {
             return Err(format!("{:?} cannot be the name of a handler", call.name));
         }
@@ -33,6 +32,15 @@ impl RunRequest {
             Ok(Duration::ZERO) => DEFAULT_TIMEOUT,
             Ok(timeout) if timeout <= MAX_TIMEOUT => timeout,
             _ => return Err(format!("the timeout must be between 0 and {}", format_duration(MAX_TIMEOUT))),
+        };
+        let drain = match u64::try_from(call.drain).map(Duration::from_nanos) {
+            Ok(drain) if !drain.is_zero() && call.check.is_empty() => {
+                return Err("-drain needs -check, which names the tag to take the hosts out of".into());
+            }
+            Ok(drain) if drain <= MAX_TIMEOUT => drain,
+            _ => {
+                return Err(format!("the drain time must be between 0 and {}", format_duration(MAX_TIMEOUT)));
+            }
         };
         if let Some((key, _)) = call.filter_tags.iter().find(|(_, expression)| expression.is_empty()) {
             return Err(format!("the expression for the tag '{key}' is empty"));
@@ -54,7 +62,10 @@ impl RunRequest {
             check: Some(call.check).filter(|check| !check.is_empty()),
             reboot: call.reboot,
             timeout,
-            client,
+            drain,
+            expect: usize::try_from(call.expect).unwrap_or(usize::MAX),
+            is_dry: call.dry_run,
+            resume: call.resume.map(JobId),
         };
         let nodes = call.filter_nodes.into_iter().collect();
         Ok(RunRequest {

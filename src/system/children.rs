@@ -46,6 +46,11 @@ pub(crate) fn reset_inherited_files_and_signals(survives: impl Fn(c_int) -> bool
     let _ = SigSet::all().thread_unblock();
 }
 
+/// Returns whether this process ignores a signal.
+pub(crate) fn is_ignored(signal: c_int) -> bool {
+    ignored_signals(&fs::read_to_string("/proc/self/status").unwrap_or_default()) >> (signal - 1) & 1 == 1
+}
+
 /// Parses the text of `/proc/self/status`, and returns the ignored signals as a bit mask. The lowest bit is signal 1.
 fn ignored_signals(status: &str) -> u64 {
     let digits = status.lines().find_map(|line| line.strip_prefix("SigIgn:")).unwrap_or_default().trim();

@@ -7,8 +7,9 @@ use crate::harness::fake_member::{FakeMember, MessageHandler, read_message};
 use crate::harness::{Network, Scratch, command, run_command, serf_ctl, soon, wait_until};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::Value;
-use serf::messaging::runs::Jobs;
-use serf::model::{JobOutcome, MAX_JOB_OUTPUT, Moment, NodeName, Versions};
+use serf::messaging::event_filter::EventFilter;
+use serf::messaging::runs::{JobOutput, JobResponse, Jobs};
+use serf::model::{JobId, JobOutcome, JobUpdate, MAX_JOB_OUTPUT, Moment, NodeName, Versions};
 use serf::wire::Dialect;
 use serf::wire::envelope::Side;
 use serf::wire::message::{Message, QueryResponse, ResponseKind, SerfMessage};
@@ -46,16 +47,23 @@ fn run_jobs(name: NodeName) -> MessageHandler {
     let (mut jobs, mut rng) = (Jobs::default(), fastrand::Rng::with_seed(1));
     Box::new(move |_, message| {
         let Message::Serf(SerfMessage::Query(query)) = message else { return Vec::new() };
-        let (state, event) = jobs.handle_request(query, Moment::ZERO, &mut rng).unwrap();
-        let (ltime, id, to, kind) = (query.ltime, query.id, query.source.addr, ResponseKind::Payload);
-        let response =
-            |payload| QueryResponse { ltime, id, from: name.clone(), kind, payload, is_relayed: false };
-        if event.is_some() {
+        let (handlers, mut out) = ([EventFilter::Query(Some("long".into()))], JobOutput::default());
+        jobs.handle_request(query, &handlers, false, Moment::ZERO, &mut rng, &mut out);
+        if !out.events.is_empty() {
             let outcome = JobOutcome { output: output_of(&name.to_lossy()).into(), ..JobOutcome::default() };
-            let response = response(jobs.finish_job(query.key(), outcome).unwrap().payload);
-            thread::spawn(move || send_until_acknowledged(to, response));
+            jobs.handle_update(JobUpdate::Ended(JobId(query.id), outcome), Moment::ZERO, &mut out);
         }
-        vec![(to, response(state.encode()).into())]
+        let mut datagrams = Vec::new();
+        for JobResponse { key, to, payload, stream_deadline } in out.responses {
+            let (from, kind) = (name.clone(), ResponseKind::Payload);
+            let response =
+                QueryResponse { ltime: key.ltime, id: key.id, from, kind, payload, is_relayed: false };
+            match stream_deadline {
+                Some(_) => drop(thread::spawn(move || send_until_acknowledged(to.addr, response))),
+                None => datagrams.push((to.addr, response.into())),
+            }
+        }
+        datagrams
     })
 }
 

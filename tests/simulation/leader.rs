@@ -7,7 +7,7 @@ use crate::network::NetworkFaults;
 use crate::setup::{lan, percentiles};
 use contest::{Contest, Host, MS, S, election};
 use serf::model::NodeName;
-use serf::node::scripts::ElectionConfig;
+use serf::scripts::ElectionConfig;
 use std::time::Duration;
 
 /// Something that happens to a cluster.

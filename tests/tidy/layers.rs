@@ -11,6 +11,7 @@ const LAYERS: &[&str] = &[
     "membership",
     "messaging",
     "node",
+    "scripts",
     "dns",
     // Above the protocol rules, which must not communicate with other threads.
     "channel",

@@ -18,8 +18,19 @@ pub(super) struct Report {
     /// truncated.
     running: BTreeMap<Text, (Vec<u8>, bool)>,
     results: BTreeMap<Text, JobOutcome>,
+    /// Batches that a dry run would start. `None` for a real run.
+    planned: Option<Vec<Vec<Text>>>,
+    /// Whether the agent has reported the end of the run.
+    pub(super) has_ended: bool,
     /// First error from writing to standard output. The run continues anyway, so that a rollout is not left half done.
     print_error: Option<Failure>,
+}
+
+#[derive(Serialize)]
+struct Document<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    batches: Option<&'a Vec<Vec<Text>>>,
+    members: Vec<MemberResult<'a>>,
 }
 
 #[derive(Serialize)]
@@ -42,11 +53,23 @@ impl<'a> MemberResult<'a> {
 }
 
 impl Report {
-    pub(super) fn new(targets: Vec<Text>) -> Report {
-        Report { waiting: targets.into_iter().collect(), ..Report::default() }
+    pub(super) fn new(targets: &[Text], is_dry: bool) -> Report {
+        Report {
+            waiting: targets.iter().cloned().collect(),
+            planned: is_dry.then(Vec::new),
+            ..Report::default()
+        }
+    }
+
+    /// Returns whether the current batch consists of this member alone.
+    pub(super) fn is_only_running(&self, name: &Text) -> bool {
+        self.planned.is_none() && self.running.keys().eq([name])
     }
 
     pub(super) fn add_record(&mut self, mut record: RunRecord, console: &mut Console<'_>) {
+        if let Some(planned) = self.planned.as_mut().filter(|_| record.kind == RunRecord::BATCH) {
+            planned.push(record.members.clone());
+        }
         for name in record.members {
             self.waiting.remove(&name);
             match record.kind.as_str() {
@@ -90,7 +113,11 @@ impl Report {
         let lost = JobResult::Lost.with_message("the local agent is gone");
         // If the connection broke between two batches, the agent may have started the next batch without reporting it.
         // The waiting members then count as lost instead of skipped.
-        let rest = if self.running.is_empty() { lost.clone() } else { JobResult::Skipped.with_message("") };
+        let rest = if self.running.is_empty() && !self.has_ended {
+            lost.clone()
+        } else {
+            JobResult::Skipped.with_message("")
+        };
         for name in self.running.keys().cloned().collect::<Vec<_>>() {
             self.add_result(name, lost.clone(), console);
         }
@@ -98,16 +125,20 @@ impl Report {
             self.add_result(name, rest.clone(), console);
         }
         let succeeded = self.results.values().filter(|outcome| outcome.result == JobResult::Ok).count();
-        let printed = match console.format {
-            OutputFormat::Text => self.print_grouped_results(succeeded, console),
-            _ => {
-                let members: Vec<_> = self.results.iter().map(MemberResult::new).collect();
-                console.print_json(&BTreeMap::from([("members", members)]))
-            }
+        // The agent reports the batches of a dry run only if nothing stands in its way.
+        let planned = self.planned.as_ref().filter(|planned| self.has_ended && !planned.is_empty());
+        let printed = match (console.format, planned) {
+            (OutputFormat::Text, Some(planned)) => print_planned_batches(planned, console),
+            (OutputFormat::Text, None) => self.print_grouped_results(succeeded, console),
+            _ => console.print_json(&Document {
+                batches: planned,
+                members: self.results.iter().map(MemberResult::new).collect(),
+            }),
         };
+        let has_succeeded = planned.is_some() || succeeded == self.results.len();
         match self.print_error.or(printed.err()) {
             // A closed pipe, as in `serf run … | head`, must not hide failed members from the exit status.
-            None | Some(Failure::ReaderGone) => Ok(succeeded == self.results.len()),
+            None | Some(Failure::ReaderGone) => Ok(has_succeeded),
             Some(failure) => Err(failure),
         }
     }
@@ -132,6 +163,14 @@ impl Report {
         let members = if self.results.len() == 1 { "member" } else { "members" };
         console.print_line(format!("{succeeded} of {} {members} succeeded", self.results.len()))
     }
+}
+
+fn print_planned_batches(batches: &[Vec<Text>], console: &mut Console<'_>) -> Result<(), Failure> {
+    for (number, names) in (1..).zip(batches) {
+        let names: Vec<String> = names.iter().map(|name| escape_except_tabs(&name.to_lossy())).collect();
+        console.print_line(format!("batch {number}: {}", names.join(", ")))?;
+    }
+    console.print_line("Nothing has run, because this is a dry run.")
 }
 
 /// Escapes text from another host, but keeps the tabs with which scripts align their output.

@@ -10,7 +10,7 @@ use crate::rpc::record::MemberInfo;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Values other than `passing` that a health check can publish in its tag.
-const OTHER_CHECK_STATES: [&str; 3] = ["warning", "critical", "maintenance"];
+const OTHER_CHECK_STATES: [&str; 4] = ["warning", "critical", "maintenance", crate::model::DRAINED];
 /// Roles that a member can publish in the tag of an election.
 const ROLES: [&str; 7] = ["standby", "changing", "active", "isolated", "failed", "witness", "maintenance"];
 

@@ -5,11 +5,26 @@
 
 use crate::model::decode_utf8_lossy;
 use crate::system::shell::ShellProcess;
+use mio::net::UnixStream;
+use mio::{Interest, Registry, Token};
 use rustix::io::Errno;
 use rustix::process::{self, Pid, WaitOptions};
-use std::fs;
+use signal_hook::consts::SIGCHLD;
+use signal_hook::iterator::backend::SignalDelivery;
+use signal_hook::iterator::exfiltrator::SignalOnly;
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
+use std::{fs, io};
+
+pub(super) type SigchldSignals = SignalDelivery<UnixStream, SignalOnly>;
+
+/// Registers a handler for SIGCHLD with a poll. The signal does not disturb other threads, because interrupted system
+/// calls are restarted and all polls of the agent handle `EINTR`.
+pub(super) fn register_sigchld(registry: &Registry, token: Token) -> io::Result<SigchldSignals> {
+    let (mut read, write) = UnixStream::pair()?;
+    registry.register(&mut read, token, Interest::READABLE)?;
+    SignalDelivery::with_pipe(read, write, SignalOnly, [SIGCHLD])
+}
 
 /// Returns whether orphaned processes become children of this process.
 pub(super) fn process_adopts_orphans() -> bool {

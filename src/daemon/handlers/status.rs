@@ -2,7 +2,7 @@
 //! results. The main thread announces the results as tags. They are also shown by `serf info` and the status page.
 
 use crate::model::Text;
-use crate::node::scripts::ScriptConfig;
+use crate::scripts::{DrainMap, ScriptConfig};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -34,6 +34,8 @@ impl Default for Inner {
 pub(crate) struct ScriptResults {
     /// States of the checks, and roles in elections.
     pub(crate) tags: BTreeMap<Text, Text>,
+    /// Checks whose tags `serf run` has drained.
+    pub(crate) drains: DrainMap,
     /// Whether this member still takes part in any election. After an election is removed from the configuration, it
     /// still counts until its `stop` script has ended and its votes have been released.
     pub(crate) has_elections: bool,

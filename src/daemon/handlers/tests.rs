@@ -3,11 +3,11 @@
 pub(crate) mod samples;
 
 use super::output::MAX_OUTPUT;
-use super::response::RESPONSE_MARGIN;
 use super::*;
 use crate::config::EventScript;
 use crate::model::{Event, Moment, QueryKey};
 use crate::node::leader::Elections;
+use crate::scripts::RESPONSE_MARGIN;
 use crate::telemetry::counters;
 use rustix::process::{Pid, Signal, kill_process};
 use samples::{join, member, query, user};
@@ -48,12 +48,14 @@ impl Bench {
             on_results: Box::new(|| ()),
             elections: SharedElections::new(Elections::new(Duration::from_secs(1), clock.now())),
             on_candidacies: Box::new(|| ()),
-            on_job_end: Arc::new(|_, _| ()),
+            on_job_update: Box::new(drop),
+            boot: None,
+            job_files: None,
         };
         let me = || member("me", "10.0.0.1", &["role=web"]);
         // The receiver is gone if the test has already ended.
         let answer = move |key, answer| drop(sender.send((key, answer)));
-        let Service { sender, thread } = spawn(settings, Box::new(me), Arc::new(answer), clock).unwrap();
+        let Service { sender, thread } = spawn(settings, Box::new(me), Box::new(answer), clock).unwrap();
         Bench { sender, thread, responses, clock, dir }
     }
 

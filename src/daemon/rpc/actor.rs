@@ -4,7 +4,8 @@ use super::channels::{RpcMessage, RpcReceiver, RpcSender};
 use super::session::Session;
 use super::socket::{Listener, SessionSocket};
 use crate::messaging::event_filter::EventFilter;
-use crate::model::Moment;
+use crate::messaging::runs::RunProgress;
+use crate::model::{JobId, Moment};
 use crate::rpc::{AgentRequest, CallId, Connection, Phase, Request, RpcReply};
 use crate::system::clock::Clock;
 use crate::system::sockets::ACCEPT_RETRY;
@@ -50,6 +51,9 @@ pub(crate) trait RequestExecutor: Send {
     /// After a query, any number of [`RpcMessage::QueryProgress`] messages follow as well. The last one is `Done`.
     fn handle_request(&mut self, request: AgentRequest, call_id: CallId) -> Option<RpcReply>;
 
+    /// Cancels a run whose client has asked for that, or has disappeared.
+    fn cancel_run(&mut self, id: JobId);
+
     /// Sets the combined event filters of all streaming clients. The agent uses them to decide whether to expect a
     /// client's response to an incoming query, and how soon user events have to be delivered.
     fn set_stream_filters(&mut self, filters: Vec<EventFilter>);
@@ -75,6 +79,8 @@ pub(super) struct RpcActor {
     auth_key: Arc<str>,
     clients: BTreeMap<u64, Session>,
     next_client: u64,
+    /// Runs that have neither ended nor been cancelled.
+    runs: BTreeMap<CallId, JobId>,
     /// Time of the next call of `accept` on the listener, or `NEVER` if no client is waiting.
     accept_from: Moment,
     /// Executes the requests.
@@ -114,6 +120,7 @@ impl Actor for RpcActor {
             let more = self.process_messages(MESSAGE_BATCH);
             let accepting = self.accept_clients();
             let serving = self.serve_clients(&mut chunk);
+            self.cancel_unwanted_runs();
             busy = accepting || serving || more;
         }
     }
@@ -136,6 +143,7 @@ impl RpcActor {
             receiver,
             auth_key: auth_key.into(),
             clients: BTreeMap::new(),
+            runs: BTreeMap::new(),
             next_client: FIRST_CLIENT,
             accept_from: Moment::NEVER,
             executor,
@@ -220,6 +228,11 @@ impl RpcActor {
                 }
             }
             RpcMessage::RunProgress { call_id, progress } => {
+                match &progress {
+                    RunProgress::Started(Ok((id, _))) => self.runs.extend([(call_id, *id)]),
+                    RunProgress::Done(_) => self.runs.retain(|known, _| *known != call_id),
+                    _ => {}
+                }
                 match self.clients.get_mut(&call_id.connection) {
                     Some(client) => {
                         client.flush_if_large(now);
@@ -244,6 +257,19 @@ impl RpcActor {
             self.sender.count_dropped(std::mem::take(&mut client.connection.dropped_records));
         }
         self.enforce_memory_limit(now);
+    }
+
+    fn cancel_unwanted_runs(&mut self) {
+        self.runs.retain(|call, id| {
+            let is_wanted = self
+                .clients
+                .get(&call.connection)
+                .is_some_and(|client| client.connection.wants_run(call.seq));
+            if !is_wanted {
+                self.executor.cancel_run(*id);
+            }
+            is_wanted
+        });
     }
 
     /// Logs the number of dropped messages, at a limited rate.

@@ -142,6 +142,8 @@ impl RequestExecutor for FakeAgent {
         None
     }
 
+    fn cancel_run(&mut self, _: crate::model::JobId) {}
+
     fn set_stream_filters(&mut self, filters: Vec<EventFilter>) {
         let _ = self.filters.send(filters);
     }

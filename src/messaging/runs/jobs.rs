@@ -1,145 +1,335 @@
-//! The jobs that this member has received.
+//! The jobs that this member has received, and its responses to their callers.
 
-use super::params::MAX_TIMEOUT;
-use crate::model::{JobKind, JobOutcome, JobResult, Moment, QueryEvent, QueryKey};
+use super::claims::{CLAIM_TIME, Claims, describe_rival};
+use super::params::{MAX_TIMEOUT, OUTPUT_GRACE};
+use crate::messaging::event_filter::EventFilter;
+use crate::model::{
+    CheckFacts, HostFacts, Job, JobEvent, JobId, JobOutcome, JobRecord, JobResult, JobUpdate, Moment,
+    QueryEvent, QueryKey, Text, decode_utf8_lossy,
+};
 use crate::wire::message::{Query, Source};
-use crate::wire::payload::job::{JobRequest, JobState, Ticket};
+use crate::wire::payload::job::{Answer, JobRequest, JobState, Purpose, Question, RunMessage};
 use fastrand::Rng;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 /// Maximum number of recorded jobs. At the limit, a new job replaces the oldest finished job.
 const MAX_JOBS: usize = 256;
 /// Maximum size of an encoded job state that is sent in a datagram, in bytes. The rest of the datagram is reserved for
 /// the longest possible member name and cluster label.
 const MAX_DATAGRAM_STATE: usize = 480;
+/// Maximum time for which a host that is about to reboot keeps other rollouts of the handler from starting.
+const REBOOT_CLAIM_TIME: Duration = Duration::from_secs(30);
 
-#[derive(Debug)]
-struct Job {
-    key: QueryKey,
-    caller: Source,
-    ticket: Ticket,
-    /// Description for the log.
-    label: String,
-    state: JobState,
+#[derive(Debug, Default)]
+enum Stage {
+    #[default]
+    Waiting,
+    Started,
+    Ended {
+        outcome: JobOutcome,
+        output_follows: bool,
+    },
 }
 
-/// Outcome of a finished job, to be sent to the agent that requested the job.
+#[derive(Debug, Default)]
+struct KnownJob {
+    record: JobRecord,
+    is_check: bool,
+    /// Whether an earlier process has started the job.
+    is_recovered: bool,
+    /// Key and sender of the latest request. `None` for a recovered job that nobody has asked for.
+    request: Option<(QueryKey, Source)>,
+    /// Time at which the job is withdrawn unless its caller repeats the request. `None` if it cannot be withdrawn.
+    abandoned_at: Option<Moment>,
+    issued: Moment,
+    deadline: Moment,
+    /// Time until which the job keeps other rollouts of its handler from starting.
+    claims_until: Moment,
+    stage: Stage,
+}
+
+impl KnownJob {
+    fn label(&self) -> String {
+        let what = if self.is_check { "Wait for check" } else { "Run" };
+        format!("{what} '{:.128}' for {}", self.record.name, self.record.caller)
+    }
+
+    fn has_ended(&self) -> bool {
+        matches!(self.stage, Stage::Ended { .. })
+    }
+
+    /// Sends the state to the caller. A large output is sent once, over TCP, and is then forgotten.
+    fn respond(&mut self, process: Option<u64>, now: Moment, out: &mut JobOutput) {
+        let Some((key, to)) = self.request.clone() else { return };
+        let (time_left, successor) = (self.deadline.since(now), process.filter(|_| self.is_recovered));
+        let state = match &self.stage {
+            Stage::Ended { outcome, output_follows } => JobState::Ended {
+                outcome: outcome.clone(),
+                output_follows: *output_follows,
+                time_left,
+                successor,
+            },
+            stage => JobState::Running { has_started: Some(matches!(stage, Stage::Started)), time_left },
+        };
+        let (payload, mut stream_deadline) = (state.encode(), None);
+        if let Stage::Ended { outcome, output_follows } = &mut self.stage
+            && payload.len() > MAX_DATAGRAM_STATE
+        {
+            (outcome.output, *output_follows) = (Vec::new(), true);
+            stream_deadline = Some(self.deadline.max(now) + OUTPUT_GRACE);
+        }
+        out.responses.push(JobResponse { key, to, payload, stream_deadline });
+    }
+}
+
+/// Response to the caller of a run.
 #[derive(Debug)]
-pub struct JobReport {
-    pub caller: Source,
+pub struct JobResponse {
+    pub key: QueryKey,
+    pub to: Source,
     /// Encoded [`JobState`].
     pub payload: Vec<u8>,
-    /// The job's deadline if the payload is too large for a datagram and has to be sent over TCP. Otherwise `None`.
+    /// If the payload is too large for a datagram: the time until which it is sent over TCP.
     pub stream_deadline: Option<Moment>,
+}
+
+/// Responses to send, and events for the scripts.
+#[derive(Debug, Default)]
+pub struct JobOutput {
+    pub responses: Vec<JobResponse>,
+    pub events: Vec<JobEvent>,
 }
 
 #[derive(Debug, Default)]
 pub struct Jobs {
-    /// Random id of this process for job tickets, generated when the first job request arrives.
+    /// Random id of this process for job tickets, generated when the first request arrives. It is never 0.
     process: Option<u64>,
-    jobs: VecDeque<Job>,
+    host: HostFacts,
+    checks: BTreeMap<Text, CheckFacts>,
+    jobs: VecDeque<KnownJob>,
+    claims: Claims,
     /// Issue time of the newest ticket whose job was evicted from `jobs`. Tickets issued up to this time are refused,
     /// because their jobs may have run already.
     forgotten: Option<Moment>,
 }
 
 impl Jobs {
-    /// Handles a job request. Returns the job state to respond with, and for a new job also the event for the event
-    /// handlers. Returns `None` if the request is invalid, or if there is no room for another job. The requesting agent
-    /// then gets no response and retries.
+    /// Handles the query `_serf_run`. `handlers` contains the filters of all event handlers. An invalid request gets no
+    /// response, and neither does one for which there is no room, so that its caller repeats it.
     pub fn handle_request(
         &mut self,
         query: &Query,
+        handlers: &[EventFilter],
+        is_leaving: bool,
         now: Moment,
         rng: &mut Rng,
-    ) -> Option<(JobState, Option<QueryEvent>)> {
-        let process = *self.process.get_or_insert_with(|| rng.u64(..));
-        if query.payload.is_empty() {
-            return Some((JobState::Ready { process, now }, None));
+        out: &mut JobOutput,
+    ) {
+        let process = *self.process.get_or_insert_with(|| rng.u64(1..));
+        let has_handler = |name: &Text| handlers.iter().any(|filter| filter.matches_job(name));
+        let state = match RunMessage::decode(&query.payload) {
+            None => None,
+            // A member that is about to end must not count as healthy, or as back from its reboot.
+            Some(RunMessage::TicketRequest | RunMessage::Question(_)) if is_leaving => None,
+            Some(RunMessage::TicketRequest) => Some(JobState::Ready { process, now, host: Some(self.host) }),
+            Some(RunMessage::Question(question)) => {
+                self.answer(query, has_handler(&question.name), question, now, out).map(JobState::Answer)
+            }
+            Some(RunMessage::Job(request)) => {
+                self.handle_job(query, has_handler(&request.name), request, now, out)
+            }
+        };
+        let (key, to) = (query.key(), query.source.clone());
+        out.responses.extend(state.map(|state| JobResponse {
+            key,
+            to,
+            payload: state.encode(),
+            stream_deadline: None,
+        }));
+    }
+
+    /// Returns the caller of another rollout of this handler that stands in the way of `run`.
+    fn rival(&self, run: JobId, name: &Text, now: Moment) -> Option<Text> {
+        let is_rival =
+            |job: &&KnownJob| now < job.claims_until && job.record.id != run && job.record.name == *name;
+        self.claims
+            .rival(run, name, now)
+            .or(self.jobs.iter().find(is_rival).map(|job| &job.record.caller))
+            .cloned()
+    }
+
+    fn answer(
+        &mut self,
+        query: &Query,
+        has_handler: bool,
+        Question { purpose, sent, name, check }: Question,
+        now: Moment,
+        out: &mut JobOutput,
+    ) -> Option<Answer> {
+        let (run, is_released) = (JobId(query.id).run(), purpose == Purpose::Release);
+        let rival = self.rival(run, &name, now);
+        let changes_claim = has_handler && (is_released || purpose != Purpose::Look && rival.is_none());
+        if changes_claim && !self.claims.update(run, &name, Text::from(&query.source.node), is_released, now)
+        {
+            return None;
         }
-        let JobRequest { ticket, kind, name, payload } = JobRequest::decode(&query.payload).ok()?;
-        let (key, caller) = (query.key(), query.source.clone());
-        if ticket.process != process {
-            return Some((JobState::Restarted, None));
+        let facts = check.as_ref().and_then(|check| self.checks.get(check)).copied();
+        out.events
+            .extend(check.filter(|_| purpose == Purpose::Watch && facts.is_some()).map(JobEvent::WatchCheck));
+        Some(Answer { sent, has_handler, check: facts, rival, is_released })
+    }
+
+    /// Handles a request for a job. Returns the response if this member does not have the job and refuses its ticket.
+    fn handle_job(
+        &mut self,
+        query: &Query,
+        has_handler: bool,
+        request: JobRequest,
+        now: Moment,
+        out: &mut JobOutput,
+    ) -> Option<JobState> {
+        let (id, ticket, caller) = (JobId(query.id), request.ticket, Text::from(&query.source.node));
+        let sender = Some((query.key(), query.source.clone()));
+        if let Some(job) = self.jobs.iter_mut().find(|job| job.record.id == id) {
+            let has_succeeded =
+                matches!(&job.stage, Stage::Ended { outcome, .. } if outcome.result == JobResult::Ok);
+            if request.is_legacy && job.is_recovered && has_succeeded {
+                return Some(JobState::Restarted);
+            }
+            (job.request, job.abandoned_at) = (sender, job.abandoned_at.map(|_| now + CLAIM_TIME));
+            if request.is_withdrawal && job.abandoned_at.take().is_some() {
+                out.events.push(JobEvent::Withdraw(id));
+            }
+            job.respond(self.process, now, out);
+            return None;
         }
-        if let Some(job) = self.jobs.iter().find(|job| job.key == key) {
-            return Some((job.state.clone(), None));
+        if Some(ticket.process) != self.process {
+            return Some(JobState::Restarted);
         }
-        if !(ticket.issued..ticket.deadline).contains(&now) || Some(ticket.issued) <= self.forgotten {
-            return Some((JobState::Expired, None));
+        let is_in_time = (ticket.issued..ticket.deadline).contains(&now) || request.is_withdrawal;
+        if !is_in_time || Some(ticket.issued) <= self.forgotten {
+            return Some(JobState::Expired);
         }
         if self.jobs.len() >= MAX_JOBS {
-            let oldest = self.jobs.iter().position(|job| job.state != JobState::Running)?;
-            self.forgotten = self.forgotten.max(self.jobs.remove(oldest).map(|job| job.ticket.issued));
+            let oldest = self.jobs.iter().position(KnownJob::has_ended)?;
+            self.forgotten = self.forgotten.max(self.jobs.remove(oldest).map(|job| job.issued));
         }
-        let what = if kind == JobKind::Check { "Wait for check" } else { "Run" };
-        let label = format!("{what} '{name:.128}' for {}", caller.node);
-        log::info!(target: "agent", "{label} ({}) begins, with the text {:?}", caller.addr, crate::model::decode_utf8_lossy(&payload));
-        let ticket = Ticket { deadline: ticket.deadline.min(now + MAX_TIMEOUT), ..ticket };
-        self.jobs.push_back(Job { key, caller, ticket, label, state: JobState::Running });
-        let event = QueryEvent { key, name, payload, deadline: ticket.deadline, job: Some(kind) };
-        Some((JobState::Running, Some(event)))
-    }
-
-    /// Records the outcome of a job, and returns the report for the agent that requested it.
-    pub fn finish_job(&mut self, key: QueryKey, outcome: JobOutcome) -> Option<JobReport> {
-        let job = self.jobs.iter_mut().find(|job| job.key == key && job.state == JobState::Running)?;
-        let level = if outcome.result == JobResult::Ok { log::Level::Info } else { log::Level::Warn };
-        log::log!(target: "agent", level, "{} has ended: {outcome}", job.label);
-        job.state = JobState::Ended { outcome, output_follows: false };
-        let payload = job.state.encode();
-        let is_large = payload.len() > MAX_DATAGRAM_STATE;
-        if is_large && let JobState::Ended { outcome, output_follows } = &mut job.state {
-            (outcome.output, *output_follows) = (Vec::new(), true);
-        }
-        let stream_deadline = is_large.then_some(job.ticket.deadline);
-        Some(JobReport { caller: job.caller.clone(), payload, stream_deadline })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::membership::tests::{S, addr, name};
-    use crate::messaging::runs::RUN_QUERY;
-    use crate::model::LamportTime;
-
-    /// Returns a request whose ticket was issued in the second `id`, and is valid for an hour.
-    fn request(id: u32, process: u64) -> Query {
-        let issued = Moment::ZERO + S(id.into());
-        let ticket = Ticket { process, issued, deadline: issued + S(3600) };
-        let kind = JobKind::Script { check: None };
-        Query {
-            ltime: LamportTime(1),
-            id,
-            source: Source { node: name("a"), addr: addr("a") },
-            filters: Vec::new(),
-            ack: false,
-            no_broadcast: true,
-            relay_factor: 0,
-            timeout_ms: 1,
-            name: RUN_QUERY.into(),
-            payload: JobRequest { ticket, kind, name: "x".into(), payload: Vec::new() }.encode(),
-        }
-    }
-
-    #[test]
-    fn copies_of_a_request_start_nothing_even_after_the_job_is_forgotten() {
-        let (mut jobs, mut rng) = (Jobs { process: Some(7), ..Jobs::default() }, Rng::with_seed(1));
-        let mut ask = |jobs: &mut Jobs, id: u32, process: u64, second: u64| {
-            let response = jobs.handle_request(&request(id, process), Moment::ZERO + S(second), &mut rng);
-            response.map(|(state, event)| (state, event.is_some()))
+        let refusal = self.find_refusal(id, has_handler, &request, now);
+        let JobRequest { is_check, name, payload, mut options, .. } = request;
+        let (time, reboot, is_rollout) =
+            (ticket.deadline.since(ticket.issued).min(MAX_TIMEOUT), options.reboot, options.is_rollout);
+        let (issued, deadline) = (ticket.issued.min(now), ticket.issued + time);
+        let job = KnownJob {
+            record: JobRecord {
+                id,
+                name: name.clone(),
+                caller: caller.clone(),
+                reboot,
+                ..JobRecord::default()
+            },
+            is_check,
+            request: sender,
+            abandoned_at: (!is_check).then_some(now + CLAIM_TIME),
+            issued,
+            deadline,
+            claims_until: if is_rollout { Moment::NEVER } else { Moment::ZERO },
+            ..KnownJob::default()
         };
-        let full = MAX_JOBS as u32;
-        for id in 0..full {
-            assert_eq!(ask(&mut jobs, id, 7, 1000), Some((JobState::Running, true)));
-            assert_eq!(ask(&mut jobs, id, 7, 1000), Some((JobState::Running, false)));
+        log::info!(target: "agent", "{} ({}) begins, with the text {:?}", job.label(), query.source.addr, decode_utf8_lossy(&payload));
+        self.jobs.push_back(job);
+        if let Some(outcome) = refusal {
+            self.handle_update(JobUpdate::Ended(id, outcome), now, out);
+        } else if is_check {
+            out.events.push(JobEvent::AwaitCheck { id, check: name, deadline });
+        } else {
+            if is_rollout {
+                self.claims.overtake_others(id, &name, &caller);
+            }
+            options.drain = options.drain.min(MAX_TIMEOUT);
+            let query = QueryEvent { key: query.key(), name, payload, deadline };
+            out.events.push(JobEvent::Run(Box::new(Job { query, time, caller, options })));
         }
-        assert_eq!(ask(&mut jobs, full, 7, 1000), None, "running jobs are never forgotten");
-        jobs.finish_job(request(5, 7).key(), JobOutcome::default()).unwrap();
-        assert_eq!(ask(&mut jobs, full, 7, 1000), Some((JobState::Running, true)));
-        assert_eq!(ask(&mut jobs, 5, 7, 1000), Some((JobState::Expired, false)));
-        assert_eq!(ask(&mut jobs, 900, 7, 4500), Some((JobState::Expired, false)));
-        assert_eq!(ask(&mut jobs, 900, 8, 1000), Some((JobState::Restarted, false)));
+        None
+    }
+
+    /// Returns the outcome of a new job that must not start.
+    fn find_refusal(
+        &self,
+        id: JobId,
+        has_handler: bool,
+        request: &JobRequest,
+        now: Moment,
+    ) -> Option<JobOutcome> {
+        let JobRequest { name, options, is_check, .. } = request;
+        let check = if *is_check { Some(name) } else { options.check.as_ref() };
+        // A withdrawal can overtake its request. The recorded outcome then keeps the request from starting the job.
+        if request.is_withdrawal {
+            Some(JobResult::Skipped.with_message(""))
+        } else if !is_check && !has_handler {
+            Some(JobResult::NoHandler.with_message(""))
+        } else if let Some(check) = check.filter(|check| !self.checks.contains_key(*check)) {
+            let note = if *is_check { "" } else { "; the script has not run" };
+            Some(JobResult::Failed.with_message(format!("there is no check '{check}'{note}")))
+        } else {
+            let rival = self.rival(id, name, now).filter(|_| options.is_rollout)?;
+            Some(JobResult::Skipped.with_message(describe_rival(name, &rival)))
+        }
+    }
+
+    /// Handles a report of the scripts, and passes the progress of a job on to its caller.
+    pub fn handle_update(&mut self, update: JobUpdate, now: Moment, out: &mut JobOutput) {
+        let (id, stage, deadline) = match update {
+            JobUpdate::Host(host) => return self.host = host,
+            JobUpdate::Checks(checks) => return self.checks = checks,
+            JobUpdate::Recovered(record) => {
+                let claims_until = if record.is_rollout { Moment::NEVER } else { Moment::ZERO };
+                let (is_recovered, stage) = (true, Stage::Started);
+                return self.jobs.push_back(KnownJob {
+                    record,
+                    is_recovered,
+                    claims_until,
+                    stage,
+                    ..KnownJob::default()
+                });
+            }
+            JobUpdate::Draining(id, deadline) => (id, Stage::Waiting, deadline),
+            JobUpdate::Started(id, deadline) => (id, Stage::Started, deadline),
+            JobUpdate::Ended(id, outcome) => {
+                (id, Stage::Ended { outcome, output_follows: false }, Moment::ZERO)
+            }
+        };
+        let Some(job) = self.jobs.iter_mut().find(|job| job.record.id == id && !job.has_ended()) else {
+            return;
+        };
+        if let Stage::Ended { outcome, .. } = &stage {
+            // Each start of the agent recovers the same finished jobs again, and nobody asks for most of them.
+            let level = match outcome.result {
+                _ if job.request.is_none() => log::Level::Debug,
+                JobResult::Ok => log::Level::Info,
+                _ => log::Level::Warn,
+            };
+            log::log!(target: "agent", level, "{} has ended: {outcome}", job.label());
+            let will_reboot = job.record.reboot && outcome.result == JobResult::Ok;
+            let claim_end =
+                if will_reboot { job.deadline.min(now + REBOOT_CLAIM_TIME) } else { Moment::ZERO };
+            job.claims_until = job.claims_until.min(claim_end);
+        }
+        job.abandoned_at = job.abandoned_at.filter(|_| matches!(stage, Stage::Waiting));
+        (job.stage, job.deadline) = (stage, job.deadline.max(deadline));
+        job.respond(self.process, now, out);
+    }
+
+    /// Returns when [`Jobs::tick`] has to be called next.
+    pub fn next_deadline(&self) -> Moment {
+        self.jobs.iter().filter_map(|job| job.abandoned_at).min().unwrap_or(Moment::NEVER)
+    }
+
+    /// Withdraws the waiting jobs whose callers have disappeared.
+    pub fn tick(&mut self, now: Moment, out: &mut JobOutput) {
+        for job in &mut self.jobs {
+            out.events
+                .extend(job.abandoned_at.take_if(|at| *at <= now).map(|_| JobEvent::Withdraw(job.record.id)));
+        }
     }
 }

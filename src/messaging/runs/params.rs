@@ -1,7 +1,6 @@
 //! Parameters, limits and progress reports of `serf run`.
 
-use crate::model::{Footprint, JobOutcome, NodeName, Text};
-use std::sync::Weak;
+use crate::model::{Footprint, JobId, JobOutcome, NodeName, Text};
 use std::time::Duration;
 
 /// Name of the internal query that carries the jobs of `serf run`.
@@ -33,9 +32,14 @@ pub struct RunParams {
     pub reboot: bool,
     /// Maximum time for each batch.
     pub timeout: Duration,
-    /// Weak reference to an `Arc` that the RPC client's connection holds. The run is cancelled when that `Arc` is
-    /// dropped.
-    pub client: Weak<()>,
+    /// Time for which each target is out of the check's tag before its script starts. Zero leaves the tag alone.
+    pub drain: Duration,
+    /// Minimum number of targets that have to be alive at the start.
+    pub expect: usize,
+    /// Whether the run only asks the targets, and reports the batches that it would start.
+    pub is_dry: bool,
+    /// Run of this agent's previous process. The new run starts no script, and only reports this member's job.
+    pub resume: Option<JobId>,
 }
 
 impl Footprint for RunParams {
@@ -49,20 +53,17 @@ impl Footprint for RunParams {
 /// Progress of a run, as reported to the client. Each target is listed in exactly one [`RunProgress::Result`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RunProgress {
-    /// The first report: the targets in the order of the batches, or the reason why the run does not start.
-    Started(Result<Vec<NodeName>, String>),
+    /// The first report: the id of the run and its targets, or the reason why the run does not start.
+    Started(Result<(JobId, Vec<NodeName>), String>),
     /// The next batch starts, with these members.
     Batch(Vec<NodeName>),
     /// Output of a target's script. It is reported ahead of the result, so that this agent need not store it while
     /// waiting for the target to reboot or to pass its health check.
-    Output {
-        from: NodeName,
-        output: Vec<u8>,
-        is_truncated: bool,
-    },
+    Output { from: NodeName, output: Vec<u8>, is_truncated: bool },
     /// Result for these members, without the output.
     Result(Vec<NodeName>, JobOutcome),
-    Done,
+    /// The last report. Contains the reason if the run has failed for a reason that no single result shows.
+    Done(Option<String>),
 }
 
 impl RunProgress {

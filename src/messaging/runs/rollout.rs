@@ -1,32 +1,35 @@
-//! Coordination of `serf run` in the calling agent: divides the targets into batches, and tracks the steps of each
-//! target.
+//! Coordination of `serf run` in the calling agent: divides the targets into batches, and decides when to stop.
 
-use super::params::{BatchSize, OUTPUT_GRACE, RUN_QUERY, RunParams, RunProgress};
+use super::claims::CLAIM_TIME;
+use super::group::{Group, Objection, Stage};
+use super::params::{BatchSize, RUN_QUERY, RunParams, RunProgress};
+use super::turn::{NO_STATUS, Poll, Subject, Turn, TurnContext};
 use crate::membership::{Members, Row};
-use crate::model::{JobKind, JobOutcome, JobResult, LamportTime, Moment, NodeName, QueryKey, Status, Text};
+use crate::model::{JobId, JobOutcome, JobResult, LamportTime, Moment, NodeName, QueryKey, Status};
 use crate::wire::datagram::max_broadcast_size;
 use crate::wire::message::{Query, QueryFilter, QueryResponse, ResponseKind, Source};
-use crate::wire::payload::job::{JobRequest, JobState, Ticket};
+use crate::wire::payload::job::{JobState, Purpose, Question, RunMessage, Ticket};
 use crate::wire::serf_encoded_size;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Initial interval at which the targets of a batch are polled. It doubles after each poll, up to [`MAX_INTERVAL`].
+/// Initial interval at which queries are repeated. It doubles after each repetition, up to [`MAX_INTERVAL`].
 const FIRST_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_INTERVAL: Duration = Duration::from_millis(400);
-/// Time added to the polling interval for each unfinished job. This limits a run to 5,000 polls per second.
-const INTERVAL_PER_JOB: Duration = Duration::from_micros(200);
-/// Grace period after the deadline, so that a member can stop its script (SIGTERM, then SIGKILL) and report the result.
-const RESULT_GRACE: Duration = Duration::from_secs(4);
-/// A member that does not support jobs gets an ordinary query instead. The query is sent at most this many times.
-const PLAIN_COPIES: u8 = 4;
-/// Time within which all repetitions of an ordinary query are sent. It is short because a target that restarted in
-/// between would run the script a second time.
-const PLAIN_COPY_TIME: Duration = Duration::from_secs(1);
-/// Exit status of a shell whose command was ended by SIGTERM.
-const EXIT_TERMINATED: u8 = 143;
-
-const NO_STATUS: &str = "an agent of HashiCorp or of an earlier release, which cannot report a status";
+/// Interval at which all targets of a rollout are asked, which renews their reservations.
+const RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
+/// Time added to these intervals for each target that gets a query. This limits a run to 5,000 queries per second.
+const INTERVAL_PER_TARGET: Duration = Duration::from_micros(200);
+/// Maximum of the added time, because reservations have to be renewed several times within [`CLAIM_TIME`].
+const MAX_ADDED_INTERVAL: Duration = Duration::from_secs(2);
+/// Maximum time to wait for the answers of all targets before a batch, unless the timeout of the run is shorter.
+const MAX_ROUND_TIME: Duration = Duration::from_secs(30);
+/// Time after its turn in which a target with a snapshot may restart. No batch starts while the target is down.
+const RESTART_TIME: Duration = Duration::from_secs(15);
+/// Maximum time to wait until the targets have confirmed withdrawals and the release of their handlers.
+const CLOSING_TIME: Duration = Duration::from_secs(2);
+/// Maximum number of names in a line of the log.
+const MAX_LOGGED_NAMES: usize = 20;
 
 /// Queries to send and progress to report.
 #[derive(Debug, Default)]
@@ -35,458 +38,490 @@ pub struct RolloutOutput {
     pub progress: Vec<RunProgress>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Step {
-    /// The member does not support jobs, and gets an ordinary query. The field is how many more times it may be sent.
-    Plain(u8),
-    Script,
-    /// The script has ended, and the run is waiting for the target's agent to restart.
-    Reboot,
-    Check,
-}
-
-/// Target in the current batch that has no result yet.
+/// Context of a call, and its output.
 #[derive(Debug)]
-struct OpenJob {
-    step: Step,
-    ticket: Option<Ticket>,
-    /// Time at which the member last reported that the job is running.
-    running_at: Moment,
-    /// Outcome of the script, stored until its output arrives over TCP.
-    outcome: Option<JobOutcome>,
-    /// Notes about earlier steps, for example that the script's output was lost. They are added to the final result.
-    notes: Vec<Text>,
+pub struct RunContext<'a> {
+    pub members: &'a Members,
+    pub now: Moment,
+    /// Lamport time for new queries.
+    pub ltime: LamportTime,
+    pub out: &'a mut RolloutOutput,
 }
 
-impl OpenJob {
-    fn new(step: Step) -> OpenJob {
-        OpenJob { step, ticket: None, running_at: Moment::ZERO, outcome: None, notes: Vec::new() }
-    }
-
-    /// Puts the remarks on earlier steps before the message of the final outcome.
-    fn add_notes(&self, outcome: JobOutcome) -> JobOutcome {
-        let notes = self.notes.iter().chain([&outcome.message]).map(Text::as_bytes);
-        let notes: Vec<&[u8]> = notes.filter(|note| !note.is_empty()).collect();
-        JobOutcome { message: notes.join(&b"; "[..]).into(), ..outcome }
-    }
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    /// The run waits for the turns of the current batch. Before the first batch, there are none.
+    Batch,
+    /// The run waits for the answers of all targets, until this time.
+    Asking(Moment),
+    /// The run withdraws its jobs and releases the handlers, until this time.
+    Closing(Moment),
+    Done,
 }
 
 #[derive(Debug)]
 pub struct Rollout {
     params: RunParams,
-    /// Id of the queries that start scripts, always an even number. Queries for checks use `id + 1`.
-    id: u32,
+    id: JobId,
     /// Lamport time of the queries of the current batch.
     ltime: LamportTime,
     batch_size: usize,
-    waiting: VecDeque<NodeName>,
-    open: BTreeMap<NodeName, OpenJob>,
-    has_failure: bool,
-    /// Members whose result is `ok`.
-    succeeded: Vec<NodeName>,
-    /// Time at which the current batch times out.
-    deadline: Moment,
+    phase: Phase,
+    waiting: BTreeSet<NodeName>,
+    turns: BTreeMap<NodeName, Turn>,
+    /// All targets, if the run asks them. Otherwise empty.
+    group: Group,
+    num_batches: usize,
+    /// Number of targets with each result.
+    results: BTreeMap<JobResult, usize>,
+    /// Reason for the end of the run that no single result shows.
+    error: Option<String>,
+    is_cancelled: bool,
     interval: Duration,
     next_poll: Moment,
+    next_renewal: Moment,
 }
 
 impl Rollout {
-    /// Creates a run, whose first batch starts with [`Rollout::tick`]. `size_limit` is the maximum size of a query.
+    /// Creates a run, which starts with [`Rollout::tick`]. `size_limit` is the maximum size of a query.
     pub fn new(
         mut params: RunParams,
         id: u32,
         size_limit: usize,
         members: &Members,
     ) -> Result<Rollout, String> {
-        let mut targets = std::mem::take(&mut params.targets);
-        targets.sort_by_key(|name| name == members.local_name());
-        let is_old = |name: &&NodeName| members.row(*name).is_some_and(|row| !row.versions.supports_jobs());
-        if let Some(old) = targets.iter().find(is_old).filter(|_| params.reboot || params.check.is_some()) {
-            return Err(format!("cannot wait for a check or a reboot: '{old}' runs {NO_STATUS}"));
-        }
+        let targets = std::mem::take(&mut params.targets);
+        check_targets(&params, &targets, members)?;
+        // Only a rollout asks whether all targets can drain.
+        params.batch = params.batch.or((!params.drain.is_zero()).then_some(BatchSize::Percent(100)));
         let batch_size = match params.batch {
             None => usize::MAX,
             Some(BatchSize::Members(count)) => count.max(1),
             Some(BatchSize::Percent(percent)) => (targets.len() * percent / 100).max(1),
         };
+        let asks = params.is_dry || params.batch.is_some() && params.resume.is_none();
         let rollout = Rollout {
+            id: params.resume.unwrap_or(JobId(id)).run(),
             params,
-            id: id & !1,
             ltime: LamportTime(u64::MAX),
             batch_size,
-            waiting: targets.into(),
-            open: BTreeMap::new(),
-            has_failure: false,
-            succeeded: Vec::new(),
-            deadline: Moment::NEVER,
+            phase: Phase::Batch,
+            group: if asks { Group::new(&targets) } else { Group::default() },
+            waiting: targets.into_iter().collect(),
+            turns: BTreeMap::new(),
+            num_batches: 0,
+            results: BTreeMap::new(),
+            error: None,
+            is_cancelled: false,
             interval: FIRST_INTERVAL,
             next_poll: Moment::ZERO,
+            next_renewal: Moment::ZERO,
         };
-        let ticket = Some(Ticket { process: u64::MAX, issued: Moment::NEVER, deadline: Moment::NEVER });
-        let job = OpenJob { ticket, ..OpenJob::new(Step::Script) };
-        let longest =
-            rollout.waiting.iter().max_by_key(|name| name.as_bytes().len()).ok_or("no member matches")?;
-        let size = serf_encoded_size(&rollout.build_query(longest, &job, members, Moment::ZERO).into());
-        let is_local = rollout.waiting.iter().all(|name| name == members.local_name());
-        let room = if is_local { usize::MAX } else { max_broadcast_size(members.config().datagram_budget) };
-        for (limit, what) in [(size_limit, "query_size_limit"), (room, "a datagram")] {
-            if size > limit {
-                return Err(format!(
-                    "the text is {} bytes too long for {what} ({limit} bytes)",
-                    size - limit
-                ));
-            }
-        }
+        rollout.check_size(size_limit, members)?;
+        let what = if rollout.params.is_dry { "only asks" } else { "begins on" };
+        log::info!(target: "agent", "{} {what} {}", rollout.label(), format_names(rollout.waiting.iter()));
         Ok(rollout)
     }
 
-    /// Returns the targets that have no result yet: first those of the current batch, then the waiting ones in order.
+    fn check_size(&self, size_limit: usize, members: &Members) -> Result<(), String> {
+        let ticket = Ticket { process: u64::MAX, issued: Moment::NEVER, deadline: Moment::NEVER };
+        let poll = Poll::Job(Subject::Script, RunMessage::Job(Turn::script_request(&self.params, ticket)));
+        let longest =
+            self.waiting.iter().max_by_key(|name| name.as_bytes().len()).ok_or("no member matches")?;
+        let size = serf_encoded_size(&self.build_query(longest, poll, members, Moment::NEVER).into());
+        let is_local = self.waiting.iter().all(|name| name == members.local_name());
+        let room = if is_local { usize::MAX } else { max_broadcast_size(members.config().datagram_budget) };
+        match [(size_limit, "query_size_limit"), (room, "a datagram")]
+            .into_iter()
+            .find(|(limit, _)| size > *limit)
+        {
+            Some((limit, what)) => {
+                Err(format!("the text is {} bytes too long for {what} ({limit} bytes)", size - limit))
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn label(&self) -> String {
+        format!("Rollout {:08x} of '{:.128}'", self.id.0, self.params.name)
+    }
+
+    pub fn id(&self) -> JobId {
+        self.id
+    }
+
+    /// Returns the targets that have no result yet.
     pub fn unfinished_targets(&self) -> impl Iterator<Item = &NodeName> {
-        self.open.keys().chain(&self.waiting)
+        self.turns.keys().chain(&self.waiting)
     }
 
     pub fn is_done(&self) -> bool {
-        self.open.is_empty() && self.waiting.is_empty()
+        self.phase == Phase::Done
     }
 
     /// Returns whether a response with this key may belong to this run.
     pub fn owns_query(&self, key: QueryKey) -> bool {
-        key.id & !1 == self.id && key.ltime <= self.ltime
+        JobId(key.id).run() == self.id && key.ltime <= self.ltime
     }
 
     /// Returns when [`Rollout::tick`] has to be called next.
     pub fn next_deadline(&self) -> Moment {
-        if self.open.is_empty() { Moment::ZERO } else { self.next_poll }
+        let is_complete =
+            self.turns.is_empty() && (self.phase == Phase::Batch || self.group.missing().is_empty());
+        if is_complete { Moment::ZERO } else { self.next_poll }
     }
 
-    /// Repeats queries, ends the jobs that have timed out, and starts the next batch. `ltime` is the Lamport time for
-    /// new queries.
-    pub fn tick(&mut self, ltime: LamportTime, members: &Members, now: Moment, out: &mut RolloutOutput) {
-        if now < self.next_deadline() {
+    /// Moves on to the next phase if the current one is complete, repeats queries, and ends what has timed out.
+    pub fn tick(&mut self, ctx: &mut RunContext) {
+        if ctx.now < self.next_deadline() {
             return;
         }
-        if self.params.client.strong_count() == 0 {
-            return self.cancel(out);
+        if self.num_batches == 0 {
+            self.ltime = ctx.ltime;
         }
-        if self.open.is_empty() {
-            self.start_batch(ltime, members, now, out);
+        if self.phase == Phase::Batch && self.turns.is_empty() {
+            self.end_batch(ctx);
         }
-        for name in self.open.keys().cloned().collect::<Vec<_>>() {
-            self.poll_target(&name, members, now, out);
+        if let Phase::Asking(until) = self.phase {
+            self.check_answers(until, ctx);
         }
-        self.next_poll = now + self.interval + INTERVAL_PER_JOB * self.open.len() as u32;
-        if now < self.deadline {
-            self.next_poll = self.next_poll.min(self.deadline);
+        for name in self.turns.keys().cloned().collect::<Vec<_>>() {
+            self.poll_turn(&name, true, ctx);
         }
-        self.interval = (self.interval * 2).min(MAX_INTERVAL);
+        self.ask_targets(ctx);
+        let is_closed = |until| ctx.now >= until || self.group.missing().is_empty();
+        if matches!(self.phase, Phase::Closing(until) if is_closed(until)) && self.turns.is_empty() {
+            return self.finish(ctx);
+        }
+        let next_poll =
+            ctx.now + self.interval + added_interval(self.turns.len() + self.group.missing().len());
+        let deadlines = self.turns.values().map(Turn::deadline).filter(|deadline| *deadline > ctx.now);
+        (self.next_poll, self.interval) =
+            (deadlines.fold(next_poll, Moment::min), (self.interval * 2).min(MAX_INTERVAL));
     }
 
-    fn start_batch(&mut self, ltime: LamportTime, members: &Members, now: Moment, out: &mut RolloutOutput) {
-        let is_up = |name: &NodeName| members.row(name).is_some_and(Row::is_active);
-        let (up, down): (Vec<_>, Vec<_>) = self.waiting.drain(..).partition(is_up);
-        self.waiting = up.into();
-        self.report_result(down, JobResult::Down.with_message(""), out);
-        // A failure cancels the remaining batches. A run without batches has a second batch only if this member is a
-        // target and has to reboot after all the others. A failure cancels that batch too.
-        if self.has_failure && (self.params.batch.is_some() || self.deadline != Moment::NEVER) {
-            return self.cancel(out);
+    fn has_failure(&self) -> bool {
+        self.error.is_some() || self.results.keys().any(|result| *result != JobResult::Ok)
+    }
+
+    /// Decides what follows a batch, or the start of the run.
+    fn end_batch(&mut self, ctx: &mut RunContext) {
+        // Without batches, only this member's own reboot follows the first batch. A failure cancels that too.
+        let needs_answers = !self.waiting.is_empty() || self.params.check.is_some();
+        if self.has_failure() || !needs_answers || self.waiting.is_empty() && self.group.len() == 0 {
+            self.close(ctx);
+        } else if self.group.len() == 0 {
+            let is_down = |name: &&NodeName| !ctx.members.row(*name).is_some_and(Row::is_active);
+            let down = self.waiting.iter().filter(is_down).cloned().collect();
+            self.report_result(down, JobResult::Down.with_message(""), ctx);
+            self.start_batch(ctx);
+        } else {
+            // In a large group, recent answers count again, so that the questions keep to their rate.
+            let age = added_interval(self.group.len()).min(ctx.now.since_start());
+            self.group.begin_round(Moment::from_start(ctx.now.since_start() - age));
+            (self.phase, self.interval) =
+                (Phase::Asking(ctx.now + self.params.timeout.min(MAX_ROUND_TIME)), FIRST_INTERVAL);
         }
-        // Stop if a member that succeeded in an earlier batch is down by now. A deployment that crashes hosts or shuts
-        // them down after a delay must not spread to all hosts.
-        if let Some(name) = self.succeeded.iter().find(|name| !is_up(name)) {
-            let has_failed = members.row(name).is_some_and(|row| row.status() == Status::Failed);
-            let what = if has_failed { "failed" } else { "left" };
-            let outcome = JobResult::Skipped.with_message(format!("'{name}' has {what} after its turn"));
-            let skipped = self.waiting.drain(..).collect();
-            return self.report_result(skipped, outcome, out);
+    }
+
+    /// Starts the next batch if all targets have answered without an objection.
+    fn check_answers(&mut self, until: Moment, ctx: &mut RunContext) {
+        for (name, objection) in self.group.find_absent(ctx.members, &self.params, until, ctx.now) {
+            self.handle_objection(&name, objection, ctx);
         }
-        let mut count = self.batch_size.min(self.waiting.len());
-        // Give this member its own final batch. It coordinates the run, so its reboot would lose the pending results of
-        // the other members in the batch.
-        if self.params.reboot && count > 1 && self.waiting.get(count - 1) == Some(members.local_name()) {
-            count -= 1;
+        if ctx.members.is_leaving_for_good() {
+            self.error.get_or_insert_with(|| "the local agent is leaving".into());
         }
-        let batch: Vec<NodeName> = self.waiting.drain(..count).collect();
+        if self.error.is_some() {
+            return self.close(ctx);
+        }
+        if !self.group.missing().is_empty() {
+            return;
+        }
+        if self.has_failure() || self.waiting.is_empty() {
+            self.close(ctx);
+        } else if ctx.now.since(self.group.round_from()) > CLAIM_TIME / 2 {
+            // The reservations of the targets that answered first may expire soon.
+            self.group.begin_round(ctx.now);
+        } else if self.params.reboot && self.waiting.len() > 1 && self.is_local_out(ctx.members) {
+            self.error = Some(
+                "this host is out of service, but has to reboot last; run the command on another host".into(),
+            );
+            self.close(ctx);
+        } else if self.params.is_dry {
+            self.report_planned_batches(ctx);
+        } else {
+            self.start_batch(ctx);
+        }
+    }
+
+    fn is_local_out(&self, members: &Members) -> bool {
+        let is_serving = |name: &NodeName| !self.group.is_out(name);
+        self.waiting.contains(members.local_name())
+            && !is_serving(members.local_name())
+            && self.waiting.iter().any(is_serving)
+    }
+
+    fn handle_objection(&mut self, name: &NodeName, objection: Objection, ctx: &mut RunContext) {
+        match objection {
+            Objection::Result(outcome) => {
+                self.group.set_stage(name, Stage::Other, Moment::ZERO);
+                self.group.excuse(name);
+                self.report_result(vec![name.clone()], outcome, ctx);
+            }
+            Objection::Stop(why) => {
+                self.error.get_or_insert(why);
+                self.next_poll = ctx.now;
+            }
+        }
+        self.turns.values_mut().for_each(Turn::withdraw);
+    }
+
+    /// Removes the next batch from the waiting targets. Targets that are out of service go first, and not together with
+    /// others, so that the rollout takes no capacity away until they work again.
+    fn take_batch(&mut self, members: &Members) -> Vec<NodeName> {
+        // This member coordinates the run. If its script restarts the agent, the results of others would be lost.
+        let is_last = |name: &NodeName| {
+            name == members.local_name() && (self.params.reboot || self.params.batch.is_some())
+        };
+        let rank = |name: &NodeName| {
+            (
+                self.params.reboot && is_last(name),
+                self.params.batch.is_some() && !self.group.is_out(name),
+                is_last(name),
+            )
+        };
+        let first = self.waiting.iter().map(rank).min();
+        let batch: Vec<NodeName> = self
+            .waiting
+            .iter()
+            .filter(|name| Some(rank(name)) == first)
+            .take(self.batch_size)
+            .cloned()
+            .collect();
+        batch.iter().for_each(|name| drop(self.waiting.take(name)));
+        batch
+    }
+
+    fn start_batch(&mut self, ctx: &mut RunContext) {
+        let batch = self.take_batch(ctx.members);
+        (self.phase, self.ltime, self.interval) = (Phase::Batch, ctx.ltime, FIRST_INTERVAL);
+        self.num_batches += 1;
         for name in &batch {
-            let is_plain = members.row(name).is_some_and(|row| !row.versions.supports_jobs())
-                && !self.params.reboot
-                && self.params.check.is_none();
-            let step = if is_plain { Step::Plain(PLAIN_COPIES) } else { Step::Script };
-            self.open.insert(name.clone(), OpenJob::new(step));
+            self.group.set_stage(name, Stage::Other, Moment::ZERO);
+            self.turns.insert(name.clone(), Turn::new(turn_context(&self.params, name, ctx)));
         }
-        (self.ltime, self.deadline, self.interval) = (ltime, now + self.params.timeout, FIRST_INTERVAL);
-        out.progress.extend((!batch.is_empty()).then_some(RunProgress::Batch(batch)));
+        if !batch.is_empty() {
+            log::info!(target: "agent", "{}: batch {} is {}", self.label(), self.num_batches, format_names(batch.iter()));
+            ctx.out.progress.push(RunProgress::Batch(batch));
+        }
     }
 
-    /// Cancels the run. Scripts that have already started keep running.
-    fn cancel(&mut self, out: &mut RolloutOutput) {
-        let mut skipped = Vec::new();
-        for (name, job) in std::mem::take(&mut self.open) {
-            let what = match job.step {
-                Step::Script if job.ticket.is_none() => {
-                    skipped.push(name);
-                    continue;
-                }
-                Step::Script | Step::Plain(_) => "the script is still running",
-                Step::Reboot => "the agent has not restarted yet",
-                Step::Check => "the check has not passed yet",
-            };
-            let outcome = job.add_notes(JobResult::Lost.with_message(format!("interrupted: {what}")));
-            self.report_result(vec![name], outcome, out);
+    fn report_planned_batches(&mut self, ctx: &mut RunContext) {
+        let all = self.waiting.iter().cloned().collect();
+        while !self.waiting.is_empty() {
+            let batch = self.take_batch(ctx.members);
+            ctx.out.progress.push(RunProgress::Batch(batch));
         }
-        skipped.extend(self.waiting.drain(..));
-        self.report_result(skipped, JobResult::Skipped.with_message(""), out);
+        self.report_result(all, JobResult::Skipped.with_message("dry run"), ctx);
+        self.close(ctx);
     }
 
-    fn report_result(&mut self, names: Vec<NodeName>, outcome: JobOutcome, out: &mut RolloutOutput) {
+    /// Cancels the run. Scripts that have started keep running, and all others are withdrawn.
+    pub fn cancel(&mut self, ctx: &mut RunContext) {
+        if !std::mem::replace(&mut self.is_cancelled, true) && !matches!(self.phase, Phase::Closing(_)) {
+            self.turns.values_mut().for_each(Turn::withdraw);
+            // With `-check`, the last round of questions is part of the result.
+            if self.unfinished_targets().next().is_none() && self.params.check.is_some() {
+                self.error.get_or_insert_with(|| "interrupted before all checks were confirmed".into());
+            }
+            self.close(ctx);
+        }
+        self.tick(ctx);
+    }
+
+    /// Skips the waiting targets, and begins to release the handlers.
+    fn close(&mut self, ctx: &mut RunContext) {
+        let skipped = self.waiting.iter().cloned().collect();
+        self.report_result(
+            skipped,
+            JobResult::Skipped.with_message(self.error.clone().unwrap_or_default()),
+            ctx,
+        );
+        if self.params.is_dry {
+            self.group = Group::default();
+        }
+        self.group.begin_round(Moment::NEVER);
+        (self.phase, self.interval, self.next_poll) =
+            (Phase::Closing(ctx.now + CLOSING_TIME), FIRST_INTERVAL, ctx.now);
+    }
+
+    fn finish(&mut self, ctx: &mut RunContext) {
+        let counts = self.results.iter().map(|(result, count)| format!("{count} {}", result.as_str()));
+        let reason = self.error.clone().or(self.is_cancelled.then(|| "it was cancelled".into()));
+        let level =
+            if self.has_failure() && !self.params.is_dry { log::Level::Warn } else { log::Level::Info };
+        log::log!(target: "agent", level, "{} has ended: {}", self.label(), counts.chain(reason).collect::<Vec<_>>().join(", "));
+        ctx.out.progress.push(RunProgress::Done(self.error.take()));
+        self.phase = Phase::Done;
+    }
+
+    fn report_result(&mut self, names: Vec<NodeName>, outcome: JobOutcome, ctx: &mut RunContext) {
         if !names.is_empty() {
-            self.has_failure |= outcome.result != JobResult::Ok;
-            out.progress.push(RunProgress::Result(names, outcome));
+            names.iter().for_each(|name| drop(self.waiting.take(name)));
+            *self.results.entry(outcome.result).or_default() += names.len();
+            ctx.out.progress.push(RunProgress::Result(names, outcome));
         }
     }
 
-    fn finish_job(&mut self, name: &NodeName, mut outcome: JobOutcome, out: &mut RolloutOutput) {
-        if let Some(job) = self.open.remove(name) {
-            outcome = job.add_notes(outcome);
+    /// Sends the questions that are due.
+    fn ask_targets(&mut self, ctx: &mut RunContext) {
+        let is_closing = matches!(self.phase, Phase::Closing(_));
+        let asks_all = !is_closing && ctx.now >= self.next_renewal;
+        if asks_all {
+            self.next_renewal = ctx.now + RENEWAL_INTERVAL + added_interval(self.group.len());
+            // A rollout also stops in the middle of a batch, so that hosts that are still draining keep their version.
+            for (name, objection) in self.group.find_absent(ctx.members, &self.params, Moment::NEVER, ctx.now)
+            {
+                self.handle_objection(&name, objection, ctx);
+            }
         }
-        self.succeeded.extend((outcome.result == JobResult::Ok).then(|| name.clone()));
-        self.report_result(vec![name.clone()], outcome, out);
+        for (name, purpose) in self.group.questions(asks_all, self.params.is_dry) {
+            match ctx.members.row(&name).filter(|row| row.is_active()) {
+                Some(row) if row.versions.supports_jobs() => {
+                    let purpose = if is_closing { Purpose::Release } else { purpose };
+                    let (handler, check) = (self.params.name.clone(), self.params.check.clone());
+                    let question =
+                        RunMessage::Question(Question { purpose, sent: ctx.now, name: handler, check });
+                    let query =
+                        self.build_query(&name, Poll::Job(Subject::Question, question), ctx.members, ctx.now);
+                    ctx.out.queries.push((name, query));
+                }
+                _ if is_closing => self.group.excuse(&name),
+                Some(_) => self.handle_answer(&name, JobState::Restarted, ctx),
+                None => {}
+            }
+        }
     }
 
-    /// Sends a target the query for its current step. Ends the target's job instead if the job has timed out or the
-    /// target is down.
-    fn poll_target(&mut self, name: &NodeName, members: &Members, now: Moment, out: &mut RolloutOutput) {
-        let Some(job) = self.open.get(name) else { return };
-        let is_up = members.row(name).is_some_and(Row::is_active);
-        if job.outcome.is_some() && (!is_up || now >= self.deadline + OUTPUT_GRACE) {
-            return self.stop_waiting_for_output(name, members, now, out);
-        }
-        if let Some(outcome) = self.outcome_if_abandoned(job, is_up, now) {
-            return self.finish_job(name, outcome, out);
-        }
-        let query = self.build_query(name, job, members, now);
-        if let Some(OpenJob { step: Step::Plain(copies), .. }) = self.open.get_mut(name) {
-            if *copies == 0 || now + self.params.timeout >= self.deadline + PLAIN_COPY_TIME {
-                return;
-            }
-            *copies -= 1;
-        }
-        out.queries.push((name.clone(), query));
-    }
-
-    fn outcome_if_abandoned(&self, job: &OpenJob, is_up: bool, now: Moment) -> Option<JobOutcome> {
-        use JobResult::{Down, Lost, Timeout};
-        let (is_late, is_over) = (now >= self.deadline, now >= self.deadline + RESULT_GRACE);
-        let (has_ticket, reboot) = (job.ticket.is_some(), self.params.reboot);
-        Some(match job.step {
-            Step::Plain(_) if is_late || !is_up => Lost.with_message(format!("no response from {NO_STATUS}")),
-            Step::Script if job.outcome.is_some() => return None,
-            Step::Script if !has_ticket && !is_up => Down.with_message(""),
-            Step::Script if !has_ticket && is_late => Lost.with_message("the agent does not respond"),
-            Step::Script | Step::Check if !is_up && !reboot => {
-                Lost.with_message("the member has failed or left")
-            }
-            Step::Script if is_over && job.running_at >= self.deadline => {
-                Timeout.with_message("the script waits for an earlier event, or cannot be ended")
-            }
-            Step::Script if is_over && !reboot => Lost.with_message("the agent no longer responds"),
-            Step::Script if is_over => Timeout.with_message("the agent has not returned"),
-            Step::Reboot if is_late && is_up => Timeout.with_message("the agent has not restarted"),
-            Step::Reboot if is_late => Timeout.with_message("the agent has not returned"),
-            Step::Check if is_over || is_late && !has_ticket => {
-                Timeout.with_message("the check has no result")
-            }
-            _ => return None,
-        })
-    }
-
-    fn query_key(&self, step: Step) -> QueryKey {
-        QueryKey { ltime: self.ltime, id: self.id + u32::from(step == Step::Check) }
-    }
-
-    fn build_query(&self, to: &NodeName, job: &OpenJob, members: &Members, now: Moment) -> Query {
-        let RunParams { name, payload, check, .. } = &self.params;
-        let request = |ticket| match check.clone() {
-            Some(name) if job.step == Step::Check => {
-                JobRequest { ticket, kind: JobKind::Check, name, payload: Vec::new() }
-            }
-            check => JobRequest {
-                ticket,
-                kind: JobKind::Script { check },
-                name: name.clone(),
-                payload: payload.clone(),
-            },
+    fn handle_answer(&mut self, name: &NodeName, state: JobState, ctx: &mut RunContext) {
+        let answer = match state {
+            JobState::Answer(answer) => Some(answer),
+            JobState::Restarted => None,
+            _ => return,
         };
-        let (name, payload) = match job.step {
-            Step::Plain(_) => (name.clone(), payload.clone()),
-            _ => (RUN_QUERY.into(), job.ticket.map(|ticket| request(ticket).encode()).unwrap_or_default()),
+        if matches!(self.phase, Phase::Closing(_)) {
+            if answer.is_none_or(|answer| answer.is_released) {
+                self.group.excuse(name);
+            }
+        } else if let Some(row) = ctx.members.row(name)
+            && let Some(objection) = self.group.handle_answer(row, answer, &self.params, ctx.now)
+        {
+            self.handle_objection(name, objection, ctx);
+        }
+    }
+
+    /// Sends a target the query for its step if `sends` is set, and reports its result if its turn has ended.
+    fn poll_turn(&mut self, name: &NodeName, sends: bool, ctx: &mut RunContext) {
+        let Some(turn) = self.turns.get_mut(name) else { return };
+        let poll = if sends { turn.poll(turn_context(&self.params, name, ctx)) } else { None };
+        if let Phase::Closing(until) = self.phase {
+            turn.abandon(ctx.now >= until);
+        }
+        if let Some(outcome) = turn.result() {
+            if outcome.result == JobResult::Ok {
+                let returns_by = if turn.keeps_jobs() { ctx.now + RESTART_TIME } else { Moment::ZERO };
+                self.group.set_stage(name, Stage::Finished(ctx.now), returns_by);
+            }
+            self.turns.remove(name);
+            self.report_result(vec![name.clone()], outcome, ctx);
+        } else if let Some(poll) = poll {
+            ctx.out.queries.push((name.clone(), self.build_query(name, poll, ctx.members, ctx.now)));
+        }
+    }
+
+    fn build_query(&self, to: &NodeName, poll: Poll, members: &Members, now: Moment) -> Query {
+        let (subject, name, payload, timeout) = match &poll {
+            Poll::Plain(deadline) => {
+                (Subject::Script, self.params.name.clone(), self.params.payload.clone(), deadline.since(now))
+            }
+            Poll::Job(subject, message) => (*subject, RUN_QUERY.into(), message.encode(), CLAIM_TIME),
         };
-        let QueryKey { ltime, id } = self.query_key(job.step);
         Query {
-            ltime,
-            id,
+            ltime: self.ltime,
+            id: self.id.0 + subject as u32,
             source: Source { node: members.local_name().clone(), addr: members.local_row().addr },
             filters: vec![QueryFilter::Nodes(vec![to.clone()])],
-            ack: matches!(job.step, Step::Plain(_)),
+            ack: matches!(poll, Poll::Plain(_)),
             no_broadcast: true,
             relay_factor: 0,
-            timeout_ms: self.deadline.since(now).as_millis().max(1) as u64,
+            timeout_ms: timeout.as_millis().max(1) as u64,
             name,
             payload,
         }
     }
 
-    pub fn handle_response(
-        &mut self,
-        response: QueryResponse,
-        members: &Members,
-        now: Moment,
-        out: &mut RolloutOutput,
-    ) {
-        let (key, name) = (response.key(), response.from);
-        let Some(step) = self.open.get(&name).map(|job| job.step).filter(|step| self.query_key(*step) == key)
-        else {
+    pub fn handle_response(&mut self, response: QueryResponse, ctx: &mut RunContext) {
+        let (subject, name) = (Subject::from_query_id(response.id), response.from);
+        if subject == Subject::Question {
+            return JobState::decode(&response.payload)
+                .map_or((), |state| self.handle_answer(&name, state, ctx));
+        }
+        let Some(turn) = self.turns.get_mut(&name) else { return };
+        let (output, has_moved) = if !turn.end_plain_copies() {
+            let Some(state) = JobState::decode(&response.payload) else { return };
+            turn.handle_state(subject, state, turn_context(&self.params, &name, ctx))
+        } else if response.kind == ResponseKind::Ack {
             return;
-        };
-        match (step, response.kind) {
-            (Step::Plain(_), ResponseKind::Ack) => drop(self.open.insert(name, OpenJob::new(Step::Plain(0)))),
-            (Step::Plain(_), ResponseKind::AckOnly | ResponseKind::Declined) => {
-                self.finish_job(
-                    &name,
-                    JobResult::Lost.with_message(format!("no response from {NO_STATUS}")),
-                    out,
-                );
-            }
-            (Step::Plain(_), ResponseKind::Payload) => {
-                let outcome = JobResult::Ok.with_message(format!("a response from {NO_STATUS}"));
-                self.handle_script_end(
-                    &name,
-                    JobOutcome { output: response.payload, ..outcome },
-                    members,
-                    now,
-                    out,
-                );
-            }
-            _ => {
-                if let Some(state) = JobState::decode(&response.payload) {
-                    self.handle_job_state(&name, state, members, now, out);
-                }
-            }
-        }
-    }
-
-    fn handle_job_state(
-        &mut self,
-        name: &NodeName,
-        state: JobState,
-        members: &Members,
-        now: Moment,
-        out: &mut RolloutOutput,
-    ) {
-        let Some(job) = self.open.get_mut(name) else { return };
-        let is_alive = members.row(name).is_some_and(|row| row.is_alive() && row.status() == Status::Alive);
-        match (state, job.step) {
-            (JobState::Ready { process, now: issued }, _) => {
-                if job.ticket.is_none() && now < self.deadline && self.params.client.strong_count() > 0 {
-                    job.ticket =
-                        Some(Ticket { process, issued, deadline: issued + self.deadline.since(now) });
-                    self.poll_target(name, members, now, out);
-                }
-            }
-            (JobState::Running, _) => job.running_at = now,
-            (JobState::Ended { outcome, output_follows: true }, Step::Script) => job.outcome = Some(outcome),
-            (JobState::Ended { outcome, .. }, Step::Script) => {
-                self.handle_script_end(name, outcome, members, now, out)
-            }
-            (JobState::Ended { outcome, .. }, Step::Check) => {
-                let exit_status = Some(0).filter(|_| !self.params.reboot);
-                self.finish_job(name, JobOutcome { exit_status, output: Vec::new(), ..outcome }, out);
-            }
-            // The target restarted while this agent was waiting for its health check. Waiting has no side effects, so
-            // get a new ticket and repeat the request.
-            (JobState::Restarted, Step::Check) => job.ticket = None,
-            (JobState::Restarted, Step::Script) if job.outcome.is_some() => {
-                self.stop_waiting_for_output(name, members, now, out)
-            }
-            (JobState::Restarted, _) if self.params.reboot => {
-                if is_alive {
-                    // A script that reboots its host immediately has no chance to report a result.
-                    let note = if job.step == Step::Script {
-                        "restarted before the script reported a result"
-                    } else {
-                        ""
-                    };
-                    self.start_check(name, JobResult::Ok.with_message(note), members, now, out);
-                }
-            }
-            (JobState::Restarted, _) => {
-                self.finish_job(name, JobResult::Lost.with_message("the agent has restarted"), out)
-            }
-            (JobState::Expired, Step::Script) => {
-                self.finish_job(name, JobResult::Lost.with_message("the request has expired"), out);
-            }
-            (JobState::Ended { .. } | JobState::Expired, _) => {}
-        }
-    }
-
-    /// Stops waiting for the output of a finished script, and continues with its stored outcome.
-    fn stop_waiting_for_output(
-        &mut self,
-        name: &NodeName,
-        members: &Members,
-        now: Moment,
-        out: &mut RolloutOutput,
-    ) {
-        if let Some(outcome) = self.open.get_mut(name).and_then(|job| job.outcome.take()) {
-            let outcome = JobOutcome { message: "the output has not arrived".into(), ..outcome };
-            self.handle_script_end(name, outcome, members, now, out);
-        }
-    }
-
-    /// Reports the output of a target's script, and moves the target on to its next step.
-    fn handle_script_end(
-        &mut self,
-        name: &NodeName,
-        mut outcome: JobOutcome,
-        members: &Members,
-        now: Moment,
-        out: &mut RolloutOutput,
-    ) {
-        let (output, is_truncated) = (std::mem::take(&mut outcome.output), outcome.is_truncated);
-        if !output.is_empty() {
-            out.progress.push(RunProgress::Output { from: name.clone(), output, is_truncated });
-        }
-        // When a host shuts down for the reboot, it may kill the script before the agent. That is not a failure.
-        let was_terminated = outcome.signal.is_some() || outcome.exit_status == Some(EXIT_TERMINATED);
-        if self.params.reboot && (outcome.result == JobResult::Ok || was_terminated) {
-            if let Some(job) = self.open.get_mut(name) {
-                (job.step, job.outcome) = (Step::Reboot, None);
-                job.notes.push(outcome.message);
-            }
-        } else if outcome.result == JobResult::Ok {
-            self.start_check(name, outcome, members, now, out);
         } else {
-            self.finish_job(name, outcome, out);
+            (
+                turn.handle_plain_response(
+                    Some(response.payload).filter(|_| response.kind == ResponseKind::Payload),
+                ),
+                false,
+            )
+        };
+        if let Some(JobOutcome { output, is_truncated, .. }) =
+            output.filter(|outcome| !outcome.output.is_empty())
+        {
+            ctx.out.progress.push(RunProgress::Output { from: name.clone(), output, is_truncated });
         }
+        self.poll_turn(&name, has_moved, ctx);
     }
+}
 
-    /// Starts waiting for a target's health check. If the run has no health check, finishes the target's job with
-    /// `outcome`.
-    fn start_check(
-        &mut self,
-        name: &NodeName,
-        outcome: JobOutcome,
-        members: &Members,
-        now: Moment,
-        out: &mut RolloutOutput,
-    ) {
-        if self.params.check.is_none() {
-            return self.finish_job(name, outcome, out);
-        }
-        if let Some(job) = self.open.get_mut(name) {
-            job.notes.push(outcome.message);
-            *job = OpenJob { notes: std::mem::take(&mut job.notes), ..OpenJob::new(Step::Check) };
-        }
-        self.poll_target(name, members, now, out);
+/// Returns an error if the run must not start with these targets.
+fn check_targets(params: &RunParams, targets: &[NodeName], members: &Members) -> Result<(), String> {
+    let rows = || targets.iter().filter_map(|name| members.row(name));
+    let (alive, expected) = (rows().filter(|row| row.status() == Status::Alive).count(), params.expect);
+    if alive < expected {
+        return Err(format!("only {alive} of the {expected} expected members are alive"));
     }
+    if params.resume.is_some() && targets != [members.local_name().clone()] {
+        return Err("a run can only be resumed for this member alone".into());
+    }
+    match rows().find(|row| row.is_active() && !row.versions.supports_jobs()) {
+        Some(old) if params.reboot || params.check.is_some() => {
+            Err(format!("cannot wait for a check or a reboot: '{}' runs {NO_STATUS}", old.name))
+        }
+        Some(old) if params.is_dry => Err(format!("cannot ask '{}': it runs {NO_STATUS}", old.name)),
+        _ => Ok(()),
+    }
+}
+
+fn turn_context<'a>(params: &'a RunParams, name: &NodeName, ctx: &RunContext<'a>) -> TurnContext<'a> {
+    TurnContext { params, row: ctx.members.row(name), now: ctx.now }
+}
+
+fn added_interval(targets: usize) -> Duration {
+    (INTERVAL_PER_TARGET * targets as u32).min(MAX_ADDED_INTERVAL)
+}
+
+fn format_names<'a>(names: impl ExactSizeIterator<Item = &'a NodeName>) -> String {
+    let more = names
+        .len()
+        .checked_sub(MAX_LOGGED_NAMES)
+        .filter(|more| *more > 0)
+        .map(|more| format!("and {more} more"));
+    names.take(MAX_LOGGED_NAMES).map(NodeName::to_string).chain(more).collect::<Vec<_>>().join(", ")
 }

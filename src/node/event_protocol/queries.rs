@@ -140,7 +140,7 @@ impl EventProtocol {
     pub(super) fn handle_query_response(&mut self, response: QueryResponse, ctx: &mut EventContext) {
         let (key, from) = (response.key(), response.from.clone());
         if let Some(request_id) = self.request_id_for_run(key) {
-            return self.handle_run_response(request_id, response, ctx);
+            return self.advance_run(request_id, ctx, |rollout, ctx| rollout.handle_response(response, ctx));
         }
         match self.queries.handle_response(response, ctx.members) {
             Ok((key, progress)) => {

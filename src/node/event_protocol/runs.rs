@@ -3,12 +3,13 @@
 
 use super::{EventContext, EventProtocol, EventReply};
 use crate::membership::{StreamRequest, Target, Transmit};
-use crate::messaging::event_filter::any_matches;
-use crate::messaging::runs::{OUTPUT_GRACE, RUN_QUERY, Rollout, RolloutOutput, RunParams, RunProgress};
-use crate::model::{Event, JobKind, JobOutcome, JobResult, Moment, QueryKey};
+use crate::messaging::runs::{
+    JobOutput, JobResponse, RUN_QUERY, Rollout, RolloutOutput, RunContext, RunParams, RunProgress,
+};
+use crate::model::{JobId, JobUpdate, QueryKey};
 use crate::node::inputs::RequestId;
 use crate::telemetry::counters;
-use crate::wire::message::{Message, Query, QueryFilter, QueryResponse, ResponseKind, Source};
+use crate::wire::message::{Message, Query, QueryFilter, QueryResponse, ResponseKind};
 
 /// Maximum number of concurrent `serf run` commands that this agent executes.
 const MAX_RUNS: usize = 64;
@@ -26,19 +27,25 @@ impl EventProtocol {
         };
         let targets = rollout
             .as_ref()
-            .map(|rollout| rollout.unfinished_targets().cloned().collect())
+            .map(|rollout| (rollout.id(), rollout.unfinished_targets().cloned().collect()))
             .map_err(Clone::clone);
         ctx.output.replies.push((request_id, EventReply::Run(RunProgress::Started(targets))));
         self.rollouts.extend(rollout.map(|rollout| (request_id, rollout)));
     }
 
+    pub(super) fn cancel_run(&mut self, id: JobId, ctx: &mut EventContext) {
+        if let Some((request_id, _)) = self.rollouts.iter().find(|(_, rollout)| rollout.id() == id) {
+            self.advance_run(*request_id, ctx, Rollout::cancel);
+        }
+    }
+
     pub(super) fn tick_runs(&mut self, ctx: &mut EventContext) {
         for request_id in self.rollouts.keys().copied().collect::<Vec<_>>() {
-            let (mut output, ltime) = (RolloutOutput::default(), self.queries.lamport_time());
-            let Some(rollout) = self.rollouts.get_mut(&request_id) else { continue };
-            rollout.tick(ltime, ctx.members, ctx.now, &mut output);
-            self.apply_rollout_output(request_id, output, ctx);
+            self.advance_run(request_id, ctx, Rollout::tick);
         }
+        let mut output = JobOutput::default();
+        self.jobs.tick(ctx.now, &mut output);
+        self.apply_job_output(output, ctx);
     }
 
     /// Returns the id of the RPC request whose `serf run` sent this query.
@@ -46,27 +53,18 @@ impl EventProtocol {
         self.rollouts.iter().find(|(_, rollout)| rollout.owns_query(key)).map(|(request_id, _)| *request_id)
     }
 
-    pub(super) fn handle_run_response(
+    /// Applies a step to the run of an RPC request, unless the run has ended, and sends its queries and reports.
+    pub(super) fn advance_run(
         &mut self,
         request_id: RequestId,
-        response: QueryResponse,
         ctx: &mut EventContext,
+        step: impl FnOnce(&mut Rollout, &mut RunContext),
     ) {
         let Some(rollout) = self.rollouts.get_mut(&request_id) else { return };
-        let mut output = RolloutOutput::default();
-        rollout.handle_response(response, ctx.members, ctx.now, &mut output);
-        self.apply_rollout_output(request_id, output, ctx);
-    }
-
-    fn apply_rollout_output(
-        &mut self,
-        request_id: RequestId,
-        mut output: RolloutOutput,
-        ctx: &mut EventContext,
-    ) {
-        if self.rollouts.get(&request_id).is_some_and(Rollout::is_done) {
+        let (mut output, ltime) = (RolloutOutput::default(), self.queries.lamport_time());
+        step(rollout, &mut RunContext { members: ctx.members, now: ctx.now, ltime, out: &mut output });
+        if rollout.is_done() {
             self.rollouts.remove(&request_id);
-            output.progress.push(RunProgress::Done);
         }
         ctx.output
             .replies
@@ -95,43 +93,33 @@ impl EventProtocol {
         if query.filters != [QueryFilter::Nodes(vec![ctx.members.local_name().clone()])] {
             return;
         }
-        let Some((state, event)) = self.jobs.handle_request(query, ctx.now, ctx.rng) else { return };
-        if let Some(event) = event {
-            let is_check = event.job == Some(JobKind::Check);
-            let event = Event::Query(event);
-            if !is_check && !any_matches(&self.handlers, &event) {
-                return self.finish_job(query.key(), JobResult::NoHandler.with_message(""), ctx);
+        let (mut output, is_leaving) = (JobOutput::default(), ctx.members.is_leaving_for_good());
+        self.jobs.handle_request(query, &self.handlers, is_leaving, ctx.now, ctx.rng, &mut output);
+        self.apply_job_output(output, ctx);
+    }
+
+    pub(super) fn handle_job_update(&mut self, update: JobUpdate, ctx: &mut EventContext) {
+        let mut output = JobOutput::default();
+        self.jobs.handle_update(update, ctx.now, &mut output);
+        self.apply_job_output(output, ctx);
+    }
+
+    fn apply_job_output(&mut self, output: JobOutput, ctx: &mut EventContext) {
+        ctx.output.job_events.extend(output.events);
+        for JobResponse { key: QueryKey { ltime, id }, to, payload, stream_deadline } in output.responses {
+            let (from, kind) = (ctx.members.local_name().clone(), ResponseKind::Payload);
+            let response = QueryResponse { ltime, id, from, kind, payload, is_relayed: false };
+            if to.node == *ctx.members.local_name() {
+                self.handle_query_response(response, ctx);
+            } else if let Some(versions) = ctx.members.member_versions(&to) {
+                let (to, outgoing) = (Target::for_member(to.addr, &versions), &mut ctx.output.outgoing);
+                match stream_deadline {
+                    Some(deadline) => {
+                        outgoing.streams.push(StreamRequest::QueryResponse { to, response, deadline })
+                    }
+                    None => outgoing.transmits.push(Transmit::new(to, vec![Message::from(response)])),
+                }
             }
-            ctx.output.events.push(event);
-        }
-        self.send_job_state(query.key(), &query.source, state.encode(), None, ctx);
-    }
-
-    pub(super) fn finish_job(&mut self, key: QueryKey, outcome: JobOutcome, ctx: &mut EventContext) {
-        if let Some(report) = self.jobs.finish_job(key, outcome) {
-            self.send_job_state(key, &report.caller, report.payload, report.stream_deadline, ctx);
-        }
-    }
-
-    /// Sends a job's state to the agent that requested the job: over TCP if `stream_deadline` is set, otherwise by UDP.
-    fn send_job_state(
-        &mut self,
-        QueryKey { ltime, id }: QueryKey,
-        caller: &Source,
-        payload: Vec<u8>,
-        stream_deadline: Option<Moment>,
-        ctx: &mut EventContext,
-    ) {
-        let (from, kind) = (ctx.members.local_name().clone(), ResponseKind::Payload);
-        let response = QueryResponse { ltime, id, from, kind, payload, is_relayed: false };
-        if caller.node == *ctx.members.local_name() {
-            return self.handle_query_response(response, ctx);
-        }
-        let Some(versions) = ctx.members.member_versions(caller) else { return };
-        let (to, outgoing) = (Target::for_member(caller.addr, &versions), &mut ctx.output.outgoing);
-        match stream_deadline.map(|deadline| deadline + OUTPUT_GRACE) {
-            Some(deadline) => outgoing.streams.push(StreamRequest::QueryResponse { to, response, deadline }),
-            None => outgoing.transmits.push(Transmit::new(to, vec![Message::from(response)])),
         }
     }
 }

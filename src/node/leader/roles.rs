@@ -5,7 +5,7 @@ use crate::model::{Moment, Text};
 use std::time::Duration;
 
 /// Reason that is shown if a member is not the leader because it reaches too few voters.
-pub(in crate::node) const NO_QUORUM: &str = "no quorum";
+pub(crate) const NO_QUORUM: &str = "no quorum";
 
 /// Role of a member in an election, which is the value of its tag.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -55,7 +55,7 @@ impl Role {
 
     /// Returns the role to publish as a tag. Combines `self`, which reflects the state of the election's scripts, with
     /// `by_votes`, which reflects the state of the voting.
-    pub(in crate::node) fn combine_with_votes(self, by_votes: Role) -> Role {
+    pub(crate) fn combine_with_votes(self, by_votes: Role) -> Role {
         match (self, by_votes) {
             (Role::Standby, _) | (Role::Failed, Role::Changing) => by_votes,
             _ => self,

@@ -6,9 +6,7 @@ use super::streamed::{QueryAnswer, Record, StreamKind};
 use crate::model::Text;
 use crate::rpc::codec::{decode, encode};
 use crate::rpc::commands::{Call, Command, ReplyTimeout};
-use crate::rpc::record::{
-    AuthCall, ExtendedHandshakeCall, ReplyHeader, RequestHeader, RunCall, RunRecord, VERSION,
-};
+use crate::rpc::record::{AuthCall, ExtendedHandshakeCall, ReplyHeader, RequestHeader, RunRecord, VERSION};
 use crate::wire::frame::FrameScanner;
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -196,22 +194,29 @@ impl Client {
         }
     }
 
-    /// Starts a `serf run` request. Returns its stream number and the names of the target members. The connection must
-    /// have no other streams.
-    pub(crate) fn start_run(&mut self, call: &RunCall) -> Result<(u64, Vec<Text>), ClientError> {
-        let targets = self.call(call)?.members;
-        Ok((self.seq, targets))
+    /// Returns the number of the latest request.
+    pub(super) fn last_seq(&self) -> u64 {
+        self.seq
     }
 
-    /// Returns the next record of the `serf run` request `seq`. After [`ClientError::TimedOut`], it is safe to call
-    /// again.
-    pub(crate) fn next_run_record(&mut self, seq: u64, timeout: Duration) -> Result<RunRecord, ClientError> {
-        while self.pending_header.is_none() {
-            let header: ReplyHeader =
-                decode(&self.read_value(Some(timeout))?).map_err(ClientError::Header)?;
-            self.pending_header = (header.seq == seq).then_some((seq, StreamKind::Discarded, header.error));
+    /// Ends all streams and monitors.
+    pub(super) fn stop_all_streams(&mut self) -> Result<(), ClientError> {
+        self.streams.keys().copied().collect::<Vec<_>>().into_iter().try_for_each(|stream| self.stop(stream))
+    }
+
+    /// Returns the next record of the run `seq`, and skips all other replies and records. After
+    /// [`ClientError::TimedOut`], it is safe to call again.
+    pub(super) fn next_run_record(
+        &mut self,
+        seq: u64,
+        timeout: Option<Duration>,
+    ) -> Result<RunRecord, ClientError> {
+        while self.pending_header.as_ref().is_none_or(|(pending, ..)| *pending != seq) {
+            if let Some(header) = self.read_header_or_record(timeout)?.filter(|header| header.seq == seq) {
+                self.pending_header = Some((seq, StreamKind::Discarded, header.error));
+            }
         }
-        let value = self.read_value(Some(timeout))?;
+        let value = self.read_value(timeout)?;
         self.pending_header = None;
         decode(&value)
             .map_err(|error| ClientError::Reply { command: Command::Run.to_public_command(), error })
@@ -219,7 +224,7 @@ impl Client {
 
     /// Prepares a request, and returns a closure that another thread can call to send it. The command's reply must have
     /// no body, because this client skips the reply while it reads records.
-    pub(crate) fn prepare_deferred_call<C: Call<ReplyBody = ()>>(
+    pub(super) fn prepare_deferred_call<C: Call<ReplyBody = ()>>(
         &mut self,
         call: &C,
     ) -> io::Result<impl FnOnce() -> io::Result<()> + use<C>> {

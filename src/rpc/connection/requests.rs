@@ -189,7 +189,7 @@ impl Connection {
             Command::Tags => Ok(AgentRequest::Tags(decode(body)?)),
             Command::Event => Ok(AgentRequest::Event(decode(body)?)),
             Command::Query => self.handle_query(seq, decode(body)?),
-            Command::Run => self.handle_run(seq, decode(body)?),
+            Command::Run | Command::Rollout => self.handle_run(seq, decode(body)?),
             Command::Respond => self.handle_respond(decode(body)?, now),
             Command::InstallKey => {
                 Ok(key_change_request(KeyOperation::Install, decode::<InstallKeyCall>(body)?.key))
@@ -264,7 +264,7 @@ impl Connection {
         self.monitor.take_if(|m| m.seq == call.stop);
         // As in HashiCorp's Serf, stopping an unknown stream is not an error.
         self.streams.remove(&call.stop);
-        self.runs.entry(call.stop).and_modify(|run| *run = None);
+        self.runs.entry(call.stop).and_modify(|run| *run = false);
         Ok(None)
     }
 

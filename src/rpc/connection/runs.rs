@@ -1,23 +1,26 @@
 //! Handles a client's `run` requests (`serf run`), and streams their progress to the client.
 
-use super::state::Connection;
+use super::state::{Connection, Phase};
 use crate::messaging::runs::RunProgress;
 use crate::rpc::call_id::CallId;
 use crate::rpc::codec::encode;
 use crate::rpc::commands::{AgentRequest, RpcReply};
 use crate::rpc::record::{RunCall, RunRecord, RunReply};
 use crate::rpc::run_request::RunRequest;
-use std::sync::Arc;
 
 impl Connection {
     pub(super) fn handle_run(&mut self, seq: u64, call: RunCall) -> Result<AgentRequest, String> {
         if self.runs.contains_key(&seq) {
             return Err("Run with given sequence exists".into());
         }
-        let client = Arc::new(());
-        let request = RunRequest::new(call, Arc::downgrade(&client))?;
-        self.runs.insert(seq, Some(client));
+        let request = RunRequest::new(call)?;
+        self.runs.insert(seq, true);
         Ok(AgentRequest::Run(Box::new(request)))
+    }
+
+    /// Returns whether the client still waits for this run, and has not cancelled it.
+    pub(crate) fn wants_run(&self, seq: u64) -> bool {
+        self.phase == Phase::Open && self.runs.get(&seq) == Some(&true)
     }
 
     /// Sends a progress record for a `run` request. These records never have to be dropped: the agent accepts large
@@ -25,9 +28,9 @@ impl Connection {
     pub(crate) fn deliver_run_progress(&mut self, call_id: CallId, progress: RunProgress) {
         self.large_response_bytes += progress.output_size();
         if let RunProgress::Started(targets) = &progress {
-            self.reply(call_id, &RpcReply::from_result::<RunCall>(targets.as_deref().map(RunReply::new)));
+            self.reply(call_id, &RpcReply::from_result::<RunCall>(targets.as_ref().map(RunReply::new)));
         }
-        let is_last = progress == RunProgress::Done;
+        let is_last = matches!(progress, RunProgress::Done(_));
         if let Some(record) = RunRecord::new(progress).filter(|_| self.runs.contains_key(&call_id.seq)) {
             self.output.push(call_id.seq, "", Some(&encode(&record)));
         }

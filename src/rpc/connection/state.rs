@@ -76,8 +76,8 @@ pub struct Connection {
     pub(super) queries: BTreeMap<u64, Option<Moment>>,
     /// Delay before the final record of a query is sent.
     pub(super) query_end_delay: Duration,
-    /// The client's `run` requests in progress, keyed by `Seq`. Dropping the `Arc` cancels the run.
-    pub(super) runs: BTreeMap<u64, Option<Arc<()>>>,
+    /// The client's `run` requests in progress, keyed by `Seq`. The value is false once the client has cancelled the run.
+    pub(super) runs: BTreeMap<u64, bool>,
     /// Received queries that the client may respond to.
     pub(super) received_queries: ReceivedQueries,
 
@@ -128,7 +128,7 @@ impl Connection {
         if command == Command::Query && reply.error.is_empty() {
             self.queries.insert(seq, None);
         }
-        if command == Command::Run && !reply.error.is_empty() {
+        if matches!(command, Command::Run | Command::Rollout) && !reply.error.is_empty() {
             self.runs.remove(&seq);
         }
         self.awaiting_reply = None;

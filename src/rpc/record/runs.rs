@@ -1,17 +1,24 @@
 //! Records of the command `run`.
 
 use crate::messaging::runs::RunProgress;
-use crate::model::{NodeName, Text};
-use crate::rpc::codec::record;
+use crate::model::{JobId, NodeName, Text};
+use crate::rpc::codec::{Field, record};
+use crate::wire::msgpack::{DecodeError, Reader};
 use std::collections::BTreeMap;
 
 record! {
-    /// Request of `run`.
-    pub(crate) RunCall {
+    /// Request of `run`. Later releases can add fields, so complete it with `..RunCall::default()`.
+    pub RunCall {
         /// Number or percentage of targets per batch, such as `2` or `25%`. If empty, all targets form one batch.
         "Batch" batch: String,
         /// Name of the check that has to pass on each target after the script has run, or empty for no check.
         "Check" check: Text,
+        /// Time for which each target is out of the check's tag before its script starts, in nanoseconds.
+        "Drain" drain: i64,
+        /// Whether the agent only asks the targets, and reports the batches that it would start.
+        "DryRun" dry_run: bool,
+        /// Minimum number of targets that have to be alive at the start.
+        "Expect" expect: u64,
         /// Names of the targets, or empty for all members.
         "FilterNodes" filter_nodes: Vec<Text>,
         /// Regular expression for the status of the targets, or empty for alive and failed members.
@@ -24,29 +31,53 @@ record! {
         "Payload" payload: Vec<u8>,
         /// Whether the agent of each target has to restart after the script.
         "Reboot" reboot: bool,
+        /// `ID` of a run whose script has restarted the local agent. The agent then only reports its own result.
+        "Resume" resume: Option<u32>,
         /// Maximum time for each batch in nanoseconds, or 0 for one minute.
         "Timeout" timeout: i64,
+    }
+}
+
+/// Request of `rollout`. Release 1.1.0 would ignore the later fields of `run`, and so turn a dry run into a real one.
+/// It refuses this command.
+pub(crate) struct RolloutCall(pub(crate) RunCall);
+
+impl Field for RolloutCall {
+    fn read(r: &mut Reader) -> Result<Self, DecodeError> {
+        RunCall::read(r).map(RolloutCall)
+    }
+
+    fn write(&self, out: &mut Vec<u8>) {
+        self.0.write(out);
     }
 }
 
 record! {
     /// Body of the reply to `run`.
     pub(crate) RunReply {
-        /// Names of the targets, in the order of the batches.
+        /// Number of the run.
+        "ID" id: Option<u32>,
+        /// Names of the targets.
         "Members" members: Vec<Text>,
     }
 }
 
 record! {
     /// Streamed record of the progress of a run. Fields that do not apply to the record's `Type` are empty.
-    pub(crate) RunRecord {
+    pub RunRecord {
+        /// Exit status of the script, if it has exited.
         "ExitStatus" exit_status: Option<u8>,
         /// Members that the record is about.
         "Members" members: Vec<Text>,
+        /// Explanation of a result. In the record `done`, the reason if the run has failed as a whole.
         "Message" message: Text,
+        /// Standard output and standard error of the script.
         "Output" output: Vec<u8>,
+        /// `ok`, `failed`, `timeout`, `no-handler`, `down`, `lost` or `skipped`.
         "Result" result: String,
+        /// Number of the signal that has ended the script.
         "Signal" signal: Option<u8>,
+        /// Whether the beginning of the output is missing.
         "Truncated" truncated: bool,
         /// `batch`, `output`, `result` or `done`.
         "Type" kind: String,
@@ -54,16 +85,20 @@ record! {
 }
 
 impl RunReply {
-    pub(crate) fn new(targets: &[NodeName]) -> RunReply {
-        RunReply { members: targets.iter().map(Text::from).collect() }
+    pub(crate) fn new((id, targets): &(JobId, Vec<NodeName>)) -> RunReply {
+        RunReply { id: Some(id.0), members: targets.iter().map(Text::from).collect() }
     }
 }
 
 impl RunRecord {
-    pub(crate) const BATCH: &str = "batch";
-    pub(crate) const OUTPUT: &str = "output";
-    pub(crate) const RESULT: &str = "result";
-    pub(crate) const DONE: &str = "done";
+    /// Type of the record that starts a batch.
+    pub const BATCH: &str = "batch";
+    /// Type of the record with the output of one member.
+    pub const OUTPUT: &str = "output";
+    /// Type of the record with the result of members.
+    pub const RESULT: &str = "result";
+    /// Type of the last record.
+    pub const DONE: &str = "done";
 
     /// Converts a progress report to a record. Returns `None` for `Started`, because the start of a run is reported in
     /// the reply to the request and not in a streamed record.
@@ -86,7 +121,9 @@ impl RunRecord {
                 signal: outcome.signal,
                 ..about(RunRecord::RESULT, &names)
             },
-            RunProgress::Done => about(RunRecord::DONE, &[]),
+            RunProgress::Done(error) => {
+                RunRecord { message: error.unwrap_or_default().into(), ..about(RunRecord::DONE, &[]) }
+            }
         })
     }
 }

@@ -1,7 +1,7 @@
 //! Payloads of the query `_serf_run` and of its responses. `messaging/runs.rs` describes the protocol.
 
 use super::read_payload;
-use crate::model::{JobKind, JobOutcome, JobResult, MAX_JOB_OUTPUT, Moment, Text};
+use crate::model::{CheckFacts, HostFacts, JobOptions, JobOutcome, JobResult, MAX_JOB_OUTPUT, Moment, Text};
 use crate::wire::msgpack::{DecodeError, Record, Writer};
 use std::time::Duration;
 
@@ -12,119 +12,303 @@ const RUNNING: u8 = 66;
 const ENDED: u8 = 67;
 const RESTARTED: u8 = 68;
 const EXPIRED: u8 = 69;
+const ANSWER: u8 = 70;
+
+// Bits of the field `Flags` in a request. Release 1.1.0 neither sends nor reads this field.
+const HAS_FLAGS: u8 = 1;
+const IS_REBOOT: u8 = 2;
+const IS_ROLLOUT: u8 = 4;
+const IS_WITHDRAWAL: u8 = 8;
 
 /// Maximum size of the message text in a job's outcome, in bytes. The limit ensures that a response without the job's
 /// output fits into a datagram.
 const MAX_MESSAGE_BYTES: usize = 320;
 
 /// Permission to start a job on a target member. The ticket is valid only for the agent process that issued it, and its
-/// times refer to the clock of that process.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// times refer to the clock of that process. The default ticket is valid for no process.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Ticket {
     /// Random number that identifies the process.
     pub process: u64,
     pub issued: Moment,
-    /// Time at which a running job is terminated. The job does not start after this time.
+    /// Time after which the job does not start.
     pub deadline: Moment,
 }
 
-/// Asks a member to start a job, or to report the job's state if it has already started.
+/// Payload of `_serf_run`.
 #[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RunMessage {
+    /// Asks for a ticket. The payload is empty.
+    TicketRequest,
+    Job(JobRequest),
+    Question(Question),
+}
+
+/// Asks a member to start a job, or to report the job's state if the member has it already.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct JobRequest {
     pub ticket: Ticket,
-    pub kind: JobKind,
+    /// Whether the job waits for the health check `name`, instead of running the handlers `name`.
+    pub is_check: bool,
     pub name: Text,
     /// Standard input of the script.
     pub payload: Vec<u8>,
+    pub options: JobOptions,
+    /// Whether the job must not start any more.
+    pub is_withdrawal: bool,
+    /// Whether the caller is of release 1.1.0, which expects [`JobState::Restarted`] after each restart.
+    pub is_legacy: bool,
 }
 
-/// State of a job, which a member sends in response to `_serf_run`.
+/// Asks a target whether it can take part in a run. It is encoded as a job request with an invalid ticket, so that
+/// release 1.1.0 responds with [`JobState::Restarted`], and runs nothing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Question {
+    pub purpose: Purpose,
+    /// Time on the caller's clock, which the answer repeats.
+    pub sent: Moment,
+    pub name: Text,
+    pub check: Option<Text>,
+}
+
+/// Effect of a [`Question`] on the target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    Look = 1,
+    /// Reserves the handler for this rollout, or renews the reservation.
+    Claim,
+    /// Like `Claim`, and makes the health check run often.
+    Watch,
+    /// Ends the reservation.
+    Release,
+}
+
+/// Response to a [`Question`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Answer {
+    pub sent: Moment,
+    pub has_handler: bool,
+    /// `None` if the target has no such check.
+    pub check: Option<CheckFacts>,
+    /// Caller of another rollout of this handler, which stands in the way.
+    pub rival: Option<Text>,
+    /// Whether the target no longer has a reservation for this rollout.
+    pub is_released: bool,
+}
+
+/// Response to `_serf_run`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JobState {
-    /// Response to a query without a payload. Contains the random id of the agent process and the time on its clock,
-    /// from which the caller builds a ticket.
+    /// Response to a request for a ticket. Contains the random id of the agent process and the time on its clock.
     Ready {
         process: u64,
         now: Moment,
+        /// `None` if the target is of release 1.1.0.
+        host: Option<HostFacts>,
     },
-    Running,
-    /// The job has ended. If `output_follows` is set, `outcome` lacks the script's output, and the member sends the
-    /// complete outcome separately over TCP.
+    Running {
+        /// Whether the script has started. `None` if the target is of release 1.1.0.
+        has_started: Option<bool>,
+        /// Time until the job's deadline, which moves if the job has had to wait.
+        time_left: Duration,
+    },
     Ended {
         outcome: JobOutcome,
+        /// Whether `outcome` lacks the script's output. The member then sends the complete outcome over TCP.
         output_follows: bool,
+        time_left: Duration,
+        /// Id of the responding process, if an earlier process has started the job.
+        successor: Option<u64>,
     },
-    /// The agent has restarted since it issued the ticket.
+    /// The agent has restarted since it issued the ticket, and has no record of the job.
     Restarted,
     /// The ticket is too old: either the job did not start in time, or the member no longer stores its state.
     Expired,
+    Answer(Answer),
+}
+
+fn read_duration(record: &Record, field: &str) -> Result<Duration, DecodeError> {
+    record.field(field).read_int().map(Duration::from_nanos)
 }
 
 fn read_moment(record: &Record, field: &str) -> Result<Moment, DecodeError> {
-    record.field(field).read_int().map(|nanos| Moment::from_start(Duration::from_nanos(nanos)))
+    read_duration(record, field).map(Moment::from_start)
 }
 
-impl JobRequest {
+fn read_optional<T: TryFrom<i128>>(record: &Record, field: &str) -> Result<Option<T>, DecodeError> {
+    if record.field(field).skip_nil() { Ok(None) } else { record.field(field).read_int().map(Some) }
+}
+
+fn read_flag(record: &Record, field: &str) -> Result<Option<bool>, DecodeError> {
+    Ok(read_optional::<u8>(record, field)?.map(|number| number != 0))
+}
+
+fn read_name(record: &Record, field: &str) -> Result<Option<Text>, DecodeError> {
+    Ok(Some(Text::from(record.field(field).read_bytes()?)).filter(|name| !name.is_empty()))
+}
+
+/// Value of a field.
+enum Value<'a> {
+    Number(Option<u64>),
+    Bytes(&'a [u8]),
+    /// Boolean whose default is false.
+    Switch(bool),
+}
+
+/// Encodes a payload. Fields without a value are left out, because they are read as nil.
+fn encode(kind: u8, fields: &[(&str, Value)]) -> Vec<u8> {
+    let is_set = |(_, value): &&(&str, Value)| {
+        !matches!(value, Value::Number(None) | Value::Bytes([]) | Value::Switch(false))
+    };
+    let mut w = Writer::start_message(kind, fields.iter().filter(is_set).count());
+    for (name, value) in fields.iter().filter(is_set) {
+        match *value {
+            Value::Number(number) => w.field(name).write_uint(number.unwrap_or_default()),
+            Value::Bytes(bytes) => w.field(name).write_bytes(bytes),
+            Value::Switch(is_on) => w.field(name).write_bool(is_on),
+        }
+    }
+    w.out
+}
+
+fn number(number: Option<impl Into<u64>>) -> Value<'static> {
+    Value::Number(number.map(Into::into))
+}
+
+fn moment(moment: Moment) -> Value<'static> {
+    number(Some(moment.as_nanos()))
+}
+
+fn duration(duration: Duration) -> Value<'static> {
+    number(Some(Moment::from_start(duration).as_nanos()).filter(|nanos| *nanos > 0))
+}
+
+fn optional_name(name: &Option<Text>) -> Value<'_> {
+    Value::Bytes(name.as_ref().map_or(&[], Text::as_bytes))
+}
+
+impl RunMessage {
     pub fn encode(&self) -> Vec<u8> {
-        let mut w = Writer::start_message(REQUEST, 7);
-        w.field("Process").write_uint(self.ticket.process);
-        w.field("Issued").write_uint(self.ticket.issued.as_nanos());
-        w.field("Deadline").write_uint(self.ticket.deadline.as_nanos());
-        w.field("IsCheck").write_bool(self.kind == JobKind::Check);
-        w.field("Check").write_bytes_or_nil(match &self.kind {
-            JobKind::Script { check: Some(check) } => check.as_bytes(),
-            JobKind::Script { check: None } | JobKind::Check => &[],
-        });
-        w.field("Name").write_bytes(self.name.as_bytes());
-        w.field("Payload").write_bytes(&self.payload);
-        w.out
+        match self {
+            RunMessage::TicketRequest => Vec::new(),
+            RunMessage::Question(Question { purpose, sent, name, check }) => encode(
+                REQUEST,
+                &[
+                    ("Ask", number(Some(*purpose as u8))),
+                    ("Sent", moment(*sent)),
+                    ("Name", Value::Bytes(name.as_bytes())),
+                    ("Check", optional_name(check)),
+                ],
+            ),
+            RunMessage::Job(request @ JobRequest { ticket, options, .. }) => {
+                let flags = HAS_FLAGS
+                    + IS_REBOOT * u8::from(options.reboot)
+                    + IS_ROLLOUT * u8::from(options.is_rollout)
+                    + IS_WITHDRAWAL * u8::from(request.is_withdrawal);
+                encode(
+                    REQUEST,
+                    &[
+                        ("Process", number(Some(ticket.process))),
+                        ("Issued", moment(ticket.issued)),
+                        ("Deadline", moment(ticket.deadline)),
+                        ("IsCheck", Value::Switch(request.is_check)),
+                        ("Check", optional_name(&options.check)),
+                        ("Name", Value::Bytes(request.name.as_bytes())),
+                        ("Payload", Value::Bytes(&request.payload)),
+                        ("Flags", number(Some(flags).filter(|_| !request.is_legacy))),
+                        ("Drain", duration(options.drain)),
+                    ],
+                )
+            }
+        }
     }
 
-    pub fn decode(bytes: &[u8]) -> Result<JobRequest, String> {
-        read_payload(REQUEST, bytes, |r| {
+    /// Decodes the payload of a query. Returns `None` if the payload is invalid.
+    pub fn decode(bytes: &[u8]) -> Option<RunMessage> {
+        if bytes.is_empty() {
+            return Some(RunMessage::TicketRequest);
+        }
+        let message = read_payload(REQUEST, bytes, |r| {
+            let (name, check) = (r.field("Name").read_bytes()?.into(), read_name(r, "Check")?);
+            if let Some(ask) = read_optional::<u8>(r, "Ask")? {
+                let purposes = [Purpose::Look, Purpose::Claim, Purpose::Watch, Purpose::Release];
+                let (purpose, sent) =
+                    (purposes.into_iter().find(|p| *p as u8 == ask), read_moment(r, "Sent")?);
+                return Ok(
+                    purpose.map(|purpose| RunMessage::Question(Question { purpose, sent, name, check }))
+                );
+            }
             let (issued, deadline) = (read_moment(r, "Issued")?, read_moment(r, "Deadline")?);
-            let check = Some(Text::from(r.field("Check").read_bytes()?)).filter(|check| !check.is_empty());
-            Ok(JobRequest {
+            let (flags, drain): (u8, _) = (r.field("Flags").read_int()?, read_duration(r, "Drain")?);
+            let has = |bit: u8| flags & bit != 0;
+            Ok(Some(RunMessage::Job(JobRequest {
                 ticket: Ticket { process: r.field("Process").read_int()?, issued, deadline },
-                kind: if r.field("IsCheck").read_bool()? {
-                    JobKind::Check
-                } else {
-                    JobKind::Script { check }
-                },
-                name: r.field("Name").read_bytes()?.into(),
+                is_check: r.field("IsCheck").read_bool()?,
+                name,
                 payload: r.field("Payload").read_bytes()?.to_vec(),
-            })
-        })
+                options: JobOptions { check, drain, reboot: has(IS_REBOOT), is_rollout: has(IS_ROLLOUT) },
+                is_withdrawal: has(IS_WITHDRAWAL),
+                is_legacy: !has(HAS_FLAGS),
+            })))
+        });
+        message.ok()?
     }
 }
 
 impl JobState {
+    /// Returns the state of a job that has ended with this complete outcome.
+    pub fn ended(outcome: JobOutcome) -> JobState {
+        JobState::Ended { outcome, output_follows: false, time_left: Duration::ZERO, successor: None }
+    }
+
     pub fn encode(&self) -> Vec<u8> {
         match self {
-            JobState::Ready { process, now } => {
-                let mut w = Writer::start_message(READY, 2);
-                w.field("Process").write_uint(*process);
-                w.field("Now").write_uint(now.as_nanos());
-                w.out
+            JobState::Ready { process, now, host } => encode(
+                READY,
+                &[
+                    ("Process", number(Some(*process))),
+                    ("Now", moment(*now)),
+                    ("Keeps", number(host.map(|host| host.keeps_jobs))),
+                    ("Boot", number(host.and_then(|host| host.boot))),
+                ],
+            ),
+            JobState::Running { has_started, time_left } => {
+                encode(RUNNING, &[("Started", number(*has_started)), ("Left", duration(*time_left))])
             }
-            JobState::Ended { outcome, output_follows } => {
-                let mut w = Writer::start_message(ENDED, 7);
-                w.field("Result").write_bytes(outcome.result.as_str().as_bytes());
-                for (name, number) in [("Status", outcome.exit_status), ("Signal", outcome.signal)] {
-                    match number {
-                        Some(number) => w.field(name).write_uint(number),
-                        None => w.field(name).write_bytes_or_nil(&[]),
-                    }
-                }
-                w.field("Message").write_bytes(truncate_bytes(outcome.message.as_bytes(), MAX_MESSAGE_BYTES));
-                w.field("Output").write_bytes(&outcome.output);
-                w.field("Cut").write_bool(outcome.is_truncated);
-                w.field("Follows").write_bool(*output_follows);
-                w.out
-            }
-            JobState::Running => Writer::start_message(RUNNING, 0).out,
-            JobState::Restarted => Writer::start_message(RESTARTED, 0).out,
-            JobState::Expired => Writer::start_message(EXPIRED, 0).out,
+            JobState::Ended { outcome, output_follows, time_left, successor } => encode(
+                ENDED,
+                &[
+                    ("Result", Value::Bytes(outcome.result.as_str().as_bytes())),
+                    ("Status", number(outcome.exit_status)),
+                    ("Signal", number(outcome.signal)),
+                    ("Message", Value::Bytes(truncate_bytes(outcome.message.as_bytes(), MAX_MESSAGE_BYTES))),
+                    ("Output", Value::Bytes(&outcome.output)),
+                    ("Cut", Value::Switch(outcome.is_truncated)),
+                    ("Follows", Value::Switch(*output_follows)),
+                    ("Left", duration(*time_left)),
+                    ("Process", number(*successor)),
+                ],
+            ),
+            JobState::Restarted => encode(RESTARTED, &[]),
+            JobState::Expired => encode(EXPIRED, &[]),
+            JobState::Answer(Answer { sent, has_handler, check, rival, is_released }) => encode(
+                ANSWER,
+                &[
+                    ("Sent", moment(*sent)),
+                    ("Handler", Value::Switch(*has_handler)),
+                    ("Out", number(check.map(|check| check.is_out))),
+                    ("Passing", number(check.and_then(|check| check.is_passing))),
+                    (
+                        "Rival",
+                        Value::Bytes(
+                            rival
+                                .as_ref()
+                                .map_or(&[], |name| truncate_bytes(name.as_bytes(), MAX_MESSAGE_BYTES)),
+                        ),
+                    ),
+                    ("Released", Value::Switch(*is_released)),
+                ],
+            ),
         }
     }
 
@@ -132,18 +316,39 @@ impl JobState {
     pub fn decode(bytes: &[u8]) -> Option<JobState> {
         let kind = *bytes.first()?;
         let state = read_payload(kind, bytes, |r| {
+            let time_left = read_duration(r, "Left")?;
             Ok(match kind {
-                READY => Some(JobState::Ready {
-                    process: r.field("Process").read_int()?,
-                    now: read_moment(r, "Now")?,
-                }),
-                ENDED => {
-                    let output_follows = r.field("Follows").read_bool()?;
-                    read_outcome(r)?.map(|outcome| JobState::Ended { outcome, output_follows })
+                READY => {
+                    let boot = read_optional(r, "Boot")?;
+                    Some(JobState::Ready {
+                        process: r.field("Process").read_int()?,
+                        now: read_moment(r, "Now")?,
+                        host: read_flag(r, "Keeps")?.map(|keeps_jobs| HostFacts { boot, keeps_jobs }),
+                    })
                 }
-                RUNNING => Some(JobState::Running),
+                RUNNING => Some(JobState::Running { has_started: read_flag(r, "Started")?, time_left }),
+                ENDED => {
+                    let (output_follows, successor) =
+                        (r.field("Follows").read_bool()?, read_optional(r, "Process")?);
+                    read_outcome(r)?.map(|outcome| JobState::Ended {
+                        outcome,
+                        output_follows,
+                        time_left,
+                        successor,
+                    })
+                }
                 RESTARTED => Some(JobState::Restarted),
                 EXPIRED => Some(JobState::Expired),
+                ANSWER => {
+                    let is_passing = read_flag(r, "Passing")?;
+                    Some(JobState::Answer(Answer {
+                        sent: read_moment(r, "Sent")?,
+                        has_handler: r.field("Handler").read_bool()?,
+                        check: read_flag(r, "Out")?.map(|is_out| CheckFacts { is_passing, is_out }),
+                        rival: read_name(r, "Rival")?,
+                        is_released: r.field("Released").read_bool()?,
+                    }))
+                }
                 _ => None,
             })
         });
@@ -152,13 +357,11 @@ impl JobState {
 }
 
 fn read_outcome(r: &Record) -> Result<Option<JobOutcome>, DecodeError> {
-    let optional =
-        |name| if r.field(name).skip_nil() { Ok(None) } else { r.field(name).read_int().map(Some) };
     let Some(result) = JobResult::from_name(r.field("Result").read_bytes()?) else { return Ok(None) };
     Ok(Some(JobOutcome {
         result,
-        exit_status: optional("Status")?,
-        signal: optional("Signal")?,
+        exit_status: read_optional(r, "Status")?,
+        signal: read_optional(r, "Signal")?,
         message: truncate_bytes(r.field("Message").read_bytes()?, MAX_MESSAGE_BYTES).into(),
         output: truncate_bytes(r.field("Output").read_bytes()?, MAX_JOB_OUTPUT).to_vec(),
         is_truncated: r.field("Cut").read_bool()?,
@@ -178,15 +381,32 @@ mod tests {
         #[test]
         fn damaged_payloads_never_panic(at in any::<prop::sample::Index>(), byte in any::<u8>()) {
             let outcome = JobOutcome { signal: Some(9), output: vec![7; 40], ..JobResult::Failed.with_message("why") };
-            let state = JobState::Ended { outcome, output_follows: false };
-            let ticket = Ticket { process: u64::MAX, issued: Moment::ZERO, deadline: Moment::NEVER };
-            let kind = JobKind::Script { check: Some("web".into()) };
-            let request = JobRequest { ticket, kind, name: "deploy".into(), payload: vec![0xff] };
-            prop_assert_eq!(JobState::decode(&state.encode()), Some(state.clone()));
-            prop_assert_eq!(JobRequest::decode(&request.encode()), Ok(request.clone()));
-            for mut bytes in [state.encode(), request.encode()] {
+            let (time_left, sent, check) = (Duration::from_secs(3), Moment::NEVER, Some(Text::from("web")));
+            let facts = CheckFacts { is_passing: Some(false), is_out: true };
+            for state in [
+                JobState::Ended { outcome, output_follows: true, time_left, successor: Some(5) },
+                JobState::Ready { process: 1, now: sent, host: None },
+                JobState::Ready { process: 1, now: sent, host: Some(HostFacts { boot: Some(0), keeps_jobs: false }) },
+                JobState::Running { has_started: Some(false), time_left },
+                JobState::Answer(Answer { sent, has_handler: true, check: Some(facts), rival: check.clone(), is_released: true }),
+            ] {
+                let mut bytes = state.encode();
+                prop_assert_eq!(JobState::decode(&bytes), Some(state));
                 *at.get_mut(&mut bytes) = byte;
-                let _ = (JobState::decode(&bytes), JobRequest::decode(&bytes));
+                let _ = JobState::decode(&bytes);
+            }
+            let ticket = Ticket { process: u64::MAX, issued: Moment::ZERO, deadline: Moment::NEVER };
+            let options = JobOptions { check: check.clone(), drain: time_left, reboot: true, is_rollout: true };
+            let request = JobRequest { ticket, name: "deploy".into(), payload: vec![0xff], ..JobRequest::default() };
+            for message in [
+                RunMessage::Job(JobRequest { is_legacy: true, is_check: true, ..request.clone() }),
+                RunMessage::Job(JobRequest { options, is_withdrawal: true, ..request }),
+                RunMessage::Question(Question { purpose: Purpose::Release, sent, name: "deploy".into(), check }),
+            ] {
+                let mut bytes = message.encode();
+                prop_assert_eq!(RunMessage::decode(&bytes), Some(message));
+                *at.get_mut(&mut bytes) = byte;
+                let _ = RunMessage::decode(&bytes);
             }
         }
     }

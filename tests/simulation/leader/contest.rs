@@ -7,7 +7,7 @@ use crate::world::{Start, World};
 use serf::membership::Config;
 use serf::model::{Moment, NodeName, Tags};
 use serf::node::leader::VotingRules;
-use serf::node::scripts::{
+use serf::scripts::{
     Action, Check, CheckState, ElectionConfig, ElectionScript, RunResult, ScriptConfig, ScriptId, Scripts,
     initial_tags,
 };

@@ -12,7 +12,7 @@ use crate::setup::{by_effort, lan};
 use crate::tally::Tally;
 use fastrand::Rng;
 use serf::model::{Moment, Status};
-use serf::node::scripts::ElectionConfig;
+use serf::scripts::ElectionConfig;
 use std::time::Duration;
 
 const MAX_VACANCY: Duration = Duration::from_secs(6);

@@ -8,7 +8,7 @@ use crate::rpc::connection::limits::MAX_STREAM_BACKLOG;
 
 fn query(id: u32, deadline: Moment) -> Event {
     let key = QueryKey { ltime: LamportTime(3), id };
-    Event::Query(QueryEvent { key, name: "load".into(), payload: b"now".to_vec(), deadline, job: None })
+    Event::Query(QueryEvent { key, name: "load".into(), payload: b"now".to_vec(), deadline })
 }
 
 fn user(name: &str, payload: &[u8]) -> Event {

@@ -69,7 +69,6 @@ fn hashicorp_event_and_monitor_commands_work() {
         ("deploy", &b"v2"[..], false)
     );
     let query = crate::model::QueryEvent {
-        job: None,
         key: QueryKey { ltime: LamportTime(3), id: 9 },
         name: "load".into(),
         payload: Vec::new(),

@@ -1,14 +1,16 @@
 //! Tests of the schedules of scripts. `tests/simulation/leader.rs` runs them together with the votes.
 
+mod jobs;
+
 use super::*;
 use crate::membership::tests::{MS, S};
 use crate::messaging::event_filter::EventFilter;
-use crate::model::{LamportTime, UserEvent};
+use crate::model::{JobOutcome, JobResult, LamportTime, UserEvent};
 use crate::node::leader::VotingRules;
 use CheckState::{Critical, Passing, Warning};
 
 struct Bench {
-    scripts: Scripts<()>,
+    scripts: Scripts,
     config: ScriptConfig,
     election_result: ElectionResult,
     running: Vec<ScriptId>,
@@ -19,7 +21,13 @@ impl Bench {
     fn new(change: impl FnOnce(&mut ScriptConfig)) -> Bench {
         let (config, running, now) = Default::default();
         let election_result = ElectionResult { name: "vip".into(), ..ElectionResult::default() };
-        let mut bench = Bench { scripts: Scripts::new(None), config, election_result, running, now };
+        let mut bench = Bench {
+            scripts: Scripts::new(None, HostFacts::default()),
+            config,
+            election_result,
+            running,
+            now,
+        };
         bench.reload(change);
         bench
     }
@@ -52,22 +60,28 @@ impl Bench {
         let describe = |action| match action {
             Action::Start(Launch { id, command, event, .. }) => {
                 self.running.push(id);
-                if let Some(Event::User(event)) = event.as_deref() {
+                Some(if let Some(Event::User(event)) = event.as_deref() {
                     event.name.to_string()
                 } else {
                     command.to_string()
-                }
+                })
             }
-            Action::Interrupt(_) => "interrupt".to_string(),
+            Action::Interrupt(_) => Some("interrupt".to_string()),
+            Action::Report(JobUpdate::Ended(id, outcome)) => {
+                Some(format!("{} {}", id.0, outcome.result.as_str()))
+            }
+            Action::Respond(..) | Action::Report(_) => None,
         };
-        actions.into_iter().map(describe).collect::<Vec<_>>().join(",")
+        actions.into_iter().filter_map(describe).collect::<Vec<_>>().join(",")
     }
 
     /// Ends the oldest run, and returns the following actions.
     fn finish(&mut self, state: CheckState) -> String {
+        let result = if state == Passing { JobResult::Ok } else { JobResult::Failed };
+        let outcome = JobOutcome { exit_status: Some(state as u8), ..result.with_message("") };
         self.scripts.finish_run(
             &self.running.remove(0),
-            Some(RunResult { state, output: "said".into() }),
+            RunEnd { outcome, summary: "said".into() },
             self.now,
         );
         self.tick()
@@ -86,7 +100,7 @@ impl Bench {
     fn send(&mut self, name: &str, size: usize) -> usize {
         let event =
             UserEvent { ltime: LamportTime(1), name: name.into(), payload: vec![0; size], coalesce: false };
-        self.scripts.enqueue_event(&Arc::new(Event::User(event)), || None, self.now);
+        self.scripts.handle_input(ScriptInput::Event(Arc::new(Event::User(event))), self.now);
         self.scripts.take_dropped_count()
     }
 }

@@ -9,8 +9,11 @@ use std::time::Duration;
 /// reported as hanging.
 const PAUSE_AFTER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Maximum time between two runs of a health check while `serf run -check` is waiting for it to pass.
+/// Maximum time between two runs of a health check while `serf run -check` is waiting for it to pass, or watches it.
 const MAX_INTERVAL_DURING_JOB: Duration = Duration::from_secs(1);
+
+/// Time for which a health check runs often after a rollout has asked for that.
+const WATCH_TIME: Duration = Duration::from_secs(3);
 
 /// Script that runs at an interval, and publishes its result as a tag.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,6 +52,8 @@ pub(super) struct CheckSchedule {
     is_good: bool,
     /// Number of consecutive good results or consecutive bad results, including the last result.
     streak: u32,
+    /// Time until which a rollout watches the check.
+    watched_until: Moment,
 }
 
 impl CheckSchedule {
@@ -66,7 +71,7 @@ impl CheckSchedule {
 
     /// Starts a run if it is due. The first run starts immediately, and the second after a random part of the interval.
     /// This distributes the checks of all hosts over the interval.
-    pub(super) fn tick<S>(&mut self, now: Moment, rng: &mut Rng) -> Option<Action<S>> {
+    pub(super) fn tick(&mut self, now: Moment, rng: &mut Rng) -> Option<Action> {
         if self.run != Run::None {
             return if self.due.is_none() { self.run.interrupt() } else { None };
         }
@@ -74,6 +79,9 @@ impl CheckSchedule {
         let part = if self.due.is_none() { rng.f64() } else { 1.0 };
         (self.due, self.timeout_at) = (Some(now + check.interval.mul_f64(part)), now + check.timeout);
         self.started = now;
+        if now < self.watched_until {
+            self.due = self.due.min(Some(now + MAX_INTERVAL_DURING_JOB));
+        }
         Some(self.run.start(ScriptId::Check(check.name.clone()), check.script.clone(), self.timeout_at))
     }
 
@@ -108,6 +116,17 @@ impl CheckSchedule {
             self.due = self.due.min(Some(ended.map_or(since, |ended| ended + MAX_INTERVAL_DURING_JOB)));
         }
         ended.map(|_| Err(self.output.clone()))
+    }
+
+    /// Makes the check run often for the next seconds, so that a rollout notices soon if it stops passing.
+    pub(super) fn watch(&mut self, now: Moment) {
+        if now >= std::mem::replace(&mut self.watched_until, now + WATCH_TIME) {
+            self.due = self.due.min(Some(self.started + MAX_INTERVAL_DURING_JOB));
+        }
+    }
+
+    pub(super) fn is_configured(&self) -> bool {
+        self.config.is_some()
     }
 
     pub(super) fn next_deadline(&self) -> Moment {

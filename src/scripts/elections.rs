@@ -113,13 +113,13 @@ impl ElectionSchedule {
 
     /// Advances the phase, and returns the script to start or to interrupt, if any. If the election has a check,
     /// `check` contains its state, which is `None` before the first result.
-    pub(super) fn tick<S>(
+    pub(super) fn tick(
         &mut self,
         election_result: Option<&ElectionResult>,
         check: Option<Option<CheckState>>,
         in_maintenance: bool,
         now: Moment,
-    ) -> Option<Action<S>> {
+    ) -> Option<Action> {
         self.election_result = election_result.cloned().unwrap_or_default();
         self.failed_at.take_if(|at| now >= *at + FAILURE_PENALTY_TIME);
         self.condition = match (check, self.failed_at) {
@@ -154,7 +154,7 @@ impl ElectionSchedule {
         self.next_action(now)
     }
 
-    fn next_action<S>(&mut self, now: Moment) -> Option<Action<S>> {
+    fn next_action(&mut self, now: Moment) -> Option<Action> {
         let must_stop = matches!(self.phase, Phase::Stopping(_)) || self.old_stop.is_some();
         let (script, command) = match self.run {
             // Interrupt `start`, because `stop` has to run soon, and the two scripts must not run at the same time.

@@ -58,15 +58,6 @@ fn tags_and_events_with_nul_are_left_out() {
     let names: Vec<String> =
         script_environment(&me, Some(&join(&["b"]))).into_iter().map(|(name, _)| name).collect();
     assert_eq!(names, ["SERF_EVENT", "SERF_SELF_NAME", "SERF_TAG_GOOD"]);
-    let fits = [
-        (join(&["b"]), true),
-        (user("deploy", "a\0b"), true),
-        (user("de\0ploy", ""), false),
-        (query("\0", Moment::NEVER), false),
-    ];
-    for (event, fits) in fits {
-        assert_eq!(is_name_valid_in_env(&event), fits, "{event:?}");
-    }
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! A run of a script: the request to start or to interrupt it, and its result.
 
-use crate::model::{Event, Moment, Text};
+use crate::model::{Event, JobId, JobOutcome, JobRecord, JobResult, JobUpdate, Moment, QueryKey, Text};
 use std::sync::Arc;
 
 /// Script of an election.
@@ -36,13 +36,15 @@ impl CheckState {
 pub enum ScriptId {
     /// Event handler, identified by the number of its queue. Numbers are not reused after a reload.
     Handler(usize),
+    /// Event handler that runs for a job of `serf run`, with its position among the handlers of the job.
+    Job(JobId, usize),
     Check(Text),
     Election(Text, ElectionScript),
 }
 
-/// Request to start a script. `S` is the handle with which an event handler responds to a query.
+/// Request to start a script.
 #[derive(Debug)]
-pub struct Launch<S> {
+pub struct Launch {
     pub id: ScriptId,
     /// Command that is passed to the shell.
     pub command: Text,
@@ -50,23 +52,58 @@ pub struct Launch<S> {
     pub deadline: Moment,
     /// Event to pass to the script. `None` for checks and elections.
     pub event: Option<Arc<Event>>,
-    pub response_slot: Option<S>,
+    /// Facts to store for the next agent, if the script belongs to a job.
+    pub job: Option<JobRecord>,
 }
 
 /// Action that the caller of the state machine has to execute.
 #[derive(Debug)]
-pub enum Action<S> {
-    Start(Launch<S>),
+pub enum Action {
+    Start(Launch),
     /// Ends a running script, because another script has to take its place.
     Interrupt(ScriptId),
+    /// Sends a handler's response to a query, or reports that no handler responds.
+    Respond(QueryKey, Option<Vec<u8>>),
+    /// Passes a report about jobs to the member.
+    Report(JobUpdate),
+}
+
+/// End of a script of any kind.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RunEnd {
+    /// Exit status and output. The result is `lost` if the exit status is unknown, or the script was interrupted.
+    pub outcome: JobOutcome,
+    /// For checks and elections: one line with the output, and the reason if the script has failed.
+    pub summary: String,
+}
+
+impl RunEnd {
+    /// Returns the end of a script that could not be started.
+    pub fn not_started(why: String) -> RunEnd {
+        RunEnd {
+            outcome: JobResult::Failed.with_message(format!("the script could not start: {why}")),
+            summary: why,
+        }
+    }
+
+    /// Returns the result of a check or an election script, if it has one.
+    pub(super) fn into_result(self) -> Option<RunResult> {
+        let state = match (self.outcome.result, self.outcome.exit_status) {
+            (JobResult::Lost, _) => return None,
+            (JobResult::Ok, _) => CheckState::Passing,
+            (JobResult::Failed, Some(1)) => CheckState::Warning,
+            _ => CheckState::Critical,
+        };
+        Some(RunResult { state, output: self.summary })
+    }
 }
 
 /// Result of running a health check or an election script.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RunResult {
-    pub state: CheckState,
+pub(super) struct RunResult {
+    pub(super) state: CheckState,
     /// Summary of the script's output, including the reason if the script failed.
-    pub output: String,
+    pub(super) output: String,
 }
 
 /// Whether the script of a health check or election is running. Each check or election runs one script at a time.
@@ -80,12 +117,12 @@ pub(super) enum Run {
 }
 
 impl Run {
-    pub(super) fn start<S>(&mut self, id: ScriptId, command: Text, deadline: Moment) -> Action<S> {
+    pub(super) fn start(&mut self, id: ScriptId, command: Text, deadline: Moment) -> Action {
         *self = Run::Running(id.clone());
-        Action::Start(Launch { id, command, deadline, event: None, response_slot: None })
+        Action::Start(Launch { id, command, deadline, event: None, job: None })
     }
 
-    pub(super) fn interrupt<S>(&mut self) -> Option<Action<S>> {
+    pub(super) fn interrupt(&mut self) -> Option<Action> {
         let Run::Running(id) = self.clone() else { return None };
         *self = Run::Interrupted;
         Some(Action::Interrupt(id))

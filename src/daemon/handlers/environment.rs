@@ -1,0 +1,93 @@
+//! Environment variables and standard input of a script, in the format of HashiCorp's Serf.
+
+use crate::model::{Event, Member, Text};
+
+/// Value of `SERF_EVENT` for health checks and the scripts of elections.
+pub(super) const CHECK: &str = "check";
+
+/// Returns the environment variables that a script gets in addition to the agent's own. A name can occur more than
+/// once: for example, the tags `a-b` and `a.b` both become `SERF_TAG_A_B`. The last value wins.
+pub(super) fn script_environment(me: &Member, event: Option<&Event>) -> Vec<(String, Text)> {
+    let tags = me.meta.tags();
+    let role = tags.value("role").cloned().unwrap_or_default();
+    let mut variables = vec![
+        ("SERF_EVENT".to_string(), event.map_or(CHECK, Event::kind).into()),
+        ("SERF_SELF_NAME".to_string(), Text::from(&me.name)),
+        ("SERF_SELF_ROLE".to_string(), role),
+    ];
+    variables.extend(tags.0.into_iter().map(|(name, value)| (tag_variable_name(&name), value)));
+    match event {
+        None | Some(Event::Members(_)) => {}
+        Some(Event::User(event)) => {
+            variables.push(("SERF_USER_EVENT".to_string(), event.name.clone()));
+            variables.push(("SERF_USER_LTIME".to_string(), event.ltime.to_string().into()));
+        }
+        Some(Event::Query(query)) => {
+            variables.push(("SERF_QUERY_NAME".to_string(), query.name.clone()));
+            variables.push(("SERF_QUERY_LTIME".to_string(), query.key.ltime.to_string().into()));
+        }
+    }
+    // An environment variable cannot contain a NUL. Tags with a NUL are left out, so that the script can still run.
+    variables.retain(|(_, value)| !value.as_bytes().contains(&0));
+    variables
+}
+
+/// Returns the environment variable for a tag: `SERF_TAG_` and the name in upper case. Characters other than `A-Z`,
+/// `0-9` and `_` are replaced by `_`.
+///
+/// Like HashiCorp's Serf, this converts one character at a time, so `ß` becomes `_` rather than `SS`. The only
+/// non-ASCII characters that become ASCII letters are the dotless i (`ı`) and the long s (`ſ`).
+fn tag_variable_name(tag: &Text) -> String {
+    let shown = tag.to_lossy();
+    let sanitised = shown.chars().map(|c| match c.to_ascii_uppercase() {
+        upper @ ('A'..='Z' | '0'..='9' | '_') => upper,
+        'ı' => 'I',
+        'ſ' => 'S',
+        _ => '_',
+    });
+    "SERF_TAG_".chars().chain(sanitised).collect()
+}
+
+/// Returns the script's standard input: one line per member for a member event, and otherwise the payload with a final
+/// newline. An empty payload gets no newline.
+pub(super) fn script_input(event: &Event) -> Vec<u8> {
+    match event {
+        Event::Members(events) => events.members.iter().flat_map(format_member_line).collect(),
+        Event::User(event) => with_line_end(&event.payload),
+        Event::Query(query) => with_line_end(&query.payload),
+    }
+}
+
+/// Returns a line in the format `name⇥address⇥role⇥tags`. The tags have the format `k=v,k=v` and are ordered by name,
+/// whereas their order in HashiCorp's Serf is random. Commas and `=` in tags are not escaped.
+fn format_member_line(member: &Member) -> Vec<u8> {
+    let tags = member.meta.tags();
+    // As in HashiCorp's Serf, an IPv4-mapped IPv6 address is written as an IPv4 address.
+    let address = member.addr.ip().to_canonical().to_string().into_bytes();
+    let role = escape_field(tags.value("role").map_or(&[], Text::as_bytes));
+    let fields = [escape_field(member.name.as_bytes()), address, role, escape_field(&tags.to_bytes())];
+    [&*fields.join(&b'\t'), b"\n"].concat()
+}
+
+/// Writes tabs and line ends as `\t` and `\n`, because they separate fields and lines. Other characters are not
+/// escaped, not even backslashes.
+fn escape_field(text: &[u8]) -> Vec<u8> {
+    let escaped = text.iter().flat_map(|byte| match byte {
+        b'\t' => &b"\\t"[..],
+        b'\n' => b"\\n",
+        other => std::slice::from_ref(other),
+    });
+    escaped.copied().collect()
+}
+
+/// Appends a newline if the payload lacks one, because the shell's `read` command usually ignores an unterminated line.
+fn with_line_end(payload: &[u8]) -> Vec<u8> {
+    let mut bytes = payload.to_vec();
+    if bytes.last().is_some_and(|last| *last != b'\n') {
+        bytes.push(b'\n');
+    }
+    bytes
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,186 @@
+//! The folder `SNAPSHOT.jobs`, from which the next agent on this host learns about the jobs of `serf run`.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `ID-PART` | one handler of a job: its [`JobRecord`] as a line of JSON, and after its end its encoded outcome |
+//! | `drains` | the checks whose tags are drained, as JSON |
+//!
+//! The keeper of a handler writes its file, and locks it until the outcome is complete. So a file without a lock and
+//! without an outcome means that the keeper was killed, or that the host went down.
+
+use super::keeper::KEEPER_FLAG;
+use crate::config::AgentConfig;
+use crate::model::{JobId, JobOutcome, JobRecord, JobResult, Moment};
+use crate::scripts::{DrainMap, Launch, ScriptId};
+use crate::system::atomic_file::{self, append_to_file_name};
+use crate::wire::payload::job::JobState;
+use rustix::fs::{FlockOperation, flock};
+use std::collections::BTreeMap;
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// This program, even after an upgrade has replaced its file.
+const OWN_PROGRAM: &str = "/proc/self/exe";
+const DRAINS: &str = "drains";
+/// Number of finished jobs whose files are kept.
+const MAX_FINISHED_JOBS: usize = 16;
+/// Maximum number of handlers of a job that is recovered, and maximum size of a file in bytes. Only damaged files exceed
+/// them.
+const MAX_PARTS: usize = 1024;
+const MAX_FILE_SIZE: u64 = 256 * 1024;
+
+#[derive(Clone, Debug)]
+pub(crate) struct JobFiles {
+    folder: PathBuf,
+    can_keep_jobs: bool,
+}
+
+impl JobFiles {
+    /// First output of a keeper whose script has started. It differs from the first byte of an encoded outcome.
+    pub(super) const STARTED: &[u8] = b"\n";
+
+    /// Returns the folder that belongs to the snapshot of the agent, if it has one.
+    pub(crate) fn beside_snapshot(config: &AgentConfig) -> Option<JobFiles> {
+        let snapshot = config.snapshot_path.as_ref().filter(|path| !path.starts_with("/dev/null"))?;
+        // All processes of a container end with its first one.
+        let can_keep_jobs = std::process::id() != 1 && Path::new(OWN_PROGRAM).is_symlink();
+        Some(JobFiles { folder: append_to_file_name(snapshot, ".jobs"), can_keep_jobs })
+    }
+
+    pub(super) fn can_keep_jobs(&self) -> bool {
+        self.can_keep_jobs
+    }
+
+    /// Returns the command that prints the outcome of a running handler as soon as it has one.
+    pub(super) fn waiting_command(&self, job: JobId, part: usize) -> Command {
+        let mut command = Command::new(OWN_PROGRAM);
+        command.arg0("serf-job").arg(KEEPER_FLAG).arg(self.folder.join(file_name(job, part)));
+        command
+    }
+
+    /// Returns the command that runs a script with a keeper. Returns `None` if the script is not a job.
+    pub(super) fn keeper_command(&self, launch: &Launch, now: Moment) -> Option<Command> {
+        let (ScriptId::Job(job, part), Some(record)) = (&launch.id, &launch.job) else { return None };
+        let (mut command, time) = (self.waiting_command(*job, *part), launch.deadline.since(now));
+        command
+            .arg(serde_json::to_string(record).ok()?)
+            .arg(time.as_millis().to_string())
+            .arg(launch.command.as_os_str());
+        Some(command)
+    }
+
+    /// Decodes the output of a keeper, or the end of its file.
+    pub(super) fn decode_outcome(bytes: &[u8]) -> JobOutcome {
+        match JobState::decode(bytes.strip_prefix(JobFiles::STARTED).unwrap_or(bytes)) {
+            Some(JobState::Ended { outcome, .. }) => outcome,
+            // A script that may never have started must not count as one that a reboot has cut off.
+            _ if !bytes.starts_with(JobFiles::STARTED) => {
+                JobResult::Failed.with_message("the script has not started")
+            }
+            _ => JobResult::Lost.with_message("the script was interrupted, and its exit status is unknown"),
+        }
+    }
+
+    /// Returns the recorded jobs, each with the outcomes of its handlers. A handler that is still running has none.
+    pub(super) fn read_jobs(&self) -> Vec<(JobRecord, Vec<Option<JobOutcome>>)> {
+        let mut jobs = BTreeMap::new();
+        for path in list_job_files(&self.folder) {
+            let Ok((Some(record), rest, is_running)) = read_job_file(&path, false) else { continue };
+            let Some(part) =
+                (0..record.parts.min(MAX_PARTS)).find(|part| path.ends_with(file_name(record.id, *part)))
+            else {
+                continue;
+            };
+            let (parts, missing) = (record.parts.min(MAX_PARTS), Some(JobFiles::decode_outcome(&[])));
+            let (_, outcomes) = jobs
+                .entry(record.id)
+                .or_insert_with(|| (JobRecord { parts, ..record }, vec![missing; parts]));
+            if let Some(outcome) = outcomes.get_mut(part) {
+                *outcome = (!is_running).then(|| JobFiles::decode_outcome(&rest));
+            }
+        }
+        jobs.into_values().collect()
+    }
+
+    pub(super) fn read_drains(&self) -> DrainMap {
+        let path = self.folder.join(DRAINS);
+        let drains = fs::read(&path).and_then(|text| Ok(serde_json::from_slice(&text)?));
+        if let Some(why) = drains.as_ref().err().filter(|why| why.kind() != io::ErrorKind::NotFound) {
+            log::warn!(target: "agent", "Ignoring the drained checks in {}: {why}", path.display());
+        }
+        drains.unwrap_or_default()
+    }
+
+    /// Stores the drains. A failure is only logged, because a full disk must not prevent the deploy that repairs it.
+    pub(crate) fn write_drains(&self, drains: &DrainMap) {
+        let path = self.folder.join(DRAINS);
+        let written = match drains.is_empty() {
+            true if !path.exists() => Ok(()),
+            true => fs::remove_file(&path),
+            false => create_folder(&self.folder)
+                .and_then(|()| atomic_file::replace(&path, &serde_json::to_vec(drains)?)),
+        };
+        if let Err(why) = written {
+            log::error!(target: "agent", "Failed to store the drained checks in {}: {why}", path.display());
+        }
+    }
+}
+
+fn file_name(job: JobId, part: usize) -> String {
+    format!("{:08x}-{part}", job.0)
+}
+
+fn create_folder(folder: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(folder)
+}
+
+/// Returns the files of jobs, the newest first.
+fn list_job_files(folder: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    let is_job = |entry: &fs::DirEntry| entry.file_name().as_encoded_bytes().get(8) == Some(&b'-');
+    let mut files: Vec<_> = entries
+        .filter(is_job)
+        .map(|entry| (entry.metadata().and_then(|data| data.modified()).ok(), entry.path()))
+        .collect();
+    files.sort_by(|a, b| b.cmp(a));
+    files.into_iter().map(|(_, path)| path).collect()
+}
+
+/// Reads the file of a handler. Returns its record, the bytes from the end of the record's line on, and whether the
+/// handler is still running. If `waits` is set, first waits until the handler has ended.
+pub(super) fn read_job_file(path: &Path, waits: bool) -> io::Result<(Option<JobRecord>, Vec<u8>, bool)> {
+    let (file, mut bytes) = (File::open(path)?, Vec::new());
+    let is_running =
+        flock(&file, if waits { FlockOperation::LockShared } else { FlockOperation::NonBlockingLockShared })
+            == Err(rustix::io::Errno::WOULDBLOCK);
+    file.take(MAX_FILE_SIZE).read_to_end(&mut bytes)?;
+    let rest = bytes.split_off(bytes.iter().position(|byte| *byte == b'\n').unwrap_or(bytes.len()));
+    Ok((serde_json::from_slice(&bytes).ok(), rest, is_running))
+}
+
+/// Creates and locks the file of a handler, and removes the files of old jobs. `record` is a line of JSON.
+pub(super) fn create_job_file(path: &Path, record: &[u8]) -> io::Result<File> {
+    let folder = path.parent().unwrap_or(path);
+    create_folder(folder)?;
+    let mut recent = Vec::new();
+    for old in list_job_files(folder) {
+        let job = old.file_name().and_then(|name| name.as_encoded_bytes().get(..8)).map(<[u8]>::to_vec);
+        if !recent.contains(&job) && recent.len() < MAX_FINISHED_JOBS {
+            recent.push(job);
+        } else if !recent.contains(&job) && matches!(read_job_file(&old, false), Ok((_, _, false))) {
+            // The keeper of another job may have removed the file already.
+            let _ = fs::remove_file(old);
+        }
+    }
+    let mut file = atomic_file::create_private_file(path)?;
+    flock(&file, FlockOperation::LockExclusive)?;
+    file.write_all(&[record, JobFiles::STARTED].concat())?;
+    file.sync_data()?;
+    // Some file systems cannot sync a folder. The file then only fails to survive a power failure.
+    let _ = File::open(folder).and_then(|folder| folder.sync_all());
+    Ok(file)
+}

@@ -1,0 +1,103 @@
+//! The keeper: a process of this program that runs one script of `serf run`, enforces its time limit, and records its
+//! outcome. The script therefore outlives the agent, however the agent ends, and the agent never waits for the disk.
+//!
+//! The keeper prints [`JobFiles::STARTED`] when the script has started, and then the encoded outcome. An agent that has
+//! restarted meanwhile starts a second process, which waits for the keeper's file and prints the same.
+
+use super::job_files::{JobFiles, create_job_file, read_job_file};
+use super::orphans::register_sigchld;
+use super::run::{RunProgress, ScriptRun};
+use crate::daemon::signals::ignore_unused_signals;
+use crate::model::{JobId, JobOutcome, Text};
+use crate::scripts::{RunEnd, ScriptId};
+use crate::system::clock::Clock;
+use crate::system::shell::shell_command;
+use crate::system::thread::{spawn_named, wait_for_events};
+use crate::wire::payload::job::JobState;
+use mio::{Events, Poll, Token};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1};
+use std::ffi::OsString;
+use std::io::{self, Read, Write};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// First argument of the program when it runs as a keeper. It is internal, and may change with each release.
+pub(crate) const KEEPER_FLAG: &str = "--keep-job";
+/// Maximum time to wait for the disk. After that, the job goes on without a record, because it may be the reboot that
+/// repairs the disk.
+const DISK_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Runs the keeper with the arguments after [`KEEPER_FLAG`]: the file, the record, the time limit in milliseconds, and
+/// the script. With only the file, waits for the outcome of another keeper.
+pub(crate) fn run_keeper(arguments: &[OsString]) -> ExitCode {
+    // A shutdown sends SIGTERM to all processes. The keeper then has to record how the script has ended.
+    ignore_unused_signals();
+    for signal in [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1].into_iter().filter(|_| arguments.len() > 1) {
+        let _ = signal_hook::flag::register(signal, Arc::default());
+    }
+    let output = match arguments {
+        [path] => {
+            read_job_file(Path::new(path), true).map_or(JobFiles::STARTED.to_vec(), |(_, rest, _)| rest)
+        }
+        [path, record, millis, script] => {
+            let time = Duration::from_millis(millis.to_string_lossy().parse().unwrap_or_default());
+            keep_job(path.into(), record.as_encoded_bytes().to_vec(), time, script.as_encoded_bytes().into())
+        }
+        _ => return ExitCode::FAILURE,
+    };
+    print(&output);
+    ExitCode::SUCCESS
+}
+
+/// Writes to the agent. An error only means that the agent has ended.
+fn print(bytes: &[u8]) {
+    let _ = io::stdout().write_all(bytes).and_then(|()| io::stdout().flush());
+}
+
+/// Runs a script, and returns its encoded outcome.
+fn keep_job(path: PathBuf, record: Vec<u8>, time: Duration, script: Text) -> Vec<u8> {
+    let agent = std::os::unix::process::parent_id();
+    let (outcomes, to_store) = crossbeam_channel::bounded::<Vec<u8>>(1);
+    let (report, stored) = crossbeam_channel::bounded(2);
+    let store = move || {
+        let mut file = create_job_file(&path, &record).ok()?;
+        report.send(()).ok()?;
+        file.write_all(&to_store.recv().ok()?).and_then(|()| file.sync_data()).ok()
+    };
+    let writer = spawn_named("serf-job-file", move || store().unwrap_or_default());
+    // The wait also ends when the thread has ended, or could not start.
+    let wait_for_disk = || stored.recv_timeout(DISK_TIMEOUT).ok();
+    wait_for_disk();
+    let outcome =
+        run_script(script, time, agent).unwrap_or_else(|why| RunEnd::not_started(why.to_string()).outcome);
+    let encoded = JobState::ended(outcome).encode();
+    if writer.is_ok() && outcomes.send(encoded.clone()).is_ok() {
+        while wait_for_disk().is_some() {}
+    }
+    encoded
+}
+
+fn run_script(script: Text, time: Duration, agent: u32) -> io::Result<JobOutcome> {
+    let (clock, mut poll, mut input) = (Clock::start(), Poll::new()?, Vec::new());
+    io::stdin().read_to_end(&mut input)?;
+    let mut sigchld = register_sigchld(poll.registry(), Token(0))?;
+    // Scripts send signals to `$PPID` to reload or stop the agent. `command` keeps a shell going that refuses the change.
+    let prefix = format!("command eval PPID={agent} 2>/dev/null; ");
+    let command = shell_command(&[prefix.as_bytes(), script.as_bytes()].concat().into());
+    let (id, now) = (ScriptId::Job(JobId::default(), 0), clock.now());
+    let mut run = ScriptRun::spawn(id, script, command, input, now + time, (poll.registry(), Token(0)), now)?;
+    print(JobFiles::STARTED);
+    let mut events = Events::with_capacity(4);
+    loop {
+        sigchld.pending().count();
+        match run.poll(clock.now(), true) {
+            RunProgress::Finished => return Ok(run.finish(clock.now()).outcome),
+            RunProgress::Waiting => {
+                wait_for_events("serf-job", &mut poll, &mut events, clock.time_until(run.deadline()));
+            }
+            RunProgress::Busy => {}
+        }
+    }
+}

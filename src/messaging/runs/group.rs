@@ -1,0 +1,210 @@
+//! The targets of a rollout as a group. Before each batch, all of them have to confirm that they are reserved for this
+//! rollout, that they can run it, and that they are still healthy if they have had their turn.
+
+use super::claims::describe_rival;
+use super::params::RunParams;
+use super::turn::CANNOT_DRAIN;
+use crate::membership::{Members, Row};
+use crate::model::{CheckFacts, JobOutcome, JobResult, Moment, NodeName, Status};
+use crate::wire::payload::job::{Answer, Purpose};
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Stage {
+    #[default]
+    Waiting,
+    /// The target is in the current batch, or its result is a failure.
+    Other,
+    /// The target has succeeded at this time.
+    Finished(Moment),
+}
+
+#[derive(Debug, Default)]
+struct Target {
+    stage: Stage,
+    /// Send time of the latest question that the target has answered without an objection.
+    confirmed: Option<Moment>,
+    /// Whether the target's check does not pass, or the target is out of service for another reason.
+    is_out: bool,
+    /// Time until which the target may be down, because its script may have restarted the agent.
+    returns_by: Moment,
+}
+
+/// Reason why a rollout must not go on.
+#[derive(Debug)]
+pub(super) enum Objection {
+    /// The target cannot take its turn, and gets this result.
+    Result(JobOutcome),
+    /// The rollout has failed for this reason.
+    Stop(String),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Group {
+    targets: BTreeMap<NodeName, Target>,
+    /// Targets whose answers are missing in the current round of questions.
+    missing: BTreeSet<NodeName>,
+    /// Send time from which questions count for the current round.
+    round_from: Moment,
+}
+
+impl Group {
+    pub(super) fn new(names: &[NodeName]) -> Group {
+        Group {
+            targets: names.iter().map(|name| (name.clone(), Target::default())).collect(),
+            ..Group::default()
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.targets.len()
+    }
+
+    /// Starts a round of questions. Answers to questions that were sent at `from` or later count for it.
+    pub(super) fn begin_round(&mut self, from: Moment) {
+        let is_missing = |target: &Target| target.confirmed < Some(from);
+        self.missing = self
+            .targets
+            .iter()
+            .filter(|(_, target)| is_missing(target))
+            .map(|(name, _)| name.clone())
+            .collect();
+        self.round_from = from;
+    }
+
+    pub(super) fn round_from(&self) -> Moment {
+        self.round_from
+    }
+
+    pub(super) fn missing(&self) -> &BTreeSet<NodeName> {
+        &self.missing
+    }
+
+    /// Stops waiting for the answer of a target in this round.
+    pub(super) fn excuse(&mut self, name: &NodeName) {
+        self.missing.remove(name);
+    }
+
+    /// Returns the targets to ask, each with the purpose of its question: all of them, or only those that are missing.
+    pub(super) fn questions(&self, asks_all: bool, is_dry: bool) -> Vec<(NodeName, Purpose)> {
+        let purpose = |name: &NodeName| match self.targets.get(name).map(|target| target.stage) {
+            _ if is_dry => Purpose::Look,
+            Some(Stage::Finished(_)) => Purpose::Watch,
+            _ => Purpose::Claim,
+        };
+        let names: Vec<&NodeName> =
+            if asks_all { self.targets.keys().collect() } else { self.missing.iter().collect() };
+        names.into_iter().map(|name| (name.clone(), purpose(name))).collect()
+    }
+
+    pub(super) fn set_stage(&mut self, name: &NodeName, stage: Stage, returns_by: Moment) {
+        if let Some(target) = self.targets.get_mut(name) {
+            *target = Target { stage, returns_by, ..Target::default() };
+        }
+    }
+
+    pub(super) fn is_out(&self, name: &NodeName) -> bool {
+        self.targets.get(name).is_some_and(|target| target.is_out)
+    }
+
+    /// Handles the answer of a target. `None` stands for a member that cannot be asked, whose tags replace the answer.
+    pub(super) fn handle_answer(
+        &mut self,
+        row: &Row,
+        answer: Option<Answer>,
+        params: &RunParams,
+        now: Moment,
+    ) -> Option<Objection> {
+        let (name, target) = (&row.name, self.targets.get_mut(&row.name)?);
+        if answer.is_none() && (params.is_dry || !params.drain.is_zero()) {
+            return Some(Objection::Stop(format!("'{name}' runs {CANNOT_DRAIN}")));
+        }
+        let is_from_tags = answer.is_none();
+        let answer = answer.unwrap_or_else(|| answer_from_tags(row, params, now));
+        if let Some(rival) = &answer.rival {
+            return Some(Objection::Stop(describe_rival(&params.name, rival)));
+        }
+        let (check, facts) = (params.check.clone().unwrap_or_default(), answer.check.unwrap_or_default());
+        match target.stage {
+            Stage::Waiting if !answer.has_handler => {
+                return Some(Objection::Result(JobResult::NoHandler.with_message("")));
+            }
+            Stage::Waiting if params.check.is_some() && answer.check.is_none() => {
+                let why = format!("there is no check '{check}'; the script has not run");
+                return Some(Objection::Result(JobResult::Failed.with_message(why)));
+            }
+            Stage::Finished(at) if answer.sent < at => return None,
+            Stage::Finished(_) if params.check.is_some() && facts.is_passing != Some(true) => {
+                // Tags can be outdated, and a check has no result just after a restart. The round waits for both.
+                let is_certain = !is_from_tags && (answer.check.is_none() || facts.is_passing.is_some());
+                return is_certain.then(|| Objection::Stop(describe_sick(name, params)));
+            }
+            Stage::Waiting | Stage::Other | Stage::Finished(_) => {}
+        }
+        // A member that has restarted can answer before the table lists it as alive.
+        if row.status() == Status::Alive && target.confirmed <= Some(answer.sent) {
+            target.confirmed = Some(answer.sent);
+            target.is_out = params.check.is_some() && (facts.is_out || facts.is_passing != Some(true));
+            if answer.sent >= self.round_from {
+                self.missing.remove(name);
+            }
+        }
+        None
+    }
+
+    /// Returns the objections against the targets that are down. If the round has reached its `deadline`, there is
+    /// also an objection against each target whose answer is missing.
+    pub(super) fn find_absent(
+        &self,
+        members: &Members,
+        params: &RunParams,
+        deadline: Moment,
+        now: Moment,
+    ) -> Vec<(NodeName, Objection)> {
+        let is_over = now >= deadline;
+        let objection = |(name, target): (&NodeName, &Target)| {
+            let (status, is_silent) =
+                (members.row(name).map(Row::status), is_over && self.missing.contains(name));
+            let is_down = status != Some(Status::Alive) && (is_over || now >= target.returns_by);
+            let objection = match target.stage {
+                Stage::Waiting if is_down => Objection::Result(JobResult::Down.with_message("")),
+                Stage::Waiting if is_silent => {
+                    Objection::Result(JobResult::Lost.with_message("the agent does not respond"))
+                }
+                // A deployment that crashes hosts or shuts them down after a delay must not spread to all hosts.
+                Stage::Finished(_) if is_down => {
+                    let what = if status == Some(Status::Failed) { "failed" } else { "left" };
+                    Objection::Stop(format!("'{name}' has {what} after its turn"))
+                }
+                Stage::Finished(_) if is_silent && params.check.is_some() => {
+                    Objection::Stop(describe_sick(name, params))
+                }
+                Stage::Finished(_) if is_silent => {
+                    Objection::Stop(format!("'{name}' does not respond after its turn"))
+                }
+                Stage::Waiting | Stage::Other | Stage::Finished(_) => return None,
+            };
+            Some((name.clone(), objection))
+        };
+        self.targets.iter().filter_map(objection).collect()
+    }
+}
+
+fn describe_sick(name: &NodeName, params: &RunParams) -> String {
+    format!(
+        "check '{}' no longer passes on '{name}' after its turn",
+        params.check.clone().unwrap_or_default()
+    )
+}
+
+/// Returns what the table says about a member of an earlier release. Whether it has the handler and the check shows
+/// only in its turn.
+fn answer_from_tags(row: &Row, params: &RunParams, now: Moment) -> Answer {
+    let tags = row.meta.tags();
+    let has_value = |wanted: &str| {
+        params.check.as_ref().and_then(|check| tags.0.get(check)).is_some_and(|value| *value == wanted)
+    };
+    let is_out = has_value("maintenance");
+    let check = CheckFacts { is_passing: Some(is_out || has_value("passing")), is_out };
+    Answer { sent: now, has_handler: true, check: Some(check), ..Answer::default() }
+}

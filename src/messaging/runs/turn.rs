@@ -1,0 +1,374 @@
+//! The steps of one target in its batch: the script, the reboot and the check. A step ends with success only if the
+//! target has reported the fact that it waits for.
+
+use super::params::{OUTPUT_GRACE, RunParams};
+use crate::membership::Row;
+use crate::model::{HostFacts, JobOptions, JobOutcome, JobResult, Moment, Status, Text};
+use crate::wire::payload::job::{JobRequest, JobState, RunMessage, Ticket};
+use std::time::Duration;
+
+/// Grace period after the deadline, so that a member can stop its script (SIGTERM, then SIGKILL) and report the result.
+const RESULT_GRACE: Duration = Duration::from_secs(4);
+/// Maximum time between the end of a script and the arrival of its large output, without [`OUTPUT_GRACE`].
+const MAX_OUTPUT_DELAY: Duration = Duration::from_secs(60);
+/// Time for which a host has to stay up if its script has restarted the agent before it ended. The script may have
+/// requested a reboot afterwards.
+const SETTLE_TIME: Duration = Duration::from_secs(10);
+/// A member that does not support jobs gets an ordinary query instead. The query is sent at most this many times.
+const PLAIN_COPIES: u8 = 4;
+/// Time within which all repetitions of an ordinary query are sent. It is short because a target that restarted in
+/// between would run the script a second time.
+const PLAIN_COPY_TIME: Duration = Duration::from_secs(1);
+
+pub(super) const NO_STATUS: &str =
+    "an agent of HashiCorp or of an earlier release, which cannot report a status";
+pub(super) const CANNOT_DRAIN: &str =
+    "release 1.1.0 or an earlier one, which supports neither -drain nor -dry-run";
+
+/// Subject of a query. Its number is added to the id of the run, so that a late response to one step is not taken for
+/// the response to another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Subject {
+    Script = 0,
+    Check = 1,
+    Reboot = 2,
+    Question = 3,
+}
+
+impl Subject {
+    pub(super) fn from_query_id(id: u32) -> Subject {
+        [Subject::Script, Subject::Check, Subject::Reboot, Subject::Question][id as usize % 4]
+    }
+}
+
+/// Query to send to a target.
+#[derive(Debug)]
+pub(super) enum Poll {
+    /// An ordinary query with the name of the handler, which ends at this time.
+    Plain(Moment),
+    Job(Subject, RunMessage),
+}
+
+#[derive(Debug)]
+enum Step {
+    /// The member does not support jobs, and gets an ordinary query. The field is how many more times it may be sent.
+    Plain(u8),
+    Script,
+    /// The script has succeeded. The step ends when a process other than this one responds, or the same one still
+    /// responds at this time.
+    Restart {
+        process: u64,
+        settled_at: Moment,
+    },
+    /// The script has started, but has no exit status of its own. Only a new boot ends the step with success, and
+    /// otherwise this is the outcome.
+    Boot(JobOutcome),
+    Check,
+    Done(JobOutcome),
+}
+
+/// Facts that each step of a turn needs.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct TurnContext<'a> {
+    pub(super) params: &'a RunParams,
+    /// Row of the target, or `None` if it was removed from the table.
+    pub(super) row: Option<&'a Row>,
+    pub(super) now: Moment,
+}
+
+#[derive(Debug)]
+pub(super) struct Turn {
+    step: Step,
+    ticket: Option<Ticket>,
+    /// Facts from the ticket for the script. `None` before it arrives, and for release 1.1.0.
+    host: Option<HostFacts>,
+    began: Moment,
+    deadline: Moment,
+    /// Whether the script has started, according to the target's latest state. `None` if that is unknown.
+    has_started: Option<bool>,
+    /// Time at which the target last reported that the job has not ended.
+    running_at: Moment,
+    /// Time until which the script's output may still arrive over TCP. The next steps do not wait for it.
+    output_due: Option<Moment>,
+    is_withdrawn: bool,
+    /// Notes about earlier steps, for example that the script's output was lost. They are added to the final result.
+    notes: Vec<Text>,
+}
+
+impl Turn {
+    pub(super) fn new(ctx: TurnContext) -> Turn {
+        let TurnContext { params, row, now } = ctx;
+        let is_plain =
+            row.is_some_and(|row| !row.versions.supports_jobs()) && !params.reboot && params.check.is_none();
+        Turn {
+            step: if is_plain { Step::Plain(PLAIN_COPIES) } else { Step::Script },
+            ticket: params.resume.map(|_| Ticket::default()),
+            host: None,
+            began: now,
+            deadline: now + params.timeout,
+            has_started: None,
+            running_at: Moment::ZERO,
+            output_due: None,
+            is_withdrawn: false,
+            notes: Vec::new(),
+        }
+    }
+
+    /// Returns the request for the script.
+    pub(super) fn script_request(params: &RunParams, ticket: Ticket) -> JobRequest {
+        let RunParams { name, payload, check, drain, reboot, batch, .. } = params;
+        let options =
+            JobOptions { check: check.clone(), drain: *drain, reboot: *reboot, is_rollout: batch.is_some() };
+        JobRequest { ticket, name: name.clone(), payload: payload.clone(), options, ..JobRequest::default() }
+    }
+
+    /// Returns the query for the current step. Ends the step instead if it has timed out or the target is down.
+    pub(super) fn poll(&mut self, ctx: TurnContext) -> Option<Poll> {
+        let is_up = ctx.row.is_some_and(Row::is_active);
+        if self.output_due.take_if(|due| !is_up || ctx.now >= *due).is_some() {
+            self.notes.push("the output has not arrived".into());
+        }
+        if let Some(outcome) = self.outcome_if_abandoned(is_up, ctx) {
+            self.step = Step::Done(outcome);
+        }
+        Some(match (&mut self.step, self.ticket) {
+            (Step::Plain(copies), _) => {
+                *copies = copies.checked_sub(1).filter(|_| ctx.now < self.began + PLAIN_COPY_TIME)?;
+                Poll::Plain(self.deadline)
+            }
+            (Step::Script, None) => Poll::Job(Subject::Script, RunMessage::TicketRequest),
+            (Step::Script, Some(mut ticket)) => {
+                // Release 1.1.0 would take a withdrawal for a request. With an expired ticket, it starts nothing.
+                ticket.deadline = if self.is_withdrawn { ticket.issued } else { ticket.deadline };
+                let request = JobRequest {
+                    is_withdrawal: self.is_withdrawn,
+                    ..Turn::script_request(ctx.params, ticket)
+                };
+                Poll::Job(Subject::Script, RunMessage::Job(request))
+            }
+            (Step::Restart { .. } | Step::Boot(_), _) => {
+                Poll::Job(Subject::Reboot, RunMessage::TicketRequest)
+            }
+            (Step::Check, None) => Poll::Job(Subject::Check, RunMessage::TicketRequest),
+            (Step::Check, Some(ticket)) => {
+                let name = ctx.params.check.clone()?;
+                Poll::Job(
+                    Subject::Check,
+                    RunMessage::Job(JobRequest { ticket, is_check: true, name, ..JobRequest::default() }),
+                )
+            }
+            (Step::Done(_), _) => return None,
+        })
+    }
+
+    fn outcome_if_abandoned(&self, is_up: bool, ctx: TurnContext) -> Option<JobOutcome> {
+        use JobResult::{Down, Lost, Timeout};
+        let (is_late, is_over) = (ctx.now >= self.deadline, ctx.now >= self.deadline + RESULT_GRACE);
+        let has_ticket = self.ticket.is_some();
+        let may_return = ctx.params.reboot || self.host.is_some_and(|host| host.keeps_jobs);
+        Some(match &self.step {
+            Step::Plain(_) if is_late || !is_up => Lost.with_message(format!("no response from {NO_STATUS}")),
+            Step::Script if !has_ticket && !is_up => Down.with_message(""),
+            Step::Script if !has_ticket && is_late => Lost.with_message("the agent does not respond"),
+            Step::Script | Step::Check if !is_up && !may_return => {
+                Lost.with_message("the member has failed or left")
+            }
+            Step::Script if is_over && self.running_at >= self.deadline => {
+                Timeout.with_message("the script waits for an earlier event, or cannot be ended")
+            }
+            Step::Script if is_over && !ctx.params.reboot => {
+                Lost.with_message("the agent no longer responds")
+            }
+            Step::Script if is_over => Timeout.with_message("the agent has not returned"),
+            Step::Boot(outcome) if is_late && is_up => outcome.clone(),
+            Step::Restart { .. } if is_late && is_up => Timeout.with_message("the agent has not restarted"),
+            Step::Restart { .. } | Step::Boot(_) if is_late => {
+                Timeout.with_message("the agent has not returned")
+            }
+            Step::Check if is_over || is_late && !has_ticket => {
+                Timeout.with_message("the check has no result")
+            }
+            _ => return None,
+        })
+    }
+
+    /// Handles the response to an ordinary query: `None` if the member has declined it.
+    pub(super) fn handle_plain_response(&mut self, payload: Option<Vec<u8>>) -> Option<JobOutcome> {
+        self.step = Step::Done(match payload {
+            Some(_) => JobResult::Ok.with_message(format!("a response from {NO_STATUS}")),
+            None => JobResult::Lost.with_message(format!("no response from {NO_STATUS}")),
+        });
+        payload.map(|output| JobOutcome { output, ..JobOutcome::default() })
+    }
+
+    /// Stops repeating an ordinary query. Returns false if the member has not received such a query.
+    pub(super) fn end_plain_copies(&mut self) -> bool {
+        let Step::Plain(copies) = &mut self.step else { return false };
+        *copies = 0;
+        true
+    }
+
+    /// Handles a response. Returns an outcome with the script's output if the response contains it, and whether the
+    /// next query is due at once.
+    pub(super) fn handle_state(
+        &mut self,
+        subject: Subject,
+        state: JobState,
+        ctx: TurnContext,
+    ) -> (Option<JobOutcome>, bool) {
+        let (before, mut output) = ((std::mem::discriminant(&self.step), self.ticket), None);
+        match (subject, &self.step, state) {
+            (Subject::Script, Step::Script, JobState::Ready { host: None, .. })
+                if !ctx.params.drain.is_zero() =>
+            {
+                self.step =
+                    Step::Done(JobResult::Failed.with_message(format!("the member runs {CANNOT_DRAIN}")));
+            }
+            (Subject::Script, Step::Script, JobState::Ready { process, now: issued, host })
+            | (Subject::Check, Step::Check, JobState::Ready { process, now: issued, host })
+                if self.ticket.is_none() && ctx.now < self.deadline =>
+            {
+                self.ticket =
+                    Some(Ticket { process, issued, deadline: issued + self.deadline.since(ctx.now) });
+                self.host = host;
+            }
+            (Subject::Script, Step::Script, JobState::Running { has_started, time_left }) => {
+                (self.has_started, self.running_at) = (self.has_started.max(has_started), ctx.now);
+                self.extend_deadline(time_left, ctx);
+            }
+            (
+                Subject::Script,
+                Step::Script,
+                JobState::Ended { mut outcome, output_follows, time_left, successor },
+            ) => {
+                self.extend_deadline(time_left, ctx);
+                self.output_due = output_follows
+                    .then(|| self.deadline.clamp(ctx.now, ctx.now + MAX_OUTPUT_DELAY) + OUTPUT_GRACE);
+                output = Some(JobOutcome { output: std::mem::take(&mut outcome.output), ..outcome.clone() });
+                self.handle_script_end(outcome, successor, ctx);
+            }
+            (Subject::Script, _, JobState::Ended { outcome, output_follows: false, .. }) => {
+                output = self.output_due.take().map(|_| outcome);
+            }
+            (Subject::Script, Step::Script, JobState::Restarted) => {
+                let outcome = JobResult::Lost.with_message("the agent has restarted");
+                let awaits_boot = self.has_started == Some(true) && self.can_await_boot(ctx);
+                self.step = if awaits_boot { Step::Boot(outcome) } else { Step::Done(outcome) };
+            }
+            (Subject::Script, Step::Script, JobState::Expired) => {
+                self.step = Step::Done(JobResult::Lost.with_message("the request has expired"));
+            }
+            (Subject::Reboot, _, JobState::Ready { process, host, .. }) => {
+                self.handle_return(process, host, ctx)
+            }
+            (Subject::Check, Step::Check, JobState::Ended { outcome, .. }) => {
+                let exit_status = Some(0).filter(|_| !ctx.params.reboot);
+                self.step = Step::Done(JobOutcome { exit_status, output: Vec::new(), ..outcome });
+            }
+            // Waiting for a check has no side effects, so the request is repeated with a new ticket.
+            (Subject::Check, Step::Check, JobState::Restarted) => self.ticket = None,
+            _ => {}
+        }
+        let has_moved =
+            before.0 != std::mem::discriminant(&self.step) || before.1.is_none() && self.ticket.is_some();
+        (output, has_moved)
+    }
+
+    /// Moves the deadline for a job that has had to wait, because it gets its whole time after its start.
+    fn extend_deadline(&mut self, time_left: Duration, ctx: TurnContext) {
+        let latest = self.began + 2 * ctx.params.timeout + ctx.params.drain + RESULT_GRACE;
+        self.deadline = self.deadline.max(latest.min(ctx.now + time_left));
+    }
+
+    fn can_await_boot(&self, ctx: TurnContext) -> bool {
+        ctx.params.reboot && self.host.is_some_and(|host| host.boot.is_some())
+    }
+
+    fn handle_script_end(&mut self, outcome: JobOutcome, successor: Option<u64>, ctx: TurnContext) {
+        if outcome.result != JobResult::Ok {
+            let awaits_boot = outcome.may_be_cut_off_by_shutdown() && self.can_await_boot(ctx);
+            self.step = if awaits_boot { Step::Boot(outcome) } else { Step::Done(outcome) };
+        } else if ctx.params.reboot && ctx.params.resume.is_some() && successor.is_none() {
+            self.step = Step::Done(JobResult::Lost.with_message("the agent has not restarted yet"));
+        } else if ctx.params.reboot {
+            let process = successor.or(self.ticket.map(|ticket| ticket.process)).unwrap_or_default();
+            let settled_at = successor.map_or(Moment::NEVER, |_| ctx.now + SETTLE_TIME);
+            self.deadline += successor.map_or(Duration::ZERO, |_| SETTLE_TIME);
+            self.step = Step::Restart { process, settled_at };
+        } else {
+            self.start_check(outcome, ctx);
+        }
+    }
+
+    /// Handles the response of a target that has to reboot.
+    fn handle_return(&mut self, responder: u64, host: Option<HostFacts>, ctx: TurnContext) {
+        let has_booted = host.is_some_and(|host| host.has_booted_since(self.host.and_then(|host| host.boot)));
+        let note = match self.step {
+            Step::Restart { process, settled_at }
+                if has_booted || responder != process || ctx.now >= settled_at =>
+            {
+                ""
+            }
+            Step::Boot(_) if has_booted => "the host has rebooted before the script ended",
+            _ => return,
+        };
+        if ctx.row.is_some_and(|row| row.is_alive() && row.status() == Status::Alive) {
+            if responder != self.ticket.map_or(0, |ticket| ticket.process) {
+                // The process that had the output may be gone.
+                self.output_due = self.output_due.map(|due| due.min(ctx.now + RESULT_GRACE));
+            }
+            self.start_check(JobResult::Ok.with_message(note), ctx);
+        }
+    }
+
+    /// Starts waiting for the health check. If the run has none, the turn ends with `outcome`.
+    fn start_check(&mut self, outcome: JobOutcome, ctx: TurnContext) {
+        if ctx.params.check.is_none() {
+            return self.step = Step::Done(outcome);
+        }
+        self.notes.push(outcome.message);
+        (self.step, self.ticket) = (Step::Check, None);
+    }
+
+    /// Keeps the script from starting, if it has not started yet.
+    pub(super) fn withdraw(&mut self) {
+        self.end_plain_copies();
+        self.is_withdrawn = true;
+        if matches!(self.step, Step::Script) && self.ticket.is_none() {
+            self.step = Step::Done(JobResult::Skipped.with_message(""));
+        }
+    }
+
+    /// Ends the turn of a run that was cancelled. Unless `is_final` is set, waits for the response to a withdrawal.
+    pub(super) fn abandon(&mut self, is_final: bool) {
+        let what = match self.step {
+            Step::Script if self.has_started != Some(true) && !is_final => return,
+            Step::Script if self.has_started != Some(true) => "the script may be running, or may still start",
+            Step::Script | Step::Plain(_) => "the script is still running",
+            Step::Restart { .. } | Step::Boot(_) => "the agent has not restarted yet",
+            Step::Check => "the check has not passed yet",
+            Step::Done(_) => "",
+        };
+        self.notes.extend(self.output_due.take().map(|_| "the output has not arrived".into()));
+        if !what.is_empty() {
+            self.step = Step::Done(JobResult::Lost.with_message(format!("interrupted: {what}")));
+        }
+    }
+
+    /// Returns the result if the turn has ended, with the notes on earlier steps in its message.
+    pub(super) fn result(&self) -> Option<JobOutcome> {
+        let (Step::Done(outcome), None) = (&self.step, self.output_due) else { return None };
+        let notes = self.notes.iter().chain([&outcome.message]).map(Text::as_bytes);
+        let notes: Vec<&[u8]> = notes.filter(|note| !note.is_empty()).collect();
+        Some(JobOutcome { message: notes.join(&b"; "[..]).into(), ..outcome.clone() })
+    }
+
+    /// Returns whether the target's agent may restart because of the script, and report its result afterwards.
+    pub(super) fn keeps_jobs(&self) -> bool {
+        self.host.is_some_and(|host| host.keeps_jobs)
+    }
+
+    pub(super) fn deadline(&self) -> Moment {
+        self.deadline
+    }
+}

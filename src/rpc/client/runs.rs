@@ -1,0 +1,84 @@
+//! Runs a handler on members, as `serf run` does.
+
+use super::calls::Client;
+use super::error::ClientError;
+use crate::model::Text;
+use crate::rpc::record::{RolloutCall, RunCall, RunRecord, RunReply};
+use std::time::Duration;
+
+/// Iterator over the records of a run. The last item is the record `done`, or an error.
+///
+/// The run has succeeded only if the `result` of each member is `ok`, and the `message` of `done` is empty. It owns the
+/// connection, so dropping it cancels the run.
+#[derive(Debug)]
+pub struct Run {
+    client: Client,
+    seq: u64,
+    reply: RunReply,
+    has_ended: bool,
+}
+
+impl Client {
+    /// Runs the event handlers `query:NAME` on members, and returns an iterator over the progress and the results.
+    ///
+    /// ```no_run
+    /// use serf::rpc::record::{RunCall, RunRecord};
+    /// use serf::rpc::{Client, ClientConfig};
+    ///
+    /// let call = RunCall { name: "deploy".into(), batch: "1".into(), ..RunCall::default() };
+    /// for record in Client::connect(&ClientConfig::new("127.0.0.1:7373"))?.run(&call)? {
+    ///     let record = record?;
+    ///     if record.kind == RunRecord::RESULT {
+    ///         println!("{:?}: {}", record.members, record.result);
+    ///     }
+    /// }
+    /// # Ok::<(), serf::rpc::ClientError>(())
+    /// ```
+    ///
+    /// Streams of this client end. If the agent does not support the call or one of its options, nothing runs.
+    pub fn run(mut self, call: &RunCall) -> Result<Run, ClientError> {
+        self.stop_all_streams()?;
+        let is_plain = call.drain == 0 && call.expect == 0 && call.resume.is_none() && !call.dry_run;
+        let reply = if is_plain { self.call(call) } else { self.call(&RolloutCall(call.clone())) };
+        let reply = reply.map_err(|error| match error {
+            ClientError::Server(why) if why == "Unsupported command" => {
+                let what = if is_plain { "'run'" } else { "-drain, -dry-run and -expect" };
+                ClientError::Server(format!("this agent does not support {what}; upgrade it"))
+            }
+            error => error,
+        })?;
+        Ok(Run { seq: self.last_seq(), client: self, reply, has_ended: false })
+    }
+}
+
+impl Run {
+    /// Returns the names of the selected members.
+    pub fn members(&self) -> &[Text] {
+        &self.reply.members
+    }
+
+    /// Waits for the next record for at most `timeout`. After [`ClientError::TimedOut`], it is safe to call again.
+    pub fn next_timeout(&mut self, timeout: Duration) -> Result<RunRecord, ClientError> {
+        self.client.next_run_record(self.seq, Some(timeout))
+    }
+
+    /// Returns a function that cancels the run, which another thread can call. Scripts that have started keep running,
+    /// and the remaining records still arrive.
+    pub fn canceller(&mut self) -> std::io::Result<impl FnOnce() -> std::io::Result<()> + Send + use<>> {
+        self.client.prepare_deferred_call(&crate::rpc::record::StopCall { stop: self.seq })
+    }
+
+    pub(crate) fn reply(&self) -> &RunReply {
+        &self.reply
+    }
+}
+
+impl Iterator for Run {
+    type Item = Result<RunRecord, ClientError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let record = (!self.has_ended).then(|| self.client.next_run_record(self.seq, None))?;
+        self.has_ended = !record.as_ref().is_ok_and(|record| record.kind != RunRecord::DONE);
+        Some(record)
+    }
+}

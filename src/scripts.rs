@@ -1,0 +1,261 @@
+//! State machine that decides when scripts run, and which responses, outcomes and tags result from them. It does no I/O.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `handlers` | an [`EventScript`] runs for each matching event, in the order of the events |
+//! | `responses` | the output of the first handler that succeeds is the response to a query |
+//! | `jobs` | a job of `serf run` runs the handlers with its name, or waits for a check |
+//! | `drains` | a job can take its host out of the tag of a check |
+//! | `checks` | a [`Check`] runs at an interval; the result is a tag |
+//! | `elections` | an [`ElectionConfig`] runs `start` while this member has the lease, and `stop` afterwards; the role is a tag |
+//! | `tags` | [`OwnTags`] merges these tags with those of the configuration and of the operator |
+//!
+//! The owner executes the [`Action`]s of [`Scripts::tick`], and reports the end of each run to [`Scripts::finish_run`].
+//! Each handler, check and election has at most one run at a time, even if a reload changes its configuration.
+
+mod checks;
+mod drains;
+mod elections;
+mod handlers;
+mod jobs;
+mod responses;
+mod run;
+mod tags;
+
+use crate::model::{
+    CheckFacts, DRAINED, Event, HostFacts, JobEvent, JobId, JobRecord, JobUpdate, Moment, Text,
+};
+use crate::node::leader::{Candidacy, ElectionResult, Role};
+pub use checks::Check;
+use checks::CheckSchedule;
+pub use drains::{Drain, DrainMap};
+pub use elections::ElectionConfig;
+use elections::ElectionSchedule;
+use fastrand::Rng;
+use handlers::HandlerQueues;
+pub use handlers::{EventScript, MAX_QUEUED_BYTES, MAX_QUEUED_EVENTS};
+use jobs::ScriptJobs;
+#[cfg(test)]
+pub(crate) use responses::RESPONSE_MARGIN;
+pub use run::{Action, CheckState, ElectionScript, Launch, RunEnd, ScriptId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+pub use tags::OwnTags;
+
+/// All scripts of an agent.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ScriptConfig {
+    pub handlers: Vec<EventScript>,
+    pub checks: Vec<Check>,
+    pub elections: Vec<ElectionConfig>,
+    /// Names of the checks and elections whose tags an operator has set to `maintenance`.
+    pub maintenance: BTreeSet<Text>,
+    /// Whether the agent is leaving or stopping. It then ends its elections and starts no job, whatever a reload says.
+    pub is_stopping: bool,
+}
+
+/// Input of [`Scripts`] that has to arrive in order.
+#[derive(Debug)]
+pub enum ScriptInput {
+    Event(Arc<Event>),
+    Job(JobEvent),
+    /// The owner has announced the tags that go with this result of [`Scripts::drains`], and has stored it.
+    DrainsPublished(DrainMap),
+    /// An operator has deleted the tag of this check.
+    EndDrain(Text),
+}
+
+/// State of all scripts.
+#[derive(Debug)]
+pub struct Scripts {
+    handlers: HandlerQueues,
+    jobs: ScriptJobs,
+    checks: BTreeMap<Text, CheckSchedule>,
+    elections: BTreeMap<Text, ElectionSchedule>,
+    maintenance: BTreeSet<Text>,
+    /// State of the checks that was last reported to the member.
+    reported_checks: BTreeMap<Text, CheckFacts>,
+    /// Actions for the next call of [`Scripts::tick`].
+    actions: Vec<Action>,
+}
+
+impl Scripts {
+    /// Creates the state with no scripts configured. `handler_timeout` is the maximum run time of event handlers. If it
+    /// is `None`, a query handler may run until the query's deadline, and other handlers have no limit.
+    pub fn new(handler_timeout: Option<Duration>, host: HostFacts) -> Scripts {
+        let (checks, elections, maintenance, reported_checks) = Default::default();
+        let (handlers, jobs) = (HandlerQueues::new(handler_timeout), ScriptJobs::new(handler_timeout, host));
+        let actions = vec![Action::Report(JobUpdate::Host(host))];
+        Scripts { handlers, jobs, checks, elections, maintenance, reported_checks, actions }
+    }
+
+    /// Takes over the drains and the jobs of earlier agents on this host. For each handler of these jobs, the owner then
+    /// has to call [`Scripts::finish_run`], at once or when the handler ends.
+    pub fn recover(&mut self, drains: DrainMap, jobs: Vec<JobRecord>) {
+        self.jobs.recover(drains, jobs, &mut self.actions);
+    }
+
+    /// Applies a configuration. Checks and elections keep their state if their names stay the same.
+    pub fn configure(&mut self, config: &ScriptConfig, now: Moment) {
+        self.handlers.configure(&config.handlers, &mut self.actions);
+        self.jobs.configure(config);
+        self.maintenance = config.maintenance.clone();
+        let elections = if config.is_stopping { &[] } else { config.elections.as_slice() };
+        for (name, check) in &mut self.checks {
+            check.configure(config.checks.iter().find(|new| new.name == *name));
+        }
+        for (name, election) in &mut self.elections {
+            election.configure(elections.iter().find(|new| new.name == *name), now);
+        }
+        for new in &config.checks {
+            self.checks.entry(new.name.clone()).or_insert_with(|| CheckSchedule::new(new.clone()));
+        }
+        for new in elections {
+            self.elections.entry(new.name.clone()).or_insert_with(|| ElectionSchedule::new(new.clone()));
+        }
+    }
+
+    /// Removes all checks and elections when the agent shuts down. Event handlers keep running, but no job starts.
+    pub fn shut_down(&mut self) {
+        self.checks.clear();
+        self.elections.clear();
+        self.jobs.shut_down();
+    }
+
+    pub fn handle_input(&mut self, input: ScriptInput, now: Moment) {
+        match input {
+            ScriptInput::Event(event) => self.handlers.enqueue_event(&event, now, &mut self.actions),
+            ScriptInput::Job(JobEvent::Run(job)) => self.jobs.enqueue(*job, self.handlers.next_position()),
+            ScriptInput::Job(JobEvent::AwaitCheck { id, check, deadline }) => {
+                self.jobs.await_check(id, check, deadline, now)
+            }
+            ScriptInput::Job(JobEvent::Withdraw(id)) => self.jobs.withdraw(id, &mut self.actions),
+            ScriptInput::Job(JobEvent::WatchCheck(name)) => {
+                self.checks.get_mut(&name).map_or((), |check| check.watch(now))
+            }
+            ScriptInput::DrainsPublished(drains) => self.jobs.handle_drains_published(&drains, now),
+            ScriptInput::EndDrain(check) => self.jobs.end_drain(&check),
+        }
+    }
+
+    /// Returns the number of events that were dropped from the handlers' queues since the last call.
+    pub fn take_dropped_count(&mut self) -> usize {
+        std::mem::take(&mut self.handlers.dropped)
+    }
+
+    /// Records that the process of a job's handler has really started.
+    pub fn confirm_start(&mut self, id: JobId) {
+        self.jobs.confirm_start(id, &mut self.actions);
+    }
+
+    /// Records that a script has ended or could not be started.
+    pub fn finish_run(&mut self, id: &ScriptId, end: RunEnd, now: Moment) {
+        match id {
+            ScriptId::Handler(queue) => self.handlers.finish_run(*queue, end.outcome, &mut self.actions),
+            ScriptId::Job(job, part) => {
+                self.jobs.finish_run(*job, *part, end.outcome, now, &mut self.actions)
+            }
+            ScriptId::Check(name) => {
+                if let Some(check) = self.checks.get_mut(name) {
+                    check.finish_run(end.into_result(), now);
+                }
+            }
+            ScriptId::Election(name, script) => {
+                if let Some(election) = self.elections.get_mut(name) {
+                    election.finish_run(*script, end.into_result(), now);
+                }
+            }
+        }
+    }
+
+    /// Returns what has to be done now, given the current election results. Afterwards, pass the result of
+    /// [`Scripts::candidacies`] to `Elections::set_candidacies`.
+    pub fn tick(&mut self, election_results: &[ElectionResult], now: Moment, rng: &mut Rng) -> Vec<Action> {
+        let mut actions = std::mem::take(&mut self.actions);
+        // The first call removes expired queries that a job waits behind. The second starts the events behind a job that
+        // has given up.
+        self.handlers.tick(|script| self.jobs.first_position(script), now, &mut actions);
+        self.jobs.tick(&self.handlers, now, &mut actions);
+        let finished_checks = self.jobs.poll_checks(&mut self.checks, now);
+        // The member has to know that a check passes before it reports this to a caller, who then asks again.
+        self.report_checks(&mut actions);
+        actions.extend(finished_checks);
+        self.elections.retain(|name, election| {
+            let election_result =
+                election_results.iter().find(|election_result| election_result.name == *name);
+            let check = election.required_check().map(|check| {
+                match self.maintenance.contains(check) || self.jobs.drains().contains_key(check) {
+                    true => Some(CheckState::Critical),
+                    false => self.checks.get(check).and_then(CheckSchedule::state),
+                }
+            });
+            actions.extend(election.tick(election_result, check, self.maintenance.contains(name), now));
+            !election.has_ended()
+        });
+        self.checks.retain(|_, check| {
+            actions.extend(check.tick(now, rng));
+            !check.has_ended()
+        });
+        self.handlers.tick(|script| self.jobs.first_position(script), now, &mut actions);
+        actions
+    }
+
+    fn report_checks(&mut self, actions: &mut Vec<Action>) {
+        let facts = self.checks.iter().filter(|(_, check)| check.is_configured()).map(|(name, check)| {
+            let is_out = self.maintenance.contains(name) || self.jobs.drains().contains_key(name);
+            (name, CheckFacts { is_passing: check.state().map(|state| state == CheckState::Passing), is_out })
+        });
+        if !facts.clone().eq(self.reported_checks.iter().map(|(name, facts)| (name, *facts))) {
+            self.reported_checks = facts.map(|(name, facts)| (name.clone(), facts)).collect();
+            actions.push(Action::Report(JobUpdate::Checks(self.reported_checks.clone())));
+        }
+    }
+
+    /// Returns the time at which [`Scripts::tick`] has to be called, even without another input.
+    pub fn next_deadline(&self) -> Moment {
+        let checks = self.checks.values().map(CheckSchedule::next_deadline);
+        checks
+            .chain([self.jobs.next_deadline(), self.handlers.next_deadline()])
+            .chain(self.elections.values().map(ElectionSchedule::next_deadline))
+            .fold(if self.actions.is_empty() { Moment::NEVER } else { Moment::ZERO }, Moment::min)
+    }
+
+    /// Returns the elections in which this member takes part. An election that was removed from the configuration is
+    /// included until its `stop` script has ended.
+    pub fn candidacies(&self) -> Vec<Candidacy> {
+        self.elections.values().map(ElectionSchedule::candidacy).collect()
+    }
+
+    /// Returns the tags that publish the state of each health check and this member's role in each election.
+    pub fn tags(&self) -> BTreeMap<Text, Text> {
+        let checks = self.checks.iter().filter_map(|(name, check)| Some((name, check.state()?.as_str())));
+        let drains = self.drains().keys().map(|name| (name, DRAINED));
+        let roles = self.elections.iter().map(|(name, election)| (name, election.published_role().as_str()));
+        checks.chain(drains).chain(roles).map(|(name, value)| (name.clone(), value.into())).collect()
+    }
+
+    /// Returns the checks whose tags are drained. When they change, the owner has to announce [`Scripts::tags`], store
+    /// them for the next agent, and confirm this with [`ScriptInput::DrainsPublished`].
+    pub fn drains(&self) -> &DrainMap {
+        self.jobs.drains()
+    }
+
+    /// Returns the state and the last output of each check, as text.
+    pub fn check_descriptions(&self) -> BTreeMap<Text, Text> {
+        self.checks
+            .iter()
+            .filter_map(|(name, check)| Some((name.clone(), check.describe()?.into())))
+            .collect()
+    }
+}
+
+/// Returns the election tags with which an agent starts. The initial role is `changing`, so that no other member takes
+/// over until the `stop` script has cleaned up after the agent's previous process.
+pub fn initial_tags(elections: &[ElectionConfig]) -> BTreeMap<Text, Text> {
+    let role = |config: &ElectionConfig| if config.is_witness { Role::Witness } else { Role::Changing };
+    elections.iter().map(|config| (config.name.clone(), role(config).as_str().into())).collect()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,268 @@
+//! This member's tags, which come from the configuration and from changes at run time.
+//!
+//! The changes are stored separately, so that a reload of the configuration does not revert them. If a tags file is
+//! configured, the configuration contains no tags, and the file contains the result of all changes.
+//!
+//! The results of health checks and the roles in elections are tags, too, but they are not written to the file. An
+//! operator can set such a tag to `maintenance`. Until the operator deletes it, this value hides the result of the
+//! check, or excludes the member from the election. Other values are refused, and ignored if an old tags file contains
+//! them.
+
+use super::run::CheckState;
+use crate::model::{Tags, Text};
+use crate::node::leader::Role;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Value that an operator can set for the tag of a health check or an election.
+const MAINTENANCE: &str = Role::Maintenance.as_str();
+
+/// Value that is announced instead of [`MAINTENANCE`] if the tags would exceed their size limit. The value fits into
+/// the space that is reserved for the result of a check, so that maintenance is always possible.
+const SHORT_MAINTENANCE: &str = "excluded";
+
+/// The current tags and their sources.
+#[derive(Clone, Debug, Default)]
+pub struct OwnTags {
+    configured: Tags,
+    set: BTreeMap<Text, Text>,
+    deleted: BTreeSet<Text>,
+    /// Results of the configured health checks, and this member's roles in elections, by tag name. The value is `None`
+    /// if a check has no result yet.
+    results: BTreeMap<Text, Option<Text>>,
+    /// This member's roles in elections that were removed from the configuration, until their `stop` scripts end.
+    ending: BTreeMap<Text, Text>,
+}
+
+/// Returns whether a tag value marks the leader of an election, or a member that is starting or ending its leadership.
+fn is_leader_role(result: &Text) -> bool {
+    *result == Role::Active.as_str() || *result == Role::Changing.as_str()
+}
+
+impl OwnTags {
+    /// Creates the initial tags from those of the configuration and those of the tags file.
+    pub fn new(configured: Tags, stored: BTreeMap<Text, Text>) -> OwnTags {
+        OwnTags { configured, set: stored, ..OwnTags::default() }
+    }
+
+    /// Returns the tags that are announced to the cluster.
+    pub fn effective_tags(&self) -> Tags {
+        let shown = |name: &Text, maintenance: &str| match self.results.get(name).cloned().flatten() {
+            // A leader in maintenance keeps announcing its role until the election's `stop` script has ended.
+            result if self.is_in_maintenance(name) && !result.as_ref().is_some_and(is_leader_role) => {
+                Some(maintenance.into())
+            }
+            result => result,
+        };
+        let mut tags = self.tags_with_results(|name| shown(name, MAINTENANCE));
+        if tags.encode().is_err() {
+            tags = self.tags_with_results(|name| shown(name, SHORT_MAINTENANCE));
+        }
+        // The tag of an election that is no longer configured is omitted if it exceeds the size limit. This is safe,
+        // because a second leader would still need the votes of the other members.
+        let all = Tags(tags.0.clone().into_iter().chain(self.ending.clone()).collect());
+        if all.encode().is_ok() { all } else { tags }
+    }
+
+    /// Returns this member's tags, calling `result` to get the value of each tag of a health check or an election.
+    fn tags_with_results(&self, result: impl Fn(&Text) -> Option<Text>) -> Tags {
+        let mut tags = self.apply_overrides(&self.configured);
+        for name in self.results.keys() {
+            tags.0.remove(name);
+            tags.0.extend(result(name).map(|value| (name.clone(), value)));
+        }
+        tags
+    }
+
+    /// Returns whether an operator has set the tag of a check or an election to `maintenance`.
+    pub fn is_in_maintenance(&self, name: &Text) -> bool {
+        self.set.get(name).is_some_and(|value| value.as_bytes() == MAINTENANCE.as_bytes())
+    }
+
+    /// Returns an error if the tags would exceed the size limit with the longest possible results of all checks.
+    fn check_size(&self) -> Result<(), String> {
+        let tags = self.tags_with_results(|_| Some(CheckState::LONGEST.into()));
+        tags.encode().map(drop).map_err(|error| error.to_string())
+    }
+
+    /// Stores the results of the health checks and the roles in elections. Returns whether anything has changed.
+    pub fn update_results(&mut self, mut results: BTreeMap<Text, Text>) -> bool {
+        let mut is_new = false;
+        for (name, result) in &mut self.results {
+            let found = results.remove(name);
+            is_new |= *result != found;
+            *result = found;
+        }
+        results.retain(|_, result| is_leader_role(result));
+        is_new |= self.ending != results;
+        self.ending = results;
+        is_new
+    }
+
+    /// Applies the run-time changes to the configured tags.
+    fn apply_overrides(&self, configured: &Tags) -> Tags {
+        let mut tags = configured.clone();
+        tags.0.retain(|key, _| !self.deleted.contains(key));
+        tags.0.extend(self.set.clone());
+        tags
+    }
+
+    /// Deletes tags, then sets others. Returns the tags to announce to the cluster. Deleting the tag of a health check
+    /// takes the check out of maintenance.
+    pub fn set_and_delete(&mut self, set: BTreeMap<Text, Text>, delete: Vec<Text>) -> Result<Tags, String> {
+        let mut new = self.clone();
+        for key in delete {
+            new.set.remove(&key);
+            // Record the deletion even if the tag is not configured now, because a reload may add the tag.
+            if !new.results.contains_key(&key) {
+                new.deleted.insert(key);
+            }
+        }
+        let is_result = |(key, value): &(&Text, &Text)| {
+            self.results.contains_key(*key) && value.as_bytes() != MAINTENANCE.as_bytes()
+        };
+        if let Some((key, value)) = set.iter().find(is_result) {
+            return Err(format!(
+                "tag '{key}' has the result of a check or election and cannot be set to '{value}'; it can be set to \
+                 '{MAINTENANCE}', until it is deleted"
+            ));
+        }
+        for (key, value) in set {
+            new.deleted.remove(&key);
+            new.set.insert(key, value);
+        }
+        new.check_size()?;
+        *self = new;
+        Ok(self.effective_tags())
+    }
+
+    /// Returns a copy that uses a new configuration and keeps the run-time changes. Returns an error if the tags exceed
+    /// the size limit. `names` contains the names of all checks and elections. `warn` receives a warning for each
+    /// run-time tag that has one of these names.
+    pub fn with_config<'a>(
+        &self,
+        configured: Tags,
+        names: impl IntoIterator<Item = &'a Text>,
+        mut warn: impl FnMut(String),
+    ) -> Result<OwnTags, String> {
+        let results = names.into_iter().map(|name| (name.clone(), None)).collect();
+        let mut new = OwnTags { configured, results, ..self.clone() };
+        let known = self.results.iter().filter_map(|(name, result)| Some((name.clone(), result.clone()?)));
+        new.update_results(known.chain(self.ending.clone()).collect());
+        new.check_size()?;
+        for (name, value) in new.results.keys().filter_map(|name| new.set.get_key_value(name)) {
+            warn(match new.is_in_maintenance(name) {
+                true => format!("'{name}' is in maintenance; 'serf tags -delete {name}' ends that"),
+                false => {
+                    format!("Tag '{name}={value}' is ignored: the tag has the result of a check or election")
+                }
+            });
+        }
+        Ok(new)
+    }
+
+    /// Returns the tags for the tags file.
+    pub fn tags_to_store(&self) -> Tags {
+        self.apply_overrides(&self.configured)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn tags(pairs: &[&str]) -> Tags {
+        Tags::from_pairs(pairs).unwrap()
+    }
+
+    fn change(own: &mut OwnTags, set: &[&str], delete: &[&str]) -> Result<String, String> {
+        let delete = delete.iter().map(|key| Text::from(*key)).collect();
+        own.set_and_delete(tags(set).0, delete).map(|t| t.to_string())
+    }
+
+    #[test]
+    fn changes_at_run_time_survive_reload() {
+        let mut own = OwnTags::new(tags(&["role=web", "rack=1", "dc=a"]), BTreeMap::new());
+        assert_eq!(
+            change(&mut own, &["role=db", "new=x"], &["rack", "none"]),
+            Ok("dc=a,new=x,role=db".into())
+        );
+        // Tags are deleted before others are set.
+        assert_eq!(change(&mut own, &["new=y"], &["new"]), Ok("dc=a,new=y,role=db".into()));
+        let reloaded = own.with_config(tags(&["role=web", "rack=2", "none=1", "dc=b"]), &[], drop).unwrap();
+        assert_eq!(reloaded.effective_tags(), tags(&["dc=b", "new=y", "role=db"]));
+        let back = reloaded.with_config(Tags::default(), &[], drop).unwrap();
+        assert_eq!(back.effective_tags(), tags(&["new=y", "role=db"]));
+    }
+
+    #[test]
+    fn tags_are_unchanged_if_new_ones_are_too_large() {
+        let mut own = OwnTags::new(tags(&["a=b"]), BTreeMap::new());
+        let long = format!("long={}", "x".repeat(600));
+        assert!(change(&mut own, &[&long], &["a"]).unwrap_err().contains("exceeds limit of 512 bytes"));
+        assert!(own.with_config(tags(&[&long]), &[], drop).is_err());
+        assert_eq!(own.effective_tags(), tags(&["a=b"]));
+    }
+
+    #[test]
+    fn check_results_are_announced_but_not_stored() {
+        let restore = |stored: Tags| OwnTags::new(Tags::default(), stored.0);
+        let check = Text::from("web");
+        let mut own = OwnTags::default().with_config(Tags::default(), [&check], drop).unwrap();
+        let result = || BTreeMap::from([(Text::from("web"), Text::from("passing"))]);
+        assert!(own.update_results(result()) && !own.update_results(result()));
+        assert!(
+            change(&mut own, &["a=b", "web=mine"], &[]).unwrap_err().contains("can be set to 'maintenance'")
+        );
+        assert_eq!(change(&mut own, &["a=b"], &[]), Ok("a=b,web=passing".into()));
+        let long = |length| format!("long={}", "x".repeat(length));
+        let fits = |length: &usize| tags(&[&long(*length), "web=passing"]).encode().is_ok();
+        let full = long((0..512).rev().find(fits).unwrap());
+        assert!(change(&mut own, &[&full], &["a"]).is_err(), "'critical' is longer than 'passing'");
+        assert_eq!(own.tags_to_store(), tags(&["a=b"]));
+        assert_eq!(own.with_config(Tags::default(), &[], drop).unwrap().effective_tags(), tags(&["a=b"]));
+
+        // Maintenance survives a restart, and ends when the tag is deleted.
+        assert_eq!(change(&mut own, &["web=maintenance"], &[]), Ok("a=b,web=maintenance".into()));
+        assert!(own.update_results(BTreeMap::from([("web".into(), "critical".into())])));
+        let again = |stored: Tags, warnings: &mut Vec<String>| {
+            restore(stored).with_config(Tags::default(), [&check], |why| warnings.push(why)).unwrap()
+        };
+        let mut warnings = Vec::new();
+        assert_eq!(
+            again(own.tags_to_store(), &mut warnings).effective_tags(),
+            tags(&["a=b", "web=maintenance"])
+        );
+        assert!(warnings[0].contains("is in maintenance"), "{warnings:?}");
+        assert_eq!(change(&mut own, &[], &["web"]), Ok("a=b,web=critical".into()));
+
+        // A value that was set before the check existed is ignored.
+        let mut warnings = Vec::new();
+        assert_eq!(again(tags(&["web=passing"]), &mut warnings).effective_tags(), Tags::default());
+        assert!(warnings[0].contains("'web=passing' is ignored"), "{warnings:?}");
+    }
+
+    #[test]
+    fn role_is_announced_if_the_tags_are_full_or_the_election_is_removed() {
+        let role = |role: &str| BTreeMap::from([(Text::from("vip"), Text::from(role))]);
+        let shown =
+            |own: &OwnTags| own.effective_tags().value("vip").map(Text::to_string).unwrap_or_default();
+        let mut own = OwnTags::default().with_config(Tags::default(), [&"vip".into()], drop).unwrap();
+        own.update_results(role("active"));
+        (0..512)
+            .rev()
+            .find(|length| change(&mut own, &[&format!("long={}", "x".repeat(*length))], &[]).is_ok());
+        change(&mut own, &["vip=maintenance"], &[]).unwrap();
+        assert_eq!(shown(&own), "active");
+        own.update_results(role("maintenance"));
+        assert_eq!((shown(&own).as_str(), own.effective_tags().encode().is_ok()), ("excluded", true));
+        change(&mut own, &[], &["long"]).unwrap();
+        assert_eq!(shown(&own), "maintenance");
+
+        change(&mut own, &[], &["vip"]).unwrap();
+        own.update_results(role("active"));
+        own = own.with_config(Tags::default(), &[], drop).unwrap();
+        assert_eq!(shown(&own), "active");
+        assert!(own.update_results(role("changing")) && shown(&own) == "changing");
+        assert!(own.update_results(BTreeMap::new()) && shown(&own).is_empty());
+    }
+}
