@@ -259,8 +259,8 @@ fn catch_interrupts(interrupted: &Arc<AtomicBool>) -> std::io::Result<Vec<c_int>
     Ok(signals)
 }
 
-/// Calls `follow` with the run. A separate thread cancels the run on a signal, because `follow` may be blocked by a full
-/// pipe.
+/// Calls `follow` with the run. A separate thread cancels the run on a signal, because `follow` may be blocked by a
+/// full pipe.
 fn cancel_on_signal<T>(
     mut run: Run,
     signals: &[c_int],
@@ -278,8 +278,8 @@ fn cancel_on_signal<T>(
     ending
 }
 
-/// Adds the records of a run to the report until the run has ended. Returns the reason if the run has failed as a whole.
-/// The connection is closed afterwards, so that no batch starts while the report is printed.
+/// Adds the records of a run to the report until the run has ended. Returns the reason if the run has failed as a
+/// whole. The connection is closed afterwards, so that no batch starts while the report is printed.
 fn follow_run(
     mut run: Run,
     mut max_silence: Duration,

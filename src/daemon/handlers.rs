@@ -12,8 +12,9 @@
 //! Architecture invariant: the thread waits only for its poll, and never for a script.
 //!
 //! [`HandlerSender`] sends an event to the thread, whose state is [`HandlerActor`]. [`Scripts`] decides when each
-//! script runs, and `run` manages the process of a script. `orphans` handles processes that scripts leave behind. If the
-//! agent has a snapshot, each script of `serf run` has a `keeper` process, which records its outcome in `job_files`.
+//! script runs, and `run` manages the process of a script. `orphans` handles processes that scripts leave behind. If
+//! the agent has a snapshot, each script of `serf run` has a `keeper` process, which records its outcome in
+//! `job_files`.
 
 mod environment;
 mod exit_code;
@@ -306,8 +307,8 @@ impl HandlerActor {
         wait_for_events(Self::NAME, &mut self.poll, polled, timeout)
     }
 
-    /// Takes over the drains and the jobs of earlier agents. For a job that is still running, starts a process that waits
-    /// for its outcome.
+    /// Takes over the drains and the jobs of earlier agents. For a job that is still running, starts a process that
+    /// waits for its outcome.
     fn recover_jobs(&mut self) {
         let Some(files) = &self.job_files else { return };
         let (jobs, now) = (files.read_jobs(), self.clock.now());

@@ -12,7 +12,8 @@ const STOP_SCRIPT_MARGIN: Duration = Duration::from_secs(3);
 
 impl Daemon {
     /// Withdraws from all elections before this agent leaves or stops. Waits until the `stop` scripts have ended.
-    /// Otherwise a new leader could start the service while it is still running here. Jobs that have not started end too.
+    /// Otherwise a new leader could start the service while it is still running here. Jobs that have not started end
+    /// too.
     pub(super) fn withdraw_from_elections(&mut self) {
         let status = self.services.handlers.sender.status().clone();
         let have_ended = || status.results().is_some_and(|results| !results.has_elections);

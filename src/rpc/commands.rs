@@ -123,7 +123,7 @@ commands! {
     "list-keys" ListKeys(ListKeysCall) -> KeyResponse, Long;
     /// Runs a handler on members and streams the results.
     "run" Run(RunCall) -> RunReply, Usual;
-    /// The same as `run`, with the same fields. Agents that would ignore some of the fields refuse this name.
+    /// The same as `run`. Agents that would ignore some of the fields refuse this name.
     "rollout" Rollout(RolloutCall) -> RunReply, Usual;
 }
 

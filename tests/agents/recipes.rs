@@ -261,10 +261,9 @@ fn with_web_servers(claim: fn(u8) -> Option<Hosts>, act: impl FnOnce(&Machine)) 
     let Some(hosts) = claim(6) else { return };
     let machines: [Machine; 6] = boot(&hosts);
     let [balancer, servers @ ..] = &machines;
-    let [script, handler, _] = steps(DEPLOY);
+    let [handler, _] = steps(DEPLOY);
     let mut agents = vec![balancer.agent(&hosts, 1, &[])];
     for (number, server) in (2..).zip(servers) {
-        server.write("etc/serf/deploy.sh", &script);
         server.write("etc/serf/deploy.json", &handler);
         server.write("etc/serf/check.json", &recipe("A check takes a host out of rotation"));
         // The server is gone for a moment, and the version `bad` has no pages. The script waits for the new server,
@@ -289,17 +288,21 @@ fn with_web_servers(claim: fn(u8) -> Option<Hosts>, act: impl FnOnce(&Machine)) 
 }
 
 fn deploy_good_and_bad_version(balancer: &Machine) {
-    let [_, _, deploy] = steps(DEPLOY);
-    let report = |version: &str| {
-        let command = balancer.start_recipe(&format!("{} || true", deploy.trim().replace("v1.2", version)));
+    let [_, deploy] = steps(DEPLOY);
+    let report = |arguments: &str| {
+        let command =
+            balancer.start_recipe(&format!("{} || true", deploy.trim().replace("deploy v1.2", arguments)));
         wait_until(within(200), "the deploy ends", || command.shows("members succeeded"));
         command.text()
     };
-    let good = report("v2");
+    let good = report("deploy v2");
     assert!(good.starts_with("n2, n3, n4, n5, n6: ok\n"), "{good}");
     wait_for(balancer, 8080, "v2");
-    let bad = report("bad");
-    assert!(bad.starts_with("n4, n5, n6: skipped\nn2, n3: failed with status 22\n"), "{bad}");
+    let bad = report("-timeout=8s deploy bad");
+    assert!(bad.starts_with("n4, n5, n6: skipped\n") && bad.contains("0 of 5 members succeeded"), "{bad}");
+    wait_until(soon(), "two hosts stay out", || {
+        balancer.try_run("[ $(serf members -tag=web=drained | wc -l) = 2 ]")
+    });
 }
 
 #[test]
@@ -342,7 +345,16 @@ fn leader_reboots_one_host_after_the_other_and_itself_last() {
         agents[at].kill();
         agents[at] = start(at);
     }
+    // The fake reboot has left `serf run` alive, which therefore asks the new agent. That one has no snapshot.
     wait_until(soon(), "the leader reports", || jobs[order[2]].shows("2 of 3 members succeeded"));
+
+    // In the next night, a host is missing that has left at its shutdown.
+    agents[order[0]].ctl(&["leave"]).expect_success();
+    let leader = &machines[order[2]];
+    wait_until(soon(), "the host has left", || leader.try_run("serf members -status=left | grep left"));
+    let refusal = leader.try_run(job.lines().last().unwrap()).unwrap_err();
+    assert!(refusal.contains("of the 3 expected members are alive"), "{refusal}");
+    assert_eq!(fs::read_to_string(&reboots).unwrap(), expected);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! `serf run`: the selection of the targets, their results, and the report. `rollouts` tests batches, checks and
-//! reboots.
+//! drains, and `restarts` the scripts that restart their agent or host.
 
+mod restarts;
 mod rollouts;
 
 use crate::harness::netns::Hosts;
@@ -11,6 +12,8 @@ use crate::harness::{
     soon, wait_until,
 };
 use serde_json::{Value, json};
+use serf::rpc::record::{RunCall, RunRecord};
+use serf::rpc::{Client, ClientConfig};
 use std::fs;
 use std::time::Duration;
 
@@ -112,6 +115,13 @@ fn tags_match_as_a_whole_and_mistakes_run_nothing() {
         ("-batch=101% note", "invalid batch size '101%'"),
         ("-batch= note", "-batch needs a value"),
         ("note -batch=1", "must come before"),
+        ("note -nodes=web", "'-nodes=web' looks like a flag"),
+        ("note --bacth=1", "looks like a flag"),
+        ("note \u{2013}reboot-now", "looks like a flag"),
+        ("-expect=5 note", "only 4 of the 5 expected members are alive"),
+        ("-expect=0 note", "greater than 0"),
+        ("-drain=1s note", "-drain needs -check"),
+        ("-batch=1 -check=wbe note", "there is no check 'wbe'; the script has not run"),
         ("-timeout=25h note", "the timeout must be between"),
         ("-check=wbe note", "there is no check 'wbe'; the script has not run"),
         ("_serf_ping", "cannot be the name"),
@@ -124,6 +134,15 @@ fn tags_match_as_a_whole_and_mistakes_run_nothing() {
     assert!(run(&agents[0], "-tag=role=web note").expect_success().starts_with("web: ok\n1 of 1"));
     assert!(run(&agents[0], "-tag=role=web|db note").expect_success().starts_with("db, web: ok\n2 of 2"));
     assert_eq!(fs::read_to_string(&ran).unwrap().lines().count(), 3);
+
+    assert!(run(&agents[0], "-node=db -- note -nodes=web").expect_success().starts_with("db: ok\n"));
+    for command in ["event", "query"] {
+        let warned = agents[0].ctl(&[command, "other", "-nodes=web"]);
+        assert!(
+            warned.code() == Some(0) && warned.stderr.contains("Warning: '-nodes=web' looks like a flag"),
+            "{warned}"
+        );
+    }
 
     agents[3].ctl(&["leave"]).expect_success();
     agents[3].wait_exit(soon());
@@ -245,6 +264,29 @@ fn script_runs_once_and_its_result_arrives_despite_packet_loss() {
     }
     let expected: String = (0..6).map(|round| format!("{round}\n").repeat(3)).collect();
     assert_eq!(fs::read_to_string(&ran).unwrap(), expected);
+}
+
+#[test]
+fn library_client_runs_a_handler() {
+    let net = Network::claim();
+    let agents = net.cluster_with(["a", "b"], |spec| with_handlers(spec, &["query:echo=cat"]));
+    wait_for_all(&agents);
+    let mut client = Client::connect(&ClientConfig::new(agents[0].rpc().to_string())).unwrap();
+    client.monitor("debug").unwrap();
+    let mut call = RunCall::default();
+    (call.name, call.payload, call.batch, call.expect) = ("echo".into(), b"hi".into(), "1".into(), 2);
+    let run = client.run(&call).unwrap();
+    assert_eq!(run.members(), ["a", "b"]);
+    let describe = |record: RunRecord| {
+        format!("{} {:?} {}{}", record.kind, record.members, record.result, record.output.escape_ascii())
+    };
+    assert_eq!(
+        run.map(|record| describe(record.unwrap())).collect::<Vec<_>>().join("\n"),
+        ["b", "a"]
+            .map(|name| format!("batch [\"{name}\"] \noutput [\"{name}\"] hi\\n\nresult [\"{name}\"] ok\n"))
+            .concat()
+            + "done [] "
+    );
 }
 
 #[test]

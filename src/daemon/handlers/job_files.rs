@@ -28,8 +28,8 @@ const OWN_PROGRAM: &str = "/proc/self/exe";
 const DRAINS: &str = "drains";
 /// Number of finished jobs whose files are kept.
 const MAX_FINISHED_JOBS: usize = 16;
-/// Maximum number of handlers of a job that is recovered, and maximum size of a file in bytes. Only damaged files exceed
-/// them.
+/// Maximum number of handlers of a job that is recovered, and maximum size of a file in bytes. Only damaged files
+/// exceed them.
 const MAX_PARTS: usize = 1024;
 const MAX_FILE_SIZE: u64 = 256 * 1024;
 

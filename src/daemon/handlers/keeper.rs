@@ -83,7 +83,8 @@ fn run_script(script: Text, time: Duration, agent: u32) -> io::Result<JobOutcome
     let (clock, mut poll, mut input) = (Clock::start(), Poll::new()?, Vec::new());
     io::stdin().read_to_end(&mut input)?;
     let mut sigchld = register_sigchld(poll.registry(), Token(0))?;
-    // Scripts send signals to `$PPID` to reload or stop the agent. `command` keeps a shell going that refuses the change.
+    // Scripts send signals to `$PPID` to reload or stop the agent. `command` keeps a shell going that refuses the
+    // change.
     let prefix = format!("command eval PPID={agent} 2>/dev/null; ");
     let command = shell_command(&[prefix.as_bytes(), script.as_bytes()].concat().into());
     let (id, now) = (ScriptId::Job(JobId::default(), 0), clock.now());

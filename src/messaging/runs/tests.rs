@@ -1,1 +1,255 @@
+//! Tests of the rules of callers and targets, with responses that are written by hand. `tests/simulation` runs both
+//! together.
 
+use super::turn::Subject;
+use super::*;
+use crate::membership::tests::{MS, S, TestMember, addr, name};
+use crate::messaging::event_filter::EventFilter;
+use crate::model::{CheckFacts, HostFacts, JobId, JobOutcome, JobResult, JobUpdate, LamportTime, Moment};
+use crate::wire::message::{Query, QueryResponse, ResponseKind, Source};
+use crate::wire::payload::job::{Answer, JobRequest, JobState, RunMessage, Ticket};
+use fastrand::Rng;
+use std::time::Duration;
+
+/// Run of the local member on `a`, `b` and `c`, or on some of them.
+struct Caller {
+    table: TestMember,
+    rollout: Rollout,
+    now: Moment,
+    /// Batches, results and the end that were reported since the last call of [`Caller::take_reports`].
+    reports: Vec<String>,
+}
+
+impl Caller {
+    fn start(targets: &str, change: impl FnOnce(&mut RunParams)) -> Caller {
+        let (table, targets) = (TestMember::with(&["a", "b", "c"]), targets.split(' ').map(name).collect());
+        let mut params = RunParams { name: "deploy".into(), targets, timeout: S(60), ..RunParams::default() };
+        change(&mut params);
+        let rollout = Rollout::new(params, 8, 1024, &table.members).unwrap();
+        let mut caller = Caller { table, rollout, now: Moment::ZERO + S(100), reports: Vec::new() };
+        caller.wait(Duration::ZERO);
+        caller
+    }
+
+    /// Starts a run with `-reboot` on `a`, which is in its first boot.
+    fn rebooting() -> Caller {
+        let mut caller = Caller::start("a", |params| params.reboot = true);
+        caller.respond("a", Subject::Script, ready(1, 1));
+        assert_eq!(caller.take_reports(), "batch a");
+        caller
+    }
+
+    fn step(&mut self, step: impl FnOnce(&mut Rollout, &mut RunContext)) {
+        let (mut out, members) = (RolloutOutput::default(), &self.table.members);
+        step(
+            &mut self.rollout,
+            &mut RunContext { members, now: self.now, ltime: LamportTime(1), out: &mut out },
+        );
+        let list = |names: Vec<_>| names.iter().map(ToString::to_string).collect::<Vec<String>>().join(" ");
+        self.reports.extend(out.progress.into_iter().filter_map(|progress| match progress {
+            RunProgress::Batch(names) => Some(format!("batch {}", list(names))),
+            RunProgress::Result(names, outcome) => Some(format!("{}: {outcome}", list(names))),
+            RunProgress::Done(error) => error,
+            RunProgress::Started(_) | RunProgress::Output { .. } => None,
+        }));
+    }
+
+    fn wait(&mut self, time: Duration) {
+        let end = self.now + time;
+        while !self.rollout.is_done() && self.rollout.next_deadline() <= end {
+            self.now = self.now.max(self.rollout.next_deadline());
+            self.step(Rollout::tick);
+        }
+        self.now = end;
+    }
+
+    fn respond(&mut self, from: &str, subject: Subject, state: JobState) {
+        let (ltime, id, from, kind) = (LamportTime(1), 8 + subject as u32, name(from), ResponseKind::Payload);
+        let response = QueryResponse { ltime, id, from, kind, payload: state.encode(), is_relayed: false };
+        self.step(|rollout, ctx| rollout.handle_response(response, ctx));
+        self.wait(MS(1));
+    }
+
+    fn answer(&mut self, from: &str, is_passing: bool) {
+        let check = Some(CheckFacts { is_passing: Some(is_passing), is_out: false });
+        let answer = Answer { sent: self.now, has_handler: true, check, ..Answer::default() };
+        self.respond(from, Subject::Question, JobState::Answer(answer));
+    }
+
+    fn take_reports(&mut self) -> String {
+        std::mem::take(&mut self.reports).join("; ")
+    }
+}
+
+fn ready(process: u64, boot: u64) -> JobState {
+    JobState::Ready {
+        process,
+        now: Moment::ZERO,
+        host: Some(HostFacts { boot: Some(boot), keeps_jobs: false }),
+    }
+}
+
+fn running(has_started: bool) -> JobState {
+    JobState::Running { has_started: Some(has_started), time_left: S(60) }
+}
+
+fn killed_by(signal: u8) -> JobState {
+    JobState::ended(JobOutcome { signal: Some(signal), ..JobResult::Failed.with_message("") })
+}
+
+#[test]
+fn reboot_without_a_result_needs_a_started_script_and_a_new_boot() {
+    let ok = || JobState::ended(JobOutcome::default());
+    for (states, boot, expected) in [
+        (vec![running(false), JobState::Restarted], 2, "a: lost (the agent has restarted)"),
+        (vec![running(true), JobState::Restarted], 1, "a: lost (the agent has restarted)"),
+        (
+            vec![running(true), JobState::Restarted],
+            2,
+            "a: ok (the host has rebooted before the script ended)",
+        ),
+        (vec![killed_by(15)], 1, "a: failed with signal 15"),
+        (vec![killed_by(15)], 2, "a: ok (the host has rebooted before the script ended)"),
+        (vec![killed_by(11)], 2, "a: failed with signal 11"),
+        (vec![ok()], 1, "a: ok"),
+    ] {
+        let mut caller = Caller::rebooting();
+        states.iter().for_each(|state| caller.respond("a", Subject::Script, state.clone()));
+        caller.respond("a", Subject::Reboot, ready(2, boot));
+        caller.wait(S(70));
+        assert_eq!(caller.take_reports(), expected, "{states:?}");
+    }
+}
+
+#[test]
+fn restart_before_the_end_of_the_script_counts_only_if_the_host_stays_up() {
+    let mut caller = Caller::rebooting();
+    let (outcome, time_left) = Default::default();
+    caller.respond(
+        "a",
+        Subject::Script,
+        JobState::Ended { outcome, output_follows: false, time_left, successor: Some(2) },
+    );
+    caller.wait(S(9));
+    caller.respond("a", Subject::Reboot, ready(2, 1));
+    assert_eq!(caller.take_reports(), "");
+    caller.wait(S(1));
+    caller.respond("a", Subject::Reboot, ready(2, 1));
+    assert_eq!(caller.take_reports(), "a: ok");
+}
+
+#[test]
+fn sick_targets_go_first_and_alone_and_have_to_stay_healthy() {
+    let mut caller = Caller::start("a b c", |params| {
+        (params.batch, params.check) = (Some(BatchSize::Members(2)), Some("web".into()));
+    });
+    caller.answer("a", true);
+    caller.answer("b", false);
+    assert_eq!(caller.take_reports(), "", "c has not answered");
+    caller.answer("c", true);
+    for subject in [Subject::Script, Subject::Check] {
+        caller.respond("b", subject, ready(1, 1));
+        caller.respond("b", subject, JobState::ended(JobOutcome::default()));
+    }
+    assert_eq!(caller.take_reports(), "batch b; b: ok");
+    caller.answer("b", false);
+    caller.wait(S(3));
+    let why = "check 'web' no longer passes on 'b' after its turn";
+    assert_eq!(caller.take_reports(), format!("a c: skipped ({why}); {why}"));
+}
+
+#[test]
+fn release_1_1_0_takes_part_in_rollouts_unless_they_drain() {
+    for (drain, expected) in [(S(0), "batch a"), (S(5), "a: skipped ('a' runs release 1.1.0")] {
+        let mut caller = Caller::start("a", |params| {
+            (params.batch, params.check, params.drain) =
+                (Some(BatchSize::Members(1)), Some("web".into()), drain);
+        });
+        caller.respond("a", Subject::Question, JobState::Restarted);
+        let reports = caller.take_reports();
+        assert!(reports.starts_with(expected), "{reports}");
+    }
+}
+
+/// Target with the handler `x`.
+#[derive(Default)]
+struct Target(Jobs);
+
+impl Target {
+    /// Returns the response to a message in the second `second`, and whether the scripts get an event.
+    fn receive(&mut self, id: u32, message: RunMessage, second: u64) -> (Option<JobState>, bool) {
+        let query = Query {
+            ltime: LamportTime(1),
+            id,
+            source: Source { node: name("a"), addr: addr("a") },
+            filters: Vec::new(),
+            ack: false,
+            no_broadcast: true,
+            relay_factor: 0,
+            timeout_ms: 1,
+            name: RUN_QUERY.into(),
+            payload: message.encode(),
+        };
+        let (handlers, mut out) = ([EventFilter::Query(Some("x".into()))], JobOutput::default());
+        self.0.handle_request(
+            &query,
+            &handlers,
+            false,
+            Moment::ZERO + S(second),
+            &mut Rng::with_seed(1),
+            &mut out,
+        );
+        (out.responses.pop().and_then(|response| JobState::decode(&response.payload)), !out.events.is_empty())
+    }
+
+    /// Returns a request whose ticket was issued in the second `id`, and is valid for an hour.
+    fn request(&mut self, id: u32) -> JobRequest {
+        let (Some(JobState::Ready { process, now: issued, .. }), _) =
+            self.receive(id, RunMessage::TicketRequest, id.into())
+        else {
+            panic!("no ticket")
+        };
+        JobRequest {
+            ticket: Ticket { process, issued, deadline: issued + S(3600) },
+            name: "x".into(),
+            ..JobRequest::default()
+        }
+    }
+
+    fn send_request(&mut self, id: u32, second: u64) -> (Option<JobState>, bool) {
+        let request = self.request(id);
+        self.receive(id, RunMessage::Job(request), second)
+    }
+}
+
+#[test]
+fn copies_of_a_request_start_nothing_even_after_the_job_is_forgotten() {
+    let mut target = Target::default();
+    for id in 0..256 {
+        assert!(target.send_request(id, 1000).1);
+        assert!(matches!(target.send_request(id, 1000), (Some(JobState::Running { .. }), false)));
+    }
+    assert_eq!(target.send_request(256, 1000), (None, false), "running jobs are never forgotten");
+    target.0.handle_update(
+        JobUpdate::Ended(JobId(5), JobOutcome::default()),
+        Moment::ZERO,
+        &mut JobOutput::default(),
+    );
+    assert!(target.send_request(256, 1000).1);
+    assert_eq!(target.send_request(5, 1000), (Some(JobState::Expired), false));
+    assert_eq!(target.send_request(900, 4500), (Some(JobState::Expired), false));
+    let foreign = JobRequest { name: "x".into(), ..JobRequest::default() };
+    assert_eq!(target.receive(900, RunMessage::Job(foreign), 1000), (Some(JobState::Restarted), false));
+}
+
+#[test]
+fn request_starts_nothing_if_its_withdrawal_has_overtaken_it() {
+    let mut target = Target::default();
+    let withdrawal = JobRequest { is_withdrawal: true, ..target.request(4) };
+    target.receive(4, RunMessage::Job(withdrawal), 5);
+    let (state, has_event) = target.send_request(4, 6);
+    assert!(
+        !has_event
+            && matches!(state, Some(JobState::Ended { outcome, .. }) if outcome.result == JobResult::Skipped)
+    );
+}

@@ -25,7 +25,8 @@ impl Client {
     /// use serf::rpc::record::{RunCall, RunRecord};
     /// use serf::rpc::{Client, ClientConfig};
     ///
-    /// let call = RunCall { name: "deploy".into(), batch: "1".into(), ..RunCall::default() };
+    /// let mut call = RunCall::default();
+    /// (call.name, call.batch) = ("deploy".into(), "1".into());
     /// for record in Client::connect(&ClientConfig::new("127.0.0.1:7373"))?.run(&call)? {
     ///     let record = record?;
     ///     if record.kind == RunRecord::RESULT {

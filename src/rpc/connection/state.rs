@@ -76,7 +76,8 @@ pub struct Connection {
     pub(super) queries: BTreeMap<u64, Option<Moment>>,
     /// Delay before the final record of a query is sent.
     pub(super) query_end_delay: Duration,
-    /// The client's `run` requests in progress, keyed by `Seq`. The value is false once the client has cancelled the run.
+    /// The client's `run` requests in progress, keyed by `Seq`. The value is false once the client has cancelled the
+    /// run.
     pub(super) runs: BTreeMap<u64, bool>,
     /// Received queries that the client may respond to.
     pub(super) received_queries: ReceivedQueries,

@@ -7,7 +7,8 @@ use crate::wire::msgpack::{DecodeError, Reader};
 use std::collections::BTreeMap;
 
 record! {
-    /// Request of `run`. Later releases can add fields, so complete it with `..RunCall::default()`.
+    /// Request of `run`. Start with `RunCall::default()`, and set the fields that you need.
+    #[non_exhaustive]
     pub RunCall {
         /// Number or percentage of targets per batch, such as `2` or `25%`. If empty, all targets form one batch.
         "Batch" batch: String,
@@ -43,12 +44,19 @@ record! {
 pub(crate) struct RolloutCall(pub(crate) RunCall);
 
 impl Field for RolloutCall {
+    const NAMES: &[&str] = RunCall::NAMES;
+
     fn read(r: &mut Reader) -> Result<Self, DecodeError> {
         RunCall::read(r).map(RolloutCall)
     }
 
     fn write(&self, out: &mut Vec<u8>) {
         self.0.write(out);
+    }
+
+    #[cfg(test)]
+    fn describe_encoding(at: &str, lines: &mut Vec<String>) {
+        RunCall::describe_encoding(at, lines);
     }
 }
 
@@ -64,6 +72,7 @@ record! {
 
 record! {
     /// Streamed record of the progress of a run. Fields that do not apply to the record's `Type` are empty.
+    #[non_exhaustive]
     pub RunRecord {
         /// Exit status of the script, if it has exited.
         "ExitStatus" exit_status: Option<u8>,

@@ -1,1 +1,102 @@
+//! Tests of the order of jobs and events, and of drains.
 
+use super::*;
+use crate::model::{Job, JobOptions, QueryEvent, QueryKey};
+
+impl Bench {
+    fn with_deploy() -> Bench {
+        let filters = vec![EventFilter::Query(Some("deploy".into())), EventFilter::User(None)];
+        Bench::new(|config| config.handlers.push(EventScript { filters, script: "old".into() }))
+    }
+
+    /// Passes a job with a timeout of a minute to the scripts, and returns the actions.
+    fn request(&mut self, id: u32, options: JobOptions) -> String {
+        let key = QueryKey { ltime: LamportTime(1), id };
+        let query =
+            QueryEvent { key, name: "deploy".into(), payload: Vec::new(), deadline: self.now + S(60) };
+        self.input(ScriptInput::Job(JobEvent::Run(Box::new(Job {
+            query,
+            time: S(60),
+            caller: "a".into(),
+            options,
+        }))))
+    }
+
+    fn input(&mut self, input: ScriptInput) -> String {
+        self.scripts.handle_input(input, self.now);
+        self.tick()
+    }
+}
+
+#[test]
+fn job_keeps_its_place_among_events_and_does_not_overlap_after_a_reload() {
+    let mut bench = Bench::with_deploy();
+    bench.send("first", 0);
+    bench.send("second", 0);
+    assert_eq!(bench.request(4, JobOptions::default()), "first");
+    bench.send("third", 0);
+    assert_eq!([(); 3].map(|()| bench.finish(Passing)), ["second", "old", "4 ok,third"]);
+    assert_eq!(bench.request(8, JobOptions::default()), "");
+    bench.reload(|config| config.handlers[0].script = "new".into());
+    assert_eq!((bench.tick(), bench.finish(Passing)), (String::new(), "new".into()));
+    bench.reload(|config| config.handlers[0].script = "newer".into());
+    assert_eq!(
+        (bench.request(12, JobOptions::default()), bench.finish(Critical)),
+        (String::new(), "8 failed,newer".into())
+    );
+}
+
+#[test]
+fn job_that_has_waited_gets_its_whole_time_or_does_not_start() {
+    let mut bench = Bench::with_deploy();
+    assert_eq!([4, 8, 12, 16].map(|id| bench.request(id, JobOptions::default())), ["old", "", "", ""]);
+    assert_eq!(bench.input(ScriptInput::Job(JobEvent::Withdraw(JobId(8)))), "8 skipped");
+    assert_eq!(bench.input(ScriptInput::Job(JobEvent::Withdraw(JobId(4)))), "", "the job has started");
+    bench.now += S(59);
+    bench.scripts.finish_run(&bench.running.remove(0), RunEnd::default(), bench.now);
+    let actions = bench.scripts.tick(&[], bench.now, &mut Rng::with_seed(1));
+    assert!(
+        matches!(&actions[..], [_, Action::Start(launch)] if launch.deadline == bench.now + S(60)),
+        "{actions:?}"
+    );
+    assert_eq!(bench.wait(), "16 timeout");
+    bench.reload(|config| config.is_stopping = true);
+    assert_eq!(bench.request(20, JobOptions::default()), "20 down");
+}
+
+#[test]
+fn drain_counts_from_its_announcement_and_a_withdrawal_undoes_it() {
+    let mut bench = Bench::with_deploy();
+    bench.reload(|config| {
+        add_check(config);
+        (config.checks[0].interval, config.checks[0].successes) = (S(1 << 30), 1);
+    });
+    assert_eq!(
+        (bench.tick(), bench.finish(Passing), bench.tags()),
+        ("check".into(), String::new(), "web=passing".into())
+    );
+    let drain = || JobOptions { check: Some("web".into()), drain: S(5), ..JobOptions::default() };
+    assert_eq!((bench.request(4, drain()), bench.tags()), (String::new(), "web=drained".into()));
+    bench.input(ScriptInput::Job(JobEvent::Withdraw(JobId(4))));
+    assert_eq!(bench.tags(), "web=passing");
+
+    bench.request(8, drain());
+    bench.now += S(10);
+    assert_eq!(bench.input(ScriptInput::DrainsPublished(bench.scripts.drains().clone())), "");
+    let announced = bench.now;
+    assert_eq!((bench.wait(), bench.now), ("old".into(), announced + S(5)));
+    bench.input(ScriptInput::EndDrain("web".into()));
+    assert_eq!((bench.finish(Critical), bench.tags()), ("8 failed".into(), "web=drained".into()));
+
+    bench.request(12, drain());
+    bench.input(ScriptInput::Job(JobEvent::Withdraw(JobId(12))));
+    assert_eq!(bench.tags(), "web=drained", "the drain of the failed job stays");
+    assert_eq!(
+        (bench.request(16, JobOptions::default()), bench.finish(Passing)),
+        ("old".into(), "16 ok,check".into())
+    );
+    assert_eq!(
+        (bench.tags(), bench.finish(Passing), bench.tags()),
+        ("web=drained".into(), String::new(), "web=passing".into())
+    );
+}

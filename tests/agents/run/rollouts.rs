@@ -1,4 +1,4 @@
-//! Batches, checks and reboots, and runs that are interrupted.
+//! Batches, checks, drains and reboots, and runs that are interrupted.
 
 use super::{run, wait_for_all, with_handlers};
 use crate::harness::{
@@ -61,6 +61,22 @@ impl Site {
         check_throughout(Duration::from_millis(700), "no other member begins", || self.has_begun(expected));
     }
 
+    /// Compares the tag of the check on a member, as `b` sees it.
+    fn check_tag(&self, name: &str, expected: &str) -> Result<(), String> {
+        let members = self.agents[1].members()?;
+        let tags = members.iter().find(|member| member.name == name).map(|member| &member.tags);
+        if tags.is_some_and(|tags| *tags == [("web".into(), expected.into())]) {
+            Ok(())
+        } else {
+            Err(format!("{tags:?}"))
+        }
+    }
+
+    #[track_caller]
+    fn wait_for_tag(&self, name: &str, expected: &str) {
+        wait_until(soon(), &format!("{name} is {expected}"), || self.check_tag(name, expected));
+    }
+
     /// Starts `serf run` on `b`.
     fn spawn(&self, arguments: &str) -> Child {
         self.create("steps");
@@ -76,7 +92,7 @@ impl Site {
 }
 
 #[track_caller]
-fn assert_ends(mut child: Child, code: i32, expected: &str) {
+pub(super) fn assert_ends(mut child: Child, code: i32, expected: &str) {
     wait_until(soon(), "the command ends", || child.try_wait().unwrap().ok_or(String::new()));
     let output = child.wait_with_output().unwrap();
     let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
@@ -189,12 +205,10 @@ fn reboot_waits_for_a_new_agent_and_its_check() {
     site.stops_at("ac");
     site.remove("sick-a");
     site.stops_at("abc");
+    // Without a snapshot, the next agent of the caller knows nothing about the script.
     site.agents[1].kill();
-    assert_ends(
-        child,
-        1,
-        "a, c: ok\nb: lost (the local agent is gone)\n2 of 3 members succeeded\nError reading",
-    );
+    site.agents[1] = site.agents[1].spec().start();
+    assert_ends(child, 1, "a, c: ok\nb: lost (the agent has restarted)\n2 of 3 members succeeded\n");
 }
 
 #[test]
@@ -243,4 +257,94 @@ fn interrupt_and_restarts_start_nothing_further() {
     site.agents[1].kill();
     assert_ends(child, 1, "a: ok\nb, d: skipped\nc: lost (the local agent is gone)\n");
     site.remove("hold-c");
+}
+
+#[test]
+fn rollout_asks_first_and_does_not_overlap_with_another() {
+    let mut site = Site::start();
+    site.create("sick-d");
+    run(&site.agents[0], "-node=d -check=web -timeout=1s step").expect_failure();
+    site.wait_for_tag("d", "warning");
+    site.create("steps");
+    let planned = "batch 1: d\nbatch 2: a, c\nbatch 3: b\nNothing has run";
+    assert_ends(site.spawn("-dry-run -batch=2 -check=web step"), 0, planned);
+    assert_ends(site.spawn("-dry-run -batch=2 setp"), 1, "a, b, c, d: no-handler\n");
+    site.has_begun("").unwrap();
+
+    site.create("hold-a");
+    let child = site.spawn("-batch=1 step");
+    site.stops_at("a");
+    let refused = run(&site.agents[2], "-batch=1 -node=c -node=d step").expect_failure();
+    assert!(refused.contains("another rollout of 'step' is in the way; it was started on 'b'"), "{refused}");
+    site.has_begun("a").unwrap();
+    site.remove("hold-a");
+    assert_ends(child, 0, "a, b, c, d: ok\n");
+    for line in ["of 'step' begins on a, b, c, d", "of 'step': batch 2 is c", "of 'step' has ended: 4 ok"] {
+        site.agents[1].wait_logged(1, line);
+    }
+    run(&site.agents[2], "-batch=1 -node=c -node=d step").expect_success();
+
+    site.agents[3].send_signal("TERM");
+    wait_until(soon(), "d has failed", || check_statuses(&[&site.agents[1]], &[("d", "failed")]));
+    assert_ends(site.spawn("-check=web step"), 1, "a, b, c: ok\nd: down\n");
+}
+
+#[test]
+fn drained_host_returns_after_a_success_and_maintenance_stays() {
+    let site = Site::start();
+    site.agents[2].ctl(&["tags", "-set=web=maintenance"]).expect_success();
+    site.wait_for_tag("a", "passing");
+    site.create("hold-a");
+    site.create("fail-a");
+    let child = site.spawn("-node=a -node=c -batch=1 -check=web -drain=100ms step");
+    site.stops_at("ac");
+    assert_eq!(site.read("steps"), "c\na\n");
+    site.wait_for_tag("a", "drained");
+    site.remove("hold-a");
+    assert_ends(child, 1, "c: ok\na: failed with status 1\n");
+    check_throughout(Duration::from_secs(2), "a stays out", || site.check_tag("a", "drained"));
+    site.agents[0].ctl(&["tags", "-delete=web"]).expect_success();
+    site.wait_for_tag("a", "passing");
+
+    assert_ends(site.spawn("-node=a -check=web -drain=100ms step"), 1, "a: failed");
+    site.wait_for_tag("a", "drained");
+    site.remove("fail-a");
+    assert_ends(site.spawn("-node=a -node=c -check=web -drain=100ms step"), 0, "a, c: ok");
+    site.wait_for_tag("a", "passing");
+    site.check_tag("c", "maintenance").unwrap();
+}
+
+#[test]
+fn check_that_stops_passing_ends_the_rollout() {
+    let site = Site::start();
+    site.wait_for_tag("c", "passing");
+    site.wait_for_tag("a", "passing");
+    site.create("hold-c");
+    let child = site.spawn("-node=a -node=c -batch=1 -check=web step");
+    site.stops_at("ac");
+    site.create("sick-a");
+    site.wait_for_tag("a", "warning");
+    site.remove("hold-c");
+    let report =
+        "a, c: ok\n2 of 2 members succeeded\nThe rollout has stopped: check 'web' no longer passes on 'a'";
+    assert_ends(child, 1, report);
+}
+
+#[test]
+fn each_signal_withdraws_a_script_that_has_not_started() {
+    let site = Site::start();
+    site.create("hold-a");
+    let first = site.spawn("-node=a step");
+    site.stops_at("a");
+    for (times, signal) in (2..).zip([Signal::INT, Signal::TERM, Signal::HUP]) {
+        let waiting = site.spawn("-node=a step");
+        site.agents[0].wait_logged(times, "Run 'step' for b (");
+        kill_process(Pid::from_child(&waiting), signal).unwrap();
+        site.agents[0].wait_logged(times - 1, "has ended: skipped (withdrawn before the script started)");
+        // On a busy machine, the confirmation can come too late, and the result is then `lost`.
+        assert_ends(waiting, 1, "a: ");
+    }
+    site.remove("hold-a");
+    assert_ends(first, 0, "a: ok\n");
+    check_throughout(Duration::from_secs(1), "no script starts", || site.has_begun(""));
 }
