@@ -3,10 +3,13 @@
 //!
 //! The simulator makes the choices with a random number generator, the fuzzer with its input bytes.
 
-use serf::messaging::runs::RUN_QUERY;
+// This file is included by its path, so the module needs an explicit path as well.
+#[path = "hostile_jobs.rs"]
+mod jobs;
+
 use serf::model::{
-    Ceilings, Coordinate, Incarnation, JobKind, JobOutcome, JobResult, LamportTime, MAX_ERROR, MAX_EXTENT,
-    Member, Moment, NodeName, QueryKey, Status, Tags, Text, UserEvent, Versions,
+    Ceilings, Coordinate, Incarnation, LamportTime, MAX_ERROR, MAX_EXTENT, Member, Moment, NodeName,
+    QueryKey, Status, Tags, Text, UserEvent, Versions,
 };
 use serf::wire::ballot::{Ballot, BallotKind, Offer, Turn};
 use serf::wire::coordinate;
@@ -16,7 +19,6 @@ use serf::wire::message::{
     JoinIntent, LeaveIntent, Message, Nack, PeerIntent, PeerRow, PeerState, Ping, PushPull, Query, QueryAge,
     QueryFilter, QueryResponse, Relay, ResponseKind, Source, Suspect, TcpProbeRefused, TcpProbeRequest,
 };
-use serf::wire::payload::job::{JobRequest, JobState, Ticket};
 use serf::wire::payload::keys::{NodeKeyResponse, write_key_request, write_key_response};
 use serf::wire::payload::write_conflict_response;
 use serf::wire::stream::StreamMessage;
@@ -254,7 +256,7 @@ impl<C: Choices> Liar<'_, C> {
         self.coin().then(|| BroadcastDigest { from: self.time(), to: self.time(), ids: self.word() })
     }
 
-    // ---- elections and jobs --------------------------------------------------------------
+    // ---- elections -----------------------------------------------------------------------
 
     /// Returns a ballot. Most ballots repeat the process, round and time of a known one, as a valid response does.
     fn ballot(&mut self) -> Ballot {
@@ -281,61 +283,6 @@ impl<C: Choices> Liar<'_, C> {
         };
         let election = self.pick(&[ELECTION, ELECTION, ELECTION, "version", ""]).into();
         Ballot { election, from: self.name(), process, round, kind }
-    }
-
-    /// Returns a query of `serf run`, which asks for a ticket or starts a job.
-    fn job_query(&mut self) -> Query {
-        let payload = if self.choices.below(3) == 0 { Vec::new() } else { self.job_request().encode() };
-        let query = Query { name: RUN_QUERY.into(), payload, ..self.query() };
-        if self.choices.below(4) == 0 {
-            return query;
-        }
-        // A member handles a job only if the sender is a member, and if the filter names the receiver alone.
-        let scene = self.scene;
-        let source = self.one_of(&scene.members).unwrap_or_else(|| self.source());
-        let receiver = scene.receiver.clone().unwrap_or_else(|| self.name());
-        Query { source, filters: vec![QueryFilter::Nodes(vec![receiver])], no_broadcast: true, ..query }
-    }
-
-    fn job_request(&mut self) -> JobRequest {
-        let now = self.scene.now;
-        let (issued, deadline) =
-            if self.coin() { (now, Moment::NEVER) } else { (self.moment(), self.moment()) };
-        let ticket = Ticket { process: self.process(), issued, deadline };
-        let kind = if self.coin() {
-            JobKind::Script { check: self.coin().then(|| self.text()) }
-        } else {
-            JobKind::Check
-        };
-        JobRequest { ticket, kind, name: self.text(), payload: self.bytes(40) }
-    }
-
-    fn job_state(&mut self) -> JobState {
-        match self.choices.below(7) {
-            0 | 1 => JobState::Ready { process: self.process(), now: self.moment() },
-            2 => JobState::Running,
-            3 => JobState::Restarted,
-            4 => JobState::Expired,
-            _ => JobState::Ended { outcome: self.job_outcome(), output_follows: self.coin() },
-        }
-    }
-
-    fn job_outcome(&mut self) -> JobOutcome {
-        use JobResult::{Down, Failed, Lost, NoHandler, Ok, Skipped, Timeout};
-        JobOutcome {
-            result: self.pick(&[Ok, Skipped, NoHandler, Timeout, Failed, Lost, Down]),
-            exit_status: self.coin().then(|| self.pick(&[0, 1, u8::MAX])),
-            signal: self.coin().then(|| self.pick(&[0, 9, u8::MAX])),
-            message: self.text(),
-            output: self.bytes(256),
-            is_truncated: self.coin(),
-        }
-    }
-
-    /// Returns the id of a process for a ticket.
-    fn process(&mut self) -> u64 {
-        let scene = self.scene;
-        self.one_of(&scene.processes).filter(|_| self.choices.below(4) > 0).unwrap_or_else(|| self.word())
     }
 
     // ---- streams -------------------------------------------------------------------------
@@ -548,6 +495,7 @@ impl<C: Choices> Liar<'_, C> {
             0 => Versions::default(),
             1 => Versions { protocol_max: self.choices.below(256) as u8, ..Versions::OURS },
             2 => Versions::WITHOUT_NATIVE_DIALECT,
+            3 => Versions::STOPPED,
             _ => Versions::OURS,
         }
     }

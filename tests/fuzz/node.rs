@@ -8,11 +8,13 @@ use super::simulated::Outbox;
 use serf::membership::{Config, Profile, SelfDescription};
 use serf::messaging::event_filter::EventFilter;
 use serf::messaging::queries::QueryLimits;
-use serf::messaging::runs::{BatchSize, RunParams};
+use serf::messaging::runs::{BatchSize, RunParams, RunProgress};
 use serf::messaging::user_events::UserEvents;
 use serf::messaging::{BroadcastKind, QueryParams};
-use serf::model::{Ceilings, Event, JobResult, Moment, NodeName, QueryKey, Status, Tags};
-use serf::node::event_protocol::EventSettings;
+use serf::model::{
+    Ceilings, CheckFacts, JobEvent, JobId, JobResult, JobUpdate, Moment, NodeName, Status, Tags,
+};
+use serf::node::event_protocol::{EventReply, EventSettings};
 use serf::node::inputs::{EventInput, EventRequest, RequestId};
 use serf::node::leader::{Candidacy, Readiness, Role, VotingRules};
 use serf::node::snapshot::Clocks;
@@ -22,7 +24,6 @@ use serf::wire::message::{DisseminationMessage, Message, ProbeMessage, SerfMessa
 use serf::wire::payload::job::JobState;
 use serf::wire::{Dialect, decode_datagram, encode};
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// Maximum number of wake-ups at the same moment. More of them mean that the member is in an endless loop.
@@ -57,9 +58,9 @@ struct Environment {
     /// Number of streams that other members have opened.
     inbound_streams: usize,
     /// Jobs of `serf run` that the member has passed to its event handlers, and that have not ended.
-    jobs: Vec<QueryKey>,
-    /// The RPC client of all runs. A run is cancelled when its client is dropped.
-    client: Arc<()>,
+    jobs: Vec<JobId>,
+    /// Runs that the member has started.
+    runs: Vec<JobId>,
     has_ended: bool,
 }
 
@@ -97,6 +98,8 @@ impl Environment {
         let (now, mut out) = (Moment::ZERO, Outbox::default());
         let mut node = Node::new(settings, me, now, fastrand::Rng::with_seed(1), &mut out).expect("no tags");
         node.event_protocol.set_handler_filters(vec![EventFilter::Query(Some("deploy".into()))]);
+        let checks = [("web".into(), CheckFacts { is_passing: Some(true), is_out: false })].into();
+        node.handle_event_input(EventInput::JobUpdate(Box::new(JobUpdate::Checks(checks))), now, &mut out);
         let scene = Scene {
             names: names.to_vec(),
             addrs: (1..=4).map(addr).collect(),
@@ -111,7 +114,7 @@ impl Environment {
             opened: Vec::new(),
             inbound_streams: 0,
             jobs: Vec::new(),
-            client: Arc::new(()),
+            runs: Vec::new(),
             has_ended: false,
         };
         environment.process_output(out);
@@ -180,7 +183,7 @@ impl Environment {
     /// Runs a command of an operator.
     fn run_command(&mut self, script: &mut Script, out: &mut Outbox) {
         let (now, request_id) = (self.now, RequestId(1));
-        match script.below(9) {
+        match script.below(10) {
             0 => self.node.send_user_event("deploy", b"x", script.below(2) == 0, request_id, now, out),
             1 => {
                 let params = QueryParams { name: "load".into(), relay_factor: 2, ..QueryParams::default() };
@@ -198,13 +201,27 @@ impl Environment {
             5 => drop(self.node.join(vec![addr(2)], script.below(2) == 0, now, out)),
             6 => self.join_election(script, out),
             7 => self.start_run(script, out),
+            8 => self.update_job(script, out),
             _ => {
-                if let Some(key) = self.jobs.pop() {
-                    let input = EventInput::JobFinished(key, Box::new(JobResult::Ok.with_message("")));
-                    self.node.handle_event_input(input, now, out);
+                if let Some(id) = self.runs.pop() {
+                    self.node.handle_event_input(EventInput::CancelRun(id), now, out);
                 }
             }
         }
+    }
+
+    /// Reports the next step of the latest job, as the scripts do.
+    fn update_job(&mut self, script: &mut Script, out: &mut Outbox) {
+        let Some(&id) = self.jobs.last() else { return };
+        let update = match script.below(3) {
+            0 => JobUpdate::Draining(id, self.now + Duration::from_secs(20)),
+            1 => JobUpdate::Started(id, self.now + Duration::from_secs(20)),
+            _ => {
+                self.jobs.pop();
+                JobUpdate::Ended(id, JobResult::Ok.with_message(""))
+            }
+        };
+        self.node.handle_event_input(EventInput::JobUpdate(Box::new(update)), self.now, out);
     }
 
     /// Makes the member a candidate of the election that most ballots name.
@@ -232,7 +249,8 @@ impl Environment {
             check: (script.below(2) == 0).then(|| "web".into()),
             reboot: script.below(2) == 0,
             timeout: Duration::from_secs(20),
-            client: Arc::downgrade(&self.client),
+            drain: Duration::from_secs([0, 0, 2][script.below(3)]),
+            is_dry: script.below(4) == 1,
             ..RunParams::default()
         };
         let input = EventInput::Request(RequestId(2), EventRequest::StartRun(Box::new(params)));
@@ -291,11 +309,19 @@ impl Environment {
                 _ => {}
             });
         }
-        for event in &out.delivered {
-            if let Event::Query(query) = event
-                && query.job.is_some()
-            {
-                remember(&mut self.jobs, query.key);
+        for event in &out.job_events {
+            let id = match event {
+                JobEvent::Run(job) => JobId(job.query.key.id),
+                JobEvent::AwaitCheck { id, .. } => *id,
+                JobEvent::Withdraw(_) | JobEvent::WatchCheck(_) => continue,
+            };
+            remember(&mut self.jobs, id);
+            // Withdrawals and repeated requests need the id of a known job.
+            remember(&mut self.scene.numbers, id.0);
+        }
+        for (_, reply) in &out.client_replies {
+            if let EventReply::Run(RunProgress::Started(Ok((id, _)))) = reply {
+                remember(&mut self.runs, *id);
             }
         }
         self.opened.extend(out.connects.into_iter().map(|(to, _, purpose)| (purpose, to.addr)));

@@ -4,7 +4,7 @@
 use crate::hostile::{Liar, Scene};
 use fastrand::Rng;
 use serf::messaging::runs::RUN_QUERY;
-use serf::model::{JobKind, JobOutcome, JobResult};
+use serf::model::{JobOutcome, JobResult};
 use serf::wire::ballot::{BallotKind, Turn};
 use serf::wire::coordinate;
 use serf::wire::delta::{Compare, DeltaMessage, Ids, Rows};
@@ -12,7 +12,7 @@ use serf::wire::message::{
     Ack, Digests, DisseminationMessage, MembershipMessage, Message, PeerState, ProbeMessage, Query,
     QueryFilter, ResponseKind, SerfMessage,
 };
-use serf::wire::payload::job::{JobRequest, JobState};
+use serf::wire::payload::job::{Answer, JobRequest, JobState, Purpose, RunMessage};
 use serf::wire::payload::keys::{read_key_request, read_key_response};
 use serf::wire::payload::read_conflict_response;
 use serf::wire::stream::StreamMessage;
@@ -89,13 +89,39 @@ impl Coverage {
         cover!(self, read_key_request(&query.payload), Ok(_), Err(_));
         cover! { self, query.name == RUN_QUERY,
             false,
-            true => cover! { self, JobRequest::decode(&query.payload).map(|request| request.kind),
-                Ok(JobKind::Script { check: Some(_) }),
-                Ok(JobKind::Script { check: None }),
-                Ok(JobKind::Check),
-                Err(_),
+            true => cover! { self, RunMessage::decode(&query.payload),
+                Some(RunMessage::TicketRequest) | None,
+                Some(RunMessage::Job(request)) => self.record_job_request(&request),
+                Some(RunMessage::Question(question)) => {
+                    cover!(self, question.purpose, Purpose::Look, Purpose::Claim, Purpose::Watch, Purpose::Release);
+                    cover!(self, question.check, Some(_), None);
+                },
             },
         }
+    }
+
+    fn record_job_request(&mut self, request: &JobRequest) {
+        cover!(self, request.is_check, true, false);
+        cover!(self, request.is_withdrawal, true, false);
+        cover!(self, request.is_legacy, true, false);
+        cover!(self, request.options.check, Some(_), None);
+        cover!(self, request.options.drain.is_zero(), true, false);
+        cover!(self, request.options.reboot, true, false);
+        cover!(self, request.options.is_rollout, true, false);
+    }
+
+    fn record_answer(&mut self, answer: &Answer) {
+        cover!(self, answer.has_handler, true, false);
+        cover!(
+            self,
+            answer.check.map(|check| check.is_passing),
+            None,
+            Some(None),
+            Some(Some(true)),
+            Some(Some(false))
+        );
+        cover!(self, answer.rival, Some(_), None);
+        cover!(self, answer.is_released, true, false);
     }
 
     fn record_response(&mut self, kind: ResponseKind, payload: &[u8]) {
@@ -104,9 +130,13 @@ impl Coverage {
         cover!(self, read_conflict_response(payload), Ok(Some(_)), Ok(None), Err(_));
         cover!(self, read_key_response(payload), Ok(_), Err(_));
         cover! { self, JobState::decode(payload),
-            Some(JobState::Ready { .. }),
-            Some(JobState::Running),
-            Some(JobState::Ended { outcome, .. }) => self.record_outcome(&outcome),
+            Some(JobState::Ready { host, .. }) => cover!(self, host.map(|host| host.boot), None, Some(None), Some(Some(_))),
+            Some(JobState::Running { has_started, .. }) => cover!(self, has_started, None, Some(true), Some(false)),
+            Some(JobState::Ended { outcome, successor, .. }) => {
+                self.record_outcome(&outcome);
+                cover!(self, successor, Some(_), None);
+            },
+            Some(JobState::Answer(answer)) => self.record_answer(&answer),
             Some(JobState::Restarted),
             Some(JobState::Expired),
             None,
