@@ -126,6 +126,7 @@ fn count_damage(world: &mut World) {
 /// Events that have to happen at least once in each batch of runs. Otherwise the batch would not test them.
 const NOT_VACUOUS: &[&str] = &[
     "acks of queries",
+    "announced shutdowns",
     "query responses",
     "crashes",
     "cuts",

@@ -10,6 +10,8 @@ use serf::model::{Event, QueryKey};
 use serf::node::event_protocol::EventReply;
 use serf::node::inputs::RequestId;
 use serf::node::inputs::{EventInput, EventRequest};
+use serf::scripts::{EventScript, ScriptInput};
+use std::sync::Arc;
 
 impl World {
     // ---- requests --------------------------------------------------------------------------
@@ -58,27 +60,18 @@ impl World {
 
     /// Sets the reaction of the event handlers to queries.
     pub(crate) fn set_query_behaviour(&mut self, pid: Pid, behaviour: QueryBehaviour) {
-        self.processes[pid].query_behaviour = behaviour;
-        let filters = match behaviour {
-            QueryBehaviour::Silent => Vec::new(),
-            QueryBehaviour::Responds(_) | QueryBehaviour::Declines(_) => vec![EventFilter::Query(None)],
+        let (takes, output) = match behaviour {
+            QueryBehaviour::Silent if self.processes[pid].host.is_none() => return,
+            QueryBehaviour::Silent => (None, Vec::new()),
+            QueryBehaviour::Responds(after) => (Some(after), self.processes[pid].name.as_bytes().to_vec()),
+            QueryBehaviour::Declines(after) => (Some(after), Vec::new()),
         };
-        self.with_node(pid, |node, _, _| node.event_protocol.set_handler_filters(filters));
-    }
-
-    /// Sends the responses of the event handlers that have finished.
-    pub(crate) fn finish_queries(&mut self, pid: Pid) {
-        let (now, process) = (self.now, &mut self.processes[pid]);
-        let due: Vec<QueryKey> =
-            process.running_queries.extract_if(.., |(at, _)| *at <= now).map(|(_, key)| key).collect();
-        let response = match process.query_behaviour {
-            QueryBehaviour::Responds(_) => Some(process.name.to_string().into_bytes()),
-            QueryBehaviour::Declines(_) | QueryBehaviour::Silent => None,
-        };
-        for key in due {
-            let input = EventInput::HandlerResponse { query: key, response: response.clone() };
-            self.with_node(pid, |node, now, out| node.handle_event_input(input, now, out));
-        }
+        let at = self.ensure_host(pid);
+        self.reload(at, |host| {
+            let filters = vec![EventFilter::Query(None)];
+            host.handler = takes.map(|_| EventScript { filters, script: "respond".into() });
+            (host.handler_takes, host.handler_outcome.output) = (takes.unwrap_or_default(), output);
+        });
     }
 
     // ---- deliveries ------------------------------------------------------------------------
@@ -94,15 +87,12 @@ impl World {
                 let verdict = process.observer.check_delivery(&events);
                 self.assert_valid(pid, verdict);
             }
-            Event::Query(job) if job.job.is_some() => process.jobs.push(job),
             Event::Query(query) => {
                 self.record_delivery(pid, DeliveredEvent::Query(query.key));
                 self.check_query_delivery(pid, query.key);
                 let process = &mut self.processes[pid];
-                if let QueryBehaviour::Responds(after) | QueryBehaviour::Declines(after) =
-                    process.query_behaviour
-                {
-                    process.running_queries.push((self.now + after, query.key));
+                if process.host.is_some() {
+                    process.script_inputs.push(ScriptInput::Event(Arc::new(Event::Query(query))));
                 }
             }
         }
@@ -122,7 +112,7 @@ impl World {
                 let delivered = self.processes[pid].listener.progress_of(request_id, progress);
                 self.record_delivery(pid, delivered);
             }
-            EventReply::Run(progress) => self.processes[pid].run_progress.push(progress),
+            EventReply::Run(progress) => self.processes[pid].run_progress.push((request_id, progress)),
             EventReply::Responded(_) => {}
             EventReply::Keys(report) => {
                 self.tally.count("commands about keys");

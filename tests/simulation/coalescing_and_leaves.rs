@@ -7,7 +7,7 @@ use crate::process::Pid;
 use crate::setup::{cluster, lan, start_unjoined};
 use crate::world::World;
 use serf::messaging::coalesce::{COALESCE_PERIOD, QUIESCENT_PERIOD};
-use serf::model::{LamportTime, Moment, UserEvent};
+use serf::model::{LamportTime, Moment, Status, UserEvent};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -121,4 +121,30 @@ fn single_member_leaves_immediately() {
     world.with_node(0, Node::leave);
     world.run_for(Duration::ZERO);
     assert!(world.processes[0].node.is_none());
+}
+
+#[test]
+fn join_during_a_leave_does_not_undo_it() {
+    // The join begins just before the leave, or during it.
+    for (seed, delay) in [None, Some(0), Some(100), Some(400)].into_iter().enumerate() {
+        let mut world = cluster(5, seed as u64, lan());
+        let (name, seed_addr) = (world.processes[1].name.clone(), world.processes[0].addr);
+        if delay.is_none() {
+            world.join(1, seed_addr);
+        }
+        world.with_node(1, Node::leave);
+        if let Some(delay) = delay {
+            world.run_for(Duration::from_millis(delay));
+            world.join(1, seed_addr);
+        }
+        world.run_for(Duration::from_secs(30));
+        assert!(world.processes[1].node.is_none(), "the leave does not end");
+        for pid in [0, 2, 3, 4] {
+            assert_eq!(
+                world.node(pid).members().row(&name).map(|row| row.status()),
+                Some(Status::Left),
+                "{delay:?}"
+            );
+        }
+    }
 }

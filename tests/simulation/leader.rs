@@ -3,11 +3,12 @@
 mod contest;
 mod random_faults;
 
+use crate::host::Host;
 use crate::network::NetworkFaults;
 use crate::setup::{lan, percentiles};
-use contest::{Contest, Host, MS, S, election};
-use serf::model::NodeName;
-use serf::scripts::ElectionConfig;
+use contest::{Contest, MS, S, election};
+use serf::model::{Moment, NodeName, Versions};
+use serf::scripts::{ElectionConfig, ScriptId};
 use std::time::Duration;
 
 /// Something that happens to a cluster.
@@ -70,7 +71,7 @@ const FAILURES: &[Scenario] = &[
         let deaf = [leader, others[0], others[1]];
         contest.cut(&others[2..], &deaf, S(60));
         contest.run_for(S(5));
-        contest.reload(contest.leader(), |host| host.in_maintenance = true);
+        contest.reload(contest.leader(), |host| host.maintenance = Some("vip"));
     }),
     scenario("packet loss", &[3, 5], 0, |contest, _, _| {
         contest.world.inject_faults(NetworkFaults { loss: 0.2, ..NetworkFaults::default() }, S(60));
@@ -78,12 +79,12 @@ const FAILURES: &[Scenario] = &[
     }),
     scenario("many new members", &[3], 0, |contest, leader, _| {
         for number in 0..6 {
-            contest.add_host(&format!("a{number}"), contest.hosts[leader].election.clone(), |_| ());
+            contest.add_host(&format!("a{number}"), contest.world.hosts[leader].election.clone(), |_| ());
         }
     }),
     scenario("a host returns under a new name", &[3], 3200, |contest, leader, others| {
         contest.switch_off(others[0]);
-        contest.hosts[others[0]].name = NodeName::new("renamed").expect("a short name");
+        contest.world.hosts[others[0]].name = NodeName::new("renamed").expect("a short name");
         contest.boot(others[0], false);
         contest.run_for(S(15));
         contest.switch_off(leader);
@@ -91,7 +92,7 @@ const FAILURES: &[Scenario] = &[
     with_voters(scenario("a new host replaces a failed one", &[3], 3200, |contest, leader, others| {
         contest.switch_off(others[0]);
         contest.run_for(S(15));
-        contest.add_host("new", contest.hosts[leader].election.clone(), |_| ());
+        contest.add_host("new", contest.world.hosts[leader].election.clone(), |_| ());
         contest.run_for(S(5));
         contest.switch_off(leader);
     })),
@@ -105,7 +106,7 @@ const FAILURES: &[Scenario] = &[
             contest.split(&[leader], S(100));
             contest.run_for(S(8));
             contest.boot(others[0], false);
-            contest.world.join(contest.hosts[others[0]].pid, contest.hosts[others[1]].addr);
+            contest.world.join(contest.world.hosts[others[0]].pid, contest.world.hosts[others[1]].addr);
         },
     )),
     with_voters(scenario(
@@ -119,7 +120,7 @@ const FAILURES: &[Scenario] = &[
             contest.run_for(S(20));
             contest.kill(others[0]);
             contest.boot(others[0], false);
-            contest.world.join(contest.hosts[others[0]].pid, contest.hosts[3].addr);
+            contest.world.join(contest.world.hosts[others[0]].pid, contest.world.hosts[3].addr);
         },
     )),
     with_voters(scenario("a host misspells the election", &[3], 0, |contest, _, others| {
@@ -149,25 +150,40 @@ const OPERATIONS: &[Scenario] = &[
     scenario("a reload removes the election, and `stop` is slow", &[3], 100, |contest, leader, _| {
         contest.reload(leader, |host| (host.election, host.stop_takes) = (None, MS(4500)));
     }),
+    scenario("a reload arrives while the leader leaves", &[3], 100, |contest, leader, _| {
+        contest.shut_down(leader, true);
+        while contest.world.has_agent(leader) {
+            contest.reload(leader, |host| config(host).rules.priority += 1);
+            contest.step();
+            let host = &contest.world.hosts[leader];
+            let is_leaving = !contest.world.processes[host.pid].is_active();
+            let has_election_script = host.runs.iter().any(|run| matches!(run.id, ScriptId::Election(..)));
+            assert!(!is_leaving || !has_election_script, "the election has returned");
+            assert!(
+                contest.terms() <= 2 && contest.world.now < Moment::ZERO + S(30),
+                "the agent does not end"
+            );
+        }
+    }),
     scenario("maintenance", &[2, 5], 100, |contest, leader, _| {
-        contest.reload(leader, |host| host.in_maintenance = true)
+        contest.reload(leader, |host| host.maintenance = Some("vip"))
     }),
     scenario("the service dies", &[2, 5], 100, |contest, leader, _| {
-        contest.hosts[leader].is_service_down = true;
+        contest.world.hosts[leader].is_service_down = true;
         contest.run_for(S(2));
         assert_ne!(contest.leader(), leader);
-        contest.hosts[leader].is_service_down = false;
+        contest.world.hosts[leader].is_service_down = false;
         contest.run_for(S(10));
-        assert_eq!(contest.terms, 2, "with equal priorities, nobody takes over");
+        assert_eq!(contest.terms(), 2, "with equal priorities, nobody takes over");
     }),
     scenario("`start` fails on all hosts but the last", &[5], 500, |contest, _, others| {
-        contest.hosts.iter_mut().for_each(|host| host.start_fails = true);
-        contest.hosts[others[3]].start_fails = false;
+        contest.world.hosts.iter_mut().for_each(|host| host.start_fails = true);
+        contest.world.hosts[others[3]].start_fails = false;
     }),
     scenario("`start` fails on all hosts for a while", &[3], 9000, |contest, _, _| {
-        contest.hosts.iter_mut().for_each(|host| host.start_fails = true);
+        contest.world.hosts.iter_mut().for_each(|host| host.start_fails = true);
         contest.run_for(S(9));
-        contest.hosts.iter_mut().for_each(|host| host.start_fails = false);
+        contest.world.hosts.iter_mut().for_each(|host| host.start_fails = false);
         contest.run_for(S(3));
         assert_eq!(contest.leaders().len(), 1);
     }),
@@ -181,12 +197,12 @@ const OPERATIONS: &[Scenario] = &[
             contest.run_for(S(2));
             contest.reload(best, |host| config(host).rules.priority = 1);
             for _ in 0..5 {
-                contest.hosts[best].is_service_down ^= true;
+                contest.world.hosts[best].is_service_down ^= true;
                 contest.run_for(S(3));
                 assert_eq!(contest.leader(), leader, "a flapping host does not take over");
             }
             contest.run_for(S(4));
-            assert_eq!((contest.leader(), contest.terms), (best, 2));
+            assert_eq!((contest.leader(), contest.terms()), (best, 2));
         },
     ),
 ];
@@ -202,9 +218,9 @@ fn run_scenarios(scenarios: &[Scenario]) {
             (scenario.run)(&mut contest, leader, &others);
             contest.run_for(S(20));
             assert!(contest.vacant <= MS(scenario.max_vacant), "vacant for {:?}", contest.vacant);
-            assert!(scenario.max_vacant > 0 || contest.terms == 1, "the leader has changed");
+            assert!(scenario.max_vacant > 0 || contest.terms() == 1, "the leader has changed");
             assert!(
-                contest.leaders().len() == 1 && contest.is_running(contest.leader()),
+                contest.leaders().len() == 1 && contest.world.is_running(contest.leader()),
                 "{}",
                 contest.describe()
             );
@@ -227,9 +243,9 @@ fn hosts_that_boot_in_a_split_elect_one_leader() {
     let mut contest = Contest::new(0, lan());
     (0..5).for_each(|number| contest.add_host(&format!("m{number}"), Some(election(Some(5))), |_| ()));
     contest.split(&[3, 4], S(100));
-    contest.world.join(contest.hosts[3].pid, contest.hosts[4].addr);
+    contest.world.join(contest.world.hosts[3].pid, contest.world.hosts[4].addr);
     contest.run_for(S(30));
-    assert!(contest.leader() < 3 && contest.terms == 1);
+    assert!(contest.leader() < 3 && contest.terms() == 1);
     assert!(
         contest.describe().contains("isolated: 2 of 5 voters respond: no quorum"),
         "{}",
@@ -247,10 +263,10 @@ fn highest_priority_is_the_first_leader_and_the_first_successor() {
             });
         }
         contest.run_for(S(15));
-        assert_eq!((contest.leader(), contest.terms), (3, 1), "seed {seed}");
+        assert_eq!((contest.leader(), contest.terms()), (3, 1), "seed {seed}");
         contest.switch_off(3);
         contest.run_for(S(4));
-        assert_eq!((contest.leader(), contest.terms), (4, 2), "seed {seed}");
+        assert_eq!((contest.leader(), contest.terms()), (4, 2), "seed {seed}");
     }
 }
 
@@ -260,10 +276,10 @@ fn priority_does_not_count_after_start_has_failed() {
     let broken = contest.all_but(&[contest.leader()])[1];
     contest.reload(broken, |host| (host.start_fails, config(host).rules.priority) = (true, 1));
     contest.run_for(S(120));
-    assert_eq!(contest.terms, 3, "the host has replaced the leader only once");
+    assert_eq!(contest.terms(), 3, "the host has replaced the leader only once");
     contest.reload(broken, |host| (host.start_fails, config(host).start) = (false, "corrected".into()));
     contest.run_for(S(10));
-    assert_eq!((contest.leader(), contest.terms), (broken, 4));
+    assert_eq!((contest.leader(), contest.terms()), (broken, 4));
 }
 
 /// A restart lengthens the detection time of the cluster for a moment. The lease must not depend on it.
@@ -277,7 +293,7 @@ fn leader_continues_while_the_detection_time_changes() {
         contest.run_for(S(10));
         contest.boot(3, false);
     }
-    assert_eq!((contest.vacant, contest.terms), (Duration::ZERO, 1));
+    assert_eq!((contest.vacant, contest.terms()), (Duration::ZERO, 1));
 }
 
 /// `detection_time` determines how soon another member takes over after the leader has become silent.
@@ -296,6 +312,26 @@ fn silent_leader_is_replaced_soon() {
     }
 }
 
+/// If a voter that was stopped with SIGTERM counted as an agent that cannot vote, the successor would have to wait until
+/// the old leader is declared failed.
+#[test]
+fn stopped_voter_does_not_slow_down_the_next_election() {
+    for seed in 0..3 {
+        let mut contest = Contest::settled(5, Some(5), seed, lan());
+        let leader = contest.leader();
+        let stopped = contest.all_but(&[leader])[3];
+        contest.shut_down(stopped, false);
+        contest.run_for(S(1));
+        let (world, hosts) = (&contest.world, &contest.world.hosts);
+        let row = world.node(hosts[leader].pid).members().row(&hosts[stopped].name);
+        assert_eq!(row.map(|row| row.versions), Some(Versions::STOPPED));
+        contest.run_for(S(10));
+        contest.pause(leader, S(1000));
+        contest.run_for(S(10));
+        assert!(contest.vacant <= MS(3200) && contest.terms() == 2, "vacant for {:?}", contest.vacant);
+    }
+}
+
 /// Nobody runs `stop` in this case, so the effect of the last `start` has to expire before the next leader begins.
 #[test]
 fn leader_that_is_cut_off_and_then_killed_does_not_overlap_with_the_next() {
@@ -308,6 +344,6 @@ fn leader_that_is_cut_off_and_then_killed_does_not_overlap_with_the_next() {
         contest.run_for(MS(1450));
         contest.kill(leader);
         contest.run_for(S(10));
-        assert!(contest.leader() != leader && contest.terms == 2, "{}", contest.describe());
+        assert!(contest.leader() != leader && contest.terms() == 2, "{}", contest.describe());
     }
 }

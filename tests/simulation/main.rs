@@ -1,7 +1,7 @@
-//! Simulation of whole clusters in virtual time. The members run the same state machines (`src/node`) as the agent.
-//! The simulation provides the network, timers, event handlers and snapshot files, injects faults, and checks
-//! invariants after each step. All random choices depend on a seed, so that every failure can be replayed. No test
-//! opens a socket, reads the system clock or sleeps.
+//! Simulation of whole clusters in virtual time. The members run the same state machines (`src/node`, `src/scripts`) as
+//! the agent. The simulation provides the network, timers, processes and files, injects faults, and checks invariants
+//! after each step. All random choices depend on a seed, so that every failure can be replayed. No test opens a socket,
+//! reads the system clock or sleeps.
 //!
 //! Start with `world` and `setup`. Modules named `…_checks` contain the invariants, and `check_tests` shows that each
 //! of them can detect a violation.
@@ -15,6 +15,7 @@ mod clients;
 mod clock_ceilings;
 mod coalescing_and_leaves;
 mod coordinates;
+mod daemon;
 mod delivery_checks;
 mod detection_times;
 mod events_and_queries;
@@ -23,6 +24,7 @@ mod forger;
 mod forgeries;
 mod forwarding_checks;
 mod health_checks;
+mod host;
 #[path = "../fuzz/hostile.rs"]
 mod hostile;
 mod insider_attacks;
@@ -47,6 +49,7 @@ mod reachability_checks;
 mod recorded_events;
 mod recovery;
 mod recovery_checks;
+mod releases;
 mod restarts;
 mod runs;
 mod scale;

@@ -110,6 +110,8 @@ pub(crate) struct Faulty<N> {
     pub faults: NetworkFaults,
     /// Current link faults, by id.
     pub cuts: BTreeMap<u64, LinkFault>,
+    /// Whether a firewall drops all TCP segments.
+    pub blocks_tcp: bool,
     /// Link faults that have ended, with the time of their end.
     healed: Vec<(LinkFault, Moment)>,
     /// End of the last period in which the faults could make members fail for each other.
@@ -125,6 +127,7 @@ impl<N: Network> Faulty<N> {
             inner,
             faults: NetworkFaults::default(),
             cuts: BTreeMap::new(),
+            blocks_tcp: false,
             healed: Vec::new(),
             rough_until: None,
             damage: Damage::default(),
@@ -178,7 +181,7 @@ impl<N: Network> Faulty<N> {
         let loss = 1.0 - (1.0 - self.loss(from, to)) * (1.0 - self.loss(to, from));
         let mut waited = Lan::latency(rng);
         for attempt in 0..RETRIES {
-            if rng.f64() >= loss {
+            if !self.blocks_tcp && rng.f64() >= loss {
                 return Some(waited);
             }
             waited += FIRST_TIMEOUT * 2_u32.pow(attempt);

@@ -13,7 +13,7 @@ use serf::messaging::keys::KeyChange;
 use serf::messaging::name_vote::NameLost;
 use serf::messaging::user_events::UserEvents;
 use serf::messaging::{Gossip, QueryParams};
-use serf::model::{Event, MemberEvent, Moment, NodeName, QueryKey, Tags, TagsError};
+use serf::model::{Event, JobEvent, MemberEvent, Moment, NodeName, QueryKey, Tags, TagsError};
 use serf::node::datagram_protocol::DatagramProtocol;
 use serf::node::event_protocol::{EventReply, EventSettings};
 use serf::node::inputs::RequestId;
@@ -57,6 +57,10 @@ pub(crate) struct Outbox {
     pub member_events: Vec<MemberEvent>,
     /// Events for event handlers and monitors, after coalescing.
     pub delivered: Vec<Event>,
+    /// Events of `serf run` for the scripts.
+    pub job_events: Vec<JobEvent>,
+    /// Whether the scripts have to read the election results again.
+    pub elections_changed: bool,
     /// Replies to RPC clients.
     pub client_replies: Vec<(RequestId, EventReply)>,
     pub joins: Vec<(JoinId, Result<usize, JoinError>)>,
@@ -365,6 +369,14 @@ impl Node {
         self.execute_outgoing(outgoing, now, out);
         self.write_snapshot(&Line::Leave, now);
         out.snapshot.extend(self.snapshot_buffer.take_lines());
+    }
+
+    /// Sends the last alive message of a process that ends without leaving.
+    pub(crate) fn announce_shutdown(&mut self, now: Moment, out: &mut Outbox) {
+        let rng = &mut self.rngs.gossip;
+        let outgoing =
+            self.table.apply_change(|members, effects| members.announce_shutdown(now, rng, effects));
+        self.execute_outgoing(outgoing, now, out);
     }
 
     /// Marks a failed member as left, or removes it if `prune` is set.

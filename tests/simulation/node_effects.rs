@@ -78,8 +78,7 @@ impl Node {
     #[deny(unused_variables)]
     fn deliver_datagram_output(&mut self, output: DatagramOutput, now: Moment, out: &mut Outbox) {
         let DatagramOutput {
-            // The scripts read the election results after each step.
-            elections_changed: _,
+            elections_changed,
             datagrams,
             event_inputs,
             gossip,
@@ -88,6 +87,7 @@ impl Node {
             finished_broadcasts,
             outgoing,
         } = output;
+        out.elections_changed |= elections_changed;
         for datagram in datagrams {
             out.datagrams.push(OutgoingDatagram { to: datagram.to.addr, bytes: datagram.bytes, probe: None });
         }
@@ -108,6 +108,7 @@ impl Node {
             outgoing,
             replies,
             events,
+            job_events,
             key_changes,
             name_lost,
         } = output;
@@ -121,6 +122,7 @@ impl Node {
         self.send_outgoing(outgoing, now, out);
         out.client_replies.extend(replies);
         out.delivered.extend(events);
+        out.job_events.extend(job_events);
         out.key_changes.extend(key_changes);
         out.name_lost = name_lost.or(out.name_lost.take());
         self.process_outboxes(now, out);

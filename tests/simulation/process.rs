@@ -1,16 +1,18 @@
-//! A simulated process: a node, its socket buffer, its snapshot file, its event handlers and its RPC clients.
+//! A simulated process: a node, its socket buffer, its snapshot file and its RPC clients.
 
 use crate::delivery_checks::DeliveryChecker;
 use crate::forwarding_checks::ForwardingLog;
+use crate::host::HostId;
 use crate::membership_checks::Observer;
 use crate::node::Node;
 use crate::script_checks::ProcessRecord;
 use crate::streams::StreamEvent;
 use serf::messaging::runs::RunProgress;
-use serf::model::{Moment, NodeName, QueryEvent, QueryKey};
+use serf::model::{Moment, NodeName};
 use serf::node::inputs::RequestId;
 use serf::node::snapshot::{SnapshotReader, SnapshotState};
 use serf::node::stream_protocol::JoinId;
+use serf::scripts::ScriptInput;
 use serf::wire::seal::SharedKeyring;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -24,10 +26,9 @@ const DATAGRAM_OVERHEAD: usize = 512;
 pub(crate) type Pid = usize;
 
 /// Reaction of the event handlers of a process to queries.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum QueryBehaviour {
     /// The process has no handler for queries.
-    #[default]
     Silent,
     /// The handlers respond after this delay.
     Responds(Duration),
@@ -90,14 +91,12 @@ pub(crate) struct Process {
     pub forwards: ForwardingLog,
     /// Whether joins replay earlier user events.
     pub replay: bool,
-    /// Reaction of the event handlers to queries.
-    pub query_behaviour: QueryBehaviour,
-    /// Queries that the event handlers are processing, with the time at which they finish.
-    pub running_queries: Vec<(Moment, QueryKey)>,
-    /// Jobs of `serf run` that the handlers have received.
-    pub jobs: Vec<QueryEvent>,
+    /// Host of the process. `None` if the process has no scripts.
+    pub host: Option<HostId>,
+    /// Inputs that the scripts have not handled yet.
+    pub script_inputs: Vec<ScriptInput>,
     /// Reports about the runs that this process has started.
-    pub run_progress: Vec<RunProgress>,
+    pub run_progress: Vec<(RequestId, RunProgress)>,
     /// Content of the snapshot file.
     pub snapshot: Vec<u8>,
     /// Keys for encryption, if enabled.
@@ -134,9 +133,8 @@ impl Process {
             record: ProcessRecord::new(now),
             forwards: ForwardingLog::default(),
             replay: false,
-            query_behaviour: QueryBehaviour::default(),
-            running_queries: Vec::new(),
-            jobs: Vec::new(),
+            host: None,
+            script_inputs: Vec::new(),
             run_progress: Vec::new(),
             snapshot: Vec::new(),
             keyring: None,
@@ -162,11 +160,6 @@ impl Process {
     pub(crate) fn next_request_id(&mut self) -> RequestId {
         self.requests += 1;
         RequestId(self.requests)
-    }
-
-    /// Returns the time at which an event handler finishes its query next.
-    pub(crate) fn handlers_deadline(&self) -> Moment {
-        self.running_queries.iter().map(|(at, _)| *at).min().unwrap_or(Moment::NEVER)
     }
 
     /// Reads the snapshot file.

@@ -206,11 +206,14 @@ impl Scenario {
         self.rng.choice(world.pick(|p| p.is_active() && !p.paused))
     }
 
+    /// Ends a process with SIGKILL or SIGTERM.
     fn crash(&mut self, world: &mut World) {
-        if let Some(pid) = self.member_to_stop(world) {
-            world.tally.count("crashes");
-            world.crash(pid);
+        let Some(pid) = self.member_to_stop(world) else { return };
+        if self.event_rng.u32(0..3) == 0 {
+            return world.terminate(pid);
         }
+        world.tally.count("crashes");
+        world.crash(pid);
     }
 
     fn restart(&mut self, world: &mut World) {

@@ -164,7 +164,8 @@ impl World {
 
     /// Passes a request to the process that received it.
     fn deliver_request(&mut self, id: u64, pid: Pid, from: SocketAddr, bytes: &[u8]) {
-        let (stream, message) = (StreamId(id as usize), decode(bytes));
+        let (stream, mut message) = (StreamId(id as usize), decode(bytes));
+        self.translate_stream_message(pid, &mut message);
         self.record_stream_message(pid, &message);
         self.via = Via::PushPull;
         self.with_node(pid, |node, now, out| {
@@ -256,8 +257,9 @@ impl World {
     }
 
     fn deliver_reply(&mut self, id: u64, bytes: &[u8]) {
-        let message = decode(bytes);
+        let mut message = decode(bytes);
         if let Some(stream) = self.streams.get(&id) {
+            self.translate_stream_message(stream.opener, &mut message);
             self.record_stream_message(stream.opener, &message);
         }
         if let Some(stream) = self.streams.get_mut(&id)

@@ -2,6 +2,7 @@
 
 use crate::calendar::Calendar;
 use crate::delivery_checks::{DeliveryLog, check_memory};
+use crate::host::{Fact, Host, HostId};
 use crate::insiders::{InsiderAddresses, InterceptedPacket};
 use crate::membership_checks;
 use crate::network::{Faulty, Lan, LinkFault, Network, NetworkFaults};
@@ -20,6 +21,7 @@ use serf::messaging::user_events::UserEvents;
 use serf::model::{Ceilings, Incarnation, MemberEvent, MemberEventKind, Moment, NodeName, Tags};
 use serf::node::event_protocol::EventSettings;
 use serf::node::snapshot::{Clocks, SnapshotState};
+use serf::scripts::ScriptInput;
 use serf::wire::seal::{Keyring, SharedKeyring};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -68,6 +70,8 @@ pub(crate) enum Event {
     Arrives { from: SocketAddr, to: SocketAddr, bytes: Vec<u8> },
     /// A timer of a process expires.
     Wakes(Pid),
+    /// A script of a host ends, or a timer of its scripts expires.
+    Host(HostId),
     /// A paused process resumes.
     Resumes(Pid),
     /// A process retries its join.
@@ -86,6 +90,10 @@ pub(crate) struct World {
     pub now: Moment,
     /// All processes that have ever been started, including the ones that have ended.
     pub processes: Vec<Process>,
+    /// Hosts of the processes that have scripts.
+    pub hosts: Vec<Host>,
+    /// Journal of the hosts, if enabled.
+    pub journal: Option<Vec<(Moment, HostId, Fact)>>,
     pub network: Faulty<Lan>,
     /// Number of occurrences of each kind of event in this run.
     pub tally: Tally,
@@ -123,6 +131,8 @@ impl World {
         World {
             now: Moment::ZERO + Duration::from_secs(1),
             processes: Vec::new(),
+            hosts: Vec::new(),
+            journal: None,
             network: Faulty::new(Lan::default()),
             tally: Tally::default(),
             rng: Rng::with_seed(seed),
@@ -238,6 +248,9 @@ impl World {
         let process = &mut self.processes[pid];
         process.node = None;
         process.take_stalled();
+        if let Some(at) = process.host {
+            self.hosts[at].end_agent();
+        }
         let (name, addr, seen) = (process.name.clone(), process.addr, process.observer.seen);
         self.listeners.remove(&addr);
         self.tally.add_seen(&seen);
@@ -331,9 +344,9 @@ impl World {
                     let wakes = process.wakes_at_once;
                     self.assert_valid(pid, membership_checks::check_wakeups(wakes));
                     self.with_node(pid, Node::tick);
-                    self.finish_queries(pid);
                 }
             }
+            Event::Host(at) => self.tick_host(at),
             Event::Resumes(pid) => self.resume(pid),
             Event::Joins(pid) => self.join_somewhere(pid),
             Event::Stream(event) => self.stream(event),
@@ -349,6 +362,7 @@ impl World {
             }
             return self.tally.count("datagrams to unused addresses");
         };
+        let bytes = self.translate_datagram(pid, bytes);
         let process = &mut self.processes[pid];
         if process.paused {
             if !process.keep(from, bytes) {
@@ -357,6 +371,7 @@ impl World {
             return;
         }
         self.record_datagram(pid, &bytes);
+        self.note_withdrawals(pid, &bytes);
         self.with_node(pid, |node, now, out| {
             node.datagrams(vec![(from, bytes)], now, out);
             node.tick(now, out);
@@ -373,13 +388,19 @@ impl World {
         self.trace(|| format!("process {pid} runs again, {} datagrams wait", inbox.len()));
         // An agent notices a pause only from its next timer on, and only if that timer is a quarter of a second late.
         let unnoticed = self.config.probe_interval + Duration::from_millis(250);
-        inbox.iter().for_each(|(_, bytes)| self.record_delay(bytes, unnoticed));
+        for (_, bytes) in &inbox {
+            self.record_delay(bytes, unnoticed);
+            self.note_withdrawals(pid, bytes);
+        }
         self.with_node(pid, |node, now, out| {
             node.datagrams(inbox, now, out);
             node.tick(now, out);
         });
         for event in stalled {
             self.stream(event);
+        }
+        if let Some(at) = self.processes[pid].host {
+            self.advance_scripts(at);
         }
     }
 
@@ -444,6 +465,11 @@ impl World {
             let holders = holders + usize::from(self.insiders.includes(lost.theirs));
             self.assert_valid(pid, membership_checks::check_name_lost(holders, &lost));
             self.crash(pid);
+        }
+        let Process { host: Some(at), script_inputs, .. } = &mut self.processes[pid] else { return };
+        script_inputs.extend(out.job_events.into_iter().map(ScriptInput::Job));
+        if out.elections_changed || !script_inputs.is_empty() {
+            self.calendar.enter(self.now, Event::Host(*at));
         }
     }
 
@@ -544,8 +570,7 @@ impl World {
         if node.has_left() {
             return self.end_leave(pid);
         }
-        let rules = process.clock.global(node.deadline(process.clock.local(now)));
-        let at = rules.min(process.handlers_deadline()).max(now);
+        let at = process.clock.global(node.deadline(process.clock.local(now))).max(now);
         if at > now {
             process.wakes_at_once = 0;
         }

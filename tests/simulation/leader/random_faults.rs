@@ -5,8 +5,10 @@
 //!
 //! `SERF_SIM_RUNS=2000` runs 2,000 seeds.
 
-use super::contest::{Contest, Host, INTERRUPT_TIME, MS, S, STEP, election};
+use super::contest::{Contest, MS, S, STEP, election};
 use crate::chaos::{run, runs};
+use crate::daemon::INTERRUPT_TIME;
+use crate::host::Host;
 use crate::network::NetworkFaults;
 use crate::setup::{by_effort, lan};
 use crate::tally::Tally;
@@ -135,7 +137,7 @@ impl Run {
             ["maintenance", "service", "start fails", "reload", "reload", "removal", "repair", "repair"];
         let (fault, rng, first) = (pick(&mut self.rng, &faults), &mut self.rng, &self.elections[at]);
         self.contest.reload(at, |host| match fault {
-            "maintenance" => host.in_maintenance ^= true,
+            "maintenance" => host.maintenance = host.maintenance.xor(Some("vip")),
             "service" => host.is_service_down ^= true,
             "start fails" => host.start_fails ^= true,
             "removal" => host.election = None,
@@ -152,15 +154,15 @@ impl Run {
     }
 
     fn inject_fault(&mut self) {
-        let any = self.rng.usize(..self.contest.hosts.len());
+        let any = self.rng.usize(..self.contest.world.hosts.len());
         let at = self.contest.leaders().first().copied().filter(|_| self.rng.u8(..3) == 0).unwrap_or(any);
         let fault = match self.rng.u8(..10) {
-            _ if !self.contest.has_agent(at) => {
+            _ if !self.contest.world.has_agent(at) => {
                 self.contest.boot(at, self.rng.bool());
                 "boot"
             }
-            4..7 if self.contest.is_running(at) => self.disturb_agent(at),
-            7.. if self.contest.is_running(at) => self.reconfigure(at),
+            4..7 if self.contest.world.is_running(at) => self.disturb_agent(at),
+            7.. if self.contest.world.is_running(at) => self.reconfigure(at),
             _ => self.disturb_network(at),
         };
         self.contest.world.trace(|| format!("FAULT {fault} at m{at}{}", self.contest.describe()));
@@ -170,9 +172,9 @@ impl Run {
 
     /// Returns whether a majority with a healthy member exists in which all have joined and can reach each other.
     fn has_connected_majority(&self) -> bool {
-        let Contest { world, hosts, .. } = &self.contest;
+        let (world, hosts) = (&self.contest.world, &self.contest.world.hosts);
         let votes = |at: usize| {
-            self.contest.is_running(at) && hosts[at].election.is_some() && hosts[at].exit.is_none()
+            self.contest.world.is_running(at) && hosts[at].election.is_some() && !hosts[at].is_stopping()
         };
         let reaches = |a: usize, b: usize| {
             let row = world.node(hosts[a].pid).members().row(&hosts[b].name);
@@ -196,13 +198,13 @@ impl Run {
     fn run_for(&mut self, length: Duration) {
         const INTERVAL: Duration = Duration::from_millis(50);
         for _ in 0..length.as_millis() / INTERVAL.as_millis() {
-            let (vacant, terms) = (self.contest.vacant, self.contest.terms);
+            let (vacant, terms) = (self.contest.vacant, self.contest.terms());
             self.contest.run_for(INTERVAL);
             let is_working =
-                |at: &usize| self.contest.is_running(*at) && !self.contest.hosts[*at].start_fails;
+                |at: &usize| self.contest.world.is_running(*at) && !self.contest.world.hosts[*at].start_fails;
             if self.contest.leaders().iter().any(is_working) || !self.has_connected_majority() {
                 self.vacancy = Duration::ZERO;
-            } else if terms == self.contest.terms {
+            } else if terms == self.contest.terms() {
                 self.vacancy += self.contest.vacant - vacant;
             }
             self.longest_vacancy = self.longest_vacancy.max(self.vacancy);
@@ -217,7 +219,7 @@ impl Run {
 }
 
 fn repair(host: &mut Host, election: &ElectionConfig) {
-    (host.in_maintenance, host.is_service_down, host.start_fails) = (false, false, false);
+    (host.maintenance, host.is_service_down, host.start_fails) = (None, false, false);
     host.election = Some(election.clone());
 }
 
@@ -235,20 +237,29 @@ fn run_one(seed: u64) -> (Tally, Duration) {
     run.contest.world.calm();
     for at in run.contest.all_but(&[]) {
         run.contest.reload(at, |host| repair(host, &run.elections[at]));
-        if !run.contest.has_agent(at) {
+        if !run.contest.world.has_agent(at) {
             run.contest.boot(at, true);
         }
     }
     run.vacancy = Duration::ZERO;
     run.run_for(S(11));
-    let mut tally = run.contest.world.tally;
-    tally.add("terms", run.contest.terms);
-    (tally, run.longest_vacancy)
+    (run.contest.world.tally, run.longest_vacancy)
 }
 
 #[test]
 fn never_two_leaders_and_a_connected_majority_has_one() {
-    let expected =
-        ["terms", "split", "deaf", "delay", "kill", "leave", "pause", "reload", "removal", "start fails"];
+    let expected = [
+        "terms",
+        "announced shutdowns",
+        "split",
+        "deaf",
+        "delay",
+        "kill",
+        "leave",
+        "pause",
+        "reload",
+        "removal",
+        "start fails",
+    ];
     run("leader::random_faults", 0..runs(by_effort(20, 60)), &expected, run_one);
 }

@@ -1,0 +1,294 @@
+//! The part of a simulated agent that `src/daemon` is in a real one. It connects [`Scripts`] and [`OwnTags`] with the
+//! member and with the processes of the host, and handles signals. Processes without scripts have none.
+
+use crate::host::{CHECK, Fact, Host, HostId};
+use crate::node::Node;
+use crate::process::Pid;
+use crate::world::{Event, Start, World};
+use serf::model::{HostFacts, JobEvent, JobId, JobResult, JobUpdate, Moment, Tags, Text};
+use serf::node::inputs::EventInput;
+use serf::node::leader::{ElectionResult, Role};
+use serf::scripts::{
+    Action, DrainMap, ElectionScript, OwnTags, RunEnd, ScriptConfig, ScriptId, ScriptInput, Scripts,
+    initial_tags,
+};
+use std::time::Duration;
+
+/// Time that an interrupted script needs to end.
+pub(crate) const INTERRUPT_TIME: Duration = Duration::from_millis(100);
+/// Maximum number of steps of the scripts at one moment. More of them mean an endless loop.
+const MAX_STEPS: usize = 64;
+
+/// Signal that ends an agent. [`World::pause`] stands for SIGSTOP, and [`World::reload`] for SIGHUP.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Signal {
+    /// The agent ends its elections, and leaves.
+    Interrupt,
+    /// The agent ends its elections, and announces its shutdown.
+    Terminate,
+    Kill,
+}
+
+#[derive(Debug)]
+pub(crate) struct Daemon {
+    scripts: Scripts,
+    tags: OwnTags,
+    published_drains: Option<DrainMap>,
+    /// Signal that is stopping the agent.
+    pub exit: Option<Signal>,
+    wakes_at: Moment,
+}
+
+/// Returns the tags for the host's configuration and maintenance.
+fn configure_tags(tags: &OwnTags, host: &Host) -> OwnTags {
+    let names = host.check.iter().map(|check| &check.name).chain(host.election.iter().map(|e| &e.name));
+    let mut tags = tags.with_config(Tags::default(), names, drop).expect("small tags");
+    let set = host.maintenance.map(|name| (name.into(), Role::Maintenance.as_str().into()));
+    let delete = tags.tags_to_store().0.into_keys().collect();
+    tags.set_and_delete(set.into_iter().collect(), delete).expect("small tags");
+    tags
+}
+
+impl World {
+    /// Starts the agent of a host, which joins any other member.
+    pub(crate) fn start_agent(&mut self, at: HostId) {
+        let host = &self.hosts[at];
+        let last = self.processes.get(host.pid).filter(|_| host.has_snapshot);
+        let snapshot = last.map(|process| process.snapshot.clone()).unwrap_or_default();
+        let mut tags = configure_tags(&OwnTags::default(), host);
+        tags.update_results(initial_tags(host.election.as_slice()));
+        let (name, addr, drift) = (host.name.clone(), host.addr, host.drift);
+        let usual = std::mem::replace(&mut self.config, host.settings.clone());
+        let start = Start { snapshot, tags: tags.effective_tags(), ..Start::default() };
+        let pid = self.start_with(&name, addr, start);
+        self.config = usual;
+        self.processes[pid].clock.drift = drift;
+        self.start_daemon(at, pid, tags);
+        self.reload(at, |_| ());
+        self.join_somewhere(pid);
+    }
+
+    /// Returns the host of a process. A process that has started without scripts gets one.
+    pub(crate) fn ensure_host(&mut self, pid: Pid) -> HostId {
+        let (process, at) = (&self.processes[pid], self.hosts.len());
+        if process.host.is_none() {
+            self.hosts.push(Host::new(process.name.clone(), process.addr, self.config.clone()));
+            self.start_daemon(at, pid, OwnTags::default());
+        }
+        self.processes[pid].host.unwrap_or(at)
+    }
+
+    /// Creates the state of the scripts, and takes over the drains and the jobs of earlier agents.
+    fn start_daemon(&mut self, at: HostId, pid: Pid, tags: OwnTags) {
+        let host = &mut self.hosts[at];
+        (host.pid, self.processes[pid].host) = (pid, Some(at));
+        let facts = HostFacts { boot: Some(host.boot), keeps_jobs: host.keeps_jobs() };
+        let mut scripts = Scripts::new(None, facts);
+        if host.keeps_jobs() {
+            scripts.recover(
+                host.drains.clone(),
+                host.runs.iter().filter_map(|run| run.record.clone()).collect(),
+            );
+            host.runs.iter_mut().for_each(|run| run.owner = Some(pid));
+            for run in host.runs.iter_mut().filter(|run| run.has_ended) {
+                run.owner = None;
+                scripts.finish_run(
+                    &run.id,
+                    RunEnd { outcome: run.outcome.clone(), ..RunEnd::default() },
+                    self.now,
+                );
+            }
+        }
+        let daemon = Daemon { scripts, tags, published_drains: None, exit: None, wakes_at: Moment::NEVER };
+        host.daemon = Some(Box::new(daemon));
+    }
+
+    /// Changes a host, and lets its agent apply the configuration and the maintenance.
+    pub(crate) fn reload(&mut self, at: HostId, change: impl FnOnce(&mut Host)) {
+        change(&mut self.hosts[at]);
+        let Some(mut daemon) = self.hosts[at].daemon.take() else { return };
+        let (host, before) = (&self.hosts[at], daemon.tags.effective_tags());
+        let config = ScriptConfig {
+            handlers: host.handler.iter().cloned().collect(),
+            checks: host.check.iter().cloned().collect(),
+            elections: host.election.iter().cloned().collect(),
+            maintenance: host.maintenance.map(Text::from).into_iter().collect(),
+            is_stopping: daemon.exit.is_some(),
+        };
+        let process = &mut self.processes[host.pid];
+        daemon.tags = configure_tags(&daemon.tags, host);
+        daemon.scripts.configure(&config, process.clock.local(self.now));
+        let filters = config.handlers.into_iter().flat_map(|handler| handler.filters).collect();
+        process.node.as_mut().expect("a daemon has a member").event_protocol.set_handler_filters(filters);
+        if daemon.tags.effective_tags() != before {
+            self.announce_tags(at, &daemon.tags);
+        }
+        self.hosts[at].daemon = Some(daemon);
+        self.advance_scripts(at);
+    }
+
+    /// Deletes the tag of the check as an operator does, which ends maintenance and a drain.
+    pub(crate) fn delete_check_tag(&mut self, at: HostId) {
+        self.note(at, || Fact::TagDeleted);
+        self.processes[self.hosts[at].pid].script_inputs.push(ScriptInput::EndDrain(CHECK.into()));
+        self.reload(at, |host| host.maintenance = None);
+    }
+
+    /// Sends a signal to the agent of a host, if it has one.
+    pub(crate) fn signal(&mut self, at: HostId, signal: Signal) {
+        let Some(daemon) = &mut self.hosts[at].daemon else { return };
+        daemon.exit = Some(signal);
+        self.trace(|| format!("{} gets {signal:?}", self.hosts[at].name));
+        match signal {
+            Signal::Kill => self.crash(self.hosts[at].pid),
+            Signal::Interrupt | Signal::Terminate => self.reload(at, |_| ()),
+        }
+    }
+
+    /// Ends a process as SIGTERM does, once its scripts have ended.
+    pub(crate) fn terminate(&mut self, pid: Pid) {
+        self.tally.count("announced shutdowns");
+        self.with_node(pid, Node::announce_shutdown);
+        self.crash(pid);
+    }
+
+    /// Runs the scripts of an agent until they have nothing more to do at this moment.
+    pub(crate) fn advance_scripts(&mut self, at: HostId) {
+        let pid = self.hosts[at].pid;
+        let Some(mut daemon) = self.hosts[at].daemon.take_if(|_| !self.processes[pid].paused) else { return };
+        let mut steps = 0;
+        while self.has_agent(at) && self.step_scripts(at, &mut daemon) {
+            steps += 1;
+            assert!(steps < MAX_STEPS, "at {}, the scripts of process {pid} are in a loop", self.now);
+        }
+        let Some(node) = &self.processes[pid].node else { return };
+        let has_elections = !daemon.scripts.candidacies().is_empty()
+            || !node.datagram_protocol.elections.lock().election_results().is_empty();
+        let due = self.processes[pid].clock.global(daemon.scripts.next_deadline());
+        assert!(due > self.now, "at {}, the scripts of process {pid} are due, but do nothing", self.now);
+        if std::mem::replace(&mut daemon.wakes_at, due) != due && due != Moment::NEVER {
+            self.calendar.enter(due, Event::Host(at));
+        }
+        let exit = daemon.exit.filter(|_| !has_elections);
+        self.hosts[at].daemon = Some(daemon);
+        match exit {
+            Some(Signal::Interrupt) if self.processes[pid].is_active() => {
+                self.with_node(pid, Node::leave);
+            }
+            Some(Signal::Terminate) => {
+                self.hosts[at].daemon = None;
+                self.terminate(pid);
+            }
+            _ => {}
+        }
+    }
+
+    /// Passes all inputs to the scripts, and executes their actions. Returns whether there may be more to do.
+    fn step_scripts(&mut self, at: HostId, daemon: &mut Daemon) -> bool {
+        let (pid, scripts) = (self.hosts[at].pid, &mut daemon.scripts);
+        let now = self.processes[pid].clock.local(self.now);
+        for input in std::mem::take(&mut self.processes[pid].script_inputs) {
+            match &input {
+                ScriptInput::Job(JobEvent::Run(job)) => {
+                    self.note(at, || Fact::Queued(JobId(job.query.key.id)))
+                }
+                ScriptInput::Job(JobEvent::AwaitCheck { id, .. }) => {
+                    self.note(at, || Fact::AwaitsCheck(id.run()))
+                }
+                _ => {}
+            }
+            scripts.handle_input(input, now);
+        }
+        self.hosts[at].runs.retain_mut(|run| {
+            if run.owner.take_if(|_| run.has_ended).is_some() {
+                scripts.finish_run(
+                    &run.id,
+                    RunEnd { outcome: run.outcome.clone(), ..RunEnd::default() },
+                    now,
+                );
+            }
+            !run.has_ended || run.record.is_some()
+        });
+        let elections = self.node(pid).datagram_protocol.elections.clone();
+        let results = elections.lock().election_results();
+        let actions = scripts.tick(&results, now, &mut self.rng);
+        let mut is_busy = !actions.is_empty();
+        for action in actions {
+            self.execute_action(at, action, scripts, results.first());
+        }
+        if elections.lock().set_candidacies(scripts.candidacies()) {
+            is_busy = true;
+            self.with_node(pid, Node::tick);
+        }
+        is_busy |= self.publish_results(at, daemon);
+        is_busy
+            || !self.processes[pid].script_inputs.is_empty()
+            || elections.lock().election_results() != results
+    }
+
+    fn execute_action(
+        &mut self,
+        at: HostId,
+        action: Action,
+        scripts: &mut Scripts,
+        vote: Option<&ElectionResult>,
+    ) {
+        let (pid, clock) = (self.hosts[at].pid, self.processes[self.hosts[at].pid].clock);
+        if !matches!(&action, Action::Start(launch) if matches!(launch.id, ScriptId::Check(_))) {
+            self.trace(|| format!("{}: {:.300}", self.hosts[at].name, format!("{action:?}")));
+        }
+        let input = match action {
+            Action::Start(launch) => {
+                match (&launch.id, vote.zip(scripts.candidacies().first())) {
+                    (ScriptId::Job(id, _), _) => scripts.confirm_start(*id),
+                    (ScriptId::Election(_, ElectionScript::Start), Some((vote, candidacy))) => {
+                        // The longest time that the manual permits: `stop_time` and three quarters of the lease.
+                        let lifetime = candidacy.rules.stop_time + vote.lease_until.since(vote.start_until);
+                        self.hosts[at].effect_limit = clock.global(clock.local(self.now) + lifetime);
+                    }
+                    _ => {}
+                }
+                return self.start_script(at, launch);
+            }
+            Action::Interrupt(id) => {
+                for run in self.hosts[at].runs.iter_mut().filter(|run| run.id == id) {
+                    run.ends = run.ends.min(self.now + INTERRUPT_TIME);
+                    run.outcome = JobResult::Lost.with_message("");
+                }
+                return self.calendar.enter(self.now + INTERRUPT_TIME, Event::Host(at));
+            }
+            Action::Respond(query, response) => EventInput::HandlerResponse { query, response },
+            Action::Report(update) => {
+                match update {
+                    JobUpdate::Draining(id, _) => self.note(at, || Fact::Draining(id)),
+                    JobUpdate::Ended(id, _) => self.note(at, || Fact::Closed(id)),
+                    _ => {}
+                }
+                EventInput::JobUpdate(Box::new(update))
+            }
+        };
+        self.with_node(pid, |node, now, out| node.handle_event_input(input, now, out));
+    }
+
+    /// Announces the tags of checks and elections, and stores the drains. Returns whether anything has changed.
+    fn publish_results(&mut self, at: HostId, daemon: &mut Daemon) -> bool {
+        let (results, drains) = (daemon.scripts.tags(), daemon.scripts.drains());
+        let has_new_tags = daemon.tags.update_results(results);
+        if has_new_tags {
+            self.announce_tags(at, &daemon.tags);
+        }
+        if daemon.published_drains.as_ref() != Some(drains) {
+            (self.hosts[at].drains, daemon.published_drains) = (drains.clone(), Some(drains.clone()));
+            let input = ScriptInput::DrainsPublished(drains.clone());
+            self.processes[self.hosts[at].pid].script_inputs.push(input);
+        }
+        has_new_tags
+    }
+
+    fn announce_tags(&mut self, at: HostId, tags: &OwnTags) {
+        let tags = tags.effective_tags();
+        self.trace(|| format!("{} announces {tags}", self.hosts[at].name));
+        self.note(at, || Fact::Announced(tags.clone()));
+        self.with_node(self.hosts[at].pid, |node, now, out| node.set_tags(tags, now, out));
+    }
+}

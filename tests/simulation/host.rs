@@ -1,0 +1,255 @@
+//! A simulated host, which outlives its agents: its configuration, its files and the processes of its scripts. `daemon`
+//! contains the agent's side.
+
+use crate::daemon::{Daemon, Signal};
+use crate::process::Pid;
+use crate::releases::Release;
+use crate::world::{Event, World};
+use serf::membership::Config;
+use serf::model::{JobId, JobOutcome, JobRecord, JobResult, Moment, NodeName, Tags};
+use serf::scripts::{Check, DrainMap, ElectionConfig, ElectionScript, EventScript, Launch, ScriptId};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+/// Name of the health check of a host.
+pub(crate) const CHECK: &str = "web";
+/// Run time of a health check.
+const CHECK_TIME: Duration = Duration::from_millis(10);
+
+/// Index of a host in `World::hosts`.
+pub(crate) type HostId = usize;
+
+/// Process of a script.
+#[derive(Clone, Debug)]
+pub(crate) struct ScriptRun {
+    pub id: ScriptId,
+    /// Id of the query or job that the script handles.
+    pub query: Option<JobId>,
+    /// Record in the job's file. `None` unless the script belongs to a job, and the host keeps jobs.
+    pub record: Option<JobRecord>,
+    /// Agent that waits for the outcome, if any.
+    pub owner: Option<Pid>,
+    pub started: Moment,
+    pub deadline: Moment,
+    pub ends: Moment,
+    pub outcome: JobOutcome,
+    pub has_ended: bool,
+}
+
+impl ScriptRun {
+    pub(crate) fn is_job(&self) -> bool {
+        matches!(self.id, ScriptId::Job(..))
+    }
+}
+
+/// Entry in the journal, from which the laws of `serf run` learn what has really happened on a host.
+#[derive(Debug)]
+pub(crate) enum Fact {
+    Queued(JobId),
+    /// A withdrawal of this job has reached the agent.
+    Withdrawn(JobId),
+    Draining(JobId),
+    /// The scripts have reported the end of this job.
+    Closed(JobId),
+    AwaitsCheck(JobId),
+    Started(ScriptRun),
+    Ended(ScriptRun),
+    Announced(Tags),
+    /// An operator has deleted the tag of the check.
+    TagDeleted,
+}
+
+#[derive(Debug)]
+pub(crate) struct Host {
+    pub name: NodeName,
+    pub addr: SocketAddr,
+    /// Latest process of the agent.
+    pub pid: Pid,
+    /// State of the agent's scripts. `None` without an agent, and while [`World::advance_scripts`] uses it.
+    pub daemon: Option<Box<Daemon>>,
+    pub release: Release,
+    pub settings: Config,
+    /// Relative error of the clock.
+    pub drift: f64,
+    pub boot: u64,
+
+    // Files. [`World::reload`] applies the configuration and the maintenance.
+    pub handler: Option<EventScript>,
+    pub check: Option<Check>,
+    pub election: Option<ElectionConfig>,
+    /// Tag that an operator has set to `maintenance`.
+    pub maintenance: Option<&'static str>,
+    pub has_snapshot: bool,
+    pub drains: DrainMap,
+
+    // Behaviour of the scripts.
+    pub handler_takes: Duration,
+    pub handler_outcome: JobOutcome,
+    pub is_service_down: bool,
+    pub start_fails: bool,
+    pub start_takes: Duration,
+    pub stop_takes: Duration,
+
+    /// Whether the election's `start` has begun and its `stop` has not ended.
+    pub has_effect: bool,
+    /// Time of the world at which the effect of the last `start` expires.
+    pub effect_limit: Moment,
+    /// Whether the agent was killed or paused since the last `start`. The effect then ends by itself at `effect_limit`,
+    /// which is a condition of the guarantee.
+    pub is_unattended: bool,
+    /// Scripts that are running, or whose outcomes an agent may still read.
+    pub runs: Vec<ScriptRun>,
+}
+
+impl Host {
+    /// Creates a host without an agent and without scripts.
+    pub(crate) fn new(name: NodeName, addr: SocketAddr, settings: Config) -> Host {
+        Host {
+            name,
+            addr,
+            pid: Pid::MAX,
+            daemon: None,
+            release: Release::Current,
+            settings,
+            drift: 0.0,
+            boot: 0,
+            handler: None,
+            check: None,
+            election: None,
+            maintenance: None,
+            has_snapshot: false,
+            drains: DrainMap::new(),
+            handler_takes: Duration::ZERO,
+            handler_outcome: exit_with(0),
+            is_service_down: false,
+            start_fails: false,
+            start_takes: Duration::from_millis(50),
+            stop_takes: Duration::from_millis(50),
+            has_effect: false,
+            effect_limit: Moment::ZERO,
+            is_unattended: false,
+            runs: Vec::new(),
+        }
+    }
+
+    /// Returns whether the next agent reports the jobs of the current one.
+    pub(crate) fn keeps_jobs(&self) -> bool {
+        self.has_snapshot && self.release == Release::Current
+    }
+
+    /// Records the end of the agent. Only the scripts of jobs go on.
+    pub(crate) fn end_agent(&mut self) {
+        (self.daemon, self.is_unattended) = (None, true);
+        self.runs.retain(|run| run.record.is_some() || run.is_job() && !run.has_ended);
+        self.runs.iter_mut().for_each(|run| run.owner = None);
+    }
+}
+
+/// Returns the check of the service, which one result is enough to change.
+pub(crate) fn service_check(interval: Duration) -> Check {
+    let (name, script, timeout) = (CHECK.into(), "check".into(), Duration::from_secs(1));
+    Check { name, script, interval, timeout, failures: 1, successes: 1 }
+}
+
+pub(crate) fn exit_with(status: u8) -> JobOutcome {
+    let result = if status == 0 { JobResult::Ok } else { JobResult::Failed };
+    JobOutcome { exit_status: Some(status), ..result.with_message("") }
+}
+
+pub(crate) fn killed_by(signal: u8) -> JobOutcome {
+    JobOutcome { signal: Some(signal), ..JobResult::Failed.with_message("") }
+}
+
+impl World {
+    /// Adds a host, and starts its agent after `prepare` has adapted the host.
+    pub(crate) fn add_host(&mut self, name: &str, prepare: impl FnOnce(&mut Host)) {
+        let name = NodeName::new(name).expect("a short name");
+        let mut host = Host::new(name, self.fresh_address(), self.config.clone());
+        prepare(&mut host);
+        self.hosts.push(host);
+        self.start_agent(self.hosts.len() - 1);
+    }
+
+    pub(crate) fn has_agent(&self, at: HostId) -> bool {
+        self.processes[self.hosts[at].pid].node.is_some()
+    }
+
+    /// Returns whether the agent of a host exists, and is not paused.
+    pub(crate) fn is_running(&self, at: HostId) -> bool {
+        self.has_agent(at) && !self.processes[self.hosts[at].pid].paused
+    }
+
+    /// Ends all processes of a host, with SIGTERM if `is_orderly` is set. Its next agent runs in a new boot.
+    pub(crate) fn switch_off(&mut self, at: HostId, is_orderly: bool) {
+        if !is_orderly {
+            self.signal(at, Signal::Kill);
+        }
+        for run in self.hosts[at].runs.iter_mut().filter(|run| run.is_job() && !run.has_ended) {
+            let outcome = if is_orderly { killed_by(15) } else { JobResult::Lost.with_message("") };
+            (run.ends, run.outcome) = (self.now, outcome);
+        }
+        self.tick_host(at);
+        self.signal(at, Signal::Terminate);
+        self.signal(at, Signal::Kill);
+        self.hosts[at].has_effect = false;
+        self.hosts[at].boot += 1;
+    }
+
+    /// Adds a fact to the journal, if it is enabled.
+    pub(crate) fn note(&mut self, at: HostId, fact: impl FnOnce() -> Fact) {
+        if let Some(journal) = &mut self.journal {
+            journal.push((self.now, at, fact()));
+        }
+    }
+
+    /// Starts the process of a script.
+    pub(crate) fn start_script(&mut self, at: HostId, launch: Launch) {
+        let (now, host) = (self.now, &mut self.hosts[at]);
+        let (takes, outcome) = match launch.id {
+            ScriptId::Handler(_) | ScriptId::Job(..) => (host.handler_takes, host.handler_outcome.clone()),
+            ScriptId::Check(_) => (CHECK_TIME, exit_with(host.is_service_down.into())),
+            ScriptId::Election(_, ElectionScript::Stop) => (host.stop_takes, exit_with(0)),
+            ScriptId::Election(_, ElectionScript::Start) => {
+                self.tally.add("terms", u64::from(!host.has_effect));
+                (host.has_effect, host.is_unattended) = (true, false);
+                (host.start_takes, exit_with(host.start_fails.into()))
+            }
+        };
+        let deadline = self.processes[host.pid].clock.global(launch.deadline).max(now);
+        let run = ScriptRun {
+            id: launch.id,
+            query: launch.event.and_then(|event| match &*event {
+                serf::model::Event::Query(query) => Some(JobId(query.key.id)),
+                _ => None,
+            }),
+            record: launch.job.filter(|_| host.keeps_jobs()),
+            owner: Some(host.pid),
+            started: now,
+            deadline,
+            ends: deadline.min(now + takes),
+            outcome: if now + takes > deadline { JobResult::Timeout.with_message("") } else { outcome },
+            has_ended: false,
+        };
+        // Without a record, a new agent cannot know that the script of an earlier one is still running.
+        let is_copy = |other: &ScriptRun| {
+            let is_known = !other.has_ended && (other.owner.is_some() || other.record.is_some());
+            let share_handler = run.query.and(other.query).is_some() && (run.is_job() || other.is_job());
+            is_known && (other.id == run.id || share_handler)
+        };
+        assert!(!host.runs.iter().any(is_copy), "at {now}, {:?} overlaps on {}", run.id, host.name);
+        self.calendar.enter(run.ends, Event::Host(at));
+        self.note(at, || Fact::Started(run.clone()));
+        self.hosts[at].runs.push(run);
+    }
+
+    /// Ends the scripts whose time is over, and lets the agent do what is due.
+    pub(crate) fn tick_host(&mut self, at: HostId) {
+        let (now, host) = (self.now, &mut self.hosts[at]);
+        for run in host.runs.iter_mut().filter(|run| !run.has_ended && run.ends <= now) {
+            run.has_ended = true;
+            host.has_effect &= !matches!(run.id, ScriptId::Election(_, ElectionScript::Stop));
+            self.journal.iter_mut().for_each(|journal| journal.push((now, at, Fact::Ended(run.clone()))));
+        }
+        self.advance_scripts(at);
+    }
+}

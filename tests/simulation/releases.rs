@@ -1,0 +1,148 @@
+//! Members of other releases. They run the current code, and their messages are translated on arrival, so that both
+//! sides see only what the other release would send and understand.
+
+use crate::host::Fact;
+use crate::process::Pid;
+use crate::world::World;
+use serf::messaging::runs::RUN_QUERY;
+use serf::model::{JobId, JobOptions, NodeName, Versions};
+use serf::wire::datagram::Packer;
+use serf::wire::delta::{Compare, DeltaMessage, Ids, Rows};
+use serf::wire::message::{MembershipMessage, Message, PushPull, SerfMessage};
+use serf::wire::payload::job::{JobRequest, JobState, RunMessage};
+use serf::wire::stream::StreamMessage;
+use serf::wire::{Dialect, decode_datagram, encode};
+use std::time::Duration;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Release {
+    Current,
+    /// Release 1.1.0, whose jobs have no options, questions, withdrawals or records.
+    FirstWithJobs,
+    WithoutJobs,
+    Hashicorp,
+}
+
+impl Release {
+    /// Returns whether a member of this release gets an ordinary query instead of a job.
+    pub(crate) fn is_plain(self) -> bool {
+        matches!(self, Release::WithoutJobs | Release::Hashicorp)
+    }
+}
+
+impl World {
+    fn release_of(&self, name: &NodeName) -> Release {
+        self.hosts.iter().find(|host| host.name == *name).map_or(Release::Current, |host| host.release)
+    }
+
+    /// Returns whether messages have to be translated. Only tests with a journal have other releases.
+    fn has_other_releases(&self) -> bool {
+        self.journal.is_some() && self.hosts.iter().any(|host| host.release != Release::Current)
+    }
+
+    /// Returns the datagram as this process has to see it.
+    pub(crate) fn translate_datagram(&mut self, pid: Pid, bytes: Vec<u8>) -> Vec<u8> {
+        if !self.has_other_releases() {
+            return bytes;
+        }
+        let (mut packer, mut has_changed) = (Packer::new(2 * self.config.datagram_budget), false);
+        let decoded = decode_datagram(&bytes, None, |original, part| {
+            let mut message = original.clone();
+            self.translate_message(pid, &mut message);
+            has_changed |= message != original;
+            let part =
+                if message == original { part } else { &encode(Dialect::from_first_byte(part[0]), &message) };
+            let _ = packer.push(part);
+        });
+        if has_changed && decoded.is_ok() { packer.finish() } else { bytes }
+    }
+
+    /// Adds the withdrawals in a datagram that a process is about to handle to the journal.
+    pub(crate) fn note_withdrawals(&mut self, pid: Pid, bytes: &[u8]) {
+        let Some(at) = self.processes[pid].host.filter(|_| self.journal.is_some()) else { return };
+        let _ = decode_datagram(bytes, None, |message, _| {
+            if let Message::Serf(SerfMessage::Query(query)) = message
+                && let Some(RunMessage::Job(JobRequest { is_withdrawal: true, .. })) =
+                    RunMessage::decode(&query.payload)
+            {
+                self.note(at, || Fact::Withdrawn(JobId(query.id)));
+            }
+        });
+    }
+
+    /// Changes a message on a stream to what this process has to see.
+    pub(crate) fn translate_stream_message(&self, pid: Pid, message: &mut StreamMessage) {
+        match message {
+            _ if !self.has_other_releases() => {}
+            StreamMessage::PushPull(PushPull { rows, .. })
+            | StreamMessage::Delta(
+                DeltaMessage::Compare(Compare { rows, .. })
+                | DeltaMessage::Ids(Ids { rows, .. })
+                | DeltaMessage::Rows(Rows { rows, .. }),
+            ) => rows.iter_mut().for_each(|row| self.translate_versions(pid, &row.node, &mut row.versions)),
+            StreamMessage::User(message) => self.translate_message(pid, message),
+            _ => {}
+        }
+    }
+
+    fn translate_versions(&self, pid: Pid, name: &NodeName, versions: &mut Versions) {
+        *versions = match self.release_of(name) {
+            Release::Current => return,
+            Release::FirstWithJobs if *versions == Versions::STOPPED => Versions::WITHOUT_NATIVE_DIALECT,
+            Release::FirstWithJobs => return,
+            // A member would refute other versions than those in its own row.
+            _ if *name == self.processes[pid].name => Versions::OURS,
+            Release::WithoutJobs => Versions { protocol_max: Versions::LARGE_RESPONSES, ..Versions::OURS },
+            Release::Hashicorp => Versions::WITHOUT_NATIVE_DIALECT,
+        }
+    }
+
+    fn translate_message(&self, pid: Pid, message: &mut Message) {
+        let is_old_link = |sender: &NodeName| {
+            [sender, &self.processes[pid].name]
+                .iter()
+                .any(|name| self.release_of(name) == Release::FirstWithJobs)
+        };
+        match message {
+            Message::Membership(MembershipMessage::Alive(alive)) => {
+                self.translate_versions(pid, &alive.node, &mut alive.versions)
+            }
+            Message::Serf(SerfMessage::Query(query))
+                if query.name == RUN_QUERY && is_old_link(&query.source.node) =>
+            {
+                if let Some(message) = RunMessage::decode(&query.payload) {
+                    query.payload = strip_request(message).encode();
+                }
+            }
+            Message::Serf(SerfMessage::QueryResponse(response)) if is_old_link(&response.from) => {
+                if let Some(state) = JobState::decode(&response.payload) {
+                    response.payload = strip_state(state).encode();
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Removes the fields that release 1.1.0 does not have.
+fn strip_request(message: RunMessage) -> RunMessage {
+    let request = match message {
+        RunMessage::TicketRequest => return message,
+        RunMessage::Question(_) => JobRequest::default(),
+        RunMessage::Job(request) => request,
+    };
+    let options = JobOptions { check: request.options.check.clone(), ..JobOptions::default() };
+    RunMessage::Job(JobRequest { options, is_withdrawal: false, is_legacy: true, ..request })
+}
+
+fn strip_state(state: JobState) -> JobState {
+    let time_left = Duration::ZERO;
+    match state {
+        JobState::Ready { process, now, .. } => JobState::Ready { process, now, host: None },
+        JobState::Running { .. } => JobState::Running { has_started: None, time_left },
+        JobState::Ended { outcome, output_follows, .. } => {
+            JobState::Ended { outcome, output_follows, time_left, successor: None }
+        }
+        state => state,
+    }
+}

@@ -1,0 +1,317 @@
+//! The laws of `serf run`. They compare the journal of the hosts with the reports of the callers.
+//!
+//! 1. A script runs at most once on each target.
+//! 2. A result is `ok` only if the script has ended with 0, or has started and the host has booted anew. Each target gets
+//!    exactly one result, and the other results are true as well.
+//! 3. With `-batch`, never more targets are out by a rollout's doing than one batch, even if rollouts overlap.
+//! 4. No script starts after its withdrawal has arrived.
+//! 5. A script that has had to wait gets its whole time.
+//! 6. A drained host is out for the drain time before its script starts, and stays out until a script succeeds.
+//! 7. A host in maintenance stays out.
+//!
+//! `World::start_script` checks that no two copies of a handler overlap.
+
+use super::trial::{Effect, Run, STEP, Trial};
+use crate::host::{CHECK, Fact, HostId, ScriptRun};
+use crate::process::Pid;
+use crate::releases::Release;
+use serf::messaging::runs::{BatchSize, RunProgress};
+use serf::model::{DRAINED, JobId, JobOutcome, JobResult, Moment, NodeName, Tags};
+use serf::scripts::ScriptId;
+use std::collections::BTreeSet;
+
+/// What a run has really done on one host.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Truth {
+    /// End of the step in which the caller has started the host's batch.
+    pub turn_began: Option<Moment>,
+    queued: Moment,
+    is_withdrawn: bool,
+    /// Agent that has drained the host, and has neither started nor given up the job.
+    pub draining: Option<Pid>,
+    has_drained: bool,
+    pub script: Option<ScriptRun>,
+    /// Agent that has started the script.
+    starter: Pid,
+    /// Boot in which the script has started.
+    boot: u64,
+    has_passed_check: bool,
+    /// Whether the run has taken the host out, and the host has not worked since.
+    is_out: bool,
+}
+
+/// State of the service of a host, as its tag shows it.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Service {
+    /// Time since which the tag has not been `passing`.
+    out_since: Option<Moment>,
+    pub is_drained: bool,
+    /// Agent that has started a script on the drained host, unless a script has succeeded since.
+    kept_out_by: Option<Pid>,
+    /// Whether the host has ever lacked the handler.
+    pub has_lacked_handler: bool,
+}
+
+fn batch_size(run: &Run) -> Option<usize> {
+    run.params.batch.map(|batch| match batch {
+        BatchSize::Members(count) => count,
+        BatchSize::Percent(percent) => (run.params.targets.len() * percent / 100).max(1),
+    })
+}
+
+impl Trial {
+    fn find_run(&self, id: Option<JobId>) -> Option<usize> {
+        self.runs.iter().position(|run| id.is_some_and(|id| run.id == Ok(id)))
+    }
+
+    fn running_script(&self, run: &Run, at: HostId) -> Option<&ScriptRun> {
+        let is_own = |script: &&ScriptRun| script.query.is_some_and(|id| run.id == Ok(id));
+        self.world.hosts[at].runs.iter().filter(is_own).find(|script| !script.has_ended)
+    }
+
+    /// Returns whether both the caller and the target have the current job protocol.
+    fn is_current(&self, run: &Run, at: HostId) -> bool {
+        [run.caller, at].iter().all(|at| self.world.hosts[*at].release == Release::Current)
+    }
+
+    /// Records which hosts work again after their turns.
+    pub(super) fn record_recoveries(&mut self) {
+        for (index, at) in (0..self.runs.len())
+            .flat_map(|index| (0..self.services.len()).map(move |at| (index, at)))
+            .collect::<Vec<_>>()
+        {
+            let (run, host) = (&self.runs[index], &self.world.hosts[at]);
+            let is_back = run.truth[at].script.is_some()
+                && self.running_script(run, at).is_none()
+                && (!run.params.reboot || host.pid != run.truth[at].starter)
+                && (run.params.check.is_none() || !host.is_service_down && host.drains.is_empty());
+            self.runs[index].truth[at].is_out &= !is_back;
+        }
+    }
+
+    pub(super) fn check_fact(&mut self, time: Moment, at: HostId, fact: Fact) {
+        let (id, pid) = match &fact {
+            Fact::Announced(tags) => return self.check_tags(time, at, tags),
+            Fact::TagDeleted => return self.services[at].kept_out_by = None,
+            Fact::Ended(ScriptRun { id: ScriptId::Check(_), started, outcome, .. }) => {
+                for truth in self.runs.iter_mut().map(|run| &mut run.truth[at]) {
+                    let is_after_script =
+                        truth.script.as_ref().is_some_and(|s| s.has_ended && s.ends <= *started);
+                    truth.has_passed_check |= is_after_script && outcome.result == JobResult::Ok;
+                }
+                return;
+            }
+            Fact::Started(script) | Fact::Ended(script) => (script.query, script.owner),
+            Fact::Queued(id)
+            | Fact::Withdrawn(id)
+            | Fact::Draining(id)
+            | Fact::Closed(id)
+            | Fact::AwaitsCheck(id) => (Some(*id), None),
+        };
+        if matches!(fact, Fact::Started(_)) && id.is_some() {
+            self.begin_effects(at, time);
+        }
+        let Some(index) = self.find_run(id) else { return };
+        let (host, run) = (&self.world.hosts[at], &mut self.runs[index]);
+        let truth = &mut run.truth[at];
+        match fact {
+            Fact::Queued(_) => truth.queued = time,
+            Fact::Withdrawn(_) => {
+                self.world.tally.add(
+                    "withdrawals of waiting jobs",
+                    u64::from(truth.queued > Moment::ZERO && truth.script.is_none()),
+                );
+                truth.is_withdrawn = true;
+            }
+            Fact::Closed(_) => truth.draining = None,
+            Fact::Draining(_) => {
+                (truth.draining, truth.has_drained, truth.is_out) = (Some(host.pid), true, true);
+                self.world.tally.count("drains");
+                self.check_batch_size(index);
+            }
+            Fact::AwaitsCheck(_) => {
+                let has_ended = truth.script.as_ref().is_some_and(|script| script.has_ended);
+                assert!(has_ended, "m{at} checks before the end of its script");
+                assert!(!run.params.reboot || truth.starter != host.pid, "m{at} checks before its reboot");
+            }
+            Fact::Started(script) => self.check_start(index, at, script, pid.unwrap_or_default()),
+            Fact::Ended(script) => {
+                let outcome = &script.outcome;
+                if outcome.result == JobResult::Ok
+                    || run.params.reboot && outcome.may_be_cut_off_by_shutdown()
+                {
+                    self.services[at].kept_out_by = None;
+                }
+                truth.script = Some(script);
+            }
+            Fact::Announced(_) | Fact::TagDeleted => {}
+        }
+    }
+
+    fn check_start(&mut self, index: usize, at: HostId, script: ScriptRun, pid: Pid) {
+        let (run, host) = (&self.runs[index], &self.world.hosts[at]);
+        let (truth, started) = (&run.truth[at], script.started);
+        // An ordinary query is recognized only by the process that has received it.
+        let may_repeat = !script.is_job() && truth.starter != pid;
+        assert!(truth.script.is_none() || may_repeat, "law 1: at {started}, the script runs twice on m{at}");
+        assert!(
+            !truth.is_withdrawn || !script.is_job(),
+            "law 4: at {started}, m{at} starts a withdrawn script"
+        );
+        let result = run.results.get(&host.name);
+        assert!(
+            result.is_none_or(may_have_run),
+            "law 2: at {started}, m{at} starts the script after {result:?}"
+        );
+        let transit = truth.queued.since(truth.turn_began.expect("the host is in a batch")) + STEP;
+        let time = script.deadline.since(started);
+        assert!(
+            !script.is_job() || time + transit >= run.params.timeout,
+            "law 5: the script of m{at} gets {time:?}"
+        );
+        let out_since = self.services[at].out_since;
+        let is_drained = out_since.is_some_and(|since| since + run.params.drain <= started);
+        assert!(
+            run.params.drain.is_zero() || is_drained,
+            "law 6: at {started}, m{at} is out since {out_since:?}"
+        );
+
+        let has_waited = script.is_job() && !truth.has_drained && started > truth.queued;
+        self.world.tally.add("scripts that waited", has_waited.into());
+        self.world.tally.count(if script.is_job() { "jobs" } else { "ordinary queries" });
+        let truth = &mut self.runs[index].truth[at];
+        (truth.script, truth.starter, truth.boot) = (Some(script), pid, host.boot);
+        (truth.draining, truth.is_out) = (None, true);
+        if truth.has_drained {
+            self.services[at].kept_out_by = Some(pid);
+        }
+        self.check_batch_size(index);
+    }
+
+    /// Checks law 3 after a run has taken a host out.
+    fn check_batch_size(&self, index: usize) {
+        let (now, hosts) = (self.world.now, 0..self.services.len());
+        let Some(size) = batch_size(&self.runs[index]) else { return };
+        let out: Vec<HostId> = hosts.clone().filter(|at| self.runs[index].truth[*at].is_out).collect();
+        assert!(out.len() <= size, "law 3: at {now}, one rollout has taken {out:?} out");
+        // Other releases know nothing of overlapping rollouts.
+        if self.world.hosts.iter().all(|host| host.release == Release::Current) {
+            let rollouts = || self.runs.iter().filter(|run| batch_size(run) == Some(size));
+            let busy: Vec<HostId> = hosts.filter(|at| rollouts().any(|run| self.is_busy(run, *at))).collect();
+            assert!(busy.len() <= size, "law 3: at {now}, overlapping rollouts have taken {busy:?} out");
+        }
+    }
+
+    /// Returns whether a host drains, runs the script or reboots for a run. A script that has outlived an agent without a
+    /// snapshot does not count, because no agent knows of it.
+    fn is_busy(&self, run: &Run, at: HostId) -> bool {
+        let (truth, host) = (&run.truth[at], &self.world.hosts[at]);
+        let will_stop =
+            self.agenda.iter().any(|(_, host, effect)| *host == at && *effect != Effect::ServiceStarts);
+        let has_succeeded =
+            truth.script.as_ref().is_some_and(|s| s.has_ended && s.outcome.result == JobResult::Ok);
+        truth.draining == Some(host.pid) && self.world.has_agent(at)
+            || self
+                .running_script(run, at)
+                .is_some_and(|script| script.owner.is_some() || script.record.is_some())
+            || run.params.reboot && has_succeeded && truth.starter == host.pid && will_stop
+    }
+
+    fn check_tags(&mut self, time: Moment, at: HostId, tags: &Tags) {
+        let (host, service) = (&self.world.hosts[at], &mut self.services[at]);
+        let has_value = |wanted: &str| tags.value(CHECK).is_some_and(|value| *value == wanted);
+        service.is_drained = has_value(DRAINED);
+        if !has_value("passing") {
+            service.out_since.get_or_insert(time);
+            return;
+        }
+        service.out_since = None;
+        let must_stay_out = service.kept_out_by.is_some_and(|pid| pid == host.pid || host.keeps_jobs());
+        assert!(!must_stay_out, "law 6: at {time}, m{at} returns although no script has succeeded");
+        assert!(host.maintenance.is_none(), "law 7: at {time}, m{at} returns despite its maintenance");
+    }
+
+    pub(super) fn check_progress(&mut self, index: usize, progress: RunProgress) {
+        self.world.trace(|| format!("run {index}: {:.300}", format!("{progress:?}")));
+        let run = &mut self.runs[index];
+        match progress {
+            RunProgress::Started(_) => panic!("a second start"),
+            RunProgress::Batch(names) => {
+                let all_ok = run.results().iter().all(|result| *result == JobResult::Ok);
+                assert!(all_ok || run.params.batch.is_none(), "a batch starts after {:?}", run.results);
+                run.batches.push(names);
+            }
+            RunProgress::Output { from, output, .. } => assert!(run.outputs.insert(from, output).is_none()),
+            RunProgress::Result(names, outcome) => {
+                for name in names {
+                    self.check_result(&self.runs[index], &name, &outcome);
+                    self.world.tally.count(outcome.result.as_str());
+                    assert_eq!(
+                        self.runs[index].results.insert(name, outcome.clone()),
+                        None,
+                        "a second result"
+                    );
+                }
+            }
+            RunProgress::Done(error) => {
+                let targets: BTreeSet<_> = run.params.targets.iter().collect();
+                assert!(run.results.keys().eq(targets), "{:?}", run.results);
+                let has_met_rival = error.as_ref().is_some_and(|why| why.contains("another rollout"));
+                self.world.tally.add("rollouts that met another", has_met_rival.into());
+                run.end = Some(error);
+            }
+        }
+    }
+
+    /// Checks law 2 for a result.
+    fn check_result(&self, run: &Run, name: &NodeName, outcome: &JobOutcome) {
+        let (at, params, output) = (self.host_of(name), &run.params, run.outputs.get(name));
+        let (truth, host) = (&run.truth[at], &self.world.hosts[at]);
+        let ended = truth.script.as_ref().filter(|script| script.has_ended).map(|script| &script.outcome);
+        let has_ended_with = |result| ended.is_some_and(|ended| ended.result == result);
+        // An ordinary query may run again after a restart, so that the report belongs to the earlier script.
+        let is_plain = host.release.is_plain();
+        assert!(
+            is_plain || output.is_none_or(|output| ended.is_some_and(|ended| ended.output == *output)),
+            "{name}"
+        );
+        // The report has to say so if the result or the output of the script has not arrived.
+        let is_complete = ended.is_some_and(|ended| ended.output.is_empty() || output.is_some());
+        let is_true = match outcome.result {
+            JobResult::Ok if params.check.is_some() && !truth.has_passed_check => false,
+            JobResult::Ok if !is_complete && outcome.message.is_empty() => false,
+            JobResult::Ok if has_ended_with(JobResult::Ok) => !params.reboot || truth.starter != host.pid,
+            JobResult::Ok => {
+                // If the host keeps the outcome, a reboot does not make up for a failure.
+                let is_known = host.keeps_jobs() && self.is_current(run, at);
+                params.reboot
+                    && host.boot != truth.boot
+                    && ended.is_some_and(|ended| !is_known || ended.may_be_cut_off_by_shutdown())
+            }
+            JobResult::Failed if outcome.exit_status > Some(0) || outcome.signal.is_some() => ended
+                .is_some_and(|ended| {
+                    (ended.exit_status, ended.signal) == (outcome.exit_status, outcome.signal)
+                }),
+            JobResult::Failed => params.check.is_some(),
+            JobResult::Timeout => {
+                params.reboot
+                    || params.check.is_some()
+                    || ended.is_none()
+                    || has_ended_with(JobResult::Timeout)
+            }
+            JobResult::NoHandler => self.services[at].has_lacked_handler && truth.script.is_none(),
+            JobResult::Down | JobResult::Skipped => truth.script.is_none(),
+            JobResult::Lost => true,
+        };
+        assert!(
+            is_true,
+            "law 2: at {}, {name} is reported as {outcome}, but: {:.900}",
+            self.world.now,
+            format!("{truth:?}")
+        );
+    }
+}
+
+fn may_have_run(outcome: &JobOutcome) -> bool {
+    !matches!(outcome.result, JobResult::Skipped | JobResult::Down | JobResult::NoHandler)
+}

@@ -1,0 +1,113 @@
+//! Rollouts in single situations.
+
+use super::trial::{MS, S, Script, Trial};
+use crate::daemon::Signal;
+use crate::host::CHECK;
+use serf::messaging::runs::{BatchSize, CLAIM_TIME, RunParams};
+use serf::model::JobResult::{Ok, Skipped};
+use std::time::Duration;
+
+/// Host that starts the runs. It is not one of their targets, and neither is the next host.
+const CALLER: usize = 3;
+const OTHER_CALLER: usize = 4;
+
+fn cluster(script_takes: Duration) -> Trial {
+    Trial::new(5, 0, |_, _| (), move |_, _| Script::succeeding(script_takes))
+}
+
+/// Returns the parameters of a rollout on the first three hosts, one after the other.
+fn rollout(trial: &Trial) -> RunParams {
+    let mut params = RunParams { batch: Some(BatchSize::Members(1)), ..trial.params() };
+    params.targets.truncate(CALLER);
+    params
+}
+
+fn with_check(trial: &Trial, drain: Duration) -> RunParams {
+    RunParams { check: Some(CHECK.into()), drain, ..rollout(trial) }
+}
+
+fn error(trial: &mut Trial, index: usize) -> String {
+    trial.finish(index).end.clone().flatten().unwrap_or_default()
+}
+
+#[test]
+fn vanished_caller_blocks_another_rollout_only_until_its_claims_expire() {
+    let mut trial = cluster(S(1));
+    trial.start_run(CALLER, rollout(&trial));
+    trial.run_for(MS(500));
+    trial.world.signal(CALLER, Signal::Kill);
+    let killed = trial.world.now;
+    trial.run_for(CLAIM_TIME - S(1));
+    let early = trial.start_run(OTHER_CALLER, rollout(&trial));
+    assert!(error(&mut trial, early).contains("it was started on 'm3'"));
+    assert_eq!(trial.runs[early].results(), [Skipped; 3]);
+
+    trial.run_for((killed + CLAIM_TIME + MS(100)).since(trial.world.now));
+    let late = trial.start_run(OTHER_CALLER, rollout(&trial));
+    assert!(trial.finish(late).has_succeeded());
+}
+
+#[test]
+fn caller_that_was_cut_off_during_another_rollout_does_not_continue() {
+    let mut trial = cluster(S(1));
+    let first = trial.start_run(CALLER, RunParams { timeout: S(60), ..rollout(&trial) });
+    trial.run_for(MS(500));
+    // A paused caller does not mark the targets as failed, which would end its rollout as well.
+    trial.world.pause(trial.world.hosts[CALLER].pid, CLAIM_TIME + S(10));
+    trial.run_for(CLAIM_TIME + S(1));
+    let second = trial.start_run(OTHER_CALLER, rollout(&trial));
+    assert!(trial.finish(second).has_succeeded() && !trial.world.is_running(CALLER));
+    assert!(error(&mut trial, first).contains("it was started on 'm4'"));
+    assert_eq!(trial.runs[first].results(), [Ok, Skipped, Skipped]);
+}
+
+#[test]
+fn finished_target_that_turns_unhealthy_ends_the_rollout_and_the_drain_of_the_next() {
+    let mut trial = cluster(S(1));
+    let index = trial.start_run(CALLER, with_check(&trial, S(5)));
+    while trial.runs[index].truth[1].draining.is_none() {
+        trial.step();
+    }
+    trial.world.hosts[0].is_service_down = true;
+    assert_eq!(error(&mut trial, index), "check 'web' no longer passes on 'm0' after its turn");
+    assert_eq!(trial.runs[index].results(), [Ok, Skipped, Skipped]);
+    trial.run_for(S(10));
+    assert!(trial.runs[index].truth[1].script.is_none() && !trial.services[1].is_drained);
+}
+
+#[test]
+fn unhealthy_targets_go_first_and_not_together_with_healthy_ones() {
+    let mut trial = cluster(S(1));
+    trial.world.hosts[2].is_service_down = true;
+    trial.run_for(S(6));
+    let params = RunParams { batch: Some(BatchSize::Members(2)), ..with_check(&trial, Duration::ZERO) };
+    let index = trial.start_run(CALLER, params.clone());
+    let run = trial.finish(index);
+    assert_eq!(run.batches, [&params.targets[2..], &params.targets[..2]]);
+    assert!(run.has_succeeded());
+}
+
+#[test]
+fn maintenance_outlasts_a_successful_rollout() {
+    let mut trial = cluster(S(1));
+    trial.world.reload(1, |host| host.maintenance = Some(CHECK));
+    let index = trial.start_run(CALLER, with_check(&trial, S(1)));
+    assert!(trial.finish(index).has_succeeded());
+    let tags = trial.world.node(trial.world.hosts[1].pid).members().local_row().meta.tags().to_string();
+    assert_eq!(tags, "web=maintenance");
+}
+
+#[test]
+fn output_that_cannot_be_delivered_does_not_fail_a_healthy_host() {
+    let script = |_: &mut _, _: &_| {
+        let mut script = Script::succeeding(S(1));
+        script.outcome.output = vec![b'x'; 10_000];
+        script
+    };
+    let mut trial = Trial::new(5, 0, |_, _| (), script);
+    trial.world.network.blocks_tcp = true;
+    let index = trial.start_run(CALLER, with_check(&trial, Duration::ZERO));
+    let run = trial.finish(index);
+    assert!(run.has_succeeded() && run.outputs.is_empty(), "{:?}: {:?}", run.end, run.results);
+    assert!(run.results.values().all(|outcome| outcome.message == "the output has not arrived"));
+}
