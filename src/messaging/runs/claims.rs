@@ -17,7 +17,7 @@ struct Claim {
     caller: Text,
     until: Moment,
     is_released: bool,
-    /// Caller of another rollout that has run the handler since this reservation expired.
+    /// Caller of another rollout that has reserved or run the handler since this reservation expired.
     overtaken_by: Option<Text>,
 }
 
@@ -42,6 +42,9 @@ impl Claims {
         releases: bool,
         now: Moment,
     ) -> bool {
+        if !releases {
+            self.overtake_others(run, name, &caller);
+        }
         if !self.0.iter().any(|claim| claim.run == run) {
             if self.0.len() >= MAX_CLAIMS {
                 let Some(oldest) = self.0.iter().position(|claim| claim.until <= now) else { return false };
@@ -57,8 +60,8 @@ impl Claims {
         true
     }
 
-    /// Records that a rollout runs the handler. A caller that was cut off meanwhile must not continue its own rollout,
-    /// because the hosts would end up with a mix of both.
+    /// Records that a rollout has reserved the handler or runs it. A caller that was cut off meanwhile must not continue
+    /// its own rollout, because the other one may have taken hosts out, and the hosts would end up with a mix of both.
     pub(super) fn overtake_others(&mut self, run: JobId, name: &Text, caller: &Text) {
         for claim in self.0.iter_mut().filter(|claim| claim.run != run && claim.name == *name) {
             claim.overtaken_by = Some(caller.clone());

@@ -3,7 +3,7 @@
 use super::trial::{MS, S, Script, Trial};
 use crate::daemon::Signal;
 use crate::host::CHECK;
-use serf::messaging::runs::{BatchSize, CLAIM_TIME, RunParams};
+use serf::messaging::runs::{BatchSize, CLAIM_TIME, RunParams, RunProgress};
 use serf::model::JobResult::{Ok, Skipped};
 use std::time::Duration;
 
@@ -59,6 +59,24 @@ fn caller_that_was_cut_off_during_another_rollout_does_not_continue() {
     assert!(trial.finish(second).has_succeeded() && !trial.world.is_running(CALLER));
     assert!(error(&mut trial, first).contains("it was started on 'm4'"));
     assert_eq!(trial.runs[first].results(), [Ok, Skipped, Skipped]);
+}
+
+/// The other rollout has only reserved the host on which the first one is about to start, and then loses its caller.
+#[test]
+fn caller_that_was_cut_off_at_the_start_of_a_batch_does_not_overlap_with_another_rollout() {
+    let mut trial = cluster(S(15));
+    let first = trial.start_run(CALLER, RunParams { timeout: S(60), ..rollout(&trial) });
+    trial.run_for(S(14));
+    let pid = trial.world.hosts[CALLER].pid;
+    while !matches!(trial.world.processes[pid].run_progress.last(), Some((_, RunProgress::Batch(_)))) {
+        trial.world.run_for(Duration::from_micros(50));
+    }
+    trial.world.pause(pid, 2 * CLAIM_TIME + S(3));
+    trial.run_for(CLAIM_TIME + S(1));
+    trial.start_run(OTHER_CALLER, rollout(&trial));
+    trial.run_for(MS(500));
+    trial.world.signal(OTHER_CALLER, Signal::Kill);
+    assert_eq!(trial.finish(first).results(), [Ok, Skipped, Skipped]);
 }
 
 #[test]
