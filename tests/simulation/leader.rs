@@ -312,8 +312,8 @@ fn silent_leader_is_replaced_soon() {
     }
 }
 
-/// If a voter that was stopped with SIGTERM counted as an agent that cannot vote, the successor would have to wait until
-/// the old leader is declared failed.
+/// If a voter that was stopped with SIGTERM counted as an agent that cannot vote, each successor would have to announce
+/// its claim and wait for objections.
 #[test]
 fn stopped_voter_does_not_slow_down_the_next_election() {
     for seed in 0..3 {
@@ -326,9 +326,9 @@ fn stopped_voter_does_not_slow_down_the_next_election() {
         let row = world.node(hosts[leader].pid).members().row(&hosts[stopped].name);
         assert_eq!(row.map(|row| row.versions), Some(Versions::STOPPED));
         contest.run_for(S(10));
-        contest.pause(leader, S(1000));
+        contest.reload(leader, |host| host.maintenance = Some("vip"));
         contest.run_for(S(10));
-        assert!(contest.vacant <= MS(3200) && contest.terms() == 2, "vacant for {:?}", contest.vacant);
+        assert!(contest.vacant <= MS(100) && contest.terms() == 2, "vacant for {:?}", contest.vacant);
     }
 }
 

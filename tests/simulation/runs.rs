@@ -31,9 +31,9 @@ fn pick<T: Copy>(rng: &mut Rng, values: &[T]) -> T {
 
 /// Returns random options of a run.
 fn random_options(rng: &mut Rng) -> RunParams {
-    let check = rng.bool().then(|| CHECK.into());
+    let check = (rng.u8(..3) > 0).then(|| CHECK.into());
     let drain = if check.is_some() && rng.u8(..3) > 0 { S(rng.u64(1..5)) } else { Duration::ZERO };
-    let batch = (rng.u8(..4) > 0).then(|| BatchSize::Members(rng.usize(1..4)));
+    let batch = (rng.u8(..4) > 0).then(|| BatchSize::Members(pick(rng, &[1, 1, 2, 3])));
     RunParams { batch, check, drain, reboot: rng.u8(..3) == 0, ..RunParams::default() }
 }
 
@@ -55,7 +55,11 @@ fn random_script(rng: &mut Rng, host: &Host, failure_rate: f64, restart_rate: f6
     let mut script = good_script(rng, host);
     if rng.f64() < failure_rate {
         match rng.u8(..7) {
-            0..3 => script.outcome = exit_with(1),
+            0 | 1 => script.outcome = exit_with(1),
+            2 | 6 => {
+                script.effects.push((script.takes / 2, Effect::Signal(pick(rng, &SIGNALS))));
+                return Script { outcome: exit_with(1), ..script };
+            }
             3 => script.outcome = killed_by(pick(rng, &[11, 15])),
             4 => script = Script::succeeding(S(pick(rng, &[15, 25]))),
             _ => script.effects.clear(),
@@ -105,9 +109,10 @@ fn every_result_arrives_despite_lost_repeated_and_late_datagrams() {
 
 /// Does one thing that an operator or a failure does.
 fn disturb(trial: &mut Trial, rng: &mut Rng) {
+    let n = trial.world.hosts.len();
     // Most faults hit hosts that are having their turn.
-    let busy = (0..N).filter(|at| trial.services[*at].is_drained || trial.world.hosts[*at].is_service_down);
-    let at = rng.choice(busy.collect::<Vec<_>>()).filter(|_| rng.bool()).unwrap_or_else(|| rng.usize(..N));
+    let busy = (0..n).filter(|at| trial.services[*at].is_drained || trial.world.hosts[*at].is_service_down);
+    let at = rng.choice(busy.collect::<Vec<_>>()).filter(|_| rng.bool()).unwrap_or_else(|| rng.usize(..n));
     if !trial.world.is_running(at) {
         return;
     }
@@ -122,7 +127,7 @@ fn disturb(trial: &mut Trial, rng: &mut Rng) {
         "reboot" => trial.apply(at, Effect::Reboot { is_orderly: rng.bool() }),
         "pause" => trial.world.pause(pid, length),
         "split" => {
-            trial.split(&(0..N).filter(|other| *other == at || rng.u8(..3) == 0).collect::<Vec<_>>(), length)
+            trial.split(&(0..n).filter(|other| *other == at || rng.u8(..3) == 0).collect::<Vec<_>>(), length)
         }
         "reload" => {
             let new = handler(pick(rng, &["first", "second", "third"])).filter(|_| rng.u8(..5) > 0);
@@ -147,7 +152,8 @@ fn keep_handler_busy(trial: &mut Trial, at: usize) {
 fn run_with_faults(seed: u64) -> (Tally, Duration) {
     let mut rng = Rng::with_seed(seed);
     let (options, is_mixed) = (random_options(&mut rng), rng.u8(..4) == 0);
-    let failure_rate = pick(&mut rng, &[0.0, 0.1, 0.4]);
+    let n = pick(&mut rng, &[4, 4, 4, N]);
+    let failure_rate = pick(&mut rng, &[0.0, 0.15, 0.5]);
     let restart_rate = if options.reboot { 0.95 } else { pick(&mut rng, &[0.0, 0.3]) };
     let old = pick(
         &mut rng,
@@ -160,15 +166,15 @@ fn run_with_faults(seed: u64) -> (Tally, Duration) {
         }
     };
     let mut trial =
-        Trial::new(N, seed, prepare, move |rng, host| random_script(rng, host, failure_rate, restart_rate));
+        Trial::new(n, seed, prepare, move |rng, host| random_script(rng, host, failure_rate, restart_rate));
+    trial.max_downtime = S(pick(&mut rng, &[1, 8]));
     let (loss, delay) = (pick(&mut rng, &[0.1, 0.5]) * rng.f64(), MS(pick(&mut rng, &[300, 5000])));
     let faults = NetworkFaults { loss, duplicate: 0.3, late: 0.2, delay, damage: 0.01, refusal: 0.01 };
     trial.world.inject_faults(faults, LONG);
-    (0..N).filter(|_| rng.u8(..4) == 0).for_each(|at| keep_handler_busy(&mut trial, at));
+    (0..n).filter(|_| rng.u8(..4) == 0).for_each(|at| keep_handler_busy(&mut trial, at));
 
-    // Numbers of the steps at which the second run starts, and at which the first one is cancelled.
-    let latest = pick(&mut rng, &[10, 200, 600]);
-    let (second, cancellation) = (rng.usize(..latest), rng.usize(..150));
+    // Number of the step at which the second run starts.
+    let second = rng.usize(..600) / pick(&mut rng, &[1, 10, 60]);
     let (has_second, is_cancelled) = (rng.bool(), rng.u8(..3) == 0);
     let (steps_per_fault, began) = (pick(&mut rng, &[40, 150, 1000]), trial.world.now);
     let start = |trial: &mut Trial, caller: usize| {
@@ -182,9 +188,9 @@ fn run_with_faults(seed: u64) -> (Tally, Duration) {
     let mut step = 0;
     while step <= second && has_second || (0..trial.runs.len()).any(|index| trial.is_open(index)) {
         if step == second && has_second {
-            start(&mut trial, (CALLER + rng.usize(1..N)) % N);
+            start(&mut trial, (CALLER + rng.usize(1..n)) % n);
         }
-        if step == cancellation && is_cancelled {
+        if is_cancelled && rng.usize(..if trial.has_waiting_job(0) { 20 } else { 200 }) == 0 {
             trial.cancel(0);
         }
         if rng.usize(..steps_per_fault) == 0 {
@@ -212,5 +218,5 @@ fn laws_hold_under_all_faults() {
     ];
     let faults = ["cancelled runs", "maintenance", "pause", "reboot", "reload", "signal", "split"];
     let expected = [&results[..], &events, &faults].concat();
-    run("runs::laws_hold", 0..runs(by_effort(60, 500)), &expected, run_with_faults);
+    run("runs::laws_hold", 0..runs(by_effort(80, 500)), &expected, run_with_faults);
 }

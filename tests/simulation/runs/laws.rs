@@ -40,6 +40,12 @@ pub(super) struct Truth {
     is_out: bool,
 }
 
+impl Truth {
+    fn is_waiting(&self) -> bool {
+        self.queued > Moment::ZERO && self.script.is_none()
+    }
+}
+
 /// State of the service of a host, as its tag shows it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Service {
@@ -60,6 +66,11 @@ fn batch_size(run: &Run) -> Option<usize> {
 }
 
 impl Trial {
+    /// Returns whether a host has the job of a run, and has not started it.
+    pub(super) fn has_waiting_job(&self, index: usize) -> bool {
+        self.runs[index].truth.iter().any(Truth::is_waiting)
+    }
+
     fn find_run(&self, id: Option<JobId>) -> Option<usize> {
         self.runs.iter().position(|run| id.is_some_and(|id| run.id == Ok(id)))
     }
@@ -90,7 +101,7 @@ impl Trial {
     }
 
     pub(super) fn check_fact(&mut self, time: Moment, at: HostId, fact: Fact) {
-        let (id, pid) = match &fact {
+        let id = match &fact {
             Fact::Announced(tags) => return self.check_tags(time, at, tags),
             Fact::TagDeleted => return self.services[at].kept_out_by = None,
             Fact::Ended(ScriptRun { id: ScriptId::Check(_), started, outcome, .. }) => {
@@ -101,26 +112,20 @@ impl Trial {
                 }
                 return;
             }
-            Fact::Started(script) | Fact::Ended(script) => (script.query, script.owner),
+            Fact::Started(script) | Fact::Ended(script) => script.query,
             Fact::Queued(id)
             | Fact::Withdrawn(id)
             | Fact::Draining(id)
             | Fact::Closed(id)
-            | Fact::AwaitsCheck(id) => (Some(*id), None),
+            | Fact::AwaitsCheck(id) => Some(*id),
         };
-        if matches!(fact, Fact::Started(_)) && id.is_some() {
-            self.begin_effects(at, time);
-        }
         let Some(index) = self.find_run(id) else { return };
         let (host, run) = (&self.world.hosts[at], &mut self.runs[index]);
         let truth = &mut run.truth[at];
         match fact {
             Fact::Queued(_) => truth.queued = time,
             Fact::Withdrawn(_) => {
-                self.world.tally.add(
-                    "withdrawals of waiting jobs",
-                    u64::from(truth.queued > Moment::ZERO && truth.script.is_none()),
-                );
+                self.world.tally.add("withdrawals of waiting jobs", truth.is_waiting().into());
                 truth.is_withdrawn = true;
             }
             Fact::Closed(_) => truth.draining = None,
@@ -134,7 +139,7 @@ impl Trial {
                 assert!(has_ended, "m{at} checks before the end of its script");
                 assert!(!run.params.reboot || truth.starter != host.pid, "m{at} checks before its reboot");
             }
-            Fact::Started(script) => self.check_start(index, at, script, pid.unwrap_or_default()),
+            Fact::Started(script) => self.check_start(index, at, script),
             Fact::Ended(script) => {
                 let outcome = &script.outcome;
                 if outcome.result == JobResult::Ok
@@ -148,9 +153,10 @@ impl Trial {
         }
     }
 
-    fn check_start(&mut self, index: usize, at: HostId, script: ScriptRun, pid: Pid) {
+    fn check_start(&mut self, index: usize, at: HostId, script: ScriptRun) {
+        self.begin_effects(at, script.started);
         let (run, host) = (&self.runs[index], &self.world.hosts[at]);
-        let (truth, started) = (&run.truth[at], script.started);
+        let (truth, started, pid) = (&run.truth[at], script.started, host.pid);
         // An ordinary query is recognized only by the process that has received it.
         let may_repeat = !script.is_job() && truth.starter != pid;
         assert!(truth.script.is_none() || may_repeat, "law 1: at {started}, the script runs twice on m{at}");

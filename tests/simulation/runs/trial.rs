@@ -32,7 +32,7 @@ pub(super) enum Effect {
     ServiceStarts,
 }
 
-/// Behaviour of one run of the handler. It stops the service when it starts.
+/// Behaviour of the handler in one turn. It stops the service when it starts. For other queries, it has no effects.
 #[derive(Clone, Debug)]
 pub(super) struct Script {
     pub takes: Duration,
