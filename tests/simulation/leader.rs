@@ -316,11 +316,15 @@ fn silent_leader_is_replaced_soon() {
 /// its claim and wait for objections.
 #[test]
 fn stopped_voter_does_not_slow_down_the_next_election() {
-    for seed in 0..3 {
+    for (seed, keeps_tag) in [(0, false), (1, true), (2, true)] {
         let mut contest = Contest::settled(5, Some(5), seed, lan());
         let leader = contest.leader();
         let stopped = contest.all_but(&[leader])[3];
-        contest.shut_down(stopped, false);
+        // An agent removes the tag of the election before it stops, unless it gives up waiting for its scripts.
+        match keeps_tag {
+            true => contest.world.terminate(contest.world.hosts[stopped].pid),
+            false => contest.shut_down(stopped, false),
+        }
         contest.run_for(S(1));
         let (world, hosts) = (&contest.world, &contest.world.hosts);
         let row = world.node(hosts[leader].pid).members().row(&hosts[stopped].name);
