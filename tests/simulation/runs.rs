@@ -56,12 +56,12 @@ fn random_script(rng: &mut Rng, host: &Host, failure_rate: f64, restart_rate: f6
     if rng.f64() < failure_rate {
         match rng.u8(..7) {
             0 | 1 => script.outcome = exit_with(1),
-            2 | 6 => {
+            2 | 3 => {
                 script.effects.push((script.takes / 2, Effect::Signal(pick(rng, &SIGNALS))));
                 return Script { outcome: exit_with(1), ..script };
             }
-            3 => script.outcome = killed_by(pick(rng, &[11, 15])),
-            4 => script = Script::succeeding(S(pick(rng, &[15, 25]))),
+            4 => script.outcome = killed_by(pick(rng, &[11, 15])),
+            5 => script = Script::succeeding(S(pick(rng, &[15, 25]))),
             _ => script.effects.clear(),
         }
     }
@@ -151,7 +151,7 @@ fn keep_handler_busy(trial: &mut Trial, at: usize) {
 
 fn run_with_faults(seed: u64) -> (Tally, Duration) {
     let mut rng = Rng::with_seed(seed);
-    let (options, is_mixed) = (random_options(&mut rng), rng.u8(..4) == 0);
+    let (mut options, is_mixed) = (random_options(&mut rng), rng.u8(..4) == 0);
     let n = pick(&mut rng, &[4, 4, 4, N]);
     let failure_rate = pick(&mut rng, &[0.0, 0.15, 0.5]);
     let restart_rate = if options.reboot { 0.95 } else { pick(&mut rng, &[0.0, 0.3]) };
@@ -159,6 +159,10 @@ fn run_with_faults(seed: u64) -> (Tally, Duration) {
         &mut rng,
         &[Release::FirstWithJobs, Release::FirstWithJobs, Release::WithoutJobs, Release::Hashicorp],
     );
+    // A run with a check or a reboot is refused if a target has no jobs.
+    if is_mixed && old.is_plain() && rng.u8(..4) > 0 {
+        options = RunParams { batch: options.batch, ..RunParams::default() };
+    }
     let prepare = |at, host: &mut Host| {
         host.has_snapshot = rng.u8(..3) > 0;
         if is_mixed && rng.u8(..3) == 0 && (at != CALLER || !old.is_plain()) {

@@ -1,7 +1,9 @@
 //! Simulated processes, the network between them, and virtual time.
 
+mod inspection;
+
 use crate::calendar::Calendar;
-use crate::delivery_checks::{DeliveryLog, check_memory};
+use crate::delivery_checks::DeliveryLog;
 use crate::host::{Fact, Host, HostId};
 use crate::insiders::{InsiderAddresses, InterceptedPacket};
 use crate::membership_checks;
@@ -15,10 +17,9 @@ use crate::streams::{Stream, StreamEvent};
 use crate::tally::Tally;
 use fastrand::Rng;
 use serf::membership::{Config, SelfDescription};
-use serf::messaging::BroadcastKind;
 use serf::messaging::queries::QueryLimits;
 use serf::messaging::user_events::UserEvents;
-use serf::model::{Ceilings, Incarnation, MemberEvent, MemberEventKind, Moment, NodeName, Tags};
+use serf::model::{Ceilings, Incarnation, MemberEventKind, Moment, NodeName, Tags};
 use serf::node::event_protocol::EventSettings;
 use serf::node::snapshot::{Clocks, SnapshotState};
 use serf::scripts::ScriptInput;
@@ -30,9 +31,6 @@ use std::time::Duration;
 /// Tables are inspected after every step if the cluster has fewer members than this. In larger clusters, the interval
 /// grows with the number of members. Otherwise the cost of inspections would grow quadratically.
 const INSPECT_EACH_STEP: usize = 10;
-/// Number of inspections between two full checks, which recompute the table indexes and the size of the event history.
-/// Errors in them persist, so later checks find them as well.
-const RECOMPUTE_EACH: usize = 4;
 
 /// Maximum size of an encoded user event, in bytes (Serf's default).
 const EVENT_SIZE_LIMIT: usize = 512;
@@ -496,71 +494,6 @@ impl World {
             };
             self.send(addr, to, bytes);
         }
-    }
-
-    fn observe(&mut self, pid: Pid, event: &MemberEvent) {
-        self.trace(|| {
-            let (me, member) = (&self.processes[pid].name, &event.member);
-            format!("{me} ({pid}): {} {} incarnation {}", event.kind, member.name, member.incarnation)
-        });
-        self.tally.count(event.kind.as_str());
-        if let Some(log) = &mut self.log {
-            log.push((self.now, pid, event.kind, event.member.name.clone()));
-        }
-        let process = &mut self.processes[pid];
-        process.record.last_member_event = self.now;
-        if event.member.name != process.name {
-            process.meets_others_at = process.meets_others_at.min(self.now);
-        }
-        let verdict = self.processes[pid].observer.event(event);
-        self.assert_valid(pid, verdict);
-        self.assert_valid(pid, self.check_failure(pid, event));
-    }
-
-    /// Records the incarnation that a process has given itself. No other process may increase it.
-    fn record_incarnation(&mut self, pid: Pid) {
-        let row = self.node(pid).members().local_row();
-        let (name, incarnation) = (&self.processes[pid].name, row.incarnation);
-        match self.own_incarnations.get_mut(name) {
-            Some(known) => *known = incarnation.max(*known),
-            None => drop(self.own_incarnations.insert(name.clone(), incarnation)),
-        }
-    }
-
-    /// Checks the membership table and the broadcast queue of a process.
-    fn inspect(&mut self, pid: Pid) {
-        let process = &mut self.processes[pid];
-        let Some(node) = &process.node else { return };
-        let (members, queue) = (node.members(), &node.gossip.queue);
-        process.inspections += 1;
-        let recomputes = process.inspections.is_multiple_of(RECOMPUTE_EACH);
-        if recomputes {
-            members.check_invariants();
-        }
-        queue.check_invariants(members.num_active());
-        let names = self.own_incarnations.len();
-        let mut verdict = process.observer.table(members.rows().map(Into::into), &self.own_incarnations);
-        if !node.is_leaving() {
-            verdict = verdict.and(membership_checks::check_local_member(members.local_row()));
-        }
-        for queued in [
-            queue.len(BroadcastKind::Membership),
-            queue.len(BroadcastKind::Intent),
-            members.num_recent_intents(),
-        ] {
-            verdict = verdict.and(membership_checks::check_queue_length(queued, names));
-        }
-        self.assert_valid(pid, verdict);
-        if recomputes {
-            self.assert_valid(pid, check_memory(self.node(pid)));
-            self.check_stored_events(pid);
-            self.check_member_list(pid);
-        }
-    }
-
-    /// Checks the tables and queues of all processes.
-    pub(crate) fn inspect_all(&mut self) {
-        (0..self.processes.len()).for_each(|pid| self.inspect(pid));
     }
 
     fn plan(&mut self, pid: Pid) {

@@ -242,6 +242,7 @@ impl Trial {
         let run = &mut self.runs[index];
         match progress {
             RunProgress::Started(_) => panic!("a second start"),
+            RunProgress::Stopping(_) => {}
             RunProgress::Batch(names) => {
                 let all_ok = run.results().iter().all(|result| *result == JobResult::Ok);
                 assert!(all_ok || run.params.batch.is_none(), "a batch starts after {:?}", run.results);
