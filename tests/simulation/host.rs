@@ -6,7 +6,7 @@ use crate::process::Pid;
 use crate::releases::Release;
 use crate::world::{Event, World};
 use serf::membership::Config;
-use serf::model::{JobId, JobOutcome, JobRecord, JobResult, Moment, NodeName, Tags};
+use serf::model::{self, JobId, JobOutcome, JobRecord, JobResult, Moment, NodeName, Tags};
 use serf::scripts::{Check, DrainMap, ElectionConfig, ElectionScript, EventScript, Launch, ScriptId};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -29,6 +29,8 @@ pub(crate) struct ScriptRun {
     pub record: Option<JobRecord>,
     /// Agent that waits for the outcome, if any.
     pub owner: Option<Pid>,
+    /// Boot of the host in which the script has started.
+    pub boot: u64,
     pub started: Moment,
     pub deadline: Moment,
     pub ends: Moment,
@@ -181,18 +183,21 @@ impl World {
 
     /// Ends all processes of a host, with SIGTERM if `is_orderly` is set. Its next agent runs in a new boot.
     pub(crate) fn switch_off(&mut self, at: HostId, is_orderly: bool) {
-        if !is_orderly {
-            self.signal(at, Signal::Kill);
+        if is_orderly {
+            self.cut_off_jobs(at, killed_by(15));
+            self.signal(at, Signal::Terminate);
         }
-        for run in self.hosts[at].runs.iter_mut().filter(|run| run.is_job() && !run.has_ended) {
-            let outcome = if is_orderly { killed_by(15) } else { JobResult::Lost.with_message("") };
-            (run.ends, run.outcome) = (self.now, outcome);
-        }
-        self.tick_host(at);
-        self.signal(at, Signal::Terminate);
         self.signal(at, Signal::Kill);
+        self.cut_off_jobs(at, JobResult::Lost.with_message(""));
         self.hosts[at].has_effect = false;
         self.hosts[at].boot += 1;
+    }
+
+    fn cut_off_jobs(&mut self, at: HostId, outcome: JobOutcome) {
+        for run in self.hosts[at].runs.iter_mut().filter(|run| run.is_job() && !run.has_ended) {
+            (run.ends, run.outcome) = (self.now, outcome.clone());
+        }
+        self.tick_host(at);
     }
 
     /// Adds a fact to the journal, if it is enabled.
@@ -219,11 +224,12 @@ impl World {
         let run = ScriptRun {
             id: launch.id,
             query: launch.event.and_then(|event| match &*event {
-                serf::model::Event::Query(query) => Some(JobId(query.key.id)),
+                model::Event::Query(query) => Some(JobId(query.key.id)),
                 _ => None,
             }),
             record: launch.job.filter(|_| host.keeps_jobs()),
             owner: Some(host.pid),
+            boot: host.boot,
             started: now,
             deadline,
             ends: deadline.min(now + takes),

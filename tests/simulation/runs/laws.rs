@@ -33,8 +33,6 @@ pub(super) struct Truth {
     pub script: Option<ScriptRun>,
     /// Agent that has started the script.
     starter: Pid,
-    /// Boot in which the script has started.
-    boot: u64,
     has_passed_check: bool,
     /// Whether the run has taken the host out, and the host has not worked since.
     is_out: bool,
@@ -186,7 +184,7 @@ impl Trial {
         self.world.tally.add("scripts that waited", has_waited.into());
         self.world.tally.count(if script.is_job() { "jobs" } else { "ordinary queries" });
         let truth = &mut self.runs[index].truth[at];
-        (truth.script, truth.starter, truth.boot) = (Some(script), pid, host.boot);
+        (truth.script, truth.starter) = (Some(script), pid);
         (truth.draining, truth.is_out) = (None, true);
         if truth.has_drained {
             self.services[at].kept_out_by = Some(pid);
@@ -292,7 +290,7 @@ impl Trial {
                 // If the host keeps the outcome, a reboot does not make up for a failure.
                 let is_known = host.keeps_jobs() && self.is_current(run, at);
                 params.reboot
-                    && host.boot != truth.boot
+                    && truth.script.as_ref().is_some_and(|script| script.boot != host.boot)
                     && ended.is_some_and(|ended| !is_known || ended.may_be_cut_off_by_shutdown())
             }
             JobResult::Failed if outcome.exit_status > Some(0) || outcome.signal.is_some() => ended

@@ -230,6 +230,8 @@ impl Trial {
             Effect::ServiceStarts => self.world.hosts[at].is_service_down = false,
             Effect::Reboot { is_orderly } => {
                 self.world.switch_off(at, is_orderly);
+                // A waiting script can start during the shutdown. Its effects end with the boot as well.
+                self.observe();
                 self.agenda.retain(|(_, host, effect)| *host != at || *effect == Effect::ServiceStarts);
             }
         }
