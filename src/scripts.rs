@@ -1,4 +1,5 @@
-//! State machine that decides when scripts run, and which responses, outcomes and tags result from them. It does no I/O.
+//! State machine that decides when scripts run, and which responses, outcomes and tags result from them. It does no
+//! I/O.
 //!
 //! | file | content |
 //! | --- | --- |
@@ -90,8 +91,8 @@ impl Scripts {
         Scripts { handlers, jobs, checks, elections, maintenance, reported_checks, actions }
     }
 
-    /// Takes over the drains and the jobs of earlier agents on this host. For each handler of these jobs, the owner then
-    /// has to call [`Scripts::finish_run`], at once or when the handler ends.
+    /// Takes over the drains and the jobs of earlier agents on this host. For each handler of these jobs, the owner
+    /// then has to call [`Scripts::finish_run`], at once or when the handler ends.
     pub fn recover(&mut self, drains: DrainMap, jobs: Vec<JobRecord>) {
         self.jobs.recover(drains, jobs, &mut self.actions);
     }
@@ -173,8 +174,8 @@ impl Scripts {
     /// [`Scripts::candidacies`] to `Elections::set_candidacies`.
     pub fn tick(&mut self, election_results: &[ElectionResult], now: Moment, rng: &mut Rng) -> Vec<Action> {
         let mut actions = std::mem::take(&mut self.actions);
-        // The first call removes expired queries that a job waits behind. The second starts the events behind a job that
-        // has given up.
+        // The first call removes expired queries that a job waits behind. The second starts the events behind a job
+        // that has given up.
         self.handlers.tick(|script| self.jobs.first_position(script), now, &mut actions);
         self.jobs.tick(&self.handlers, now, &mut actions);
         let finished_checks = self.jobs.poll_checks(&mut self.checks, now);

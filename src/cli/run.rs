@@ -8,7 +8,7 @@ use super::payload::{describe_flag_like_operand, read_name_and_payload};
 use crate::config::Flags;
 use crate::config::options::{CommandSpec, DefaultValue, Flag, Operands, SettingKind, option};
 use crate::model::{Tags, Text};
-use crate::rpc::record::{RunCall, RunRecord};
+use crate::rpc::record::RunCall;
 use crate::rpc::{ClientError, Run};
 use crate::system::{children, thread};
 use report::Report;
@@ -137,6 +137,7 @@ const DRY_RUN: Flag<bool> = option(
 
 /// Interval at which the progress line is updated, and at which an interrupt is noticed.
 const REFRESH: Duration = Duration::from_millis(100);
+const RECONNECT_INTERVAL: Duration = Duration::from_millis(250);
 /// Timeout of a batch if `-timeout` is missing.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time that the command waits for data from the agent in addition to the longest possible batch. After that, the
@@ -166,36 +167,32 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
         })
     };
     let mut ending = follow(run, &mut report, console);
-    if let (Err(ClientError::Closed | ClientError::Io(_)), Some(name), Some(_)) = (&ending, local_name, id)
-        && report.is_only_running(&name)
+    if let (Err(ClientError::Closed | ClientError::Io(_)), Some(local), Some(id)) = (&ending, local_name, id)
+        && let Some(call) = report.resuming_call(id, &local, &call)
     {
         console.show_progress("waiting for the local agent to restart");
-        let (filter_tags, filter_status) = Default::default();
-        let call =
-            RunCall { filter_nodes: vec![name], filter_tags, filter_status, expect: 0, resume: id, ..call };
         if let Some(run) = resume_run(flags, &call, timeout, &interrupted) {
             ending = follow(run, &mut report, console);
         }
     }
     console.show_progress("");
-    report.has_ended = ending.is_ok();
+    let stop_reason = report.stop_reason.take();
     let has_succeeded = report.print_final_report(console)?;
-    match ending.map_err(|error| Failure::with_context("Error reading from the agent", error))? {
+    ending.map_err(|error| Failure::with_context("Error reading from the agent", error))?;
+    match stop_reason {
         Some(why) => Err(Failure::with_context("The rollout has stopped", why)),
         None if has_succeeded => Ok(()),
         None => Err(Failure::Printed),
     }
 }
 
-/// Waits until the local agent, which its own script has restarted, accepts the request to report that script.
+/// Waits until the local agent, which its own script has restarted, has joined again and continues the rollout.
 fn resume_run(flags: &Flags, call: &RunCall, timeout: Duration, interrupted: &AtomicBool) -> Option<Run> {
     let give_up = Instant::now() + timeout;
     while Instant::now() < give_up && !interrupted.load(Ordering::Relaxed) {
-        std::thread::sleep(REFRESH);
-        match connect(flags).map(|client| client.run(call)) {
-            Ok(Ok(run)) => return Some(run),
-            Ok(Err(ClientError::Server(_))) => return None,
-            Ok(Err(_)) | Err(_) => {}
+        std::thread::sleep(RECONNECT_INTERVAL);
+        if let Ok(Ok(run)) = connect(flags).map(|client| client.run(call)) {
+            return Some(run);
         }
     }
     None
@@ -239,6 +236,7 @@ fn parse_run_call(flags: &Flags) -> Result<RunCall, Failure> {
         payload,
         reboot: flags.is_enabled(&REBOOT),
         resume: None,
+        finished: Vec::new(),
         timeout: nanos(flags.duration_value(&TIMEOUT)),
     })
 }
@@ -278,24 +276,21 @@ fn cancel_on_signal<T>(
     ending
 }
 
-/// Adds the records of a run to the report until the run has ended. Returns the reason if the run has failed as a
-/// whole. The connection is closed afterwards, so that no batch starts while the report is printed.
+/// Adds the records of a run to the report until the run has ended. The connection is closed afterwards, so that no
+/// batch starts while the report is printed.
 fn follow_run(
     mut run: Run,
     mut max_silence: Duration,
     interrupted: &AtomicBool,
     report: &mut Report,
     console: &mut Console<'_>,
-) -> Result<Option<Text>, ClientError> {
+) -> Result<(), ClientError> {
     let (mut received_at, mut shown_at, mut is_stopping) = (Instant::now(), Instant::now(), false);
-    loop {
+    while !report.has_ended {
         if interrupted.load(Ordering::Relaxed) && !is_stopping {
             (received_at, max_silence, is_stopping) = (Instant::now(), STOP_TIMEOUT, true);
         }
         match run.next_timeout(REFRESH) {
-            Ok(record) if record.kind == RunRecord::DONE => {
-                return Ok(Some(record.message).filter(|why| !why.is_empty()));
-            }
             Ok(record) => {
                 report.add_record(record, console);
                 received_at = Instant::now();
@@ -309,4 +304,5 @@ fn follow_run(
             shown_at = Instant::now();
         }
     }
+    Ok(())
 }

@@ -48,6 +48,7 @@ use run::{RunContext, RunProgress, ScriptRun};
 use status::ScriptResults;
 pub(crate) use status::ScriptStatus;
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -70,6 +71,9 @@ const INTERRUPT_GRACE: Duration = Duration::from_millis(100);
 
 /// Minimum interval between two warnings of the same type about a script.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+
+/// File in memory that exists while systemd has a shutdown scheduled, as after `shutdown -r +1`.
+const SCHEDULED_SHUTDOWN: &str = "/run/systemd/shutdown/scheduled";
 
 const WAKER: Token = Token(0);
 const SIGCHLD_TOKEN: Token = Token(1);
@@ -418,7 +422,14 @@ impl HandlerActor {
             match action {
                 Action::Start(launch) => self.start_run(launch),
                 Action::Respond(query, response) => (self.on_response)(query, response),
-                Action::Report(update) => (self.on_job_update)(update),
+                Action::Report(update) => {
+                    if matches!(update, JobUpdate::Host(_) | JobUpdate::Ended(..)) {
+                        (self.on_job_update)(JobUpdate::ShutdownScheduled(
+                            Path::new(SCHEDULED_SHUTDOWN).exists(),
+                        ));
+                    }
+                    (self.on_job_update)(update);
+                }
                 Action::Interrupt(id) => {
                     for run in self.runs.iter_mut().filter(|run| run.id == id) {
                         run.interrupt(self.clock.now(), INTERRUPT_GRACE);

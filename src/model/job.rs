@@ -108,6 +108,8 @@ pub enum JobEvent {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JobUpdate {
     Host(HostFacts),
+    /// Whether the host is going to shut down or reboot at a later time.
+    ShutdownScheduled(bool),
     /// State of all health checks, by name.
     Checks(BTreeMap<Text, CheckFacts>),
     /// An earlier agent on this host has started this job.

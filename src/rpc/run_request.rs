@@ -3,7 +3,7 @@
 use super::filter::MemberFilter;
 use super::record::{MembersFilteredCall, RunCall};
 use crate::messaging::runs::{BatchSize, MAX_TIMEOUT, RunParams};
-use crate::model::{JobId, Member, Status, Text, format_duration};
+use crate::model::{JobId, Member, NodeName, Status, Text, format_duration};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -66,6 +66,12 @@ impl RunRequest {
             expect: usize::try_from(call.expect).unwrap_or(usize::MAX),
             is_dry: call.dry_run,
             resume: call.resume.map(JobId),
+            finished: call
+                .finished
+                .iter()
+                .filter(|_| call.resume.is_some())
+                .filter_map(|name| NodeName::new(name).ok())
+                .collect(),
         };
         let nodes = call.filter_nodes.into_iter().collect();
         Ok(RunRequest {

@@ -288,6 +288,10 @@ impl ScriptJobs {
                 }
                 None => JobResult::Timeout.with_message(format!("check '{name}' has no result")),
             };
+            // The caller reports a failure, so a check that passes by chance later must not put the host back.
+            for drain in self.drains.values_mut().filter(|drain| drain.job == id.run()) {
+                drain.has_succeeded &= outcome.result == JobResult::Ok;
+            }
             reports.push(Action::Report(JobUpdate::Ended(*id, outcome)));
             false
         });

@@ -6,7 +6,7 @@
 use crate::cli::console::{Console, Failure};
 use crate::cli::format::{OutputFormat, OutputReader, escape_unsafe_chars};
 use crate::model::{JobOutcome, JobResult, Text, decode_utf8_lossy};
-use crate::rpc::record::RunRecord;
+use crate::rpc::record::{RunCall, RunRecord};
 use serde::Serialize;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,6 +22,8 @@ pub(super) struct Report {
     planned: Option<Vec<Vec<Text>>>,
     /// Whether the agent has reported the end of the run.
     pub(super) has_ended: bool,
+    /// Reason why the run has failed as a whole.
+    pub(super) stop_reason: Option<Text>,
     /// First error from writing to standard output. The run continues anyway, so that a rollout is not left half done.
     print_error: Option<Failure>,
 }
@@ -61,12 +63,32 @@ impl Report {
         }
     }
 
-    /// Returns whether the current batch consists of this member alone.
-    pub(super) fn is_only_running(&self, name: &Text) -> bool {
-        self.planned.is_none() && self.running.keys().eq([name])
+    /// Returns the request that continues the rollout `id` after a restart of the local agent. Returns `None` unless it
+    /// is the turn of this member alone. After a failure, the waiting members are left out.
+    pub(super) fn resuming_call(&self, id: u32, local: &Text, call: &RunCall) -> Option<RunCall> {
+        let succeeded = self.results.iter().filter(|(_, outcome)| outcome.result == JobResult::Ok);
+        let finished: Vec<Text> = succeeded.map(|(name, _)| name.clone()).collect();
+        let goes_on = self.stop_reason.is_none() && finished.len() == self.results.len();
+        let filter_nodes =
+            finished.iter().chain([local]).chain(self.waiting.iter().filter(|_| goes_on)).cloned().collect();
+        let (filter_tags, filter_status, expect) = Default::default();
+        let call = RunCall {
+            filter_nodes,
+            filter_tags,
+            filter_status,
+            expect,
+            finished,
+            resume: Some(id),
+            ..call.clone()
+        };
+        (self.planned.is_none() && self.running.keys().eq([local])).then_some(call)
     }
 
     pub(super) fn add_record(&mut self, mut record: RunRecord, console: &mut Console<'_>) {
+        self.has_ended = record.kind == RunRecord::DONE;
+        if (self.has_ended || record.kind == RunRecord::STOPPING) && !record.message.is_empty() {
+            self.stop_reason.get_or_insert(record.message.clone());
+        }
         if let Some(planned) = self.planned.as_mut().filter(|_| record.kind == RunRecord::BATCH) {
             planned.push(record.members.clone());
         }

@@ -4,7 +4,7 @@ use crate::model::{JobId, Moment, Text};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Time without a message from a caller after which its reservations end, and its waiting jobs are withdrawn.
+/// Time without a message from a caller after which its reservations end.
 pub const CLAIM_TIME: Duration = Duration::from_secs(10);
 /// Maximum number of recorded reservations. At the limit, a new one replaces the oldest that has ended.
 const MAX_CLAIMS: usize = 256;

@@ -1,7 +1,8 @@
 //! The jobs that this member has received, and its responses to their callers.
 
-use super::claims::{CLAIM_TIME, Claims, describe_rival};
+use super::claims::{Claims, describe_rival};
 use super::params::{MAX_TIMEOUT, OUTPUT_GRACE};
+use super::turn::Subject;
 use crate::messaging::event_filter::EventFilter;
 use crate::model::{
     CheckFacts, HostFacts, Job, JobEvent, JobId, JobOutcome, JobRecord, JobResult, JobUpdate, Moment,
@@ -18,6 +19,8 @@ const MAX_JOBS: usize = 256;
 /// Maximum size of an encoded job state that is sent in a datagram, in bytes. The rest of the datagram is reserved for
 /// the longest possible member name and cluster label.
 const MAX_DATAGRAM_STATE: usize = 480;
+/// Time without a request from its caller after which a job is withdrawn, unless its script has started.
+const MAX_SILENCE: Duration = Duration::from_secs(3);
 /// Maximum time for which a host that is about to reboot keeps other rollouts of the handler from starting.
 const REBOOT_CLAIM_TIME: Duration = Duration::from_secs(30);
 
@@ -106,6 +109,7 @@ pub struct Jobs {
     /// Random id of this process for job tickets, generated when the first request arrives. It is never 0.
     process: Option<u64>,
     host: HostFacts,
+    is_shutdown_scheduled: bool,
     checks: BTreeMap<Text, CheckFacts>,
     jobs: VecDeque<KnownJob>,
     claims: Claims,
@@ -132,6 +136,12 @@ impl Jobs {
             None => None,
             // A member that is about to end must not count as healthy, or as back from its reboot.
             Some(RunMessage::TicketRequest | RunMessage::Question(_)) if is_leaving => None,
+            // Nor is a restart of the agent the reboot, if the real one is still to come.
+            Some(RunMessage::TicketRequest)
+                if self.is_shutdown_scheduled && Subject::from_query_id(query.id) == Subject::Reboot =>
+            {
+                None
+            }
             Some(RunMessage::TicketRequest) => Some(JobState::Ready { process, now, host: Some(self.host) }),
             Some(RunMessage::Question(question)) => {
                 self.answer(query, has_handler(&question.name), question, now, out).map(JobState::Answer)
@@ -180,7 +190,7 @@ impl Jobs {
         Some(Answer { sent, has_handler, check: facts, rival, is_released })
     }
 
-    /// Handles a request for a job. Returns the response if this member does not have the job and refuses its ticket.
+    /// Handles a request for a job. Returns the response if it is not the state of the job.
     fn handle_job(
         &mut self,
         query: &Query,
@@ -192,17 +202,22 @@ impl Jobs {
         let (id, ticket, caller) = (JobId(query.id), request.ticket, Text::from(&query.source.node));
         let sender = Some((query.key(), query.source.clone()));
         if let Some(job) = self.jobs.iter_mut().find(|job| job.record.id == id) {
-            let has_succeeded =
-                matches!(&job.stage, Stage::Ended { outcome, .. } if outcome.result == JobResult::Ok);
-            if request.is_legacy && job.is_recovered && has_succeeded {
+            // Release 1.1.0 takes `Restarted` as the end of a reboot. If it waits for none, it needs the outcome first.
+            let outcome = if let Stage::Ended { outcome, .. } = &job.stage { Some(outcome) } else { None };
+            let outcome = outcome.filter(|_| request.is_legacy && job.is_recovered);
+            if outcome.is_some_and(JobOutcome::may_be_cut_off_by_shutdown)
+                && self.host.has_booted_since(job.record.boot)
+            {
                 return Some(JobState::Restarted);
             }
-            (job.request, job.abandoned_at) = (sender, job.abandoned_at.map(|_| now + CLAIM_TIME));
+            let restarted =
+                outcome.filter(|outcome| outcome.result == JobResult::Ok).map(|_| JobState::Restarted);
+            (job.request, job.abandoned_at) = (sender, job.abandoned_at.map(|_| now + MAX_SILENCE));
             if request.is_withdrawal && job.abandoned_at.take().is_some() {
                 out.events.push(JobEvent::Withdraw(id));
             }
             job.respond(self.process, now, out);
-            return None;
+            return restarted;
         }
         if Some(ticket.process) != self.process {
             return Some(JobState::Restarted);
@@ -230,7 +245,7 @@ impl Jobs {
             },
             is_check,
             request: sender,
-            abandoned_at: (!is_check).then_some(now + CLAIM_TIME),
+            abandoned_at: (!is_check).then_some(now + MAX_SILENCE),
             issued,
             deadline,
             claims_until: if is_rollout { Moment::NEVER } else { Moment::ZERO },
@@ -281,6 +296,7 @@ impl Jobs {
     pub fn handle_update(&mut self, update: JobUpdate, now: Moment, out: &mut JobOutput) {
         let (id, stage, deadline) = match update {
             JobUpdate::Host(host) => return self.host = host,
+            JobUpdate::ShutdownScheduled(is_scheduled) => return self.is_shutdown_scheduled = is_scheduled,
             JobUpdate::Checks(checks) => return self.checks = checks,
             JobUpdate::Recovered(record) => {
                 let claims_until = if record.is_rollout { Moment::NEVER } else { Moment::ZERO };

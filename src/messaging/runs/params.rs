@@ -38,8 +38,10 @@ pub struct RunParams {
     pub expect: usize,
     /// Whether the run only asks the targets, and reports the batches that it would start.
     pub is_dry: bool,
-    /// Run of this agent's previous process. The new run starts no script, and only reports this member's job.
+    /// Rollout of this agent's previous process, which has ended during this member's turn. It continues from there.
     pub resume: Option<JobId>,
+    /// Targets that have already succeeded in that rollout.
+    pub finished: Vec<NodeName>,
 }
 
 impl Footprint for RunParams {
@@ -62,6 +64,8 @@ pub enum RunProgress {
     Output { from: NodeName, output: Vec<u8>, is_truncated: bool },
     /// Result for these members, without the output.
     Result(Vec<NodeName>, JobOutcome),
+    /// The rollout starts no further script, for the reason that [`RunProgress::Done`] will repeat.
+    Stopping(String),
     /// The last report. Contains the reason if the run has failed for a reason that no single result shows.
     Done(Option<String>),
 }

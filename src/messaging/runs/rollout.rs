@@ -99,8 +99,8 @@ impl Rollout {
             Some(BatchSize::Members(count)) => count.max(1),
             Some(BatchSize::Percent(percent)) => (targets.len() * percent / 100).max(1),
         };
-        let asks = params.is_dry || params.batch.is_some() && params.resume.is_none();
-        let rollout = Rollout {
+        let asks = params.is_dry || params.batch.is_some();
+        let mut rollout = Rollout {
             id: params.resume.unwrap_or(JobId(id)).run(),
             params,
             ltime: LamportTime(u64::MAX),
@@ -117,6 +117,10 @@ impl Rollout {
             next_poll: Moment::ZERO,
             next_renewal: Moment::ZERO,
         };
+        for name in std::mem::take(&mut rollout.params.finished) {
+            rollout.group.set_stage(&name, Stage::Finished(Moment::ZERO), Moment::ZERO);
+            rollout.waiting.remove(&name);
+        }
         rollout.check_size(size_limit, members)?;
         let what = if rollout.params.is_dry { "only asks" } else { "begins on" };
         log::info!(target: "agent", "{} {what} {}", rollout.label(), format_names(rollout.waiting.iter()));
@@ -178,6 +182,12 @@ impl Rollout {
         }
         if self.num_batches == 0 {
             self.ltime = ctx.ltime;
+        }
+        if self.params.resume.take().is_some() && self.phase == Phase::Batch {
+            let local = ctx.members.local_name();
+            self.turns.insert(local.clone(), Turn::resumed(turn_context(&self.params, local, ctx)));
+            self.group.set_stage(local, Stage::Other, Moment::ZERO);
+            self.waiting.remove(local);
         }
         if self.phase == Phase::Batch && self.turns.is_empty() {
             self.end_batch(ctx);
@@ -270,6 +280,7 @@ impl Rollout {
                 self.report_result(vec![name.clone()], outcome, ctx);
             }
             Objection::Stop(why) => {
+                ctx.out.progress.extend(self.error.is_none().then(|| RunProgress::Stopping(why.clone())));
                 self.error.get_or_insert(why);
                 self.next_poll = ctx.now;
             }
@@ -329,6 +340,10 @@ impl Rollout {
 
     /// Cancels the run. Scripts that have started keep running, and all others are withdrawn.
     pub fn cancel(&mut self, ctx: &mut RunContext) {
+        // The script of a resumed turn has started, so it must not be reported as skipped.
+        if self.params.resume.is_some() {
+            self.tick(ctx);
+        }
         if !std::mem::replace(&mut self.is_cancelled, true) && !matches!(self.phase, Phase::Closing(_)) {
             self.turns.values_mut().for_each(Turn::withdraw);
             // With `-check`, the last round of questions is part of the result.
@@ -497,8 +512,10 @@ fn check_targets(params: &RunParams, targets: &[NodeName], members: &Members) ->
     if alive < expected {
         return Err(format!("only {alive} of the {expected} expected members are alive"));
     }
-    if params.resume.is_some() && targets != [members.local_name().clone()] {
-        return Err("a run can only be resumed for this member alone".into());
+    let has_own_turn =
+        targets.contains(members.local_name()) && !params.finished.contains(members.local_name());
+    if params.resume.is_some() && (!has_own_turn || params.is_dry) {
+        return Err("a run can only be resumed in the turn of this member".into());
     }
     match rows().find(|row| row.is_active() && !row.versions.supports_jobs()) {
         Some(old) if params.reboot || params.check.is_some() => {

@@ -5,7 +5,9 @@ use super::turn::Subject;
 use super::*;
 use crate::membership::tests::{MS, S, TestMember, addr, name};
 use crate::messaging::event_filter::EventFilter;
-use crate::model::{CheckFacts, HostFacts, JobId, JobOutcome, JobResult, JobUpdate, LamportTime, Moment};
+use crate::model::{
+    CheckFacts, HostFacts, JobId, JobOutcome, JobRecord, JobResult, JobUpdate, LamportTime, Moment,
+};
 use crate::wire::message::{Query, QueryResponse, ResponseKind, Source};
 use crate::wire::payload::job::{Answer, JobRequest, JobState, RunMessage, Ticket};
 use fastrand::Rng;
@@ -50,7 +52,7 @@ impl Caller {
             RunProgress::Batch(names) => Some(format!("batch {}", list(names))),
             RunProgress::Result(names, outcome) => Some(format!("{}: {outcome}", list(names))),
             RunProgress::Done(error) => error,
-            RunProgress::Started(_) | RunProgress::Output { .. } => None,
+            RunProgress::Started(_) | RunProgress::Output { .. } | RunProgress::Stopping(_) => None,
         }));
     }
 
@@ -135,7 +137,7 @@ fn restart_before_the_end_of_the_script_counts_only_if_the_host_stays_up() {
     assert_eq!(caller.take_reports(), "");
     caller.wait(S(1));
     caller.respond("a", Subject::Reboot, ready(2, 1));
-    assert_eq!(caller.take_reports(), "a: ok");
+    assert_eq!(caller.take_reports(), "a: ok (the script has only restarted the agent)");
 }
 
 #[test]
@@ -240,6 +242,37 @@ fn copies_of_a_request_start_nothing_even_after_the_job_is_forgotten() {
     assert_eq!(target.send_request(900, 4500), (Some(JobState::Expired), false));
     let foreign = JobRequest { name: "x".into(), ..JobRequest::default() };
     assert_eq!(target.receive(900, RunMessage::Job(foreign), 1000), (Some(JobState::Restarted), false));
+}
+
+#[test]
+fn host_with_a_scheduled_shutdown_does_not_count_as_rebooted() {
+    let mut target = Target::default();
+    target.0.handle_update(JobUpdate::ShutdownScheduled(true), Moment::ZERO, &mut JobOutput::default());
+    let responses = [Subject::Reboot, Subject::Script]
+        .map(|subject| target.receive(subject as u32, RunMessage::TicketRequest, 1).0);
+    assert!(matches!(responses, [None, Some(JobState::Ready { .. })]), "{responses:?}");
+}
+
+#[test]
+fn caller_of_release_1_1_0_learns_of_a_reboot_but_not_after_a_failure() {
+    for (result, boot, is_restarted) in [
+        (JobResult::Ok, 1, true),
+        (JobResult::Lost, 2, true),
+        (JobResult::Lost, 1, false),
+        (JobResult::Failed, 2, false),
+    ] {
+        let mut target = Target::default();
+        for update in [
+            JobUpdate::Host(HostFacts { boot: Some(boot), keeps_jobs: true }),
+            JobUpdate::Recovered(JobRecord { id: JobId(4), boot: Some(1), ..JobRecord::default() }),
+            JobUpdate::Ended(JobId(4), result.with_message("")),
+        ] {
+            target.0.handle_update(update, Moment::ZERO, &mut JobOutput::default());
+        }
+        let (state, _) =
+            target.receive(4, RunMessage::Job(JobRequest { is_legacy: true, ..JobRequest::default() }), 1);
+        assert_eq!(state == Some(JobState::Restarted), is_restarted, "{result:?} {boot}");
+    }
 }
 
 #[test]

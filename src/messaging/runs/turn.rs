@@ -102,7 +102,7 @@ impl Turn {
             row.is_some_and(|row| !row.versions.supports_jobs()) && !params.reboot && params.check.is_none();
         Turn {
             step: if is_plain { Step::Plain(PLAIN_COPIES) } else { Step::Script },
-            ticket: params.resume.map(|_| Ticket::default()),
+            ticket: None,
             host: None,
             began: now,
             deadline: now + params.timeout,
@@ -112,6 +112,12 @@ impl Turn {
             is_withdrawn: false,
             notes: Vec::new(),
         }
+    }
+
+    /// Continues the turn of this member after a restart of its agent. The invalid ticket cannot start the script
+    /// again.
+    pub(super) fn resumed(ctx: TurnContext) -> Turn {
+        Turn { ticket: Some(Ticket::default()), ..Turn::new(ctx) }
     }
 
     /// Returns the request for the script.
@@ -288,7 +294,7 @@ impl Turn {
         if outcome.result != JobResult::Ok {
             let awaits_boot = outcome.may_be_cut_off_by_shutdown() && self.can_await_boot(ctx);
             self.step = if awaits_boot { Step::Boot(outcome) } else { Step::Done(outcome) };
-        } else if ctx.params.reboot && ctx.params.resume.is_some() && successor.is_none() {
+        } else if ctx.params.reboot && self.ticket == Some(Ticket::default()) && successor.is_none() {
             self.step = Step::Done(JobResult::Lost.with_message("the agent has not restarted yet"));
         } else if ctx.params.reboot {
             let process = successor.or(self.ticket.map(|ticket| ticket.process)).unwrap_or_default();
@@ -304,10 +310,9 @@ impl Turn {
     fn handle_return(&mut self, responder: u64, host: Option<HostFacts>, ctx: TurnContext) {
         let has_booted = host.is_some_and(|host| host.has_booted_since(self.host.and_then(|host| host.boot)));
         let note = match self.step {
-            Step::Restart { process, settled_at }
-                if has_booted || responder != process || ctx.now >= settled_at =>
-            {
-                ""
+            Step::Restart { process, .. } if has_booted || responder != process => "",
+            Step::Restart { settled_at, .. } if ctx.now >= settled_at => {
+                "the script has only restarted the agent"
             }
             Step::Boot(_) if has_booted => "the host has rebooted before the script ended",
             _ => return,

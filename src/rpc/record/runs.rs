@@ -26,13 +26,16 @@ record! {
         "FilterStatus" filter_status: Text,
         /// Regular expressions for tag values, keyed by tag name. An expression has to match the whole value.
         "FilterTags" filter_tags: BTreeMap<Text, Text>,
+        /// With `Resume`: names of the targets that have already succeeded.
+        "Finished" finished: Vec<Text>,
         /// Name that selects the event handlers to run.
         "Name" name: Text,
         /// Standard input of the handlers.
         "Payload" payload: Vec<u8>,
         /// Whether the agent of each target has to restart after the script.
         "Reboot" reboot: bool,
-        /// `ID` of a run whose script has restarted the local agent. The agent then only reports its own result.
+        /// `ID` of a rollout whose script has restarted the local agent. The rollout continues with this agent's
+        /// result.
         "Resume" resume: Option<u32>,
         /// Maximum time for each batch in nanoseconds, or 0 for one minute.
         "Timeout" timeout: i64,
@@ -88,7 +91,7 @@ record! {
         "Signal" signal: Option<u8>,
         /// Whether the beginning of the output is missing.
         "Truncated" truncated: bool,
-        /// `batch`, `output`, `result` or `done`.
+        /// `batch`, `output`, `result`, `stopping` or `done`.
         "Type" kind: String,
     }
 }
@@ -106,6 +109,8 @@ impl RunRecord {
     pub const OUTPUT: &str = "output";
     /// Type of the record with the result of members.
     pub const RESULT: &str = "result";
+    /// Type of the record that announces the failure of a rollout, while scripts may still be running.
+    pub const STOPPING: &str = "stopping";
     /// Type of the last record.
     pub const DONE: &str = "done";
 
@@ -130,6 +135,9 @@ impl RunRecord {
                 signal: outcome.signal,
                 ..about(RunRecord::RESULT, &names)
             },
+            RunProgress::Stopping(why) => {
+                RunRecord { message: why.into(), ..about(RunRecord::STOPPING, &[]) }
+            }
             RunProgress::Done(error) => {
                 RunRecord { message: error.unwrap_or_default().into(), ..about(RunRecord::DONE, &[]) }
             }

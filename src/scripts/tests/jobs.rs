@@ -100,3 +100,22 @@ fn drain_counts_from_its_announcement_and_a_withdrawal_undoes_it() {
         ("web=drained".into(), String::new(), "web=passing".into())
     );
 }
+
+#[test]
+fn drain_stays_if_the_check_has_not_passed_in_time() {
+    let mut bench = Bench::with_deploy();
+    let drains = r#"{"web": {"handler": "deploy", "job": 4, "has_succeeded": true}}"#;
+    bench.scripts.recover(serde_json::from_str(drains).unwrap(), Vec::new());
+    bench.reload(add_check);
+    let deadline = bench.now;
+    assert_eq!(
+        bench.input(ScriptInput::Job(JobEvent::AwaitCheck { id: JobId(5), check: "web".into(), deadline })),
+        "5 timeout,check"
+    );
+    for _ in 0..3 {
+        assert_eq!(
+            (bench.finish(Passing), bench.tags(), bench.wait()),
+            (String::new(), "web=drained".into(), "check".into())
+        );
+    }
+}

@@ -95,6 +95,21 @@ fn next_agent_reports_the_script_that_has_stopped_its_predecessor() {
 }
 
 #[test]
+fn rollout_continues_after_its_script_has_restarted_the_caller() {
+    let mut pair = Pair::start(true, false);
+    pair.agents[0].ctl(&["tags", "-set=web=maintenance"]).expect_success();
+    let child = pair.upgrade(0, &["-node=b", "-check=web"], "INT true");
+    pair.restart(0);
+    pair.continue_script();
+    pair.agents[1].wait_exit(soon());
+    pair.restart(1);
+    pair.continue_script();
+    assert_ends(child, 0, "a, b: ok\n");
+    // The members are free for the next rollout at once.
+    run(&pair.agents[1], "-dry-run -batch=1 upgrade").expect_success();
+}
+
+#[test]
 fn drain_of_a_failed_script_survives_restarts() {
     let mut pair = Pair::start(true, false);
     let drain = ["-check=web", "-drain=10ms"];

@@ -207,7 +207,7 @@ fn reboot_waits_for_a_new_agent_and_its_check() {
     site.stops_at("abc");
     // Without a snapshot, the next agent of the caller knows nothing about the script.
     site.agents[1].kill();
-    site.agents[1] = site.agents[1].spec().start();
+    site.agents[1] = site.agents[1].spec().clone().join(site.agents[0].gossip()).start();
     assert_ends(child, 1, "a, c: ok\nb: lost (the agent has restarted)\n2 of 3 members succeeded\n");
 }
 
