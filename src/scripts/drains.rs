@@ -9,42 +9,56 @@ use std::collections::BTreeMap;
 /// Reason why a host is out of the tag of a check. It is stored as JSON, beside the snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Drain {
-    /// Name of the handlers that have run last.
+    /// Name of the handlers for which the host was drained.
     pub(super) handler: Text,
     /// Job whose success ends the drain.
     pub(super) job: JobId,
-    /// Whether the job has succeeded, so that the drain only waits for the check.
-    pub(super) has_succeeded: bool,
-    /// Time of that success. Runs of the check that began earlier do not count.
-    #[serde(skip)]
-    pub(super) succeeded_at: Moment,
+    pub(super) awaits: Awaits,
 }
 
-impl Drain {
-    pub(super) fn new(handler: Text, job: JobId) -> Drain {
-        Drain { handler, job, has_succeeded: false, succeeded_at: Moment::ZERO }
-    }
+/// What has to happen next for a drain to end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Awaits {
+    /// The job has to succeed, including its reboot.
+    Job,
+    /// A run of the check has to pass that began after the success of the job.
+    Check,
+    /// The check has not passed in time. The caller has reported a failure, so only a later job counts.
+    Repair,
 }
 
 /// Drains by the name of their check.
 pub type DrainMap = BTreeMap<Text, Drain>;
 
-/// Records that a job has succeeded, including its reboot.
-pub(super) fn record_success(drains: &mut DrainMap, job: JobId, now: Moment) {
-    for drain in drains.values_mut().filter(|drain| drain.job == job && !drain.has_succeeded) {
-        (drain.has_succeeded, drain.succeeded_at) = (true, now);
-    }
-}
+/// For each check, the last job that has succeeded while the check was drained, and the time of its success.
+#[derive(Debug, Default)]
+pub(super) struct Successes(BTreeMap<Text, (JobId, Moment)>);
 
-/// Ends the drains whose checks have passed since their jobs succeeded.
-pub(super) fn end_passing(drains: &mut DrainMap, checks: &mut BTreeMap<Text, CheckSchedule>) {
-    drains.retain(|name, drain| {
-        let check = checks.get_mut(name).filter(|_| drain.has_succeeded);
-        let has_passed =
-            check.is_some_and(|check| check.poll_result_since(drain.succeeded_at) == Some(Ok(())));
-        if has_passed {
-            log::info!(target: "agent", "Check '{name}' passes, and is no longer drained");
+impl Successes {
+    /// Records that a job has succeeded, including its reboot.
+    pub(super) fn record(&mut self, drains: &mut DrainMap, job: JobId, now: Moment) {
+        for (check, drain) in drains.iter_mut().filter(|(_, it)| it.job == job && it.awaits == Awaits::Job) {
+            drain.awaits = Awaits::Check;
+            self.0.insert(check.clone(), (job, now));
         }
-        !has_passed
-    });
+    }
+
+    /// Returns the time at which a job that has drained this check has succeeded, if that was in this process.
+    pub(super) fn time_of(&self, check: &Text, job: JobId) -> Option<Moment> {
+        self.0.get(check).filter(|(last, _)| *last == job).map(|(_, at)| *at)
+    }
+
+    /// Ends the drains whose checks have passed since their jobs succeeded.
+    pub(super) fn end_passing(&self, drains: &mut DrainMap, checks: &mut BTreeMap<Text, CheckSchedule>) {
+        drains.retain(|name, drain| {
+            let since = self.time_of(name, drain.job).unwrap_or(Moment::ZERO);
+            let check = checks.get_mut(name).filter(|_| drain.awaits == Awaits::Check);
+            let has_passed = check.is_some_and(|check| check.poll_result_since(since) == Some(Ok(())));
+            if has_passed {
+                log::info!(target: "agent", "Check '{name}' passes, and is no longer drained");
+            }
+            !has_passed
+        });
+    }
 }

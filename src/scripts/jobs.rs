@@ -3,7 +3,7 @@
 
 use super::ScriptConfig;
 use super::checks::CheckSchedule;
-use super::drains::{self, Drain, DrainMap};
+use super::drains::{Awaits, Drain, DrainMap, Successes};
 use super::handlers::{EventScript, HandlerQueues};
 use super::run::{Action, Launch, ScriptId};
 use crate::model::{
@@ -56,7 +56,7 @@ struct RunningJob {
 struct CheckJob {
     id: JobId,
     check: Text,
-    /// Start of the job. Runs of the check that began earlier do not count.
+    /// Runs of the check that began before this time do not count.
     since: Moment,
     deadline: Moment,
 }
@@ -70,6 +70,7 @@ pub(super) struct ScriptJobs {
     running: Vec<RunningJob>,
     check_jobs: Vec<CheckJob>,
     drains: DrainMap,
+    successes: Successes,
 }
 
 impl ScriptJobs {
@@ -109,8 +110,10 @@ impl ScriptJobs {
 
     pub(super) fn await_check(&mut self, id: JobId, check: Text, deadline: Moment, now: Moment) {
         // The caller asks for the check only after it has seen the script and the reboot succeed.
-        drains::record_success(&mut self.drains, id.run(), now);
-        self.check_jobs.push(CheckJob { id, check, since: now, deadline });
+        self.successes.record(&mut self.drains, id.run(), now);
+        // The run of the check that ends a drain also ends this job. Otherwise, a host could be back and yet fail.
+        let since = self.successes.time_of(&check, id.run()).unwrap_or(now);
+        self.check_jobs.push(CheckJob { id, check, since, deadline });
     }
 
     pub(super) fn withdraw(&mut self, id: JobId, actions: &mut Vec<Action>) {
@@ -201,21 +204,22 @@ impl ScriptJobs {
     fn begin_drain(&mut self, at: usize, check: Text, now: Moment, actions: &mut Vec<Action>) {
         let Some(WaitingJob { id, job, draining, .. }) = self.waiting.get_mut(at) else { return };
         log::info!(target: "agent", "Check '{check}' is drained for the run of '{:.128}'", job.query.name);
-        let previous = self.drains.insert(check, Drain::new(job.query.name.clone(), *id));
+        let drain = Drain { handler: job.query.name.clone(), job: *id, awaits: Awaits::Job };
+        let previous = self.drains.insert(check, drain);
         (*draining, job.query.deadline) = (Some(Draining { until: None, previous }), now + job.time);
         actions.push(Action::Report(JobUpdate::Draining(*id, now + job.options.drain + job.time)));
     }
 
     fn start(&mut self, at: usize, commands: Vec<Text>, now: Moment, actions: &mut Vec<Action>) {
         let WaitingJob { id, job: Job { query, time, caller, options }, .. } = self.waiting.remove(at);
-        // The success of this job also ends the drain of an earlier job that has failed.
-        let repairs = |(check, drain): &(&Text, &Drain)| {
-            (drain.handler == query.name || options.check.as_ref() == Some(check))
-                && !drain.has_succeeded
-                && !self.is_drained_by_unfinished_job(check)
-        };
-        for check in self.drains.iter().filter(repairs).map(|(check, _)| check.clone()).collect::<Vec<_>>() {
-            self.drains.insert(check, Drain::new(query.name.clone(), id));
+        // From now on, this job decides about the drains that earlier runs of its handler or with its check have left.
+        for check in self.drains.keys().cloned().collect::<Vec<_>>() {
+            if !self.is_drained_by_unfinished_job(&check)
+                && let Some(drain) = self.drains.get_mut(&check)
+                && (drain.handler == query.name || options.check == Some(check))
+            {
+                (drain.job, drain.awaits) = (id, Awaits::Job);
+            }
         }
         let (name, parts, boot) = (query.name.clone(), commands.len(), self.host.boot);
         let record = JobRecord {
@@ -265,7 +269,7 @@ impl ScriptJobs {
             false => outcome.result == JobResult::Ok,
         };
         if has_succeeded {
-            drains::record_success(&mut self.drains, id, now);
+            self.successes.record(&mut self.drains, id, now);
         }
         actions.push(Action::Report(JobUpdate::Ended(id, outcome)));
     }
@@ -277,7 +281,7 @@ impl ScriptJobs {
         checks: &mut BTreeMap<Text, CheckSchedule>,
         now: Moment,
     ) -> Vec<Action> {
-        drains::end_passing(&mut self.drains, checks);
+        self.successes.end_passing(&mut self.drains, checks);
         let mut reports = Vec::new();
         self.check_jobs.retain(|CheckJob { id, check: name, since, deadline }| {
             let outcome = match checks.get_mut(name).and_then(|check| check.poll_result_since(*since)) {
@@ -288,9 +292,9 @@ impl ScriptJobs {
                 }
                 None => JobResult::Timeout.with_message(format!("check '{name}' has no result")),
             };
-            // The caller reports a failure, so a check that passes by chance later must not put the host back.
-            for drain in self.drains.values_mut().filter(|drain| drain.job == id.run()) {
-                drain.has_succeeded &= outcome.result == JobResult::Ok;
+            if outcome.result != JobResult::Ok {
+                let drains = self.drains.values_mut().filter(|drain| drain.job == id.run());
+                drains.for_each(|drain| drain.awaits = Awaits::Repair);
             }
             reports.push(Action::Report(JobUpdate::Ended(*id, outcome)));
             false

@@ -1,7 +1,7 @@
 //! Tests of the order of jobs and events, and of drains.
 
 use super::*;
-use crate::model::{Job, JobOptions, QueryEvent, QueryKey};
+use crate::model::{Job, JobOptions, JobRecord, QueryEvent, QueryKey};
 
 impl Bench {
     fn with_deploy() -> Bench {
@@ -101,21 +101,61 @@ fn drain_counts_from_its_announcement_and_a_withdrawal_undoes_it() {
     );
 }
 
-#[test]
-fn drain_stays_if_the_check_has_not_passed_in_time() {
-    let mut bench = Bench::with_deploy();
-    let drains = r#"{"web": {"handler": "deploy", "job": 4, "has_succeeded": true}}"#;
-    bench.scripts.recover(serde_json::from_str(drains).unwrap(), Vec::new());
-    bench.reload(add_check);
-    let deadline = bench.now;
-    assert_eq!(
-        bench.input(ScriptInput::Job(JobEvent::AwaitCheck { id: JobId(5), check: "web".into(), deadline })),
-        "5 timeout,check"
-    );
-    for _ in 0..3 {
-        assert_eq!(
-            (bench.finish(Passing), bench.tags(), bench.wait()),
-            (String::new(), "web=drained".into(), "check".into())
-        );
+impl Bench {
+    /// Returns a host whose job 4 has drained the check `web`, and has succeeded. The check is running.
+    fn after_drained_job() -> Bench {
+        let mut bench = Bench::with_deploy();
+        bench.reload(|config| {
+            add_check(config);
+            (config.checks[0].interval, config.checks[0].successes) = (S(1 << 30), 1);
+        });
+        bench.tick();
+        bench.finish(Passing);
+        bench.request(4, JobOptions { check: Some("web".into()), drain: S(5), ..JobOptions::default() });
+        bench.input(ScriptInput::DrainsPublished(bench.scripts.drains().clone()));
+        assert_eq!((bench.wait(), bench.finish(Passing)), ("old".into(), "4 ok,check".into()));
+        bench
     }
+
+    fn await_check(&mut self, time: Duration) -> String {
+        let deadline = self.now + time;
+        self.input(ScriptInput::Job(JobEvent::AwaitCheck { id: JobId(5), check: "web".into(), deadline }))
+    }
+}
+
+#[test]
+fn drain_stays_if_the_check_has_not_passed_in_time_even_after_a_restart() {
+    let mut bench = Bench::after_drained_job();
+    assert_eq!(bench.await_check(S(0)), "5 timeout");
+    assert_eq!((bench.finish(Passing), bench.tags()), (String::new(), "web=drained".into()));
+
+    let stored = serde_json::to_string(bench.scripts.drains()).unwrap();
+    assert_eq!(stored, r#"{"web":{"handler":"deploy","job":4,"awaits":"repair"}}"#);
+    let mut next = Bench::new(|config| *config = bench.config.clone());
+    let record = JobRecord { id: JobId(4), parts: 1, ..JobRecord::default() };
+    next.scripts.recover(serde_json::from_str(&stored).unwrap(), vec![record]);
+    next.scripts.finish_run(&ScriptId::Job(JobId(4), 0), RunEnd::default(), next.now);
+    next.tick();
+    assert_eq!((next.finish(Passing), next.tags()), (String::new(), "web=drained".into()));
+}
+
+#[test]
+fn run_of_the_check_that_ends_a_drain_also_counts_for_the_caller() {
+    let mut bench = Bench::after_drained_job();
+    assert_eq!((bench.finish(Passing), bench.tags()), (String::new(), "web=passing".into()));
+    bench.now += S(1);
+    assert_eq!(bench.await_check(S(60)), "5 ok");
+}
+
+#[test]
+fn rollback_ends_the_drain_although_the_earlier_run_still_waits_for_the_check() {
+    let mut bench = Bench::after_drained_job();
+    bench.await_check(S(1));
+    assert_eq!(
+        (bench.finish(Critical), bench.request(8, JobOptions::default())),
+        (String::new(), "old".into())
+    );
+    bench.now += S(1);
+    assert_eq!((bench.tick(), bench.finish(Passing)), ("5 failed,check".into(), "8 ok".into()));
+    assert_eq!((bench.finish(Passing), bench.tags()), (String::new(), "web=passing".into()));
 }
