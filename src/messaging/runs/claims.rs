@@ -33,6 +33,10 @@ impl Claims {
         })
     }
 
+    pub(super) fn is_released(&self, run: JobId) -> bool {
+        self.0.iter().any(|claim| claim.run == run && claim.is_released)
+    }
+
     /// Reserves a handler or renews the reservation, or releases it for good. Returns false if there is no room.
     pub(super) fn update(
         &mut self,
@@ -60,8 +64,9 @@ impl Claims {
         true
     }
 
-    /// Records that a rollout has reserved the handler or runs it. A caller that was cut off meanwhile must not continue
-    /// its own rollout, because the other one may have taken hosts out, and the hosts would end up with a mix of both.
+    /// Records that a rollout has reserved the handler or runs it. A caller that was cut off meanwhile must not
+    /// continue its own rollout, because the other one may have taken hosts out, and the hosts would end up with a mix
+    /// of both.
     pub(super) fn overtake_others(&mut self, run: JobId, name: &Text, caller: &Text) {
         for claim in self.0.iter_mut().filter(|claim| claim.run != run && claim.name == *name) {
             claim.overtaken_by = Some(caller.clone());

@@ -126,6 +126,10 @@ impl Group {
         }
         let (check, facts) = (params.check.clone().unwrap_or_default(), answer.check.unwrap_or_default());
         match target.stage {
+            // A client that has only lost its connection resumes a run that the agent has cancelled meanwhile.
+            Stage::Waiting if answer.is_released => {
+                return Some(Objection::Stop("the connection to the local agent was interrupted".into()));
+            }
             Stage::Waiting if !answer.has_handler => {
                 return Some(Objection::Result(JobResult::NoHandler.with_message("")));
             }

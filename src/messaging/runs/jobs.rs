@@ -187,6 +187,7 @@ impl Jobs {
         let facts = check.as_ref().and_then(|check| self.checks.get(check)).copied();
         out.events
             .extend(check.filter(|_| purpose == Purpose::Watch && facts.is_some()).map(JobEvent::WatchCheck));
+        let is_released = is_released || self.claims.is_released(run);
         Some(Answer { sent, has_handler, check: facts, rival, is_released })
     }
 

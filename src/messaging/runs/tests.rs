@@ -9,7 +9,7 @@ use crate::model::{
     CheckFacts, HostFacts, JobId, JobOutcome, JobRecord, JobResult, JobUpdate, LamportTime, Moment,
 };
 use crate::wire::message::{Query, QueryResponse, ResponseKind, Source};
-use crate::wire::payload::job::{Answer, JobRequest, JobState, RunMessage, Ticket};
+use crate::wire::payload::job::{Answer, JobRequest, JobState, Purpose, Question, RunMessage, Ticket};
 use fastrand::Rng;
 use std::time::Duration;
 
@@ -158,6 +158,22 @@ fn sick_targets_go_first_and_alone_and_have_to_stay_healthy() {
     caller.wait(S(3));
     let why = "check 'web' no longer passes on 'b' after its turn";
     assert_eq!(caller.take_reports(), format!("a c: skipped ({why}); {why}"));
+}
+
+#[test]
+fn rollout_does_not_go_on_after_its_reservations_were_released() {
+    let mut target = Target::default();
+    let mut ask = |purpose| {
+        let question = Question { purpose, sent: Moment::ZERO + S(100), name: "x".into(), check: None };
+        target.receive(11, RunMessage::Question(question), 1).0.unwrap()
+    };
+    let answers = [Purpose::Claim, Purpose::Release, Purpose::Claim].map(&mut ask);
+    for (answer, expected) in [(&answers[0], "batch a"), (&answers[2], "a: skipped (the connection to")] {
+        let mut caller = Caller::start("a", |params| params.batch = Some(BatchSize::Members(1)));
+        caller.respond("a", Subject::Question, answer.clone());
+        let reports = caller.take_reports();
+        assert!(reports.starts_with(expected), "{reports}");
+    }
 }
 
 #[test]

@@ -312,7 +312,8 @@ impl Turn {
         let note = match self.step {
             Step::Restart { process, .. } if has_booted || responder != process => "",
             Step::Restart { settled_at, .. } if ctx.now >= settled_at => {
-                "the script has only restarted the agent"
+                // A resumed turn does not know the earlier boot.
+                self.host.map_or("", |_| "the script has only restarted the agent")
             }
             Step::Boot(_) if has_booted => "the host has rebooted before the script ended",
             _ => return,
