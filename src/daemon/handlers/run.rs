@@ -3,7 +3,8 @@
 //!
 //! A run ends when the child process ends, not when its output ends, because a background process of the script may
 //! keep the output open indefinitely. The remaining output is read, then the pipe is closed. A background process
-//! that continues to write receives SIGPIPE, so it should redirect its output.
+//! that continues to write receives SIGPIPE, so it should redirect its output. The exception is a job, whose
+//! background process is often the server that it has deployed: its further output is discarded.
 //!
 //! A script starts with an empty signal mask, default signal dispositions and none of the agent's open files
 //! (`system/children.rs`). Only two real-time signals that glibc uses internally are ignored, as in all processes that
@@ -19,6 +20,7 @@ use crate::model::{Event, JobOutcome, JobResult, MAX_JOB_OUTPUT, Member, Moment,
 use crate::scripts::{Launch, RunEnd, ScriptId};
 use crate::system::children::SERVICE_MANAGER_VARIABLES;
 use crate::system::shell::{Progress, ShellProcess, shell_command};
+use crate::system::thread::spawn_named;
 use crate::telemetry::{counters, metrics};
 use log::Level;
 use mio::unix::pipe::{Receiver, Sender};
@@ -262,24 +264,33 @@ impl ScriptRun {
     /// A script cannot be detached if it has not received all of its input, or if the agent is process 1, because then
     /// all processes end with the agent. Only the agent can enforce a time limit, so a script with one is ended, too.
     /// The exception is a job: it may be the upgrade that restarts the agent, and must not be left half done.
-    pub(crate) fn detach(self) -> Option<ScriptRun> {
+    pub(crate) fn detach(mut self) -> Option<ScriptRun> {
         let is_job = matches!(self.id, ScriptId::Job(..)) && self.stop_reason.is_none();
         let is_free = (is_job || self.process.has_no_time_limit()) && self.stdin.is_none();
         if !is_free || std::process::id() == 1 {
             return Some(self);
         }
         log::info!(target: "agent", "Script '{}' still runs and goes on without the agent", self.script);
-        if let Some(output) = self.output.filter(|_| !self.is_keeper)
-            && let Err(e) = spawn_output_drain(output)
-        {
-            log::warn!(target: "agent", "Script '{}' may end when it next prints something: {e}", self.script);
+        if let Some(output) = self.output.take().filter(|_| !self.is_keeper) {
+            self.discard_output(output);
         }
         None
     }
 
+    fn discard_output(&self, output: Receiver) {
+        if let Err(e) = spawn_output_drain(output) {
+            log::warn!(target: "agent", "Script '{}' may end when it next prints something: {e}", self.script);
+        }
+    }
+
     /// Returns the end of a finished run, and logs it for an event handler.
     pub(super) fn finish(&mut self, now: Moment) -> RunEnd {
-        (self.output, self.stdin) = (None, None);
+        self.stdin = None;
+        if let Some(output) =
+            self.output.take().filter(|_| matches!(self.id, ScriptId::Job(..)) && !self.is_keeper)
+        {
+            self.discard_output(output);
+        }
         let kept = self.is_keeper.then(|| JobFiles::decode_outcome(self.tail.bytes()));
         let outcome = kept.unwrap_or_else(|| self.outcome());
         if self.is_event_handler() {
@@ -375,13 +386,14 @@ impl ScriptRun {
     }
 }
 
-/// Starts a process that reads and discards a script's output after the agent has exited. Otherwise the script would
-/// receive SIGPIPE on its next write.
+/// Starts a process that reads and discards a script's output, even after the agent has exited. Otherwise the script
+/// would receive SIGPIPE on its next write.
 fn spawn_output_drain(output: Receiver) -> io::Result<()> {
     output.set_nonblocking(false)?;
     let mut command = shell_command(&"exec cat > /dev/null".into());
     command.stdin(OwnedFd::from(output)).process_group(0);
-    command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().map(drop)
+    let mut child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
+    spawn_named("serf-reaper", move || drop(child.wait())).map(drop)
 }
 
 /// Writes as many bytes as the pipe accepts. Returns the pipe and the remaining bytes, or `None` after all bytes have

@@ -157,3 +157,20 @@ fn without_a_snapshot_the_script_goes_on_and_only_a_new_boot_is_a_success() {
     pair.restart(1);
     assert_ends(child, 0, "b: ok (the host has rebooted before the script ended)\n");
 }
+
+#[test]
+fn server_that_a_script_starts_in_the_background_survives_its_output() {
+    for has_snapshot in [false, true] {
+        let pair = Pair::start(has_snapshot, false);
+        let go = || pair.directory.file("go", "");
+        let server = "0 (until test -e go; do sleep 0.05; done; echo log && touch alive) &";
+        go();
+        let mut command = command(&serf_ctl());
+        command.args(["run", &format!("-rpc-addr={}", pair.agents[0].rpc()), "-node=b", "upgrade", server]);
+        assert!(command.output().unwrap().status.success());
+        go();
+        wait_until(soon(), "the server has printed a line", || {
+            fs::metadata(pair.directory.path().join("alive")).map_err(|why| why.to_string())
+        });
+    }
+}
