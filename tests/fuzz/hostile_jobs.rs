@@ -27,7 +27,13 @@ impl<C: Choices> Liar<'_, C> {
 
     fn question(&mut self) -> Question {
         let purpose = self.pick(&[Purpose::Look, Purpose::Claim, Purpose::Watch, Purpose::Release]);
-        Question { purpose, sent: self.moment(), name: self.text(), check: self.coin().then(|| self.text()) }
+        Question {
+            purpose,
+            sent: self.moment(),
+            name: self.text(),
+            check: self.coin().then(|| self.text()),
+            drains: self.coin(),
+        }
     }
 
     fn job_request(&mut self) -> JobRequest {

@@ -1,4 +1,4 @@
-//! Reservations of this member's handlers, which keep two rollouts of one handler from overlapping.
+//! Reservations of this member's handlers, which keep two rollouts from overlapping.
 
 use crate::model::{JobId, Moment, Text};
 use std::collections::VecDeque;
@@ -9,15 +9,29 @@ pub const CLAIM_TIME: Duration = Duration::from_secs(10);
 /// Maximum number of recorded reservations. At the limit, a new one replaces the oldest that has ended.
 const MAX_CLAIMS: usize = 256;
 
+/// What a run needs for itself on each of its targets.
+#[derive(Clone, Debug)]
+pub(super) struct Needs {
+    pub(super) handler: Text,
+    /// Check whose tag the run drains. Two rollouts that drain one check would take two batches out of its service.
+    pub(super) drained: Option<Text>,
+}
+
+impl Needs {
+    fn overlap(&self, other: &Needs) -> bool {
+        self.handler == other.handler || self.drained.is_some() && self.drained == other.drained
+    }
+}
+
 /// Reservation of a handler for one rollout. It stays recorded after its end, so that a late datagram cannot renew it.
 #[derive(Debug)]
 struct Claim {
     run: JobId,
-    name: Text,
+    needs: Needs,
     caller: Text,
     until: Moment,
     is_released: bool,
-    /// Caller of another rollout that has reserved or run the handler since this reservation expired.
+    /// Caller of another run that has reserved or run the handler since this reservation began.
     overtaken_by: Option<Text>,
 }
 
@@ -26,8 +40,8 @@ pub(super) struct Claims(VecDeque<Claim>);
 
 impl Claims {
     /// Returns the caller of another rollout that has reserved the handler, or has overtaken this one.
-    pub(super) fn rival(&self, run: JobId, name: &Text, now: Moment) -> Option<&Text> {
-        self.0.iter().filter(|claim| claim.name == *name).find_map(|claim| match claim.run == run {
+    pub(super) fn rival(&self, run: JobId, needs: &Needs, now: Moment) -> Option<&Text> {
+        self.0.iter().filter(|claim| claim.needs.overlap(needs)).find_map(|claim| match claim.run == run {
             true => claim.overtaken_by.as_ref(),
             false => (now < claim.until).then_some(&claim.caller),
         })
@@ -41,21 +55,28 @@ impl Claims {
     pub(super) fn update(
         &mut self,
         run: JobId,
-        name: &Text,
+        needs: &Needs,
         caller: Text,
         releases: bool,
         now: Moment,
     ) -> bool {
         if !releases {
-            self.overtake_others(run, name, &caller);
+            self.overtake_others(run, needs, &caller);
         }
         if !self.0.iter().any(|claim| claim.run == run) {
             if self.0.len() >= MAX_CLAIMS {
                 let Some(oldest) = self.0.iter().position(|claim| claim.until <= now) else { return false };
                 self.0.remove(oldest);
             }
-            let name = name.clone();
-            self.0.push_back(Claim { run, name, caller, until: now, is_released: false, overtaken_by: None });
+            let needs = needs.clone();
+            self.0.push_back(Claim {
+                run,
+                needs,
+                caller,
+                until: now,
+                is_released: false,
+                overtaken_by: None,
+            });
         }
         for claim in self.0.iter_mut().filter(|claim| claim.run == run) {
             claim.is_released |= releases;
@@ -64,17 +85,17 @@ impl Claims {
         true
     }
 
-    /// Records that a rollout has reserved the handler or runs it. A caller that was cut off meanwhile must not
-    /// continue its own rollout, because the other one may have taken hosts out, and the hosts would end up with a mix
-    /// of both.
-    pub(super) fn overtake_others(&mut self, run: JobId, name: &Text, caller: &Text) {
-        for claim in self.0.iter_mut().filter(|claim| claim.run != run && claim.name == *name) {
+    /// Records that a run has reserved the handler or runs it. That is a run without batches, or a rollout after the
+    /// earlier reservation has expired. The earlier rollout must not continue, because the other run may have taken
+    /// hosts out, and the hosts would end up with a mix of both.
+    pub(super) fn overtake_others(&mut self, run: JobId, needs: &Needs, caller: &Text) {
+        for claim in self.0.iter_mut().filter(|claim| claim.run != run && claim.needs.overlap(needs)) {
             claim.overtaken_by = Some(caller.clone());
         }
     }
 }
 
 /// Returns the reason why a rollout cannot start or continue.
-pub(super) fn describe_rival(name: &Text, rival: &Text) -> String {
-    format!("another rollout of '{name:.64}' is in the way; it was started on '{rival:.128}'")
+pub(super) fn describe_rival(rival: &Text) -> String {
+    format!("another run is in the way; it was started on '{rival:.128}'")
 }

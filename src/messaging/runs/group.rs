@@ -122,7 +122,7 @@ impl Group {
         let is_from_tags = answer.is_none();
         let answer = answer.unwrap_or_else(|| answer_from_tags(row, params, now));
         if let Some(rival) = &answer.rival {
-            return Some(Objection::Stop(describe_rival(&params.name, rival)));
+            return Some(Objection::Stop(describe_rival(rival)));
         }
         let (check, facts) = (params.check.clone().unwrap_or_default(), answer.check.unwrap_or_default());
         match target.stage {

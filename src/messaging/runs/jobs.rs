@@ -1,6 +1,6 @@
 //! The jobs that this member has received, and its responses to their callers.
 
-use super::claims::{Claims, describe_rival};
+use super::claims::{Claims, Needs, describe_rival};
 use super::params::{MAX_TIMEOUT, OUTPUT_GRACE};
 use super::turn::Subject;
 use crate::messaging::event_filter::EventFilter;
@@ -159,12 +159,13 @@ impl Jobs {
         }));
     }
 
-    /// Returns the caller of another rollout of this handler that stands in the way of `run`.
-    fn rival(&self, run: JobId, name: &Text, now: Moment) -> Option<Text> {
-        let is_rival =
-            |job: &&KnownJob| now < job.claims_until && job.record.id != run && job.record.name == *name;
+    /// Returns the caller of another run that stands in the way of `run`.
+    fn rival(&self, run: JobId, needs: &Needs, now: Moment) -> Option<Text> {
+        let is_rival = |job: &&KnownJob| {
+            now < job.claims_until && job.record.id != run && job.record.name == needs.handler
+        };
         self.claims
-            .rival(run, name, now)
+            .rival(run, needs, now)
             .or(self.jobs.iter().find(is_rival).map(|job| &job.record.caller))
             .cloned()
     }
@@ -173,14 +174,15 @@ impl Jobs {
         &mut self,
         query: &Query,
         has_handler: bool,
-        Question { purpose, sent, name, check }: Question,
+        Question { purpose, sent, name, check, drains }: Question,
         now: Moment,
         out: &mut JobOutput,
     ) -> Option<Answer> {
         let (run, is_released) = (JobId(query.id).run(), purpose == Purpose::Release);
-        let rival = self.rival(run, &name, now);
+        let needs = Needs { handler: name, drained: check.clone().filter(|_| drains) };
+        let rival = self.rival(run, &needs, now);
         let changes_claim = has_handler && (is_released || purpose != Purpose::Look && rival.is_none());
-        if changes_claim && !self.claims.update(run, &name, Text::from(&query.source.node), is_released, now)
+        if changes_claim && !self.claims.update(run, &needs, Text::from(&query.source.node), is_released, now)
         {
             return None;
         }
@@ -231,7 +233,7 @@ impl Jobs {
             let oldest = self.jobs.iter().position(KnownJob::has_ended)?;
             self.forgotten = self.forgotten.max(self.jobs.remove(oldest).map(|job| job.issued));
         }
-        let refusal = self.find_refusal(id, has_handler, &request, now);
+        let (refusal, needs) = (self.find_refusal(id, has_handler, &request, now), needs_of(&request));
         let JobRequest { is_check, name, payload, mut options, .. } = request;
         let (time, reboot, is_rollout) =
             (ticket.deadline.since(ticket.issued).min(MAX_TIMEOUT), options.reboot, options.is_rollout);
@@ -259,9 +261,7 @@ impl Jobs {
         } else if is_check {
             out.events.push(JobEvent::AwaitCheck { id, check: name, deadline });
         } else {
-            if is_rollout {
-                self.claims.overtake_others(id, &name, &caller);
-            }
+            self.claims.overtake_others(id, &needs, &caller);
             options.drain = options.drain.min(MAX_TIMEOUT);
             let query = QueryEvent { key: query.key(), name, payload, deadline };
             out.events.push(JobEvent::Run(Box::new(Job { query, time, caller, options })));
@@ -288,8 +288,8 @@ impl Jobs {
             let note = if *is_check { "" } else { "; the script has not run" };
             Some(JobResult::Failed.with_message(format!("there is no check '{check}'{note}")))
         } else {
-            let rival = self.rival(id, name, now).filter(|_| options.is_rollout)?;
-            Some(JobResult::Skipped.with_message(describe_rival(name, &rival)))
+            let rival = self.rival(id, &needs_of(request), now).filter(|_| options.is_rollout)?;
+            Some(JobResult::Skipped.with_message(describe_rival(&rival)))
         }
     }
 
@@ -349,4 +349,8 @@ impl Jobs {
                 .extend(job.abandoned_at.take_if(|at| *at <= now).map(|_| JobEvent::Withdraw(job.record.id)));
         }
     }
+}
+
+fn needs_of(JobRequest { name, options, .. }: &JobRequest) -> Needs {
+    Needs { handler: name.clone(), drained: options.check.clone().filter(|_| !options.drain.is_zero()) }
 }

@@ -406,8 +406,14 @@ impl Rollout {
                 Some(row) if row.versions.supports_jobs() => {
                     let purpose = if is_closing { Purpose::Release } else { purpose };
                     let (handler, check) = (self.params.name.clone(), self.params.check.clone());
-                    let question =
-                        RunMessage::Question(Question { purpose, sent: ctx.now, name: handler, check });
+                    let drains = !self.params.drain.is_zero();
+                    let question = RunMessage::Question(Question {
+                        purpose,
+                        sent: ctx.now,
+                        name: handler,
+                        check,
+                        drains,
+                    });
                     let query =
                         self.build_query(&name, Poll::Job(Subject::Question, question), ctx.members, ctx.now);
                     ctx.out.queries.push((name, query));

@@ -164,7 +164,8 @@ fn sick_targets_go_first_and_alone_and_have_to_stay_healthy() {
 fn rollout_does_not_go_on_after_its_reservations_were_released() {
     let mut target = Target::default();
     let mut ask = |purpose| {
-        let question = Question { purpose, sent: Moment::ZERO + S(100), name: "x".into(), check: None };
+        let question =
+            Question { purpose, sent: Moment::ZERO + S(100), name: "x".into(), check: None, drains: false };
         target.receive(11, RunMessage::Question(question), 1).0.unwrap()
     };
     let answers = [Purpose::Claim, Purpose::Release, Purpose::Claim].map(&mut ask);
@@ -189,7 +190,7 @@ fn release_1_1_0_takes_part_in_rollouts_unless_they_drain() {
     }
 }
 
-/// Target with the handler `x`.
+/// Target with the handlers `x` and `y`.
 #[derive(Default)]
 struct Target(Jobs);
 
@@ -208,7 +209,8 @@ impl Target {
             name: RUN_QUERY.into(),
             payload: message.encode(),
         };
-        let (handlers, mut out) = ([EventFilter::Query(Some("x".into()))], JobOutput::default());
+        let (handlers, mut out) =
+            (["x", "y"].map(|name| EventFilter::Query(Some(name.into()))), JobOutput::default());
         self.0.handle_request(
             &query,
             &handlers,
@@ -232,6 +234,16 @@ impl Target {
             name: "x".into(),
             ..JobRequest::default()
         }
+    }
+
+    /// Reserves a handler for a rollout with the check `web`. Returns whether another run is in its way.
+    fn has_rival(&mut self, id: u32, handler: &str, drains: bool) -> bool {
+        let (purpose, sent, check) = (Purpose::Claim, Moment::ZERO, Some("web".into()));
+        let question = Question { purpose, sent, name: handler.into(), check, drains };
+        let (Some(JobState::Answer(answer)), _) = self.receive(id, RunMessage::Question(question), 4) else {
+            panic!("no answer")
+        };
+        answer.rival.is_some()
     }
 
     fn send_request(&mut self, id: u32, second: u64) -> (Option<JobState>, bool) {
@@ -301,4 +313,21 @@ fn request_starts_nothing_if_its_withdrawal_has_overtaken_it() {
         !has_event
             && matches!(state, Some(JobState::Ended { outcome, .. }) if outcome.result == JobResult::Skipped)
     );
+}
+
+#[test]
+fn rollouts_of_two_handlers_overlap_unless_both_drain_one_check() {
+    for (first_drains, second_drains) in [(true, true), (true, false), (false, true), (false, false)] {
+        let mut target = Target::default();
+        assert!(!target.has_rival(11, "x", first_drains));
+        assert_eq!(target.has_rival(15, "y", second_drains), first_drains && second_drains);
+    }
+}
+
+#[test]
+fn run_without_batches_is_not_refused_but_ends_a_rollout_of_its_handler() {
+    let mut target = Target::default();
+    assert!(!target.has_rival(11, "x", false));
+    assert!(target.send_request(4, 4).1);
+    assert!(target.has_rival(11, "x", false));
 }

@@ -69,6 +69,8 @@ pub struct Question {
     pub sent: Moment,
     pub name: Text,
     pub check: Option<Text>,
+    /// Whether the run drains the tag of the check.
+    pub drains: bool,
 }
 
 /// Effect of a [`Question`] on the target.
@@ -90,7 +92,7 @@ pub struct Answer {
     pub has_handler: bool,
     /// `None` if the target has no such check.
     pub check: Option<CheckFacts>,
-    /// Caller of another rollout of this handler, which stands in the way.
+    /// Caller of another run that stands in the way.
     pub rival: Option<Text>,
     /// Whether the target no longer has a reservation for this rollout.
     pub is_released: bool,
@@ -191,13 +193,14 @@ impl RunMessage {
     pub fn encode(&self) -> Vec<u8> {
         match self {
             RunMessage::TicketRequest => Vec::new(),
-            RunMessage::Question(Question { purpose, sent, name, check }) => encode(
+            RunMessage::Question(Question { purpose, sent, name, check, drains }) => encode(
                 REQUEST,
                 &[
                     ("Ask", number(Some(*purpose as u8))),
                     ("Sent", moment(*sent)),
                     ("Name", Value::Bytes(name.as_bytes())),
                     ("Check", optional_name(check)),
+                    ("Drains", Value::Switch(*drains)),
                 ],
             ),
             RunMessage::Job(request @ JobRequest { ticket, options, .. }) => {
@@ -231,12 +234,12 @@ impl RunMessage {
         let message = read_payload(REQUEST, bytes, |r| {
             let (name, check) = (r.field("Name").read_bytes()?.into(), read_name(r, "Check")?);
             if let Some(ask) = read_optional::<u8>(r, "Ask")? {
+                let drains = r.field("Drains").read_bool()?;
                 let purposes = [Purpose::Look, Purpose::Claim, Purpose::Watch, Purpose::Release];
                 let (purpose, sent) =
                     (purposes.into_iter().find(|p| *p as u8 == ask), read_moment(r, "Sent")?);
-                return Ok(
-                    purpose.map(|purpose| RunMessage::Question(Question { purpose, sent, name, check }))
-                );
+                return Ok(purpose
+                    .map(|purpose| RunMessage::Question(Question { purpose, sent, name, check, drains })));
             }
             let (issued, deadline) = (read_moment(r, "Issued")?, read_moment(r, "Deadline")?);
             let (flags, drain): (u8, _) = (r.field("Flags").read_int()?, read_duration(r, "Drain")?);
@@ -401,7 +404,7 @@ mod tests {
             for message in [
                 RunMessage::Job(JobRequest { is_legacy: true, is_check: true, ..request.clone() }),
                 RunMessage::Job(JobRequest { options, is_withdrawal: true, ..request }),
-                RunMessage::Question(Question { purpose: Purpose::Release, sent, name: "deploy".into(), check }),
+                RunMessage::Question(Question { purpose: Purpose::Release, sent, name: "deploy".into(), check, drains: true }),
             ] {
                 let mut bytes = message.encode();
                 prop_assert_eq!(RunMessage::decode(&bytes), Some(message));

@@ -275,7 +275,7 @@ fn rollout_asks_first_and_does_not_overlap_with_another() {
     let child = site.spawn("-batch=1 step");
     site.stops_at("a");
     let refused = run(&site.agents[2], "-batch=1 -node=c -node=d step").expect_failure();
-    assert!(refused.contains("another rollout of 'step' is in the way; it was started on 'b'"), "{refused}");
+    assert!(refused.contains("another run is in the way; it was started on 'b'"), "{refused}");
     site.has_begun("a").unwrap();
     site.remove("hold-a");
     assert_ends(child, 0, "a, b, c, d: ok\n");
