@@ -171,8 +171,10 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
         && let Some(call) = report.resuming_call(id, &local, &call)
     {
         console.show_progress("waiting for the local agent to restart");
-        if let Some(run) = resume_run(flags, &call, timeout, &interrupted) {
-            ending = follow(run, &mut report, console);
+        match resume_run(flags, &call, timeout, &interrupted) {
+            Some(Ok(run)) => ending = follow(run, &mut report, console),
+            Some(Err(why)) => ending = Err(ClientError::Server(format!("the run cannot be resumed: {why}"))),
+            None => {}
         }
     }
     console.show_progress("");
@@ -187,15 +189,19 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
 }
 
 /// Waits until the local agent, which its own script has restarted, has joined again and continues the rollout.
-fn resume_run(flags: &Flags, call: &RunCall, timeout: Duration, interrupted: &AtomicBool) -> Option<Run> {
-    let give_up = Instant::now() + timeout;
-    while Instant::now() < give_up && !interrupted.load(Ordering::Relaxed) {
+/// Returns the last refusal if it never does, and `None` if it has not returned.
+fn resume_run(
+    flags: &Flags,
+    call: &RunCall,
+    timeout: Duration,
+    interrupted: &AtomicBool,
+) -> Option<Result<Run, ClientError>> {
+    let (give_up, mut reply) = (Instant::now() + timeout, None);
+    while Instant::now() < give_up && !interrupted.load(Ordering::Relaxed) && !matches!(reply, Some(Ok(_))) {
         std::thread::sleep(RECONNECT_INTERVAL);
-        if let Ok(Ok(run)) = connect(flags).map(|client| client.run(call)) {
-            return Some(run);
-        }
+        reply = connect(flags).ok().map(|client| client.run(call));
     }
-    None
+    reply
 }
 
 fn parse_run_call(flags: &Flags) -> Result<RunCall, Failure> {
