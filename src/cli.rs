@@ -74,6 +74,7 @@ const NO_SUCH_COMMAND: u8 = 127;
 pub const SERF: Program = Program {
     name: "serf",
     agent: Some(&AGENT),
+    keeper: Some(crate::daemon::run_keeper),
     client_commands: CLIENT_COMMANDS,
     topics: manual::TOPICS,
     metrics: metrics::markdown_table,
@@ -82,6 +83,7 @@ pub const SERF: Program = Program {
 pub const SERF_CTL: Program = Program {
     name: "serf-ctl",
     agent: None,
+    keeper: None,
     client_commands: CLIENT_COMMANDS,
     topics: &[],
     metrics: Vec::new,
@@ -155,8 +157,10 @@ impl Program {
 
 /// Runs a program with the arguments and standard streams of the process. Returns the exit status.
 pub fn run_program(program: Program) -> ExitCode {
-    if std::env::args_os().nth(1).is_some_and(|argument| argument == crate::daemon::KEEPER_FLAG) {
-        return crate::daemon::run_keeper(&std::env::args_os().skip(2).collect::<Vec<_>>());
+    if let Some(run_keeper) = program.keeper
+        && std::env::args_os().nth(1).is_some_and(|argument| argument == crate::daemon::KEEPER_FLAG)
+    {
+        return run_keeper(&std::env::args_os().skip(2).collect::<Vec<_>>());
     }
     let (mut out, mut err) = (std::io::stdout(), std::io::stderr());
     let mut console = Console::for_std_streams(&mut out, &mut err);

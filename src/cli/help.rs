@@ -9,6 +9,8 @@ use crate::config::nearest::most_similar_word;
 use crate::config::options::CommandSpec;
 use crate::manual::search::search_sections;
 use crate::manual::{Topic, TopicKind};
+use std::ffi::OsString;
+use std::process::ExitCode;
 
 /// Maximum number of sections that `help WORD` lists.
 const MAX_SECTIONS: usize = 12;
@@ -21,6 +23,8 @@ const MAX_SECTIONS: usize = 12;
 pub struct Program {
     pub(super) name: &'static str,
     pub(super) agent: Option<&'static CliCommand>,
+    /// Function that runs when the agent starts this program as the keeper of a job.
+    pub(super) keeper: Option<fn(&[OsString]) -> ExitCode>,
     pub(super) client_commands: &'static [CliCommand],
     pub(super) topics: &'static [Topic],
     pub(super) metrics: fn() -> Vec<String>,
