@@ -3,6 +3,7 @@
 
 mod address;
 mod clocks;
+pub(crate) mod compact;
 mod coordinate;
 mod duration;
 mod event;

@@ -23,6 +23,7 @@ mod responses;
 mod run;
 mod tags;
 
+use crate::model::compact::CollectMap;
 use crate::model::{
     CheckFacts, DRAINED, Event, HostFacts, JobEvent, JobId, JobRecord, JobUpdate, Moment, Text,
 };
@@ -208,7 +209,7 @@ impl Scripts {
             (name, CheckFacts { is_passing: check.state().map(|state| state == CheckState::Passing), is_out })
         });
         if !facts.clone().eq(self.reported_checks.iter().map(|(name, facts)| (name, *facts))) {
-            self.reported_checks = facts.map(|(name, facts)| (name.clone(), facts)).collect();
+            self.reported_checks = facts.map(|(name, facts)| (name.clone(), facts)).collect_map();
             actions.push(Action::Report(JobUpdate::Checks(self.reported_checks.clone())));
         }
     }
@@ -233,7 +234,7 @@ impl Scripts {
         let checks = self.checks.iter().filter_map(|(name, check)| Some((name, check.state()?.as_str())));
         let drains = self.drains().keys().map(|name| (name, DRAINED));
         let roles = self.elections.iter().map(|(name, election)| (name, election.published_role().as_str()));
-        checks.chain(drains).chain(roles).map(|(name, value)| (name.clone(), value.into())).collect()
+        checks.chain(drains).chain(roles).map(|(name, value)| (name.clone(), value.into())).collect_map()
     }
 
     /// Returns the checks whose tags are drained. When they change, the owner has to announce [`Scripts::tags`], store
@@ -247,7 +248,7 @@ impl Scripts {
         self.checks
             .iter()
             .filter_map(|(name, check)| Some((name.clone(), check.describe()?.into())))
-            .collect()
+            .collect_map()
     }
 }
 
@@ -255,7 +256,7 @@ impl Scripts {
 /// over until the `stop` script has cleaned up after the agent's previous process.
 pub fn initial_tags(elections: &[ElectionConfig]) -> BTreeMap<Text, Text> {
     let role = |config: &ElectionConfig| if config.is_witness { Role::Witness } else { Role::Changing };
-    elections.iter().map(|config| (config.name.clone(), role(config).as_str().into())).collect()
+    elections.iter().map(|config| (config.name.clone(), role(config).as_str().into())).collect_map()
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use super::interrupt;
 use super::payload::{read_name_and_payload, warn_of_flag_like_payload};
 use crate::config::Flags;
 use crate::config::options::{CommandSpec, DefaultValue, Flag, Operands, SettingKind, option};
+use crate::model::compact::CollectMap;
 use crate::model::{Status, Tags, Text, decode_utf8_lossy};
 use crate::rpc::record::{MemberInfo, MembersFilteredCall, QueryCall};
 use crate::rpc::{Client, QueryAnswer};
@@ -158,7 +159,7 @@ fn target_filter(request: &QueryCall) -> MembersFilteredCall {
     let match_anywhere = |e: &Text| Text::from([b"(?s:.*)(?:", e.as_bytes(), b")(?s:.*)"].concat());
     MembersFilteredCall {
         status: Status::Alive.as_str().into(),
-        tags: request.filter_tags.iter().map(|(key, e)| (key.clone(), match_anywhere(e))).collect(),
+        tags: request.filter_tags.iter().map(|(key, e)| (key.clone(), match_anywhere(e))).collect_map(),
         ..Default::default()
     }
 }

@@ -7,6 +7,7 @@ use super::checks::{ObjectValues, parse_json_string};
 use super::cross_checks::tags_error;
 use super::json::TEXT;
 use super::raw::{RawConfig, Value};
+use crate::model::compact::CollectMap;
 use crate::model::{Tags, Text};
 use crate::node::leader::{MAX_STOP_TIME, Role, VotingRules};
 use crate::scripts::{Check, CheckState, ElectionConfig};
@@ -62,7 +63,7 @@ pub(super) fn read_elections(
     checks: &[Check],
 ) -> Result<Vec<ElectionConfig>, String> {
     let results = checks.iter().map(|check| (check.name.clone(), CheckState::LONGEST.into()));
-    let mut tags = Tags(tags.0.clone().into_iter().chain(results).collect());
+    let mut tags = Tags(tags.0.clone().into_iter().chain(results).collect_map());
     let mut elections: Vec<ElectionConfig> = Vec::new();
     for Value { name, text: json, source } in raw.all_values("leader") {
         let Some(name) = name else { continue };

@@ -5,6 +5,7 @@ use super::handlers::ScriptStatus;
 use crate::agent::Handle;
 use crate::config::{AgentConfig, EventScript, KeySource};
 use crate::membership::{Members, ProbeRecord, Row};
+use crate::model::compact::CollectMap;
 use crate::model::{Moment, format_duration};
 use crate::node::leader::Role;
 use crate::rpc::stats_writer::StatsWriter;
@@ -34,7 +35,7 @@ pub(super) struct StatsSource {
 /// Returns the configured event handlers as a map from filter to script, as `serf info` shows them.
 pub(super) fn scripts_by_filter(config: &AgentConfig) -> BTreeMap<String, String> {
     let keys = |h: &EventScript| h.filter_names().map(|key| (key, h.script.to_string())).collect::<Vec<_>>();
-    config.event_handlers.iter().flat_map(keys).collect()
+    config.event_handlers.iter().flat_map(keys).collect_map()
 }
 
 impl StatsSource {

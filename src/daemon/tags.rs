@@ -1,6 +1,7 @@
 //! The tags file, which keeps the tags that were changed at run time across restarts.
 
 use crate::config::text_file::{self, FileKind, FileProblem, TextFile, first_non_utf8_line};
+use crate::model::compact::CollectMap;
 use crate::model::{Tags, Text};
 use crate::system::atomic_file;
 use std::collections::BTreeMap;
@@ -35,7 +36,7 @@ pub(super) fn write_tags_file(path: &Path, tags: &Tags) -> Result<(), String> {
 fn parse_tags_file(text: &[u8]) -> Result<BTreeMap<Text, Text>, FileProblem> {
     let tags: Option<BTreeMap<Text, Option<Text>>> = text_file::parse_json(text)?;
     let tags = tags.unwrap_or_default().into_iter();
-    Ok(tags.map(|(key, value)| (key, value.unwrap_or_default())).collect())
+    Ok(tags.map(|(key, value)| (key, value.unwrap_or_default())).collect_map())
 }
 
 /// Returns the content of a tags file, in the format of HashiCorp's Serf. Bytes that are not UTF-8 are written

@@ -3,6 +3,7 @@
 use super::Topic;
 use super::markdown::{Block, parse_blocks};
 use super::text::plain_text;
+use crate::model::compact;
 use std::cmp::Reverse;
 
 /// Weight of a match in a heading. A match in the text of a section has the weight 1.
@@ -37,7 +38,7 @@ pub(crate) fn search_sections(topics: &[Topic], words: &[String]) -> Vec<Section
             found.push(section);
         }
     }
-    found.sort_by_key(|section| Reverse(section.score));
+    compact::sort_by_key(&mut found, |section| Reverse(section.score));
     found
 }
 

@@ -23,6 +23,7 @@
 use super::internal_queries::CONFLICT_QUERY;
 use super::query_params::QueryParams;
 use crate::membership::{LocalStatus, Members, Row};
+use crate::model::compact;
 use crate::model::{Moment, NodeName, QueryKey, Status};
 use crate::wire::payload::read_conflict_response;
 use std::collections::{BTreeMap, BTreeSet};
@@ -245,7 +246,7 @@ fn select_voters(members: &Members, now: Moment) -> (Vec<NodeName>, u32) {
     let is_recent = |row: &&Row| row.is_active() || now.since(row.state_since) <= recent;
     let mut others: Vec<&Row> =
         members.rows().filter(|row| row.name != *members.local_name()).filter(is_recent).collect();
-    others.sort_by_key(|row| (!row.probes.has_responded(), row.known_since));
+    compact::sort_by_key(&mut others, |row| (!row.probes.has_responded(), row.known_since));
     let mut hosts = BTreeSet::new();
     let (mut voters, same_host): (Vec<&Row>, Vec<&Row>) =
         others.into_iter().partition(|row| hosts.insert(row.addr.ip()));

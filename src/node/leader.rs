@@ -27,6 +27,7 @@ mod roles;
 mod voter;
 
 use crate::membership::{Effects, Members, Row, Target, Transmit};
+use crate::model::compact::CollectMap;
 use crate::model::{Moment, NodeName, Text};
 use crate::wire::Dialect;
 use crate::wire::ballot::{Ballot, BallotKind, Turn};
@@ -124,7 +125,10 @@ impl Elections {
     /// Returns a status text for each election. The text begins with `active` if this member is currently the leader.
     pub fn describe_elections(&self, now: Moment) -> BTreeMap<Text, Text> {
         let describe = |election: &Election| election.describe(self.lease, now).into();
-        self.elections.iter().map(|election| (election.candidacy.name.clone(), describe(election))).collect()
+        self.elections
+            .iter()
+            .map(|election| (election.candidacy.name.clone(), describe(election)))
+            .collect_map()
     }
 
     /// Returns for each election the latest time at which its leader is known to have had a quorum.

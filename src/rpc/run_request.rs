@@ -3,6 +3,7 @@
 use super::filter::MemberFilter;
 use super::record::{MembersFilteredCall, RunCall};
 use crate::messaging::runs::{BatchSize, MAX_TIMEOUT, RunParams};
+use crate::model::compact::CollectMap;
 use crate::model::{JobId, Member, NodeName, Status, Text, format_duration};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -51,7 +52,7 @@ impl RunRequest {
         let excludes_left = call.filter_status.is_empty();
         let filter = MemberFilter::compile(&MembersFilteredCall {
             status: if excludes_left { Text::default() } else { whole(&call.filter_status) },
-            tags: call.filter_tags.iter().map(|(key, value)| (key.clone(), whole(value))).collect(),
+            tags: call.filter_tags.iter().map(|(key, value)| (key.clone(), whole(value))).collect_map(),
             ..MembersFilteredCall::default()
         })?;
         let params = RunParams {

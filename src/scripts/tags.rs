@@ -9,6 +9,7 @@
 //! them.
 
 use super::run::CheckState;
+use crate::model::compact::CollectMap;
 use crate::model::{Tags, Text};
 use crate::node::leader::Role;
 use std::collections::{BTreeMap, BTreeSet};
@@ -59,7 +60,7 @@ impl OwnTags {
         }
         // The tag of an election that is no longer configured is omitted if it exceeds the size limit. This is safe,
         // because a second leader would still need the votes of the other members.
-        let all = Tags(tags.0.clone().into_iter().chain(self.ending.clone()).collect());
+        let all = Tags(tags.0.clone().into_iter().chain(self.ending.clone()).collect_map());
         if all.encode().is_ok() { all } else { tags }
     }
 
@@ -144,10 +145,10 @@ impl OwnTags {
         names: impl IntoIterator<Item = &'a Text>,
         mut warn: impl FnMut(String),
     ) -> Result<OwnTags, String> {
-        let results = names.into_iter().map(|name| (name.clone(), None)).collect();
+        let results = names.into_iter().map(|name| (name.clone(), None)).collect_map();
         let mut new = OwnTags { configured, results, ..self.clone() };
         let known = self.results.iter().filter_map(|(name, result)| Some((name.clone(), result.clone()?)));
-        new.update_results(known.chain(self.ending.clone()).collect());
+        new.update_results(known.chain(self.ending.clone()).collect_map());
         new.check_size()?;
         for (name, value) in new.results.keys().filter_map(|name| new.set.get_key_value(name)) {
             warn(match new.is_in_maintenance(name) {

@@ -17,6 +17,7 @@
 //! Public, loopback and link-local addresses are advertised only if they are configured.
 
 use super::host::{Host, InterfaceAddr};
+use crate::model::compact;
 use crate::model::{canonical_ip, is_unicast};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -118,7 +119,7 @@ fn choose_private_address(host: &Host, chosen: &mut Endpoints) -> io::Result<()>
     let mut candidates: Vec<(&InterfaceAddr, u8)> =
         host.addrs.iter().filter_map(|a| private_address_preference(a.ip).map(|rank| (a, rank))).collect();
     // The sort is stable, so that the addresses of an interface stay in the kernel's order.
-    candidates.sort_by_key(|(a, rank)| {
+    compact::sort_by_key(&mut candidates, |(a, rank)| {
         let route = host.default_routes.iter().position(|name| *name == a.interface);
         let preferred = a.ip.is_ipv6() == wildcard.is_ipv6();
         (!preferred, !a.up, route.unwrap_or(usize::MAX), *rank, a.interface.as_str())

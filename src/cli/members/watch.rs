@@ -9,6 +9,7 @@ use crate::cli::format::format_columns;
 use crate::cli::interrupt;
 use crate::config::Flags;
 use crate::model::MemberEventKind;
+use crate::model::compact;
 use crate::rpc::Client;
 use crate::rpc::record::{MemberInfo, MembersFilteredCall};
 use crate::telemetry::format_rfc3339;
@@ -62,7 +63,7 @@ pub(super) fn fetch_members(
 ) -> Result<Vec<MemberInfo>, Failure> {
     let reply = client.call(filter).map_err(|e| Failure::with_context("Error retrieving members", e))?;
     let mut members = reply.members;
-    members.sort_by(|a, b| a.name.cmp(&b.name));
+    compact::sort_by(&mut members, |a, b| a.name.cmp(&b.name));
     Ok(members)
 }
 

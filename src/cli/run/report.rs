@@ -5,6 +5,7 @@
 
 use crate::cli::console::{Console, Failure};
 use crate::cli::format::{OutputFormat, OutputReader, escape_unsafe_chars};
+use crate::model::compact;
 use crate::model::{JobOutcome, JobResult, Text, decode_utf8_lossy};
 use crate::rpc::record::{RunCall, RunRecord};
 use serde::Serialize;
@@ -171,7 +172,7 @@ impl Report {
             groups.entry(outcome).or_default().push(escape_except_tabs(&name.to_lossy()));
         }
         let mut groups: Vec<_> = groups.into_iter().collect();
-        groups.sort_by(|a, b| (a.0.result, &a.1).cmp(&(b.0.result, &b.1)));
+        compact::sort_by(&mut groups, |a, b| (a.0.result, &a.1).cmp(&(b.0.result, &b.1)));
         for (outcome, names) in groups {
             let mut text = format!("{}: {}", names.join(", "), escape_except_tabs(&outcome.to_string()));
             if outcome.is_truncated {

@@ -2,6 +2,7 @@
 
 use super::highlights::{Highlight, SpecialTags};
 use super::screen::Style;
+use crate::model::compact;
 use crate::model::{Moment, Status, Tags, Text};
 use crate::rpc::record::{MemberInfo, Stats};
 use std::collections::{BTreeMap, VecDeque};
@@ -84,7 +85,7 @@ impl Peer {
         let highlight = |tag| self.highlights.iter().find(|(_, name)| name == tag).map(|(kind, _)| *kind);
         let mut tags: Vec<_> =
             self.info.tags.iter().map(|(tag, value)| (highlight(tag), tag, value)).collect();
-        tags.sort_by_key(|(highlight, ..)| (highlight.is_none(), *highlight));
+        compact::sort_by_key(&mut tags, |(highlight, ..)| (highlight.is_none(), *highlight));
         let shaded = tags.into_iter();
         shaded.map(|(kind, tag, value)| (format!("{tag}={value}"), kind.map(Highlight::style))).collect()
     }

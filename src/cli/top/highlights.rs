@@ -5,6 +5,7 @@
 //! election, which has only one leader. The status page (`status.html`) applies the same rules.
 
 use super::screen::Style;
+use crate::model::compact;
 use crate::model::{Status, Text};
 use crate::rpc::record::MemberInfo;
 use std::collections::{BTreeMap, BTreeSet};
@@ -100,7 +101,7 @@ impl SpecialTags {
             }
         };
         let mut summary: Vec<_> = holders.into_iter().map(describe).collect();
-        summary.sort_by_key(|(_, style)| *style != Style::Bad);
+        compact::sort_by_key(&mut summary, |(_, style)| *style != Style::Bad);
         summary
     }
 }

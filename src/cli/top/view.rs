@@ -2,6 +2,7 @@
 
 use super::cluster::{Cluster, Peer};
 use super::keys::Key;
+use crate::model::compact;
 use crate::model::{Moment, Status, Text};
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -128,7 +129,7 @@ impl View {
         // round-trip time is unknown come last.
         match self.order {
             Order::Name => {}
-            Order::Status => members.sort_by_key(|peer| {
+            Order::Status => compact::sort_by_key(&mut members, |peer| {
                 let rank = match peer.status() {
                     Status::Failed => 0,
                     Status::Leaving => 1,
@@ -137,10 +138,10 @@ impl View {
                 };
                 (rank, peer.highlights.is_empty(), peer.highlights.first().map(|(highlight, _)| *highlight))
             }),
-            Order::Since => {
-                members.sort_by_key(|peer| peer.status_age(Moment::NEVER).unwrap_or(Duration::MAX))
-            }
-            Order::Trip => members.sort_by_key(|peer| Reverse(peer.last_round_trip())),
+            Order::Since => compact::sort_by_key(&mut members, |peer| {
+                peer.status_age(Moment::NEVER).unwrap_or(Duration::MAX)
+            }),
+            Order::Trip => compact::sort_by_key(&mut members, |peer| Reverse(peer.last_round_trip())),
         }
         if self.reversed {
             members.reverse();

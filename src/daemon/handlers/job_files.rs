@@ -10,6 +10,7 @@
 
 use super::keeper::KEEPER_FLAG;
 use crate::config::AgentConfig;
+use crate::model::compact;
 use crate::model::{JobId, JobOutcome, JobRecord, JobResult, Moment};
 use crate::scripts::{DrainMap, Launch, ScriptId};
 use crate::system::atomic_file::{self, append_to_file_name};
@@ -146,7 +147,7 @@ fn list_job_files(folder: &Path) -> Vec<PathBuf> {
         .filter(is_job)
         .map(|entry| (entry.metadata().and_then(|data| data.modified()).ok(), entry.path()))
         .collect();
-    files.sort_by(|a, b| b.cmp(a));
+    compact::sort_by(&mut files, |a, b| b.cmp(a));
     files.into_iter().map(|(_, path)| path).collect()
 }
 

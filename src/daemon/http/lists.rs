@@ -3,6 +3,7 @@
 use super::response::BodyStream;
 use super::state::RecentEvent;
 use crate::agent::Handle;
+use crate::model::compact::CollectMap;
 use crate::model::{Member, Moment, Status, Text};
 use crate::rpc::MemberList;
 use crate::rpc::record::{MemberInfo, MembersFilteredCall};
@@ -80,7 +81,7 @@ pub(super) fn prometheus_targets_json(list: MemberList, port: u16) -> BodyStream
         let own = [("name", member.name.to_string()), ("status", member.status.to_string())];
         let labels = own.into_iter().map(|(name, value)| (name.to_string(), value)).chain(tags);
         let labels: BTreeMap<_, _> =
-            labels.map(|(name, value)| (format!("__meta_serf_{name}"), value)).collect();
+            labels.map(|(name, value)| (format!("__meta_serf_{name}"), value)).collect_map();
         json!({ "targets": [SocketAddr::new(member.addr.ip(), port)], "labels": labels }).to_string()
     };
     stream_members("[".into(), "\n]\n", list, row)

@@ -1,6 +1,7 @@
 //! A query of this agent and the responses to it.
 
 use crate::messaging::query_params::QueryProgress;
+use crate::model::compact::CollectMap;
 use crate::model::{Footprint, Moment, NodeName};
 use crate::telemetry::counters;
 use crate::wire::message::{QueryResponse, ResponseKind};
@@ -66,7 +67,7 @@ impl OutboundQuery {
         wants_acks: bool,
         deadline: Moment,
     ) -> OutboundQuery {
-        let responders: BTreeMap<_, _> = expected.map(|name| (name, ResponderState::Pending)).collect();
+        let responders: BTreeMap<_, _> = expected.map(|name| (name, ResponderState::Pending)).collect_map();
         OutboundQuery { deadline, wants_acks, undecided: responders.len(), responders, unknown_bytes: 0 }
     }
 

@@ -5,6 +5,7 @@ use super::claims::describe_rival;
 use super::params::RunParams;
 use super::turn::CANNOT_DRAIN;
 use crate::membership::{Members, Row};
+use crate::model::compact::CollectMap;
 use crate::model::{CheckFacts, JobOutcome, JobResult, Moment, NodeName, Status};
 use crate::wire::payload::job::{Answer, Purpose};
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,7 +52,7 @@ pub(super) struct Group {
 impl Group {
     pub(super) fn new(names: &[NodeName]) -> Group {
         Group {
-            targets: names.iter().map(|name| (name.clone(), Target::default())).collect(),
+            targets: names.iter().map(|name| (name.clone(), Target::default())).collect_map(),
             ..Group::default()
         }
     }

@@ -1,6 +1,7 @@
 //! The mDNS multicast groups (one for IPv4 and one for IPv6), and the interfaces on which the agent joins them.
 
 use crate::config::MdnsConfig;
+use crate::model::compact::CollectMap;
 use crate::system::sockets::{create_socket, into_udp_socket};
 use if_addrs::IfAddr;
 use mio::net::UdpSocket;
@@ -186,7 +187,7 @@ pub(super) fn multicast_interfaces(ip: IpAddr, interface_name: Option<&str>) -> 
     let working = all.iter().filter(|interface| interface.is_oper_up());
     // An interface with several addresses is used only once per address family.
     let each: BTreeMap<(u32, bool), IpAddr> =
-        working.filter_map(|i| Some(((i.index?, i.ip().is_ipv4()), i.ip()))).collect();
+        working.filter_map(|i| Some(((i.index?, i.ip().is_ipv4()), i.ip()))).collect_map();
     let networks = |index| all.iter().filter(|i| i.index == Some(index)).map(|i| i.addr.clone()).collect();
     let interface = |index: u32, ip| Interface {
         index,

@@ -1,5 +1,6 @@
 //! Decides which of the announced agents are joined, and when. Does no I/O.
 
+use crate::model::compact;
 use crate::model::{Moment, is_unicast};
 use crate::telemetry::counters;
 use std::collections::BTreeMap;
@@ -69,7 +70,7 @@ impl Peers {
         self.known.retain(|addr, _| !is_member(*addr));
         let mut due: Vec<_> = self.known.iter_mut().filter(|(_, at)| **at <= now).collect();
         // Begin with the addresses that have waited longest, because not all may fit into one retry interval.
-        due.sort_by_key(|(_, at)| **at);
+        compact::sort_by_key(&mut due, |(_, at)| **at);
         let batch: Vec<SocketAddr> = due
             .into_iter()
             .take(MAX_BATCH)
