@@ -23,12 +23,14 @@ pub(crate) use address::{invalid_host_error, is_dns_name, is_valid_host};
 pub use clocks::{Ceilings, Incarnation, LamportClock, LamportTime};
 pub use coordinate::{Coordinate, DIMENSIONS, MAX_ERROR, MAX_EXTENT, MIN_HEIGHT};
 pub use duration::{format_duration, parse_duration};
-pub use event::{Event, MemberEvent, MemberEventKind, MemberEvents, QueryEvent, QueryKey, UserEvent};
+pub use event::{
+    DRAINED, Event, MemberEvent, MemberEventKind, MemberEvents, QueryEvent, QueryKey, UserEvent,
+};
 pub use fnv::{FNV_START, fnv1a};
 pub use footprint::{ALLOC_OVERHEAD, Footprint};
 pub use job::{
-    CheckFacts, DRAINED, HostFacts, Job, JobEvent, JobId, JobOptions, JobOutcome, JobRecord, JobResult,
-    JobUpdate, MAX_JOB_OUTPUT,
+    CheckFacts, HostFacts, Job, JobEvent, JobId, JobOptions, JobOutcome, JobRecord, JobResult, JobUpdate,
+    MAX_JOB_OUTPUT,
 };
 pub use label::Label;
 pub use member::{Member, Status, Versions};

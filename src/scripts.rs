@@ -101,7 +101,7 @@ impl Scripts {
     /// Applies a configuration. Checks and elections keep their state if their names stay the same.
     pub fn configure(&mut self, config: &ScriptConfig, now: Moment) {
         self.handlers.configure(&config.handlers, &mut self.actions);
-        self.jobs.configure(config);
+        self.jobs.configure(&config.checks, config.is_stopping);
         self.maintenance = config.maintenance.clone();
         let elections = if config.is_stopping { &[] } else { config.elections.as_slice() };
         for (name, check) in &mut self.checks {

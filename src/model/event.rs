@@ -1,12 +1,14 @@
 //! Events that are delivered to event handlers, streams and the log.
 
 use super::clocks::LamportTime;
-use super::job::DRAINED;
 use super::member::Member;
 use super::moment::Moment;
 use super::text::Text;
 use serde::{Deserialize, Serialize};
 use std::fmt;
+
+/// Value of a check's tag while `serf run -drain` keeps the host out of service.
+pub const DRAINED: &str = "drained";
 
 /// Kind of a member event.
 ///

@@ -1,8 +1,7 @@
 //! Jobs of `serf run`. A job runs all handlers with its name at once, after their earlier events and before their later
 //! ones. Other jobs wait until a new run of a health check has passed.
 
-use super::ScriptConfig;
-use super::checks::CheckSchedule;
+use super::checks::{Check, CheckSchedule};
 use super::drains::{Awaits, Drain, DrainMap, Successes};
 use super::handlers::{EventScript, HandlerQueues};
 use super::run::{Action, Launch, ScriptId};
@@ -90,9 +89,9 @@ impl ScriptJobs {
         }
     }
 
-    pub(super) fn configure(&mut self, config: &ScriptConfig) {
-        self.is_stopping = config.is_stopping;
-        self.drains.retain(|name, _| config.checks.iter().any(|check| check.name == *name));
+    pub(super) fn configure(&mut self, checks: &[Check], is_stopping: bool) {
+        self.is_stopping = is_stopping;
+        self.drains.retain(|name, _| checks.iter().any(|check| check.name == *name));
     }
 
     pub(super) fn shut_down(&mut self) {

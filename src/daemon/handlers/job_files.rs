@@ -8,7 +8,6 @@
 //! The keeper of a handler writes its file, and locks it until the outcome is complete. So a file without a lock and
 //! without an outcome means that the keeper was killed, or that the host went down.
 
-use super::keeper::KEEPER_FLAG;
 use crate::config::AgentConfig;
 use crate::model::compact;
 use crate::model::{JobId, JobOutcome, JobRecord, JobResult, Moment};
@@ -24,6 +23,8 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+/// First argument of the program when it runs as a keeper. It is internal, and may change with each release.
+pub(crate) const KEEPER_FLAG: &str = "--keep-job";
 /// This program, even after an upgrade has replaced its file.
 const OWN_PROGRAM: &str = "/proc/self/exe";
 const DRAINS: &str = "drains";

@@ -23,13 +23,11 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// First argument of the program when it runs as a keeper. It is internal, and may change with each release.
-pub(crate) const KEEPER_FLAG: &str = "--keep-job";
 /// Maximum time to wait for the disk. After that, the job goes on without a record, because it may be the reboot that
 /// repairs the disk.
 const DISK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Runs the keeper with the arguments after [`KEEPER_FLAG`]: the file, the record, the time limit in milliseconds, and
+/// Runs the keeper with the arguments after `--keep-job`: the file, the record, the time limit in milliseconds, and
 /// the script. With only the file, waits for the outcome of another keeper.
 pub(crate) fn run_keeper(arguments: &[OsString]) -> ExitCode {
     // A shutdown sends SIGTERM to all processes. The keeper then has to record how the script has ended.
