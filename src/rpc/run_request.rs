@@ -49,6 +49,9 @@ impl RunRequest {
         // The filter adds `^` and `$` to each expression. Without parentheses, `web|db` would then mean "begins with
         // web, or ends with db".
         let whole = |text: &Text| Text::from([b"(?:", text.as_bytes(), b")"].concat());
+        // Each expression also has to be valid alone, because `web)|(db` would escape from the parentheses.
+        let (status, tags) = (call.filter_status.clone(), call.filter_tags.clone());
+        MemberFilter::compile(&MembersFilteredCall { status, tags, ..MembersFilteredCall::default() })?;
         let excludes_left = call.filter_status.is_empty();
         let filter = MemberFilter::compile(&MembersFilteredCall {
             status: if excludes_left { Text::default() } else { whole(&call.filter_status) },

@@ -105,6 +105,7 @@ fn tags_match_as_a_whole_and_mistakes_run_nothing() {
     for (arguments, error) in [
         ("-tag=role=we note", "no member matches"),
         ("-tag=rol=.* note", "no member matches"),
+        ("-tag=role=web)|(db note", "web)|(db"),
         ("-tag=role= note", "the tag 'role' is empty"),
         ("-node=web -node=wbe note", "there is no member 'wbe'"),
         ("-node= note", "there is no member ''"),
