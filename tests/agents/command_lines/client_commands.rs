@@ -337,7 +337,7 @@ pub(super) const ROWS: &[Row] = &[
     same(Agent, "serf event foo -- bar"),
     same(Agent, "serf event 'a b' 'c d'"),
     same(Agent, "serf event é"),
-    same(Agent, "serf event foo -bogus"),
+    meant(Agent, "serf event foo -bogus", "a payload that looks like a flag causes a warning"),
     same(Agent, "serf event -coalesce=T foo"),
     same(Agent, "serf event -coalesce=0 foo"),
     same(Agent, "serf event --coalesce foo"),
