@@ -161,8 +161,9 @@ fn burst_of_events_reaches_all_members_without_duplicates() {
 /// member as new events, in any order.
 fn wait_until_spread(agents: &[&Agent]) {
     wait_until(soon(), "the events have been spread", || {
-        for agent in agents {
-            let left = [agent.info("serf", "event_queue")?, agent.info("native", "news_unconfirmed")?];
+        // An event can move from the first counter to the second, and is in neither for a moment.
+        for agent in agents.iter().chain(agents) {
+            let left = [agent.info("native", "news_unconfirmed")?, agent.info("serf", "event_queue")?];
             if left != ["0", "0"] {
                 return Err(format!("{} still spreads events: {left:?}", agent.name()));
             }
