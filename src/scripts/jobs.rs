@@ -12,6 +12,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// Maximum time by which a script may start after the end of its drain. An agent that wakes up later was frozen, and
+/// its caller may have given up without the agent knowing it yet.
+const MAX_START_DELAY: Duration = Duration::from_secs(3);
+
 /// Job whose handlers have not started.
 #[derive(Debug)]
 struct WaitingJob {
@@ -175,6 +179,10 @@ impl ScriptJobs {
                 _ if commands.is_empty() => JobResult::NoHandler.with_message(""),
                 (Some(_), Some(check)) if !self.drains.contains_key(check) => JobResult::Failed
                     .with_message(format!("there is no check '{check}'; the script has not run")),
+                (Some(Draining { until: Some(until), .. }), _) if now > *until + MAX_START_DELAY => {
+                    JobResult::Timeout
+                        .with_message("the agent was paused during the drain; the script has not run")
+                }
                 (Some(Draining { until: Some(until), .. }), _) if now >= *until && is_free => {
                     self.start(at, commands, now, actions);
                     continue;

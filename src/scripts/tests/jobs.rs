@@ -80,6 +80,15 @@ fn drain_counts_from_its_announcement_and_a_withdrawal_undoes_it() {
     bench.input(ScriptInput::Job(JobEvent::Withdraw(JobId(4))));
     assert_eq!(bench.tags(), "web=passing");
 
+    bench.request(6, drain());
+    bench.input(ScriptInput::DrainsPublished(bench.scripts.drains().clone()));
+    bench.now += S(9);
+    assert_eq!(
+        (bench.tick(), bench.tags()),
+        ("6 timeout".into(), "web=passing".into()),
+        "the agent was frozen"
+    );
+
     bench.request(8, drain());
     bench.now += S(10);
     assert_eq!(bench.input(ScriptInput::DrainsPublished(bench.scripts.drains().clone())), "");
