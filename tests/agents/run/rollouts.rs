@@ -332,6 +332,12 @@ fn check_that_stops_passing_ends_the_rollout() {
 
 #[test]
 fn each_signal_withdraws_a_script_that_has_not_started() {
+    // Under `nohup`, the commands would inherit that SIGHUP is ignored. They do not inherit a handler.
+    let status = fs::read_to_string("/proc/self/status").unwrap();
+    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:")).unwrap().trim();
+    if u128::from_str_radix(ignored, 16).unwrap() & 1 == 1 {
+        signal_hook::flag::register(signal_hook::consts::SIGHUP, std::sync::Arc::default()).unwrap();
+    }
     let site = Site::start();
     site.create("hold-a");
     let first = site.spawn("-node=a step");
