@@ -83,7 +83,7 @@ impl JobFiles {
             _ if !bytes.starts_with(JobFiles::STARTED) => {
                 JobResult::Failed.with_message("the script has not started")
             }
-            _ => JobResult::Lost.with_message("the script was interrupted, and its exit status is unknown"),
+            _ => JobResult::Lost.with_message("the exit status is unknown; the host went down, or serf-job was killed and the script may still run"),
         }
     }
 
