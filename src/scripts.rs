@@ -53,7 +53,7 @@ pub struct ScriptConfig {
     pub elections: Vec<ElectionConfig>,
     /// Names of the checks and elections whose tags an operator has set to `maintenance`.
     pub maintenance: BTreeSet<Text>,
-    /// Whether the agent is leaving or stopping. It then ends its elections and starts no job, whatever a reload says.
+    /// Whether the agent is leaving or stopping. It then ends its elections and starts no job, even after a reload.
     pub is_stopping: bool,
 }
 

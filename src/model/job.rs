@@ -11,7 +11,7 @@ use std::time::Duration;
 /// Maximum size of the output of a job, in bytes. If the output is longer, only its end is kept.
 pub const MAX_JOB_OUTPUT: usize = 64 * 1024;
 
-/// Id of a job, which is the id of the queries that request it. The two lowest bits tell the jobs of one run apart.
+/// Id of a job, which is the id of the queries that request it. The two lowest bits distinguish the jobs of one run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct JobId(pub u32);
 

@@ -16,7 +16,7 @@ pub struct Drain {
     pub(super) awaits: Awaits,
 }
 
-/// What has to happen next for a drain to end.
+/// Next event that a drain waits for before it ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Awaits {

@@ -29,7 +29,7 @@ struct WaitingJob {
 
 #[derive(Debug)]
 struct Draining {
-    /// Time at which the handlers start. `None` until the other members have been told.
+    /// Time at which the handlers start. `None` until the drain has been announced.
     until: Option<Moment>,
     /// Drain of an earlier job, which applies again if this job is withdrawn.
     previous: Option<Drain>,

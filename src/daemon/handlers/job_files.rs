@@ -79,7 +79,7 @@ impl JobFiles {
     pub(super) fn decode_outcome(bytes: &[u8]) -> JobOutcome {
         match JobState::decode(bytes.strip_prefix(JobFiles::STARTED).unwrap_or(bytes)) {
             Some(JobState::Ended { outcome, .. }) => outcome,
-            // A script that may never have started must not count as one that a reboot has cut off.
+            // Without the mark for its start, the script counts as failed. Otherwise a reboot would make it `ok`.
             _ if !bytes.starts_with(JobFiles::STARTED) => {
                 JobResult::Failed.with_message("the script has not started")
             }
@@ -182,7 +182,7 @@ pub(super) fn create_job_file(path: &Path, record: &[u8]) -> io::Result<File> {
     flock(&file, FlockOperation::LockExclusive)?;
     file.write_all(&[record, JobFiles::STARTED].concat())?;
     file.sync_data()?;
-    // Some file systems cannot sync a folder. The file then only fails to survive a power failure.
+    // The error is ignored, because some file systems cannot sync a folder. A power failure can then lose the file.
     let _ = File::open(folder).and_then(|folder| folder.sync_all());
     Ok(file)
 }

@@ -9,7 +9,7 @@ pub const CLAIM_TIME: Duration = Duration::from_secs(10);
 /// Maximum number of recorded reservations. At the limit, a new one replaces the oldest that has ended.
 const MAX_CLAIMS: usize = 256;
 
-/// What a run needs for itself on each of its targets.
+/// Resources that a run reserves on each of its targets.
 #[derive(Clone, Debug)]
 pub(super) struct Needs {
     pub(super) handler: Text,

@@ -20,7 +20,7 @@ use serf::model::{DRAINED, JobId, JobOutcome, JobResult, Moment, NodeName, Tags}
 use serf::scripts::ScriptId;
 use std::collections::BTreeSet;
 
-/// What a run has really done on one host.
+/// Actual effects of a run on one host.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Truth {
     /// End of the step in which the caller has started the host's batch.

@@ -24,7 +24,7 @@ pub(super) const STEP: Duration = Duration::from_millis(50);
 pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
 pub(super) const HANDLER: &str = "deploy";
 
-/// What a script does to its host.
+/// Effect of a script on its host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Effect {
     Signal(Signal),
