@@ -69,6 +69,8 @@ pub mod config;
 mod daemon;
 #[cfg_attr(not(internals), doc(hidden))]
 pub mod dns;
+#[cfg_attr(not(internals), doc(hidden))]
+pub mod election;
 mod embed;
 mod manual;
 #[cfg_attr(not(internals), doc(hidden))]

@@ -14,7 +14,9 @@ mod label;
 mod member;
 mod moment;
 mod name;
+mod network;
 mod number;
+mod role;
 mod tags;
 mod text;
 
@@ -36,6 +38,8 @@ pub use label::Label;
 pub use member::{Member, Status, Versions};
 pub use moment::Moment;
 pub use name::{MAX_NAME_LEN, MAX_STRICT_NAME_LEN, NodeName};
+pub use network::Network;
 pub use number::parse_number;
+pub use role::{CHECK_RESULTS, Role, choose_leader, looks_like_election};
 pub use tags::{MAX_META_LEN, Meta, Tags, TagsError};
 pub use text::{Text, decode_utf8_lossy, describe_lookalike, is_unsafe_to_print, lookalike_hint};

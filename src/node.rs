@@ -1,4 +1,5 @@
-//! Protocol state machines of one member. They combine the rules of `membership/` and `messaging/`, and do no I/O.
+//! Protocol state machines of one member. They combine the rules of `membership/`, `messaging/` and `election/`, and do
+//! no I/O.
 //!
 //! Each state machine is a struct with a single owner: a thread of the agent, or a `Node` in the simulator
 //! (`tests/simulation/node.rs`). It receives an input, the current time and a random number generator, and adds the
@@ -10,7 +11,6 @@
 //! | `datagram_protocol` | probes, broadcasts, and the order in which received datagrams are handled | `serf-probe` |
 //! | `stream_protocol` | joins, push/pull, delta sync, reconnects to failed members and seeds, TCP pings | `serf-sync` |
 //! | `event_protocol` | user events, queries, event coalescing, key management, name conflicts | `serf-events` |
-//! | `leader` | votes, by which a group elects its leader | `serf-probe`; others exchange messages with it through a lock |
 //! | `leave`, `rejoin` | graceful leave; rejoin of the members in the snapshot | `serf-lifecycle` |
 //! | `snapshot` | format and content of the snapshot file | `serf-snapshot` |
 //! | `packing` | packing of messages and broadcasts into a datagram | all threads that send datagrams |
@@ -22,7 +22,6 @@
 pub mod datagram_protocol;
 pub mod event_protocol;
 pub mod inputs;
-pub mod leader;
 pub mod leave;
 pub mod output;
 pub mod packing;
@@ -32,7 +31,6 @@ pub mod stream_protocol;
 pub mod table;
 
 pub use event_protocol::EventProtocol;
-pub use leader::SharedElections;
 pub use leave::GracefulLeave;
 pub use rejoin::Rejoin;
 pub use stream_protocol::StreamProtocol;

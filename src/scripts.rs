@@ -9,11 +9,13 @@
 //! | `drains` | a job can take its host out of the tag of a check |
 //! | `checks` | a [`Check`] runs at an interval; the result is a tag |
 //! | `elections` | an [`ElectionConfig`] runs `start` while this member has the lease, and `stop` afterwards; the role is a tag |
+//! | `addresses` | the leader of an election holds the addresses of an [`AddressConfig`] |
 //! | `tags` | [`OwnTags`] merges these tags with those of the configuration and of the operator |
 //!
 //! The owner executes the [`Action`]s of [`Scripts::tick`], and reports the end of each run to [`Scripts::finish_run`].
 //! Each handler, check and election has at most one run at a time, even if a reload changes its configuration.
 
+mod addresses;
 mod checks;
 mod drains;
 mod elections;
@@ -23,11 +25,12 @@ mod responses;
 mod run;
 mod tags;
 
+use crate::election::{Candidacy, ElectionResult};
 use crate::model::compact::CollectMap;
 use crate::model::{
     CheckFacts, DRAINED, Event, HostFacts, JobEvent, JobId, JobRecord, JobUpdate, Moment, Text,
 };
-use crate::node::leader::{Candidacy, ElectionResult, Role};
+pub use addresses::{AddressConfig, AddressResult, AddressStep, AddressTask, address_lifetime};
 pub use checks::Check;
 use checks::CheckSchedule;
 pub use drains::{Drain, DrainMap};
@@ -165,9 +168,16 @@ impl Scripts {
             }
             ScriptId::Election(name, script) => {
                 if let Some(election) = self.elections.get_mut(name) {
-                    election.finish_run(*script, end.into_result(), now);
+                    election.finish_run(*script, end, now);
                 }
             }
+        }
+    }
+
+    /// Records the result of an [`Action::Address`].
+    pub fn finish_address_step(&mut self, task: &AddressTask, result: AddressResult, now: Moment) {
+        if let Some(election) = self.elections.get_mut(&task.election) {
+            election.finish_address_step(task, result, now);
         }
     }
 
@@ -252,10 +262,9 @@ impl Scripts {
     }
 }
 
-/// Returns the election tags with which an agent starts. The initial role is `changing`, so that no other member takes
-/// over until the `stop` script has cleaned up after the agent's previous process.
+/// Returns the election tags with which an agent starts.
 pub fn initial_tags(elections: &[ElectionConfig]) -> BTreeMap<Text, Text> {
-    let role = |config: &ElectionConfig| if config.is_witness { Role::Witness } else { Role::Changing };
+    let role = |config: &ElectionConfig| ElectionResult::initial(Text::default(), config.is_witness).role;
     elections.iter().map(|config| (config.name.clone(), role(config).as_str().into())).collect_map()
 }
 

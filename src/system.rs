@@ -5,6 +5,8 @@
 pub(crate) mod atomic_file;
 pub(crate) mod children;
 pub(crate) mod clock;
+pub(crate) mod netlink;
+pub(crate) mod service;
 pub(crate) mod shell;
 pub(crate) mod sockets;
 pub(crate) mod thread;

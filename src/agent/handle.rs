@@ -3,12 +3,13 @@
 use super::channels::{JoinRequest, JoinResult, ToEvents, ToLifecycle};
 use super::hooks::Requester;
 use super::shared_state::{SharedGauges, SharedState};
+use crate::election::SharedElections;
 use crate::membership::{ChangeFlag, Changes, Members};
 use crate::messaging::event_filter::EventFilter;
 use crate::model::{JobId, JobUpdate, LamportTime, Member, Moment, NodeName, QueryKey, Tags, TagsError};
 use crate::node::inputs::{DatagramInput, EventInput, EventRequest};
 use crate::node::output::EventReply;
-use crate::node::{EventProtocol, SharedElections, Table};
+use crate::node::{EventProtocol, Table};
 use crate::system::clock::Clock;
 use crate::telemetry::counters;
 use std::ops::Deref;

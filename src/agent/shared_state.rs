@@ -4,10 +4,10 @@
 use super::channels::{Channels, EVENT_FETCH_INTERVAL, ToEvents, ToProbe, ToSync};
 use super::net::datagrams::DatagramSender;
 use super::table::SharedTable;
+use crate::election::SharedElections;
 use crate::membership::{Effects, Members, Transmit};
 use crate::messaging::user_events::UserEvents;
 use crate::model::{LamportTime, Moment};
-use crate::node::SharedElections;
 use crate::node::inputs::{DatagramInput, EventInput};
 use crate::node::output::{FetchUrgency, Outgoing};
 use crate::system::clock::Clock;

@@ -1,15 +1,19 @@
-//! `serf leader`: prints the leader of an election, or checks whether this host is the leader.
+//! `serf leader`: prints the leaders of elections, or checks whether this host is the leader.
 
 use super::connection::{RPC_ADDR, RPC_AUTH, connect};
 use super::console::{Console, Failure};
 use super::format::FORMAT;
 use crate::config::Flags;
 use crate::config::options::{CommandSpec, Flag, Operands, SettingKind, option};
-use crate::model::{Text, format_duration, parse_duration};
-use crate::node::leader::{Role, choose_leader};
-use crate::rpc::record::{MembersFilteredCall, Stats};
+use crate::model::{
+    CHECK_RESULTS, Role, Status, Text, choose_leader, format_duration, looks_like_election, parse_duration,
+};
+use crate::rpc::record::{MemberInfo, MembersFilteredCall, Stats};
 use crate::rpc::{Client, ClientError};
+use crate::system::service::{self, DROP_IN_FOLDER};
 use serde::Serialize;
+use std::collections::BTreeMap;
+use std::fs;
 use std::time::{Duration, Instant};
 
 /// Interval at which `-wait` polls the agent for a leader.
@@ -17,12 +21,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(super) const COMMAND: CommandSpec = CommandSpec {
     name: "leader",
-    arguments: "[options] election",
+    arguments: "[options] [election]",
     operands: Operands::Others,
     synopsis: "Shows the leader of an election",
     about: "Prints the name of the leader of an election, for example the member with a floating address. The \
-            exit status is 1 if there is no leader. 'serf help elections' explains how to set up an election.",
-    options: &[IS_SELF.spec, WAIT.spec, FORMAT.spec, RPC_ADDR.spec, RPC_AUTH.spec],
+            exit status is 1 if there is no leader. Without a name, lists all elections with their leaders. \
+            'serf help elections' explains how to set up an election.",
+    options: &[IS_SELF.spec, WAIT.spec, ALLOW_ADDRESSES.spec, FORMAT.spec, RPC_ADDR.spec, RPC_AUTH.spec],
 };
 
 const IS_SELF: Flag<bool> = option(
@@ -41,16 +46,36 @@ const WAIT: Flag<Duration> = option(
 )
 .into_flag();
 
+const ALLOW_ADDRESSES: Flag<bool> = option(
+    SettingKind::Switch,
+    "--allow-addresses",
+    "Give the systemd service 'serf' and its scripts the rights that a floating address needs, and restart the \
+     service. Run this once as root.",
+)
+.into_flag();
+
+const DROP_IN: &str = "# Lets the agent add and announce floating addresses. To undo this, delete the file.
+[Service]
+AmbientCapabilities=CAP_NET_ADMIN CAP_NET_RAW
+CapabilityBoundingSet=CAP_NET_ADMIN CAP_NET_RAW
+";
+
 #[derive(Serialize)]
 struct Leader<'a> {
     leader: &'a str,
 }
 
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
-    let [election] = flags.rest.as_slice() else {
-        return Err(Failure::Misuse("Exactly one election must be specified".into()));
-    };
     let (is_self, wait) = (flags.is_enabled(&IS_SELF), flags.duration_value(&WAIT).unwrap_or_default());
+    let election = match (flags.rest.as_slice(), flags.is_enabled(&ALLOW_ADDRESSES)) {
+        ([], true) if flags.num_given() == 1 => return allow_addresses(console),
+        (_, true) => return Err(Failure::Misuse("-allow-addresses takes no other arguments".into())),
+        ([], _) if !is_self && !flags.is_given(&WAIT.spec) => {
+            return list_elections(&mut connect(flags)?, console);
+        }
+        ([election], _) => election,
+        _ => return Err(Failure::Misuse("Exactly one election must be specified".into())),
+    };
     let started = Instant::now();
     let mut client = connect(flags)?;
     loop {
@@ -62,34 +87,36 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
         let age = entry("leader_confirmed").map(|age| parse_duration(&age.to_lossy()));
         let is_current =
             wait.is_zero() || age.as_ref().is_none_or(|age| age.as_ref().is_ok_and(|age| *age < waited));
-        if is_self && let Some(state) = entry("leader") {
-            // Check the agent's election state rather than its election tag, because the tag is updated only some time
-            // after the agent has lost its quorum.
-            if is_current && state.starts_with("active") {
-                return Ok(());
+        // An agent that is starting has the tag of its election shortly before it has a state in the election.
+        let is_starting =
+            matches!(entry("tags").and_then(Role::from_tag), Some(Role::Changing | Role::Starting));
+        if is_self && entry("leader").is_none() && !is_starting {
+            return Err(Failure::Message(format!("This host takes no part in the election '{election}'")));
+        }
+        let members = match entry("leader_names") {
+            Some(_) => Vec::new(),
+            None => members_with_tag(&mut client, election)?,
+        };
+        match find_leader(election, &stats, &members).filter(|_| is_current) {
+            Some(_) if is_self && entry("leader").is_none() => {}
+            Some(name) if is_self => {
+                return if is_local(name, election, &stats) { Ok(()) } else { Err(Failure::Printed) };
             }
-            // Agents of earlier releases do not report `leader_confirmed`, so their leader is looked up in the tags.
-            if wait.is_zero()
-                || is_current
-                    && (age.is_some() || find_leader_by_tags(&mut client, election, &stats)?.is_some())
-            {
-                return Err(Failure::Printed);
+            Some(name) => {
+                console.print_json(&Leader { leader: &name.to_lossy() })?;
+                return console.print_line(console.reader.escape(name));
             }
-        } else if is_self {
-            // An agent that is starting has the tag of its election shortly before it has a state in the election.
-            if entry("tags").is_none_or(|role| *role != Role::Changing.as_str()) {
-                return Err(Failure::Message(format!(
-                    "This host takes no part in the election '{election}'"
-                )));
-            }
-        } else if is_current && let Some(name) = find_leader_by_tags(&mut client, election, &stats)? {
-            console.print_json(&Leader { leader: &name.to_lossy() })?;
-            return console.print_line(console.reader.escape(&name));
+            None if is_self && wait.is_zero() && entry("leader").is_some() => return Err(Failure::Printed),
+            None => {}
         }
         if waited >= wait {
+            let has_role = |member: &MemberInfo| member.tags.get(election).and_then(Role::from_tag).is_some();
             let after =
                 if wait.is_zero() { String::new() } else { format!(" after {}", format_duration(wait)) };
-            return Err(Failure::Message(format!("The election '{election}' has no leader{after}")));
+            return Err(Failure::Message(match entry("leader").is_some() || members.iter().any(has_role) {
+                true => format!("The election '{election}' has no leader{after}"),
+                false => format!("There is no election '{election}'; 'serf leader' lists the elections"),
+            }));
         }
         std::thread::sleep(POLL_INTERVAL);
     }
@@ -99,14 +126,80 @@ fn agent_query_error(error: ClientError) -> Failure {
     Failure::with_context("Error querying agent", error)
 }
 
-/// Returns the live member whose tag for this election is `active`. If there are several, prefers a member that is not
-/// suspected.
-fn find_leader_by_tags(client: &mut Client, election: &Text, stats: &Stats) -> Result<Option<Text>, Failure> {
-    let tags = [(election.clone(), "active".into())].into();
-    let filter = MembersFilteredCall { tags, status: "alive".into(), ..MembersFilteredCall::default() };
+fn members_with_tag(client: &mut Client, election: &Text) -> Result<Vec<MemberInfo>, Failure> {
+    let tags = [(election.clone(), ".+".into())].into();
+    client
+        .members_filtered(&MembersFilteredCall { tags, ..MembersFilteredCall::default() })
+        .map_err(agent_query_error)
+}
+
+/// Returns the leader that the votes confirm, if the agent takes part in the election. Otherwise, and for agents of
+/// earlier releases, returns the live member whose tag is `active`.
+fn find_leader<'a>(election: &Text, stats: &'a Stats, members: &'a [MemberInfo]) -> Option<&'a Text> {
+    if let Some(name) = stats.get("leader_names").and_then(|names| names.get(election)) {
+        return Some(name).filter(|name| !name.is_empty());
+    }
+    let is_active = |member: &&MemberInfo| {
+        member.status == Status::Alive.as_str()
+            && member.tags.get(election).and_then(Role::from_tag) == Some(Role::Active)
+    };
     let is_suspected =
         |name: &Text| stats.get("suspected_leaders").is_some_and(|group| group.contains_key(name));
-    let names =
-        client.members_filtered(&filter).map_err(agent_query_error)?.into_iter().map(|member| member.name);
-    Ok(choose_leader(names, |name| (is_suspected(name), name.clone())))
+    choose_leader(members.iter().filter(is_active).map(|member| &member.name), |name| {
+        (is_suspected(name), *name)
+    })
+}
+
+/// Returns whether the leader is the agent itself.
+fn is_local(leader: &Text, election: &Text, stats: &Stats) -> bool {
+    let entry = |group: &str, key: &[u8]| stats.get(group)?.get(key);
+    match entry("leader_names", election.as_bytes()) {
+        Some(_) => entry("agent", b"name") == Some(leader),
+        // Agents of earlier releases have only this description. It is more recent than their tag.
+        None => {
+            entry("leader", election.as_bytes()).is_some_and(|state| state.starts_with(Role::Active.as_str()))
+        }
+    }
+}
+
+fn list_elections(client: &mut Client, console: &mut Console<'_>) -> Result<(), Failure> {
+    let stats = client.stats().map_err(agent_query_error)?;
+    let members = client.members_filtered(&MembersFilteredCall::default()).map_err(agent_query_error)?;
+    let mut values_by_tag: BTreeMap<&Text, Vec<&Text>> = BTreeMap::new();
+    for member in members.iter().filter(|member| member.status != Status::Left.as_str()) {
+        let roles =
+            member.tags.iter().filter(|(_, value)| CHECK_RESULTS.iter().all(|result| **value != *result));
+        roles.for_each(|(tag, value)| values_by_tag.entry(tag).or_default().push(value));
+    }
+    let takes_part = |tag: &Text| stats.get("leader").is_some_and(|own| own.contains_key(tag));
+    values_by_tag.retain(|tag, values| takes_part(tag) || looks_like_election(values));
+    let width = values_by_tag.keys().map(|name| name.to_lossy().chars().count()).max().unwrap_or(0);
+    let mut leaders = serde_json::Map::new();
+    for election in values_by_tag.into_keys() {
+        let leader = find_leader(election, &stats, &members);
+        leaders.insert(election.to_lossy().into(), leader.map(|name| name.to_lossy()).into());
+        let padding = " ".repeat(2 + width - election.to_lossy().chars().count());
+        let none = Text::from("(no leader)");
+        let [election, leader] = [election, leader.unwrap_or(&none)].map(|text| console.reader.escape(text));
+        console.print_line([election.as_ref(), padding.as_bytes(), leader.as_ref()].concat())?;
+    }
+    console.print_json(&serde_json::json!({ "leaders": leaders }))
+}
+
+fn allow_addresses(console: &mut Console<'_>) -> Result<(), Failure> {
+    if !service::is_installed() {
+        return Err(Failure::Message(
+            "This host has no systemd service 'serf'. Run the agent as root, or with the capabilities CAP_NET_ADMIN and \
+             CAP_NET_RAW."
+                .into(),
+        ));
+    }
+    let path = format!("{DROP_IN_FOLDER}/addresses.conf");
+    fs::create_dir_all(DROP_IN_FOLDER)
+        .and_then(|()| fs::write(&path, DROP_IN))
+        .map_err(|why| Failure::Message(format!("Error writing {path}: {why}; run this command as root")))?;
+    service::systemctl(&["daemon-reload"])
+        .and_then(|()| service::systemctl(&["try-restart", "serf.service"]))
+        .map_err(|why| Failure::with_context("Error", why))?;
+    console.print_line(format!("The service may now hold floating addresses ({path})"))
 }

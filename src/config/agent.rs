@@ -220,8 +220,21 @@ impl AgentConfig {
                 warnings.push(format!("Warning: {source} is empty and has no effect"));
             }
         }
-        let runs_scripts =
-            !config.event_handlers.is_empty() || config.check_and_election_tags().next().is_some();
+        for election in &config.leader {
+            let own = [Some(config.bind), config.advertise].map(|addr| addr.map(|addr| addr.ip()));
+            let mut floating = election.address.iter().flat_map(|config| &config.addresses);
+            if let Some(address) = floating.find(|address| own.contains(&Some(address.ip))) {
+                return Err(format!(
+                    "Invalid election '{}': the floating address {} is also in bind or advertise; set these to the \
+                     permanent address of this host",
+                    election.name, address.ip
+                ));
+            }
+        }
+        let has_scripts = |election: &ElectionConfig| !election.start.is_empty() || !election.stop.is_empty();
+        let runs_scripts = !config.event_handlers.is_empty()
+            || !config.checks.is_empty()
+            || config.leader.iter().any(has_scripts);
         if runs_scripts && !Path::new(SHELL).exists() {
             warnings.push(format!("Warning: event handlers and checks need {SHELL}, which does not exist"));
         }

@@ -1,7 +1,7 @@
 //! Configuration of checks. A check is a script that runs at an interval and publishes its result as a tag of this
 //! member.
 //!
-//! `node/scripts.rs` decides when the scripts run.
+//! `scripts/checks.rs` decides when the scripts run.
 
 use super::cross_checks::tags_error;
 use super::json::{NUMBER, TEXT, parse_whole_number, shorten_for_message};

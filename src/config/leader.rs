@@ -1,28 +1,90 @@
 //! Configuration of elections. The members that configure the same election choose a leader, which runs the election's
 //! `start` script.
 //!
-//! `node/leader.rs` elects the leader, and `node/scripts.rs` decides when the scripts run.
+//! `election.rs` elects the leader, and `scripts/elections.rs` decides when the scripts run.
 
 use super::checks::{ObjectValues, parse_json_string};
 use super::cross_checks::tags_error;
 use super::json::TEXT;
 use super::raw::{RawConfig, Value};
+use crate::election::{MAX_STOP_TIME, VotingRules};
 use crate::model::compact::CollectMap;
-use crate::model::{Tags, Text};
-use crate::node::leader::{MAX_STOP_TIME, Role, VotingRules};
-use crate::scripts::{Check, CheckState, ElectionConfig};
+use crate::model::{Network, Role, Tags, Text, is_unicast};
+use crate::scripts::{AddressConfig, Check, CheckState, ElectionConfig};
+use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
+/// Maximum number of floating addresses in an election. The leader renews each of them several times per second.
+const MAX_ADDRESSES: usize = 64;
+
+fn parse_addresses(values: &ObjectValues<'_>) -> Result<Option<AddressConfig>, String> {
+    let expected = "an address in quotes, such as \"10.0.0.100/24\", or a list of them";
+    let texts = values.parse_value("address", expected, |json| match parse_json_string(json) {
+        Some(text) => Some(vec![text]),
+        None => serde_json::from_str::<Vec<String>>(json).ok().filter(|list| !list.is_empty()),
+    })?;
+    let interface = values.parse_value("interface", "the name of a network interface in quotes", |json| {
+        parse_json_string(json)
+            .filter(|name| (1..16).contains(&name.len()) && !name.contains(['/', ':', ' ']))
+    })?;
+    let Some(texts) = texts else {
+        return interface.map_or(Ok(None), |_| Err("interface has no effect without address".into()));
+    };
+    if texts.len() > MAX_ADDRESSES {
+        return Err(format!("address: the list is too long (expected {MAX_ADDRESSES} addresses or fewer)"));
+    }
+    let mut addresses = Vec::new();
+    for text in &texts {
+        let address =
+            Network::parse(text).ok_or_else(|| format!("address: '{text}' (expected {expected})"))?;
+        let is_reserved = match address.ip {
+            // The first and the last address of a network stand for the network itself.
+            IpAddr::V4(ip) if address.prefix_len < 31 => {
+                address.first() == address.ip
+                    || !address.contains(IpAddr::V4(ip.to_bits().wrapping_add(1).into()))
+            }
+            IpAddr::V4(_) => false,
+            IpAddr::V6(ip) => ip.to_ipv4_mapped().is_some() || ip.is_unicast_link_local(),
+        };
+        if is_reserved || !is_unicast(address.ip) || address.ip.is_loopback() || address.ip.is_unspecified() {
+            return Err(format!(
+                "address: '{text}' cannot move between hosts (expected an unused address of your network)"
+            ));
+        }
+        addresses.push(address);
+    }
+    Ok(Some(AddressConfig { addresses, interface }))
+}
+
 fn parse_election(name: &Text, json: &[u8], checks: &[Check]) -> Result<ElectionConfig, String> {
-    let keys =
-        ["start", "stop", "voters", "check", "priority", "stop_time", "interval", "timeout", "witness"];
+    let keys = [
+        "start",
+        "stop",
+        "voters",
+        "address",
+        "interface",
+        "check",
+        "priority",
+        "stop_time",
+        "interval",
+        "timeout",
+        "witness",
+    ];
     let values = ObjectValues::from_json(json, &keys)?;
     let witness = values.parse_value("witness", "true or false, without quotes", |json| json.parse().ok())?;
     let is_witness = witness.unwrap_or(false);
-    // A witness runs no scripts.
-    let script = |key| if is_witness { Ok(Text::default()) } else { values.required_text(key) };
+    let address = parse_addresses(&values)?.filter(|_| !is_witness).map(Arc::new);
+    let script = |key| match &address {
+        _ if is_witness => Ok(Text::default()),
+        Some(_) => Ok(values.parse_value(key, TEXT, parse_json_string)?.unwrap_or_default().into()),
+        None => values.required_text(key),
+    };
     let second = Duration::from_secs(1);
-    let stop_time = values.duration_or_default("stop_time", second, Duration::ZERO)?;
+    // Removing an address takes no time.
+    let needs_no_time = address.is_some() && script("stop")?.is_empty();
+    let default_stop_time = if needs_no_time { Duration::ZERO } else { second };
+    let stop_time = values.duration_or_default("stop_time", default_stop_time, Duration::ZERO)?;
     let rules = VotingRules {
         voters: values.optional_u32("voters")?.map(|voters| voters as usize),
         priority: values.optional_u32("priority")?.unwrap_or(0),
@@ -52,7 +114,7 @@ fn parse_election(name: &Text, json: &[u8], checks: &[Check]) -> Result<Election
     }
     let (name, start, stop) = (name.clone(), script("start")?, script("stop")?);
     let interval = values.duration_or_default("interval", second * 5, second)?;
-    Ok(ElectionConfig { name, start, stop, interval, check, is_witness, rules })
+    Ok(ElectionConfig { name, start, stop, interval, address, check, is_witness, rules })
 }
 
 /// Returns the elections from the configuration files. If two have the same name, the last one wins. Elections and
@@ -81,6 +143,16 @@ pub(super) fn read_elections(
         tags.encode().map_err(|why| tags_error(source, &why))?;
         elections.retain(|known| known.name != *name);
         elections.push(election);
+        let mut seen = Vec::new();
+        for address in
+            elections.iter().filter_map(|known| known.address.as_ref()).flat_map(|it| &it.addresses)
+        {
+            if seen.contains(&address.ip) {
+                let why = format!("Invalid election '{name}': address: {} is configured twice", address.ip);
+                return Err(source.error_message(why));
+            }
+            seen.push(address.ip);
+        }
     }
     let lacks_voters = |election: &&ElectionConfig| election.rules.voters.is_none() && !election.is_witness;
     raw.warnings.extend(elections.iter().filter(lacks_voters).map(|ElectionConfig { name, .. }| {
@@ -116,6 +188,7 @@ mod tests {
             start: "a".into(),
             stop: "b".into(),
             interval: Duration::from_secs(5),
+            address: None,
             check: None,
             is_witness: false,
             rules: VotingRules {
@@ -140,7 +213,27 @@ mod tests {
         assert_eq!(slow[0].rules.timeout, Duration::from_secs(20));
         let (witness, warnings) = read("vip", r#"{"witness": true}"#).unwrap();
         assert!(witness[0].is_witness && witness[0].start.is_empty() && warnings.is_empty());
+        let both = r#"{"address": ["10.0.0.100/24", "fd00::100"], "interface": "eth1", "start": "a"}"#;
+        let both = read("vip", both).unwrap().0.remove(0);
+        let AddressConfig { addresses, interface } = &**both.address.as_ref().unwrap();
+        assert_eq!(
+            format!("{} {} {interface:?}", addresses[0], addresses[1]),
+            r#"10.0.0.100/24 fd00::100/128 Some("eth1")"#
+        );
+        assert_eq!((both.stop.len(), both.rules.stop_time), (0, Duration::ZERO));
         for (name, json, expected) in [
+            ("vip", r#"{"address": "10.0.0.100/33"}"#, "address: '10.0.0.100/33' (expected an address"),
+            ("vip", r#"{"address": []}"#, "address: [] (expected an address"),
+            ("vip", r#"{"address": "10.0.0.0/24"}"#, "'10.0.0.0/24' cannot move between hosts"),
+            ("vip", r#"{"address": "10.0.0.255/24"}"#, "cannot move between hosts"),
+            ("vip", r#"{"address": "127.0.0.2"}"#, "cannot move between hosts"),
+            ("vip", r#"{"address": ["10.0.0.1/24", "10.0.0.1"]}"#, "10.0.0.1 is configured twice"),
+            (
+                "vip",
+                r#"{"address": "10.0.0.1", "interface": ""}"#,
+                "(expected the name of a network interface",
+            ),
+            ("vip", r#"{"interface": "eth0"}"#, "interface has no effect without address"),
             ("vip", r#"{"start": "a"}"#, "Invalid election 'vip': missing field `stop`"),
             ("vip", r#"{"start": "a", "stop": 1}"#, "stop: 1 (expected text in quotes)"),
             ("vip", r#"{"witness": "yes"}"#, r#"witness: "yes" (expected true or false"#),

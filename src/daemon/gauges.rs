@@ -1,6 +1,7 @@
 //! Gauges for the membership table and the process. They are updated each time metrics are reported.
 
 use crate::agent::Handle;
+use crate::model::Role;
 use crate::telemetry::metrics;
 use rustix::process::{Resource, getrlimit};
 use rustix::time::{ClockId, clock_gettime};
@@ -16,7 +17,24 @@ pub(super) fn update_gauges(handle: &Handle) {
     metrics::FAILED_MEMBERS.set(failed);
     metrics::LEFT_MEMBERS.set(left);
     metrics::HEALTH_SCORE.set(usize::try_from(score).unwrap_or(usize::MAX));
+    update_election_gauges(handle);
     update_process_gauges();
+}
+
+fn update_election_gauges(handle: &Handle) {
+    let (mut roles, mut voters, mut reachable) = (Vec::new(), Vec::new(), Vec::new());
+    let statuses = handle.elections().lock().statuses(handle.now());
+    for status in statuses {
+        let name = status.name.to_lossy().into_owned();
+        for role in Role::ALL {
+            roles.push((name.clone(), role.as_str(), usize::from(role == status.role)));
+        }
+        voters.push((name.clone(), "", status.voters));
+        reachable.push((name, "", status.reachable));
+    }
+    metrics::ELECTION_ROLE.set(roles);
+    metrics::ELECTION_VOTERS.set(voters);
+    metrics::ELECTION_REACHABLE.set(reachable);
 }
 
 /// Updates the gauges for this process's thread count and memory use. Both are 0 on systems without `/proc`.

@@ -9,15 +9,17 @@
 //! | events on their way to the thread | [`EVENTS_CAPACITY`] events, [`MAX_EVENT_BYTES`]; new events are refused and counted |
 //! | events that wait for a script | [`MAX_QUEUED_EVENTS`] events, [`MAX_QUEUED_BYTES`](crate::scripts::MAX_QUEUED_BYTES); the oldest events are dropped and counted |
 //!
-//! Architecture invariant: the thread waits only for its poll, and never for a script.
+//! Architecture invariant: the thread waits only for its poll, and never for a script or a disk.
 //!
 //! [`HandlerSender`] sends an event to the thread, whose state is [`HandlerActor`]. [`Scripts`] decides when each
 //! script runs, and `run` manages the process of a script. `orphans` handles processes that scripts leave behind. If
 //! the agent has a snapshot, each script of `serf run` has a `keeper` process, which records its outcome in
-//! `job_files`.
+//! `job_files`. `floating` and `announcer` add and announce the floating addresses of elections.
 
+mod announcer;
 mod environment;
 mod exit_code;
+mod floating;
 mod job_files;
 mod keeper;
 mod orphans;
@@ -28,9 +30,9 @@ mod status;
 mod tests;
 
 use crate::channel::{Mailbox, Receiver, bounded_with_byte_limit};
+use crate::election::SharedElections;
 use crate::messaging::event_filter::any_matches;
 use crate::model::{Event, Footprint, HostFacts, JobEvent, JobResult, JobUpdate, Member, Moment, QueryKey};
-use crate::node::SharedElections;
 use crate::scripts::{
     Action, Launch, MAX_QUEUED_EVENTS, RunEnd, ScriptConfig, ScriptId, ScriptInput, Scripts,
 };
@@ -39,6 +41,7 @@ use crate::system::shell::REAP_TIMEOUT;
 use crate::system::thread::{Actor, Service, StopFlag, Thread, wait_for_events};
 use crate::telemetry::{RateLimit, counters};
 use fastrand::Rng;
+use floating::FloatingAddresses;
 pub(crate) use job_files::{JobFiles, KEEPER_FLAG};
 pub(crate) use keeper::run_keeper;
 use mio::{Events, Poll, Token, Waker};
@@ -49,6 +52,7 @@ use status::ScriptResults;
 pub(crate) use status::ScriptStatus;
 use std::io;
 use std::path::Path;
+use std::process::Child;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -140,6 +144,8 @@ pub(crate) fn spawn(
         ),
         runs: Vec::new(),
         hanging: Vec::new(),
+        guards: Vec::new(),
+        addresses: FloatingAddresses::new(clock),
         elections: settings.elections,
         has_elections: false,
         on_results: settings.on_results,
@@ -257,6 +263,9 @@ pub(crate) struct HandlerActor {
     runs: Vec<ScriptRun>,
     /// Killed scripts of checks and elections whose processes still exist, for example because they hang in the kernel.
     hanging: Vec<ScriptRun>,
+    /// Guards of finished `start` scripts, until they have been reaped.
+    guards: Vec<Child>,
+    addresses: FloatingAddresses,
     elections: SharedElections,
     /// Whether `scripts` or `elections` had an election after the last step.
     has_elections: bool,
@@ -394,9 +403,11 @@ impl HandlerActor {
         for mut run in self.runs.extract_if(.., has_ended).collect::<Vec<_>>() {
             let end = run.finish(now);
             self.scripts.finish_run(&run.id, end, now);
+            self.guards.extend(run.dismiss_guard());
             self.hanging.extend(Some(run).filter(ScriptRun::may_be_hanging));
             self.hanging.retain_mut(ScriptRun::is_hanging);
         }
+        self.guards.retain_mut(|guard| matches!(guard.try_wait(), Ok(None)));
         if self.adopts_orphans {
             busy |= orphans::reap_children(self.runs.iter_mut().map(|run| &mut run.process));
         }
@@ -429,6 +440,10 @@ impl HandlerActor {
                         ));
                     }
                     (self.on_job_update)(update);
+                }
+                Action::Address(task) => {
+                    let result = self.addresses.execute(&task);
+                    self.scripts.finish_address_step(&task, result, self.clock.now());
                 }
                 Action::Interrupt(id) => {
                     for run in self.runs.iter_mut().filter(|run| run.id == id) {

@@ -37,6 +37,9 @@ impl Daemon {
                 }
             }
         }
+        if !have_ended() {
+            log::error!(target: "agent", "Stopping although the script 'stop' of an election has not run to its end");
+        }
         self.announce_result_tags();
         postponed.into_iter().for_each(|message| self.mailbox.force_send(message));
     }

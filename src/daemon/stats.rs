@@ -4,10 +4,10 @@ use super::gauges;
 use super::handlers::ScriptStatus;
 use crate::agent::Handle;
 use crate::config::{AgentConfig, EventScript, KeySource};
+use crate::election::ElectionStatus;
 use crate::membership::{Members, ProbeRecord, Row};
 use crate::model::compact::CollectMap;
-use crate::model::{Moment, format_duration};
-use crate::node::leader::Role;
+use crate::model::{Moment, Role, Text, format_duration};
 use crate::rpc::stats_writer::StatsWriter;
 use crate::telemetry::metric_types::Value;
 use crate::telemetry::{counters, metrics};
@@ -144,13 +144,22 @@ fn write_counters(out: &mut StatsWriter) {
 }
 
 fn write_election_stats(members: &Members, handle: &Handle, out: &mut StatsWriter) {
-    let (elections, now) = (handle.elections().lock(), handle.now());
-    elections.describe_elections(now).iter().for_each(|(name, text)| out.add_text(name, text));
-    out.end_group_unless_empty("leader");
-    // `serf leader` needs the next two groups to recognise a leader that has just failed.
+    let now = handle.now();
+    let statuses = handle.elections().lock().statuses(now);
     let age = |since: Moment| format_duration(now.since(since));
-    elections.last_quorum_times().for_each(|(name, at)| out.add_text(name, at.map_or("never".into(), age)));
-    out.end_group_unless_empty("leader_confirmed");
+    let mut write = |group, value: &dyn Fn(&ElectionStatus) -> Option<Text>| {
+        for status in &statuses {
+            value(status).inspect(|value| out.add_text(&status.name, value));
+        }
+        out.end_group_unless_empty(group);
+    };
+    write("leader", &|status| Some(status.to_string().into()));
+    write("leader_warnings", &|status| {
+        (!status.warnings.is_empty()).then(|| status.warnings.join(". ").into())
+    });
+    // `serf leader` reads the remaining groups.
+    write("leader_names", &|status| Some(status.leader.as_ref().map(Text::from).unwrap_or_default()));
+    write("leader_confirmed", &|status| Some(status.confirmed.map_or("never".into(), age).into()));
     let may_lead = |row: &&Row| row.meta.tags().0.values().any(|value| *value == Role::Active.as_str());
     for row in members.rows().filter(|row| row.is_active() && !row.is_alive()).filter(may_lead) {
         out.add_text(row.name.as_bytes(), age(row.state_since));

@@ -5,7 +5,7 @@ use super::query::{self, HEADER_LEN, OPCODE, Query};
 use super::reply::{CLASS_IN, Code, MAX_UDP_LEN, Reply, Section, compression_pointer};
 use super::zone::{Host, ListKind, ListedHost, Selection, Zone};
 use crate::membership::{Changes, Contact};
-use crate::node::leader::choose_leader;
+use crate::model::choose_leader;
 use crate::telemetry::counters;
 use fastrand::Rng;
 use std::net::IpAddr;

@@ -6,8 +6,7 @@
 
 use super::name::{self, Domain, MAX_NAME_LEN, split_first_label, strip_parent, suffixes};
 use crate::membership::MemberChange;
-use crate::model::{Member, NodeName, Status, Tags};
-use crate::node::leader::Role;
+use crate::model::{Member, NodeName, Role, Status, Tags};
 use crate::telemetry::counters;
 use std::collections::{BTreeMap, HashMap};
 use std::hash::BuildHasher;

@@ -1,9 +1,9 @@
 //! State machine for datagrams: probes, broadcasts, and the order in which received messages are handled.
 
 use super::inputs::{DatagramInput, EventInput, HistorySource};
-use super::leader::{Elections, SharedElections};
 use super::output::DatagramOutput;
 use super::table::Table;
+use crate::election::{Elections, SharedElections};
 use crate::membership::{Effects, Members, Prober, TcpPingResult, handle_batch, handle_ping};
 use crate::messaging::dissemination::{DisseminationContext, Disseminator, ReceivedPacket};
 use crate::messaging::user_events::UserEvents;

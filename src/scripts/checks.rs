@@ -82,7 +82,11 @@ impl CheckSchedule {
         if now < self.watched_until {
             self.due = self.due.min(Some(now + MAX_INTERVAL_DURING_JOB));
         }
-        Some(self.run.start(ScriptId::Check(check.name.clone()), check.script.clone(), self.timeout_at))
+        Some(Action::Start(self.run.start(
+            ScriptId::Check(check.name.clone()),
+            check.script.clone(),
+            self.timeout_at,
+        )))
     }
 
     pub(super) fn finish_run(&mut self, result: Option<RunResult>, now: Moment) {

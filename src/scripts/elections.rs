@@ -1,21 +1,28 @@
 //! Runs the scripts of an election. The `start` script runs while this member holds the lease and is healthy. The
-//! `stop` script undoes its effects afterwards.
+//! `stop` script undoes its effects afterwards. Floating addresses are added before `start`, and removed after `stop`.
 
-use super::run::{Action, CheckState, ElectionScript, Run, RunResult, ScriptId};
-use crate::model::{Moment, Text};
-use crate::node::leader::{Candidacy, ElectionResult, NO_QUORUM, Readiness, Role, VotingRules};
+use super::addresses::{AddressConfig, AddressResult, AddressSchedule, AddressStep, AddressTask};
+use super::run::{Action, CheckState, ElectionScript, Launch, Run, RunEnd, RunResult, ScriptId};
+use crate::election::{Candidacy, ElectionResult, NO_QUORUM, Readiness, VotingRules};
+use crate::model::{Moment, Role, Text, format_duration};
+use std::sync::Arc;
 use std::time::Duration;
 
-/// Minimum time between a failure of the `start` script and this member's next candidacy.
+/// Minimum time between a failure as the leader and this member's next candidacy.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 
-/// Time for which this member ranks behind all other candidates after its `start` script has failed.
+/// Time for which this member ranks behind all other candidates after a failure as the leader.
 const FAILURE_PENALTY_TIME: Duration = Duration::from_secs(30);
 
 /// Interval at which a due `start` script checks whether the lease has been renewed.
 const RENEWAL_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
+/// Interval between two attempts to launch the `stop` script.
+const STOP_RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
 const START_FAILED: &str = "the script 'start' has failed";
+const ADDRESS_REFUSED: &str = "the address could not be added";
+const LATE_VOTES: &str = "the votes arrive too late";
 
 /// Configuration of an election on this member.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,6 +34,7 @@ pub struct ElectionConfig {
     /// Script that undoes `start`.
     pub stop: Text,
     pub interval: Duration,
+    pub address: Option<Arc<AddressConfig>>,
     /// Name of a health check that has to pass for this member to be the leader.
     pub check: Option<Text>,
     /// Whether this member only votes, and never becomes the leader.
@@ -43,6 +51,8 @@ enum Phase {
     Active,
     /// The `stop` script has to run, for the given reason.
     Stopping(&'static str),
+    /// The `stop` script has ended, and the addresses have to be removed.
+    Clearing(&'static str),
 }
 
 #[derive(Debug)]
@@ -52,12 +62,26 @@ pub(super) struct ElectionSchedule {
     is_removed: bool,
     phase: Phase,
     run: Run,
+    address: AddressSchedule,
     /// Time at which the `start` script runs next.
     due: Moment,
+    /// Time at which the `start` script next checks whether the votes are recent enough.
+    poll_at: Moment,
+    /// Time since which the `start` script or the address has been waiting for more recent votes.
+    postponed_since: Option<Moment>,
+    /// Whether the `start` script runs even if the votes are old, because no other member has taken over when this
+    /// member stepped down for that reason.
+    accepts_late_votes: bool,
+    /// Time of the next attempt to launch the `stop` script, after one has failed.
+    stop_retry: Option<Moment>,
+    /// Time at which the running script causes a warning, and which script it is.
+    overdue: Option<(Moment, ElectionScript)>,
+    /// Whether the log has a warning about a slow `start` script in this term.
+    has_warned_of_start: bool,
     /// `stop` script from before a reload. It still has to run to undo the effects of the old `start` script.
     old_stop: Option<Text>,
-    /// Time at which the `start` script last failed. Cleared after [`FAILURE_PENALTY_TIME`].
-    failed_at: Option<Moment>,
+    /// Time and reason of this member's last failure as the leader. Cleared after [`FAILURE_PENALTY_TIME`].
+    failure: Option<(Moment, &'static str)>,
     /// Whether the `start` script failed on its last run with this configuration. If so, this member's priority is
     /// treated as 0. Otherwise it would repeatedly displace a working leader and then fail again.
     has_start_failed: bool,
@@ -76,14 +100,21 @@ impl ElectionSchedule {
             // Begin by running the `stop` script, because the previous process may have been killed while it was the
             // leader.
             phase: if config.is_witness { Phase::Idle } else { Phase::Stopping("the agent has started") },
+            address: AddressSchedule::new(config.address.clone()),
+            election_result: ElectionResult::initial(config.name.clone(), config.is_witness),
             config,
             is_removed: false,
             run: Run::None,
             due: Moment::ZERO,
             old_stop: None,
-            failed_at: None,
+            poll_at: Moment::ZERO,
+            postponed_since: None,
+            accepts_late_votes: false,
+            stop_retry: None,
+            overdue: None,
+            has_warned_of_start: false,
+            failure: None,
             has_start_failed: false,
-            election_result: ElectionResult::default(),
             finished_term: 0,
             condition: (Role::Witness, Readiness::Excluded("excluded")),
         }
@@ -97,7 +128,7 @@ impl ElectionSchedule {
         self.has_start_failed &= old == *new;
         // If both scripts have changed, the new `stop` is unlikely to undo the old `start`.
         let is_other_task = new.is_witness || new.start != old.start && new.stop != old.stop;
-        if self.phase != Phase::Idle && is_other_task && !old.is_witness {
+        if !matches!(self.phase, Phase::Idle | Phase::Clearing(_)) && is_other_task && !old.is_witness {
             self.old_stop.get_or_insert(old.stop);
         }
         if self.phase == Phase::Idle && old.is_witness && !new.is_witness {
@@ -111,8 +142,8 @@ impl ElectionSchedule {
         self.config.check.as_ref()
     }
 
-    /// Advances the phase, and returns the script to start or to interrupt, if any. If the election has a check,
-    /// `check` contains its state, which is `None` before the first result.
+    /// Advances the phase, and returns the next action, if any. If the election has a check, `check` contains its state,
+    /// which is `None` before the first result.
     pub(super) fn tick(
         &mut self,
         election_result: Option<&ElectionResult>,
@@ -120,103 +151,229 @@ impl ElectionSchedule {
         in_maintenance: bool,
         now: Moment,
     ) -> Option<Action> {
-        self.election_result = election_result.cloned().unwrap_or_default();
-        self.failed_at.take_if(|at| now >= *at + FAILURE_PENALTY_TIME);
-        self.condition = match (check, self.failed_at) {
+        if let Some(result) = election_result {
+            self.election_result = result.clone();
+        }
+        self.failure.take_if(|(at, _)| now >= *at + FAILURE_PENALTY_TIME);
+        self.warn_if_overdue(now);
+        // A step without an action, such as an empty script, can lead to the next phase at once.
+        loop {
+            let before = self.phase;
+            self.condition = self.current_condition(check, in_maintenance, now);
+            self.advance_phase(now);
+            let action = self.next_address_task(now).map(Action::Address).or_else(|| self.next_run(now));
+            if action.is_some() || self.phase == before {
+                return action;
+            }
+        }
+    }
+
+    fn current_condition(
+        &self,
+        check: Option<Option<CheckState>>,
+        in_maintenance: bool,
+        now: Moment,
+    ) -> (Role, Readiness) {
+        match (check, self.address.problem, self.failure) {
             _ if in_maintenance => (Role::Maintenance, Readiness::Excluded("excluded")),
             _ if self.config.is_witness || self.is_removed => {
                 (Role::Witness, Readiness::Excluded("excluded"))
             }
-            (Some(Some(CheckState::Warning | CheckState::Critical)), _) => {
+            (_, Some(problem), _) => (Role::Failed, Readiness::Excluded(problem)),
+            (Some(Some(CheckState::Warning | CheckState::Critical)), ..) => {
                 (Role::Failed, Readiness::Excluded("the check is not passing"))
             }
             // Wait for the first result of the health check only if this member is not the leader. That way, a reload
             // that adds a check does not make the leader step down.
-            (Some(None), _) if self.phase == Phase::Idle => {
+            (Some(None), ..) if self.phase == Phase::Idle => {
                 (Role::Standby, Readiness::Excluded("waits for the check"))
             }
-            (_, Some(at)) if now < at + RETRY_DELAY => (Role::Failed, Readiness::Excluded(START_FAILED)),
-            (_, Some(_)) => (Role::Failed, Readiness::LastResort),
-            (_, None) => (Role::Standby, Readiness::Ready),
-        };
-        let reason_to_stop = match self.condition.1 {
-            Readiness::Excluded(reason) => Some(reason),
-            _ => (now >= self.election_result.lease_until).then_some(NO_QUORUM),
-        };
-        match (self.phase, reason_to_stop) {
-            (Phase::Idle, Some(_)) => self.finished_term = self.election_result.term,
-            (Phase::Idle, None) if self.election_result.term > self.finished_term => {
-                (self.phase, self.due) = (Phase::Starting, now)
-            }
-            (Phase::Starting | Phase::Active, Some(reason)) => self.phase = Phase::Stopping(reason),
-            _ => {}
+            (.., Some((at, reason))) if now < at + RETRY_DELAY => (Role::Failed, Readiness::Excluded(reason)),
+            (.., Some(_)) => (Role::Failed, Readiness::LastResort),
+            (.., None) => (Role::Standby, Readiness::Ready),
         }
-        self.next_action(now)
     }
 
-    fn next_action(&mut self, now: Moment) -> Option<Action> {
+    fn advance_phase(&mut self, now: Moment) {
+        let votes = &self.election_result;
+        let reason_to_stop = match self.condition.1 {
+            Readiness::Excluded(reason) => Some(reason),
+            _ => (now >= votes.lease_until).then_some(NO_QUORUM),
+        };
+        match (self.phase, reason_to_stop) {
+            (Phase::Idle, Some(_)) => self.finished_term = votes.term,
+            (Phase::Idle, None) if votes.term > self.finished_term => {
+                (self.phase, self.due, self.postponed_since) = (Phase::Starting, now, None);
+                self.accepts_late_votes = self.failure.is_some_and(|(_, reason)| reason == LATE_VOTES);
+                self.has_warned_of_start = false;
+            }
+            (Phase::Starting | Phase::Active, Some(reason)) => self.phase = Phase::Stopping(reason),
+            (Phase::Starting | Phase::Active, None)
+                if self.postponed_since.is_some_and(|at| now >= at + votes.lease) =>
+            {
+                log::warn!(
+                    target: "agent",
+                    "Election '{}': stepping down, because {LATE_VOTES}; check this host's network, or raise detection_time",
+                    self.config.name
+                );
+                (self.phase, self.failure) = (Phase::Stopping(LATE_VOTES), Some((now, LATE_VOTES)));
+            }
+            (Phase::Clearing(_), _) if self.address.is_clear() => {
+                (self.phase, self.finished_term) = (Phase::Idle, votes.term);
+            }
+            _ => {}
+        }
+    }
+
+    fn next_address_task(&mut self, now: Moment) -> Option<AddressTask> {
+        let config = self.config.address.as_ref();
+        let is_wanted = match self.phase {
+            Phase::Starting | Phase::Active => true,
+            Phase::Stopping(_) => self.address.holds(config) && self.address.problem.is_none(),
+            Phase::Idle | Phase::Clearing(_) => false,
+        };
+        self.address.tick(config, is_wanted, &self.election_result, now)
+    }
+
+    /// Returns the script to start or to interrupt, if any.
+    fn next_run(&mut self, now: Moment) -> Option<Action> {
         let must_stop = matches!(self.phase, Phase::Stopping(_)) || self.old_stop.is_some();
-        let (script, command) = match self.run {
+        let may_start = !must_stop && self.may_start(now);
+        let (script, command, warn_after) = match self.run {
             // Interrupt `start`, because `stop` has to run soon, and the two scripts must not run at the same time.
             Run::Running(ScriptId::Election(_, ElectionScript::Start)) if must_stop => {
                 return self.run.interrupt();
             }
-            Run::None if must_stop => {
-                (ElectionScript::Stop, self.old_stop.take().unwrap_or_else(|| self.config.stop.clone()))
+            Run::None if must_stop && self.stop_retry.is_none_or(|at| now >= at) => {
+                let command = self.old_stop.clone().unwrap_or_else(|| self.config.stop.clone());
+                (ElectionScript::Stop, command, Some(self.config.rules.stop_time))
             }
-            Run::None if self.phase != Phase::Idle && now >= self.due => {
-                if now > self.election_result.start_until {
-                    self.due = now + RENEWAL_POLL_INTERVAL;
-                    return None;
-                }
+            _ if may_start => {
                 self.due = now + self.config.interval;
-                (ElectionScript::Start, self.config.start.clone())
+                let is_repeated = self.phase == Phase::Active && !self.has_warned_of_start;
+                (
+                    ElectionScript::Start,
+                    self.config.start.clone(),
+                    is_repeated.then(|| self.config.interval * 3 / 2),
+                )
             }
             _ => return None,
         };
+        if command.is_empty() {
+            self.record_end(script, true, now);
+            return self.next_run(now);
+        }
+        self.overdue = warn_after.map(|time| (now + time, script));
         let id = ScriptId::Election(self.config.name.clone(), script);
-        Some(self.run.start(id, command, now + self.config.rules.timeout))
+        let launch = self.run.start(id, command, now + self.config.rules.timeout);
+        Some(Action::Start(Launch { held_until: Some(self.election_result.held_until), ..launch }))
     }
 
-    pub(super) fn finish_run(&mut self, script: ElectionScript, result: Option<RunResult>, now: Moment) {
+    /// Returns whether the `start` script is due and may begin. Also records whether the script or the address waits for
+    /// more recent votes.
+    fn may_start(&mut self, now: Moment) -> bool {
+        let votes = &self.election_result;
+        let leads = matches!(self.phase, Phase::Starting | Phase::Active);
+        let is_due = leads && self.run == Run::None && now >= self.due;
+        // If the agent is killed, the effects of the script must have this much time to expire before the next leader
+        // begins.
+        let has_time = votes.held_until.since(now) >= self.config.rules.stop_time + votes.lease * 3 / 4;
+        let has_time = has_time || self.accepts_late_votes || self.config.start.is_empty();
+        let has_address = self.address.holds(self.config.address.as_ref());
+        let is_postponed = leads && !has_address || is_due && !has_time;
+        self.postponed_since = is_postponed.then(|| self.postponed_since.unwrap_or(now));
+        self.poll_at = now + RENEWAL_POLL_INTERVAL;
+        is_due && !is_postponed
+    }
+
+    fn warn_if_overdue(&mut self, now: Moment) {
+        let Some((_, script)) = self.overdue.take_if(|(at, _)| now >= *at) else { return };
+        let (setting, time, risk) = match script {
+            ElectionScript::Start => {
+                ("interval", self.config.interval, "its effect may expire between two runs")
+            }
+            ElectionScript::Stop => {
+                ("stop_time", self.config.rules.stop_time, "two members can act if the network fails")
+            }
+        };
+        self.has_warned_of_start |= script == ElectionScript::Start;
+        log::warn!(
+            target: "agent", "Election '{}': the script '{}' takes longer than {setting} ({}), so {risk}",
+            self.config.name, script.as_str(), format_duration(time)
+        );
+    }
+
+    pub(super) fn finish_run(&mut self, script: ElectionScript, end: RunEnd, now: Moment) {
+        self.overdue = None;
         if !self.run.finish() {
             return;
         }
-        let failure = result.filter(|result| result.state != CheckState::Passing);
-        if let Some(RunResult { output, .. }) = &failure {
-            let script = format!("{script:?}").to_lowercase();
-            log::warn!(target: "agent", "Election '{}': the script '{script}' has failed: {output}", self.config.name);
+        let name = &self.config.name;
+        // The member keeps its votes until `stop` has run, so that no other member acts beside this one.
+        if script == ElectionScript::Stop && end.has_not_started {
+            if self.stop_retry.replace(now + STOP_RETRY_INTERVAL).is_none() {
+                log::error!(target: "agent", "Election '{name}': the script 'stop' cannot start, and is repeated until it can: {}", end.summary);
+            }
+            return;
         }
+        let failure = end.into_result().filter(|result| result.state != CheckState::Passing);
+        if let Some(RunResult { output, .. }) = &failure {
+            log::warn!(target: "agent", "Election '{name}': the script '{}' has failed: {output}", script.as_str());
+        }
+        self.record_end(script, failure.is_none(), now);
+    }
+
+    fn record_end(&mut self, script: ElectionScript, has_succeeded: bool, now: Moment) {
         match (script, self.phase) {
             // The other members wait until `stop` has ended, whether it succeeds or not.
-            (ElectionScript::Stop, Phase::Stopping(_)) => {
-                (self.phase, self.old_stop, self.finished_term) =
-                    (Phase::Idle, None, self.election_result.term);
+            (ElectionScript::Stop, phase) => {
+                (self.old_stop, self.stop_retry, self.due) = (None, None, now);
+                if let Phase::Stopping(reason) = phase {
+                    self.phase = Phase::Clearing(reason);
+                }
             }
-            (ElectionScript::Stop, _) => self.due = now,
-            (ElectionScript::Start, Phase::Idle | Phase::Stopping(_)) => {}
-            (ElectionScript::Start, _) if failure.is_some() => {
-                (self.phase, self.failed_at, self.has_start_failed) =
-                    (Phase::Stopping(START_FAILED), Some(now), true);
+            (ElectionScript::Start, Phase::Starting | Phase::Active) if has_succeeded => {
+                (self.phase, self.failure, self.has_start_failed) = (Phase::Active, None, false)
             }
-            (ElectionScript::Start, _) => {
-                (self.phase, self.failed_at, self.has_start_failed) = (Phase::Active, None, false)
-            }
+            (ElectionScript::Start, _) => self.fail(START_FAILED, now),
+        }
+    }
+
+    /// Ends the term, because this member could not take up the leader's task.
+    fn fail(&mut self, reason: &'static str, now: Moment) {
+        if matches!(self.phase, Phase::Starting | Phase::Active) {
+            (self.phase, self.failure, self.has_start_failed) =
+                (Phase::Stopping(reason), Some((now, reason)), true);
+        }
+    }
+
+    pub(super) fn finish_address_step(&mut self, task: &AddressTask, result: AddressResult, now: Moment) {
+        self.address.finish_step(task, result, now);
+        if result == AddressResult::Refused && matches!(task.step, AddressStep::Hold { .. }) {
+            self.fail(ADDRESS_REFUSED, now);
         }
     }
 
     pub(super) fn next_deadline(&self) -> Moment {
-        match (self.phase, self.failed_at) {
-            (Phase::Starting | Phase::Active, _) if self.run == Run::None => {
-                self.due.min(self.election_result.lease_until)
+        let is_idle = self.run == Run::None;
+        let by_phase = match (self.phase, self.failure) {
+            (Phase::Starting | Phase::Active, _) => {
+                let next = match self.postponed_since {
+                    _ if self.old_stop.is_some() => Moment::NEVER,
+                    Some(_) => self.poll_at,
+                    None if is_idle => self.due,
+                    None => Moment::NEVER,
+                };
+                next.min(self.election_result.lease_until)
             }
-            (Phase::Starting | Phase::Active, _) => self.election_result.lease_until,
-            (Phase::Idle, Some(at)) if self.condition.1 == Readiness::Excluded(START_FAILED) => {
+            (Phase::Idle, Some((at, reason))) if self.condition.1 == Readiness::Excluded(reason) => {
                 at + RETRY_DELAY
             }
-            (Phase::Idle, Some(at)) => at + FAILURE_PENALTY_TIME,
-            (Phase::Idle | Phase::Stopping(_), _) => Moment::NEVER,
-        }
+            (Phase::Idle, Some((at, _))) => at + FAILURE_PENALTY_TIME,
+            (Phase::Idle | Phase::Stopping(_) | Phase::Clearing(_), _) => Moment::NEVER,
+        };
+        let others = [self.stop_retry.filter(|_| is_idle), self.overdue.map(|(at, _)| at)];
+        others.into_iter().flatten().fold(by_phase.min(self.address.deadline), Moment::min)
     }
 
     /// Returns whether the election was removed, and its `stop` script has ended.
@@ -224,26 +381,29 @@ impl ElectionSchedule {
         self.is_removed && self.phase == Phase::Idle
     }
 
-    /// Returns this member's role and readiness based on the state of the scripts, without regard to the votes.
-    fn role_and_readiness(&self) -> (Role, Readiness) {
-        match self.phase {
+    pub(super) fn candidacy(&self) -> Candidacy {
+        let (role, readiness) = match self.phase {
             Phase::Idle => self.condition,
             Phase::Starting => (Role::Changing, self.condition.1),
             Phase::Active => (Role::Active, self.condition.1),
-            Phase::Stopping(reason) => (Role::Changing, Readiness::Excluded(reason)),
+            Phase::Stopping(reason) | Phase::Clearing(reason) => {
+                (Role::Changing, Readiness::Excluded(reason))
+            }
+        };
+        let ElectionConfig { name, rules, is_witness, address, .. } = &self.config;
+        Candidacy {
+            name: name.clone(),
+            rules: VotingRules { priority: if self.has_start_failed { 0 } else { rules.priority }, ..*rules },
+            is_witness: *is_witness,
+            address_expires: address.as_ref().map(|_| self.address.expires.unwrap_or(Moment::ZERO)),
+            readiness,
+            role,
+            finished_term: self.finished_term,
         }
-    }
-
-    pub(super) fn candidacy(&self) -> Candidacy {
-        let (ElectionConfig { name, rules, .. }, (role, readiness)) =
-            (&self.config, self.role_and_readiness());
-        let rules =
-            VotingRules { priority: if self.has_start_failed { 0 } else { rules.priority }, ..*rules };
-        Candidacy { name: name.clone(), rules, readiness, role, finished_term: self.finished_term }
     }
 
     /// Returns the role to publish in the tag of the election.
     pub(super) fn published_role(&self) -> Role {
-        self.role_and_readiness().0.combine_with_votes(self.election_result.role)
+        self.election_result.role
     }
 }

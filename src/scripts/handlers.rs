@@ -229,6 +229,7 @@ impl HandlerQueues {
                         deadline,
                         event: Some(event),
                         job: None,
+                        held_until: None,
                     }));
                     queue.running = Some(position);
                     break;

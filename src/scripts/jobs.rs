@@ -242,7 +242,7 @@ impl ScriptJobs {
             (Arc::new(Event::Query(query)), now + time.min(self.handler_timeout.unwrap_or(time)));
         for (part, command) in commands.into_iter().enumerate() {
             let (id, event, job) = (ScriptId::Job(id, part), Some(Arc::clone(&event)), Some(record.clone()));
-            actions.push(Action::Start(Launch { id, command, deadline, event, job }));
+            actions.push(Action::Start(Launch { id, command, deadline, event, job, held_until: None }));
         }
         self.running.push(RunningJob { record, deadline: now + time, outcomes: vec![None; parts] });
     }

@@ -1,6 +1,9 @@
 //! A run of a script: the request to start or to interrupt it, and its result.
 
-use crate::model::{Event, JobId, JobOutcome, JobRecord, JobResult, JobUpdate, Moment, QueryKey, Text};
+use super::addresses::AddressTask;
+use crate::model::{
+    CHECK_RESULTS, Event, JobId, JobOutcome, JobRecord, JobResult, JobUpdate, Moment, QueryKey, Text,
+};
 use std::sync::Arc;
 
 /// Script of an election.
@@ -10,7 +13,13 @@ pub enum ElectionScript {
     Stop,
 }
 
-/// Result of a check. The exit statuses are the same as for Nagios plugins and Consul checks.
+impl ElectionScript {
+    pub(super) fn as_str(self) -> &'static str {
+        if self == ElectionScript::Start { "start" } else { "stop" }
+    }
+}
+
+/// Result of a check, in the order of [`CHECK_RESULTS`]. The exit statuses are the same as for Nagios plugins and Consul checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CheckState {
     Passing,
@@ -23,11 +32,7 @@ impl CheckState {
     pub const LONGEST: &'static str = CheckState::Critical.as_str();
 
     pub const fn as_str(self) -> &'static str {
-        match self {
-            CheckState::Passing => "passing",
-            CheckState::Warning => "warning",
-            CheckState::Critical => "critical",
-        }
+        CHECK_RESULTS[self as usize]
     }
 }
 
@@ -54,6 +59,8 @@ pub struct Launch {
     pub event: Option<Arc<Event>>,
     /// Facts to store for the next agent, if the script belongs to a job.
     pub job: Option<JobRecord>,
+    /// For the script of an election: the time until which no other member can take over.
+    pub held_until: Option<Moment>,
 }
 
 /// Action that the caller of the state machine has to execute.
@@ -66,6 +73,7 @@ pub enum Action {
     Respond(QueryKey, Option<Vec<u8>>),
     /// Passes a report about jobs to the member.
     Report(JobUpdate),
+    Address(AddressTask),
 }
 
 /// End of a script of any kind.
@@ -75,6 +83,8 @@ pub struct RunEnd {
     pub outcome: JobOutcome,
     /// For checks and elections: one line with the output, and the reason if the script has failed.
     pub summary: String,
+    /// Whether the system could not create the process.
+    pub has_not_started: bool,
 }
 
 impl RunEnd {
@@ -83,6 +93,7 @@ impl RunEnd {
         RunEnd {
             outcome: JobResult::Failed.with_message(format!("the script could not start: {why}")),
             summary: why,
+            has_not_started: true,
         }
     }
 
@@ -117,9 +128,9 @@ pub(super) enum Run {
 }
 
 impl Run {
-    pub(super) fn start(&mut self, id: ScriptId, command: Text, deadline: Moment) -> Action {
+    pub(super) fn start(&mut self, id: ScriptId, command: Text, deadline: Moment) -> Launch {
         *self = Run::Running(id.clone());
-        Action::Start(Launch { id, command, deadline, event: None, job: None })
+        Launch { id, command, deadline, event: None, job: None, held_until: None }
     }
 
     pub(super) fn interrupt(&mut self) -> Option<Action> {

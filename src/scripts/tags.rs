@@ -10,16 +10,11 @@
 
 use super::run::CheckState;
 use crate::model::compact::CollectMap;
-use crate::model::{Tags, Text};
-use crate::node::leader::Role;
+use crate::model::{Role, Tags, Text};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Value that an operator can set for the tag of a health check or an election.
 const MAINTENANCE: &str = Role::Maintenance.as_str();
-
-/// Value that is announced instead of [`MAINTENANCE`] if the tags would exceed their size limit. The value fits into
-/// the space that is reserved for the result of a check, so that maintenance is always possible.
-const SHORT_MAINTENANCE: &str = "excluded";
 
 /// The current tags and their sources.
 #[derive(Clone, Debug, Default)]
@@ -36,7 +31,7 @@ pub struct OwnTags {
 
 /// Returns whether a tag value marks the leader of an election, or a member that is starting or ending its leadership.
 fn is_leader_role(result: &Text) -> bool {
-    *result == Role::Active.as_str() || *result == Role::Changing.as_str()
+    Role::from_tag(result).is_some_and(Role::claims_leadership)
 }
 
 impl OwnTags {
@@ -56,7 +51,7 @@ impl OwnTags {
         };
         let mut tags = self.tags_with_results(|name| shown(name, MAINTENANCE));
         if tags.encode().is_err() {
-            tags = self.tags_with_results(|name| shown(name, SHORT_MAINTENANCE));
+            tags = self.tags_with_results(|name| shown(name, Role::SHORT_MAINTENANCE));
         }
         // The tag of an election that is no longer configured is omitted if it exceeds the size limit. This is safe,
         // because a second leader would still need the votes of the other members.

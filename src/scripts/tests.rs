@@ -3,10 +3,10 @@
 mod jobs;
 
 use super::*;
+use crate::election::VotingRules;
 use crate::membership::tests::{MS, S};
 use crate::messaging::event_filter::EventFilter;
 use crate::model::{JobOutcome, JobResult, LamportTime, UserEvent};
-use crate::node::leader::VotingRules;
 use CheckState::{Critical, Passing, Warning};
 
 struct Bench {
@@ -36,13 +36,21 @@ impl Bench {
     fn leader() -> Bench {
         let rules = VotingRules { voters: None, priority: 0, stop_time: S(1), timeout: S(5) };
         let (name, start, stop) = ("vip".into(), "start".into(), "stop".into());
-        let election =
-            ElectionConfig { name, start, stop, interval: S(5), check: None, is_witness: false, rules };
+        let election = ElectionConfig {
+            name,
+            start,
+            stop,
+            interval: S(5),
+            address: None,
+            check: None,
+            is_witness: false,
+            rules,
+        };
         let mut bench = Bench::new(|config| config.elections.push(election));
         assert_eq!((bench.tick(), bench.tags()), ("stop".into(), "vip=changing".into()));
         assert_eq!((bench.finish(Passing), bench.tags()), (String::new(), "vip=standby".into()));
         (bench.election_result.term, bench.election_result.lease_until) = (1, bench.now + S(60));
-        bench.election_result.start_until = bench.election_result.lease_until;
+        (bench.election_result.lease, bench.election_result.held_until) = (S(2), bench.now + S(61));
         assert_eq!(bench.tick(), "start");
         assert_eq!((bench.finish(Passing), bench.tags()), (String::new(), "vip=active".into()));
         bench
@@ -55,8 +63,19 @@ impl Bench {
 
     /// Returns the actions as text: the payload or the command of each started script, and `interrupt`.
     fn tick(&mut self) -> String {
-        let actions =
+        let mut actions =
             self.scripts.tick(std::slice::from_ref(&self.election_result), self.now, &mut Rng::with_seed(1));
+        // The votes change nothing about the role in these tests.
+        if let Some(candidacy) =
+            self.scripts.candidacies().pop().filter(|it| it.role != self.election_result.role)
+        {
+            self.election_result.role = candidacy.role;
+            actions.extend(self.scripts.tick(
+                std::slice::from_ref(&self.election_result),
+                self.now,
+                &mut Rng::with_seed(1),
+            ));
+        }
         let describe = |action| match action {
             Action::Start(Launch { id, command, event, .. }) => {
                 self.running.push(id);
@@ -70,7 +89,7 @@ impl Bench {
             Action::Report(JobUpdate::Ended(id, outcome)) => {
                 Some(format!("{} {}", id.0, outcome.result.as_str()))
             }
-            Action::Respond(..) | Action::Report(_) => None,
+            Action::Respond(..) | Action::Report(_) | Action::Address(_) => None,
         };
         actions.into_iter().filter_map(describe).collect::<Vec<_>>().join(",")
     }
@@ -81,7 +100,7 @@ impl Bench {
         let outcome = JobOutcome { exit_status: Some(state as u8), ..result.with_message("") };
         self.scripts.finish_run(
             &self.running.remove(0),
-            RunEnd { outcome, summary: "said".into() },
+            RunEnd { outcome, summary: "said".into(), has_not_started: false },
             self.now,
         );
         self.tick()
@@ -139,11 +158,11 @@ fn oldest_events_are_dropped_if_queue_is_too_large() {
 #[test]
 fn start_is_repeated_only_after_the_lease_was_renewed() {
     let mut bench = Bench::leader();
-    bench.election_result.start_until = bench.now + S(4);
+    bench.election_result.held_until = bench.now + S(4) + MS(2500);
     for _ in 0..10 {
         assert_eq!((bench.wait(), bench.tags()), (String::new(), "vip=active".into()));
     }
-    bench.election_result.start_until = bench.now + S(1);
+    bench.election_result.held_until = bench.now + S(1) + MS(2500);
     assert_eq!(bench.wait(), "start");
 }
 
@@ -241,4 +260,25 @@ fn leader_continues_until_its_new_check_has_a_bad_result_or_is_in_maintenance() 
     let mut bench = with_check();
     bench.reload(|config| config.maintenance = ["web".into()].into());
     assert_eq!(bench.tick(), "stop");
+}
+
+#[test]
+fn leader_with_late_votes_steps_down_once_and_then_starts_anyway() {
+    let mut bench = Bench::leader();
+    // Lets a tenth of a second pass, while the latest votes are always 0.7 s old.
+    let step = |bench: &mut Bench| {
+        bench.now += MS(100);
+        (bench.election_result.lease_until, bench.election_result.held_until) =
+            (bench.now + MS(1300), bench.now + MS(2300));
+        Some(bench.tick()).filter(|actions| !actions.is_empty())
+    };
+    assert_eq!((0..100).find_map(|_| step(&mut bench)).unwrap(), "stop");
+    assert_eq!(bench.now, Moment::ZERO + S(7), "`start` has been due for one lease");
+    assert_eq!((bench.finish(Passing), bench.tags()), (String::new(), "vip=failed".into()));
+    assert_eq!((0..25).find_map(|_| step(&mut bench)), None);
+    bench.election_result.term += 1;
+    for _ in 0..3 {
+        assert_eq!((0..50).find_map(|_| step(&mut bench)).unwrap(), "start");
+        bench.finish(Passing);
+    }
 }

@@ -147,7 +147,7 @@ impl Sample {
     }
 }
 
-/// Group of counters with one counter for each name of a user event or query.
+/// Group of counters with one counter for each name of a user event, query or election.
 #[derive(Debug)]
 pub struct CounterFamily(Mutex<Vec<(String, usize)>>);
 
@@ -180,6 +180,28 @@ impl CounterFamily {
     }
 }
 
+/// Group of gauges with one gauge for each election, or for each role in each election.
+#[derive(Debug)]
+pub struct GaugeFamily(Mutex<Vec<LabelledValue>>);
+
+/// Name of an election, name of a role or an empty text, and the value.
+pub type LabelledValue = (String, &'static str, usize);
+
+impl GaugeFamily {
+    pub(super) const fn new() -> GaugeFamily {
+        GaugeFamily(Mutex::new(Vec::new()))
+    }
+
+    /// Replaces all gauges.
+    pub fn set(&self, values: Vec<LabelledValue>) {
+        *self.values() = values;
+    }
+
+    pub(super) fn values(&self) -> MutexGuard<'_, Vec<LabelledValue>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 #[derive(Debug)]
 pub struct Metric {
     /// Unique name, which consists of lower-case letters and underscores.
@@ -200,6 +222,7 @@ pub enum Value {
     Timer(&'static Sample),
     Sample(&'static Sample),
     CounterFamily(&'static CounterFamily),
+    GaugeFamily(&'static GaugeFamily),
     /// Process metric that only Prometheus receives, under the name that Prometheus client libraries use for it. The
     /// reported value is the gauge divided by the second field.
     Process(&'static Gauge, f64),
@@ -228,7 +251,9 @@ impl Metric {
     pub fn prometheus_names(&self) -> Vec<(String, String)> {
         let full = |name: &str| match self.value {
             Value::Counter(_) | Value::CounterFamily(_) => format!("serf_{name}_total"),
-            Value::Gauge(_) | Value::Timer(_) | Value::Sample(_) => format!("serf_{name}"),
+            Value::Gauge(_) | Value::GaugeFamily(_) | Value::Timer(_) | Value::Sample(_) => {
+                format!("serf_{name}")
+            }
             Value::Process(..) | Value::Version => name.to_string(),
         };
         let help = |name| match self.name {
@@ -243,7 +268,7 @@ impl Metric {
         match self.value {
             Value::Counter(_) | Value::CounterFamily(_) => "counter",
             Value::Process(..) if self.name.ends_with("_total") => "counter",
-            Value::Gauge(_) | Value::Process(..) | Value::Version => "gauge",
+            Value::Gauge(_) | Value::GaugeFamily(_) | Value::Process(..) | Value::Version => "gauge",
             Value::Timer(_) => "timer",
             Value::Sample(_) => "sample",
         }

@@ -2,7 +2,7 @@
 //! counter families are declared here. The module `report` converts the metrics to text.
 
 use super::counters;
-use super::metric_types::{CounterFamily, Gauge, Metric, Sample, Value, metrics};
+use super::metric_types::{CounterFamily, Gauge, GaugeFamily, Metric, Sample, Value, metrics};
 
 /// Prefix of all names that are sent to statsd and statsite, as in HashiCorp's Serf.
 pub const SERVICE: &str = "serf-agent";
@@ -40,6 +40,13 @@ metrics! { SAMPLES, Sample(Sample):
 metrics! { FAMILIES, CounterFamily(CounterFamily):
     USER_EVENTS_BY_NAME = "user_events_by_name" as "serf.events", "User events seen for the first time, by name.";
     QUERIES_BY_NAME = "queries_by_name" as "serf.queries", "Queries seen for the first time, by name.";
+    LEADER_CHANGES = "election_leader_changes", "New leaders that this voter has seen, by the name of the election.";
+}
+
+metrics! { GAUGE_FAMILIES, GaugeFamily(GaugeFamily):
+    ELECTION_ROLE = "election_role", "1 for the role of this member and 0 for the other roles, by the name of the election and the role.";
+    ELECTION_VOTERS = "election_voters", "Size of the group, by the name of the election.";
+    ELECTION_REACHABLE = "election_reachable_voters", "Voters that this member reaches, including itself, by the name of the election.";
 }
 
 /// Processor time of this process, in milliseconds.
@@ -86,14 +93,15 @@ const fn prometheus_only_metric(name: &'static str, value: Value, help: &'static
 
 /// Returns all metrics, in the order in which the manual lists them.
 pub fn all() -> impl Iterator<Item = &'static Metric> {
-    [counters::ALL, FAMILIES, GAUGES, TIMERS, SAMPLES, &PROCESS].into_iter().flatten()
+    [counters::ALL, FAMILIES, GAUGES, GAUGE_FAMILIES, TIMERS, SAMPLES, &PROCESS].into_iter().flatten()
 }
 
 /// Returns a table of all metrics in Markdown.
 pub fn markdown_table() -> Vec<String> {
     let head = ["| Prometheus | statsd, statsite, SIGUSR1 | kind | meaning |", "| --- | --- | --- | --- |"];
     let rows = all().flat_map(|metric| {
-        let suffix = if let Value::CounterFamily(_) = metric.value { ".NAME" } else { "" };
+        let suffix =
+            if let Value::CounterFamily(_) | Value::GaugeFamily(_) = metric.value { ".NAME" } else { "" };
         let mut dotted = metric.statsd_names().into_iter();
         let row = |(name, help)| {
             let dotted =

@@ -17,6 +17,12 @@ pub fn format_dump(now: SystemTime) -> String {
         let name = format!("{SERVICE}.{dotted}");
         match value {
             Value::Gauge(gauge) => gauges += &format!("[{timestamp}][G] '{name}': {}.000\n", gauge.value()),
+            Value::GaugeFamily(family) => {
+                for (label, role, value) in family.values().iter() {
+                    let name = join_labels(&name, &sanitize_name(label), role);
+                    gauges += &format!("[{timestamp}][G] '{name}': {value}.000\n");
+                }
+            }
             Value::Counter(counter) => counters += &format_counter_line(&timestamp, &name, counter.value()),
             Value::CounterFamily(family) => {
                 for (label, count) in family.counts() {
@@ -40,6 +46,11 @@ pub fn format_dump(now: SystemTime) -> String {
 /// names is returned once per name.
 fn statsd_metrics() -> impl Iterator<Item = (Value, String)> {
     all().flat_map(|metric| metric.statsd_names().into_iter().map(|name| (metric.value, name)))
+}
+
+/// Returns the dotted name of one gauge of a family.
+fn join_labels(name: &str, label: &str, role: &str) -> String {
+    format!("{name}.{label}{}{role}", if role.is_empty() { "" } else { "." })
 }
 
 fn format_counter_line(timestamp: &str, name: &str, count: u64) -> String {
@@ -94,6 +105,12 @@ impl StatsdReporter {
                 Value::Gauge(gauge) => {
                     let host = escape_statsd(host);
                     lines.push(format!("{SERVICE}.{host}.{dotted}:{}.000000|g", gauge.value()));
+                }
+                Value::GaugeFamily(family) => {
+                    for (label, role, value) in family.values().iter() {
+                        let name = join_labels(&dotted, &escape_statsd(label), role);
+                        lines.push(format!("{SERVICE}.{}.{name}:{value}.000000|g", escape_statsd(host)));
+                    }
                 }
                 Value::Timer(sample) | Value::Sample(sample) => {
                     push_sample_lines(&name, &sample.take_interval_summary(), &mut lines);
@@ -169,6 +186,10 @@ pub fn format_prometheus() -> String {
                 Value::Version => writeln!(out, "{name}{{version=\"{}\"}} 1", env!("CARGO_PKG_VERSION")),
                 Value::CounterFamily(family) => family.counts().iter().try_for_each(|(label, count)| {
                     writeln!(out, "{name}{{name=\"{}\"}} {count}", escape_label(label))
+                }),
+                Value::GaugeFamily(family) => family.values().iter().try_for_each(|(label, role, value)| {
+                    let role = if role.is_empty() { String::new() } else { format!(",role=\"{role}\"") };
+                    writeln!(out, "{name}{{name=\"{}\"{role}}} {value}", escape_label(label))
                 }),
                 Value::Timer(sample) => write_summary(&mut out, &name, &sample.total_summary(), 1000.0),
                 Value::Sample(sample) => write_summary(&mut out, &name, &sample.total_summary(), 1.0),

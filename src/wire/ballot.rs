@@ -1,4 +1,4 @@
-//! Messages of elections (`node/leader.rs`). They exist only in the native dialect.
+//! Messages of elections (`election.rs`). They exist only in the native dialect.
 
 use crate::model::{NodeName, Text};
 use serde::{Deserialize, Serialize};
@@ -39,6 +39,22 @@ pub enum BallotKind {
     },
     /// Releases the receiver's vote before it expires, so that the receiver can vote for another candidate.
     Release(Turn),
+    /// Tells a voter the sender's settings, so that it can warn about a difference.
+    Settings {
+        settings: SharedSettings,
+        /// Whether the receiver has to respond with its own settings.
+        wants_response: bool,
+    },
+}
+
+/// Settings of an election that have to be the same on all voters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SharedSettings {
+    /// The setting `voters`, or 0 if it is missing.
+    pub voters: u32,
+    /// Duration of the lease, in milliseconds. It is 0 for a witness, whose times do not matter.
+    pub lease_ms: u32,
+    pub stop_time_ms: u32,
 }
 
 /// Offer of a voter to become the leader.

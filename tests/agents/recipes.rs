@@ -2,18 +2,17 @@
 
 mod release;
 
-use crate::harness::machine::{stall_since, start_stall_detector};
 use crate::harness::netns::Hosts;
 use crate::harness::notes::skip;
 use crate::harness::peers::tool;
 use crate::harness::virtual_host::{MAX_LINES, Machine, boot, examples, responding_hosts};
 use crate::harness::{
-    Agent, Scratch, check_throughout, command, last_logs, run, run_command, serf, soon, wait_until, within,
+    Agent, Scratch, check_throughout, command, run, run_command, serf, soon, wait_until, within,
 };
 use std::fs;
 use std::path::Path;
 use std::process::Stdio;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Heading of the recipe for deploys.
 const DEPLOY: &str = "A deploy, one host after the other";
@@ -141,84 +140,6 @@ fn a_proxy_serves_the_status_page_and_checks_the_agent() {
         check_throughout(Duration::from_secs(1), "the proxy responds", || get("/healthz").map(drop));
         assert!(get("/members").unwrap().contains("\"n1\""));
     }
-}
-
-#[test]
-fn floating_address_belongs_to_one_host_and_never_to_both_sides_of_a_split() {
-    if tool("arping").is_none() {
-        return;
-    }
-    let Some(hosts) = Hosts::claim(3) else { return };
-    let machines: [Machine; 3] = boot(&hosts);
-    let [_rights, script, config, check, _ipv6] = steps("A floating address");
-    for machine in &machines {
-        machine.write("etc/serf/vip.sh", &script);
-        machine.write("etc/serf/vip.json", &config.replace(r#""voters""#, r#""check": "web", "voters""#));
-        machine.write("etc/serf/web.json", &check.replace("pidof nginx", "test ! -e /run/down"));
-    }
-    let holders = hosts.watch_address(hosts.ip(100));
-    let mut agents: Vec<Agent> = (1..)
-        .zip(&machines)
-        .map(|(number, machine)| machine.agent(&hosts, number, &["-config-dir=/etc/serf"]))
-        .collect();
-    let holder = || {
-        let history = holders.history();
-        assert!(history.iter().all(|hosts| hosts.len() < 2), "two holders: {history:?}\n{}", last_logs());
-        history.last().and_then(|hosts| hosts.first().copied())
-    };
-    let wait_for = |expected: &[u8]| {
-        wait_until(soon(), &format!("one of the hosts {expected:?} has the address"), || {
-            let found = holder();
-            found.filter(|host| expected.contains(host)).ok_or(format!("{found:?}"))
-        })
-    };
-    wait_for(&[1, 2, 3]);
-    // The task moves to the host that will be separated from the others.
-    for other in &agents[1..] {
-        other.ctl(&["tags", "-set=vip=maintenance"]).expect_success();
-    }
-    wait_for(&[1]);
-    for other in &agents[1..] {
-        other.ctl(&["tags", "-delete=vip"]).expect_success();
-    }
-    let changes = holders.history().len();
-    machines[0].run("ip addr flush dev eth0 to 10.99.0.100");
-    wait_until(soon(), "the leader adds the address again", || match holders.history() {
-        history if history.len() >= changes + 2 => Ok(()),
-        history => Err(format!("{history:?}")),
-    });
-    wait_for(&[1]);
-    start_stall_detector();
-    let start = Instant::now();
-    hosts.disconnect_switches();
-    let next = wait_for(&[2, 3]);
-    let changes = holders.history().len();
-    hosts.reconnect_switches();
-    check_throughout(Duration::from_secs(8), "the address stays where it is", || {
-        let later = holders.history().split_off(changes);
-        // The address expires if a stall delays its renewal by a second.
-        let has_only_expired =
-            stall_since(start).is_some() && later.iter().flatten().all(|host| *host == next);
-        if later.is_empty() || has_only_expired { Ok(()) } else { Err(format!("{later:?}")) }
-    });
-    // The kernel removes the address before another host takes it, if the agent no longer renews it.
-    let other = if next == 2 { 3 } else { 2 };
-    agents[usize::from(next) - 1].kill();
-    let unhealthy = wait_for(&[1, other]);
-    machines[usize::from(unhealthy) - 1].run("touch /run/down");
-    wait_for(&[if unhealthy == 1 { other } else { 1 }]);
-    // The script fails on an interface without a link, and the address is never a source address.
-    let on_spare = |script: &str| format!("set -- start; {}", script.replace("eth0", "spare"));
-    machines[0].run("ip link add spare up type veth peer name plug");
-    assert!(machines[0].try_run(&on_spare(&script)).is_err());
-    machines[0].run("ip link set plug up; ip addr add fd00::1/64 dev spare nodad");
-    let ipv6 = on_spare(&script)
-        .replace("10.99.0.100 prefix=32", "fd00::100 prefix=128")
-        .replace("arping ", "true ");
-    wait_until(soon(), "the IPv6 address is usable", || {
-        machines[0].try_run(&format!("{ipv6}\nip addr show dev spare -tentative | grep fd00::100"))
-    });
-    assert!(machines[0].run("ip route get fd00::101").contains("src fd00::1 "));
 }
 
 #[test]

@@ -11,7 +11,7 @@ use serf::model::{
     Ceilings, Coordinate, Incarnation, LamportTime, MAX_ERROR, MAX_EXTENT, Member, Moment, NodeName,
     QueryKey, Status, Tags, Text, UserEvent, Versions,
 };
-use serf::wire::ballot::{Ballot, BallotKind, Offer, Turn};
+use serf::wire::ballot::{Ballot, BallotKind, Offer, SharedSettings, Turn};
 use serf::wire::coordinate;
 use serf::wire::delta::{Compare, DeltaMessage, Hello, Ids, Rows};
 use serf::wire::message::{
@@ -268,7 +268,7 @@ impl<C: Choices> Liar<'_, C> {
             Some(Ballot { process, round, .. }) => (process, round, self.moment().as_nanos()),
             None => (self.word(), self.pick(&[0, 1, 2, u32::MAX]), self.moment().as_nanos()),
         };
-        let kind = match self.choices.below(5) {
+        let kind = match self.choices.below(6) {
             0 | 1 => {
                 let (hold_ms, confirmed_ms) = (self.millis(), self.coin().then(|| self.millis()));
                 BallotKind::Request { sent, hold_ms, confirmed_ms }
@@ -278,6 +278,14 @@ impl<C: Choices> Liar<'_, C> {
                     .coin()
                     .then(|| Offer { priority: self.pick(&[0, 1, u32::MAX]), is_steady: self.coin() });
                 BallotKind::Response { sent, is_granted: self.coin(), offer }
+            }
+            4 => {
+                let settings = SharedSettings {
+                    voters: self.millis(),
+                    lease_ms: self.millis(),
+                    stop_time_ms: self.millis(),
+                };
+                BallotKind::Settings { settings, wants_response: self.coin() }
             }
             _ => BallotKind::Release(self.pick(&[Turn::ByName, Turn::First, Turn::Later])),
         };

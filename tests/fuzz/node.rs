@@ -5,18 +5,19 @@ use super::hostile::{Choices, ELECTION, Liar, Scene};
 use super::simulated::Node;
 use super::simulated::NodeSettings;
 use super::simulated::Outbox;
+use serf::election::{Candidacy, Readiness, VotingRules};
 use serf::membership::{Config, Profile, SelfDescription};
 use serf::messaging::event_filter::EventFilter;
 use serf::messaging::queries::QueryLimits;
 use serf::messaging::runs::{BatchSize, RunParams, RunProgress};
 use serf::messaging::user_events::UserEvents;
 use serf::messaging::{BroadcastKind, QueryParams};
+use serf::model::Role;
 use serf::model::{
     Ceilings, CheckFacts, JobEvent, JobId, JobResult, JobUpdate, Moment, NodeName, Status, Tags,
 };
 use serf::node::event_protocol::{EventReply, EventSettings};
 use serf::node::inputs::{EventInput, EventRequest, RequestId};
-use serf::node::leader::{Candidacy, Readiness, Role, VotingRules};
 use serf::node::snapshot::Clocks;
 use serf::node::stream_protocol::{StreamFailure, StreamId, StreamPurpose};
 use serf::wire::datagram::Packer;
@@ -234,7 +235,15 @@ impl Environment {
             timeout,
         };
         let (name, readiness, role) = (ELECTION.into(), Readiness::Ready, Role::Standby);
-        let candidacy = Candidacy { name, rules, readiness, role, finished_term: 0 };
+        let candidacy = Candidacy {
+            name,
+            rules,
+            is_witness: false,
+            address_expires: (script.below(2) == 0).then_some(Moment::ZERO),
+            readiness,
+            role,
+            finished_term: 0,
+        };
         self.node.datagram_protocol.elections.lock().set_candidacies(vec![candidacy]);
         let tags = Tags::from_pairs([format!("{ELECTION}=standby")]).expect("a small tag");
         self.node.set_tags(tags, self.now, out).expect("a small tag");

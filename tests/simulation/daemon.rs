@@ -5,9 +5,8 @@ use crate::host::{CHECK, Fact, Host, HostId};
 use crate::node::Node;
 use crate::process::Pid;
 use crate::world::{Event, Start, World};
-use serf::model::{HostFacts, JobEvent, JobId, JobResult, JobUpdate, Moment, Tags, Text};
+use serf::model::{HostFacts, JobEvent, JobId, JobResult, JobUpdate, Moment, Role, Tags, Text};
 use serf::node::inputs::EventInput;
-use serf::node::leader::{ElectionResult, Role};
 use serf::scripts::{
     Action, DrainMap, ElectionScript, OwnTags, RunEnd, ScriptConfig, ScriptId, ScriptInput, Scripts,
     initial_tags,
@@ -89,7 +88,7 @@ impl World {
                 host.drains.clone(),
                 host.runs.iter().filter_map(|run| run.record.clone()).collect(),
             );
-            host.runs.iter_mut().for_each(|run| run.owner = Some(pid));
+            host.runs.iter_mut().filter(|run| run.record.is_some()).for_each(|run| run.owner = Some(pid));
             for run in host.runs.iter_mut().filter(|run| run.has_ended) {
                 run.owner = None;
                 scripts.finish_run(
@@ -214,7 +213,12 @@ impl World {
         let actions = scripts.tick(&results, now, &mut self.rng);
         let mut is_busy = !actions.is_empty();
         for action in actions {
-            self.execute_action(at, action, scripts, results.first());
+            self.execute_action(at, action, scripts);
+        }
+        if let Some(votes) = results.first().filter(|_| self.hosts[at].has_stuck_stop()) {
+            // Nobody can stop such a host. The guarantee covers only the time for which it holds its votes.
+            let (limit, host) = (self.processes[pid].clock.global(votes.held_until), &mut self.hosts[at]);
+            (host.effect_limit, host.is_unattended) = (host.effect_limit.max(limit), true);
         }
         if elections.lock().set_candidacies(scripts.candidacies()) {
             is_busy = true;
@@ -226,29 +230,35 @@ impl World {
             || elections.lock().election_results() != results
     }
 
-    fn execute_action(
-        &mut self,
-        at: HostId,
-        action: Action,
-        scripts: &mut Scripts,
-        vote: Option<&ElectionResult>,
-    ) {
+    fn execute_action(&mut self, at: HostId, action: Action, scripts: &mut Scripts) {
         let (pid, clock) = (self.hosts[at].pid, self.processes[self.hosts[at].pid].clock);
         if !matches!(&action, Action::Start(launch) if matches!(launch.id, ScriptId::Check(_))) {
             self.trace(|| format!("{}: {:.300}", self.hosts[at].name, format!("{action:?}")));
         }
         let input = match action {
             Action::Start(launch) => {
-                match (&launch.id, vote.zip(scripts.candidacies().first())) {
-                    (ScriptId::Job(id, _), _) => scripts.confirm_start(*id),
-                    (ScriptId::Election(_, ElectionScript::Start), Some((vote, candidacy))) => {
-                        // The longest time that the manual permits: `stop_time` and three quarters of the lease.
-                        let lifetime = candidacy.rules.stop_time + vote.lease_until.since(vote.start_until);
-                        self.hosts[at].effect_limit = clock.global(clock.local(self.now) + lifetime);
+                match launch.id {
+                    ScriptId::Job(id, _) => scripts.confirm_start(id),
+                    ScriptId::Election(..) if self.hosts[at].cannot_launch => {
+                        self.tally.count("scripts that could not be launched");
+                        return scripts.finish_run(
+                            &launch.id,
+                            RunEnd::not_started("no files".into()),
+                            clock.local(self.now),
+                        );
+                    }
+                    ScriptId::Election(_, ElectionScript::Start) => {
+                        // The longest time that the manual permits.
+                        self.hosts[at].effect_limit =
+                            launch.held_until.map_or(Moment::ZERO, |at| clock.global(at));
                     }
                     _ => {}
                 }
                 return self.start_script(at, launch);
+            }
+            Action::Address(task) => {
+                let result = self.hosts[at].execute_address_step(task.step, clock, self.now);
+                return scripts.finish_address_step(&task, result, clock.local(self.now));
             }
             Action::Interrupt(id) => {
                 for run in self.hosts[at].runs.iter_mut().filter(|run| run.id == id) {

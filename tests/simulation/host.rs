@@ -2,12 +2,16 @@
 //! contains the agent's side.
 
 use crate::daemon::{Daemon, Signal};
-use crate::process::Pid;
+use crate::process::{Pid, ProcessClock};
 use crate::releases::Release;
 use crate::world::{Event, World};
+use serf::election::ADDRESS_EXPIRY_DELAY;
 use serf::membership::Config;
 use serf::model::{self, JobId, JobOutcome, JobRecord, JobResult, Moment, NodeName, Tags};
-use serf::scripts::{Check, DrainMap, ElectionConfig, ElectionScript, EventScript, Launch, ScriptId};
+use serf::scripts::{
+    AddressResult, AddressStep, Check, DrainMap, ElectionConfig, ElectionScript, EventScript, Launch,
+    ScriptId, address_lifetime,
+};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -91,6 +95,10 @@ pub(crate) struct Host {
     pub start_fails: bool,
     pub start_takes: Duration,
     pub stop_takes: Duration,
+    /// Whether the scripts of the election cannot be launched.
+    pub cannot_launch: bool,
+    /// Whether the interface of the floating address has a link.
+    pub has_link: bool,
 
     /// Whether the election's `start` has begun and its `stop` has not ended.
     pub has_effect: bool,
@@ -99,6 +107,10 @@ pub(crate) struct Host {
     /// Whether the agent was killed or paused since the last `start`. The effect then ends by itself at `effect_limit`,
     /// which is a condition of the guarantee.
     pub is_unattended: bool,
+    /// Time of the world at which the kernel removes the floating address.
+    pub address_until: Moment,
+    /// Number of times that the floating address has been announced.
+    pub announcements: u32,
     /// Scripts that are running, or whose outcomes an agent may still read.
     pub runs: Vec<ScriptRun>,
 }
@@ -127,6 +139,10 @@ impl Host {
             start_fails: false,
             start_takes: Duration::from_millis(50),
             stop_takes: Duration::from_millis(50),
+            cannot_launch: false,
+            has_link: true,
+            address_until: Moment::ZERO,
+            announcements: 0,
             has_effect: false,
             effect_limit: Moment::ZERO,
             is_unattended: false,
@@ -139,10 +155,44 @@ impl Host {
         self.has_snapshot && self.release == Release::Current
     }
 
-    /// Records the end of the agent. Only the scripts of jobs go on.
+    /// Returns whether the election's `stop` cannot be launched, or takes longer than `stop_time`.
+    pub(crate) fn has_stuck_stop(&self) -> bool {
+        let is_stuck = |run: &ScriptRun| {
+            matches!(run.id, ScriptId::Election(_, ElectionScript::Stop))
+                && run.outcome.result == JobResult::Timeout
+        };
+        self.cannot_launch || self.runs.iter().any(is_stuck)
+    }
+
+    /// Acts as the kernel does, and lets an address expire as late as the kernel may.
+    pub(crate) fn execute_address_step(
+        &mut self,
+        step: AddressStep,
+        clock: ProcessClock,
+        now: Moment,
+    ) -> AddressResult {
+        match step {
+            AddressStep::Remove => self.address_until = Moment::ZERO,
+            _ if !self.has_link => return AddressResult::Unfit("no link"),
+            AddressStep::Inspect => {}
+            AddressStep::Hold { held_until, announces } => {
+                let (lifetime, was_missing) =
+                    (address_lifetime(held_until, clock.local(now)), self.address_until <= now);
+                assert!(!lifetime.is_zero(), "the kernel refuses an address without a lifetime");
+                self.address_until = clock.global(clock.local(now) + lifetime + ADDRESS_EXPIRY_DELAY);
+                self.announcements += u32::from(announces || was_missing);
+                return AddressResult::Held { lifetime, was_missing };
+            }
+        }
+        AddressResult::Done
+    }
+
+    /// Records the end of the agent. Only the scripts of jobs and the `stop` script go on.
     pub(crate) fn end_agent(&mut self) {
         (self.daemon, self.is_unattended) = (None, true);
-        self.runs.retain(|run| run.record.is_some() || run.is_job() && !run.has_ended);
+        let goes_on =
+            |run: &ScriptRun| run.is_job() || matches!(run.id, ScriptId::Election(_, ElectionScript::Stop));
+        self.runs.retain(|run| run.record.is_some() || goes_on(run) && !run.has_ended);
         self.runs.iter_mut().for_each(|run| run.owner = None);
     }
 }
@@ -189,7 +239,8 @@ impl World {
         }
         self.signal(at, Signal::Kill);
         self.cut_off_jobs(at, JobResult::Lost.with_message(""));
-        self.hosts[at].has_effect = false;
+        self.hosts[at].runs.retain(ScriptRun::is_job);
+        (self.hosts[at].has_effect, self.hosts[at].address_until) = (false, Moment::ZERO);
         self.hosts[at].boot += 1;
     }
 

@@ -6,8 +6,9 @@ mod random_faults;
 use crate::host::Host;
 use crate::network::NetworkFaults;
 use crate::setup::{lan, percentiles};
-use contest::{Contest, MS, S, election};
-use serf::model::{Moment, NodeName, Versions};
+use contest::{Contest, MS, S, add_address, election};
+use serf::membership::Config;
+use serf::model::{Moment, NodeName, Role, Versions};
 use serf::scripts::{ElectionConfig, ScriptId};
 use std::time::Duration;
 
@@ -164,6 +165,60 @@ const OPERATIONS: &[Scenario] = &[
                 "the agent does not end"
             );
         }
+    }),
+    scenario("`stop` cannot be launched for a while", &[3], 100, |contest, leader, _| {
+        contest.reload(leader, |host| (host.cannot_launch, host.maintenance) = (true, Some("vip")));
+        contest.run_for(S(10));
+        assert_eq!(contest.leaders(), [leader]);
+        contest.world.hosts[leader].cannot_launch = false;
+        contest.run_for(MS(400));
+        assert_ne!(contest.leader(), leader);
+    }),
+    scenario("the first releases are lost", &[3], 800, |contest, leader, others| {
+        contest.reload(leader, |host| config(host).rules.stop_time = S(15));
+        contest.run_for(S(20));
+        contest.cut(&[leader], others, MS(400));
+        contest.reload(leader, |host| host.maintenance = Some("vip"));
+    }),
+    scenario(
+        "the first release of a leader that shuts down is lost",
+        &[3],
+        200,
+        |contest, leader, others| {
+            contest.cut(&[leader], others, MS(100));
+            contest.shut_down(leader, false);
+        },
+    ),
+    with_voters(scenario(
+        "standbys restart as soon as the previous one shows `standby`",
+        &[3],
+        0,
+        |contest, _, others| {
+            for at in [others, others].concat() {
+                contest.shut_down(at, false);
+                while contest.world.is_running(at) {
+                    contest.step();
+                }
+                contest.boot(at, true);
+                while contest.status(at).is_none_or(|status| status.role != Role::Standby) {
+                    contest.step();
+                }
+            }
+        },
+    )),
+    scenario("the link of a higher priority comes and goes", &[3], 0, |contest, _, others| {
+        contest.split(&[others[0]], S(8));
+        contest.reload(others[0], |host| config(host).rules.priority = 1);
+        for _ in 0..5 {
+            contest.run_for(S(8) + S(4));
+            contest.split(&[others[0]], S(8));
+        }
+        contest.reload(others[0], |host| config(host).rules.priority = 0);
+    }),
+    scenario("a higher priority reaches only the leader", &[5], 0, |contest, _, others| {
+        contest.cut(&others[..1], &others[1..], S(100));
+        contest.reload(others[0], |host| config(host).rules.priority = 1);
+        contest.run_for(S(60));
     }),
     scenario("maintenance", &[2, 5], 100, |contest, leader, _| {
         contest.reload(leader, |host| host.maintenance = Some("vip"))
@@ -350,4 +405,65 @@ fn leader_that_is_cut_off_and_then_killed_does_not_overlap_with_the_next() {
         contest.run_for(S(10));
         assert!(contest.leader() != leader && contest.terms() == 2, "{}", contest.describe());
     }
+}
+
+/// Creates a cluster of three members whose election has an address and no scripts.
+fn with_address(seed: u64, settings: Config) -> Contest {
+    let mut contest = Contest::new(seed, settings);
+    for number in 0..3 {
+        contest.add_host(&format!("m{number}"), Some(election(Some(3))), |host| {
+            add_address(config(host), false)
+        });
+    }
+    while contest.leaders().is_empty() {
+        contest.step();
+    }
+    contest.run_for(S(3) + MS(100 * seed));
+    contest.vacant = Duration::ZERO;
+    contest
+}
+
+#[test]
+fn address_expires_before_the_next_leader_adds_it() {
+    let detection = |millis| lan().with_detection_time(MS(millis));
+    for (settings, limit) in
+        [(lan(), 2500), (detection(1000), 2300), (detection(500), 2300), (detection(20_000), 9000)]
+    {
+        let takeover = |seed| {
+            let mut contest = with_address(seed, settings.clone());
+            let leader = contest.leader();
+            contest.run_for(S(20));
+            assert_eq!(contest.vacant, Duration::ZERO, "the address has lapsed");
+            if seed % 2 == 0 {
+                contest.kill(leader)
+            } else {
+                contest.pause(leader, S(1000))
+            }
+            contest.run_for(S(12));
+            assert_ne!(contest.leader(), leader);
+            contest.vacant.as_millis()
+        };
+        let times: Vec<u128> = (0..10).map(takeover).collect();
+        println!("address taken over after (ms) {}", percentiles(times.clone()));
+        assert!(times.iter().all(|time| *time <= limit), "{times:?}");
+    }
+}
+
+#[test]
+fn address_is_announced_after_a_takeover_and_a_partition_and_moves_with_the_link() {
+    let mut contest = with_address(0, lan());
+    let (leader, other) = (contest.leader(), contest.all_but(&[contest.leader()])[0]);
+    assert!(contest.world.hosts[leader].announcements >= 4);
+    contest.split(&[other], S(70));
+    contest.run_for(S(69));
+    let before = contest.world.hosts[leader].announcements;
+    contest.run_for(S(5));
+    assert!(contest.world.hosts[leader].announcements >= before + 3);
+    contest.world.hosts[leader].has_link = false;
+    contest.run_for(MS(700));
+    assert!(contest.leader() != leader && contest.vacant <= MS(100), "{}", contest.describe());
+    assert_eq!(
+        contest.status(leader).map(|status| (status.role, status.reason)),
+        Some((Role::Failed, "no link"))
+    );
 }

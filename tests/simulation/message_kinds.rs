@@ -81,6 +81,8 @@ impl Coverage {
             BallotKind::Response { offer: Some(_), .. },
             BallotKind::Response { offer: None, .. },
             BallotKind::Release(turn) => cover!(self, turn, Turn::ByName, Turn::First, Turn::Later),
+            BallotKind::Settings { wants_response: true, .. },
+            BallotKind::Settings { wants_response: false, .. },
         }
     }
 

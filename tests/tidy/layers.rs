@@ -10,6 +10,7 @@ const LAYERS: &[&str] = &[
     "wire",
     "membership",
     "messaging",
+    "election",
     "node",
     "scripts",
     "dns",

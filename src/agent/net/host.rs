@@ -1,6 +1,7 @@
 //! Network configuration of this host: the addresses of its interfaces, and its default routes.
 
 use crate::model::canonical_ip;
+use crate::system::netlink::Netlink;
 use std::io;
 use std::net::IpAddr;
 
@@ -25,8 +26,12 @@ pub(crate) struct Host {
 impl Host {
     /// Reads the network configuration of the host that this process runs on.
     pub(crate) fn detect() -> io::Result<Host> {
+        // A floating address moves to other hosts, so the agent must not choose it as its own.
+        let all = Netlink::open().and_then(|mut netlink| netlink.addresses()).unwrap_or_default();
+        let is_floating = |ip| all.iter().any(|address| address.is_floating && address.network.ip == ip);
         let addrs: Vec<InterfaceAddr> = if_addrs::get_if_addrs()?
             .into_iter()
+            .filter(|i| !is_floating(i.ip()))
             .map(|i| InterfaceAddr { ip: canonical_ip(i.ip()), up: i.is_oper_up(), interface: i.name })
             .collect();
         // The files in `/sys` and `/proc` exist only on Linux. On other systems, no interface is preferred, and an

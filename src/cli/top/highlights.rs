@@ -1,19 +1,13 @@
 //! Finds failing checks and leaders in the tags of the members.
 //!
 //! Members publish checks and elections as ordinary tags, such as `web=critical` and `primary=active`. Such tags are
-//! recognised by comparing their values across the cluster. For example, `state=active` on all hosts is not an
-//! election, which has only one leader. The status page (`status.html`) applies the same rules.
+//! recognised by comparing their values across the cluster. The status page (`status.html`) applies the same rules.
 
 use super::screen::Style;
 use crate::model::compact;
-use crate::model::{Status, Text};
+use crate::model::{CHECK_RESULTS, Role, Status, Text, looks_like_election};
 use crate::rpc::record::MemberInfo;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// Values other than `passing` that a health check can publish in its tag.
-const OTHER_CHECK_STATES: [&str; 4] = ["warning", "critical", "maintenance", crate::model::DRAINED];
-/// Roles that a member can publish in the tag of an election.
-const ROLES: [&str; 7] = ["standby", "changing", "active", "isolated", "failed", "witness", "maintenance"];
 
 /// Reason to highlight a tag. The variants are ordered by urgency.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -51,13 +45,10 @@ impl SpecialTags {
             let count = |words: &[&str]| {
                 values.iter().filter(|value| words.iter().any(|word| ***value == *word)).count()
             };
-            let has_only = |words: &[&str]| count(words) == values.len();
-            if count(&["passing"]) > 0 || has_only(&OTHER_CHECK_STATES) {
+            let others = count(&CHECK_RESULTS) + count(&[Role::Maintenance.as_str()]);
+            if count(&["passing"]) > 0 || others == values.len() {
                 special.checks.insert(tag.clone());
-            } else if values.len() > 1
-                && has_only(&ROLES)
-                && (count(&["active"]) == 1 || !has_only(&["active", "maintenance"]))
-            {
+            } else if looks_like_election(&values) {
                 special.elections.insert(tag.clone());
             }
         }
@@ -73,7 +64,9 @@ impl SpecialTags {
         let highlight = |(tag, value): (&Text, &Text)| match value.as_bytes() {
             b"critical" if self.checks.contains(tag) => Some((Highlight::Critical, tag.clone())),
             b"warning" if self.checks.contains(tag) => Some((Highlight::Warning, tag.clone())),
-            b"active" if self.elections.contains(tag) => Some((Highlight::Leader, tag.clone())),
+            _ if *value == Role::Active.as_str() && self.elections.contains(tag) => {
+                Some((Highlight::Leader, tag.clone()))
+            }
             _ => None,
         };
         let mut highlights: Vec<_> = member.tags.iter().filter_map(highlight).collect();

@@ -1,10 +1,15 @@
 //! Explains why a shell could not run an existing script. The shell itself only reports "not found" or "permission
 //! denied".
 
+use crate::model::{Moment, Text};
+use crate::system::thread::spawn_named;
+use crossbeam_channel::{Receiver, TryRecvError};
 use rustix::fs::{Access, access};
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 /// Characters that separate the words of a shell command.
 const WORD_SEPARATORS: [char; 13] = [' ', '\t', '\n', ';', '&', '|', '(', ')', '<', '>', '\'', '"', '='];
@@ -14,12 +19,59 @@ const EXIT_NOT_EXECUTABLE: i32 = 126;
 /// Exit code of a shell if it does not find a command.
 const EXIT_NOT_FOUND: i32 = 127;
 
-/// Explains why the shell could not run a file named in `command`. Returns `None` if the exit code is neither 126 nor
-/// 127, or if no cause is found.
-pub(super) fn explain_exit_code(command: &str, code: i32) -> Option<String> {
-    if code != EXIT_NOT_EXECUTABLE && code != EXIT_NOT_FOUND {
-        return None;
+/// Maximum time for which the end of a script waits for the explanation.
+const MAX_WAIT: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// Maximum number of threads that look for an explanation. On a disk that hangs, they never end.
+const MAX_THREADS: usize = 8;
+
+static THREADS: AtomicUsize = AtomicUsize::new(0);
+
+/// Search for an explanation. It runs in a thread of its own, because it reads files, and `serf-handlers` has to be
+/// able to run the `stop` script of an election while a disk hangs.
+#[derive(Debug)]
+pub(super) struct Diagnosis {
+    result: Receiver<Vec<u8>>,
+    next_poll: Moment,
+    give_up: Moment,
+    pub(super) reason: Option<String>,
+}
+
+impl Diagnosis {
+    /// Starts the search if the exit code is 126 or 127.
+    pub(super) fn start(script: &Text, code: i32, now: Moment) -> Option<Diagnosis> {
+        if code != EXIT_NOT_EXECUTABLE && code != EXIT_NOT_FOUND
+            || THREADS.load(Ordering::Relaxed) >= MAX_THREADS
+        {
+            return None;
+        }
+        let (script, (sender, result)) = (script.clone(), crossbeam_channel::bounded(1));
+        let search = move || {
+            THREADS.fetch_add(1, Ordering::Relaxed);
+            // Sending fails if the wait has ended.
+            let _ = sender.send(explain_exit_code(&script.to_lossy(), code).unwrap_or_default().into_bytes());
+            THREADS.fetch_sub(1, Ordering::Relaxed);
+        };
+        spawn_named("serf-diagnosis", search).ok()?;
+        Some(Diagnosis { result, next_poll: now + POLL_INTERVAL, give_up: now + MAX_WAIT, reason: None })
     }
+
+    pub(super) fn deadline(&self) -> Moment {
+        self.next_poll
+    }
+
+    /// Returns whether the search has ended, or has taken too long.
+    pub(super) fn poll(&mut self, now: Moment) -> bool {
+        self.next_poll = now + POLL_INTERVAL;
+        let result = self.result.try_recv();
+        let has_ended = result != Err(TryRecvError::Empty) || now >= self.give_up;
+        self.reason = result.ok().and_then(|text| String::from_utf8(text).ok());
+        has_ended
+    }
+}
+
+/// Explains why the shell could not run a file named in `command`, if a cause is found.
+fn explain_exit_code(command: &str, code: i32) -> Option<String> {
     let files = command.split(WORD_SEPARATORS).filter(|word| word.contains('/') && Path::new(word).is_file());
     files.into_iter().find_map(|file| {
         if code == EXIT_NOT_EXECUTABLE && access(file, Access::EXEC_OK).is_err() {
@@ -73,7 +125,7 @@ mod tests {
             "/c is there, but /no/such, which is to run it, is not"
         );
         assert_eq!(fault("d", "#!/bin/sh\nexit 127\n", 0o755, "FILE"), "");
-        assert_eq!(fault("e", "#!/bin/sh\r\n", 0o644, "false FILE"), "");
+        assert!(Diagnosis::start(&"false".into(), 1, Moment::ZERO).is_none());
         fs::remove_dir_all(&dir).unwrap();
     }
 }

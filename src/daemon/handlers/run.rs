@@ -12,12 +12,12 @@
 //! agent.
 
 use super::environment::{CHECK, script_environment, script_input};
-use super::exit_code;
+use super::exit_code::Diagnosis;
 use super::job_files::JobFiles;
 use super::orphans::is_group_running;
 use super::output::{OutputTail, summarize_output};
 use crate::model::{Event, JobOutcome, JobResult, MAX_JOB_OUTPUT, Member, Moment, Text, format_duration};
-use crate::scripts::{Launch, RunEnd, ScriptId};
+use crate::scripts::{ElectionScript, Launch, RunEnd, ScriptId};
 use crate::system::children::SERVICE_MANAGER_VARIABLES;
 use crate::system::shell::{Progress, ShellProcess, shell_command};
 use crate::system::thread::spawn_named;
@@ -28,7 +28,7 @@ use mio::{Interest, Registry, Token};
 use std::io::{self, Read, Write};
 use std::os::fd::OwnedFd;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
-use std::process::{Command, ExitStatus, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 /// Run time above which an event handler is logged as slow, once per run (`warnSlow` in HashiCorp's Serf).
@@ -47,6 +47,12 @@ const MAX_LOGGED_OUTPUT: usize = 2 * 1024;
 
 /// Time after the deadline of a job at which the agent ends its keeper, which should have ended the job by then.
 const KEEPER_GRACE: Duration = Duration::from_secs(10);
+
+/// Beginning of the `start` script of an election, which waits for a line from the agent until its guard is running.
+const AWAIT_GUARD: &[u8] = b"read -r _ || { echo 'the agent could not start a second process'; exit 1; }; ";
+
+/// Script of the guard. Its input ends without a line if the agent dies.
+const GUARD: &str = "trap '' TERM; read -r _ || kill -KILL 0";
 
 /// Values that [`ScriptRun::start`] needs in addition to the [`Launch`] of the script.
 pub(crate) struct RunContext<'a> {
@@ -80,6 +86,11 @@ pub(crate) struct ScriptRun {
     started: Moment,
     slow_at: Moment,
     stop_reason: Option<StopReason>,
+    /// Process that kills the script's process group if the agent dies. Otherwise the `start` script of a dead agent
+    /// could end after the `stop` script of the next one.
+    guard: Option<Child>,
+    /// Search for the reason why the shell could not run the script.
+    diagnosis: Option<Diagnosis>,
 }
 
 /// Reason why the agent has ended a script.
@@ -108,7 +119,13 @@ impl ScriptRun {
         let (event, now) = (launch.event.as_deref(), context.now);
         let keeper = context.job_files.and_then(|files| files.keeper_command(&launch, now));
         let is_keeper = keeper.is_some();
-        let mut command = keeper.unwrap_or_else(|| shell_command(&launch.command));
+        let needs_guard = matches!(launch.id, ScriptId::Election(_, ElectionScript::Start));
+        let prefix = if needs_guard { AWAIT_GUARD } else { &[] };
+        let mut command =
+            keeper.unwrap_or_else(|| shell_command(&[prefix, launch.command.as_bytes()].concat().into()));
+        if let Some(held_until) = launch.held_until {
+            command.env("SERF_LEASE_MS", held_until.since(now).as_millis().to_string());
+        }
         for name in SERVICE_MANAGER_VARIABLES {
             command.env_remove(name);
         }
@@ -117,7 +134,7 @@ impl ScriptRun {
         );
         let deadline = if is_keeper { launch.deadline + KEEPER_GRACE } else { launch.deadline };
         let input = event.map(script_input).unwrap_or_default();
-        let run = ScriptRun::spawn(
+        let mut run = ScriptRun::spawn(
             launch.id,
             launch.command,
             command,
@@ -126,6 +143,10 @@ impl ScriptRun {
             (context.registry, context.token),
             now,
         )?;
+        if needs_guard && let Some((pipe, _)) = run.stdin.take() {
+            run.guard = spawn_guard(&run.process).ok();
+            run.stdin = write_available(pipe, run.guard.iter().map(|_| b'\n').collect());
+        }
         if event.is_some() {
             counters::HANDLERS_RUN.inc();
         }
@@ -156,7 +177,10 @@ impl ScriptRun {
         output.set_nonblocking(true)?;
         registry.register(&mut output, token, Interest::READABLE)?;
         // The input usually fits into the pipe, and is then written completely before the script starts.
-        let mut stdin = write_available(stdin, input);
+        let mut stdin = match id {
+            ScriptId::Election(_, ElectionScript::Start) => Some((stdin, input)),
+            _ => write_available(stdin, input),
+        };
         if let Some((pipe, _)) = &mut stdin {
             registry.register(pipe, token, Interest::WRITABLE)?;
         }
@@ -174,6 +198,8 @@ impl ScriptRun {
             started: now,
             slow_at: Moment::NEVER,
             stop_reason: None,
+            guard: None,
+            diagnosis: None,
         })
     }
 
@@ -190,12 +216,15 @@ impl ScriptRun {
 
     /// Returns the time at which [`ScriptRun::poll`] has to be called even if no event occurs.
     pub(crate) fn deadline(&self) -> Moment {
-        self.process.deadline().min(self.slow_at)
+        self.diagnosis.as_ref().map_or(self.process.deadline().min(self.slow_at), Diagnosis::deadline)
     }
 
     /// Transfers input and output, checks whether the script has ended, and handles expired deadlines. `children` is
     /// true if any child process of the agent has ended since the last call.
     pub(crate) fn poll(&mut self, now: Moment, children: bool) -> RunProgress {
+        if let Some(diagnosis) = &mut self.diagnosis {
+            return if diagnosis.poll(now) { RunProgress::Finished } else { RunProgress::Waiting };
+        }
         let more = self.read_output(MAX_OUTPUT_PER_POLL);
         self.write_input();
         if now >= self.slow_at {
@@ -207,7 +236,13 @@ impl ScriptRun {
             match self.process.poll(now, self.output.is_some()) {
                 Progress::Ended => {
                     self.read_output(MAX_FINAL_OUTPUT);
-                    return RunProgress::Finished;
+                    let code = self.process.exit_status().and_then(|status| status.code());
+                    self.diagnosis = code.and_then(|code| Diagnosis::start(&self.script, code, now));
+                    return if self.diagnosis.is_some() {
+                        RunProgress::Waiting
+                    } else {
+                        RunProgress::Finished
+                    };
                 }
                 Progress::Hanging if !self.is_event_handler() => return RunProgress::Finished,
                 Progress::TimedOut => self.handle_timeout(now),
@@ -231,6 +266,14 @@ impl ScriptRun {
         if self.process.terminate(now, grace) {
             self.stop_reason = Some(StopReason::Stop);
         }
+    }
+
+    /// Tells the guard of a finished run to end. Returns its process, which the caller has to reap.
+    pub(super) fn dismiss_guard(&mut self) -> Option<Child> {
+        let mut guard = self.guard.take()?;
+        // Writing fails if the guard was killed together with the script.
+        let _ = guard.stdin.take()?.write_all(b"\n");
+        Some(guard)
     }
 
     pub(super) fn is_event_handler(&self) -> bool {
@@ -296,7 +339,7 @@ impl ScriptRun {
         if self.is_event_handler() {
             metrics::SCRIPT_TIME.record_time(now.since(self.started));
             self.log_end(&outcome);
-            return RunEnd { outcome, summary: String::new() };
+            return RunEnd { outcome, ..RunEnd::default() };
         }
         let why = match (outcome.result, self.process.exit_status()) {
             (JobResult::Timeout, Some(_)) => "it takes too long".to_string(),
@@ -306,7 +349,11 @@ impl ScriptRun {
         };
         let parts = [summarize_output(&outcome.output), why].into_iter().filter(|text| !text.is_empty());
         let summary = Some(parts.collect::<Vec<_>>().join(", ")).filter(|summary| !summary.is_empty());
-        RunEnd { summary: summary.unwrap_or_else(|| describe_exit(&outcome)), outcome }
+        RunEnd {
+            summary: summary.unwrap_or_else(|| describe_exit(&outcome)),
+            outcome,
+            has_not_started: false,
+        }
     }
 
     fn outcome(&self) -> JobOutcome {
@@ -317,9 +364,7 @@ impl ScriptRun {
             }
             (None, Some(status)) => {
                 let result = if status.success() { JobResult::Ok } else { JobResult::Failed };
-                let fault = status
-                    .code()
-                    .and_then(|code| exit_code::explain_exit_code(&self.script.to_lossy(), code));
+                let fault = self.diagnosis.as_ref().and_then(|diagnosis| diagnosis.reason.clone());
                 let [exit_status, signal] = [status.code(), status.signal()].map(|n| u8::try_from(n?).ok());
                 JobOutcome { exit_status, signal, ..result.with_message(fault.unwrap_or_default()) }
             }
@@ -384,6 +429,12 @@ impl ScriptRun {
             self.stdin = write_available(pipe, bytes);
         }
     }
+}
+
+fn spawn_guard(script: &ShellProcess) -> io::Result<Child> {
+    let mut command = shell_command(&GUARD.into());
+    command.process_group(script.pid().as_raw_nonzero().get());
+    command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()
 }
 
 /// Starts a process that reads and discards a script's output, even after the agent has exited. Otherwise the script

@@ -4,9 +4,11 @@ use crate::daemon::Signal;
 use crate::host::{CHECK, Host, service_check};
 use crate::network::LinkFault;
 use crate::world::World;
+use serf::election::{ElectionStatus, VotingRules};
 use serf::membership::Config;
-use serf::node::leader::VotingRules;
-use serf::scripts::ElectionConfig;
+use serf::model::Network;
+use serf::scripts::{AddressConfig, ElectionConfig};
+use std::sync::Arc;
 use std::time::Duration;
 
 pub(super) const MS: fn(u64) -> Duration = Duration::from_millis;
@@ -19,7 +21,25 @@ pub(super) const STEP: Duration = Duration::from_millis(10);
 pub(super) fn election(voters: Option<usize>) -> ElectionConfig {
     let rules = VotingRules { voters, priority: 0, stop_time: S(1), timeout: S(5) };
     let (name, start, stop) = ("vip".into(), "start".into(), "stop".into());
-    ElectionConfig { name, start, stop, interval: S(5), check: Some(CHECK.into()), is_witness: false, rules }
+    ElectionConfig {
+        name,
+        start,
+        stop,
+        interval: S(5),
+        address: None,
+        check: Some(CHECK.into()),
+        is_witness: false,
+        rules,
+    }
+}
+
+/// Gives an election a floating address. Without scripts, the election has the settings that the address alone implies.
+pub(super) fn add_address(config: &mut ElectionConfig, has_scripts: bool) {
+    let addresses = vec![Network::single([10, 0, 0, 100].into())];
+    config.address = Some(Arc::new(AddressConfig { addresses, interface: None }));
+    if !has_scripts {
+        (config.start, config.stop, config.rules.stop_time) = Default::default();
+    }
 }
 
 impl Host {
@@ -30,6 +50,8 @@ impl Host {
             && self.maintenance.is_none()
             && !self.is_service_down
             && !self.start_fails
+            && !self.cannot_launch
+            && self.has_link
             && !self.is_stopping()
     }
 
@@ -132,9 +154,23 @@ impl Contest {
         self.world.tally.get("terms")
     }
 
-    /// Returns the hosts on which `start` has an effect.
+    /// Returns the hosts on which `start` has an effect, or which have the address.
     pub(super) fn leaders(&self) -> Vec<usize> {
-        (0..self.world.hosts.len()).filter(|at| self.world.hosts[*at].has_effect).collect()
+        let leads = |host: &Host| host.has_effect || self.world.now < host.address_until;
+        (0..self.world.hosts.len()).filter(|at| leads(&self.world.hosts[*at])).collect()
+    }
+
+    /// Returns the state of the election on a host, if it takes part.
+    pub(super) fn status(&self, at: usize) -> Option<ElectionStatus> {
+        let process = &self.world.processes[self.world.hosts[at].pid];
+        process
+            .node
+            .as_ref()?
+            .datagram_protocol
+            .elections
+            .lock()
+            .statuses(process.clock.local(self.world.now))
+            .pop()
     }
 
     pub(super) fn leader(&self) -> usize {
@@ -143,16 +179,15 @@ impl Contest {
 
     /// Returns the description of the election on each host.
     pub(super) fn describe(&self) -> String {
-        let describe = |host: &Host| {
-            let process = &self.world.processes[host.pid];
-            let now = process.clock.local(self.world.now);
-            let state = process
-                .node
-                .as_ref()
-                .map(|node| node.datagram_protocol.elections.lock().describe_elections(now));
-            format!("\n{}: {state:?}, effect {}, paused {}", host.name, host.has_effect, process.paused)
+        let describe = |(at, host): (usize, &Host)| {
+            let (state, paused) =
+                (self.status(at).map(|it| it.to_string()), self.world.processes[host.pid].paused);
+            format!(
+                "\n{}: {state:?}, effect {}, address {}, paused {paused}",
+                host.name, host.has_effect, host.address_until
+            )
         };
-        self.world.hosts.iter().map(describe).collect()
+        self.world.hosts.iter().enumerate().map(describe).collect()
     }
 
     // ---- time ----

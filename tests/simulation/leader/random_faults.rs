@@ -1,11 +1,12 @@
-//! Elections with `voters` under random faults that overlap. Two laws have to hold:
+//! Elections with `voters` under random faults that overlap. Three laws have to hold:
 //!
-//! * There are never two leaders ([`Contest::step`]).
+//! * There are never two leaders, and never two hosts with the address ([`Contest::step`]).
+//! * A leader steps down only for a member that then leads, unless a further fault occurs ([`Run::check_handover`]).
 //! * There is a leader within [`MAX_VACANCY`] whenever a majority is connected and one of its members is healthy.
 //!
 //! `SERF_SIM_RUNS=2000` runs 2,000 seeds.
 
-use super::contest::{Contest, MS, S, STEP, election};
+use super::contest::{Contest, MS, S, STEP, add_address, election};
 use crate::chaos::{run, runs};
 use crate::daemon::INTERRUPT_TIME;
 use crate::host::Host;
@@ -13,11 +14,14 @@ use crate::network::NetworkFaults;
 use crate::setup::{by_effort, lan};
 use crate::tally::Tally;
 use fastrand::Rng;
-use serf::model::{Moment, Status};
+use serf::election::HIGHER_PRIORITY;
+use serf::model::{Moment, Role, Status};
 use serf::scripts::ElectionConfig;
 use std::time::Duration;
 
 const MAX_VACANCY: Duration = Duration::from_secs(6);
+/// Time after which the members have noticed a fault. A handover that begins earlier can still suffer from it.
+const NOTICE_TIME: Duration = Duration::from_millis(2200);
 const FAULTS_PER_RUN: usize = 24;
 /// Duration of faults that last until they are repaired.
 const LONG: Duration = Duration::from_secs(1000);
@@ -32,6 +36,10 @@ struct Run {
     /// Time without a leader since the last fault, in which there should have been one.
     vacancy: Duration,
     longest_vacancy: Duration,
+    last_fault: Moment,
+    /// Leader that has stepped down for a member with a higher priority, and the time at which it did.
+    handover: Option<(usize, Moment)>,
+    was_handing_over: bool,
 }
 
 fn pick<T: Copy>(rng: &mut Rng, values: &[T]) -> T {
@@ -46,6 +54,7 @@ impl Run {
             (pick(&mut rng, &[2, 3, 3, 3, 4, 5, 5, 7]), Contest::new(seed, lan()), vec![]);
         // A lease plus `stop_time` above three seconds has to be the same on all hosts.
         let has_long_stop_time = rng.u8(..8) == 0;
+        let has_address = rng.bool();
         for number in 0..n {
             let mut config = election(Some(n));
             config.rules.priority = pick(&mut rng, &[0, 0, 0, 1, 2]);
@@ -54,6 +63,9 @@ impl Run {
             config.is_witness = number > 0 && rng.u8(..8) == 0;
             let detection_time = S(if has_long_stop_time { 5 } else { pick(&mut rng, &[1, 3, 5, 5]) });
             let longest_stop = config.rules.stop_time - INTERRUPT_TIME - STEP * 4;
+            if has_address && !config.is_witness {
+                add_address(&mut config, has_long_stop_time || seed % 3 != 0);
+            }
             elections.push(config.clone());
             contest.add_host(&format!("m{number}"), Some(config), |host| {
                 host.settings = lan().with_detection_time(detection_time);
@@ -63,7 +75,17 @@ impl Run {
             });
         }
         let (delays_end, vacancy) = Default::default();
-        Run { contest, rng, elections, delays_end, vacancy, longest_vacancy: vacancy }
+        Run {
+            contest,
+            rng,
+            elections,
+            delays_end,
+            vacancy,
+            longest_vacancy: vacancy,
+            last_fault: delays_end,
+            handover: None,
+            was_handing_over: false,
+        }
     }
 
     fn set_network(&mut self, faults: NetworkFaults) {
@@ -133,19 +155,37 @@ impl Run {
     }
 
     fn reconfigure(&mut self, at: usize) -> &'static str {
-        let faults =
-            ["maintenance", "service", "start fails", "reload", "reload", "removal", "repair", "repair"];
+        let faults = [
+            "maintenance",
+            "service",
+            "start fails",
+            "reload",
+            "reload",
+            "removal",
+            "no launch",
+            "stop hangs",
+            "link",
+            "repair",
+            "repair",
+            "repair",
+        ];
         let (fault, rng, first) = (pick(&mut self.rng, &faults), &mut self.rng, &self.elections[at]);
         self.contest.reload(at, |host| match fault {
             "maintenance" => host.maintenance = host.maintenance.xor(Some("vip")),
             "service" => host.is_service_down ^= true,
             "start fails" => host.start_fails ^= true,
+            "no launch" => host.cannot_launch ^= true,
+            "stop hangs" => host.stop_takes = LONG,
+            "link" => host.has_link ^= first.address.is_some(),
             "removal" => host.election = None,
             "reload" => {
                 let mut new = first.clone();
-                (new.start, new.stop) = (pick(rng, &["a", "b"]).into(), pick(rng, &["c", "d"]).into());
+                if !new.start.is_empty() {
+                    (new.start, new.stop) = (pick(rng, &["a", "b"]).into(), pick(rng, &["c", "d"]).into());
+                }
                 (new.interval, new.rules.priority, new.is_witness) =
                     (S(rng.u64(1..5)), rng.u32(..3), rng.u8(..5) == 0);
+                new.address.take_if(|_| new.is_witness);
                 host.election = Some(new);
             }
             _ => repair(host, first),
@@ -167,7 +207,41 @@ impl Run {
         };
         self.contest.world.trace(|| format!("FAULT {fault} at m{at}{}", self.contest.describe()));
         self.contest.world.tally.count(fault);
-        self.vacancy = Duration::ZERO;
+        (self.vacancy, self.last_fault, self.handover) = (Duration::ZERO, self.contest.world.now, None);
+    }
+
+    /// Checks that the successor of a leader that steps down has a higher priority, and comes without delay.
+    fn check_handover(&mut self) {
+        let (contest, world) = (&self.contest, &self.contest.world);
+        let priority = |at: usize| world.hosts[at].election.as_ref().map(|election| election.rules.priority);
+        let find = |is_it: fn(Role, &str) -> bool| {
+            (0..world.hosts.len()).find(|at| contest.status(*at).is_some_and(|it| is_it(it.role, it.reason)))
+        };
+        // Loss, delays, pauses and scripts that fail are faults that go on.
+        let is_calm = world.now >= self.last_fault.max(self.delays_end) + NOTICE_TIME
+            && world.network.faults.loss == 0.0
+            && world.network.faults.late == 0.0
+            && world.hosts.iter().all(|host| {
+                !host.start_fails
+                    && !host.cannot_launch
+                    && host.stop_takes != LONG
+                    && !world.processes[host.pid].paused
+            });
+        let Some((old, since)) = self.handover.filter(|_| is_calm) else {
+            let old =
+                find(|_, reason| reason == HIGHER_PRIORITY).filter(|_| is_calm && !self.was_handing_over);
+            self.was_handing_over = find(|_, reason| reason == HIGHER_PRIORITY).is_some();
+            self.handover = old.map(|old| (old, world.now));
+            return;
+        };
+        let new = find(|role, _| role == Role::Active);
+        // A leader whose `start` has failed earlier counts its own priority as 0.
+        let is_in_order = new.map_or(world.now < since + S(4), |new| new != old && priority(new) > Some(0));
+        assert!(is_in_order, "at {}, m{old} has stepped down in vain: {}", world.now, contest.describe());
+        if new.is_some() {
+            self.handover = None;
+            self.contest.world.tally.count("handovers");
+        }
     }
 
     /// Returns whether a majority with a healthy member exists in which all have joined and can reach each other.
@@ -200,9 +274,12 @@ impl Run {
         for _ in 0..length.as_millis() / INTERVAL.as_millis() {
             let (vacant, terms) = (self.contest.vacant, self.contest.terms());
             self.contest.run_for(INTERVAL);
+            self.check_handover();
             let is_working =
                 |at: &usize| self.contest.world.is_running(*at) && !self.contest.world.hosts[*at].start_fails;
-            if self.contest.leaders().iter().any(is_working) || !self.has_connected_majority() {
+            // A member whose `stop` is stuck keeps its votes on purpose.
+            let is_stuck = self.contest.world.hosts.iter().any(Host::has_stuck_stop);
+            if self.contest.leaders().iter().any(is_working) || is_stuck || !self.has_connected_majority() {
                 self.vacancy = Duration::ZERO;
             } else if terms == self.contest.terms() {
                 self.vacancy += self.contest.vacant - vacant;
@@ -220,6 +297,10 @@ impl Run {
 
 fn repair(host: &mut Host, election: &ElectionConfig) {
     (host.maintenance, host.is_service_down, host.start_fails) = (None, false, false);
+    (host.cannot_launch, host.has_link) = (false, true);
+    if host.stop_takes == LONG {
+        host.stop_takes = STEP;
+    }
     host.election = Some(election.clone());
 }
 
@@ -241,8 +322,8 @@ fn run_one(seed: u64) -> (Tally, Duration) {
             run.contest.boot(at, true);
         }
     }
-    run.vacancy = Duration::ZERO;
-    run.run_for(S(11));
+    (run.vacancy, run.last_fault, run.handover) = (Duration::ZERO, run.contest.world.now, None);
+    run.run_for(S(15));
     (run.contest.world.tally, run.longest_vacancy)
 }
 
@@ -260,6 +341,9 @@ fn never_two_leaders_and_a_connected_majority_has_one() {
         "reload",
         "removal",
         "start fails",
+        "scripts that could not be launched",
+        "stop hangs",
+        "handovers",
     ];
     run("leader::random_faults", 0..runs(by_effort(20, 60)), &expected, run_one);
 }

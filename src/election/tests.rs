@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::membership::tests::{MS, S, TestMember, addr, alive, name};
-use crate::model::{Tags, Versions};
-use crate::wire::message::{Alive, ProbeMessage};
+use crate::model::{NodeName, Tags, Versions};
+use crate::wire::message::{Alive, Message, ProbeMessage};
 
 /// A member called `me`. Its scripts end at once.
 struct Candidate {
@@ -27,7 +27,15 @@ impl Candidate {
         let elections = Elections::new(S(1), member.now);
         let rules = VotingRules { voters, priority: 0, stop_time: S(1), timeout: S(5) };
         let (role, readiness) = (Role::Standby, Readiness::Ready);
-        let candidacy = Candidacy { name: "vip".into(), rules, readiness, role, finished_term: 0 };
+        let candidacy = Candidacy {
+            name: "vip".into(),
+            rules,
+            is_witness: false,
+            address_expires: None,
+            readiness,
+            role,
+            finished_term: 0,
+        };
         let (incarnation, delay, responses) = Default::default();
         let mut candidate =
             Candidate { member, elections, candidacy, incarnation, connected, delay, responses };
@@ -70,8 +78,7 @@ impl Candidate {
             let leads = *now < election_result.lease_until;
             self.candidacy.role = if leads { Role::Active } else { Role::Standby };
             self.candidacy.finished_term = election_result.term - u32::from(leads);
-            let tag =
-                format!("vip={}", self.candidacy.role.combine_with_votes(election_result.role).as_str());
+            let tag = format!("vip={}", election_result.role.as_str());
             members.set_tags(Tags::from_pairs([tag]).unwrap(), *now, &mut Effects::default()).unwrap();
             sent += effects.transmits.len();
             effects.transmits.into_iter().for_each(|transmit| self.respond(transmit));
@@ -121,7 +128,7 @@ impl Candidate {
     }
 
     fn description(&self) -> String {
-        self.elections.describe_elections(self.member.now)[&b"vip"[..]].to_string()
+        self.elections.statuses(self.member.now)[0].to_string()
     }
 
     fn leads(&self) -> bool {
@@ -165,10 +172,10 @@ fn voter_supports_one_process_at_a_time() {
 fn member_leads_while_it_has_a_quorum() {
     let mut me = Candidate::with(Some(3), &[("w1", "standby"), ("w2", "witness")]);
     assert_eq!(me.run(S(3)), 0);
-    assert_eq!(me.description(), "standby: 3 of 3 voters respond: the agent has just started");
+    assert_eq!(me.description(), "starting: 3 of 3 voters respond: the agent has just started");
     me.run(MS(200));
     assert_eq!(me.description(), "active: 3 of 3 voters respond");
-    assert_eq!(me.run(S(10)), 40, "two requests per second to each voter");
+    assert_eq!(me.run(S(10)), 44, "each voter gets two requests per second, and the settings twice");
     me.connected = vec!["w2"];
     me.run(S(10));
     assert_eq!(me.description(), "active: 2 of 3 voters respond");
@@ -176,9 +183,7 @@ fn member_leads_while_it_has_a_quorum() {
     let before = me.member.now;
     me.run(MS(1450));
     // A description that is requested before the next step does not rely on the outdated role.
-    assert!(
-        me.leads() && me.elections.describe_elections(before + S(2))[&b"vip"[..]].starts_with("changing")
-    );
+    assert!(me.leads() && me.elections.statuses(before + S(2))[0].role == Role::Changing);
     me.run(S(10));
     assert_eq!(me.description(), "standby: 1 of 3 voters respond: waits for votes");
     ["w1", "w2"].into_iter().for_each(|node| me.member.dead(node, me.incarnation, "x"));
@@ -268,4 +273,57 @@ fn first_leader_by_name_continues_after_two_halves_have_merged() {
     assert!(me.leads(), "the other member may be about to stop");
     me.run(MS(150));
     assert!(!me.leads());
+}
+
+#[test]
+fn check_is_no_voter_and_other_mistakes_cause_warnings() {
+    let mut me = Candidate::with(Some(3), &[("w1", "witness"), ("x", "passing"), ("y", "drained")]);
+    me.run(S(4));
+    let warnings = |me: &mut Candidate| {
+        me.run(MS(100));
+        me.elections.statuses(me.member.now).remove(0).warnings.join("\n")
+    };
+    assert_eq!(
+        (me.description(), warnings(&mut me)),
+        ("active: 2 of 3 voters respond".into(), String::new())
+    );
+    me.see("x", "yes");
+    assert!(warnings(&mut me).starts_with("'x' counts as a voter because of its tag 'vip'"));
+    me.see("x", "standby");
+    me.see("y", "excluded");
+    assert!(warnings(&mut me).starts_with("4 members vote, but \"voters\" is 3"));
+    me.see("y", "critical");
+    let mut tell = |voters, lease_ms, stop_time_ms| {
+        let settings = crate::wire::ballot::SharedSettings { voters, lease_ms, stop_time_ms };
+        me.receive("x", 0, BallotKind::Settings { settings, wants_response: false });
+        warnings(&mut me)
+    };
+    assert_eq!(
+        [tell(3, 2000, 1000), tell(3, 0, 5), tell(0, 0, 5)],
+        ["", "", ""],
+        "times of witnesses do not matter"
+    );
+    assert!(tell(5, 0, 0).starts_with("'x' has \"voters\" 5, but this member has \"voters\" 3"));
+    assert!(
+        tell(3, 400, 1000).contains("a lease of 400ms") && tell(3, 2000, 9000).contains("\"stop_time\" 9s")
+    );
+    me.run(S(20));
+    assert_eq!(warnings(&mut me), "", "the member no longer sends these settings");
+}
+
+#[test]
+fn voter_names_the_leader_that_the_votes_confirm() {
+    let mut me = Candidate::with(Some(3), &[("a", "active"), ("b", "standby"), ("c", "standby")]);
+    me.candidacy.readiness = Readiness::Excluded("excluded");
+    me.run(S(10));
+    let mut leader_after = |millis, from, confirmed_ms| {
+        me.member.now += MS(millis);
+        me.receive(from, 1, BallotKind::Request { sent: 0, hold_ms: 3000, confirmed_ms });
+        me.elections.statuses(me.member.now)[0].leader.as_ref().map(NodeName::to_string).unwrap_or_default()
+    };
+    assert_eq!(leader_after(0, "b", None), "", "neither a tag nor a request makes a leader");
+    assert_eq!([leader_after(0, "b", Some(100)), leader_after(2800, "c", None)], ["b", "b"]);
+    assert_eq!([leader_after(200, "c", None), leader_after(100, "c", Some(0))], ["", "c"]);
+    assert_eq!(leader_after(100, "b", Some(1900)), "c", "the previous leader has woken up");
+    assert_eq!(leader_after(100, "c", None), "");
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 /// Minimum delay between the start of the agent and its first vote. It equals the default lease plus the default
 /// `stop_time`. Even if this agent is configured with shorter times, it may have voted for a candidate with the default
 /// settings before it restarted, and that vote has to expire first.
-const MIN_STARTUP_VOTING_DELAY: Duration = Duration::from_secs(3);
+pub(super) const MIN_STARTUP_VOTING_DELAY: Duration = Duration::from_secs(3);
 
 /// The most recent vote that this member has cast in an election.
 #[derive(Debug)]

@@ -1,15 +1,31 @@
 //! The voters of an election, and their responses to this member.
 
-use super::roles::Role;
-use crate::membership::Members;
-use crate::model::{Moment, NodeName, Status, Text};
-use crate::wire::ballot::Offer;
+use crate::membership::{Members, Row};
+use crate::model::{CHECK_RESULTS, Moment, NodeName, Role, Status, Text};
+use crate::wire::ballot::{Offer, SharedSettings};
+use std::time::Duration;
+
+/// Minimum time for which a member has to be healthy and in contact with a majority before it replaces a leader with a
+/// lower priority.
+pub(super) const STEADY_TIME: Duration = Duration::from_secs(5);
+
+/// Returns the value of a member's tag for an election, if the member is a voter. The result of a health check that has
+/// the name of the election does not make a voter.
+pub(super) fn voter_tag(row: &Row, election: &Text) -> Option<Text> {
+    // Most members of a large cluster do not take part in the election. Search the raw bytes for its name first, which
+    // is faster than decoding the tags.
+    let name = election.as_bytes();
+    row.meta.as_bytes().windows(name.len().max(1)).find(|part| *part == name)?;
+    row.meta.tags().0.remove(name).filter(|value| CHECK_RESULTS.iter().all(|result| *value != *result))
+}
 
 /// Another member with the tag of the election.
 #[derive(Debug)]
 pub(super) struct Peer {
     pub(super) name: NodeName,
     pub(super) role: Role,
+    /// Whether the value of the member's tag is no role. Such a member counts as a witness.
+    pub(super) has_foreign_tag: bool,
     pub(super) has_failed: bool,
     /// Whether the member supports votes. HashiCorp's agents and earlier releases only respond to pings.
     pub(super) can_vote: bool,
@@ -33,6 +49,10 @@ pub(super) struct PeerRecord {
     pub(super) granted: Option<Moment>,
     /// The member's offer to become the leader, from its latest response.
     pub(super) offer: Option<Offer>,
+    /// Time since which the member has responded without an interruption.
+    pub(super) responds_since: Moment,
+    /// The member's settings, and the time at which they arrived.
+    pub(super) settings: Option<(SharedSettings, Moment)>,
 }
 
 #[derive(Debug, Default)]
@@ -43,6 +63,8 @@ pub(super) struct Group {
     pub(super) published: Option<Role>,
     /// Time at which this member last voted for itself in this round.
     pub(super) own_vote: Option<Moment>,
+    /// See [`ElectionResult::reunions`](super::ElectionResult::reunions).
+    pub(super) reunions: u32,
 }
 
 impl Group {
@@ -54,11 +76,12 @@ impl Group {
         members: &Members,
         now: Moment,
     ) {
-        self.published = Role::from_member_tags(members.local_row(), election);
+        self.published = voter_tag(members.local_row(), election).as_ref().and_then(Role::from_tag);
         let others =
             members.rows().filter(|row| row.name != *members.local_name() && row.status() != Status::Left);
         let peers = others.filter_map(|row| {
-            let role = Role::from_member_tags(row, election)?;
+            let published = Role::from_tag(&voter_tag(row, election)?);
+            let role = published.unwrap_or(Role::Witness);
             let new = PeerRecord { since: now, role_since: now, ..PeerRecord::default() };
             let mut record = self.peer(&row.name).map_or(new, |known| match known.role == role {
                 true => known.record,
@@ -71,6 +94,7 @@ impl Group {
             Some(Peer {
                 name: row.name.clone(),
                 role,
+                has_foreign_tag: published.is_none(),
                 has_failed,
                 can_vote: row.versions.supports_votes(),
                 record,
@@ -92,6 +116,11 @@ impl Group {
         self.peers.get(self.peers.binary_search_by(|peer| peer.name.cmp(name)).ok()?)
     }
 
+    pub(super) fn record_mut(&mut self, name: &NodeName) -> Option<&mut PeerRecord> {
+        let at = self.peers.binary_search_by(|peer| peer.name.cmp(name)).ok()?;
+        self.peers.get_mut(at).map(|peer| &mut peer.record)
+    }
+
     /// Returns the other members that vote.
     pub(super) fn voters(&self) -> impl Iterator<Item = &Peer> {
         self.peers.iter().filter(|peer| !peer.record.is_replaced)
@@ -103,17 +132,12 @@ impl Group {
 
     /// Returns the other members that have not failed, and whose role is `active` or `changing`.
     pub(super) fn leadership_claimants(&self) -> impl Iterator<Item = &Peer> {
-        self.voters().filter(|peer| !peer.has_failed && matches!(peer.role, Role::Changing | Role::Active))
+        self.voters().filter(|peer| !peer.has_failed && peer.role.claims_leadership())
     }
 
     /// Returns the number of voters that have not failed, including this member.
     pub(super) fn num_alive(&self) -> usize {
         1 + self.voters().filter(|peer| !peer.has_failed).count()
-    }
-
-    /// Returns whether the group contains an agent of an earlier release that can become the leader without votes.
-    pub(super) fn has_legacy_candidate(&self) -> bool {
-        self.voters().any(|peer| !peer.can_vote && peer.role != Role::Witness)
     }
 
     /// Returns the latest time T such that `needed` voters have each granted a request sent at T or later. Only this
@@ -125,20 +149,26 @@ impl Group {
         times.get(needed.saturating_sub(1)).copied()
     }
 
-    /// Records the response of a member to a request that was sent at the time `sent`.
+    /// Records the response of a member to a request that was sent at the time `sent`. Contact with the member counts
+    /// as interrupted if it has not responded for the time `max_gap`.
     pub(super) fn record_response(
         &mut self,
         name: &NodeName,
         sent: Moment,
         is_granted: bool,
         offer: Option<Offer>,
+        max_gap: Duration,
     ) {
-        let at = self.peers.binary_search_by(|peer| peer.name.cmp(name));
-        let Some(Peer { record, .. }) = at.ok().and_then(|at| self.peers.get_mut(at)) else { return };
+        let Some(record) = self.record_mut(name) else { return };
+        let has_returned = record.responded.is_none_or(|last| sent > last + max_gap);
+        if has_returned {
+            record.responds_since = sent;
+        }
         record.granted = record.granted.max(is_granted.then_some(sent));
         if record.responded <= Some(sent) {
             (record.responded, record.offer) = (Some(sent), offer);
         }
+        self.reunions = self.reunions.wrapping_add(has_returned.into());
     }
 
     /// Forgets the votes of the previous round.
@@ -148,10 +178,13 @@ impl Group {
     }
 
     /// Returns the peer that offers to lead with the highest priority, together with that priority. Only responses to
-    /// requests sent at or after `since` count.
+    /// requests sent at or after `since` count. If `must_be_steady` is set, the peer also has to have been healthy and
+    /// responsive for [`STEADY_TIME`].
     pub(super) fn highest_priority_offer(&self, since: Moment, must_be_steady: bool) -> Option<(&Peer, u32)> {
         let offers = self.voters().filter(|peer| peer.record.responded >= Some(since)).filter_map(|peer| {
-            let offer = peer.record.offer.filter(|offer| offer.is_steady || !must_be_steady)?;
+            let has_responded = since >= peer.record.responds_since + STEADY_TIME;
+            let offer =
+                peer.record.offer.filter(|offer| offer.is_steady && has_responded || !must_be_steady)?;
             Some((peer, offer.priority))
         });
         offers.min_by_key(|(_, priority)| std::cmp::Reverse(*priority))

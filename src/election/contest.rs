@@ -1,13 +1,15 @@
 //! Rules for one election: when this member becomes the leader, stays the leader and steps down.
 
-use super::group::{Group, Peer};
-use super::roles::{Candidacy, ElectionResult, NO_QUORUM, Readiness, Role};
+use super::exchange::{Candidacy, ElectionResult, ElectionStatus, HIGHER_PRIORITY, NO_QUORUM, Readiness};
+use super::group::{Group, Peer, STEADY_TIME};
+use super::holds::Holds;
+use super::older_agents::{self, CLAIM_DELAY, Claim};
+use super::step::StepContext;
 use super::voter::{Voter, startup_voting_delay};
-use crate::membership::{Members, Row};
-use crate::model::{Moment, NodeName, Status};
+use crate::model::{Moment, NodeName, Role, Status};
+use crate::telemetry::metrics;
 use crate::wire::ballot::{Offer, Turn};
 use fastrand::Rng;
-use std::cell::Cell;
 use std::time::Duration;
 
 /// Delay between the turns of two candidates. Candidates start one after the other so that they do not split the votes.
@@ -19,22 +21,13 @@ const TURN_MARGIN: Duration = Duration::from_millis(5);
 /// Minimum time for which a candidate waits for a majority.
 const MIN_CANDIDACY_TIME: Duration = Duration::from_millis(250);
 
-/// Minimum time for which a member has to be healthy before it replaces a leader with a lower priority.
-const MIN_HEALTHY_TIME: Duration = Duration::from_secs(5);
-
 /// Time for which this member ignores priorities after yielding to a member with a higher priority. The period ends
 /// early if a leader is elected. Without it, everyone would keep yielding to a high-priority member that cannot win,
 /// and no leader would be elected.
 const HANDOVER_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Expected time until a changed tag has reached all members.
-const CLAIM_DELAY: Duration = Duration::from_millis(200);
-
-/// Minimum time between publishing the role `changing` and running the `start` script if a voter has failed. That voter
-/// may be the previous leader, and may still be running its `stop` script.
-const CLAIM_DELAY_AFTER_FAILURE: Duration = Duration::from_secs(1);
-
 const ANOTHER_LEADER: &str = "another member is the leader";
+const JUST_STARTED: &str = "the agent has just started";
 const WAITS_FOR_VOTES: &str = "waits for votes";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,33 +44,21 @@ pub(super) enum Stage {
     Resigning(&'static str),
 }
 
-/// Context of one step of the elections.
-pub(super) struct StepContext<'a> {
-    pub(super) members: &'a Members,
-    /// Time for which a vote counts after its request was sent.
-    pub(super) lease: Duration,
-    pub(super) now: Moment,
-    /// Time of the next step: the earliest future time that was passed to `has_passed`.
-    pub(super) next: Cell<Moment>,
+/// Returns whether a member waits for its turn. The tag of a member that has just begun to vote may still be `starting`.
+fn is_waiting(peer: &Peer) -> bool {
+    matches!(peer.role, Role::Standby | Role::Starting)
 }
 
-impl StepContext<'_> {
-    /// Returns whether a time has passed. If not, schedules the next step for this time.
-    pub(super) fn has_passed(&self, time: Moment) -> bool {
-        if self.now < time {
-            self.next.set(self.next.get().min(time));
-        }
-        self.now >= time
-    }
-
-    /// Returns whether a request was sent less than one lease ago, so that its response still counts.
-    fn is_within_lease(&self, sent: Option<Moment>) -> bool {
-        sent.is_some_and(|sent| !self.has_passed(sent + self.lease))
-    }
-
-    fn is_suspected(&self, peer: &Peer) -> bool {
-        !self.members.row(&peer.name).is_some_and(Row::is_alive)
-    }
+/// Release of the votes of a round. Voters do not confirm it, so it is repeated at growing intervals.
+#[derive(Debug)]
+pub(super) struct Release {
+    /// Member that should be the next candidate.
+    pub(super) successor: Option<NodeName>,
+    /// Whether the round has made this member the leader.
+    pub(super) ends_term: bool,
+    pub(super) since: Moment,
+    /// Time of the next transmission.
+    pub(super) next: Moment,
 }
 
 /// State of this member in one election.
@@ -97,31 +78,49 @@ pub(super) struct Election {
     /// Latest round that this member has won.
     term: u32,
     lease_until: Moment,
-    /// See [`ElectionResult::start_until`].
-    start_until: Moment,
+    pub(super) holds: Holds,
+    /// Latest known leader, and the time until which its votes are known to be valid. It can be this member.
+    leader: Option<(NodeName, Moment)>,
     /// Latest time at which the leader is known to have had a quorum. The leader can be this member.
     pub(super) confirmed: Option<Moment>,
     /// Time at which this member last requested votes.
     pub(super) last_requests: Moment,
+    /// Whether the last requests have told the voters that this member is the leader.
+    pub(super) has_claimed: bool,
+    /// Release of the votes of the last round, while it is being repeated.
+    pub(super) release: Option<Release>,
+    /// Time at which this member last sent its settings to the voters.
+    pub(super) settings_sent: Option<Moment>,
+    /// Mistakes in the configuration of the group, which have been logged.
+    pub(super) warnings: Vec<String>,
+    /// Whether this member may vote. It may not for some time after the start of the agent.
+    can_vote: bool,
     /// Earliest time of the next candidacy.
     next_try: Moment,
+    /// Whether the last holder of this member's vote has chosen this member as the next candidate.
+    is_successor: bool,
     /// Whether too few voters have responded in the last round.
     lacks_contact: bool,
     /// Earliest time at which this member yields to a member with a higher priority.
     next_handover: Moment,
     /// Time since which this member has been ready to become the leader.
     ready_since: Option<Moment>,
+    /// Time since which a majority has responded to this member without an interruption.
+    contact_since: Option<Moment>,
     /// Time at which this member became eligible as a candidate and began to wait for its turn.
     vacant_since: Option<Moment>,
     /// Time at which this member noticed a second leader that takes precedence over it.
     rival_since: Option<Moment>,
     /// Role and reason that were logged last, so that only changes are logged.
     logged: Option<(Role, &'static str)>,
+    /// Result of the last step.
+    pub(super) result: ElectionResult,
 }
 
 impl Election {
     pub(super) fn new(candidacy: Candidacy) -> Election {
         Election {
+            result: ElectionResult::initial(candidacy.name.clone(), candidacy.is_witness),
             candidacy,
             is_removed: false,
             group: Group::default(),
@@ -131,10 +130,18 @@ impl Election {
             round_since: Moment::ZERO,
             term: 0,
             lease_until: Moment::ZERO,
-            start_until: Moment::ZERO,
+            holds: Holds::default(),
+            leader: None,
+            has_claimed: false,
+            release: None,
+            settings_sent: None,
+            warnings: Vec::new(),
+            can_vote: false,
+            contact_since: None,
             confirmed: None,
             last_requests: Moment::ZERO,
             next_try: Moment::ZERO,
+            is_successor: false,
             lacks_contact: false,
             next_handover: Moment::ZERO,
             ready_since: None,
@@ -144,19 +151,24 @@ impl Election {
         }
     }
 
-    pub(super) fn election_result(&self) -> ElectionResult {
-        let lease_until = if self.stage == Stage::Leader { self.lease_until } else { Moment::ZERO };
-        let (name, start_until) = (self.candidacy.name.clone(), self.start_until);
-        ElectionResult { name, term: self.term, lease_until, start_until, role: self.role() }
-    }
-
-    /// Returns this member's role based on the votes alone, without regard to the election's scripts.
-    pub(super) fn role(&self) -> Role {
-        match self.stage {
-            Stage::Claiming(_) | Stage::Leader | Stage::Resigning(_) => Role::Changing,
-            Stage::Standby | Stage::Candidate if self.reason == NO_QUORUM => Role::Isolated,
-            Stage::Standby | Stage::Candidate => Role::Standby,
-        }
+    /// Updates [`Election::result`] after a step. Returns whether the scripts have to learn of the change at once.
+    pub(super) fn update_result(&mut self, lease: Duration, now: Moment) -> bool {
+        let new = ElectionResult {
+            name: std::mem::take(&mut self.result.name),
+            term: self.term,
+            lease,
+            lease_until: if self.stage == Stage::Leader { self.lease_until } else { Moment::ZERO },
+            held_until: self.holds.until,
+            reunions: self.group.reunions,
+            role: self.role_and_reason(now).0,
+        };
+        let summary = |result: &ElectionResult| {
+            let for_address = self.candidacy.address_expires.and(Some((result.held_until, result.reunions)));
+            (result.term, result.lease_until == Moment::ZERO, result.role, for_address)
+        };
+        let has_changed = summary(&new) != summary(&self.result);
+        self.result = new;
+        has_changed
     }
 
     /// Returns whether this member holds the lease and the election's `start` script has succeeded.
@@ -171,21 +183,47 @@ impl Election {
 
     /// Returns this member's offer to become the leader, or `None` if the member is not ready.
     pub(super) fn leadership_offer(&self, now: Moment) -> Option<Offer> {
-        let is_steady = now.since(self.ready_since?) >= MIN_HEALTHY_TIME;
+        let since = self.ready_since.filter(|_| self.can_vote)?;
+        let is_steady =
+            self.contact_since.is_some_and(|contact| now.since(since.max(contact)) >= STEADY_TIME);
         Some(Offer { priority: self.candidacy.rules.priority, is_steady })
     }
 
-    /// Records that another member is the leader, and had a quorum at this time.
-    pub(super) fn record_leader(&mut self, confirmed: Moment) {
+    /// Returns whether this member has to test regularly that it reaches a majority, because a leader may step down for
+    /// it. The membership table does not tell, since other members can pass on pings but not votes.
+    pub(super) fn monitors_contact(&self) -> bool {
+        self.stage == Stage::Standby && self.candidacy.rules.priority > 0 && self.ready_since.is_some()
+    }
+
+    /// Records that a member is the leader, had a quorum at the time `confirmed`, and holds it for the time `hold`.
+    pub(super) fn record_leader(&mut self, name: &NodeName, confirmed: Moment, hold: Duration) {
+        let is_known = self.leader.as_ref().is_some_and(|(known, _)| known == name);
+        // A replaced leader that wakes up still sends a request with its old quorum.
+        if !is_known && self.confirmed > Some(confirmed) {
+            return;
+        }
+        if !is_known {
+            metrics::LEADER_CHANGES.inc(&self.candidacy.name.to_lossy());
+        }
         self.confirmed = self.confirmed.max(Some(confirmed));
-        (self.next_handover, self.lacks_contact) = (Moment::ZERO, false);
+        self.leader = self.confirmed.map(|at| (name.clone(), at + hold));
+        if self.stage != Stage::Leader {
+            (self.next_handover, self.lacks_contact) = (Moment::ZERO, false);
+        }
+    }
+
+    /// Records that a member has declared that it is not the leader.
+    pub(super) fn record_resignation(&mut self, name: &NodeName) {
+        if let Some((_, until)) = self.leader.as_mut().filter(|(known, _)| known == name) {
+            *until = Moment::ZERO;
+        }
     }
 
     // ---- counting ----
 
     /// Returns the number of voters, including this member and the peers that `counts` accepts. The result is never
     /// less than the setting `voters`.
-    fn group_size(&self, counts: impl Fn(&Peer) -> bool) -> usize {
+    pub(super) fn group_size(&self, counts: impl Fn(&Peer) -> bool) -> usize {
         let known = 1 + self.group.voters().filter(|peer| counts(peer)).count();
         known.max(self.candidacy.rules.voters.unwrap_or(0))
     }
@@ -203,12 +241,13 @@ impl Election {
             .count()
     }
 
-    /// Returns whether this candidate is only testing that it can reach a majority, without asking for votes. Without
+    /// Returns whether this member is only testing that it can reach a majority, without asking for votes. Without
     /// this test, a member that can send but not receive would keep tying up votes that other candidates need.
     pub(super) fn is_testing_connectivity(&self, ctx: &StepContext<'_>) -> bool {
-        self.stage == Stage::Candidate
-            && self.lacks_contact
-            && self.num_responding(ctx.lease, ctx.now) < self.majority_size()
+        self.stage == Stage::Standby
+            || self.stage == Stage::Candidate
+                && self.lacks_contact
+                && self.num_responding(ctx.lease, ctx.now) < self.majority_size()
     }
 
     /// Returns the send time of the latest vote requests that a quorum has granted.
@@ -237,7 +276,7 @@ impl Election {
         // voter therefore counts only if the setting `voters` fixes the size of the group.
         let is_sized = self.candidacy.rules.voters.is_some();
         let counts = |peer: &Peer| peer.can_vote && (is_sized || peer.role != Role::Isolated);
-        !self.group.has_legacy_candidate()
+        !older_agents::has_candidate(&self.group)
             && ctx.is_within_lease(self.group.quorum_time(self.majority_size(), counts))
     }
 
@@ -247,6 +286,9 @@ impl Election {
     pub(super) fn next_stage(&mut self, ctx: &StepContext<'_>, voter: &Voter, rng: &mut Rng) -> Stage {
         let is_ready = self.candidacy.readiness == Readiness::Ready;
         self.ready_since = is_ready.then(|| self.ready_since.unwrap_or(ctx.now));
+        self.can_vote = ctx.has_passed(voter.startup_delay_end(self.vote_hold_time(ctx.lease)));
+        let has_contact = self.num_responding(ctx.lease, ctx.now) >= self.majority_size();
+        self.contact_since = has_contact.then(|| self.contact_since.unwrap_or(ctx.now));
         let stage = self.stage;
         match stage {
             Stage::Standby if self.may_start_candidacy(ctx, voter) => Stage::Candidate,
@@ -256,14 +298,20 @@ impl Election {
                 if next == Stage::Standby {
                     return self.back_off(ctx, rng);
                 } else if next == Stage::Leader {
-                    (self.term, self.lease_until, self.rival_since) = (self.round, Moment::NEVER, None);
+                    let quorum_at = self.latest_quorum_time(ctx);
+                    (self.term, self.rival_since) = (self.round, None);
+                    self.lease_until = quorum_at.map_or(Moment::ZERO, |at| at + ctx.lease);
+                    self.holds.begin_term(quorum_at, ctx.now);
                     return self.renew_lease(ctx);
                 }
                 next
             }
             _ if self.is_removed || self.candidacy.finished_term >= self.term => self.back_off(ctx, rng),
             Stage::Leader => self.renew_lease(ctx),
-            Stage::Resigning(_) => self.stage,
+            Stage::Resigning(_) => {
+                self.holds.record_quorum(self.latest_quorum_time(ctx), ctx.now);
+                self.stage
+            }
         }
     }
 
@@ -293,7 +341,7 @@ impl Election {
             // The agent has not joined its cluster yet, so the number of voters is unknown.
             Some("no other member is known")
         } else {
-            let blocks = |peer: &Peer| !peer.can_vote || is_restarted(peer);
+            let blocks = |peer: &Peer| older_agents::may_lead(peer) || is_restarted(peer);
             (self.stage == Stage::Standby && self.group.leadership_claimants().any(blocks))
                 .then_some(ANOTHER_LEADER)
         }
@@ -303,7 +351,7 @@ impl Election {
     fn candidate_rank(&self, ctx: &StepContext<'_>, last_holder: Option<&NodeName>) -> u32 {
         let is_last_resort = self.candidacy.readiness == Readiness::LastResort;
         let precedes = |peer: &&Peer| {
-            let is_candidate = peer.role == Role::Standby && Some(&peer.name) != last_holder;
+            let is_candidate = is_waiting(peer) && Some(&peer.name) != last_holder;
             is_candidate
                 && (is_last_resort || peer.name < *ctx.members.local_name())
                 && !ctx.is_suspected(peer)
@@ -326,13 +374,14 @@ impl Election {
             vote.is_some_and(|vote| vote.holder != *ctx.members.local_name() && ctx.now < vote.until);
         self.reason = if is_bound && self.confirmed.is_some_and(|at| !ctx.has_passed(at + hold)) {
             ANOTHER_LEADER
-        } else if !ctx.has_passed(voter.startup_delay_end(hold)) {
-            "the agent has just started"
+        } else if !self.can_vote {
+            JUST_STARTED
         } else if self.group.num_alive() < self.majority_size() {
             NO_QUORUM
         } else {
             WAITS_FOR_VOTES
         };
+        self.is_successor = vote.is_some_and(|vote| vote.released == Some(Turn::First));
         let rank = self.candidate_rank(ctx, vote.map(|vote| &vote.holder));
         let delay = match vote.and_then(|vote| vote.released) {
             Some(Turn::First) => return ctx.has_passed(free_at + TURN_MARGIN),
@@ -360,79 +409,45 @@ impl Election {
         }
         // Wait briefly for the remaining standby members, because one of them may have a higher priority.
         let may_respond = |peer: &Peer| {
-            let is_candidate = peer.can_vote && peer.role == Role::Standby && !ctx.is_suspected(peer);
+            let is_candidate = peer.can_vote && is_waiting(peer) && !ctx.is_suspected(peer);
             is_candidate && peer.record.responded < Some(self.round_since)
         };
         if self.group.voters().any(may_respond) && !ctx.has_passed(self.round_since + TURN_DELAY / 2) {
             return self.stage;
         }
-        if self.yields_to_higher_priority(ctx, false) {
+        // A leader that has stepped down for this member has already passed over those that are not steady.
+        if self.yields_to_higher_priority(ctx, self.is_successor) {
             return Stage::Standby;
         }
         if self.has_majority_of_votes(ctx) {
             return Stage::Leader;
         }
-        let counts = |peer: &Peer| !peer.has_failed && peer.role != Role::Isolated;
-        if ctx.is_within_lease(self.group.quorum_time(self.majority_size(), counts)) {
-            return self.advance_claim(ctx);
+        if ctx.is_within_lease(self.group.quorum_time(self.majority_size(), older_agents::counts_for_claim)) {
+            let published = if let Stage::Claiming(published) = self.stage { Some(published) } else { None };
+            return match older_agents::advance_claim(&self.group, published, ctx) {
+                Claim::Lost => Stage::Standby,
+                Claim::Waiting => Stage::Candidate,
+                Claim::Announced(published) => Stage::Claiming(published),
+                Claim::Won => Stage::Leader,
+            };
         }
         let has_lost = ctx.has_passed(self.round_since + MIN_CANDIDACY_TIME.max(ctx.lease / 4));
         if has_lost { Stage::Standby } else { self.stage }
-    }
-
-    /// Advances a candidacy that votes alone cannot decide: either the majority includes members that only ack pings,
-    /// or agents of earlier releases are competing. Like those agents, this member then relies on the role tags and on
-    /// failure detection to avoid a second leader.
-    fn advance_claim(&self, ctx: &StepContext<'_>) -> Stage {
-        let precedes = |peer: &Peer| peer.role == Role::Active || peer.name < *ctx.members.local_name();
-        // When a partition heals, members are marked alive one by one. A member that responds but is still listed as
-        // failed may be the leader.
-        let has_returned = |peer: &Peer| peer.has_failed && ctx.is_within_lease(peer.record.responded);
-        let is_vacant = self.group.leadership_claimants().next().is_none();
-        match self.stage {
-            _ if self.group.leadership_claimants().any(|peer| !peer.can_vote && precedes(peer)) => {
-                Stage::Standby
-            }
-            _ if self.group.leadership_claimants().any(precedes) || self.group.voters().any(has_returned) => {
-                Stage::Candidate
-            }
-            Stage::Claiming(None) if self.group.published == Some(Role::Changing) => {
-                Stage::Claiming(Some(ctx.now))
-            }
-            Stage::Claiming(Some(at)) if ctx.has_passed(at + self.claim_delay(ctx)) && is_vacant => {
-                Stage::Leader
-            }
-            Stage::Candidate if is_vacant => Stage::Claiming(None),
-            stage => stage,
-        }
-    }
-
-    /// Returns the minimum time between publishing the role `changing` and running the `start` script. The delay gives
-    /// an existing leader time to ping all members, including those whose tables are outdated after a disconnect.
-    ///
-    /// If a voter has failed, the delay is longer. A leader that refuses all connections is declared failed after
-    /// `crash_patience`, but may keep leading until its lease ends. In earlier releases, the lease is three probe
-    /// intervals.
-    fn claim_delay(&self, ctx: &StepContext<'_>) -> Duration {
-        let config = ctx.members.config();
-        let delay = CLAIM_DELAY + config.probe_interval / 4;
-        if self.group.voters().all(|peer| !peer.has_failed) {
-            return delay;
-        }
-        let rest_of_lease = (config.probe_interval * 3).saturating_sub(config.crash_patience);
-        rest_of_lease.max(CLAIM_DELAY_AFTER_FAILURE).max(delay)
     }
 
     /// Extends the leader's lease based on the votes received so far, and returns the next stage.
     fn renew_lease(&mut self, ctx: &StepContext<'_>) -> Stage {
         // Votes that arrive after the end of the lease do not renew the lease: another term may have begun in between.
         let quorum_at = self.latest_quorum_time(ctx).filter(|_| ctx.now < self.lease_until);
-        self.lease_until = quorum_at.map_or(Moment::ZERO, |at| at + ctx.lease);
-        self.start_until = quorum_at.map_or(Moment::ZERO, |at| at + ctx.lease / 4);
+        // The lease never shrinks: the vote of a member that has just left remains valid.
+        self.lease_until = self.lease_until.max(quorum_at.map_or(Moment::ZERO, |at| at + ctx.lease));
+        self.holds.record_quorum(quorum_at, ctx.now);
         if ctx.has_passed(self.lease_until) {
             return Stage::Resigning(NO_QUORUM);
         }
-        self.confirmed = self.confirmed.max(quorum_at.filter(|_| self.is_active(ctx.now)));
+        if let Some(at) = quorum_at.filter(|_| self.is_active(ctx.now)) {
+            self.record_leader(ctx.members.local_name(), at, ctx.lease);
+        }
         // After two clusters have merged, each of their leaders can have half of the votes. The leader whose name sorts
         // first continues.
         let is_rival = |peer: &Peer| peer.role == Role::Active && peer.name < *ctx.members.local_name();
@@ -441,42 +456,49 @@ impl Election {
         if self.rival_since.is_some_and(|since| ctx.has_passed(since + CLAIM_DELAY)) {
             Stage::Resigning(ANOTHER_LEADER)
         } else if self.is_active(ctx.now) && self.yields_to_higher_priority(ctx, true) {
-            Stage::Resigning("another member has a higher priority")
+            Stage::Resigning(HIGHER_PRIORITY)
         } else {
             Stage::Leader
         }
     }
 
-    // ---- text ----
+    // ---- status ----
 
     /// Returns the role of this member, and the reason why it is not the leader.
     fn role_and_reason(&self, now: Moment) -> (Role, &'static str) {
-        match (self.stage, self.candidacy.readiness) {
+        let own_reason = match self.candidacy.readiness {
+            Readiness::Excluded(reason) => Some(reason),
+            Readiness::Ready | Readiness::LastResort => None,
+        };
+        match (self.stage, self.candidacy.role) {
             _ if self.is_active(now) => (Role::Active, ""),
             (Stage::Resigning(reason), _) => (Role::Changing, reason),
             (Stage::Leader, _) if now >= self.lease_until => (Role::Changing, NO_QUORUM),
-            (_, Readiness::Excluded(reason)) => (self.candidacy.role.combine_with_votes(self.role()), reason),
-            (Stage::Claiming(_) | Stage::Leader, _) => (Role::Changing, "takes over"),
-            (Stage::Standby | Stage::Candidate, _) if self.candidacy.role == Role::Active => {
-                (Role::Changing, NO_QUORUM)
-            }
-            (Stage::Standby | Stage::Candidate, _) => {
-                (self.candidacy.role.combine_with_votes(self.role()), self.reason)
-            }
+            (Stage::Claiming(_) | Stage::Leader, _) => (Role::Changing, own_reason.unwrap_or("takes over")),
+            (_, Role::Active) => (Role::Changing, NO_QUORUM),
+            (_, Role::Standby | Role::Witness) if !self.can_vote => (Role::Starting, JUST_STARTED),
+            (_, Role::Standby) if self.reason == NO_QUORUM => (Role::Isolated, NO_QUORUM),
+            (_, role) => (role, own_reason.unwrap_or(self.reason)),
         }
     }
 
-    /// Describes the role and its reason, for `serf info` and the log.
-    pub(super) fn describe(&self, lease: Duration, now: Moment) -> String {
+    pub(super) fn status(&self, lease: Duration, now: Moment) -> ElectionStatus {
         // A standby member sends no vote requests, so count the voters that the membership table lists as alive.
-        let connected = match self.stage != Stage::Standby || now < self.last_requests + lease {
+        let reachable = match self.stage != Stage::Standby || now < self.last_requests + lease {
             true => self.num_responding(lease, now),
             false => self.group.num_alive(),
         };
-        let all = self.group_size(|_| true);
         let (role, reason) = self.role_and_reason(now);
-        let colon = if reason.is_empty() { "" } else { ": " };
-        format!("{}: {connected} of {all} voters respond{colon}{reason}", role.as_str())
+        ElectionStatus {
+            name: self.candidacy.name.clone(),
+            role,
+            reason,
+            reachable,
+            voters: self.group_size(|_| true),
+            leader: self.leader.clone().filter(|(_, until)| now < *until).map(|(name, _)| name),
+            confirmed: self.confirmed,
+            warnings: self.warnings.clone(),
+        }
     }
 
     /// Logs the role and its reason if they have changed.
@@ -484,7 +506,7 @@ impl Election {
         let status = self.role_and_reason(now);
         if self.logged.replace(status) != Some(status) {
             let level = if status.1 == NO_QUORUM { log::Level::Warn } else { log::Level::Info };
-            log::log!(target: "agent", level, "Election '{}': {}", self.candidacy.name, self.describe(lease, now));
+            log::log!(target: "agent", level, "Election '{}': {}", self.candidacy.name, self.status(lease, now));
         }
     }
 }

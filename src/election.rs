@@ -2,8 +2,9 @@
 //! voter supports one process at a time, and two majorities of a group overlap. The votes need no stable storage, as in
 //! PaxosLease (Trencseni, Gazso and Reinhardt 2012).
 //!
-//! 1. **Group.** Voters are the members with a tag that has the name of the election. The size of the group is the
-//!    setting `voters`, or the number of known voters that have not left, whichever is larger.
+//! 1. **Group.** Voters are the members with a tag that has the name of the election, unless it is the result of a
+//!    check. The size of the group is the setting `voters`, or the number of known voters that have not left, whichever
+//!    is larger.
 //! 2. **Request.** A candidate asks all voters, itself included, to hold their vote for one lease plus `stop_time`.
 //! 3. **Vote.** A voter grants the request if its last vote has expired, or belongs to the same process.
 //! 4. **Lease.** A vote counts for one lease from the time at which its request was sent. A candidate needs more than
@@ -11,36 +12,50 @@
 //!    votes four times per lease.
 //! 5. **Restart.** A voter forgets its vote when it restarts, so it does not vote until that vote has expired.
 //! 6. **Release.** A leader releases its votes after `stop` has ended, and a candidate releases them if it gets no
-//!    majority. Voters ignore the release of an earlier round.
+//!    majority. The release is repeated. Voters ignore the release of an earlier round.
 //! 7. **Turns.** When their own votes become free, candidates begin one after the other, in the order of their names.
 //!
-//! HashiCorp's agents and earlier releases cannot vote. Their acks to pings count as votes, but do not rule out a
-//! second leader. A candidate that needs these acks, or competes with such agents, also waits until the old leader is
-//! declared failed.
+//! | file | content |
+//! | --- | --- |
+//! | `contest` | when this member becomes the leader, stays the leader and steps down; its role |
+//! | `voter` | the votes that this member grants |
+//! | `group` | the other voters and their responses |
+//! | `holds` | for how long the votes are held |
+//! | `older_agents` | the rule for agents that cannot vote |
+//! | `agreement` | warnings about settings that differ |
+//! | `exchange`, `step` | types for the callers, and for all rules |
 //!
 //! This state machine runs no scripts and sets no tags. It receives a [`Candidacy`] for each election from
 //! [`Scripts`](crate::scripts::Scripts), and returns an [`ElectionResult`].
 
-mod election;
+mod agreement;
+mod contest;
+mod exchange;
 mod group;
-mod roles;
+mod holds;
+mod older_agents;
+mod step;
 mod voter;
 
 use crate::membership::{Effects, Members, Row, Target, Transmit};
-use crate::model::compact::CollectMap;
-use crate::model::{Moment, NodeName, Text};
+use crate::model::{Moment, Role};
 use crate::wire::Dialect;
 use crate::wire::ballot::{Ballot, BallotKind, Turn};
-use crate::wire::message::{Ack, Message, Ping};
-use election::{Election, Stage, StepContext};
+use crate::wire::message::{Ack, Ping};
+use agreement::{SETTINGS_INTERVAL, own_settings, to_millis};
+use contest::{Election, Release, Stage};
+pub(crate) use exchange::NO_QUORUM;
+pub use exchange::{
+    ADDRESS_EXPIRY_DELAY, Candidacy, ElectionResult, ElectionStatus, HIGHER_PRIORITY, MIN_ADDRESS_LIFETIME,
+    Readiness, VotingRules,
+};
 use fastrand::Rng;
-pub(crate) use roles::NO_QUORUM;
-pub use roles::{Candidacy, ElectionResult, Readiness, Role, VotingRules, choose_leader};
+use older_agents::Pings;
 use std::cell::Cell;
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use step::StepContext;
 use voter::Voter;
 
 /// Maximum value of the setting `stop_time`.
@@ -52,6 +67,12 @@ const MAX_LEASE: Duration = Duration::from_secs(30);
 
 /// Minimum interval between two vote requests to a failed member that does not respond.
 const FAILED_VOTER_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Time between a release and its first repetition. The interval then doubles.
+const RELEASE_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Time for which a leader that withdraws from an election repeats its release. It delays the shutdown of the agent.
+const LAST_RELEASE_TIME: Duration = Duration::from_millis(400);
 
 /// Digest of the membership table, and the numbers of failed and left members. If these values are unchanged, elections
 /// need not read the table again.
@@ -69,9 +90,7 @@ pub struct Elections {
     process: Option<u64>,
     /// Number of voting rounds that this process has started as a candidate, summed over all elections.
     rounds: u32,
-    /// Pings that have not been acknowledged: the sequence number, the receiver and the time at which the ping was
-    /// sent.
-    pings: Vec<(u32, NodeName, Moment)>,
+    pings: Pings,
     /// Version of the membership table when the elections last read it.
     table_version: Option<TableVersion>,
     /// Earliest time at which the table is read again.
@@ -88,7 +107,7 @@ impl Elections {
             lease: MAX_LEASE.min(probe_interval * 2),
             process: None,
             rounds: 0,
-            pings: Vec::new(),
+            pings: Pings::default(),
             table_version: None,
             next_read: Moment::ZERO,
             next_step: Moment::ZERO,
@@ -105,8 +124,19 @@ impl Elections {
         }
         for new in candidacies {
             match self.elections.iter_mut().find(|known| known.candidacy.name == new.name) {
-                Some(known) if known.candidacy == new => continue,
-                Some(known) => known.candidacy = new,
+                Some(known) => {
+                    // A renewal of the address matters only for the next requests.
+                    if let (Some(expires), Some(new)) =
+                        (&mut known.candidacy.address_expires, new.address_expires)
+                    {
+                        *expires = new;
+                    }
+                    if known.candidacy == new {
+                        continue;
+                    }
+                    known.settings_sent.take_if(|_| known.candidacy.rules != new.rules);
+                    known.candidacy = new;
+                }
                 None => self.elections.push(Election::new(new)),
             }
             has_changed = true;
@@ -119,21 +149,11 @@ impl Elections {
 
     /// Returns the result of each election, including removed ones whose votes have not been released yet.
     pub fn election_results(&self) -> Vec<ElectionResult> {
-        self.elections.iter().map(Election::election_result).collect()
+        self.elections.iter().map(|election| election.result.clone()).collect()
     }
 
-    /// Returns a status text for each election. The text begins with `active` if this member is currently the leader.
-    pub fn describe_elections(&self, now: Moment) -> BTreeMap<Text, Text> {
-        let describe = |election: &Election| election.describe(self.lease, now).into();
-        self.elections
-            .iter()
-            .map(|election| (election.candidacy.name.clone(), describe(election)))
-            .collect_map()
-    }
-
-    /// Returns for each election the latest time at which its leader is known to have had a quorum.
-    pub fn last_quorum_times(&self) -> impl Iterator<Item = (&Text, Option<Moment>)> {
-        self.elections.iter().map(|election| (&election.candidacy.name, election.confirmed))
+    pub fn statuses(&self, now: Moment) -> Vec<ElectionStatus> {
+        self.elections.iter().map(|election| election.status(self.lease, now)).collect()
     }
 
     // ---- received messages ----
@@ -156,8 +176,8 @@ impl Elections {
             BallotKind::Request { sent, hold_ms, confirmed_ms } => {
                 let hold = Duration::from_millis(hold_ms.into());
                 // A member that has the election's tag votes even if the election is not in its configuration.
-                let takes_part = election.is_some()
-                    || Role::from_member_tags(members.local_row(), &ballot.election).is_some();
+                let takes_part =
+                    election.is_some() || group::voter_tag(members.local_row(), &ballot.election).is_some();
                 if !takes_part || hold > MAX_LEASE + MAX_STOP_TIME {
                     return;
                 }
@@ -167,18 +187,23 @@ impl Elections {
                     election.as_mut().filter(|election| election.stage == Stage::Candidate)
                     && (confirmed_ms.is_some() || hold_ms > 0 && ballot.from < *members.local_name())
                 {
-                    release_votes(election, self.process, &mut self.voter, members, now, effects);
+                    begin_release(election, now);
+                    send_release(election, self.process, &mut self.voter, members, now, effects);
                     election.stage = Stage::Standby;
                 }
                 let own_hold =
                     election.as_ref().map_or(Duration::ZERO, |election| election.vote_hold_time(self.lease));
                 let is_granted = self.voter.try_grant_vote(&ballot, hold, own_hold, now);
-                if let Some((election, age)) = election.as_mut().zip(confirmed_ms) {
-                    let age = Duration::from_millis(age.into());
-                    election.record_leader(Moment::from_start(now.since_start().saturating_sub(age)));
-                }
-                let can_vote = now >= self.voter.startup_delay_end(own_hold);
-                let offer = election.filter(|_| can_vote).and_then(|election| election.leadership_offer(now));
+                let offer = election.and_then(|election| {
+                    match confirmed_ms.map(|age| Duration::from_millis(age.into())) {
+                        Some(age) => {
+                            let confirmed = Moment::from_start(now.since_start().saturating_sub(age));
+                            election.record_leader(&ballot.from, confirmed, hold);
+                        }
+                        None => election.record_resignation(&ballot.from),
+                    }
+                    election.leadership_offer(now)
+                });
                 let kind = BallotKind::Response { sent, is_granted, offer };
                 send_ballot(Ballot { from: members.local_name().clone(), kind, ..ballot }, sender, effects);
             }
@@ -189,10 +214,36 @@ impl Elections {
                 };
                 if let Some(election) = election.filter(is_current) {
                     let sent = Moment::from_start(Duration::from_nanos(sent));
-                    election.group.record_response(&ballot.from, sent, is_granted, offer);
+                    election.group.record_response(&ballot.from, sent, is_granted, offer, self.lease);
                 }
             }
-            BallotKind::Release(turn) => self.voter.release_vote(&ballot, turn, now),
+            BallotKind::Release(turn) => {
+                self.voter.release_vote(&ballot, turn, now);
+                let is_free = self
+                    .voter
+                    .latest_vote(&ballot.election)
+                    .is_none_or(|vote| vote.holder != ballot.from || vote.released.is_some());
+                if let Some(election) = election.filter(|_| is_free) {
+                    election.record_resignation(&ballot.from);
+                }
+            }
+            BallotKind::Settings { settings, wants_response } => {
+                let Some(election) = election else { return };
+                if let Some(record) = election.group.record_mut(&ballot.from) {
+                    record.settings = Some((settings, now));
+                }
+                if wants_response {
+                    let kind = BallotKind::Settings {
+                        settings: own_settings(election, self.lease),
+                        wants_response: false,
+                    };
+                    send_ballot(
+                        Ballot { from: members.local_name().clone(), kind, ..ballot },
+                        sender,
+                        effects,
+                    );
+                }
+            }
         }
     }
 
@@ -205,23 +256,25 @@ impl Elections {
                 .peer(&ping.source.node)
                 .is_some_and(|peer| !peer.can_vote && peer.role == Role::Active)
             {
-                election.record_leader(now);
+                election.record_leader(&ping.source.node, now, election.vote_hold_time(self.lease));
+                self.next_step = Moment::ZERO;
             }
         }
     }
 
     /// Handles an ack. Returns whether it belongs to a ping that an election has sent.
     pub fn handle_ack(&mut self, ack: &Ack, from: SocketAddr, members: &Members) -> bool {
-        let Some(at) = self.pings.iter().position(|(known, ..)| *known == ack.seq_no) else { return false };
-        let (_, node, sent) = self.pings.swap_remove(at);
-        // Only native agents put a digest in their acks, and they are listed with HashiCorp's dialect after they stop.
-        // A digest from a member that is listed this way therefore means that the member has restarted. It may now vote
-        // for another candidate, so its ack does not count.
-        let is_outdated = |row: &Row| ack.digest.is_some() && !row.versions.supports_native_dialect();
-        if members.is_plausible_sender(&node, from) && !members.row(&node).is_some_and(is_outdated) {
+        let Some((node, sent, counts)) = self.pings.take(ack, from, members) else { return false };
+        if counts {
             for election in &mut self.elections {
                 if election.group.peer(&node).is_some_and(|peer| !peer.can_vote) {
-                    election.group.record_response(&node, sent, sent >= election.round_since, None);
+                    election.group.record_response(
+                        &node,
+                        sent,
+                        sent >= election.round_since,
+                        None,
+                        self.lease,
+                    );
                 }
             }
             self.next_step = Moment::ZERO;
@@ -241,7 +294,7 @@ impl Elections {
     }
 
     /// Advances all elections, and requests or releases votes. Returns whether [`Elections::election_results`] has
-    /// changed. Renewing a lease does not count as a change.
+    /// changed. Renewing a lease counts as a change only in an election with an address.
     pub fn tick(&mut self, members: &Members, now: Moment, rng: &mut Rng, effects: &mut Effects) -> bool {
         if now < self.next_deadline(members) {
             return false;
@@ -264,10 +317,14 @@ impl Elections {
                     now,
                 );
             }
-            let before = (election.role(), election.stage == Stage::Leader);
             self.advance_election(election, &ctx, rng, effects);
-            let is_kept = !election.is_removed || election.stage != Stage::Standby;
-            has_changed |= !is_kept || before != (election.role(), election.stage == Stage::Leader);
+            agreement::update_warnings(election, &ctx);
+            let is_releasing =
+                |release: &Release| release.ends_term && !ctx.has_passed(release.since + LAST_RELEASE_TIME);
+            let is_kept = !election.is_removed
+                || election.stage != Stage::Standby
+                || election.release.as_ref().is_some_and(is_releasing);
+            has_changed |= election.update_result(self.lease, now) || !is_kept;
             is_kept
         });
         (self.elections, self.next_step) = (elections, ctx.next.get());
@@ -286,23 +343,37 @@ impl Elections {
             self.rounds = self.rounds.saturating_add(1);
             (election.round, election.round_since, election.last_requests) =
                 (self.rounds, ctx.now, Moment::ZERO);
+            election.release = None;
             election.group.begin_round();
         } else if next == Stage::Standby && next != before {
-            release_votes(election, self.process, &mut self.voter, ctx.members, ctx.now, effects);
+            begin_release(election, ctx.now);
         }
         election.stage = next;
+        if !election.is_active(ctx.now) {
+            election.record_resignation(ctx.members.local_name());
+        }
         if next == before {
             election.log_status(self.lease, ctx.now);
         } else {
             // Schedule another step immediately, because the new stage may already be complete.
             ctx.next.set(ctx.now);
         }
-        if next == Stage::Standby {
-            return;
+        election.release.take_if(|release| release.next > release.since + MAX_LEASE + MAX_STOP_TIME);
+        while election.release.as_ref().is_some_and(|release| ctx.has_passed(release.next)) {
+            send_release(election, self.process, &mut self.voter, ctx.members, ctx.now, effects);
         }
-        // Renew the votes after a quarter of the lease. Until a quorum has granted them, retry at shorter intervals.
-        let renewal = election.latest_quorum_time(ctx).map_or(Moment::ZERO, |at| at + self.lease / 4);
-        if ctx.has_passed(renewal.max(election.last_requests + self.lease / 16)) {
+        let due = match next {
+            Stage::Standby if election.monitors_contact() => election.last_requests + self.lease / 3,
+            Stage::Standby => return,
+            // The voters name the leader, so they have to learn of a change at once.
+            _ if election.has_claimed != election.is_active(ctx.now) => Moment::ZERO,
+            // Renew the votes after a quarter of the lease. Until a quorum has granted them, retry at shorter intervals.
+            _ => {
+                let renewal = election.latest_quorum_time(ctx).map_or(Moment::ZERO, |at| at + self.lease / 4);
+                renewal.max(election.last_requests + self.lease / 16)
+            }
+        };
+        if ctx.has_passed(due) {
             self.request_votes(election, ctx, rng, effects);
             // Schedule another step immediately, because this member's own vote may be a quorum.
             ctx.next.set(ctx.now);
@@ -317,21 +388,31 @@ impl Elections {
         effects: &mut Effects,
     ) {
         let (members, now) = (ctx.members, ctx.now);
+        let usual = election.vote_hold_time(self.lease);
         let hold = if election.is_testing_connectivity(ctx) {
             Duration::ZERO
+        } else if let Some(expires) = election.candidacy.address_expires {
+            election.holds.for_address(usual, self.lease, expires, now)
         } else {
-            election.vote_hold_time(self.lease)
+            usual
         };
-        let millis = |time: Duration| u32::try_from(time.as_micros().div_ceil(1000)).unwrap_or(u32::MAX);
+        election.holds.record_request(hold, self.lease, now);
+        election.has_claimed = election.is_active(now);
         let confirmed_ms =
-            election.confirmed.filter(|_| election.is_active(now)).map(|at| millis(now.since(at)));
-        let kind = BallotKind::Request { sent: now.as_nanos(), hold_ms: millis(hold), confirmed_ms };
+            election.confirmed.filter(|_| election.has_claimed).map(|at| to_millis(now.since(at)));
+        let kind = BallotKind::Request { sent: now.as_nanos(), hold_ms: to_millis(hold), confirmed_ms };
         let request = build_ballot(election, *self.process.get_or_insert_with(|| rng.u64(..)), kind, members);
         if self.voter.try_grant_vote(&request, hold, hold, now) {
             election.group.own_vote = Some(now);
         }
         election.last_requests = now;
-        self.pings.retain(|(.., sent)| now.since(*sent) < ctx.lease);
+        let mut settings = None;
+        if election.settings_sent.is_none_or(|at| now >= at + SETTINGS_INTERVAL) {
+            election.settings_sent = Some(now);
+            let kind =
+                BallotKind::Settings { settings: own_settings(election, self.lease), wants_response: true };
+            settings = Some(Ballot { kind, ..request.clone() });
+        }
         for peer in election.group.voters_mut() {
             // Failed members are asked as well, because they may be reachable again long before the table lists them as
             // alive.
@@ -341,18 +422,15 @@ impl Elections {
             peer.record.asked = Some(now);
             if peer.can_vote && row.versions.supports_native_dialect() {
                 send_ballot(request.clone(), row, effects);
-                continue;
+            } else {
+                self.pings.send(row, rng.u32(..), ctx, effects);
             }
-            let seq_no = rng.u32(..);
-            let ping = Ping { seq_no, node: peer.name.clone(), source: members.local_source() };
-            // Also send this member's alive message, which contains its tags. A voter that was disconnected may have
-            // missed that this member's role has changed.
-            let messages = vec![Message::from(ping), Message::from(members.local_row().alive_message())];
-            effects.transmits.push(Transmit {
-                allow_piggyback: !peer.has_failed,
-                ..Transmit::new(row.target(), messages)
-            });
-            self.pings.push((seq_no, peer.name.clone(), now));
+            // A failed member may have returned with an earlier release.
+            if let Some(settings) =
+                settings.clone().filter(|_| !peer.has_failed && row.versions.supports_election_settings())
+            {
+                send_ballot(settings, row, effects);
+            }
         }
     }
 }
@@ -373,32 +451,45 @@ fn send_ballot(ballot: Ballot, to: &Row, effects: &mut Effects) {
     effects.transmits.push(Transmit::new(to, vec![ballot.into()]));
 }
 
-/// Releases the votes of the current round, and tells the voters which of them should be the next candidate.
-fn release_votes(
-    election: &Election,
+/// Ends the current round, and chooses the voter that should be the next candidate.
+fn begin_release(election: &mut Election, now: Moment) {
+    let ends_term = matches!(election.stage, Stage::Leader | Stage::Resigning(_));
+    let has_yielded = election.stage == Stage::Resigning(HIGHER_PRIORITY);
+    // The responses to the latest requests may still be on their way.
+    let since =
+        Moment::from_start(election.last_requests.since_start().saturating_sub(election.result.lease / 3));
+    // A candidate that has not won proposes a successor only if the successor has a higher priority. Otherwise two
+    // candidates that cannot win would keep proposing each other.
+    let is_better = |(_, priority): &(_, u32)| ends_term || *priority > election.candidacy.rules.priority;
+    let best = election.group.highest_priority_offer(since, has_yielded).filter(is_better);
+    let successor = best.map(|(peer, _)| peer.name.clone());
+    election.release = Some(Release { successor, ends_term, since: now, next: now });
+}
+
+/// Sends the release of the last round to the voters, and schedules its repetition.
+fn send_release(
+    election: &mut Election,
     process: Option<u64>,
     voter: &mut Voter,
     members: &Members,
     now: Moment,
     effects: &mut Effects,
 ) {
+    let Some(release) = &mut election.release else { return };
+    let (is_first, best) = (release.next == release.since, release.successor.clone());
+    release.next = now + now.since(release.since).max(RELEASE_INTERVAL);
     let Some(process) = process else { return };
-    // A candidate that has not won proposes a successor only if the successor has a higher priority. Otherwise two
-    // candidates that cannot win would keep proposing each other.
-    let has_led = matches!(election.stage, Stage::Leader | Stage::Resigning(_));
-    let is_better = |(_, priority): &(_, u32)| has_led || *priority > election.candidacy.rules.priority;
-    let best = election
-        .group
-        .highest_priority_offer(election.last_requests, false)
-        .filter(is_better)
-        .map(|(peer, _)| &peer.name);
-    let turn = |name| best.map_or(Turn::ByName, |best| if best == name { Turn::First } else { Turn::Later });
+    let turn = |name| {
+        best.as_ref().map_or(Turn::ByName, |best| if best == name { Turn::First } else { Turn::Later })
+    };
     let release = |name| build_ballot(election, process, BallotKind::Release(turn(name)), members);
     voter.release_vote(&release(members.local_name()), turn(members.local_name()), now);
-    let asked = election
-        .group
-        .voters()
-        .filter(|peer| peer.can_vote && peer.record.asked >= Some(election.round_since));
+    let round = Some(election.round_since);
+    let asked = election.group.voters().filter(|peer| {
+        peer.can_vote
+            && peer.record.asked >= round
+            && (is_first || !peer.has_failed || peer.record.responded >= round)
+    });
     for row in asked.filter_map(|peer| members.row(&peer.name)) {
         send_ballot(release(&row.name), row, effects);
     }

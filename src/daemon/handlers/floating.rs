@@ -1,0 +1,156 @@
+//! Executes the steps for the floating addresses of elections (`scripts/addresses.rs`) on this host's interfaces.
+
+use super::announcer::Announcer;
+use crate::model::{Network, Text};
+use crate::scripts::{AddressConfig, AddressResult, AddressStep, AddressTask, address_lifetime};
+use crate::system::clock::Clock;
+use crate::system::netlink::{InterfaceAddress, Netlink};
+use crate::telemetry::RateLimit;
+use std::io;
+use std::time::Duration;
+
+/// Minimum interval between two errors of the same kind in the log.
+const ERROR_INTERVAL: Duration = Duration::from_secs(60);
+
+const NO_RIGHTS: &str =
+    "the agent lacks CAP_NET_ADMIN and CAP_NET_RAW; under systemd, run 'sudo serf leader -allow-addresses'";
+const NO_SOCKETS: &str = "the agent cannot use netlink and packet sockets";
+const NO_INTERFACE: &str = "the interface of the address does not exist";
+const NO_NETWORK: &str =
+    "no interface is in the network of the address; check \"address\", or set \"interface\"";
+const NO_LINK: &str = "the interface of the address has no link";
+const TAKEN: &str = "another program has put the address on this host; remove it with 'ip address del'";
+
+/// Sockets for floating addresses. They are opened on first use, and stay open in case file descriptors run out.
+pub(super) struct FloatingAddresses {
+    netlink: Option<Netlink>,
+    announcer: Option<Announcer>,
+    error_limit: RateLimit<usize>,
+    clock: Clock,
+}
+
+/// Place of an address on this host.
+struct Placement {
+    address: Network,
+    /// Index of the interface.
+    interface: u32,
+    /// Whether the interface has another address in the network, and so a route to it.
+    has_route: bool,
+}
+
+impl FloatingAddresses {
+    pub(super) fn new(clock: Clock) -> FloatingAddresses {
+        FloatingAddresses {
+            netlink: None,
+            announcer: None,
+            error_limit: RateLimit::new(1, ERROR_INTERVAL),
+            clock,
+        }
+    }
+
+    pub(super) fn execute(&mut self, task: &AddressTask) -> AddressResult {
+        self.try_execute(task).unwrap_or_else(|why| {
+            self.log_error(&task.election, "change", &why);
+            if task.step == AddressStep::Inspect {
+                AddressResult::Unfit(NO_SOCKETS)
+            } else {
+                AddressResult::Refused
+            }
+        })
+    }
+
+    fn log_error(&mut self, election: &Text, verb: &'static str, why: &io::Error) {
+        if let Some(passed) = self.error_limit.allow(0, verb, self.clock.now()) {
+            log::error!(target: "agent", "Election '{election}': failed to {verb} the address: {why}{passed}");
+        }
+    }
+
+    fn try_execute(
+        &mut self,
+        AddressTask { election, config, step }: &AddressTask,
+    ) -> io::Result<AddressResult> {
+        let netlink = self.netlink.take().map_or_else(Netlink::open, Ok)?;
+        let netlink = self.netlink.insert(netlink);
+        let all = netlink.addresses()?;
+        let is_configured =
+            |found: &&InterfaceAddress| config.addresses.iter().any(|it| it.ip == found.network.ip);
+        let present: Vec<_> = all.iter().filter(is_configured).collect();
+        if *step == AddressStep::Remove {
+            for found in present.iter().filter(|found| found.is_floating) {
+                netlink.remove(found.interface, found.network)?;
+            }
+            return Ok(AddressResult::Done);
+        }
+        let announcer = match self.announcer.take() {
+            Some(announcer) => announcer,
+            None if !netlink.may_change_addresses() => return Ok(AddressResult::Unfit(NO_RIGHTS)),
+            None => match Announcer::open() {
+                Err(why) if why.kind() == io::ErrorKind::PermissionDenied => {
+                    return Ok(AddressResult::Unfit(NO_RIGHTS));
+                }
+                opened => opened?,
+            },
+        };
+        let announcer = self.announcer.insert(announcer);
+        // It may be the host's own address, configured by mistake. Letting it expire would cut the host off.
+        if present.iter().any(|found| !found.is_floating) {
+            return Ok(AddressResult::Unfit(TAKEN));
+        }
+        let placements = match place_addresses(config, &all, announcer) {
+            Ok(placements) => placements,
+            Err(problem) => return Ok(AddressResult::Unfit(problem)),
+        };
+        for Placement { interface, .. } in &placements {
+            if !netlink.has_link(*interface)? {
+                return Ok(AddressResult::Unfit(NO_LINK));
+            }
+        }
+        let AddressStep::Hold { held_until, announces } = *step else { return Ok(AddressResult::Done) };
+        let (mut lifetime, mut was_missing) = (Duration::ZERO, false);
+        for Placement { address, interface, has_route } in &placements {
+            // Read the clock as late as possible, because the lifetime counts from the request.
+            lifetime = address_lifetime(held_until, self.clock.now());
+            if lifetime.is_zero() {
+                return Ok(AddressResult::Done);
+            }
+            netlink.add_floating(*interface, address.ip, lifetime.as_secs() as u32)?;
+            let is_new =
+                !present.iter().any(|found| (found.interface, found.network.ip) == (*interface, address.ip));
+            if is_new && !has_route && *address != Network::single(address.ip) {
+                netlink.add_route(*interface, *address)?;
+            }
+            was_missing |= is_new;
+        }
+        let places: Vec<_> =
+            placements.iter().map(|placement| (placement.interface, placement.address.ip)).collect();
+        // The next announcement makes up for one that fails, for example because the queue of the interface is full.
+        if (announces || was_missing)
+            && let Err(why) = announcer.announce(&places)
+        {
+            self.log_error(election, "announce", &why);
+        }
+        Ok(AddressResult::Held { lifetime, was_missing })
+    }
+}
+
+/// Finds the interface for each address: the configured one, or that with the smallest network that contains it.
+fn place_addresses(
+    config: &AddressConfig,
+    all: &[InterfaceAddress],
+    announcer: &Announcer,
+) -> Result<Vec<Placement>, &'static str> {
+    let named = config
+        .interface
+        .as_ref()
+        .map(|name| announcer.interface_index(name).ok_or(NO_INTERFACE))
+        .transpose()?;
+    let place = |address: &Network| {
+        let own =
+            all.iter().filter(|own| !own.is_floating && named.is_none_or(|named| named == own.interface));
+        let near = own.filter(|own| own.network.contains(address.ip) || address.contains(own.network.ip));
+        let best = near.max_by_key(|own| (own.network.contains(address.ip), own.network.prefix_len));
+        let interface = named.or(best.map(|own| own.interface)).ok_or(NO_NETWORK)?;
+        Ok(Placement { address: *address, interface, has_route: best.is_some() })
+    };
+    config.addresses.iter().map(place).collect()
+}

@@ -1,0 +1,77 @@
+//! Finds mistakes in the configuration of a group that can lead to two leaders, or to none.
+//!
+//! A member that requests votes sends its settings to the voters from time to time, and they respond with theirs. So
+//! the leader compares its settings with those of all voters, and each voter with those of the leader.
+
+use super::contest::Election;
+use super::step::StepContext;
+use crate::model::format_duration;
+use crate::wire::ballot::SharedSettings;
+use std::time::Duration;
+
+/// Interval at which a member that requests votes sends its settings.
+pub(super) const SETTINGS_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Time after which the settings of another member are forgotten.
+const SETTINGS_LIFETIME: Duration = Duration::from_secs(16);
+
+/// Rounds a time up to whole milliseconds.
+pub(super) fn to_millis(time: Duration) -> u32 {
+    u32::try_from(time.as_micros().div_ceil(1000)).unwrap_or(u32::MAX)
+}
+
+pub(super) fn own_settings(election: &Election, lease: Duration) -> SharedSettings {
+    let candidacy = &election.candidacy;
+    SharedSettings {
+        voters: candidacy.rules.voters.map_or(0, |voters| voters as u32),
+        lease_ms: if candidacy.is_witness { 0 } else { to_millis(lease) },
+        stop_time_ms: to_millis(candidacy.rules.stop_time),
+    }
+}
+
+/// Updates the warnings of an election, and logs the new ones. Each kind of warning names only one member.
+pub(super) fn update_warnings(election: &mut Election, ctx: &StepContext<'_>) {
+    let (group, own, mut warnings) = (&election.group, own_settings(election, ctx.lease), Vec::new());
+    let size = election.group_size(|_| true);
+    if own.voters > 0 && size > own.voters as usize {
+        warnings.push(format!(
+            "{size} members vote, but \"voters\" is {}, which can lead to two leaders; raise it on all of them",
+            own.voters
+        ));
+    }
+    if let Some(peer) = group.voters().find(|peer| peer.has_foreign_tag) {
+        warnings.push(format!(
+            "'{}' counts as a voter because of its tag '{}', whose value is no role; rename the tag, or set it to \
+             'witness'",
+            peer.name, election.candidacy.name
+        ));
+    }
+    let differing = group.voters().find_map(|peer| {
+        let (other, at) = peer.record.settings?;
+        let has_other_times = (own.lease_ms, own.stop_time_ms) != (other.lease_ms, other.stop_time_ms);
+        let has_other_size = own.voters != other.voters && own.voters.min(other.voters) > 0;
+        let differs = match own.lease_ms.min(other.lease_ms) {
+            0 => has_other_size,
+            _ => has_other_times || own.voters != other.voters,
+        };
+        (differs && !ctx.has_passed(at + SETTINGS_LIFETIME)).then_some((&peer.name, other))
+    });
+    if let Some((name, other)) = differing {
+        let (other, own) = (describe(other), describe(own));
+        warnings
+            .push(format!("'{name}' has {other}, but this member has {own}; configure all of them alike"));
+    }
+    for warning in warnings.iter().filter(|warning| !election.warnings.contains(warning)) {
+        log::warn!(target: "agent", "Election '{}': {warning}", election.candidacy.name);
+    }
+    election.warnings = warnings;
+}
+
+fn describe(SharedSettings { voters, lease_ms, stop_time_ms }: SharedSettings) -> String {
+    let time = |millis: u32| format_duration(Duration::from_millis(millis.into()));
+    let voters = if voters == 0 { "no \"voters\"".to_string() } else { format!("\"voters\" {voters}") };
+    match lease_ms {
+        0 => voters,
+        _ => format!("{voters}, \"stop_time\" {} and a lease of {}", time(stop_time_ms), time(lease_ms)),
+    }
+}

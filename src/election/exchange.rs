@@ -1,0 +1,116 @@
+//! The two messages that `Elections` and `Scripts` exchange, and the status for operators.
+
+use crate::model::{Moment, NodeName, Role, Text};
+use std::time::Duration;
+
+/// Reason that is shown if a member is not the leader because it reaches too few voters.
+pub(crate) const NO_QUORUM: &str = "no quorum";
+
+/// Reason that is shown while a leader steps down for another member.
+pub const HIGHER_PRIORITY: &str = "another member has a higher priority";
+
+/// Shortest lifetime that Linux accepts for an address.
+pub const MIN_ADDRESS_LIFETIME: Duration = Duration::from_secs(1);
+
+/// Maximum time by which Linux removes an expired address late. It checks the lifetimes whenever any address changes,
+/// and then not again for a second.
+pub const ADDRESS_EXPIRY_DELAY: Duration = Duration::from_secs(1);
+
+/// Settings of an election that concern the votes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct VotingRules {
+    /// Expected number of voters. If `None`, only the membership table determines the size of the group.
+    pub voters: Option<usize>,
+    /// Priority of this member. A healthy member with a higher priority replaces the leader.
+    pub priority: u32,
+    /// Time that an unreachable leader is given to run its `stop` script before another member takes over.
+    pub stop_time: Duration,
+    /// Maximum run time of each script.
+    pub timeout: Duration,
+}
+
+/// Whether a member may become the leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Readiness {
+    Ready,
+    /// The member has failed as the leader recently, so all other candidates get their turn first.
+    LastResort,
+    /// The member must not become the leader, for this reason.
+    Excluded(&'static str),
+}
+
+/// Message from `Scripts` to `Elections`: the state of this member in one election. It replaces the previous message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Candidacy {
+    pub name: Text,
+    pub rules: VotingRules,
+    pub is_witness: bool,
+    /// End of the lifetime of the floating address on this host, or zero if the host does not have it. `None` in an
+    /// election without an address.
+    pub address_expires: Option<Moment>,
+    pub readiness: Readiness,
+    /// Role of this member based on the state of the election's scripts, without regard to the votes.
+    pub role: Role,
+    /// Latest term that is completely over, which includes running the `stop` script. Until a term is over in this
+    /// sense, the member keeps renewing its votes.
+    pub finished_term: u32,
+}
+
+/// Message from `Elections` to `Scripts`: the result of an election for this member. It replaces the previous message.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ElectionResult {
+    pub name: Text,
+    /// Latest round that this member has won, or 0.
+    pub term: u32,
+    /// Time for which a vote counts.
+    pub lease: Duration,
+    /// End of this term's lease, at which the `stop` script has to begin. Without an address, renewals of the lease
+    /// send no notification, so fetch the current value before acting on it.
+    pub lease_until: Moment,
+    /// Time until which the votes rule out another leader. Whatever the leader sets up has to expire by then.
+    pub held_until: Moment,
+    /// Number of times that a voter has responded again after an interruption, as when a partition heals.
+    pub reunions: u32,
+    /// Role to publish in the tag of the election.
+    pub role: Role,
+}
+
+impl ElectionResult {
+    /// Returns the result before the first step. A member with scripts begins as `changing`, so that no other member
+    /// takes over until its `stop` script has cleaned up after the agent's previous process.
+    pub fn initial(name: Text, is_witness: bool) -> ElectionResult {
+        ElectionResult {
+            name,
+            role: if is_witness { Role::Starting } else { Role::Changing },
+            ..Default::default()
+        }
+    }
+}
+
+/// State of an election on this member, for `serf info`, `serf leader`, DNS and the metrics.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ElectionStatus {
+    pub name: Text,
+    pub role: Role,
+    /// Reason why this member is not the leader.
+    pub reason: &'static str,
+    /// Number of voters that this member reaches, including itself.
+    pub reachable: usize,
+    /// Size of the group.
+    pub voters: usize,
+    /// Member whose votes are known to be valid. It can be this member.
+    pub leader: Option<NodeName>,
+    /// Latest time at which a leader is known to have had a quorum.
+    pub confirmed: Option<Moment>,
+    /// Descriptions of the mistakes in the configuration of the group.
+    pub warnings: Vec<String>,
+}
+
+impl std::fmt::Display for ElectionStatus {
+    /// Describes the role and its reason.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let ElectionStatus { role, reason, reachable, voters, .. } = self;
+        let colon = if reason.is_empty() { "" } else { ": " };
+        write!(f, "{}: {reachable} of {voters} voters respond{colon}{reason}", role.as_str())
+    }
+}

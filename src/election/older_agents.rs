@@ -1,0 +1,119 @@
+//! The rule for groups with agents that cannot vote: HashiCorp's, and releases of this program before 1.1.0.
+//!
+//! Their acks to pings count as votes, but do not rule out a second leader. A candidate that needs these acks, or
+//! competes with such agents, therefore does what those agents do: it publishes the role `changing`, waits for
+//! objections, and waits until the old leader is declared failed.
+
+use super::group::{Group, Peer};
+use super::step::StepContext;
+use crate::membership::{Effects, Members, Row, Transmit};
+use crate::model::{Moment, NodeName, Role, Status};
+use crate::wire::message::{Ack, Message, Ping};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+/// Expected time until a changed tag has reached all members.
+pub(super) const CLAIM_DELAY: Duration = Duration::from_millis(200);
+
+/// Minimum time between publishing the role `changing` and running the `start` script if a voter has failed. That voter
+/// may be the previous leader, and may still be running its `stop` script.
+const CLAIM_DELAY_AFTER_FAILURE: Duration = Duration::from_secs(1);
+
+/// State of a candidacy that votes alone cannot decide.
+pub(super) enum Claim {
+    Lost,
+    /// Another member may still be the leader.
+    Waiting,
+    /// This member publishes the role `changing`. The value is the time at which its tag changed.
+    Announced(Option<Moment>),
+    Won,
+}
+
+/// Returns whether the group contains an agent that can become the leader without votes.
+pub(super) fn has_candidate(group: &Group) -> bool {
+    group.voters().any(|peer| !peer.can_vote && peer.role != Role::Witness)
+}
+
+/// Returns whether a member may be the leader without having any votes.
+pub(super) fn may_lead(peer: &Peer) -> bool {
+    !peer.can_vote && peer.role.claims_leadership()
+}
+
+/// Returns whether a member's vote or ack counts for a claim.
+pub(super) fn counts_for_claim(peer: &Peer) -> bool {
+    !peer.has_failed && peer.role != Role::Isolated
+}
+
+/// Advances a claim. `announced` is the value of [`Claim::Announced`] if that is the current state.
+pub(super) fn advance_claim(
+    group: &Group,
+    announced: Option<Option<Moment>>,
+    ctx: &StepContext<'_>,
+) -> Claim {
+    let precedes = |peer: &Peer| peer.role == Role::Active || peer.name < *ctx.members.local_name();
+    // When a partition heals, members are marked alive one by one. A member that responds but is still listed as failed
+    // may be the leader.
+    let has_returned = |peer: &Peer| peer.has_failed && ctx.is_within_lease(peer.record.responded);
+    let is_vacant = group.leadership_claimants().next().is_none();
+    match announced {
+        _ if group.leadership_claimants().any(|peer| !peer.can_vote && precedes(peer)) => Claim::Lost,
+        _ if group.leadership_claimants().any(precedes) || group.voters().any(has_returned) => Claim::Waiting,
+        Some(None) if group.published == Some(Role::Changing) => Claim::Announced(Some(ctx.now)),
+        Some(Some(at)) if ctx.has_passed(at + claim_delay(group, ctx)) && is_vacant => Claim::Won,
+        Some(at) => Claim::Announced(at),
+        None if is_vacant => Claim::Announced(None),
+        None => Claim::Waiting,
+    }
+}
+
+/// Returns the minimum time between publishing the role `changing` and running the `start` script. The delay gives
+/// an existing leader time to ping all members, including those whose tables are outdated after a disconnect.
+///
+/// If a voter has failed, the delay is longer. A leader that refuses all connections is declared failed after
+/// `crash_patience`, but may keep leading until its lease ends. In earlier releases, the lease is three probe
+/// intervals.
+fn claim_delay(group: &Group, ctx: &StepContext<'_>) -> Duration {
+    let config = ctx.members.config();
+    let delay = CLAIM_DELAY + config.probe_interval / 4;
+    if group.voters().all(|peer| !peer.has_failed) {
+        return delay;
+    }
+    let rest_of_lease = (config.probe_interval * 3).saturating_sub(config.crash_patience);
+    rest_of_lease.max(CLAIM_DELAY_AFTER_FAILURE).max(delay)
+}
+
+/// Pings that stand in for vote requests and have not been acknowledged: the sequence number, the receiver and the time
+/// at which the ping was sent.
+#[derive(Debug, Default)]
+pub(super) struct Pings(Vec<(u32, NodeName, Moment)>);
+
+impl Pings {
+    /// Sends a ping to a voter instead of a vote request.
+    pub(super) fn send(&mut self, to: &Row, seq_no: u32, ctx: &StepContext<'_>, effects: &mut Effects) {
+        let ping = Ping { seq_no, node: to.name.clone(), source: ctx.members.local_source() };
+        // Also send this member's alive message, which contains its tags. A voter that was disconnected may have missed
+        // that this member's role has changed.
+        let messages = vec![Message::from(ping), Message::from(ctx.members.local_row().alive_message())];
+        let allow_piggyback = to.status() != Status::Failed;
+        effects.transmits.push(Transmit { allow_piggyback, ..Transmit::new(to.target(), messages) });
+        self.0.retain(|(.., sent)| ctx.now.since(*sent) < ctx.lease);
+        self.0.push((seq_no, to.name.clone(), ctx.now));
+    }
+
+    /// Returns `None` if an ack belongs to none of these pings. Otherwise returns the receiver and the time of the ping,
+    /// and whether the ack counts.
+    pub(super) fn take(
+        &mut self,
+        ack: &Ack,
+        from: SocketAddr,
+        members: &Members,
+    ) -> Option<(NodeName, Moment, bool)> {
+        let (_, node, sent) = self.0.swap_remove(self.0.iter().position(|(known, ..)| *known == ack.seq_no)?);
+        // Only native agents put a digest in their acks, and they are listed with HashiCorp's dialect after they stop.
+        // A digest from a member that is listed this way therefore means that the member has restarted. It may now vote
+        // for another candidate, so its ack does not count.
+        let is_outdated = |row: &Row| ack.digest.is_some() && !row.versions.supports_native_dialect();
+        let counts = members.is_plausible_sender(&node, from) && !members.row(&node).is_some_and(is_outdated);
+        Some((node, sent, counts))
+    }
+}

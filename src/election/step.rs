@@ -1,0 +1,36 @@
+//! The time and the membership table, as all rules see them in one step of the elections.
+
+use super::group::Peer;
+use crate::membership::{Members, Row};
+use crate::model::Moment;
+use std::cell::Cell;
+use std::time::Duration;
+
+/// Context of one step of the elections.
+pub(super) struct StepContext<'a> {
+    pub(super) members: &'a Members,
+    /// Time for which a vote counts after its request was sent.
+    pub(super) lease: Duration,
+    pub(super) now: Moment,
+    /// Time of the next step: the earliest future time that was passed to `has_passed`.
+    pub(super) next: Cell<Moment>,
+}
+
+impl StepContext<'_> {
+    /// Returns whether a time has passed. If not, schedules the next step for this time.
+    pub(super) fn has_passed(&self, time: Moment) -> bool {
+        if self.now < time {
+            self.next.set(self.next.get().min(time));
+        }
+        self.now >= time
+    }
+
+    /// Returns whether a request was sent less than one lease ago, so that its response still counts.
+    pub(super) fn is_within_lease(&self, sent: Option<Moment>) -> bool {
+        sent.is_some_and(|sent| !self.has_passed(sent + self.lease))
+    }
+
+    pub(super) fn is_suspected(&self, peer: &Peer) -> bool {
+        !self.members.row(&peer.name).is_some_and(Row::is_alive)
+    }
+}

@@ -1,0 +1,173 @@
+//! Decides when the floating addresses of an election are added, renewed, announced and removed.
+//!
+//! The leader adds them with a lifetime that ends before its votes do. So the kernel removes them before another member
+//! can take over, even if the agent is killed or frozen.
+
+use crate::election::{ADDRESS_EXPIRY_DELAY, ElectionResult};
+use crate::model::{Moment, Network, Text};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Interval at which the leader renews the addresses, and thereby notices a lost link or a missing address.
+const RENEWAL_INTERVAL: Duration = Duration::from_millis(250);
+/// Interval at which the other members check that they could hold the addresses.
+const INSPECTION_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum interval between two announcements. After a takeover, the interval doubles until it reaches this value.
+const MAX_ANNOUNCEMENT_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Floating addresses of an election.
+#[derive(Debug, PartialEq, Eq)]
+pub struct AddressConfig {
+    pub addresses: Vec<Network>,
+    /// Name of the network interface. If `None`, each address goes to the interface that is in its network.
+    pub interface: Option<String>,
+}
+
+/// What the owner has to do with the addresses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AddressStep {
+    /// Check that this host could hold them.
+    Inspect,
+    /// Add or renew them with the [`address_lifetime`] for `held_until`. Announce them if `announces` is set, or if one
+    /// was missing.
+    Hold {
+        held_until: Moment,
+        announces: bool,
+    },
+    Remove,
+}
+
+/// Request to the owner, who has to execute it at once and pass the result to `Scripts::finish_address_step`.
+#[derive(Debug)]
+pub struct AddressTask {
+    pub election: Text,
+    pub config: Arc<AddressConfig>,
+    pub step: AddressStep,
+}
+
+/// Result of an [`AddressTask`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AddressResult {
+    /// The inspection or the removal has succeeded, or no lifetime was left for a renewal.
+    Done,
+    Held {
+        lifetime: Duration,
+        was_missing: bool,
+    },
+    /// This host cannot hold the addresses, for this reason.
+    Unfit(&'static str),
+    /// The kernel has refused a change for a reason that an inspection would not find.
+    Refused,
+}
+
+/// Returns the longest lifetime, in whole seconds, with which an address is gone by `held_until`. Zero means that the
+/// address must not be added.
+pub fn address_lifetime(held_until: Moment, now: Moment) -> Duration {
+    Duration::from_secs(held_until.since(now + ADDRESS_EXPIRY_DELAY).as_secs())
+}
+
+#[derive(Debug, Default)]
+pub(super) struct AddressSchedule {
+    /// Addresses that may be on this host, and have to be removed before the votes are released.
+    present: Option<Arc<AddressConfig>>,
+    /// Time by which the kernel has removed them, even if the agent cannot.
+    gone_at: Moment,
+    /// End of the lifetime of the addresses. `None` unless the last renewal has succeeded.
+    pub(super) expires: Option<Moment>,
+    /// Earliest time of the next renewal or inspection.
+    due: Moment,
+    /// Earliest time of the next removal, after one has failed.
+    removal_due: Moment,
+    /// Start of the current series of announcements, and the time of the next one.
+    announcements: (Moment, Moment),
+    reunions: u32,
+    /// Time of the next call of [`AddressSchedule::tick`]. A renewal of the votes causes a call as well.
+    pub(super) deadline: Moment,
+    /// Reason why this host cannot hold the addresses.
+    pub(super) problem: Option<&'static str>,
+}
+
+impl AddressSchedule {
+    /// Creates a schedule that begins by removing the addresses, which a killed agent may have left behind.
+    pub(super) fn new(config: Option<Arc<AddressConfig>>) -> AddressSchedule {
+        AddressSchedule { present: config, ..AddressSchedule::default() }
+    }
+
+    /// Returns whether exactly these addresses are on this host. Without any addresses, that is always true.
+    pub(super) fn holds(&self, config: Option<&Arc<AddressConfig>>) -> bool {
+        self.present.as_ref() == config && self.expires.is_some() == config.is_some()
+    }
+
+    pub(super) fn is_clear(&self) -> bool {
+        self.present.is_none()
+    }
+
+    /// Returns the next step, if one is due. `is_wanted` is set if this host should have the addresses.
+    pub(super) fn tick(
+        &mut self,
+        config: Option<&Arc<AddressConfig>>,
+        is_wanted: bool,
+        votes: &ElectionResult,
+        now: Moment,
+    ) -> Option<AddressTask> {
+        let task = |config: &Arc<_>, step| {
+            Some(AddressTask { election: votes.name.clone(), config: Arc::clone(config), step })
+        };
+        let may_renew = is_wanted && !address_lifetime(votes.held_until, now).is_zero();
+        let has_expired = self.expires.is_none_or(|at| now >= at);
+        if let Some(present) = &self.present
+            && (!is_wanted || Some(present) != config || has_expired && !may_renew)
+        {
+            (self.expires, self.deadline) = (None, self.removal_due);
+            return task(present, AddressStep::Remove).filter(|_| now >= self.removal_due);
+        }
+        let Some(config) = config else {
+            (self.deadline, self.problem) = (Moment::NEVER, None);
+            return None;
+        };
+        if std::mem::replace(&mut self.reunions, votes.reunions) != votes.reunions {
+            // Hosts on the other side of a partition have missed the announcements.
+            self.announcements = (now, now);
+        }
+        if may_renew && (now >= self.due || self.present.is_none()) {
+            let (since, next) = &mut self.announcements;
+            let announces = now >= *next;
+            if announces {
+                *next = now + now.since(*since).min(MAX_ANNOUNCEMENT_INTERVAL);
+            }
+            (self.present, self.gone_at) = (Some(Arc::clone(config)), votes.held_until);
+            self.due = now + RENEWAL_INTERVAL;
+            return task(config, AddressStep::Hold { held_until: votes.held_until, announces });
+        } else if self.present.is_none() && now >= self.due {
+            self.due = now + INSPECTION_INTERVAL;
+            return task(config, AddressStep::Inspect);
+        }
+        self.deadline = self.expires.filter(|_| !may_renew).unwrap_or(self.due);
+        None
+    }
+
+    pub(super) fn finish_step(&mut self, task: &AddressTask, result: AddressResult, now: Moment) {
+        match (task.step, result) {
+            (AddressStep::Remove, _) if result == AddressResult::Done || now >= self.gone_at => {
+                (self.present, self.due) = (None, now);
+            }
+            (AddressStep::Remove, _) => self.removal_due = now + RENEWAL_INTERVAL,
+            (_, AddressResult::Held { lifetime, was_missing }) => {
+                if was_missing && self.expires.is_some() {
+                    log::warn!(target: "agent", "Election '{}': the address was missing, and has been added again", task.election);
+                }
+                if was_missing {
+                    self.announcements = (now, now);
+                }
+                (self.expires, self.problem) = (Some(now + lifetime), None);
+            }
+            (_, AddressResult::Unfit(problem)) => {
+                if self.problem.replace(problem) != Some(problem) {
+                    log::warn!(target: "agent", "Election '{}': this member cannot lead, because {problem}", task.election);
+                }
+            }
+            (AddressStep::Inspect, _) => self.problem = None,
+            (AddressStep::Hold { .. }, _) => {}
+        }
+    }
+}

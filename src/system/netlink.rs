@@ -1,0 +1,233 @@
+//! Reads and changes the addresses of this host's network interfaces (rtnetlink(7)). On systems other than Linux,
+//! [`Netlink::open`] fails.
+//!
+//! The kernel has queued its reply when a request has been sent, so no function waits for one.
+
+use crate::model::Network;
+use rustix::io::Errno;
+use std::io;
+use std::net::IpAddr;
+use std::os::fd::OwnedFd;
+
+// Types of messages.
+const NLMSG_ERROR: u16 = 2;
+const NLMSG_DONE: u16 = 3;
+const RTM_GETLINK: u16 = 18;
+const RTM_NEWADDR: u16 = 20;
+const RTM_DELADDR: u16 = 21;
+const RTM_GETADDR: u16 = 22;
+const RTM_NEWROUTE: u16 = 24;
+// Flags of messages.
+const NLM_F_REQUEST: u16 = 0x1;
+const NLM_F_ACK: u16 = 0x4;
+const NLM_F_REPLACE: u16 = 0x100;
+const NLM_F_DUMP: u16 = 0x300;
+const NLM_F_CREATE: u16 = 0x400;
+// Attributes and flags of addresses.
+const IFA_ADDRESS: u16 = 1;
+const IFA_LOCAL: u16 = 2;
+const IFA_CACHEINFO: u16 = 6;
+const IFA_FLAGS: u16 = 8;
+const IFA_F_NODAD: u32 = 0x2;
+const IFA_F_DEPRECATED: u8 = 0x20;
+const IFA_F_PERMANENT: u8 = 0x80;
+const IFA_F_NOPREFIXROUTE: u32 = 0x200;
+// Attributes of routes.
+const RTA_DST: u16 = 1;
+const RTA_OIF: u16 = 4;
+const RTA_PRIORITY: u16 = 6;
+/// Flag of an interface that is up and has a link.
+const IFF_LOWER_UP: u32 = 0x1_0000;
+
+const HEADER_LEN: usize = 16;
+/// Maximum size of a datagram from the kernel, in bytes.
+const MAX_REPLY_LEN: usize = 32 * 1024;
+/// Metric of added routes. It is high, so that the administrator's routes take precedence.
+const ROUTE_METRIC: u32 = 4096;
+
+/// Address of a network interface.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct InterfaceAddress {
+    /// Index of the interface.
+    pub(crate) interface: u32,
+    pub(crate) network: Network,
+    /// Whether the address expires and is not meant for new connections, like those of [`Netlink::add_floating`].
+    pub(crate) is_floating: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct Netlink {
+    socket: OwnedFd,
+    sequence: u32,
+}
+
+impl Netlink {
+    #[cfg(target_os = "linux")]
+    pub(crate) fn open() -> io::Result<Netlink> {
+        use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
+        let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+        // `None` selects protocol 0, which is NETLINK_ROUTE.
+        Ok(Netlink {
+            socket: socket_with(AddressFamily::NETLINK, SocketType::RAW, flags, None)?,
+            sequence: 0,
+        })
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    pub(crate) fn open() -> io::Result<Netlink> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    pub(crate) fn addresses(&mut self) -> io::Result<Vec<InterfaceAddress>> {
+        let mut addresses = Vec::new();
+        self.request(RTM_GETADDR, NLM_F_DUMP, &[0; 8], &mut |body| addresses.extend(parse_address(body)))?;
+        Ok(addresses)
+    }
+
+    /// Returns whether an interface is up and has a link.
+    pub(crate) fn has_link(&mut self, interface: u32) -> io::Result<bool> {
+        let (mut flags, request) = (0, [0, interface, 0, 0].map(u32::to_ne_bytes));
+        let mut read_flags = |body: &[u8]| flags = read_at(body, 8).map_or(0, u32::from_ne_bytes);
+        self.request(RTM_GETLINK, NLM_F_ACK, request.as_flattened(), &mut read_flags)?;
+        Ok(flags & IFF_LOWER_UP != 0)
+    }
+
+    /// Returns whether this process may change addresses. The kernel checks that before it looks for the interface.
+    pub(crate) fn may_change_addresses(&mut self) -> bool {
+        let tried = self.remove(0, Network::single([0; 4].into()));
+        !tried.is_err_and(|why| why.kind() == io::ErrorKind::PermissionDenied)
+    }
+
+    /// Adds or renews an address that expires after `seconds`.
+    ///
+    /// The address gets a network of its own, without a route, and is deprecated from the start. So it is not chosen as
+    /// the source of connections, and no other address or route depends on it.
+    pub(crate) fn add_floating(&mut self, interface: u32, ip: IpAddr, seconds: u32) -> io::Result<()> {
+        let mut request = address_request(interface, Network::single(ip));
+        push_attribute(&mut request, IFA_CACHEINFO, [0, seconds, 0, 0].map(u32::to_ne_bytes).as_flattened());
+        // Duplicate address detection would make an IPv6 address unusable for a second.
+        let flags = if ip.is_ipv6() { IFA_F_NODAD | IFA_F_NOPREFIXROUTE } else { 0 };
+        push_attribute(&mut request, IFA_FLAGS, &flags.to_ne_bytes());
+        self.request(RTM_NEWADDR, NLM_F_ACK | NLM_F_CREATE | NLM_F_REPLACE, &request, &mut |_| ())
+    }
+
+    /// Removes an address. It is no error if the address has just expired.
+    pub(crate) fn remove(&mut self, interface: u32, address: Network) -> io::Result<()> {
+        let removed = self.request(RTM_DELADDR, NLM_F_ACK, &address_request(interface, address), &mut |_| ());
+        ignore(io::ErrorKind::AddrNotAvailable, removed)
+    }
+
+    /// Adds a route to a network on the link of an interface, unless it exists.
+    pub(crate) fn add_route(&mut self, interface: u32, network: Network) -> io::Result<()> {
+        let (main_table, static_protocol, link_scope, unicast) = (254, 4, 253, 1);
+        let mut request = vec![
+            family(network.ip),
+            network.prefix_len,
+            0,
+            0,
+            main_table,
+            static_protocol,
+            link_scope,
+            unicast,
+            0,
+            0,
+            0,
+            0,
+        ];
+        push_attribute(&mut request, RTA_DST, &octets(network.first()));
+        push_attribute(&mut request, RTA_OIF, &interface.to_ne_bytes());
+        push_attribute(&mut request, RTA_PRIORITY, &ROUTE_METRIC.to_ne_bytes());
+        ignore(
+            io::ErrorKind::AlreadyExists,
+            self.request(RTM_NEWROUTE, NLM_F_ACK | NLM_F_CREATE, &request, &mut |_| ()),
+        )
+    }
+
+    /// Sends a request, and passes the body of each reply to `handle`.
+    fn request(
+        &mut self,
+        kind: u16,
+        flags: u16,
+        body: &[u8],
+        handle: &mut dyn FnMut(&[u8]),
+    ) -> io::Result<()> {
+        self.sequence = self.sequence.wrapping_add(1);
+        let (length, sequence) =
+            (((HEADER_LEN + body.len()) as u32).to_ne_bytes(), self.sequence.to_ne_bytes());
+        let flags = (NLM_F_REQUEST | flags).to_ne_bytes();
+        rustix::io::write(
+            &self.socket,
+            &[&length[..], &kind.to_ne_bytes(), &flags, &sequence, &[0; 4], body].concat(),
+        )?;
+        let mut buffer = vec![0; MAX_REPLY_LEN];
+        loop {
+            let received = rustix::io::read(&self.socket, &mut buffer[..])?;
+            let mut rest = buffer.get(..received).unwrap_or_default();
+            while let Some(message) =
+                read_at(rest, 0).and_then(|length| rest.get(..u32::from_ne_bytes(length) as usize))
+                && let Some(body) = message.get(HEADER_LEN..)
+            {
+                rest = rest.get(message.len().next_multiple_of(4)..).unwrap_or_default();
+                match (read_at(message, 4).map(u16::from_ne_bytes), read_at(body, 0).map(i32::from_ne_bytes))
+                {
+                    // This is the rest of the reply to a request that has failed.
+                    _ if read_at(message, 8) != Some(sequence) => {}
+                    (Some(NLMSG_ERROR | NLMSG_DONE), Some(code @ -4095..0)) => {
+                        return Err(Errno::from_raw_os_error(-code).into());
+                    }
+                    (Some(NLMSG_ERROR | NLMSG_DONE), _) => return Ok(()),
+                    _ => handle(body),
+                }
+            }
+        }
+    }
+}
+
+fn ignore(kind: io::ErrorKind, result: io::Result<()>) -> io::Result<()> {
+    result.or_else(|why| if why.kind() == kind { Ok(()) } else { Err(why) })
+}
+
+fn read_at<const N: usize>(bytes: &[u8], at: usize) -> Option<[u8; N]> {
+    bytes.get(at..)?.first_chunk().copied()
+}
+
+/// Returns AF_INET or AF_INET6.
+fn family(ip: IpAddr) -> u8 {
+    if ip.is_ipv4() { 2 } else { 10 }
+}
+
+fn octets(ip: IpAddr) -> Vec<u8> {
+    match ip {
+        IpAddr::V4(ip) => ip.octets().into(),
+        IpAddr::V6(ip) => ip.octets().into(),
+    }
+}
+
+/// Appends an attribute whose length is a multiple of four bytes.
+fn push_attribute(request: &mut Vec<u8>, kind: u16, value: &[u8]) {
+    request.extend_from_slice([4 + value.len() as u16, kind].map(u16::to_ne_bytes).as_flattened());
+    request.extend_from_slice(value);
+}
+
+fn address_request(interface: u32, Network { ip, prefix_len }: Network) -> Vec<u8> {
+    let mut request = [[family(ip), prefix_len, 0, 0], interface.to_ne_bytes()].concat();
+    push_attribute(&mut request, IFA_LOCAL, &octets(ip));
+    push_attribute(&mut request, IFA_ADDRESS, &octets(ip));
+    request
+}
+
+fn parse_address(body: &[u8]) -> Option<InterfaceAddress> {
+    let ([_, prefix_len, flags, _], mut ip) = (read_at(body, 0)?, None);
+    let mut rest = body.get(8..)?;
+    while let Some(length) = read_at(rest, 0).map(|length| usize::from(u16::from_ne_bytes(length))) {
+        let (kind, value) = (u16::from_ne_bytes(read_at(rest, 2)?), rest.get(4..length)?);
+        // If both attributes exist, IFA_ADDRESS can be the other end of a tunnel.
+        if kind == IFA_LOCAL || kind == IFA_ADDRESS && ip.is_none() {
+            ip = read_at::<16>(value, 0).map(IpAddr::from).or(read_at::<4>(value, 0).map(IpAddr::from));
+        }
+        rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
+    }
+    let is_floating = flags & (IFA_F_DEPRECATED | IFA_F_PERMANENT) == IFA_F_DEPRECATED;
+    let interface = u32::from_ne_bytes(read_at(body, 4)?);
+    Some(InterfaceAddress { interface, network: Network { ip: ip?, prefix_len }, is_floating })
+}
