@@ -1,8 +1,9 @@
 //! Elections with real agents. The simulation tests splits and failures of many clusters
-//! (`tests/simulation/leader.rs`), and `recipes` tests a floating address.
+//! (`tests/simulation/leader.rs`), and `address` tests floating addresses.
 
 use crate::harness::peers::hashicorp_serf;
 use crate::harness::{Agent, Network, Scratch, Signal, check_throughout, run, serf, soon, wait_until};
+use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 use std::fs;
 use std::time::Duration;
 
@@ -314,4 +315,139 @@ fn failure_of_the_leader_causes_one_notification() {
     };
     wait_until(soon(), "the new leader reports the failure", has_one_mail);
     check_throughout(Duration::from_secs(2), "no other member reports it", has_one_mail);
+}
+
+/// Starts an agent that is the only voter of the election `job`, with further keys of the election and other settings.
+fn start_alone(net: &Network, directory: &Scratch, keys: &str, settings: &str) -> Agent {
+    let config = format!(r#"{{{settings} "leader": {{"job": {{"voters": 1, {keys}}}}}}}"#);
+    net.agent("n1", 1)
+        .settings(directory, &config.replace("DIR", &directory.path().display().to_string()))
+        .start()
+}
+
+#[track_caller]
+fn wait_for_file(directory: &Scratch, name: &str, exists: bool) {
+    wait_until(soon(), &format!("{name} exists: {exists}"), || {
+        if directory.path().join(name).exists() == exists { Ok(()) } else { Err("no".to_string()) }
+    });
+}
+
+#[test]
+fn stop_that_cannot_be_launched_is_repeated() {
+    let (net, directory) = (Network::claim(), Scratch::new("election-files"));
+    let agent = start_alone(
+        &net,
+        &directory,
+        r#""start": "touch DIR/on", "stop": "rm -f DIR/on", "interval": "1s""#,
+        "",
+    );
+    wait_for_state(&agent, "active");
+    let (pid, usual) = (Pid::from_raw(agent.pid() as i32), getrlimit(Resource::Nofile));
+    prlimit(pid, Resource::Nofile, Rlimit { current: Some(8), ..usual }).unwrap();
+    wait_until(soon(), "`start` and `stop` fail", || agent.logged("the script 'stop' cannot start"));
+    // If `start` ran again, it would not tell whether `stop` has run.
+    fs::remove_file(directory.path().join("on")).unwrap();
+    fs::hard_link(directory.file("marker.txt", ""), directory.path().join("on")).unwrap();
+    prlimit(pid, Resource::Nofile, usual).unwrap();
+    wait_for_state(&agent, "active");
+    assert_eq!(
+        std::os::unix::fs::MetadataExt::nlink(&fs::metadata(directory.path().join("marker.txt")).unwrap()),
+        1
+    );
+}
+
+#[test]
+fn start_ends_with_its_agent_but_a_server_that_it_has_started_does_not() {
+    let (net, directory) = (Network::claim(), Scratch::new("election-orphan"));
+    let start = "(until test -e DIR/go; do sleep 0.1; done; touch DIR/$$) > /dev/null 2>&1 & \
+                 if test -e DIR/first; then echo $$ > DIR/pid; mv DIR/pid DIR/second; wait; else echo $$ > DIR/first; fi";
+    let keys = format!(r#""start": "{start}", "stop": "", "interval": "1s", "timeout": "10m""#);
+    let mut agent = start_alone(&net, &directory, &keys, "");
+    wait_for_file(&directory, "second", true);
+    agent.kill();
+    let [first, second] =
+        ["first", "second"].map(|name| fs::read_to_string(directory.path().join(name)).unwrap());
+    let ended = std::panic::catch_unwind(|| {
+        wait_until(soon(), "the script has ended", || {
+            match fs::read_to_string(format!("/proc/{}/stat", second.trim())) {
+                Ok(state) if !state.contains(") Z ") => Err(state),
+                _ => Ok(()),
+            }
+        })
+    });
+    directory.file("go", "");
+    wait_for_file(&directory, first.trim(), true);
+    assert!(ended.is_ok() && !directory.path().join(second.trim()).exists());
+}
+
+#[test]
+fn file_that_hangs_does_not_delay_stop() {
+    if crate::harness::peers::tool("python3").is_none() {
+        return;
+    }
+    let (net, directory) = (Network::claim(), Scratch::new("election-disk"));
+    let handler = r#""event_handlers": ["user:go=touch DIR/handled; exit 127; DIR/blocked.sh"],"#;
+    let agent = start_alone(&net, &directory, r#""start": "touch DIR/on", "stop": "rm -f DIR/on""#, handler);
+    wait_for_state(&agent, "active");
+    // A write lease makes other processes wait when they open the file. The lease ends with the input of its holder.
+    let lease = "import fcntl, os, signal, sys; signal.signal(signal.SIGIO, signal.SIG_IGN); file = os.open(sys.argv[1], 2)\n\
+                 fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_WRLCK); open(sys.argv[1] + '.held', 'w'); sys.stdin.read()\n\
+                 sys.exit(fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_UNLCK))";
+    let mut python = std::process::Command::new("python3");
+    python.args(["-c", lease, &directory.file("blocked.sh", "")]).stdin(std::process::Stdio::piped());
+    let mut holder = python.spawn().unwrap();
+    wait_for_file(&directory, "blocked.sh.held", true);
+    agent.ctl(&["event", "-coalesce=false", "go"]).expect_success();
+    wait_for_file(&directory, "handled", true);
+    wait_until(soon(), "the handler has failed", || agent.logged("exit status 127"));
+    agent.ctl(&["tags", "-set=job=maintenance"]).expect_success();
+    wait_for_file(&directory, "on", false);
+    assert!(
+        holder.wait().unwrap().success(),
+        "the kernel has broken the lease, so something has waited for it"
+    );
+}
+
+#[test]
+fn slow_start_causes_a_warning() {
+    let (net, directory) = (Network::claim(), Scratch::new("election-slow"));
+    let agent = start_alone(&net, &directory, r#""start": "sleep 1.7", "stop": "", "interval": "1s""#, "");
+    wait_until(soon(), "the agent warns", || agent.logged("'start' takes longer than interval (1s)"));
+}
+
+#[test]
+fn leaders_are_listed_and_mistakes_are_reported() {
+    let (net, directory) = (Network::claim(), Scratch::new("election-list"));
+    // The tag of this member sorts first among the active ones, but has no votes behind it.
+    let foreign = net.agent("a", 4).tag("job", "active").start();
+    let agents = start_group(&net, &directory, |host| {
+        let keys = if host == 3 { r#""priority": 1, "stop_time": "2s","# } else { "" };
+        group_of_three(&directory, keys).replacen(
+            '{',
+            &format!(r#"{{"http_addr": "{}:7374", "#, net.ip(host)),
+            1,
+        )
+    });
+    wait_until(soon(), "n3 leads", || check_leader(&directory, &agents.each_ref(), "n3"));
+    assert_eq!(agents[0].ctl(&["leader"]).expect_success(), "job  n3\n");
+    assert!(agents[0].ctl(&["leader", "-format=json"]).expect_success().contains(r#""job": "n3""#));
+    assert!(agents[0].ctl(&["leader", "jbo"]).expect_failure().contains("There is no election 'jbo'"));
+    foreign.ctl(&["join", &net.gossip(1).to_string()]).expect_success();
+    wait_until(soon(), "the members warn", || {
+        let warnings = agents[0].info("leader_warnings", "job")?;
+        let has_all = warnings.contains("4 members vote")
+            && warnings.contains(r#"'n3' has "voters" 3, "stop_time" 2s"#);
+        if has_all { agents[2].logged("configure all of them alike") } else { Err(warnings) }
+    });
+    assert_eq!(agents[0].ctl(&["leader", "job"]).expect_success(), "n3\n");
+    let mut stream = std::net::TcpStream::connect((net.ip(3), 7374)).unwrap();
+    std::io::Write::write_all(&mut stream, b"GET /metrics HTTP/1.0\r\n\r\n").unwrap();
+    let metrics = std::io::read_to_string(stream).unwrap();
+    for line in [
+        r#"role{name="job",role="active"} 1"#,
+        r#"reachable_voters{name="job"} "#,
+        r#"leader_changes_total{name="job"} "#,
+    ] {
+        assert!(metrics.contains(&format!("\nserf_election_{line}")), "{line}: {metrics}");
+    }
 }

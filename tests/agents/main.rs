@@ -6,6 +6,7 @@
 //! need the machine for themselves.
 #![allow(clippy::disallowed_methods, reason = "tests read clocks, files and sockets; rules do not")]
 
+mod address;
 mod harness;
 
 // Membership

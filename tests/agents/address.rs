@@ -1,0 +1,192 @@
+//! Floating addresses on virtual hosts. The simulation tests the times (`tests/simulation/leader.rs`).
+
+use crate::harness::netns::{AddressHolders, Hosts};
+use crate::harness::peers::tool;
+use crate::harness::virtual_host::{Machine, boot, examples};
+use crate::harness::{Agent, Signal, last_logs, serf, soon, wait_until};
+
+/// Script for a floating address from the manual of release 1.1.0.
+const SCRIPT_OF_1_1_0: &str = r#"ip=10.99.0.100 prefix=32 dev=eth0
+if [ "$1" = stop ]; then
+    ip addr del $ip/$prefix dev $dev 2> /dev/null
+    exit 0
+fi
+ip link show dev $dev | grep -q LOWER_UP || { echo "$dev has no link"; exit 1; }
+ip addr replace $ip/$prefix dev $dev valid_lft 2 preferred_lft 0 || exit
+arping -U -c 1 -i $dev -S $ip $ip || arping -U -c 1 -I $dev $ip || true
+"#;
+
+fn start_agents(hosts: &Hosts, machines: &[Machine], config: &str) -> Vec<Agent> {
+    let start = |(number, machine): (u8, &Machine)| {
+        machine.write("etc/serf/vip.json", config);
+        machine.agent(hosts, number, &["-config-dir=/etc/serf"])
+    };
+    (1..).zip(machines).map(start).collect()
+}
+
+/// Waits until one of these hosts has the address, and returns it. Two hosts must never have had it at once.
+#[track_caller]
+fn wait_for_holder(holders: &AddressHolders, expected: &[u8]) -> u8 {
+    wait_until(soon(), &format!("one of the hosts {expected:?} has the address"), || {
+        let history = holders.history();
+        assert!(history.iter().all(|hosts| hosts.len() < 2), "two holders: {history:?}\n{}", last_logs());
+        let found = history.last().and_then(|hosts| hosts.first().copied());
+        found.filter(|host| expected.contains(host)).ok_or(format!("{found:?}"))
+    })
+}
+
+#[track_caller]
+fn wait_for_success(machine: &Machine, script: &str) {
+    wait_until(soon(), script, || machine.try_run(script));
+}
+
+#[track_caller]
+fn wait_for_state(agent: &Agent, expected: &str) {
+    wait_until(soon(), expected, || {
+        agent.info("leader", "vip").and_then(|it| if it.contains(expected) { Ok(()) } else { Err(it) })
+    });
+}
+
+/// Moves the address to the first host, and makes the others candidates again.
+fn move_to_first_host(agents: &[Agent], holders: &AddressHolders) {
+    let change_tags = |flag| {
+        for other in &agents[1..] {
+            other.ctl(&["tags", flag]).expect_success();
+        }
+    };
+    change_tags("-set=vip=maintenance");
+    wait_for_holder(holders, &[1]);
+    change_tags("-delete=vip");
+}
+
+#[test]
+fn address_moves_after_each_kind_of_failure_and_the_neighbours_learn_of_it() {
+    let Some(hosts) = Hosts::claim(4) else { return };
+    let machines: [Machine; 4] = boot(&hosts);
+    let (client, servers) = machines.split_last().unwrap();
+    for (number, machine) in (1..).zip(&machines) {
+        machine.run(&format!("ip addr add fd00::{number}/64 dev eth0 nodad"));
+    }
+    let config = examples("elections", "A floating address").remove(0);
+    let config = config.replace(r#""10.0.0.100/24""#, r#"["10.99.0.100/24", "fd00::100/64"]"#);
+    let holders = hosts.watch_address(hosts.ip(100));
+    let mut agents = start_agents(&hosts, servers, &config);
+    // The client sends nothing, so only an announcement can change its entries.
+    for ip in ["10.99.0.100", "fd00::100"] {
+        client.run(&format!("ip neigh add {ip} dev eth0 lladdr 02:00:00:00:00:01 nud stale"));
+    }
+    let wait_for = |expected: &[u8]| {
+        let holder = wait_for_holder(&holders, expected);
+        let link = servers[usize::from(holder) - 1].run("ip -br link show eth0");
+        let hardware = link.split_whitespace().nth(2).unwrap();
+        wait_for_success(client, &format!("test $(ip neigh | grep -c '100 dev.*{hardware}') = 2"));
+        holder
+    };
+    move_to_first_host(&agents, &holders);
+    wait_for(&[1]);
+    assert!(servers[0].run("ip route get 10.99.0.4").contains("src 10.99.0.1 "));
+    assert!(servers[0].run("ip route get fd00::101").contains("src fd00::1 "));
+    wait_for_success(&servers[0], "ip addr del 10.99.0.100/32 dev eth0");
+    wait_until(soon(), "the leader repairs it", || agents[0].logged("the address was missing"));
+
+    servers[0].run("ip link set eth0 down");
+    let second = wait_for(&[2, 3]);
+    wait_for_state(&agents[0], "failed: ");
+    servers[0].run("ip link set eth0 up; ip addr replace fd00::1/64 dev eth0 nodad");
+    wait_for_state(&agents[0], "standby: 3 of 3");
+
+    // The process of the `Agent` is `nsenter`, which passes on only SIGCONT and SIGKILL.
+    servers[usize::from(second) - 1].run("kill -STOP $(pidof serf)");
+    let third = wait_for(&[1, 5 - second]);
+    agents[usize::from(second) - 1].signal(Signal::Continue);
+    agents[usize::from(third) - 1].kill();
+    wait_for(&[1, 2, 3].into_iter().filter(|host| *host != third).collect::<Vec<_>>());
+}
+
+#[test]
+fn scripts_run_while_the_address_is_there_but_cannot_keep_it_in_a_split() {
+    let Some(hosts) = Hosts::claim(3) else { return };
+    let machines: [Machine; 3] = boot(&hosts);
+    let config = r#"{"leader": {"vip": {"voters": 3, "address": "10.99.0.100", "timeout": "10m",
+        "start": "ip addr | grep -q 0.100/ && echo $SERF_LEASE_MS > /run/started",
+        "stop": "ip addr | grep 0.100/ > /run/stopped; while test -e /run/slow; do sleep 0.1; done"}}}"#;
+    let holders = hosts.watch_address(hosts.ip(100));
+    let agents = start_agents(&hosts, &machines, config);
+    move_to_first_host(&agents, &holders);
+    wait_for_success(&machines[0], "test $(cat /run/started) -gt 2000 -a $(cat /run/started) -le 3000");
+    machines[0].run("touch /run/slow");
+    agents[0].ctl(&["tags", "-set=vip=maintenance"]).expect_success();
+    wait_until(soon(), "`stop` is overdue", || agents[0].logged("'stop' takes longer than stop_time (1s)"));
+    wait_for_holder(&holders, &[1]);
+    machines[0].run("test -s /run/stopped");
+    hosts.disconnect_switches();
+    wait_for_holder(&holders, &[2, 3]);
+    machines[0].run("rm /run/slow");
+}
+
+#[test]
+fn member_that_cannot_hold_the_address_says_why_and_harms_no_other_address() {
+    let Some(hosts) = Hosts::claim(1) else { return };
+    let [machine] = boot(&hosts);
+    let configure = |keys: &str| {
+        machine.write("etc/serf/vip.json", &format!(r#"{{"leader": {{"vip": {{"voters": 1, {keys}}}}}}}"#))
+    };
+    configure(r#""address": "10.99.0.100""#);
+    let mut prefix = machine.command_prefix();
+    prefix.extend(["setpriv", "--bounding-set=-net_admin"].map(String::from));
+    let mut agent = hosts.agent("n1", 1).run_through(prefix).flag("-config-dir=/etc/serf").start();
+    wait_for_state(&agent, "serf leader -allow-addresses");
+    agent.kill();
+
+    let mut agent = machine.agent(&hosts, 1, &["-config-dir=/etc/serf"]);
+    machine.run("ip addr add 10.99.0.50/24 dev eth0; ip link add spare up type veth peer name plug");
+    let reload = |keys, expected| {
+        configure(keys);
+        machine.run("kill -HUP $(pidof serf)");
+        wait_for_state(&agent, expected);
+    };
+    reload(r#""address": "10.99.0.50/24""#, "another program has put the address on this host");
+    reload(r#""address": "10.7.0.1/24""#, "no interface is in the network");
+    reload(r#""address": "10.7.0.1/24", "interface": "none""#, "does not exist");
+    reload(r#""address": "10.7.0.1/24", "interface": "spare""#, "has no link");
+    machine.run("ip link set plug up");
+    wait_for_success(
+        &machine,
+        "ip addr show spare | grep 10.7.0.1 && ip route get 10.7.0.9 | grep 'dev spare'",
+    );
+
+    // An agent that chooses its address passes over the floating one.
+    let other = format!(
+        "timeout 20 {} agent -iface=spare -bind=0.0.0.0:1 -rpc-addr=127.0.0.1:2 2>&1 || true",
+        serf().display()
+    );
+    machine.run("ip -6 addr flush dev spare");
+    assert!(machine.run(&other).contains("Interface 'spare' has no addresses"));
+
+    machine.run("ip addr add 10.7.0.2/24 dev spare; kill $(pidof serf)");
+    agent.wait_exit(soon());
+    let addresses = machine.run("ip -4 -br addr");
+    assert!(
+        addresses.contains("10.7.0.2/")
+            && addresses.contains("10.99.0.50/")
+            && !addresses.contains("10.7.0.1/"),
+        "{addresses}"
+    );
+}
+
+#[test]
+fn script_of_release_1_1_0_still_holds_an_address() {
+    if tool("arping").is_none() {
+        return;
+    }
+    let Some(hosts) = Hosts::claim(3) else { return };
+    let machines: [Machine; 3] = boot(&hosts);
+    machines.iter().for_each(|machine| machine.write("etc/serf/vip.sh", SCRIPT_OF_1_1_0));
+    let config = r#"{"leader": {"vip": {"voters": 3, "interval": "1s",
+        "start": "sh /etc/serf/vip.sh start", "stop": "sh /etc/serf/vip.sh stop"}}}"#;
+    let holders = hosts.watch_address(hosts.ip(100));
+    let agents = start_agents(&hosts, &machines, config);
+    move_to_first_host(&agents, &holders);
+    hosts.disconnect_switches();
+    wait_for_holder(&holders, &[2, 3]);
+}
