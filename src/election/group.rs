@@ -182,7 +182,7 @@ impl Group {
     /// responsive for [`STEADY_TIME`].
     pub(super) fn highest_priority_offer(&self, since: Moment, must_be_steady: bool) -> Option<(&Peer, u32)> {
         let offers = self.voters().filter(|peer| peer.record.responded >= Some(since)).filter_map(|peer| {
-            let has_responded = since >= peer.record.responds_since + STEADY_TIME;
+            let has_responded = peer.record.responded >= Some(peer.record.responds_since + STEADY_TIME);
             let offer =
                 peer.record.offer.filter(|offer| offer.is_steady && has_responded || !must_be_steady)?;
             Some((peer, offer.priority))
