@@ -134,7 +134,8 @@ impl Elections {
                     if known.candidacy == new {
                         continue;
                     }
-                    known.settings_sent.take_if(|_| known.candidacy.rules != new.rules);
+                    let shared = |it: &Candidacy| (it.rules, it.address_digest);
+                    known.settings_sent.take_if(|_| shared(&known.candidacy) != shared(&new));
                     known.candidacy = new;
                 }
                 None => self.elections.push(Election::new(new)),

@@ -26,6 +26,7 @@ pub(super) fn own_settings(election: &Election, lease: Duration) -> SharedSettin
         voters: candidacy.rules.voters.map_or(0, |voters| voters as u32),
         lease_ms: if candidacy.is_witness { 0 } else { to_millis(lease) },
         stop_time_ms: to_millis(candidacy.rules.stop_time),
+        address_digest: candidacy.address_digest,
     }
 }
 
@@ -48,18 +49,19 @@ pub(super) fn update_warnings(election: &mut Election, ctx: &StepContext<'_>) {
     }
     let differing = group.voters().find_map(|peer| {
         let (other, at) = peer.record.settings?;
-        let has_other_times = (own.lease_ms, own.stop_time_ms) != (other.lease_ms, other.stop_time_ms);
         let has_other_size = own.voters != other.voters && own.voters.min(other.voters) > 0;
         let differs = match own.lease_ms.min(other.lease_ms) {
             0 => has_other_size,
-            _ => has_other_times || own.voters != other.voters,
+            _ => own != other,
         };
         (differs && !ctx.has_passed(at + SETTINGS_LIFETIME)).then_some((&peer.name, other))
     });
     if let Some((name, other)) = differing {
-        let (other, own) = (describe(other), describe(own));
-        warnings
-            .push(format!("'{name}' has {other}, but this member has {own}; configure all of them alike"));
+        let difference = match (describe(other), describe(own)) {
+            (other, own) if other == own => "another \"address\" than this member".to_string(),
+            (other, own) => format!("{other}, but this member has {own}"),
+        };
+        warnings.push(format!("'{name}' has {difference}; configure all of them alike"));
     }
     for warning in warnings.iter().filter(|warning| !election.warnings.contains(warning)) {
         log::warn!(target: "agent", "Election '{}': {warning}", election.candidacy.name);
@@ -67,7 +69,7 @@ pub(super) fn update_warnings(election: &mut Election, ctx: &StepContext<'_>) {
     election.warnings = warnings;
 }
 
-fn describe(SharedSettings { voters, lease_ms, stop_time_ms }: SharedSettings) -> String {
+fn describe(SharedSettings { voters, lease_ms, stop_time_ms, .. }: SharedSettings) -> String {
     let time = |millis: u32| format_duration(Duration::from_millis(millis.into()));
     let voters = if voters == 0 { "no \"voters\"".to_string() } else { format!("\"voters\" {voters}") };
     match lease_ms {

@@ -45,6 +45,8 @@ pub struct Candidacy {
     pub name: Text,
     pub rules: VotingRules,
     pub is_witness: bool,
+    /// Checksum of the floating addresses, or 0 if there are none.
+    pub address_digest: u32,
     /// End of the lifetime of the floating address on this host, or zero if the host does not have it. `None` in an
     /// election without an address.
     pub address_expires: Option<Moment>,

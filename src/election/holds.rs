@@ -41,6 +41,8 @@ impl Holds {
     }
 
     pub(super) fn record_request(&mut self, hold: Duration, lease: Duration, now: Moment) {
+        // After `stop_time` has been lowered, a voter that restarts no longer waits for the old time.
+        self.until = self.until.min(now + hold.max(MIN_STARTUP_VOTING_DELAY));
         self.requests.retain(|(sent, _)| now.since(*sent) <= lease);
         self.requests.extend((!hold.is_zero()).then_some((now, now + hold)));
     }

@@ -31,6 +31,7 @@ impl Candidate {
             name: "vip".into(),
             rules,
             is_witness: false,
+            address_digest: 0,
             address_expires: None,
             readiness,
             role,
@@ -294,7 +295,8 @@ fn check_is_no_voter_and_other_mistakes_cause_warnings() {
     assert!(warnings(&mut me).starts_with("4 members vote, but \"voters\" is 3"));
     me.see("y", "critical");
     let mut tell = |voters, lease_ms, stop_time_ms| {
-        let settings = crate::wire::ballot::SharedSettings { voters, lease_ms, stop_time_ms };
+        let settings =
+            crate::wire::ballot::SharedSettings { voters, lease_ms, stop_time_ms, address_digest: 0 };
         me.receive("x", 0, BallotKind::Settings { settings, wants_response: false });
         warnings(&mut me)
     };

@@ -4,7 +4,7 @@
 //! can take over, even if the agent is killed or frozen.
 
 use crate::election::{ADDRESS_EXPIRY_DELAY, ElectionResult};
-use crate::model::{Moment, Network, Text};
+use crate::model::{FNV_START, Moment, Network, Text, fnv1a};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,6 +21,25 @@ pub struct AddressConfig {
     pub addresses: Vec<Network>,
     /// Name of the network interface. If `None`, each address goes to the interface that is in its network.
     pub interface: Option<String>,
+}
+
+impl AddressConfig {
+    /// Returns a checksum that is the same for the same addresses in any order.
+    pub(super) fn digest(&self) -> u32 {
+        let hash = |address: &Network| fnv1a(FNV_START, address.ip.to_string().as_bytes()) as u32;
+        self.addresses.iter().map(hash).fold(0, u32::wrapping_add)
+    }
+
+    /// Returns the addresses that `other` lacks or puts on another interface, or `None` if there are none.
+    fn without(&self, other: &AddressConfig) -> Option<Arc<AddressConfig>> {
+        let is_kept = |address: &Network| {
+            self.interface == other.interface && other.addresses.iter().any(|it| it.ip == address.ip)
+        };
+        let addresses: Vec<Network> =
+            self.addresses.iter().copied().filter(|address| !is_kept(address)).collect();
+        (!addresses.is_empty())
+            .then(|| Arc::new(AddressConfig { addresses, interface: self.interface.clone() }))
+    }
 }
 
 /// What the owner has to do with the addresses.
@@ -69,7 +88,7 @@ pub fn address_lifetime(held_until: Moment, now: Moment) -> Duration {
 #[derive(Debug, Default)]
 pub(super) struct AddressSchedule {
     /// Addresses that may be on this host, and have to be removed before the votes are released.
-    present: Option<Arc<AddressConfig>>,
+    pub(super) present: Option<Arc<AddressConfig>>,
     /// Time by which the kernel has removed them, even if the agent cannot.
     gone_at: Moment,
     /// End of the lifetime of the addresses. `None` unless the last renewal has succeeded.
@@ -115,11 +134,22 @@ impl AddressSchedule {
         };
         let may_renew = is_wanted && !address_lifetime(votes.held_until, now).is_zero();
         let has_expired = self.expires.is_none_or(|at| now >= at);
-        if let Some(present) = &self.present
-            && (!is_wanted || Some(present) != config || has_expired && !may_renew)
-        {
-            (self.expires, self.deadline) = (None, self.removal_due);
-            return task(present, AddressStep::Remove).filter(|_| now >= self.removal_due);
+        let has_lapsed = has_expired && !may_renew;
+        if is_wanted && has_lapsed && self.expires.is_some() {
+            log::warn!(target: "agent", "Election '{}': the address has expired, because the votes are late", votes.name);
+        }
+        let unwanted =
+            self.present.as_ref().and_then(|present| match config.filter(|_| is_wanted && !has_lapsed) {
+                // A reload must not interrupt the addresses that stay.
+                Some(config) => present.without(config),
+                None => {
+                    self.expires = None;
+                    Some(Arc::clone(present))
+                }
+            });
+        if let Some(unwanted) = unwanted {
+            self.deadline = self.removal_due;
+            return task(&unwanted, AddressStep::Remove).filter(|_| now >= self.removal_due);
         }
         let Some(config) = config else {
             (self.deadline, self.problem) = (Moment::NEVER, None);
@@ -129,7 +159,7 @@ impl AddressSchedule {
             // Hosts on the other side of a partition have missed the announcements.
             self.announcements = (now, now);
         }
-        if may_renew && (now >= self.due || self.present.is_none()) {
+        if may_renew && (now >= self.due || self.present.as_ref() != Some(config)) {
             let (since, next) = &mut self.announcements;
             let announces = now >= *next;
             if announces {
@@ -149,7 +179,9 @@ impl AddressSchedule {
     pub(super) fn finish_step(&mut self, task: &AddressTask, result: AddressResult, now: Moment) {
         match (task.step, result) {
             (AddressStep::Remove, _) if result == AddressResult::Done || now >= self.gone_at => {
-                (self.present, self.due) = (None, now);
+                (self.present, self.due) =
+                    (self.present.take().and_then(|all| all.without(&task.config)), now);
+                self.expires = self.expires.filter(|_| self.present.is_some());
             }
             (AddressStep::Remove, _) => self.removal_due = now + RENEWAL_INTERVAL,
             (_, AddressResult::Held { lifetime, was_missing }) => {

@@ -226,13 +226,13 @@ impl ElectionSchedule {
     }
 
     fn next_address_task(&mut self, now: Moment) -> Option<AddressTask> {
-        let config = self.config.address.as_ref();
-        let is_wanted = match self.phase {
-            Phase::Starting | Phase::Active => true,
-            Phase::Stopping(_) => self.address.holds(config) && self.address.problem.is_none(),
-            Phase::Idle | Phase::Clearing(_) => false,
+        let (config, is_wanted) = match self.phase {
+            Phase::Starting | Phase::Active => (self.config.address.clone(), true),
+            // The addresses stay while `stop` runs, even if a reload has removed them.
+            Phase::Stopping(_) if self.address.expires.is_some() => (self.address.present.clone(), true),
+            _ => (self.config.address.clone(), false),
         };
-        self.address.tick(config, is_wanted, &self.election_result, now)
+        self.address.tick(config.as_ref(), is_wanted, &self.election_result, now)
     }
 
     /// Returns the script to start or to interrupt, if any.
@@ -391,11 +391,16 @@ impl ElectionSchedule {
             }
         };
         let ElectionConfig { name, rules, is_witness, address, .. } = &self.config;
+        let expires = self.address.expires.filter(|_| self.address.holds(address.as_ref()));
         Candidacy {
             name: name.clone(),
             rules: VotingRules { priority: if self.has_start_failed { 0 } else { rules.priority }, ..*rules },
             is_witness: *is_witness,
-            address_expires: address.as_ref().map(|_| self.address.expires.unwrap_or(Moment::ZERO)),
+            address_digest: address.as_deref().map_or(0, AddressConfig::digest),
+            address_expires: address
+                .as_ref()
+                .or(self.address.present.as_ref())
+                .map(|_| expires.unwrap_or(Moment::ZERO)),
             readiness,
             role,
             finished_term: self.finished_term,

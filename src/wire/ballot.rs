@@ -55,6 +55,8 @@ pub struct SharedSettings {
     /// Duration of the lease, in milliseconds. It is 0 for a witness, whose times do not matter.
     pub lease_ms: u32,
     pub stop_time_ms: u32,
+    /// Checksum of the floating addresses, or 0 if there are none.
+    pub address_digest: u32,
 }
 
 /// Offer of a voter to become the leader.

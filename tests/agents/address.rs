@@ -155,6 +155,10 @@ fn member_that_cannot_hold_the_address_says_why_and_harms_no_other_address() {
         "ip addr show spare | grep 10.7.0.1 && ip route get 10.7.0.9 | grep 'dev spare'",
     );
 
+    machine.run("ip route del 10.7.0.0/24; ip addr add 10.7.0.3/32 dev spare");
+    wait_for_success(&machine, "ip route get 10.7.0.9 | grep 'dev spare'");
+    machine.run("ip addr del 10.7.0.3/32 dev spare");
+
     // An agent that chooses its address passes over the floating one.
     let other = format!(
         "timeout 20 {} agent -iface=spare -bind=0.0.0.0:1 -rpc-addr=127.0.0.1:2 2>&1 || true",
@@ -189,4 +193,34 @@ fn script_of_release_1_1_0_still_holds_an_address() {
     move_to_first_host(&agents, &holders);
     hosts.disconnect_switches();
     wait_for_holder(&holders, &[2, 3]);
+}
+
+#[test]
+fn reloads_interrupt_no_address_that_stays_and_announcements_need_no_file_descriptor() {
+    let Some(hosts) = Hosts::claim(2) else { return };
+    let [machine, client] = boot(&hosts);
+    let configure = |keys: &str| {
+        machine.write("etc/serf/vip.json", &format!(r#"{{"leader": {{"vip": {{"voters": 1, {keys}}}}}}}"#))
+    };
+    let reload = |keys: &str| {
+        configure(keys);
+        machine.run("kill -HUP $(pidof serf)");
+    };
+    let scripts = r#""start": "", "stop": "sleep 0.2; ip addr | grep 0.100/ > /run/stopped""#;
+    configure(&format!(r#"{scripts}, "address": ["10.99.0.100", "10.99.0.101"]"#));
+    let agent = machine.agent(&hosts, 1, &["-config-dir=/etc/serf"]);
+    wait_for_state(&agent, "active");
+    // The kernel deletes this route together with its source address.
+    machine.run("ip route add 10.8.0.0/24 dev eth0 src 10.99.0.100");
+    reload(&format!(r#"{scripts}, "address": ["10.99.0.102", "10.99.0.100"]"#));
+    wait_for_success(&machine, "ip addr | grep 0.102/ && ! ip addr | grep 0.101/");
+    machine.run("ip route | grep 10.8.0.0");
+
+    client.run("ip neigh add 10.99.0.102 dev eth0 lladdr 02:00:00:00:00:01 nud stale");
+    machine.run("prlimit --pid $(pidof serf) --nofile=8:; ip addr del 10.99.0.102/32 dev eth0");
+    wait_for_success(&client, "! ip neigh | grep 02:00:00:00:00:01");
+    machine.run("prlimit --pid $(pidof serf) --nofile=1000:");
+
+    reload(r#""witness": true"#);
+    wait_for_success(&machine, "test -s /run/stopped && ! ip addr | grep 0.100/");
 }

@@ -284,6 +284,7 @@ impl<C: Choices> Liar<'_, C> {
                     voters: self.millis(),
                     lease_ms: self.millis(),
                     stop_time_ms: self.millis(),
+                    address_digest: self.millis(),
                 };
                 BallotKind::Settings { settings, wants_response: self.coin() }
             }

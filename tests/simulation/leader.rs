@@ -467,3 +467,32 @@ fn address_is_announced_after_a_takeover_and_a_partition_and_moves_with_the_link
         Some((Role::Failed, "no link"))
     );
 }
+
+#[test]
+fn address_does_not_outlast_a_lowered_stop_time() {
+    let mut contest = with_address(0, lan());
+    for (stop_time, wait) in [(S(20), S(25)), (S(0), S(1))] {
+        (0..3).for_each(|at| contest.reload(at, |host| config(host).rules.stop_time = stop_time));
+        contest.run_for(wait);
+    }
+    let leader = contest.leader();
+    contest.kill(leader);
+    for at in contest.all_but(&[leader]) {
+        contest.kill(at);
+        contest.boot(at, true);
+    }
+    contest.run_for(S(10));
+    assert_ne!(contest.leader(), leader);
+}
+
+#[test]
+fn members_with_different_addresses_warn() {
+    let mut contest = with_address(0, lan());
+    let (leader, other) = (contest.leader(), contest.all_but(&[contest.leader()])[0]);
+    assert_eq!(contest.status(leader).unwrap().warnings, [""; 0]);
+    contest.reload(other, |host| config(host).address = None);
+    contest.run_for(S(6));
+    for at in [leader, other] {
+        assert!(contest.status(at).unwrap().warnings[0].contains("has another \"address\""));
+    }
+}

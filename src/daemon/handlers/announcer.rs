@@ -2,47 +2,69 @@
 //! unsolicited neighbour advertisement for IPv6 (RFC 4861). Otherwise they would keep sending to the previous holder.
 
 use std::io;
-use std::net::{IpAddr, Ipv6Addr};
-use std::os::fd::OwnedFd;
-
-type HardwareAddress = [u8; 6];
+use std::net::IpAddr;
 
 /// Packet socket that receives nothing. It stays open, because closing one takes the kernel many milliseconds.
 #[derive(Debug)]
-pub(super) struct Announcer(OwnedFd);
+pub(super) struct Announcer {
+    #[cfg(target_os = "linux")]
+    socket: std::os::fd::OwnedFd,
+    /// Socket addresses of the interfaces. They are stored because reading them needs a free file descriptor.
+    #[cfg(target_os = "linux")]
+    links: Vec<nix::sys::socket::LinkAddr>,
+    /// Interfaces for which `links` has been read.
+    #[cfg(target_os = "linux")]
+    prepared: Vec<u32>,
+}
 
 #[cfg(target_os = "linux")]
 impl Announcer {
     pub(super) fn open() -> io::Result<Announcer> {
         use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-        Ok(Announcer(socket_with(AddressFamily::PACKET, SocketType::RAW, flags, None)?))
+        Ok(Announcer {
+            socket: socket_with(AddressFamily::PACKET, SocketType::RAW, flags, None)?,
+            links: Vec::new(),
+            prepared: Vec::new(),
+        })
     }
 
     /// Returns the index of the interface with this name, if there is one.
     pub(super) fn interface_index(&self, name: &str) -> Option<u32> {
-        rustix::net::netdevice::name_to_index(&self.0, name).ok()
+        rustix::net::netdevice::name_to_index(&self.socket, name).ok()
     }
 
-    /// Announces addresses, each on the interface with the given index. Links without Ethernet addresses, such as
-    /// tunnels, need no announcement.
-    pub(super) fn announce(&self, addresses: &[(u32, IpAddr)]) -> io::Result<()> {
-        use nix::sys::socket::{MsgFlags, sendto};
-        use std::os::fd::AsRawFd;
-        // This list is the only source of a socket address for a link that needs no unsafe code.
-        for entry in nix::ifaddrs::getifaddrs()? {
-            let link = entry.address.as_ref().and_then(|address| address.as_link_addr());
-            let Some(link) = link.filter(|link| link.hatype() == nix::libc::ARPHRD_ETHER) else { continue };
-            for (_, ip) in addresses.iter().filter(|(interface, _)| *interface as usize == link.ifindex()) {
-                sendto(
-                    self.0.as_raw_fd(),
-                    &build_frame(*ip, link.addr().unwrap_or_default()),
-                    link,
-                    MsgFlags::empty(),
-                )?;
-            }
+    /// Reads what is needed for announcements on an interface, unless it is known.
+    pub(super) fn prepare(&mut self, interface: u32) -> io::Result<()> {
+        if !self.prepared.contains(&interface) {
+            self.read_links()?;
+            self.prepared.push(interface);
         }
         Ok(())
+    }
+
+    fn read_links(&mut self) -> io::Result<()> {
+        // This list is the only source of a socket address for a link that needs no unsafe code.
+        let links = nix::ifaddrs::getifaddrs()?.filter_map(|entry| entry.address?.as_link_addr().copied());
+        self.links = links.filter(|link| link.hatype() == nix::libc::ARPHRD_ETHER).collect();
+        Ok(())
+    }
+
+    /// Announces addresses, each on the interface with the given index, and returns the first error. Links without
+    /// Ethernet addresses, such as tunnels, need no announcement.
+    pub(super) fn announce(&mut self, addresses: &[(u32, IpAddr)]) -> io::Result<()> {
+        use nix::sys::socket::{MsgFlags, sendto};
+        use std::os::fd::AsRawFd;
+        // A hardware address can change, for example that of a bond.
+        let mut result = self.read_links();
+        for link in &self.links {
+            for (_, ip) in addresses.iter().filter(|(interface, _)| *interface as usize == link.ifindex()) {
+                let frame = build_frame(*ip, link.addr().unwrap_or_default());
+                let sent = sendto(self.socket.as_raw_fd(), &frame, link, MsgFlags::empty());
+                result = result.and(sent.map(drop).map_err(io::Error::from));
+            }
+        }
+        result
     }
 }
 
@@ -56,13 +78,18 @@ impl Announcer {
         None
     }
 
-    pub(super) fn announce(&self, _: &[(u32, IpAddr)]) -> io::Result<()> {
+    pub(super) fn prepare(&mut self, _: u32) -> io::Result<()> {
+        Ok(())
+    }
+
+    pub(super) fn announce(&mut self, _: &[(u32, IpAddr)]) -> io::Result<()> {
         Ok(())
     }
 }
 
 /// Returns the Ethernet frame that announces an address.
-fn build_frame(ip: IpAddr, own: HardwareAddress) -> Vec<u8> {
+#[cfg(target_os = "linux")]
+fn build_frame(ip: IpAddr, own: [u8; 6]) -> Vec<u8> {
     match ip {
         IpAddr::V4(ip) => {
             // The type of the frame, then: Ethernet, IPv4, the lengths of their addresses, and "request".
@@ -70,7 +97,7 @@ fn build_frame(ip: IpAddr, own: HardwareAddress) -> Vec<u8> {
             [&[0xff; 6][..], &own, &ARP_REQUEST, &own, &ip.octets(), &[0; 6], &ip.octets()].concat()
         }
         IpAddr::V6(ip) => {
-            const ALL_NODES: [u8; 16] = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1).octets();
+            const ALL_NODES: [u8; 16] = std::net::Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1).octets();
             const LENGTH: u8 = 32;
             const ICMP: u8 = 58;
             // The type of the frame, then the IPv6 header without its addresses.

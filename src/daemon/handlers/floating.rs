@@ -34,7 +34,7 @@ struct Placement {
     address: Network,
     /// Index of the interface.
     interface: u32,
-    /// Whether the interface has another address in the network, and so a route to it.
+    /// Whether the interface has another address whose network covers that of this one, and so a route to it.
     has_route: bool,
 }
 
@@ -104,6 +104,7 @@ impl FloatingAddresses {
             if !netlink.has_link(*interface)? {
                 return Ok(AddressResult::Unfit(NO_LINK));
             }
+            announcer.prepare(*interface)?;
         }
         let AddressStep::Hold { held_until, announces } = *step else { return Ok(AddressResult::Done) };
         let (mut lifetime, mut was_missing) = (Duration::ZERO, false);
@@ -113,13 +114,17 @@ impl FloatingAddresses {
             if lifetime.is_zero() {
                 return Ok(AddressResult::Done);
             }
-            netlink.add_floating(*interface, address.ip, lifetime.as_secs() as u32)?;
-            let is_new =
-                !present.iter().any(|found| (found.interface, found.network.ip) == (*interface, address.ip));
-            if is_new && !has_route && *address != Network::single(address.ip) {
+            netlink.add_floating(*interface, address.ip, lifetime.as_secs() as u32).map_err(|why| {
+                let is_off = address.ip.is_ipv6() && why.kind() == io::ErrorKind::PermissionDenied;
+                let hint = if is_off { "; check the sysctl disable_ipv6" } else { "" };
+                io::Error::other(format!("{}: {why}{hint}", address.ip))
+            })?;
+            // The route can vanish while the address stays, for example if the interface is down for a moment.
+            if !has_route && *address != Network::single(address.ip) {
                 netlink.add_route(*interface, *address)?;
             }
-            was_missing |= is_new;
+            was_missing |=
+                !present.iter().any(|found| (found.interface, found.network.ip) == (*interface, address.ip));
         }
         let places: Vec<_> =
             placements.iter().map(|placement| (placement.interface, placement.address.ip)).collect();
@@ -150,7 +155,10 @@ fn place_addresses(
         let near = own.filter(|own| own.network.contains(address.ip) || address.contains(own.network.ip));
         let best = near.max_by_key(|own| (own.network.contains(address.ip), own.network.prefix_len));
         let interface = named.or(best.map(|own| own.interface)).ok_or(NO_NETWORK)?;
-        Ok(Placement { address: *address, interface, has_route: best.is_some() })
+        let has_route = best.is_some_and(|own| {
+            own.network.contains(address.ip) && own.network.prefix_len <= address.prefix_len
+        });
+        Ok(Placement { address: *address, interface, has_route })
     };
     config.addresses.iter().map(place).collect()
 }
