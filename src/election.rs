@@ -46,8 +46,8 @@ use agreement::{SETTINGS_INTERVAL, own_settings, to_millis};
 use contest::{Election, Release, Stage};
 pub(crate) use exchange::NO_QUORUM;
 pub use exchange::{
-    ADDRESS_EXPIRY_DELAY, Candidacy, ElectionResult, ElectionStatus, HIGHER_PRIORITY, MIN_ADDRESS_LIFETIME,
-    Readiness, VotingRules,
+    ADDRESS_EXPIRY_DELAY, Candidacy, ElectionResult, ElectionStatus, HIGHER_PRIORITY, MAX_STOP_TIME,
+    MIN_ADDRESS_LIFETIME, Readiness, VotingRules,
 };
 use fastrand::Rng;
 use older_agents::Pings;
@@ -57,9 +57,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use step::StepContext;
 use voter::Voter;
-
-/// Maximum value of the setting `stop_time`.
-pub const MAX_STOP_TIME: Duration = Duration::from_secs(120);
 
 /// Maximum duration of a lease, even if failure detection is configured to be very slow. Voters ignore requests to hold
 /// a vote for longer than this duration plus [`MAX_STOP_TIME`].
@@ -121,8 +118,10 @@ impl Elections {
         for election in &mut self.elections {
             let is_removed = candidacies.iter().all(|new| new.name != election.candidacy.name);
             has_changed |= std::mem::replace(&mut election.is_removed, is_removed) != is_removed;
+            self.voter.set_retired(&election.candidacy.name, is_removed);
         }
         for new in candidacies {
+            self.voter.set_retired(&new.name, new.is_ending);
             match self.elections.iter_mut().find(|known| known.candidacy.name == new.name) {
                 Some(known) => {
                     // A renewal of the address matters only for the next requests.

@@ -57,8 +57,8 @@ const ALLOW_ADDRESSES: Flag<bool> = option(
 const DROP_IN: &str = "# Lets the agent add and announce floating addresses. To undo this, delete the file.
 [Service]
 AmbientCapabilities=CAP_NET_ADMIN CAP_NET_RAW
-CapabilityBoundingSet=CAP_NET_ADMIN CAP_NET_RAW
 ";
+const BOUNDING_SET: &str = "CapabilityBoundingSet=CAP_NET_ADMIN CAP_NET_RAW\n";
 
 #[derive(Serialize)]
 struct Leader<'a> {
@@ -195,11 +195,19 @@ fn allow_addresses(console: &mut Console<'_>) -> Result<(), Failure> {
         ));
     }
     let path = format!("{DROP_IN_FOLDER}/addresses.conf");
+    // The line for the bounding set extends a limited set, but would limit an unlimited one. That can be
+    // recognised by a capability that nobody would grant on purpose.
+    let is_unlimited = service::systemctl(&["show", "--property=CapabilityBoundingSet", "serf.service"])
+        .map_err(|why| Failure::with_context("Error", why))?
+        .split([' ', '='])
+        .filter(|name| ["cap_net_admin", "cap_net_raw", "cap_mac_override"].contains(&name.trim()))
+        .count()
+        == 3;
     fs::create_dir_all(DROP_IN_FOLDER)
-        .and_then(|()| fs::write(&path, DROP_IN))
+        .and_then(|()| fs::write(&path, [DROP_IN, if is_unlimited { "" } else { BOUNDING_SET }].concat()))
         .map_err(|why| Failure::Message(format!("Error writing {path}: {why}; run this command as root")))?;
     service::systemctl(&["daemon-reload"])
-        .and_then(|()| service::systemctl(&["try-restart", "serf.service"]))
+        .and_then(|_| service::systemctl(&["try-restart", "serf.service"]))
         .map_err(|why| Failure::with_context("Error", why))?;
     console.print_line(format!("The service may now hold floating addresses ({path})"))
 }

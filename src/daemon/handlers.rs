@@ -41,7 +41,7 @@ use crate::system::shell::REAP_TIMEOUT;
 use crate::system::thread::{Actor, Service, StopFlag, Thread, wait_for_events};
 use crate::telemetry::{RateLimit, counters};
 use fastrand::Rng;
-use floating::FloatingAddresses;
+use floating::{FloatingAddresses, IsMemberAddress};
 pub(crate) use job_files::{JobFiles, KEEPER_FLAG};
 pub(crate) use keeper::run_keeper;
 use mio::{Events, Poll, Token, Waker};
@@ -103,6 +103,7 @@ pub(crate) struct HandlerSettings {
     pub(crate) elections: SharedElections,
     /// Called when this member's candidacies in elections have changed, to wake the thread that advances the elections.
     pub(crate) on_candidacies: Box<dyn Fn() + Send>,
+    pub(crate) is_member_address: IsMemberAddress,
     pub(crate) on_job_update: Box<dyn Fn(JobUpdate) + Send>,
     /// Number that changes with each boot of the host.
     pub(crate) boot: Option<u64>,
@@ -145,7 +146,7 @@ pub(crate) fn spawn(
         runs: Vec::new(),
         hanging: Vec::new(),
         guards: Vec::new(),
-        addresses: FloatingAddresses::new(clock),
+        addresses: FloatingAddresses::new(settings.is_member_address, clock),
         elections: settings.elections,
         has_elections: false,
         on_results: settings.on_results,

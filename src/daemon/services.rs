@@ -128,7 +128,7 @@ fn start_handlers(
     status: ScriptStatus,
     main: Mailbox<ToMain>,
 ) -> io::Result<Service<HandlerSender>> {
-    let [for_elections, for_member, for_queries, for_jobs] = [(); 4].map(|()| handle.clone());
+    let [for_elections, for_member, for_queries, for_jobs, for_addresses] = [(); 5].map(|()| handle.clone());
     let settings = HandlerSettings {
         // The main thread adds the elections when the agent has started.
         scripts: ScriptConfig {
@@ -140,6 +140,9 @@ fn start_handlers(
         on_results: Box::new(move || main.wake()),
         elections: handle.elections().clone(),
         on_candidacies: Box::new(move || for_elections.wake_election_thread()),
+        is_member_address: Box::new(move |ip| {
+            for_addresses.members().rows().any(|row| row.addr.ip() == ip && row.is_active())
+        }),
         on_job_update: Box::new(move |update| for_jobs.update_jobs(update)),
         boot: read_boot_id(),
         job_files: JobFiles::beside_snapshot(config),

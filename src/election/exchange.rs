@@ -9,6 +9,9 @@ pub(crate) const NO_QUORUM: &str = "no quorum";
 /// Reason that is shown while a leader steps down for another member.
 pub const HIGHER_PRIORITY: &str = "another member has a higher priority";
 
+/// Maximum value of the setting `stop_time`.
+pub const MAX_STOP_TIME: Duration = Duration::from_secs(120);
+
 /// Shortest lifetime that Linux accepts for an address.
 pub const MIN_ADDRESS_LIFETIME: Duration = Duration::from_secs(1);
 
@@ -45,6 +48,8 @@ pub struct Candidacy {
     pub name: Text,
     pub rules: VotingRules,
     pub is_witness: bool,
+    /// Whether a reload has removed the election, which still waits for its `stop` script.
+    pub is_ending: bool,
     /// Checksum of the floating addresses, or 0 if there are none.
     pub address_digest: u32,
     /// End of the lifetime of the floating address on this host, or zero if the host does not have it. `None` in an

@@ -31,6 +31,7 @@ impl Candidate {
             name: "vip".into(),
             rules,
             is_witness: false,
+            is_ending: false,
             address_digest: 0,
             address_expires: None,
             readiness,

@@ -1,5 +1,6 @@
 //! The votes that this member grants: at most one in each election at any time.
 
+use super::exchange::MAX_STOP_TIME;
 use crate::model::{Moment, NodeName, Text};
 use crate::wire::ballot::{Ballot, BallotKind, Turn};
 use std::collections::BTreeMap;
@@ -21,6 +22,8 @@ pub(super) struct Vote {
     is_granted: bool,
     /// Set once the candidate has released the vote. The value determines how soon this member may become a candidate.
     pub(super) released: Option<Turn>,
+    /// Value of `until` when a reload removed the election.
+    retired: Option<Moment>,
 }
 
 /// Votes of this member in all elections. They are kept when an election is removed from the configuration, so that a
@@ -58,7 +61,24 @@ impl Voter {
 
     /// Returns the earliest time at which this member is free to grant any candidate a vote with the duration `hold`.
     pub(super) fn next_vote_time(&self, election: &Text, hold: Duration) -> Moment {
-        self.latest_vote(election).map_or(Moment::ZERO, |vote| vote.until).max(self.startup_delay_end(hold))
+        self.bound_until(election).max(self.startup_delay_end(hold))
+    }
+
+    /// Records whether a reload has removed an election.
+    pub(super) fn set_retired(&mut self, election: &Text, is_retired: bool) {
+        if let Some(vote) = self.votes.get_mut(election) {
+            vote.retired = vote.retired.or(Some(vote.until)).filter(|_| is_retired);
+        }
+    }
+
+    /// Returns the end of this member's last vote. A new election may be a removed one under another name, so the first
+    /// vote in it waits for the votes in all removed elections.
+    fn bound_until(&self, election: &Text) -> Moment {
+        // The wait is limited, because a tag can keep this member voting in a removed election.
+        let retired = || {
+            self.votes.values().filter_map(|vote| Some(vote.until.min(vote.retired? + MAX_STOP_TIME))).max()
+        };
+        self.latest_vote(election).map(|vote| vote.until).or_else(retired).unwrap_or(Moment::ZERO)
     }
 
     /// Handles a vote request, and returns whether the vote is granted. `hold` is the requested duration of the vote,
@@ -77,7 +97,7 @@ impl Voter {
             request.round < vote.round || request.round == vote.round && vote.released.is_some()
         });
         let renewed = own.filter(|vote| now < vote.until);
-        let is_bound = renewed.is_none() && last.is_some_and(|vote| now < vote.until);
+        let is_bound = renewed.is_none() && now < self.bound_until(&request.election);
         let is_granted =
             renewed.is_some_and(|vote| vote.is_granted) || now >= self.startup_delay_end(hold.max(own_hold));
         // During its startup delay, an agent cannot grant its vote, but reserves it for the current leader. Otherwise
@@ -87,11 +107,13 @@ impl Voter {
             return false;
         }
         let until = last.map_or(Moment::ZERO, |vote| vote.until).max(now + add_drift_margin(hold));
+        let retired = last.and_then(|vote| vote.retired);
         if last.is_none() {
             self.votes.retain(|_, vote| now < vote.until);
         }
         let Ballot { election, from: holder, process, round, .. } = request.clone();
-        self.votes.insert(election, Vote { holder, process, round, until, is_granted, released: None });
+        self.votes
+            .insert(election, Vote { holder, process, round, until, is_granted, released: None, retired });
         is_granted
     }
 

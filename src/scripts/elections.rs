@@ -78,8 +78,8 @@ pub(super) struct ElectionSchedule {
     overdue: Option<(Moment, ElectionScript)>,
     /// Whether the log has a warning about a slow `start` script in this term.
     has_warned_of_start: bool,
-    /// `stop` script from before a reload. It still has to run to undo the effects of the old `start` script.
-    old_stop: Option<Text>,
+    /// `stop` script from before a reload, with its times. It still has to undo the effects of the old `start` script.
+    old_stop: Option<(Text, VotingRules)>,
     /// Time and reason of this member's last failure as the leader. Cleared after [`FAILURE_PENALTY_TIME`].
     failure: Option<(Moment, &'static str)>,
     /// Whether the `start` script failed on its last run with this configuration. If so, this member's priority is
@@ -129,12 +129,23 @@ impl ElectionSchedule {
         // If both scripts have changed, the new `stop` is unlikely to undo the old `start`.
         let is_other_task = new.is_witness || new.start != old.start && new.stop != old.stop;
         if !matches!(self.phase, Phase::Idle | Phase::Clearing(_)) && is_other_task && !old.is_witness {
-            self.old_stop.get_or_insert(old.stop);
+            self.old_stop.get_or_insert((old.stop, old.rules));
         }
         if self.phase == Phase::Idle && old.is_witness && !new.is_witness {
             self.phase = Phase::Stopping("the configuration has changed");
         }
         self.due = if new.start == old.start { self.due.min(now + new.interval) } else { now };
+    }
+
+    /// Returns the rules that apply now. A `stop` script from before a reload keeps its times.
+    fn rules(&self) -> VotingRules {
+        let (new, old) = (self.config.rules, self.old_stop.as_ref().map(|(_, rules)| rules));
+        VotingRules {
+            priority: if self.has_start_failed { 0 } else { new.priority },
+            stop_time: old.map_or(new.stop_time, |old| old.stop_time.max(new.stop_time)),
+            timeout: old.map_or(new.timeout, |old| old.timeout),
+            ..new
+        }
     }
 
     /// Returns the name of the check that has to be passing.
@@ -245,8 +256,8 @@ impl ElectionSchedule {
                 return self.run.interrupt();
             }
             Run::None if must_stop && self.stop_retry.is_none_or(|at| now >= at) => {
-                let command = self.old_stop.clone().unwrap_or_else(|| self.config.stop.clone());
-                (ElectionScript::Stop, command, Some(self.config.rules.stop_time))
+                let command = self.old_stop.as_ref().map_or(&self.config.stop, |(command, _)| command);
+                (ElectionScript::Stop, command.clone(), Some(self.rules().stop_time))
             }
             _ if may_start => {
                 self.due = now + self.config.interval;
@@ -265,7 +276,7 @@ impl ElectionSchedule {
         }
         self.overdue = warn_after.map(|time| (now + time, script));
         let id = ScriptId::Election(self.config.name.clone(), script);
-        let launch = self.run.start(id, command, now + self.config.rules.timeout);
+        let launch = self.run.start(id, command, now + self.rules().timeout);
         Some(Action::Start(Launch { held_until: Some(self.election_result.held_until), ..launch }))
     }
 
@@ -293,7 +304,7 @@ impl ElectionSchedule {
                 ("interval", self.config.interval, "its effect may expire between two runs")
             }
             ElectionScript::Stop => {
-                ("stop_time", self.config.rules.stop_time, "two members can act if the network fails")
+                ("stop_time", self.rules().stop_time, "two members can act if the network fails")
             }
         };
         self.has_warned_of_start |= script == ElectionScript::Start;
@@ -390,11 +401,12 @@ impl ElectionSchedule {
                 (Role::Changing, Readiness::Excluded(reason))
             }
         };
-        let ElectionConfig { name, rules, is_witness, address, .. } = &self.config;
+        let ElectionConfig { name, is_witness, address, .. } = &self.config;
         let expires = self.address.expires.filter(|_| self.address.holds(address.as_ref()));
         Candidacy {
             name: name.clone(),
-            rules: VotingRules { priority: if self.has_start_failed { 0 } else { rules.priority }, ..*rules },
+            rules: self.rules(),
+            is_ending: self.is_removed,
             is_witness: *is_witness,
             address_digest: address.as_deref().map_or(0, AddressConfig::digest),
             address_expires: address

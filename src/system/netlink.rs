@@ -114,26 +114,14 @@ impl Netlink {
     /// Removes an address. It is no error if the address has just expired.
     pub(crate) fn remove(&mut self, interface: u32, address: Network) -> io::Result<()> {
         let removed = self.request(RTM_DELADDR, NLM_F_ACK, &address_request(interface, address), &mut |_| ());
-        ignore(io::ErrorKind::AddrNotAvailable, removed)
+        ignore(io::ErrorKind::AddrNotAvailable, removed).map(drop)
     }
 
-    /// Adds a route to a network on the link of an interface, unless it exists.
-    pub(crate) fn add_route(&mut self, interface: u32, network: Network) -> io::Result<()> {
+    /// Adds a route to a network on the link of an interface, unless it exists. Returns whether the route is new.
+    pub(crate) fn add_route(&mut self, interface: u32, network: Network) -> io::Result<bool> {
         let (main_table, static_protocol, link_scope, unicast) = (254, 4, 253, 1);
-        let mut request = vec![
-            family(network.ip),
-            network.prefix_len,
-            0,
-            0,
-            main_table,
-            static_protocol,
-            link_scope,
-            unicast,
-            0,
-            0,
-            0,
-            0,
-        ];
+        let kind = [main_table, static_protocol, link_scope, unicast];
+        let mut request = [[family(network.ip), network.prefix_len, 0, 0], kind, [0; 4]].concat();
         push_attribute(&mut request, RTA_DST, &octets(network.first()));
         push_attribute(&mut request, RTA_OIF, &interface.to_ne_bytes());
         push_attribute(&mut request, RTA_PRIORITY, &ROUTE_METRIC.to_ne_bytes());
@@ -183,8 +171,9 @@ impl Netlink {
     }
 }
 
-fn ignore(kind: io::ErrorKind, result: io::Result<()>) -> io::Result<()> {
-    result.or_else(|why| if why.kind() == kind { Ok(()) } else { Err(why) })
+/// Returns false instead of an error of this kind.
+fn ignore(kind: io::ErrorKind, result: io::Result<()>) -> io::Result<bool> {
+    result.map(|()| true).or_else(|why| if why.kind() == kind { Ok(false) } else { Err(why) })
 }
 
 fn read_at<const N: usize>(bytes: &[u8], at: usize) -> Option<[u8; N]> {

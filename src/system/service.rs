@@ -12,8 +12,8 @@ pub(crate) fn is_installed() -> bool {
     Path::new("/run/systemd/system").exists() && systemctl(&["cat", "serf.service"]).is_ok()
 }
 
-/// Runs `systemctl`. The error contains the command and its message.
-pub(crate) fn systemctl(arguments: &[&str]) -> io::Result<()> {
+/// Runs `systemctl`, and returns its output. The error contains the command and its message.
+pub(crate) fn systemctl(arguments: &[&str]) -> io::Result<String> {
     let output = Command::new("systemctl").args(arguments).stdin(Stdio::null()).output()?;
     let why = || {
         format!(
@@ -22,5 +22,9 @@ pub(crate) fn systemctl(arguments: &[&str]) -> io::Result<()> {
             String::from_utf8_lossy(&output.stderr).trim()
         )
     };
-    if output.status.success() { Ok(()) } else { Err(io::Error::other(why())) }
+    if output.status.success() {
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    } else {
+        Err(io::Error::other(why()))
+    }
 }

@@ -126,7 +126,7 @@ fn scripts_run_while_the_address_is_there_but_cannot_keep_it_in_a_split() {
 
 #[test]
 fn member_that_cannot_hold_the_address_says_why_and_harms_no_other_address() {
-    let Some(hosts) = Hosts::claim(1) else { return };
+    let Some(hosts) = Hosts::claim(2) else { return };
     let [machine] = boot(&hosts);
     let configure = |keys: &str| {
         machine.write("etc/serf/vip.json", &format!(r#"{{"leader": {{"vip": {{"voters": 1, {keys}}}}}}}"#))
@@ -146,6 +146,14 @@ fn member_that_cannot_hold_the_address_says_why_and_harms_no_other_address() {
         wait_for_state(&agent, expected);
     };
     reload(r#""address": "10.99.0.50/24""#, "another program has put the address on this host");
+    machine.run("ip addr add 10.99.0.51/24 dev spare");
+    configure(r#""address": "10.99.0.100/16""#);
+    machine.run("kill -HUP $(pidof serf)");
+    wait_for_success(&machine, "ip addr show eth0 | grep 0.100/");
+    machine.run("ip addr flush dev spare; ! ip route | grep /16");
+    let member = hosts.agent("n2", 2).join(agent.gossip()).start();
+    reload(r#""address": "10.99.0.2""#, "belongs to a member");
+    drop(member);
     reload(r#""address": "10.7.0.1/24""#, "no interface is in the network");
     reload(r#""address": "10.7.0.1/24", "interface": "none""#, "does not exist");
     reload(r#""address": "10.7.0.1/24", "interface": "spare""#, "has no link");
@@ -223,4 +231,30 @@ fn reloads_interrupt_no_address_that_stays_and_announcements_need_no_file_descri
 
     reload(r#""witness": true"#);
     wait_for_success(&machine, "test -s /run/stopped && ! ip addr | grep 0.100/");
+}
+
+#[test]
+fn renamed_election_waits_for_the_old_leader_whose_stop_keeps_its_timeout() {
+    let Some(hosts) = Hosts::claim(3) else { return };
+    let machines: [Machine; 3] = boot(&hosts);
+    let config = r#"{"leader": {"vip": {"voters": 3, "address": "10.99.0.100", "start": "touch /run/on",
+        "stop": "test ! -e /run/on || sleep 2; rm -f /run/on", "stop_time": "3s", "timeout": "60s"}}}"#;
+    let holders = hosts.watch_address(hosts.ip(100));
+    let agents = start_agents(&hosts, &machines, config);
+    move_to_first_host(&agents, &holders);
+    wait_for_state(&agents[0], "active");
+    let reload = |machine: &Machine, config: &str| {
+        machine.write("etc/serf/vip.json", config);
+        machine.run("kill -HUP $(pidof serf)");
+    };
+    machines.iter().rev().for_each(|machine| reload(machine, &config.replace("vip", "web")));
+    let leader = wait_until(soon(), "the new election has a leader", || {
+        agents
+            .iter()
+            .position(|agent| agent.info("leader", "web").is_ok_and(|it| it.starts_with("active")))
+            .ok_or(String::new())
+    });
+    wait_for_holder(&holders, &[leader as u8 + 1]);
+    reload(&machines[leader], r#"{"leader": {"web": {"voters": 3, "witness": true, "timeout": "1s"}}}"#);
+    wait_for_success(&machines[leader], "test ! -e /run/on");
 }

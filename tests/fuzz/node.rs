@@ -239,6 +239,7 @@ impl Environment {
             name,
             rules,
             is_witness: false,
+            is_ending: false,
             address_digest: 0,
             address_expires: (script.below(2) == 0).then_some(Moment::ZERO),
             readiness,

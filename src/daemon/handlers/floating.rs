@@ -7,6 +7,7 @@ use crate::system::clock::Clock;
 use crate::system::netlink::{InterfaceAddress, Netlink};
 use crate::telemetry::RateLimit;
 use std::io;
+use std::net::IpAddr;
 use std::time::Duration;
 
 /// Minimum interval between two errors of the same kind in the log.
@@ -20,11 +21,16 @@ const NO_NETWORK: &str =
     "no interface is in the network of the address; check \"address\", or set \"interface\"";
 const NO_LINK: &str = "the interface of the address has no link";
 const TAKEN: &str = "another program has put the address on this host; remove it with 'ip address del'";
+const OF_MEMBER: &str = "the address belongs to a member of the cluster; choose an unused one";
+
+/// Function that returns whether a running member has this address.
+pub(crate) type IsMemberAddress = Box<dyn Fn(IpAddr) -> bool + Send>;
 
 /// Sockets for floating addresses. They are opened on first use, and stay open in case file descriptors run out.
 pub(super) struct FloatingAddresses {
     netlink: Option<Netlink>,
     announcer: Option<Announcer>,
+    is_member_address: IsMemberAddress,
     error_limit: RateLimit<usize>,
     clock: Clock,
 }
@@ -34,15 +40,16 @@ struct Placement {
     address: Network,
     /// Index of the interface.
     interface: u32,
-    /// Whether the interface has another address whose network covers that of this one, and so a route to it.
+    /// Whether the interface has another address whose network contains this one. The agent then adds no route.
     has_route: bool,
 }
 
 impl FloatingAddresses {
-    pub(super) fn new(clock: Clock) -> FloatingAddresses {
+    pub(super) fn new(is_member_address: IsMemberAddress, clock: Clock) -> FloatingAddresses {
         FloatingAddresses {
             netlink: None,
             announcer: None,
+            is_member_address,
             error_limit: RateLimit::new(1, ERROR_INTERVAL),
             clock,
         }
@@ -96,7 +103,11 @@ impl FloatingAddresses {
         if present.iter().any(|found| !found.is_floating) {
             return Ok(AddressResult::Unfit(TAKEN));
         }
-        let placements = match place_addresses(config, &all, announcer) {
+        let is_missing = |address: &&Network| present.iter().all(|found| found.network.ip != address.ip);
+        if config.addresses.iter().filter(is_missing).any(|address| (self.is_member_address)(address.ip)) {
+            return Ok(AddressResult::Unfit(OF_MEMBER));
+        }
+        let placements = match place_addresses(config, &all, netlink, announcer) {
             Ok(placements) => placements,
             Err(problem) => return Ok(AddressResult::Unfit(problem)),
         };
@@ -120,8 +131,11 @@ impl FloatingAddresses {
                 io::Error::other(format!("{}: {why}{hint}", address.ip))
             })?;
             // The route can vanish while the address stays, for example if the interface is down for a moment.
-            if !has_route && *address != Network::single(address.ip) {
-                netlink.add_route(*interface, *address)?;
+            if !has_route
+                && *address != Network::single(address.ip)
+                && netlink.add_route(*interface, *address)?
+            {
+                log::info!(target: "agent", "Election '{election}': added a route to {}/{}", address.first(), address.prefix_len);
             }
             was_missing |=
                 !present.iter().any(|found| (found.interface, found.network.ip) == (*interface, address.ip));
@@ -138,10 +152,12 @@ impl FloatingAddresses {
     }
 }
 
-/// Finds the interface for each address: the configured one, or that with the smallest network that contains it.
+/// Finds the interface for each address: the configured one, or that with the smallest network that contains it. Of
+/// several such interfaces, one with a link is preferred.
 fn place_addresses(
     config: &AddressConfig,
     all: &[InterfaceAddress],
+    netlink: &mut Netlink,
     announcer: &Announcer,
 ) -> Result<Vec<Placement>, &'static str> {
     let named = config
@@ -153,11 +169,15 @@ fn place_addresses(
         let own =
             all.iter().filter(|own| !own.is_floating && named.is_none_or(|named| named == own.interface));
         let near = own.filter(|own| own.network.contains(address.ip) || address.contains(own.network.ip));
-        let best = near.max_by_key(|own| (own.network.contains(address.ip), own.network.prefix_len));
-        let interface = named.or(best.map(|own| own.interface)).ok_or(NO_NETWORK)?;
-        let has_route = best.is_some_and(|own| {
-            own.network.contains(address.ip) && own.network.prefix_len <= address.prefix_len
+        let best = near.max_by_key(|own| {
+            (
+                own.network.contains(address.ip),
+                own.network.prefix_len,
+                netlink.has_link(own.interface).unwrap_or(false),
+            )
         });
+        let interface = named.or(best.map(|own| own.interface)).ok_or(NO_NETWORK)?;
+        let has_route = best.is_some_and(|own| own.network.contains(address.ip));
         Ok(Placement { address: *address, interface, has_route })
     };
     config.addresses.iter().map(place).collect()

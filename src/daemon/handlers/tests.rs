@@ -48,6 +48,7 @@ impl Bench {
             on_results: Box::new(|| ()),
             elections: SharedElections::new(Elections::new(Duration::from_secs(1), clock.now())),
             on_candidacies: Box::new(|| ()),
+            is_member_address: Box::new(|_| false),
             on_job_update: Box::new(drop),
             boot: None,
             job_files: None,
