@@ -52,6 +52,10 @@ fn parse_addresses(values: &ObjectValues<'_>) -> Result<Option<AddressConfig>, S
                 "address: '{text}' cannot move between hosts (expected an unused address of your network)"
             ));
         }
+        // The agent may add a route to the network, which would take the traffic for much of the Internet.
+        if address.prefix_len < 8 {
+            return Err(format!("address: '{text}' has a prefix that is too short (expected /8 or longer)"));
+        }
         addresses.push(address);
     }
     Ok(Some(AddressConfig { addresses, interface }))

@@ -237,11 +237,13 @@ impl ElectionSchedule {
     }
 
     fn next_address_task(&mut self, now: Moment) -> Option<AddressTask> {
+        let must_stop = matches!(self.phase, Phase::Stopping(_)) || self.old_stop.is_some();
         let (config, is_wanted) = match self.phase {
-            Phase::Starting | Phase::Active => (self.config.address.clone(), true),
             // The addresses stay while `stop` runs, even if a reload has removed them.
-            Phase::Stopping(_) if self.address.expires.is_some() => (self.address.present.clone(), true),
-            _ => (self.config.address.clone(), false),
+            _ if must_stop && self.address.expires.is_some() => (self.address.present.clone(), true),
+            // The old `start` script may have added the very address that a reload has configured.
+            _ if self.old_stop.is_some() => (None, false),
+            phase => (self.config.address.clone(), matches!(phase, Phase::Starting | Phase::Active)),
         };
         self.address.tick(config.as_ref(), is_wanted, &self.election_result, now)
     }

@@ -215,9 +215,14 @@ fn reloads_interrupt_no_address_that_stays_and_announcements_need_no_file_descri
         machine.run("kill -HUP $(pidof serf)");
     };
     let scripts = r#""start": "", "stop": "sleep 0.2; ip addr | grep 0.100/ > /run/stopped""#;
-    configure(&format!(r#"{scripts}, "address": ["10.99.0.100", "10.99.0.101"]"#));
+    configure(
+        r#""start": "ip addr replace 10.99.0.100 dev eth0", "stop": "ip addr del 10.99.0.100/32 dev eth0""#,
+    );
     let agent = machine.agent(&hosts, 1, &["-config-dir=/etc/serf"]);
     wait_for_state(&agent, "active");
+    reload(&format!(r#"{scripts}, "address": ["10.99.0.100", "10.99.0.101"]"#));
+    wait_for_success(&machine, "ip addr | grep 0.101/");
+    assert_eq!(agent.log_count("another program"), 0);
     // The kernel deletes this route together with its source address.
     machine.run("ip route add 10.8.0.0/24 dev eth0 src 10.99.0.100");
     reload(&format!(r#"{scripts}, "address": ["10.99.0.102", "10.99.0.100"]"#));

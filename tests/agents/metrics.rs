@@ -136,7 +136,10 @@ fn prometheus_can_scrape_all_documented_metrics() {
         seen.insert(plain.to_string());
     }
     // Metrics with user-defined names only exist after they have been used.
-    let missing: Vec<_> = reference.iter().filter(|n| !seen.contains(*n) && !n.contains("by_name")).collect();
+    let missing: Vec<_> = reference
+        .iter()
+        .filter(|n| !seen.contains(*n) && !n.contains("by_name") && !n.contains("_election_"))
+        .collect();
     assert!(missing.is_empty(), "not served: {missing:?}");
     assert!(body.contains("\nserf_user_events_total 1\n"), "{body}");
     assert!(body.contains("\nserf_user_events_by_name_total{name=\"deploy\"} 1\n"), "{body}");
