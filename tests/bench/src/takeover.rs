@@ -70,11 +70,15 @@ fn measure_group(group: &str, command_for: impl Fn(u8) -> Outcome<Vec<String>>) 
 }
 
 pub fn measure(program: &Program) -> Outcome<Vec<Figure>> {
-    let configure = |keys: &str| fs::write("/run/vip.json", format!(r#"{{"leader": {{"vip": {{"voters": 3, {keys}}}}}}}"#));
+    let configure = |keys: &str| {
+        fs::write("/run/vip.json", format!(r#"{{"leader": {{"vip": {{"voters": 3, {keys}}}}}}}"#))
+    };
     configure(&format!(r#""address": "{ADDRESS}""#))?;
     // Release 1.1.0 needs scripts.
-    if shell(&format!("'{}' agent -check-config -config-file=/run/vip.json", program.path.display())).is_err() {
-        let (start, stop) = (format!("ip addr replace {ADDRESS} dev eth0"), format!("ip addr del {ADDRESS} dev eth0"));
+    if shell(&format!("'{}' agent -check-config -config-file=/run/vip.json", program.path.display())).is_err()
+    {
+        let (start, stop) =
+            (format!("ip addr replace {ADDRESS} dev eth0"), format!("ip addr del {ADDRESS} dev eth0"));
         configure(&format!(r#""interval": "1s", "start": "{start}", "stop": "{stop}""#))?;
     }
     let agent = |host: u8, flags: &str| {

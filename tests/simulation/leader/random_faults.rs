@@ -64,7 +64,7 @@ impl Run {
             let detection_time = S(if has_long_stop_time { 5 } else { pick(&mut rng, &[1, 3, 5, 5]) });
             let longest_stop = config.rules.stop_time - INTERRUPT_TIME - STEP * 4;
             if has_address && !config.is_witness {
-                add_address(&mut config, has_long_stop_time || seed % 3 != 0);
+                add_address(&mut config, has_long_stop_time || !seed.is_multiple_of(3));
             }
             elections.push(config.clone());
             contest.add_host(&format!("m{number}"), Some(config), |host| {
