@@ -298,7 +298,8 @@ fn python_clients_send_and_stream_events_and_queries() {
         let ours = output(&serf());
         assert!(ours.starts_with(beginning), "{script}: {ours}");
         if let Some(hashicorp) = hashicorp_serf() {
-            assert_eq!(ours, output(&hashicorp), "{script}");
+            // HashiCorp's agent sometimes sends empty responses when a query ends.
+            assert_eq!(ours, output(&hashicorp).replace("responded:  None\n", ""), "{script}");
         }
     }
 }
