@@ -1,7 +1,7 @@
 //! Reloads the configuration and changes this member's tags. Both operations run on the main thread, because they read
 //! or write files, which can be slow.
 
-use super::handlers::JobFiles;
+use super::handlers::{JobFiles, find_misplaced_address};
 use super::main_loop::Daemon;
 use super::rpc::RpcMessage;
 use super::start::log_warning;
@@ -27,6 +27,21 @@ impl Daemon {
             Ok(loaded) => loaded,
             Err(why) => return refuse(why.to_string()),
         };
+        // One mistyped address would take the working ones away from every host that is reloaded.
+        for election in &new.leader {
+            let is_changed = self
+                .config
+                .leader
+                .iter()
+                .any(|old| old.name == election.name && old.address != election.address);
+            if let Some(ip) =
+                election.address.as_deref().filter(|_| is_changed).and_then(find_misplaced_address)
+            {
+                return refuse(format!(
+                    "no interface is in the network of the floating address {ip}; correct it, or set \"interface\""
+                ));
+            }
+        }
         let tags = match self.tags.with_config(new.tags.clone(), new.check_and_election_tags(), log_warning) {
             Ok(tags) => tags,
             Err(why) => return refuse(why),

@@ -41,6 +41,7 @@ use crate::system::shell::REAP_TIMEOUT;
 use crate::system::thread::{Actor, Service, StopFlag, Thread, wait_for_events};
 use crate::telemetry::{RateLimit, counters};
 use fastrand::Rng;
+pub(crate) use floating::find_misplaced_address;
 use floating::{FloatingAddresses, IsMemberAddress};
 pub(crate) use job_files::{JobFiles, KEEPER_FLAG};
 pub(crate) use keeper::run_keeper;

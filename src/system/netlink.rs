@@ -51,7 +51,8 @@ pub(crate) struct InterfaceAddress {
     /// Index of the interface.
     pub(crate) interface: u32,
     pub(crate) network: Network,
-    /// Whether the address expires and is not meant for new connections, like those of [`Netlink::add_floating`].
+    /// Whether the address has no network, expires and is not meant for new connections, like those of
+    /// [`Netlink::add_floating`].
     pub(crate) is_floating: bool,
 }
 
@@ -216,7 +217,9 @@ fn parse_address(body: &[u8]) -> Option<InterfaceAddress> {
         }
         rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
     }
-    let is_floating = flags & (IFA_F_DEPRECATED | IFA_F_PERMANENT) == IFA_F_DEPRECATED;
+    let network = Network { ip: ip?, prefix_len };
+    let is_floating = flags & (IFA_F_DEPRECATED | IFA_F_PERMANENT) == IFA_F_DEPRECATED
+        && network == Network::single(network.ip);
     let interface = u32::from_ne_bytes(read_at(body, 4)?);
-    Some(InterfaceAddress { interface, network: Network { ip: ip?, prefix_len }, is_floating })
+    Some(InterfaceAddress { interface, network, is_floating })
 }

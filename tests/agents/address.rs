@@ -153,8 +153,14 @@ fn member_that_cannot_hold_the_address_says_why_and_harms_no_other_address() {
     machine.run("ip addr flush dev spare; ! ip route | grep /16");
     let member = hosts.agent("n2", 2).join(agent.gossip()).start();
     reload(r#""address": "10.99.0.2""#, "belongs to a member");
+    reload(r#""address": "10.7.0.1/24""#, "belongs to a member");
+    agent.wait_logged(
+        1,
+        "nothing has changed: no interface is in the network of the floating address 10.7.0.1",
+    );
+    machine.run("echo 1 > /proc/sys/net/ipv6/conf/spare/disable_ipv6");
+    reload(r#""address": "fd00::7", "interface": "spare""#, "disable_ipv6");
     drop(member);
-    reload(r#""address": "10.7.0.1/24""#, "no interface is in the network");
     reload(r#""address": "10.7.0.1/24", "interface": "none""#, "does not exist");
     reload(r#""address": "10.7.0.1/24", "interface": "spare""#, "has no link");
     machine.run("ip link set plug up");

@@ -5,6 +5,7 @@ use crate::model::{Network, Text};
 use crate::scripts::{AddressConfig, AddressResult, AddressStep, AddressTask, address_lifetime};
 use crate::system::clock::Clock;
 use crate::system::netlink::{InterfaceAddress, Netlink};
+use crate::system::with_context;
 use crate::telemetry::RateLimit;
 use std::io;
 use std::net::IpAddr;
@@ -20,6 +21,7 @@ const NO_INTERFACE: &str = "the interface of the address does not exist";
 const NO_NETWORK: &str =
     "no interface is in the network of the address; check \"address\", or set \"interface\"";
 const NO_LINK: &str = "the interface of the address has no link";
+const NO_IPV6: &str = "the sysctl disable_ipv6 is set for the interface of the address";
 const TAKEN: &str = "another program has put the address on this host; remove it with 'ip address del'";
 const OF_MEMBER: &str = "the address belongs to a member of the cluster; choose an unused one";
 
@@ -107,6 +109,15 @@ impl FloatingAddresses {
         if config.addresses.iter().filter(is_missing).any(|address| (self.is_member_address)(address.ip)) {
             return Ok(AddressResult::Unfit(OF_MEMBER));
         }
+        // Without `interface`, an IPv6 address needs another one in its network, which shows that IPv6 works.
+        let lacks_ipv6 = |name| {
+            std::fs::read(format!("/proc/sys/net/ipv6/conf/{name}/disable_ipv6")).is_ok_and(|it| it != b"0\n")
+        };
+        if config.addresses.iter().any(|address| address.ip.is_ipv6())
+            && config.interface.as_ref().is_some_and(lacks_ipv6)
+        {
+            return Ok(AddressResult::Unfit(NO_IPV6));
+        }
         let placements = match place_addresses(config, &all, netlink, announcer) {
             Ok(placements) => placements,
             Err(problem) => return Ok(AddressResult::Unfit(problem)),
@@ -125,11 +136,9 @@ impl FloatingAddresses {
             if lifetime.is_zero() {
                 return Ok(AddressResult::Done);
             }
-            netlink.add_floating(*interface, address.ip, lifetime.as_secs() as u32).map_err(|why| {
-                let is_off = address.ip.is_ipv6() && why.kind() == io::ErrorKind::PermissionDenied;
-                let hint = if is_off { "; check the sysctl disable_ipv6" } else { "" };
-                io::Error::other(format!("{}: {why}{hint}", address.ip))
-            })?;
+            netlink
+                .add_floating(*interface, address.ip, lifetime.as_secs() as u32)
+                .map_err(with_context(&address.ip.to_string()))?;
             // The route can vanish while the address stays, for example if the interface is down for a moment.
             if !has_route
                 && *address != Network::single(address.ip)
@@ -152,6 +161,20 @@ impl FloatingAddresses {
     }
 }
 
+fn is_near(own: &InterfaceAddress, address: &Network) -> bool {
+    own.network.contains(address.ip) || address.contains(own.network.ip)
+}
+
+/// Returns an address for which no interface of this host is in its network or configured.
+pub(crate) fn find_misplaced_address(config: &AddressConfig) -> Option<IpAddr> {
+    let all = Netlink::open()
+        .and_then(|mut netlink| netlink.addresses())
+        .ok()
+        .filter(|_| config.interface.is_none())?;
+    let has_place = |address: &Network| all.iter().any(|own| !own.is_floating && is_near(own, address));
+    config.addresses.iter().find(|address| !has_place(address)).map(|address| address.ip)
+}
+
 /// Finds the interface for each address: the configured one, or that with the smallest network that contains it. Of
 /// several such interfaces, one with a link is preferred.
 fn place_addresses(
@@ -168,7 +191,7 @@ fn place_addresses(
     let place = |address: &Network| {
         let own =
             all.iter().filter(|own| !own.is_floating && named.is_none_or(|named| named == own.interface));
-        let near = own.filter(|own| own.network.contains(address.ip) || address.contains(own.network.ip));
+        let near = own.filter(|own| is_near(own, address));
         let best = near.max_by_key(|own| {
             (
                 own.network.contains(address.ip),
