@@ -134,7 +134,9 @@ impl Prober {
     /// A deadline can be in the past without a stall, for example if a confirmation has just shortened a suspicion
     /// timeout. In that case, the lateness of the tick is measured from `now`.
     pub fn schedule_tick(&mut self, members: &Members, now: Moment) -> Moment {
-        self.scheduled_tick = self.next_deadline(members).max(now);
+        // A probe can last many intervals. A stall in that time would go unnoticed without a tick in between.
+        let latest = if self.round.is_some() { now + members.config().probe_interval } else { Moment::NEVER };
+        self.scheduled_tick = self.next_deadline(members).min(latest).max(now);
         self.scheduled_tick
     }
 
