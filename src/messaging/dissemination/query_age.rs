@@ -7,7 +7,7 @@
 
 use super::store::StoredBroadcast;
 use crate::membership::Row;
-use crate::model::Moment;
+use crate::model::{Moment, Versions};
 use crate::wire::datagram::{PART_OVERHEAD, Packer};
 use crate::wire::message::{BroadcastId, Message, Query, QueryAge, SerfMessage};
 use crate::wire::{Dialect, EncodedMessage, encode};
@@ -68,9 +68,9 @@ impl Transmission {
     /// Returns whether the broadcast may be sent to the member. Old queries are withheld if their age cannot be
     /// included, because the member would restart their timeout.
     pub(super) fn may_be_sent_to(&self, row: &Row) -> bool {
-        if row.versions.supports_query_ages() {
-            // Messages to suspected members use HashiCorp's dialect, which cannot carry a query's age. Repair delivers
-            // the query after the member has refuted the suspicion.
+        if row.versions.supports_query_ages() || row.versions == Versions::STOPPED {
+            // Messages to suspected and stopped members use HashiCorp's dialect, which cannot carry a query's age.
+            // Repair delivers the query after the member has refuted the suspicion or restarted.
             self.age.is_none() || row.target().dialect == Dialect::Native
         } else {
             !self.is_expired
