@@ -27,7 +27,7 @@ impl Daemon {
             Ok(loaded) => loaded,
             Err(why) => return refuse(why.to_string()),
         };
-        // One mistyped address would take the working ones away from every host that is reloaded.
+        // Refuse a mistyped address. Otherwise, each reloaded host would drop the addresses that work.
         for election in &new.leader {
             let is_changed = self
                 .config

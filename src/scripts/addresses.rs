@@ -42,7 +42,7 @@ impl AddressConfig {
     }
 }
 
-/// What the owner has to do with the addresses.
+/// Action that the owner has to perform on the addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AddressStep {
     /// Check that this host could hold them.

@@ -248,7 +248,7 @@ impl World {
                         );
                     }
                     ScriptId::Election(_, ElectionScript::Start) => {
-                        // The longest time that the manual permits.
+                        // Maximum time that the manual permits.
                         self.hosts[at].effect_limit =
                             launch.held_until.map_or(Moment::ZERO, |at| clock.global(at));
                     }

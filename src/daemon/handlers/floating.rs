@@ -101,7 +101,7 @@ impl FloatingAddresses {
             },
         };
         let announcer = self.announcer.insert(announcer);
-        // It may be the host's own address, configured by mistake. Letting it expire would cut the host off.
+        // The user may have configured the host's own address by mistake. If it expired, the host would be cut off.
         if present.iter().any(|found| !found.is_floating) {
             return Ok(AddressResult::Unfit(TAKEN));
         }
@@ -151,7 +151,7 @@ impl FloatingAddresses {
         }
         let places: Vec<_> =
             placements.iter().map(|placement| (placement.interface, placement.address.ip)).collect();
-        // The next announcement makes up for one that fails, for example because the queue of the interface is full.
+        // Announcements are repeated, so an error is only logged. A typical cause is a full queue of the interface.
         if (announces || was_missing)
             && let Err(why) = announcer.announce(&places)
         {
