@@ -14,11 +14,11 @@
 //! In Serf, all members vote, and any process can respond in the names of others. Here each voter gets a direct query
 //! with a random id, which identifies its response. Voters must have responded to a probe. Members that have been in
 //! the table longest are selected first, and only one per host. Hosts that have not responded to a probe count as
-//! undecided. A single voter can decide only if the table contains no other member, and if the voter did not join more
-//! than a minute after this agent.
+//! undecided. A single voter can decide only if this agent has known no other member for over a minute, and if the
+//! voter did not join more than a minute after this agent.
 //!
-//! If there are no responses, both agents continue. Only one vote takes place at a time. Conflicts that are reported
-//! during a vote are only logged.
+//! If a vote decides nothing, both agents continue, and the vote is repeated at growing intervals. Only one vote takes
+//! place at a time. Conflicts that are reported during a vote are only logged.
 
 use super::internal_queries::CONFLICT_QUERY;
 use super::query_params::QueryParams;
@@ -30,11 +30,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+const ON_ITS_WAY: &str = "Resolution enabled: true; a vote is on its way";
+/// Maximum time between two votes that decide nothing.
+const MAX_REPETITION_DELAY: Duration = Duration::from_secs(300);
+
 /// State of the vote on the name of this agent.
 #[derive(Debug)]
 pub struct NameVote {
     enabled: bool,
     stage: VoteStage,
+    /// Time at which a vote on the current conflict first decided nothing.
+    undecided_since: Option<Moment>,
 }
 
 #[derive(Debug)]
@@ -108,7 +114,7 @@ impl VoteTally {
 impl NameVote {
     /// Creates the state with no vote in progress. If `enabled` is false, name conflicts are only logged.
     pub fn new(enabled: bool) -> Self {
-        NameVote { enabled, stage: VoteStage::Idle }
+        NameVote { enabled, stage: VoteStage::Idle, undecided_since: None }
     }
 
     /// Logs that another process claims the name of this agent, and schedules a vote.
@@ -117,11 +123,13 @@ impl NameVote {
         let (name, ours) = (members.local_name(), members.local_row().addr);
         let what_follows = match (self.enabled, &self.stage) {
             (false, _) => "Resolution enabled: false; both stay".to_string(),
-            (true, VoteStage::Idle) => {
+            (true, VoteStage::Scheduled { at, .. }) if *at <= now + wait => ON_ITS_WAY.to_string(),
+            (true, VoteStage::Idle | VoteStage::Scheduled { .. }) => {
+                self.undecided_since = None;
                 self.stage = VoteStage::Scheduled { at: now + wait, claimant, voters: 0 };
                 format!("Resolution enabled: true; a vote begins in {:.0} s", wait.as_secs_f64())
             }
-            (true, _) => "Resolution enabled: true; a vote is on its way".to_string(),
+            (true, VoteStage::Collecting { .. }) => ON_ITS_WAY.to_string(),
         };
         let is_new = now.since(members.local_row().known_since) < MAX_VOTER_JOIN_DELAY;
         let restart_hint = if is_new {
@@ -162,16 +170,24 @@ impl NameVote {
         Some((asked, QueryParams { name: CONFLICT_QUERY.into(), payload, ..QueryParams::default() }))
     }
 
-    /// Records the queries that were sent to the voters. If no query was sent, the vote is abandoned, and the next name
-    /// conflict schedules a new one.
-    pub fn record_queries(&mut self, asked: BTreeMap<QueryKey, NodeName>, members: &Members) {
+    /// Records the queries that were sent to the voters.
+    pub fn record_queries(&mut self, asked: BTreeMap<QueryKey, NodeName>, members: &Members, now: Moment) {
         let VoteStage::Scheduled { claimant, voters, .. } = self.stage else { return };
-        self.stage = if asked.is_empty() {
+        if asked.is_empty() {
+            return self.repeat_vote(claimant, members, now);
+        }
+        self.stage =
+            VoteStage::Collecting { asked, claimant, tally: VoteTally { voters, votes: BTreeMap::new() } };
+    }
+
+    /// Schedules another vote after one that has decided nothing.
+    fn repeat_vote(&mut self, claimant: SocketAddr, members: &Members, now: Moment) {
+        if self.undecided_since.is_none() {
             log_undecided(members, claimant);
-            VoteStage::Idle
-        } else {
-            VoteStage::Collecting { asked, claimant, tally: VoteTally { voters, votes: BTreeMap::new() } }
-        };
+        }
+        let undecided_for = now.since(*self.undecided_since.get_or_insert(now));
+        let delay = (members.conflict_grace_period() / 3).max(MAX_REPETITION_DELAY.min(undecided_for / 4));
+        self.stage = VoteStage::Scheduled { at: now + delay, claimant, voters: 0 };
     }
 
     /// Counts a member's response as its vote. The response is ignored unless the query was sent to that member.
@@ -184,7 +200,7 @@ impl NameVote {
     }
 
     /// Handles the end of a query. Returns an error if this was the last query and the vote is lost.
-    pub fn handle_query_end(&mut self, over: QueryKey, members: &Members) -> Option<NameLost> {
+    pub fn handle_query_end(&mut self, over: QueryKey, members: &Members, now: Moment) -> Option<NameLost> {
         let VoteStage::Collecting { asked, .. } = &mut self.stage else { return None };
         if asked.remove(&over).is_none() || !asked.is_empty() {
             return None;
@@ -197,9 +213,10 @@ impl NameVote {
         let (name, ours) = (members.local_name(), members.local_row().addr);
         let (matching, responses) = tally.count_votes(ours);
         let is_lost = responses > 0 && tally.is_lost_by(ours);
-        let is_one_to_one = (matching, responses) == (1, 2);
-        if !is_lost && matching * 2 < responses || is_one_to_one || responses == 0 {
-            log_undecided(members, claimant);
+        let has_won = matching * 2 > tally.voters
+            || matching * 2 == responses && matching > 1 && responses == tally.voters;
+        if !is_lost && !has_won {
+            self.repeat_vote(claimant, members, now);
         } else if !is_lost {
             log::info!(
                 target: "serf",
@@ -221,7 +238,7 @@ fn log_undecided(members: &Members, claimant: SocketAddr) {
     log::warn!(
         target: "serf",
         "The vote on the name '{name}' decided nothing: too few members know an alive holder. This agent at \
-         {ours} continues, and another one at {claimant} may be using the name as well"
+         {ours} continues, and another one at {claimant} may be using the name as well. The vote is repeated"
     );
 }
 
@@ -259,7 +276,11 @@ fn select_voters(members: &Members, now: Moment) -> (Vec<NodeName>, u32) {
         // A sole voter could be an attacker that waited until all other members were down, or that joined after this
         // agent had started alone. In those cases, add an undecided voter so that one vote cannot decide.
         let came_later = voter.known_since > members.local_row().known_since + MAX_VOTER_JOIN_DELAY;
-        count += usize::from(came_later || members.len() > 2);
+        let was_known =
+            |row: &Row| is_recent(&row) || row.state_since > row.known_since + MAX_VOTER_JOIN_DELAY;
+        let knew_others =
+            members.rows().any(|row| row.name != voter.name && row.probes.has_responded() && was_known(row));
+        count += usize::from(came_later || knew_others);
     }
     let asked = voters.into_iter().filter(|row| row.probes.has_responded());
     (asked.map(|row| row.name.clone()).collect(), count as u32)

@@ -220,3 +220,18 @@ fn name_cannot_be_taken_over_by_a_forged_leave_and_a_claim() {
         check_names_are_kept(&mut world);
     }
 }
+
+/// The first vote decides nothing, because the failed member counts as an undecided voter.
+#[test]
+fn duplicate_name_is_resolved_although_a_member_has_just_failed() {
+    for seed in 0..10 {
+        let mut world = crate::setup::cluster(3, seed, lan());
+        let duplicate = world.start(&world.processes[1].name.clone(), world.fresh_address(), Tags::default());
+        world.join(duplicate, world.processes[0].addr);
+        world.run_for(Duration::from_secs(seed));
+        world.crash(2);
+        world.run_for(Duration::from_secs(55));
+        assert_eq!(world.pick(|process| process.node.is_some()).len(), 2, "seed {seed}");
+        assert!(world.processes[duplicate].node.is_none(), "seed {seed}");
+    }
+}

@@ -29,6 +29,7 @@ fn start_vote(vote: &mut NameVote, bench: &mut TestMember, at: Moment) -> Option
     vote.record_queries(
         voters.iter().map(|voter| (key(&voter.to_string()), voter.clone())).collect(),
         &bench.members,
+        bench.now,
     );
     let mut voters: Vec<String> = voters.iter().map(NodeName::to_string).collect();
     voters.sort();
@@ -53,7 +54,7 @@ fn start_with_voters(count: usize) -> (TestMember, NameVote) {
 
 fn end_queries(vote: &mut NameVote, bench: &TestMember) {
     for of in ["a", "b"] {
-        assert_eq!(vote.handle_query_end(key(of), &bench.members), None);
+        assert_eq!(vote.handle_query_end(key(of), &bench.members, bench.now), None);
     }
 }
 
@@ -83,14 +84,14 @@ fn outcome_among(count: usize, responses: &[Vec<u8>]) -> Option<NameLost> {
         vote.handle_response(key(from), &name(from), payload);
     }
     let lost = decide(&mut vote, &bench, count);
-    assert_eq!(vote.next_deadline(), Moment::NEVER, "the vote has not ended");
+    assert!(!matches!(vote.stage, VoteStage::Collecting { .. }), "the vote has not ended");
     lost
 }
 
 /// Ends all queries and returns the result.
 fn decide(vote: &mut NameVote, bench: &TestMember, count: usize) -> Option<NameLost> {
     let decided: Vec<_> =
-        VOTERS[..count].iter().map(|of| vote.handle_query_end(key(of), &bench.members)).collect();
+        VOTERS[..count].iter().map(|of| vote.handle_query_end(key(of), &bench.members, bench.now)).collect();
     let (last, others) = decided.split_last().unwrap();
     assert!(others.iter().all(Option::is_none), "the vote was decided before the last query ended");
     last.clone()
@@ -259,13 +260,12 @@ fn vote_starts_after_failure_detection_and_only_one_at_a_time() {
     vote.handle_conflict(claimant(), &bench.members, at);
     assert_eq!((vote.next_deadline(), start_vote(&mut vote, &mut bench, at)), (Moment::NEVER, None));
     assert_eq!(
-        vote.handle_query_end(QueryKey { id: 5, ..key("a") }, &bench.members),
+        vote.handle_query_end(QueryKey { id: 5, ..key("a") }, &bench.members, bench.now),
         None,
         "the end of another query has an effect"
     );
     end_queries(&mut vote, &bench);
-    vote.handle_conflict(claimant(), &bench.members, at);
-    assert!(vote.next_deadline() > at, "no new vote is scheduled");
+    assert_eq!(vote.next_deadline().since(bench.now).as_secs(), 4, "a vote without responses is repeated");
 }
 
 #[test]
@@ -286,10 +286,14 @@ fn no_vote_starts_if_disabled_or_while_leaving() {
 #[test]
 fn single_voter_does_not_decide_if_there_were_others_or_it_joined_later() {
     let asked = |bench: &TestMember| select_voters(&bench.members, bench.now);
-    let mut bench = probed_members(&["a", "b"]);
-    bench.dead("b", 1, "a");
-    bench.now += S(3600);
-    assert_eq!(asked(&bench), (vec![name("a")], 2));
+    for (known_for, voters) in [(S(61), 2), (S(5), 1)] {
+        let mut bench = probed_members(&["a", "b"]);
+        bench.now += known_for;
+        bench.dead("b", 1, "a");
+        assert_eq!(asked(&bench).1, 2, "a member that has just failed is an undecided voter");
+        bench.now += S(3600);
+        assert_eq!(asked(&bench), (vec![name("a")], voters), "b was known for {known_for:?}");
+    }
     assert_eq!(
         asked(&probed_members(&["a"])),
         (vec![name("a")], 1),

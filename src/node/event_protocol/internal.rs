@@ -72,7 +72,7 @@ impl EventProtocol {
                 }
             }
         }
-        self.name_vote.record_queries(queries, ctx.members);
+        self.name_vote.record_queries(queries, ctx.members, ctx.now);
     }
 
     /// Handles the progress of a query in the vote on a name conflict: either a voter's response or the query's end.
@@ -88,7 +88,7 @@ impl EventProtocol {
                 self.name_vote.handle_response(key, &from, &payload);
                 None
             }
-            QueryProgress::Done => self.name_vote.handle_query_end(key, ctx.members),
+            QueryProgress::Done => self.name_vote.handle_query_end(key, ctx.members, ctx.now),
         };
         ctx.output.name_lost = name_lost.or(ctx.output.name_lost.take());
     }
