@@ -2,6 +2,7 @@
 //! independent of the gossip protocol.
 #![allow(clippy::disallowed_methods, reason = "this layer does I/O")]
 
+pub(crate) mod acceptor;
 pub(crate) mod atomic_file;
 pub(crate) mod children;
 pub(crate) mod clock;

@@ -18,6 +18,7 @@ use crate::node::stream_protocol::{
     DeltaSessionId, JoinId, OutboundSessionId, PendingSync, StreamContext, StreamEffect, StreamFailure,
     StreamId, StreamProtocol, StreamPurpose, response_ack,
 };
+use crate::system::acceptor::Acceptor;
 use crate::system::sockets::check_is_reachable_from;
 use crate::system::thread::{Actor, StopFlag, wait_for_events};
 use crate::telemetry::{LogPermit, RateLimit, counters, metrics};
@@ -80,9 +81,7 @@ pub(crate) struct SyncActor {
     outbound_sessions: BTreeMap<OutboundSessionId, Token>,
     /// Running joins whose results have to be reported.
     joins: BTreeMap<JoinId, JoinRequest>,
-    /// Earliest time for the next call of `accept`, or `NEVER` if no connection is waiting. mio is edge-triggered, so
-    /// the thread has to remember that connections are waiting.
-    accept_from: Moment,
+    acceptor: Acceptor,
     /// Syncs that have not started yet. A sync waits here until there is enough memory for its data.
     pending_syncs: VecDeque<PendingSync>,
     warning_limit: RateLimit<IpAddr>,
@@ -124,7 +123,7 @@ impl Actor for SyncActor {
             }
             for event in &events {
                 match event.token() {
-                    LISTENER => self.accept_from = Moment::ZERO,
+                    LISTENER => self.acceptor.wake(),
                     WAKER => {}
                     token => self.handle_ready_stream(token),
                 }
@@ -164,7 +163,7 @@ impl SyncActor {
             next_token: FIRST_STREAM,
             outbound_sessions: BTreeMap::new(),
             joins: BTreeMap::new(),
-            accept_from: Moment::NEVER,
+            acceptor: Acceptor::new("memberlist", "a stream"),
             pending_syncs: VecDeque::new(),
             warning_limit: rejected_packets::new_warning_limit(),
             options: parts.options,

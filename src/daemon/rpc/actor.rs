@@ -7,14 +7,13 @@ use crate::messaging::event_filter::EventFilter;
 use crate::messaging::runs::RunProgress;
 use crate::model::{JobId, Moment};
 use crate::rpc::{AgentRequest, CallId, Connection, Phase, Request, RpcReply};
+use crate::system::acceptor::Acceptor;
 use crate::system::clock::Clock;
-use crate::system::sockets::ACCEPT_RETRY;
 use crate::system::thread::{Actor, StopFlag, wait_for_events};
 use crate::telemetry::{LogLine, RateLimit, counters};
 use log::{Level, LevelFilter};
 use mio::{Events, Interest, Poll};
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,8 +32,6 @@ pub(crate) const MAX_BUFFERED_BYTES: usize = 3584 * 1024;
 const MAX_REFUSED_CLIENTS: usize = 16;
 /// Maximum time for sending the last replies when the thread is stopped.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
-/// Maximum number of clients accepted in a row, before other clients are served.
-const ACCEPT_BATCH: usize = 32;
 /// Maximum number of messages from other threads that are processed in a row, before clients are served.
 const MESSAGE_BATCH: usize = 256;
 /// Maximum number of bytes per read from a socket.
@@ -81,8 +78,7 @@ pub(super) struct RpcActor {
     next_client: u64,
     /// Runs that have neither ended nor been cancelled.
     runs: BTreeMap<CallId, JobId>,
-    /// Time of the next call of `accept` on the listener, or `NEVER` if no client is waiting.
-    accept_from: Moment,
+    acceptor: Acceptor,
     /// Executes the requests.
     executor: Box<dyn RequestExecutor>,
     /// Most verbose log level that any client monitors. The logger sends lines up to this level to this thread.
@@ -118,10 +114,10 @@ impl Actor for RpcActor {
                 return self.shut_down(&mut events, &mut chunk);
             }
             let more = self.process_messages(MESSAGE_BATCH);
-            let accepting = self.accept_clients();
+            self.accept_clients();
             let serving = self.serve_clients(&mut chunk);
             self.cancel_unwanted_runs();
-            busy = accepting || serving || more;
+            busy = serving || more;
         }
     }
 }
@@ -145,7 +141,7 @@ impl RpcActor {
             clients: BTreeMap::new(),
             runs: BTreeMap::new(),
             next_client: FIRST_CLIENT,
-            accept_from: Moment::NEVER,
+            acceptor: Acceptor::new("agent.ipc", "client"),
             executor,
             monitor_level: LevelFilter::Off,
             stream_filters: BTreeSet::new(),
@@ -167,7 +163,7 @@ impl RpcActor {
         }
         for event in events.iter() {
             match event.token() {
-                LISTENER => self.accept_from = Moment::ZERO,
+                LISTENER => self.acceptor.wake(),
                 WAKER => {}
                 mio::Token(id) => {
                     if let Some(client) = self.clients.get_mut(&(id as u64)) {
@@ -184,7 +180,7 @@ impl RpcActor {
             .clients
             .values()
             .map(|client| client.connection.deadline())
-            .fold(self.accept_from, Moment::min);
+            .fold(self.acceptor.deadline, Moment::min);
         self.clock.time_until(deadline)
     }
 
@@ -285,31 +281,13 @@ impl RpcActor {
         }
     }
 
-    /// Accepts waiting clients. Returns whether more may be waiting.
-    fn accept_clients(&mut self) -> bool {
+    fn accept_clients(&mut self) {
         let now = self.now();
-        if now < self.accept_from {
-            return false;
+        while let Some(listener) = &self.listener
+            && let Some((socket, peer)) = self.acceptor.accept(now, || listener.accept())
+        {
+            self.add_client(socket, peer, now);
         }
-        for _ in 0..ACCEPT_BATCH {
-            let Some(listener) = &self.listener else { return false };
-            match listener.accept() {
-                Ok((socket, peer)) => self.add_client(socket, peer, now),
-                Err(e) => match e.kind() {
-                    io::ErrorKind::WouldBlock => {
-                        self.accept_from = Moment::NEVER;
-                        return false;
-                    }
-                    io::ErrorKind::Interrupted | io::ErrorKind::ConnectionAborted => {}
-                    _ => {
-                        log::error!(target: "agent.ipc", "Failed to accept client: {e}");
-                        self.accept_from = now + ACCEPT_RETRY;
-                        return false;
-                    }
-                },
-            }
-        }
-        true
     }
 
     fn add_client(&mut self, mut socket: Box<dyn SessionSocket>, peer: String, now: Moment) {

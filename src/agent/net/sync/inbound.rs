@@ -8,18 +8,13 @@ use super::{LISTENER, StreamState, SyncActor};
 use crate::agent::net::stream::Stream;
 use crate::model::{Moment, canonical_addr};
 use crate::node::stream_protocol::{StreamFailure, StreamId};
-use crate::system::sockets::ACCEPT_RETRY;
 use crate::telemetry::counters;
 use mio::net::TcpListener;
 use mio::{Interest, Token};
-use std::io;
-use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 /// Maximum number of inbound streams (memberlist's `maxPushPullRequests`).
 const MAX_INBOUND: usize = 128;
-/// Maximum number of connections accepted in a row, before other streams are processed.
-const MAX_ACCEPTS_PER_POLL: usize = 64;
 /// Time after which a stream without any received data may be closed if other connections are waiting. The side that
 /// connects sends first, so its data should arrive immediately after the connection.
 const SILENCE_TIMEOUT: Duration = Duration::from_millis(50);
@@ -38,8 +33,8 @@ impl SyncActor {
     /// time at which one of them may be closed.
     pub(super) fn next_accept_deadline(&self) -> Moment {
         match self.next_stream_to_evict() {
-            _ if self.inbound_streams().count() < MAX_INBOUND => self.accept_from,
-            Some((at, _)) => self.accept_from.max(at),
+            _ if self.inbound_streams().count() < MAX_INBOUND => self.acceptor.deadline,
+            Some((at, _)) => self.acceptor.deadline.max(at),
             None => Moment::NEVER,
         }
     }
@@ -54,36 +49,21 @@ impl SyncActor {
 
     /// Accepts waiting connections until none is left or a limit is reached.
     pub(super) fn accept_connections(&mut self) {
-        for _ in 0..MAX_ACCEPTS_PER_POLL {
-            if self.shared.now() < self.next_accept_deadline() {
-                return;
+        while self.shared.now() >= self.next_accept_deadline()
+            && let Some((socket, peer)) = self.acceptor.accept(self.shared.now(), || self.listener.accept())
+        {
+            let peer = canonical_addr(peer);
+            counters::STREAMS_ACCEPTED.inc();
+            if let Some(permit) = self.warning_permit(peer, "connection") {
+                log::debug!(target: "memberlist", "Stream connection from {peer}{permit}");
             }
-            match self.listener.accept() {
-                Ok((socket, peer)) => {
-                    let peer = canonical_addr(peer);
-                    counters::STREAMS_ACCEPTED.inc();
-                    if let Some(permit) = self.warning_permit(peer, "connection") {
-                        log::debug!(target: "memberlist", "Stream connection from {peer}{permit}");
-                    }
-                    self.evict_stream_if_full();
-                    let now = self.shared.now();
-                    let times = (now, now + self.tcp_timeout());
-                    let stream = Stream::from_accepted(socket, peer, times, self.options.clone());
-                    // If the connection had to wait, its request has probably arrived already.
-                    if let Some(token) = self.register_stream(stream, StreamState::AwaitingRequest) {
-                        self.handle_ready_stream(token);
-                    }
-                }
-                Err(e) if e.kind() == io::ErrorKind::WouldBlock => self.accept_from = Moment::NEVER,
-                Err(e)
-                    if matches!(e.kind(), io::ErrorKind::Interrupted | io::ErrorKind::ConnectionAborted) => {}
-                Err(e) => {
-                    self.accept_from = self.shared.now() + ACCEPT_RETRY;
-                    let any_address = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
-                    if let Some(permit) = self.warning_limit.allow(any_address, "accept", self.shared.now()) {
-                        log::warn!(target: "memberlist", "Failed to accept a stream: {e}{permit}");
-                    }
-                }
+            self.evict_stream_if_full();
+            let now = self.shared.now();
+            let times = (now, now + self.tcp_timeout());
+            let stream = Stream::from_accepted(socket, peer, times, self.options.clone());
+            // If the connection had to wait, its request has probably arrived already.
+            if let Some(token) = self.register_stream(stream, StreamState::AwaitingRequest) {
+                self.handle_ready_stream(token);
             }
         }
     }
