@@ -10,7 +10,8 @@
 //! | `dump`, `notify`, `terminal` | | metrics on standard error, notifications to the service manager, messages to the terminal |
 //! | `handlers/` | `serf-handlers` | runs event handlers, jobs, checks and the scripts of elections; reaps orphans |
 //! | `rpc/`, `requests`, `stats` | `serf-rpc` | RPC connections, and the requests that clients can send |
-//! | `metrics/`, `http/`, `gauges` | `serf-metrics` | statsd, statsite and the HTTP server |
+//! | `metrics/`, `gauges` | `serf-metrics` | statsd and statsite |
+//! | `http/` | `serf-http` | the HTTP server |
 //! | `dns/` | `serf-dns` | the DNS server |
 #![allow(clippy::disallowed_methods, reason = "this layer does I/O")]
 

@@ -5,7 +5,8 @@
 //! | `receive` | dispatch of received messages, in the right order |
 //! | `config` | timing parameters and limits of each profile |
 //! | `table` | the membership table, with its indexes, queries and timers |
-//! | `change_log` | changes of the table for the DNS server, and detection of this agent's own isolation |
+//! | `change_log` | changes of the table for the DNS server |
+//! | `contact` | whether this agent may be cut off |
 //! | `row`, `row_store` | the row of a member, and the container for all rows |
 //! | `time_indexed_map` | a map with an additional index by time |
 //! | `swim` | alive, suspect and dead messages, refutation |
@@ -31,6 +32,7 @@ mod awareness;
 mod change_log;
 mod config;
 mod conflict;
+mod contact;
 mod coordinates;
 mod delta;
 mod detection_time;
@@ -58,8 +60,9 @@ mod versions;
 mod vivaldi;
 
 pub use awareness::Awareness;
-pub use change_log::{ChangeFlag, Changes, Contact, MemberChange};
-pub use config::{Config, Profile};
+pub use change_log::{ChangeFlag, Changes, MemberChange};
+pub use config::{Config, MAX_ACTIVE, Profile};
+pub use contact::Contact;
 pub(crate) use delta::{bucket_index, num_buckets, row_id};
 pub use effects::{Effects, StreamRequest, Target, TcpPingResult, Transmit};
 pub use probe::{MAX_INDIRECT_PINGS, ProbeOutcome, Prober};
@@ -74,5 +77,5 @@ pub use rings::{
 };
 pub use row::{MemberCoordinate, ProbeRecord, Row, State};
 pub use seeds::{MAX_INTERVALS_BETWEEN_ATTEMPTS, MAX_SEEDS, SeedOrigin, Seeds};
-pub use table::{LocalStatus, MAX_ACTIVE, MAX_TOMBSTONES, Members, SelfDescription};
+pub use table::{LocalStatus, MAX_TOMBSTONES, Members, SelfDescription};
 pub use vivaldi::{MAX_ROUND_TRIP, Vivaldi};

@@ -263,6 +263,11 @@ impl AgentConfig {
         raw.warnings.first().map_or(Ok(config), |warning| Err(warning.replace("Warning: ", "Invalid ")))
     }
 
+    /// Returns whether the agent is configured to look for other members.
+    pub(crate) fn has_seeds(&self) -> bool {
+        self.discover.is_some() || !self.start_join.is_empty() || !self.retry_join.is_empty()
+    }
+
     pub(crate) fn handler_filters(&self) -> Vec<EventFilter> {
         self.event_handlers.iter().flat_map(|script| script.filters.iter().cloned()).collect()
     }

@@ -12,8 +12,9 @@ use crate::agent::Handle;
 use crate::config::AgentConfig;
 use crate::dns::{Transport, ZoneConfig};
 use crate::model::Moment;
+use crate::system::acceptor::Acceptor;
 use crate::system::clock::Clock;
-use crate::system::sockets::{ACCEPT_RETRY, bind_with_retry, listen};
+use crate::system::sockets::{bind_with_retry, listen};
 use crate::system::thread::{Actor, StopFlag, Thread, wait_for_events};
 use crate::telemetry::counters;
 use connection::{Connection, MAX_QUERY_LEN};
@@ -36,11 +37,9 @@ const FIRST_CONNECTION: usize = 3;
 const MAX_CONNECTIONS: usize = 64;
 /// Maximum number of datagrams that are handled in a row, before TCP clients are served.
 const DATAGRAMS_PER_TURN: usize = 256;
-/// Maximum number of connections that are accepted in a row, before other clients are served.
-const ACCEPTS_PER_TURN: usize = 8;
 
-/// Starts the DNS thread if `dns_addr` is set. `rejoins` is true if the agent will rejoin members from its snapshot.
-pub(crate) fn spawn(config: &AgentConfig, rejoins: bool, handle: Handle) -> io::Result<Option<Thread>> {
+/// Starts the DNS thread if `dns_addr` is set. `has_seeds` is true if the agent looks for other members.
+pub(crate) fn spawn(config: &AgentConfig, has_seeds: bool, handle: Handle) -> io::Result<Option<Thread>> {
     let Some(addr) = config.dns_addr else { return Ok(None) };
     let explain =
         |what| move |e: io::Error| io::Error::new(e.kind(), format!("{what} listener on {addr}: {e}"));
@@ -59,18 +58,17 @@ pub(crate) fn spawn(config: &AgentConfig, rejoins: bool, handle: Handle) -> io::
              and can direct large replies at other hosts"
         );
     }
-    let has_seeds = rejoins
-        || config.discover.is_some()
-        || !config.start_join.is_empty()
-        || !config.retry_join.is_empty();
-    let zone = ZoneConfig { domain: config.dns_domain.clone(), ttl: config.dns_ttl, has_seeds };
+    let own_name = config.node_name.clone();
+    let services = config.checks.iter().map(|check| check.name.clone()).collect();
+    let zone =
+        ZoneConfig { domain: config.dns_domain.clone(), ttl: config.dns_ttl, own_name, has_seeds, services };
     let (clock, rng) = (handle.clock(), Rng::with_seed(getrandom::u64().unwrap_or_default()));
     let build = move || DnsActor {
         poll,
         socket,
         has_datagrams: false,
         listener,
-        accept_at: Moment::NEVER,
+        acceptor: Acceptor::new("agent", "a DNS client"),
         connections: Vec::new(),
         next_token: FIRST_CONNECTION,
         server: Server::new(zone, handle, rng),
@@ -86,8 +84,7 @@ struct DnsActor {
     /// Whether the socket may have more datagrams. The poll is edge-triggered and does not report them again.
     has_datagrams: bool,
     listener: TcpListener,
-    /// Time of the next call of `accept` on the listener, or `NEVER` if no client is waiting.
-    accept_at: Moment,
+    acceptor: Acceptor,
     connections: Vec<(Token, Connection)>,
     next_token: usize,
     server: Server,
@@ -110,7 +107,7 @@ impl Actor for DnsActor {
             for event in &events {
                 match event.token() {
                     SOCKET => self.has_datagrams = true,
-                    LISTENER => self.accept_at = Moment::ZERO,
+                    LISTENER => self.acceptor.wake(),
                     token => {
                         let found = self.connections.iter_mut().find(|(known, _)| *known == token);
                         found.into_iter().for_each(|(_, connection)| connection.is_ready = true);
@@ -118,7 +115,7 @@ impl Actor for DnsActor {
                 }
             }
             self.serve_datagrams(&mut datagram);
-            if self.accept_at != Moment::NEVER || !self.connections.is_empty() {
+            if self.acceptor.deadline != Moment::NEVER || !self.connections.is_empty() {
                 let now = self.clock.now();
                 self.accept_connections(now);
                 let server = &mut self.server;
@@ -134,7 +131,7 @@ impl DnsActor {
             return Some(Duration::ZERO);
         }
         let deadlines = self.connections.iter().map(|(_, connection)| connection.deadline);
-        self.clock.time_until(deadlines.fold(self.accept_at, Moment::min))
+        self.clock.time_until(deadlines.fold(self.acceptor.deadline, Moment::min))
     }
 
     fn serve_datagrams(&mut self, datagram: &mut [u8]) {
@@ -152,21 +149,7 @@ impl DnsActor {
     }
 
     fn accept_connections(&mut self, now: Moment) {
-        for _ in 0..ACCEPTS_PER_TURN {
-            if self.accept_at > now {
-                return;
-            }
-            let mut stream = match self.listener.accept() {
-                Ok((stream, _)) => stream,
-                Err(e) => {
-                    self.accept_at = match e.kind() {
-                        ErrorKind::Interrupted | ErrorKind::ConnectionAborted => now,
-                        ErrorKind::WouldBlock => Moment::NEVER,
-                        _ => now + ACCEPT_RETRY,
-                    };
-                    continue;
-                }
-            };
+        while let Some((mut stream, _)) = self.acceptor.accept(now, || self.listener.accept()) {
             let token = Token(self.next_token);
             self.next_token = self.next_token.wrapping_add(1).max(FIRST_CONNECTION);
             if self

@@ -1,8 +1,9 @@
-//! The HTTP server of the agent, which runs on the thread `serf-metrics`. It serves a status page for people, and
+//! The HTTP server of the agent, which runs on the thread `serf-http`. It serves a status page for people, and
 //! members, health and metrics for programs. Clients can only read.
 //!
 //! | file | contents |
 //! | --- | --- |
+//! | `actor` | the thread |
 //! | `server` | listeners and connections, with their deadlines |
 //! | `request`, `response` | parsing of requests and formatting of responses |
 //! | `router` | the paths, and the access rules |
@@ -10,6 +11,7 @@
 //! | `state` | state that other threads publish for HTTP clients |
 //! | `status.html` | the status page |
 
+mod actor;
 mod lists;
 mod request;
 mod response;
@@ -17,8 +19,7 @@ mod router;
 mod server;
 mod state;
 
-pub(crate) use router::{Router, Scope};
-pub(crate) use server::HttpServer;
+pub(crate) use actor::spawn;
 #[cfg(test)]
 pub(super) use server::MAX_BUFFERED_BYTES;
 pub(crate) use state::HttpState;

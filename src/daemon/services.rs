@@ -19,14 +19,14 @@ use crate::scripts::ScriptConfig;
 use crate::system::thread::{Service, Thread};
 use crate::system::with_context;
 use crate::telemetry::Logger;
+use crate::telemetry::metrics::PROCESS_START;
 use std::io;
 use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 pub(super) struct Services {
-    /// The `serf-metrics` thread, if metrics or the HTTP server are enabled.
-    metrics: Option<Thread>,
-    /// The `serf-dns` thread, if the DNS server is enabled.
-    dns: Option<Thread>,
+    /// The threads `serf-metrics`, `serf-http` and `serf-dns`, as far as they are configured.
+    optional: [Option<Thread>; 3],
     /// State for HTTP clients. `None` if the HTTP server is disabled.
     http: Option<HttpState>,
     pub(super) rpc: Service<RpcSender>,
@@ -46,10 +46,16 @@ impl Services {
         // HTTP and DNS start before the RPC listener, because users' scripts take an open RPC port as the sign that all
         // servers are ready.
         let http = config.http_addr.map(|_| HttpState::new(scripts.clone()));
-        let metrics = metrics::spawn(config, handle.clone(), http.clone().unwrap_or_default(), lists.clone())
-            .map_err(with_context("Failed to start HTTP and metrics"))?;
-        let dns = dns::spawn(config, member.will_rejoin(), handle.clone())
-            .map_err(with_context("Failed to start DNS"))?;
+        let started = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        PROCESS_START.set(started.as_secs() as usize);
+        let metrics =
+            metrics::spawn(config, handle.clone()).map_err(with_context("Failed to start metrics"))?;
+        let http_thread =
+            super::http::spawn(config, handle.clone(), http.clone().unwrap_or_default(), lists.clone())
+                .map_err(with_context("Failed to start HTTP and metrics"))?;
+        let has_seeds = config.has_seeds() || member.will_rejoin();
+        let dns =
+            dns::spawn(config, has_seeds, handle.clone()).map_err(with_context("Failed to start DNS"))?;
 
         let server = RpcServer::bind(&config.rpc_addr, config.rpc_auth.clone().unwrap_or_default())
             .map_err(with_context("Error starting RPC listener"))?;
@@ -59,14 +65,14 @@ impl Services {
             main: main.clone(),
             rpc: server.sender(),
             logger: logger.clone(),
-            stats_source: StatsSource::new(config, scripts.clone()),
+            stats_source: StatsSource::new(config, has_seeds, scripts.clone()),
             lists,
         };
         let rpc = server
             .spawn(Box::new(executor), handle.clock())
             .map_err(with_context("Error starting RPC listener"))?;
         let handlers = start_handlers(config, handle, scripts, main.clone())?;
-        Ok(Services { metrics, dns, http, rpc, handlers })
+        Ok(Services { optional: [metrics, http_thread, dns], http, rpc, handlers })
     }
 
     /// Returns a callback that passes each event to the status page, the event handlers and the RPC event streams.
@@ -106,7 +112,7 @@ impl Services {
     /// `leave_calls` get their replies only when the ports and files are free, so that a client can start a new agent
     /// at once.
     pub(super) fn stop(mut self, leave_calls: Vec<CallId>) {
-        drop((self.metrics, self.dns));
+        drop(self.optional);
         for call_id in leave_calls {
             self.rpc.sender.reply(call_id, RpcReply::from_body::<LeaveCall>(&()));
         }

@@ -26,6 +26,7 @@ pub(super) struct StatsSource {
     checks: ScriptStatus,
     /// Whether gossip is encrypted.
     encrypted: bool,
+    has_seeds: bool,
     /// Number of processors that were available to this process when it started.
     cpus: usize,
     /// Time at which the cached thread count and memory use expire.
@@ -39,12 +40,13 @@ pub(super) fn scripts_by_filter(config: &AgentConfig) -> BTreeMap<String, String
 }
 
 impl StatsSource {
-    pub(super) fn new(config: &AgentConfig, checks: ScriptStatus) -> StatsSource {
+    pub(super) fn new(config: &AgentConfig, has_seeds: bool, checks: ScriptStatus) -> StatsSource {
         let cpus = std::thread::available_parallelism().map_or(1, usize::from);
         StatsSource {
             handlers: scripts_by_filter(config),
             checks,
             encrypted: config.keys != KeySource::None,
+            has_seeds,
             cpus,
             gauges_expire_at: Moment::ZERO,
         }
@@ -104,6 +106,10 @@ impl StatsSource {
         out.add_formatted("failed", members.num_failed());
         out.add_formatted("left", members.num_left());
         out.add_formatted("health_score", members.awareness().score());
+        out.add_formatted("contact", members.contact().as_str());
+        out.add_formatted("has_joined", members.has_joined);
+        out.add_formatted("has_seeds", self.has_seeds);
+        out.add_formatted("uptime", handle.now().since(members.local_row().known_since).as_secs());
         out.add_formatted("member_time", members.lamport_time());
         out.add_formatted("event_time", event_time);
         out.add_formatted("query_time", query_time);
@@ -192,7 +198,7 @@ mod tests {
         let member =
             PreparedMember::new(&config, config.tags.clone(), None, Sockets::open(&config).unwrap()).unwrap();
         let encoded =
-            StatsSource::new(&config, ScriptStatus::default()).collect_stats(member.handle()).finish();
+            StatsSource::new(&config, false, ScriptStatus::default()).collect_stats(member.handle()).finish();
         let mut stats: Stats = decode(&encoded).unwrap();
         // The names of counters are checked together with the metrics.
         stats.remove("counters");

@@ -17,6 +17,8 @@ pub(super) const OPT: u16 = 41;
 pub(super) struct Header {
     pub id: u16,
     pub flags: u16,
+    /// First OPT record, also of an invalid query. Without one in the error, a client would give up EDNS (RFC 6891 §7).
+    pub edns: Option<Edns>,
 }
 
 /// Body of a query that asks for exactly one name.
@@ -28,7 +30,6 @@ pub(super) struct Query<'a> {
     pub name: &'a [u8],
     pub record_type: u16,
     pub class: u16,
-    pub edns: Option<Edns>,
 }
 
 /// Parameters of the OPT record. Its options are ignored.
@@ -44,41 +45,45 @@ pub(super) struct Edns {
 /// replied to replies, two of them could send each other errors forever.
 pub(super) fn parse(message: &[u8]) -> Option<(Header, Option<Query<'_>>)> {
     let mut reader = Reader(message);
-    let header = Header { id: reader.read_u16()?, flags: reader.read_u16()? };
+    let mut header = Header { id: reader.read_u16()?, flags: reader.read_u16()?, edns: None };
     let counts = [reader.read_u16()?, reader.read_u16()?, reader.read_u16()?, reader.read_u16()?];
-    (header.flags & REPLY_FLAG == 0).then(|| (header, reader.read_query(counts)))
+    let query = reader.read_body(counts, &mut header.edns);
+    (header.flags & REPLY_FLAG == 0).then_some((header, query))
 }
 
 /// Bytes that have not been read yet.
 struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
-    fn read_query(mut self, [names, answers, authorities, additionals]: [u16; 4]) -> Option<Query<'a>> {
-        let start = self.0;
-        let is_compressed = self.skip_name()?;
-        let name_len = start.len() - self.0.len() - 1;
-        // The first name cannot be compressed, because there is no earlier name to point to.
-        if names != 1 || is_compressed || name_len > MAX_NAME_LEN {
-            return None;
+    fn read_body(
+        mut self,
+        [names, answers, authorities, additionals]: [u16; 4],
+        edns: &mut Option<Edns>,
+    ) -> Option<Query<'a>> {
+        let mut query = None;
+        for _ in 0..names {
+            let start = self.0;
+            let is_compressed = self.skip_name()?;
+            let name = &start[..start.len() - self.0.len() - 1];
+            let (record_type, class) = (self.read_u16()?, self.read_u16()?);
+            let section = &start[..start.len() - self.0.len()];
+            // The first name cannot be compressed, because there is no earlier name to point to.
+            let is_valid = names == 1 && !is_compressed && name.len() <= MAX_NAME_LEN;
+            query = is_valid.then_some(Query { section, name, record_type, class });
         }
-        let (record_type, class) = (self.read_u16()?, self.read_u16()?);
-        let section = &start[..start.len() - self.0.len()];
-        let mut edns = None;
         let first_additional = u32::from(answers) + u32::from(authorities);
         for number in 0..first_additional + u32::from(additionals) {
             let is_root = self.0.first() == Some(&0);
             self.skip_name()?;
             let [kind, size, version, flags, length] =
                 [self.read_u16()?, self.read_u16()?, self.read_u16()?, self.read_u16()?, self.read_u16()?];
-            self.read_bytes(length.into())?;
             if kind == OPT {
-                if edns.is_some() || !is_root || number < first_additional {
-                    return None;
-                }
-                edns = Some(Edns { size, version: version as u8, flags });
+                query.take_if(|_| edns.is_some() || !is_root || number < first_additional);
+                edns.get_or_insert(Edns { size, version: version as u8, flags });
             }
+            self.read_bytes(length.into())?;
         }
-        Some(Query { section, name: &start[..name_len], record_type, class, edns })
+        query
     }
 
     /// Skips a name, and returns whether it ends with a compression pointer.

@@ -1,6 +1,6 @@
 //! Encoder for replies. It adds whole records while they fit into the size that the client accepts.
 
-use super::query::{Edns, HEADER_LEN, Header, OPCODE, OPT, Query, REPLY_FLAG};
+use super::query::{HEADER_LEN, Header, OPCODE, OPT, Query, REPLY_FLAG};
 use crate::telemetry::counters;
 
 /// Class of all records: the Internet.
@@ -44,7 +44,6 @@ pub(super) struct Reply<'a> {
     bytes: &'a mut Vec<u8>,
     header: Header,
     has_query: bool,
-    edns: Option<Edns>,
     /// Maximum size of the reply without the OPT record, in bytes.
     limit: usize,
     ttl: u32,
@@ -70,9 +69,8 @@ impl<'a> Reply<'a> {
         bytes.clear();
         bytes.extend_from_slice(&[0; HEADER_LEN]);
         bytes.extend_from_slice(query.map_or(&[], |query| query.section));
-        let (has_query, edns) = (query.is_some(), query.and_then(|query| query.edns));
-        let limit = limit - if edns.is_some() { OPT_LEN } else { 0 };
-        Reply { bytes, header, has_query, edns, limit, ttl, counts: [0; 3], is_truncated: false }
+        let limit = limit - if header.edns.is_some() { OPT_LEN } else { 0 };
+        Reply { bytes, header, has_query: query.is_some(), limit, ttl, counts: [0; 3], is_truncated: false }
     }
 
     /// Returns how many answers with this many bytes of data still fit.
@@ -128,7 +126,7 @@ impl<'a> Reply<'a> {
             counters::DNS_TRUNCATED.inc();
         }
         let [answers, authorities, mut additionals] = self.counts;
-        if let Some(edns) = self.edns {
+        if let Some(edns) = self.header.edns {
             let fields = [OPT, MAX_UDP_LEN, (code as u16 >> 4) << 8, edns.flags & DNSSEC_OK, 0];
             self.bytes.push(0);
             self.bytes.extend_from_slice(fields.map(u16::to_be_bytes).as_flattened());

@@ -1,17 +1,19 @@
 //! Decides the response code and the records for a query.
 
-use super::name::{Domain, MAX_NAME_LEN, parse_reverse_name, strip_parent};
+use super::name::{self, Domain, MAX_NAME_LEN, parse_reverse_name, strip_parent};
 use super::query::{self, HEADER_LEN, OPCODE, Query};
 use super::reply::{CLASS_IN, Code, MAX_UDP_LEN, Reply, Section, compression_pointer};
-use super::zone::{Host, ListKind, ListedHost, Selection, Zone};
+use super::zone::{ListKind, ListedHost, Selection, Zone};
+use crate::election::ElectionStatus;
 use crate::membership::{Changes, Contact};
-use crate::model::choose_leader;
+use crate::model::{NodeName, Status, Text, choose_leader};
 use crate::telemetry::counters;
 use fastrand::Rng;
 use std::net::IpAddr;
 
 // Types of records and queries.
 const A: u16 = 1;
+const NS: u16 = 2;
 const SOA: u16 = 6;
 const PTR: u16 = 12;
 const AAAA: u16 = 28;
@@ -31,10 +33,16 @@ pub struct ZoneConfig {
     pub domain: Domain,
     /// Time for which clients may cache replies, including negative ones, in seconds.
     pub ttl: u32,
+    pub own_name: NodeName,
     /// Whether the agent is configured to join other members. If so, unknown names get SERVFAIL instead of NXDOMAIN
     /// until the first join has succeeded.
     pub has_seeds: bool,
+    /// Names of this agent's own checks, which exist before their first results.
+    pub services: Vec<Text>,
 }
+
+/// Function that returns the elections in which this agent votes.
+pub type OwnElections<'a> = &'a dyn Fn() -> Vec<ElectionStatus>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Transport {
@@ -47,18 +55,23 @@ pub enum Transport {
 pub struct Responder {
     pub(super) zone: Zone,
     ttl: u32,
-    has_seeds: bool,
+    own_name: NodeName,
+    /// Whether the agent has seeds, but has never known another member.
+    awaits_join: bool,
     contact: Contact,
 }
 
 impl Responder {
-    pub fn new(ZoneConfig { domain, ttl, has_seeds }: ZoneConfig) -> Responder {
-        Responder { zone: Zone::new(domain), ttl, has_seeds, contact: Contact::default() }
+    pub fn new(ZoneConfig { domain, ttl, own_name, has_seeds, services }: ZoneConfig) -> Responder {
+        let mut zone = Zone::new(domain);
+        services.iter().for_each(|service| zone.keep_service(service));
+        Responder { zone, ttl, own_name, awaits_join: has_seeds, contact: Contact::default() }
     }
 
     /// Applies changes of the membership table. Unchanged members cause no work.
     pub fn apply_changes(&mut self, changes: Changes) {
         self.contact = changes.contact;
+        self.awaits_join &= !changes.has_joined;
         changes.members.into_iter().for_each(|(name, change)| self.zone.update_member(name, change));
     }
 
@@ -67,6 +80,7 @@ impl Responder {
         &self,
         message: &[u8],
         transport: Transport,
+        elections: OwnElections<'_>,
         rng: &mut Rng,
         buffer: &'a mut Vec<u8>,
     ) -> Option<&'a [u8]> {
@@ -75,7 +89,7 @@ impl Responder {
             return None;
         };
         counters::DNS_QUERIES.inc();
-        let edns = query.and_then(|query| query.edns);
+        let edns = header.edns;
         let limit = match transport {
             Transport::Udp => edns.map_or(0, |edns| edns.size).clamp(PLAIN_UDP_LEN, MAX_UDP_LEN),
             Transport::Tcp => u16::MAX,
@@ -86,14 +100,22 @@ impl Responder {
             None => Code::FormatError,
             Some(_) if edns.is_some_and(|edns| edns.version > 0) => Code::BadVersion,
             Some(Query { class: CLASS_IN | ANY, record_type: AXFR | IXFR, .. }) => Code::Refused,
-            Some(query @ Query { class: CLASS_IN | ANY, .. }) => self.resolve_query(&query, rng, &mut reply),
+            Some(query @ Query { class: CLASS_IN | ANY, .. }) => {
+                self.resolve_query(&query, elections, rng, &mut reply)
+            }
             Some(_) => Code::Refused,
         };
         reply.finish(code);
         Some(buffer)
     }
 
-    fn resolve_query(&self, query: &Query<'_>, rng: &mut Rng, reply: &mut Reply<'_>) -> Code {
+    fn resolve_query(
+        &self,
+        query: &Query<'_>,
+        elections: OwnElections<'_>,
+        rng: &mut Rng,
+        reply: &mut Reply<'_>,
+    ) -> Code {
         let mut name = [0; MAX_NAME_LEN];
         let name = &mut name[..query.name.len()];
         name.copy_from_slice(query.name);
@@ -107,12 +129,23 @@ impl Responder {
         // reply, whereas after an error it retries or queries another agent.
         let is_denial =
             |selection: &Selection| !selection.has_only_descendants() && selection.hosts().next().is_none();
-        if self.has_seeds && self.contact == Contact::NeverJoined && selection.as_ref().is_none_or(is_denial)
-        {
+        let leader =
+            selection.as_ref().and_then(|found| Some(self.find_leader(found.election?, found, elections)));
+        if self.awaits_join && (selection.as_ref().is_none_or(is_denial) || leader == Some(None)) {
             return Code::ServerFailure;
         }
         if let Some(selection) = &selection {
-            self.add_records(selection, query.record_type, rng, reply);
+            // Members that have failed while this agent may have been cut off are returned only if no other is alive. An
+            // isolated agent knows that only of itself.
+            let is_alive = |listed: &ListedHost| {
+                listed.is_current
+                    && (self.contact != Contact::Isolated || listed.host.member.name == self.own_name)
+            };
+            add_records(selection, leader, selection.hosts().any(is_alive), query.record_type, rng, reply);
+        }
+        if relative.is_empty() && query.record_type == NS {
+            // Each agent serves the zone for its own host. RFC 6303 names the same server for local zones.
+            reply.add_answer(NS, &[b"\x09localhost\0"]);
         }
         if !reply.has_answers() {
             let is_requested = relative.is_empty() && matches!(query.record_type, SOA | ANY);
@@ -126,14 +159,27 @@ impl Responder {
     }
 
     /// Resolves a reverse lookup for the address of a member. A query for a network that contains such an address gets
-    /// an empty reply, because resolvers query the network before the address. All other queries are refused.
+    /// an empty reply, because resolvers query the network before the address.
     fn resolve_reverse_name(&self, name: &[u8], record_type: u16, reply: &mut Reply<'_>) -> Code {
         let Some(range) = parse_reverse_name(name) else { return Code::Refused };
         let is_address = range.start() == range.end();
-        let Some(members) = self.zone.members_at_first_address(range) else { return Code::Refused };
+        let Some(members) = self.zone.members_at_first_address(range) else {
+            // After any other error, some clients wait for seconds.
+            self.add_soa(
+                Section::Authority,
+                name.first().map_or(0, |length| 1 + usize::from(*length)),
+                reply,
+            );
+            return if self.awaits_join { Code::ServerFailure } else { Code::NoSuchName };
+        };
         if is_address && matches!(record_type, PTR | ANY) {
-            let mut targets = members.iter().filter_map(|listed| listed.host.target.as_deref());
-            targets.try_for_each(|target| reply.add_answer(PTR, &[target]).map(drop));
+            // The address of a failed member may have a new owner.
+            let is_running = |listed: &ListedHost| listed.host.member.status != Status::Failed;
+            let has_owner = members.iter().any(is_running);
+            let owners = members.iter().filter(|listed| is_running(listed) || !has_owner);
+            let mut targets: Vec<&[u8]> = owners.filter_map(|listed| listed.host.target.as_deref()).collect();
+            targets.dedup();
+            targets.iter().try_for_each(|target| reply.add_answer(PTR, &[target]).map(drop));
         } else {
             self.add_soa(Section::Authority, 0, reply);
         }
@@ -148,42 +194,55 @@ impl Responder {
         reply.add_record(section, &zone, SOA, &[&zone, b"\x0ahostmaster", &zone, numbers.as_flattened()]);
     }
 
-    fn add_records(&self, selection: &Selection<'_>, record_type: u16, rng: &mut Rng, reply: &mut Reply<'_>) {
-        let leader = selection.is_election.then(|| self.find_leader(selection));
-        // If the only other member has failed, this agent may be the one that is disconnected. The failed member is
-        // therefore still returned if the reply would otherwise be empty.
-        let only_confirmed =
-            self.contact == Contact::LostOnlyPeer && selection.hosts().any(|host| !host.is_unconfirmed);
-        let is_wanted = |listed: &&ListedHost| match leader {
-            Some(leader) => leader.is_some_and(|leader| leader.member.name == listed.host.member.name),
-            None => selection.contains(&listed.host) && !(only_confirmed && listed.host.is_unconfirmed),
-        };
-        if record_type == SRV {
-            return add_srv_records(&mut selection.candidates(ListKind::Srv).iter().filter(is_wanted), reply);
-        }
-        for (list, listed_type) in [(ListKind::Ipv4, A), (ListKind::Ipv6, AAAA)] {
-            let candidates = selection.candidates(list);
-            // A query of type ANY gets only one type of record (RFC 8482).
-            if !candidates.is_empty()
-                && (record_type == listed_type || record_type == ANY && !reply.has_answers())
-            {
-                // Start at a random member, so that each member has the same chance to appear in a truncated reply.
-                let (before, after) = candidates.split_at(rng.usize(..candidates.len()));
-                add_address_records(
-                    &mut after.iter().chain(before).filter(is_wanted),
-                    listed_type,
-                    rng,
-                    reply,
-                );
+    /// Returns the leader of an election, as `serf leader` does. An agent that does not vote has to trust the tags. It
+    /// names no leader if it may be cut off, because the other members may have elected a new one.
+    fn find_leader<'a>(
+        &self,
+        election: &[u8],
+        selection: &Selection<'a>,
+        elections: OwnElections<'_>,
+    ) -> Option<&'a NodeName> {
+        let is_asked =
+            |own: &ElectionStatus| name::encode(own.name.as_bytes()).is_some_and(|name| name == election);
+        let leader = match elections().into_iter().find(is_asked) {
+            Some(own) => {
+                selection.hosts().find(|listed| own.leader.as_ref() == Some(&listed.host.member.name))
             }
-        }
+            None if self.contact != Contact::Connected => None,
+            None => choose_leader(selection.hosts().filter(|listed| listed.is_current), |listed| {
+                (listed.host.is_suspect, &listed.host.member.name)
+            }),
+        };
+        leader.map(|listed| &listed.host.member.name)
     }
+}
 
-    /// Returns the leader of an election, as `serf leader` does. Returns `None` if this agent is isolated, because the
-    /// other members may have elected a new leader.
-    fn find_leader<'a>(&self, selection: &Selection<'a>) -> Option<&'a Host> {
-        let is_cut_off = matches!(self.contact, Contact::Isolated | Contact::LostOnlyPeer);
-        choose_leader(selection.hosts().filter(|_| !is_cut_off), |host| (host.is_suspect, &host.member.name))
+/// Adds the records of the selected members. For an election, `leader` contains its leader, if there is one.
+fn add_records(
+    selection: &Selection<'_>,
+    leader: Option<Option<&NodeName>>,
+    only_current: bool,
+    record_type: u16,
+    rng: &mut Rng,
+    reply: &mut Reply<'_>,
+) {
+    let is_wanted = |listed: &&ListedHost| match leader {
+        Some(leader) => leader == Some(&listed.host.member.name),
+        None => selection.contains(&listed.host) && (listed.is_current || !only_current),
+    };
+    if record_type == SRV {
+        return add_srv_records(&mut selection.candidates(ListKind::Srv).iter().filter(is_wanted), reply);
+    }
+    for (list, listed_type) in [(ListKind::Ipv4, A), (ListKind::Ipv6, AAAA)] {
+        let candidates = selection.candidates(list);
+        // A query of type ANY gets only one type of record (RFC 8482).
+        if !candidates.is_empty()
+            && (record_type == listed_type || record_type == ANY && !reply.has_answers())
+        {
+            // Start at a random member, so that each member has the same chance to appear in a truncated reply.
+            let (before, after) = candidates.split_at(rng.usize(..candidates.len()));
+            add_address_records(&mut after.iter().chain(before).filter(is_wanted), listed_type, rng, reply);
+        }
     }
 }
 
@@ -225,15 +284,20 @@ fn add_address_records(
 /// Adds SRV records in the order of the members' names. If all of them fit, adds as many of their addresses as
 /// possible.
 fn add_srv_records(members: &mut dyn Iterator<Item = &ListedHost>, reply: &mut Reply<'_>) {
-    let mut added = Vec::new();
-    for ListedHost { host, ip, port } in members {
+    let (mut added, mut last) = (Vec::new(), None);
+    for ListedHost { host, ip, port, .. } in members {
         let Some(target) = host.target.as_deref() else { continue };
-        // The target must not be compressed (RFC 2782).
-        let Some(data) = reply.add_answer(SRV, &[&PRIORITY_AND_WEIGHT, &port.to_be_bytes(), target]) else {
-            return;
+        // Members whose names differ only in case share a record (RFC 2181 §5).
+        let data = match last {
+            Some((record, data)) if record == (target, port) => Some(data),
+            // The target must not be compressed (RFC 2782).
+            _ => reply.add_answer(SRV, &[&PRIORITY_AND_WEIGHT, &port.to_be_bytes(), target]),
         };
+        let Some(data) = data else { return };
+        last = Some(((target, port), data));
         added.push((*ip, target, compression_pointer(data + PRIORITY_AND_WEIGHT.len() + size_of_val(port))));
     }
+    added.dedup_by_key(|(ip, target, _)| (*ip, *target));
     for (ip, target, pointer) in added {
         // Point to the SRV target, because haproxy compares it with the name of the address record byte by byte.
         let owner = pointer.as_ref().map_or(target, |pointer| pointer);

@@ -1,8 +1,9 @@
 //! Tests of the replies, with a real membership table. `simple-dns` decodes the replies, independently of the encoder.
 
 use super::*;
+use crate::election::ElectionStatus;
 use crate::membership::tests::{MS, S, TestMember, alive, name};
-use crate::model::Tags;
+use crate::model::{Role, Tags};
 use crate::wire::message::{Ack, Alive, Message, ProbeMessage};
 use fastrand::Rng;
 use proptest::prelude::*;
@@ -47,6 +48,7 @@ fn data(record: &ResourceRecord<'_>) -> String {
         RData::AAAA(a) => Ipv6Addr::from(a.address).to_string(),
         RData::SRV(srv) => format!("{}:{}", srv.target, srv.port),
         RData::PTR(ptr) => ptr.0.to_string(),
+        RData::NS(server) => server.0.to_string(),
         RData::SOA(_) => format!("SOA {}", record.name),
         other => panic!("{other:?}"),
     }
@@ -61,6 +63,7 @@ fn answers(reply: &[u8]) -> Vec<String> {
 struct Agent {
     me: TestMember,
     responder: Responder,
+    elections: Vec<ElectionStatus>,
     incarnation: u32,
     rng: Rng,
 }
@@ -69,8 +72,14 @@ impl Agent {
     fn configured(domain: &str, has_seeds: bool) -> Agent {
         let mut me = TestMember::alone();
         me.members.enable_change_log();
-        let responder = Responder::new(ZoneConfig { domain: domain.parse().unwrap(), ttl: 7, has_seeds });
-        Agent { me, responder, incarnation: 0, rng: Rng::with_seed(1) }
+        let responder = Responder::new(ZoneConfig {
+            domain: domain.parse().unwrap(),
+            ttl: 7,
+            own_name: name("me"),
+            has_seeds,
+            services: vec!["own".into()],
+        });
+        Agent { me, responder, elections: Vec::new(), incarnation: 0, rng: Rng::with_seed(1) }
     }
 
     /// Creates an agent that knows these members. Each has a name, an address and tags, separated by spaces.
@@ -120,7 +129,9 @@ impl Agent {
 
     fn send_query(&mut self, message: &[u8], transport: Transport) -> Option<Vec<u8>> {
         self.responder.apply_changes(self.me.members.take_changes());
-        self.responder.handle_query(message, transport, &mut self.rng, &mut Vec::new()).map(<[u8]>::to_vec)
+        self.responder
+            .handle_query(message, transport, &|| self.elections.clone(), &mut self.rng, &mut Vec::new())
+            .map(<[u8]>::to_vec)
     }
 
     fn udp(&mut self, message: &[u8]) -> Vec<u8> {
@@ -182,6 +193,8 @@ fn members_services_tags_and_leaders_have_names() {
         ("2.0.0.10.in-addr.arpa", PTR, "web-2.node.serf"),
         (&ipv6, PTR, "db-2.example.com.node.serf"),
         ("serf", SOA, "SOA serf"),
+        ("serf", NS, "localhost"),
+        ("passing.web.east.dc.tag.serf", SRV, "web-1.node.serf:81"),
     ]);
 }
 
@@ -211,7 +224,12 @@ fn answers_follow_tags_failures_leaves_and_removals() {
     agent.check(&[("web.service.serf", A, "10.0.0.1 10.0.0.2")]);
     agent.announce("web-3 10.0.0.3 web=passing");
     agent.me.suspect("web-2", 2, "db-1");
-    agent.check(&[("web.service.serf", A, "10.0.0.1 10.0.0.2 10.0.0.3"), ("mail.service.serf", A, NXDOMAIN)]);
+    agent.check(&[
+        ("web.service.serf", A, "10.0.0.1 10.0.0.2 10.0.0.3"),
+        ("critical.mail.tag.serf", A, NXDOMAIN),
+    ]);
+    // A member that restarts lacks the tag of a check until the check has run.
+    agent.check(&[("mail.service.serf", A, EMPTY), ("own.service.serf", A, EMPTY)]);
     agent.fail("web-1");
     agent.leave("web-2");
     agent.me.leave("web-3", 5);
@@ -221,8 +239,11 @@ fn answers_follow_tags_failures_leaves_and_removals() {
         ("web-1.node.serf", A, "10.0.0.1"),
         ("web-2.node.serf", A, NXDOMAIN),
         ("web-3.node.serf", A, "10.0.0.3"),
-        ("2.0.0.10.in-addr.arpa", PTR, "REFUSED"),
+        ("2.0.0.10.in-addr.arpa", PTR, "NXDOMAIN, SOA 0.0.10.in-addr.arpa"),
+        ("1.0.0.10.in-addr.arpa", PTR, "web-1.node.serf"),
     ]);
+    agent.announce("new 10.0.0.1");
+    agent.check(&[("1.0.0.10.in-addr.arpa", PTR, "new.node.serf")]);
     agent.announce("web-2 10.0.0.22 web=passing");
     agent.me.advance_table(S(25 * 3600));
     agent.check(&[
@@ -280,7 +301,7 @@ fn invalid_names_and_ports_are_left_out_without_spoiling_the_reply() {
         ("web.service.serf", SRV, "good.node.serf:80 same-host.node.serf:81"),
         ("web.service.serf", A, "10.0.0.1 10.0.0.2 10.0.0.3 10.0.0.4 10.0.0.5 10.0.0.6 10.0.0.7"),
         ("1.0.0.10.in-addr.arpa", PTR, "good.node.serf same-host.node.serf"),
-        ("5.0.0.10.in-addr.arpa", PTR, "REFUSED"),
+        ("5.0.0.10.in-addr.arpa", PTR, "NXDOMAIN, SOA 0.0.10.in-addr.arpa"),
         ("dots.node.serf", A, NXDOMAIN),
         ("note.tag.serf", A, NXDOMAIN),
     ]);
@@ -399,8 +420,8 @@ fn every_address_comes_first_at_times_also_in_truncated_replies() {
 #[test]
 fn other_names_classes_and_operations_are_refused() {
     let mut agent = cluster();
-    let others = "example.com . xserf serf.com x\u{4}serf arpa in-addr.arpa 9.0.0.10.in-addr.arpa 11.in-addr.arpa \
-        01.0.0.10.in-addr.arpa +1.0.0.10.in-addr.arpa 1.1.0.0.10.in-addr.arpa 256.10.in-addr.arpa 1.ip6.arpa";
+    let others = "example.com . xserf serf.com x\u{4}serf arpa in-addr.arpa \
+        01.0.0.10.in-addr.arpa +1.0.0.10.in-addr.arpa 1.1.0.0.10.in-addr.arpa 256.10.in-addr.arpa";
     others.split(' ').for_each(|name| agent.check(&[(name, PTR, "REFUSED"), (name, A, "REFUSED")]));
     agent.check(&[("serf", 251, "REFUSED"), ("serf", 252, "REFUSED")]);
     let mut chaos = query("web-1.node.serf", A);
@@ -424,7 +445,12 @@ fn replies_get_no_reply_and_invalid_queries_a_short_error() {
     invalid.push([&valid[..11], b"\0\xc0\x0c\0\x01\0\x01"].concat());
     invalid.extend([with_edns(valid.clone(), 512), query(&"x.".repeat(128), A)]);
     for message in invalid {
-        assert_eq!(agent.udp(&message), b"\x12\x34\x81\x01\0\0\0\0\0\0\0\0", "{message:?}");
+        let reply = agent.udp(&message);
+        assert!(reply.starts_with(b"\x12\x34\x81\x01\0\0\0\0\0\0\0") && reply.len() <= 23, "{message:?}");
+    }
+    // The error has an OPT record if the query has one: here a second one, and one without a question.
+    for message in [with_edns(valid.clone(), 512), with_edns([&valid[..4], &[0; 8]].concat(), 512)] {
+        assert!(Packet::parse(&agent.udp(&message)).unwrap().opt().is_some());
     }
     agent.check(&[(&format!("{}xx.serf", "x.".repeat(123)), A, NXDOMAIN)]);
 }
@@ -462,17 +488,15 @@ fn isolated_agent_keeps_its_last_answers_but_names_no_leader() {
         while agent.me.members.num_active() > 1 {
             agent.me.run(S(1));
             if asks_meanwhile {
-                agent.check(&kept[..if agent.me.members.num_failed() > 1 { 2 } else { 1 }]);
+                agent.check(&kept[..1]);
             }
         }
         agent.check(&kept);
+        agent.me.advance_table(S(25 * 3600));
+        agent.check(&kept);
+        assert_eq!(agent.me.members.contact(), crate::membership::Contact::Isolated);
 
-        // Three members return one by one, and respond to probes.
-        for member in &members[..3] {
-            agent.announce(member);
-            agent.me.members.update_probe_record(&name("a"), |probes| probes.udp_ok += 1);
-            agent.check(&[kept[0], ("p.leader.serf", A, "10.0.0.1")]);
-        }
+        agent.announce(&members[0]);
         while agent.me.members.awareness().score() > 0 {
             agent.me.clear_effects();
             agent.me.run(MS(100));
@@ -486,24 +510,55 @@ fn isolated_agent_keeps_its_last_answers_but_names_no_leader() {
                 }
             }
         }
-        agent.check(&[("web.service.serf", A, "10.0.0.1 10.0.0.2 10.0.0.3")]);
+        agent.check(&[
+            ("web.service.serf", A, "10.0.0.1"),
+            ("p.leader.serf", A, "10.0.0.1"),
+            ("b.node.serf", A, NXDOMAIN),
+        ]);
     }
 }
 
 #[test]
-fn failed_member_of_two_stays_only_in_replies_that_would_be_empty() {
-    let mut agent = Agent::with(&["a 10.0.0.1 web=passing db=passing"]);
-    agent.set_own_tags(&["web=passing", "p=active"]);
+fn silent_members_stay_only_in_replies_that_would_be_empty() {
+    let mut agent = Agent::with(&["a 10.0.0.1 web=passing db=passing", "old 10.0.0.9 db=passing"]);
+    agent.set_own_tags(&["web=passing"]);
     let own = agent.me.members.local_row().addr.ip().to_string();
-    agent.check(&[("p.leader.serf", A, &own)]);
-    agent.fail("a");
-    agent.check(&[
-        ("web.service.serf", A, &own),
-        ("db.service.serf", A, "10.0.0.1"),
-        ("p.leader.serf", A, EMPTY),
-    ]);
+    agent.fail("old");
+    agent.me.run(S(10));
+    assert_eq!(agent.me.members.contact(), crate::membership::Contact::LostOnlyPeer);
+    agent.check(&[("web.service.serf", A, &own), ("db.service.serf", A, "10.0.0.1")]);
     agent.me.leave("a", 5);
-    agent.check(&[("db.service.serf", A, EMPTY), ("p.leader.serf", A, &own)]);
+    agent.check(&[("db.service.serf", A, EMPTY)]);
+}
+
+#[test]
+fn voter_names_the_leader_that_its_votes_confirm() {
+    let mut agent = Agent::with(&["a 10.0.0.1 Job=active", "b 10.0.0.2 Job=changing port=2"]);
+    let (role, reason, reachable, voters, confirmed, warnings) = (Role::Standby, "", 3, 3, None, Vec::new());
+    agent.elections = vec![ElectionStatus {
+        name: "Job".into(),
+        leader: None,
+        role,
+        reason,
+        reachable,
+        voters,
+        confirmed,
+        warnings,
+    }];
+    agent.check(&[("job.leader.serf", A, EMPTY)]);
+    agent.elections[0].leader = Some(name("b"));
+    agent.me.run(S(60));
+    agent.check(&[("job.leader.serf", A, "10.0.0.2"), ("_job._tcp.leader.serf", SRV, "b.node.serf:2")]);
+}
+
+#[test]
+fn names_that_differ_only_in_case_share_their_records() {
+    let members =
+        ["WEB 10.0.0.1", "Web-2 10.0.0.2", "web 10.0.0.1"].map(|it| format!("{it} s=passing port=80"));
+    Agent::with(&members.each_ref().map(String::as_str)).check(&[
+        ("s.service.serf", SRV, "web-2.node.serf:80 web.node.serf:80"),
+        ("1.0.0.10.in-addr.arpa", PTR, "web.node.serf"),
+    ]);
 }
 
 proptest! {
@@ -518,7 +573,8 @@ proptest! {
     fn updated_zone_replies_like_a_new_one(steps in prop::collection::vec((0..4usize, 0..6usize, 0..6usize), 1..25)) {
         const NODES: [&str; 4] = ["a", "A", "a.b", "b"];
         const TAGS: [&str; 6] = ["a=b", "a=a.b", "b=passing", "a.b=a", "B=a", "port=1"];
-        let mut agent = Agent::with(&["other 10.0.1.1"]);
+        // The name of a service outlasts its members, so it has to exist in both zones.
+        let mut agent = Agent::with(&["other 10.0.1.1 b=passing"]);
         for (node, first, second) in steps {
             let known = agent.me.members.row(NODES[node]).is_some();
             match (first, second) {

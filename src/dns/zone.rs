@@ -3,10 +3,11 @@
 //! Each member owns a few names: one for itself, and for each tag a tag name, a service name and an election name. A
 //! name exists while a member in the table owns it or a name below it. Whether the name resolves to the member depends
 //! on the member's status. Therefore a service whose members have all failed gets an empty reply instead of NXDOMAIN.
+//! The name of a service even outlasts its members' tags, which are missing after a restart until the check has run.
 
 use super::name::{self, Domain, MAX_NAME_LEN, split_first_label, strip_parent, suffixes};
 use crate::membership::MemberChange;
-use crate::model::{Member, NodeName, Role, Status, Tags};
+use crate::model::{CHECK_RESULTS, Member, NodeName, Role, Status, Tags, Text};
 use crate::telemetry::counters;
 use std::collections::{BTreeMap, HashMap};
 use std::hash::BuildHasher;
@@ -23,6 +24,9 @@ const MAX_ZONE_BYTES: usize = 256 << 20;
 const NAME_MEMORY: usize = 256;
 /// Estimated memory of a reference from a member to a name, in bytes.
 const REFERENCE_MEMORY: usize = 32;
+
+/// Maximum number of services whose names exist without a member.
+const MAX_KEPT_SERVICES: usize = 4096;
 
 /// Kind of name, which is determined by the label before the domain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,8 +48,8 @@ const KINDS: [(NameKind, &[u8]); 4] = [
 pub(super) struct Host {
     pub member: Member,
     pub is_suspect: bool,
-    /// Whether the member has failed while this agent may have been isolated. Such a member is treated as alive.
-    pub is_unconfirmed: bool,
+    /// Whether the member has failed while this agent may have been cut off.
+    is_unconfirmed: bool,
     /// Fully qualified DNS name of the member, for SRV and PTR records. `None` if the member's name is not a valid DNS
     /// name.
     pub target: Option<Box<[u8]>>,
@@ -62,6 +66,9 @@ pub(super) struct ListedHost {
     pub ip: IpAddr,
     /// Port for the SRV record, or 0 if there is none.
     pub port: u16,
+    /// Whether the member is alive, and for an election, whether its tag is `active` as well. Always true for the name
+    /// of the member itself.
+    pub is_current: bool,
 }
 
 /// Index into the member lists of a name. Each record type has its own list, so that an AAAA query does not have to
@@ -80,6 +87,8 @@ struct NameEntry {
     owners: u32,
     /// Number of owners of this name and of all names below it.
     references: u32,
+    /// Whether the name has an owner that is never removed.
+    is_kept: bool,
     /// Members for each [`ListKind`], ordered by name. The order makes truncated SRV replies the same on all agents.
     lists: [Vec<ListedHost>; 3],
 }
@@ -88,7 +97,8 @@ struct OwnedName {
     kind: NameKind,
     /// Labels to the left of the kind's label, such as `web` in `web.service.serf`.
     name: Vec<u8>,
-    is_listed: bool,
+    /// [`ListedHost::is_current`], or `None` if the name does not resolve to the member.
+    listing: Option<bool>,
     port: u16,
 }
 
@@ -99,7 +109,8 @@ pub(super) struct Selection<'a> {
     entry: Option<&'a NameEntry>,
     /// Hashes of the other tags in a query with several tags. A member has to have all of them.
     tag_hashes: Vec<u64>,
-    pub is_election: bool,
+    /// Name of the election, if the name is that of a leader.
+    pub election: Option<&'a [u8]>,
 }
 
 impl<'a> Selection<'a> {
@@ -119,9 +130,9 @@ impl<'a> Selection<'a> {
     }
 
     /// Returns all selected members: those with an IPv4 address, then the others.
-    pub(super) fn hosts(&self) -> impl Iterator<Item = &'a Host> {
+    pub(super) fn hosts(&self) -> impl Iterator<Item = &'a ListedHost> {
         let both = self.candidates(ListKind::Ipv4).iter().chain(self.candidates(ListKind::Ipv6));
-        both.map(|listed| &*listed.host).filter(|host| self.contains(host))
+        both.filter(|listed| self.contains(&listed.host))
     }
 }
 
@@ -135,6 +146,7 @@ pub(super) struct Zone {
     addresses: BTreeMap<IpAddr, Vec<ListedHost>>,
     /// Sum of `references` over all name entries, which is used to estimate the memory of the zone.
     references: usize,
+    num_kept_services: usize,
     /// Maximum memory of the zone, in bytes. When it is reached, new and changed members are left out.
     pub max_memory: usize,
 }
@@ -147,7 +159,20 @@ impl Zone {
             names: Default::default(),
             addresses: BTreeMap::new(),
             references: 0,
+            num_kept_services: 0,
             max_memory: MAX_ZONE_BYTES,
+        }
+    }
+
+    /// Lets the name of a service exist from now on.
+    pub(super) fn keep_service(&mut self, service: &Text) {
+        let name = name::encode(service.as_bytes()).filter(|_| self.num_kept_services < MAX_KEPT_SERVICES);
+        let (Some(name), names) = (name, &mut self.names[NameKind::Service as usize]) else { return };
+        let entry = names.entry(name.as_slice().into()).or_default();
+        if !std::mem::replace(&mut entry.is_kept, true) {
+            entry.owners += 1;
+            self.num_kept_services += 1;
+            suffixes(&name).for_each(|suffix| names.entry(suffix.into()).or_default().references += 1);
         }
     }
 
@@ -161,6 +186,15 @@ impl Zone {
         let names: usize = self.names.iter().map(HashMap::len).sum();
         if names * NAME_MEMORY + self.references * REFERENCE_MEMORY >= self.max_memory {
             return counters::DNS_LEFT_OUT.inc();
+        }
+        for (check, _) in member
+            .meta
+            .tags()
+            .0
+            .iter()
+            .filter(|(_, value)| CHECK_RESULTS.iter().any(|result| **value == *result))
+        {
+            self.keep_service(check);
         }
         let owned = owned_names(&member, is_unconfirmed);
         let tags = owned.iter().filter(|owned| owned.kind == NameKind::Tag);
@@ -177,7 +211,8 @@ impl Zone {
     /// Adds or removes the names and the address of a member.
     fn add_or_remove_names(&mut self, host: &Rc<Host>, owned: &[OwnedName], is_added: bool) {
         let (ip, step) = (host.member.addr.ip(), if is_added { 1 } else { -1 });
-        for OwnedName { kind, name, is_listed, port } in owned {
+        let listed = |port, is_current| ListedHost { host: Rc::clone(host), ip, port, is_current };
+        for OwnedName { kind, name, listing, port } in owned {
             let names = &mut self.names[*kind as usize];
             for suffix in suffixes(name) {
                 let entry = names.entry(suffix.into()).or_default();
@@ -185,11 +220,15 @@ impl Zone {
                 self.references = self.references.wrapping_add_signed(step as isize);
                 entry.references = entry.references.wrapping_add_signed(step);
                 entry.owners = entry.owners.wrapping_add_signed(if is_owned { step } else { 0 });
-                if is_owned && *is_listed {
+                if let Some(is_current) = listing.filter(|_| is_owned) {
                     let family = if ip.is_ipv4() { ListKind::Ipv4 } else { ListKind::Ipv6 };
-                    add_or_remove_host(&mut entry.lists[family as usize], host, 0, is_added);
+                    add_or_remove_host(&mut entry.lists[family as usize], listed(0, is_current), is_added);
                     if *port != 0 && host.target.is_some() {
-                        add_or_remove_host(&mut entry.lists[ListKind::Srv as usize], host, *port, is_added);
+                        add_or_remove_host(
+                            &mut entry.lists[ListKind::Srv as usize],
+                            listed(*port, is_current),
+                            is_added,
+                        );
                     }
                 }
                 if entry.references == 0 {
@@ -199,7 +238,7 @@ impl Zone {
         }
         if host.target.is_some() {
             let list = self.addresses.entry(ip).or_default();
-            add_or_remove_host(list, host, 0, is_added);
+            add_or_remove_host(list, listed(0, true), is_added);
             if list.is_empty() {
                 self.addresses.remove(&ip);
             }
@@ -223,8 +262,11 @@ impl Zone {
         let (kind, name) =
             KINDS.iter().find_map(|(kind, label)| Some((*kind, strip_parent(name, label)?)))?;
         let names = &self.names[kind as usize];
-        let select =
-            |entry| Selection { entry, tag_hashes: Vec::new(), is_election: kind == NameKind::Leader };
+        let select = |name: &[u8]| {
+            let (name, entry) = names.get_key_value(name)?;
+            let election = (kind == NameKind::Leader && entry.owners > 0).then_some(&**name);
+            Some(Selection { entry: Some(entry), tag_hashes: Vec::new(), election })
+        };
         let protocol = || strip_parent(name, b"\x04_tcp").or_else(|| strip_parent(name, b"\x04_udp"));
         match kind {
             _ if name.is_empty() => Some(Selection::default()),
@@ -234,16 +276,17 @@ impl Zone {
                 match split_first_label(name) {
                     None => Some(Selection::default()),
                     Some(([b'_', label @ ..], parent)) => {
-                        names.get(&*[&[label.len() as u8], label, parent].concat()).map(Some).map(select)
+                        select(&[&[label.len() as u8], label, parent].concat())
                     }
                     // A service name can contain dots, as in `_a.b._tcp`. Its parent `b._tcp` has no leading
                     // underscore, but has to exist as well.
-                    Some(_) => {
-                        names.get(name).filter(|entry| entry.references > entry.owners).map(|_| select(None))
-                    }
+                    Some(_) => names
+                        .get(name)
+                        .filter(|entry| entry.references > entry.owners)
+                        .map(|_| Selection::default()),
                 }
             }
-            _ => names.get(name).map(Some).map(select),
+            _ => select(name),
         }
     }
 
@@ -266,17 +309,22 @@ impl Zone {
         let (rarest, entry) = *tags.iter().min_by_key(|(_, entry)| size(entry))?;
         let others = tags.iter().filter(|(tag, _)| *tag != rarest);
         let tag_hashes = others.map(|(tag, _)| self.tag_hash(tag)).collect();
-        Some(Selection { entry: Some(entry), tag_hashes, is_election: false })
+        Some(Selection { entry: Some(entry), tag_hashes, election: None })
     }
 }
 
-/// Adds a member to a list that is ordered by name, or removes it.
-fn add_or_remove_host(list: &mut Vec<ListedHost>, host: &Rc<Host>, port: u16, is_added: bool) {
-    match list.binary_search_by(|listed| listed.host.member.name.cmp(&host.member.name)) {
+/// Adds a member to a list that is ordered by name, or removes it. Members with equal records are neighbours.
+fn add_or_remove_host(list: &mut Vec<ListedHost>, new: ListedHost, is_added: bool) {
+    let order = |listed: &ListedHost| {
+        let names = [listed, &new].map(|it| it.host.member.name.as_bytes());
+        let [own, other] = names.map(|name| name.iter().map(u8::to_ascii_lowercase));
+        own.cmp(other).then(listed.port.cmp(&new.port)).then(names[0].cmp(names[1]))
+    };
+    match list.binary_search_by(order) {
         Err(at) if is_added => {
             // Most lists have only one member, but `Vec` would allocate room for four.
             list.reserve_exact(usize::from(list.is_empty()));
-            list.insert(at, ListedHost { host: Rc::clone(host), ip: host.member.addr.ip(), port });
+            list.insert(at, new);
         }
         Ok(at) if !is_added => drop(list.remove(at)),
         // The member was already added or removed. This happens if two of its tags differ only in case.
@@ -287,21 +335,23 @@ fn add_or_remove_host(list: &mut Vec<ListedHost>, host: &Rc<Host>, port: u16, is
 /// Returns the names that a member owns. Member names and tags that are not valid in DNS are skipped.
 fn owned_names(member: &Member, is_unconfirmed: bool) -> Vec<OwnedName> {
     let tags = member.meta.tags();
-    let is_alive = member.status == Status::Alive || is_unconfirmed;
+    let is_alive = member.status == Status::Alive;
+    let listing = (is_alive || is_unconfirmed).then_some(is_alive);
     let default_port = port_from_tag(&tags, b"port").unwrap_or_default();
     let mut owned = Vec::new();
-    let mut add = |kind, name, is_listed, port| owned.push(OwnedName { kind, name, is_listed, port });
+    let mut add = |kind, name, listing, port| owned.push(OwnedName { kind, name, listing, port });
     if let Some(name) = name::encode(member.name.as_bytes()).filter(|_| member.status != Status::Left) {
-        add(NameKind::Node, name, true, default_port);
+        add(NameKind::Node, name, Some(true), default_port);
     }
     for (key, value) in &tags.0 {
         let Some(name) = name::encode(key.as_bytes()) else { continue };
         let port = port_from_tag(&tags, &[key.as_bytes(), b"_port"].concat()).unwrap_or(default_port);
         if let Some(value) = name::encode(value.as_bytes()) {
-            add(NameKind::Tag, [value, name.clone()].concat(), is_alive, default_port);
+            add(NameKind::Tag, [value, name.clone()].concat(), listing, default_port);
         }
-        add(NameKind::Service, name.clone(), is_alive && *value == PASSING, port);
-        add(NameKind::Leader, name, member.status == Status::Alive && *value == Role::Active.as_str(), port);
+        add(NameKind::Service, name.clone(), listing.filter(|_| *value == PASSING), port);
+        // The votes can confirm a leader before its tag or its return is known.
+        add(NameKind::Leader, name, Role::from_tag(value).map(|role| is_alive && role == Role::Active), port);
     }
     owned
 }

@@ -1,28 +1,15 @@
-//! Records changes of the membership table for a reader that keeps a copy, and detects when this agent is isolated.
+//! Records changes of the membership table for a reader that keeps a copy.
 //!
-//! An agent that is cut off from the network declares all other members failed, one by one, although they are healthy.
-//! A failure that is recorded while this agent is isolated or unhealthy is therefore *unconfirmed*, until other members
-//! respond again.
+//! A failure that is recorded while this agent may be cut off (`contact.rs`) or is unhealthy is *unconfirmed*, until
+//! other members respond again. Until then, the reader does not learn that such a member has been reaped.
 
-use super::row::{ProbeRecord, Row};
+use super::config::MAX_ACTIVE;
+use super::contact::Contact;
+use super::row::Row;
 use crate::model::{Member, NodeName, Status};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-
-/// Connectivity between this agent and the other members.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Contact {
-    /// The table has never contained another member.
-    #[default]
-    NeverJoined,
-    /// Other members respond, or all of them have left.
-    Connected,
-    /// The only other member has failed. This agent cannot tell whether that member or the agent itself is cut off.
-    LostOnlyPeer,
-    /// All other members have failed, or this agent misses most of their acks.
-    Isolated,
-}
 
 /// Latest state of a member that has changed.
 #[derive(Clone, Debug)]
@@ -44,6 +31,8 @@ pub struct Changes {
     /// bounded even if nobody reads the changes.
     pub members: BTreeMap<NodeName, MemberChange>,
     pub contact: Contact,
+    /// Whether the table has ever contained another member.
+    pub has_joined: bool,
 }
 
 /// Flag that is raised while there are unread changes. It can be read without locking the table.
@@ -64,37 +53,30 @@ impl ChangeFlag {
 pub(super) struct ChangeLog {
     changes: Changes,
     flag: ChangeFlag,
-    /// Members whose failure is unconfirmed.
-    unconfirmed: BTreeMap<NodeName, Member>,
-    /// Whether the last probe or sync has failed.
-    last_probe_failed: bool,
+    /// Members whose failure is unconfirmed. The value is `None` if the member has been reaped.
+    unconfirmed: BTreeMap<NodeName, Option<Member>>,
 }
 
 /// Fields of a row that the change log compares before and after a change.
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 pub(super) struct LoggedRow {
     member: Member,
     is_suspect: bool,
-    probes: ProbeRecord,
 }
 
 impl LoggedRow {
     pub(super) fn new(row: &Row) -> LoggedRow {
-        LoggedRow {
-            member: row.to_member(),
-            is_suspect: row.is_active() && !row.is_alive(),
-            probes: row.probes,
-        }
+        LoggedRow { member: row.to_member(), is_suspect: row.is_active() && !row.is_alive() }
     }
 }
 
 /// State of the whole table after a change.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TableState {
-    pub has_other_rows: bool,
-    pub has_active_peers: bool,
-    pub failed: usize,
-    pub is_unhealthy: bool,
+    pub has_joined: bool,
+    pub contact: Contact,
+    /// Whether the failures that this agent records may be false.
+    pub has_doubts: bool,
 }
 
 impl ChangeLog {
@@ -104,7 +86,7 @@ impl ChangeLog {
 
     pub(super) fn take_changes(&mut self) -> Changes {
         self.flag.set(false);
-        Changes { members: std::mem::take(&mut self.changes.members), contact: self.changes.contact }
+        Changes { members: std::mem::take(&mut self.changes.members), ..self.changes }
     }
 
     /// Records that a row was added, changed or removed.
@@ -115,45 +97,31 @@ impl ChangeLog {
         after: Option<LoggedRow>,
         table: TableState,
     ) {
-        if let (Some(LoggedRow { probes: old, .. }), Some(LoggedRow { probes: new, .. })) = (&before, &after)
-        {
-            let has_response = new.udp_ok > old.udp_ok || new.tcp_ok > old.tcp_ok;
-            self.last_probe_failed =
-                !has_response && (self.last_probe_failed || new.tcp_failed > old.tcp_failed);
-        }
-        let contact = match (table.has_active_peers, table.failed) {
-            _ if self.changes.contact == Contact::NeverJoined && !table.has_other_rows => {
-                Contact::NeverJoined
-            }
-            (false, 0) => Contact::Connected,
-            (false, 1) => Contact::LostOnlyPeer,
-            (false, _) => Contact::Isolated,
-            (true, _) if table.is_unhealthy && self.last_probe_failed => Contact::Isolated,
-            (true, _) => Contact::Connected,
-        };
+        let TableState { has_joined, contact, has_doubts } = table;
+        self.changes.has_joined = has_joined;
         if std::mem::replace(&mut self.changes.contact, contact) != contact {
             self.flag.set(true);
         }
-        // After an isolation, the local health score takes some seconds to recover. Failures stay unconfirmed until
-        // then, which gives members that were wrongly declared failed time to refute.
-        let has_doubts = contact != Contact::Connected || table.is_unhealthy && table.has_active_peers;
-        let [before, after] = [before, after].map(|row| row.map(|row| (row.member, row.is_suspect)));
-        if before != after {
+        let is_full = self.unconfirmed.len() > MAX_ACTIVE;
+        if let Some(kept) = self.unconfirmed.get_mut(name).filter(|_| after.is_none() && !is_full) {
+            *kept = None;
+        } else if before != after {
             let was_unconfirmed = self.unconfirmed.remove(name).is_some();
             let was_listed =
-                was_unconfirmed || before.as_ref().is_some_and(|(old, _)| old.status == Status::Alive);
-            if let Some((member, _)) = &after
+                was_unconfirmed || before.as_ref().is_some_and(|old| old.member.status == Status::Alive);
+            if let Some(LoggedRow { member, .. }) = &after
                 && member.status == Status::Failed
                 && was_listed
                 && has_doubts
             {
-                self.unconfirmed.insert(name.clone(), member.clone());
+                self.unconfirmed.insert(name.clone(), Some(member.clone()));
             }
-            self.push_change(name, after, before.is_none());
+            let after = after.map(|row| (row.member, row.is_suspect));
+            self.push_change(name, after, before.is_none() && !was_unconfirmed);
         }
         if !has_doubts {
             for (name, member) in std::mem::take(&mut self.unconfirmed) {
-                self.push_change(&name, Some((member, false)), false);
+                self.push_change(&name, member.map(|member| (member, false)), false);
             }
         }
     }

@@ -3,6 +3,10 @@
 use crate::model::Ceilings;
 use std::time::Duration;
 
+/// Maximum number of active members, which limits the memory of the table. Gossip at the default intervals is suitable
+/// only for much smaller clusters.
+pub const MAX_ACTIVE: usize = 100_000;
+
 /// Set of timing parameters for one kind of network (`-profile`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Profile {

@@ -183,6 +183,7 @@ impl Members {
     /// member from its table at once, unless the member is still active. Other members wait until it has been inactive
     /// for `PRUNE_DELAY`, so that it can refute.
     pub fn force_leave(&mut self, node: &NodeName, prune: bool, now: Moment, effects: &mut Effects) {
+        self.give_up_reaped_member(node);
         if prune && let Some(row) = self.rows.get(node).filter(|row| matches!(row.state, State::Left)) {
             let drifted = LamportTime(row.status_ltime.0.saturating_add(LEAVE_DRIFT));
             // This cannot fail: the clock has already accepted the time of the leave, which is only slightly lower.

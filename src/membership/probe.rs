@@ -8,19 +8,22 @@
 //!
 //! Each nack confirms the suspicion, because it shows that another member received no ack either. A single failed probe
 //! can therefore reduce the suspicion timeout to its minimum. A refused TCP connection reduces the timeout further.
+//!
+//! Hosts often fail together. A probe that fails or is refused therefore starts a *roll call*: simultaneous probes of
+//! the next members on the repair ring, whose usual prober may have failed as well.
 
 mod round;
 
 use super::effects::{Effects, Target, TcpPingResult, Transmit};
 use super::push_pull::random_duration;
 use super::reconnect::LeaveVerifier;
-use super::row::{ProbeRecord, Row, State};
+use super::row::{Row, State};
 use super::table::{LocalStatus, Members};
 use crate::model::{Moment, NodeName};
 use crate::telemetry::{counters, metrics};
 use crate::wire::message::{Ack, IndirectPing, Message, Nack, Ping, Suspect};
 use fastrand::Rng;
-use round::{IndirectPeer, ProbeRound};
+use round::{IndirectPeer, ProbeKind, ProbeRound};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -50,6 +53,9 @@ const MAX_STALL_INTERVAL: Duration = Duration::from_secs(1);
 /// probe interval is short. Each member is still probed every two probe intervals by its neighbour on the repair ring.
 const MIN_RANDOM_PROBE_INTERVAL: Duration = Duration::from_millis(1500);
 
+/// Maximum number of members that a roll call probes, besides the one whose probe has caused it.
+const ROLL_CALL_SIZE: usize = 16;
+
 /// Result of a probe that the member acked directly. It is used to update network coordinates and statistics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProbeOutcome {
@@ -63,7 +69,10 @@ pub struct ProbeOutcome {
 #[derive(Debug)]
 pub struct Prober {
     next_round: Moment,
-    round: Option<ProbeRound>,
+    /// Probes in progress: at most one regular probe, and those of one roll call.
+    rounds: Vec<ProbeRound>,
+    /// Member whose probe has caused a roll call that has not begun yet.
+    roll_call_cause: Option<NodeName>,
     /// Indirect pings that other members have requested, keyed by the sequence number of the ping that this agent sent.
     indirect_pings: BTreeMap<u32, PendingIndirectPing>,
     leave_verifier: LeaveVerifier,
@@ -103,7 +112,8 @@ impl Prober {
     pub fn new(members: &Members, now: Moment, rng: &mut Rng) -> Self {
         Prober {
             next_round: now + random_duration(members.config().probe_interval, rng),
-            round: None,
+            rounds: Vec::new(),
+            roll_call_cause: None,
             indirect_pings: BTreeMap::new(),
             is_neighbours_turn: false,
             next_random_probe: now,
@@ -135,21 +145,25 @@ impl Prober {
     /// timeout. In that case, the lateness of the tick is measured from `now`.
     pub fn schedule_tick(&mut self, members: &Members, now: Moment) -> Moment {
         // A probe can last many intervals. A stall in that time would go unnoticed without a tick in between.
-        let latest = if self.round.is_some() { now + members.config().probe_interval } else { Moment::NEVER };
+        let latest =
+            if !self.rounds.is_empty() { now + members.config().probe_interval } else { Moment::NEVER };
         self.scheduled_tick = self.next_deadline(members).min(latest).max(now);
         self.scheduled_tick
     }
 
     /// Returns the time of the next action, which may be in the past.
     pub fn next_deadline(&self, members: &Members) -> Moment {
-        let round = match &self.round {
-            Some(round) => round.next_deadline(),
-            None => self.next_round,
-        };
+        let next_round = if self.has_probe(false) { Moment::NEVER } else { self.next_round };
+        let round = self.rounds.iter().map(ProbeRound::next_deadline).fold(next_round, Moment::min);
         let pending = self.indirect_pings.values().map(|r| r.nack_at.unwrap_or(r.deadline)).min();
         let pending = pending.unwrap_or(Moment::NEVER);
         let rest = members.next_deadline().min(self.leave_verifier.next_deadline(members));
         round.min(pending).min(rest)
+    }
+
+    /// Returns whether a probe of a roll call is in progress, or else a regular probe.
+    fn has_probe(&self, of_roll_call: bool) -> bool {
+        self.rounds.iter().any(|round| (round.kind == ProbeKind::RollCall) == of_roll_call)
     }
 
     /// Performs the actions that are due. The caller has to process all received datagrams first, so that acks in the
@@ -171,16 +185,14 @@ impl Prober {
             let extension = self.record_stall(members, now);
             members.awareness.apply_delta(1);
             self.indirect_pings.clear();
-            match self.round.take() {
-                Some(mut round) if round.is_retry => {
+            for mut round in std::mem::take(&mut self.rounds) {
+                if round.kind == ProbeKind::Retry {
                     round.extend_deadlines(lateness + extension);
-                    self.round = Some(round);
-                }
-                Some(round) => {
+                    self.rounds.push(round);
+                } else if round.kind == ProbeKind::Regular {
                     counters::PROBES_DISCARDED.inc();
-                    self.probe_member(&round.node, true, members, now, rng, effects);
+                    self.probe_member(&round.node, ProbeKind::Retry, members, now, rng, effects);
                 }
-                None => {}
             }
         }
         self.scheduled_tick = Moment::NEVER;
@@ -188,19 +200,55 @@ impl Prober {
         self.leave_verifier.tick(members, now, rng, effects);
         self.expire_indirect_pings(now, effects);
         // If the member has left or was declared failed, the result of the probe no longer matters.
-        self.round.take_if(|round| !members.row(&round.node).is_some_and(Row::is_active));
-        if let Some(round) = &mut self.round {
+        self.rounds.retain(|round| members.row(&round.node).is_some_and(Row::is_active));
+        for at in (0..self.rounds.len()).rev() {
+            let round = &mut self.rounds[at];
             if now >= round.tcp_ping_at && !round.tcp_ping_sent {
                 round.send_tcp_ping(members, effects);
             }
             if now >= round.indirect_pings_at && !round.indirect_pings_sent {
-                self.send_indirect_pings(members, now, rng, effects);
+                self.send_indirect_pings(at, members, now, rng, effects);
             } else if now >= round.deadline {
-                self.fail_probe(members, now, rng, effects);
+                let round = self.rounds.remove(at);
+                self.fail_probe(&round, members, now, rng, effects);
             }
         }
-        if self.round.is_none() && now >= self.next_round {
+        if !self.has_probe(true)
+            && let Some(cause) = self.roll_call_cause.take()
+            && !self.has_stalled_recently(now)
+            // Forged members would cause one roll call after the other.
+            && !members.is_sybil_attack_likely()
+        {
+            self.start_roll_call(cause, members, now, rng, effects);
+        }
+        if !self.has_probe(false) && now >= self.next_round {
             self.start_probe_round(members, now, rng, effects);
+        }
+    }
+
+    /// Probes the next members on the repair ring, and `cause` once more. Suspects are included as long as their
+    /// suspicion lacks confirmations, because the members that were asked for indirect pings may have failed too.
+    fn start_roll_call(
+        &mut self,
+        cause: NodeName,
+        members: &Members,
+        now: Moment,
+        rng: &mut Rng,
+        effects: &mut Effects,
+    ) {
+        let is_open = |row: &&Row| match &row.state {
+            State::Suspect(suspicion) => !suspicion.is_confirmed(),
+            _ => row.is_alive(),
+        };
+        for row in members
+            .ring_successors()
+            .filter(is_open)
+            .take(ROLL_CALL_SIZE)
+            .chain(members.row(cause).filter(is_open))
+        {
+            if self.rounds.iter().all(|round| round.node != row.name) {
+                self.probe_member(&row.name, ProbeKind::RollCall, members, now, rng, effects);
+            }
         }
     }
 
@@ -233,8 +281,9 @@ impl Prober {
             return;
         }
         self.is_neighbours_turn = !self.is_neighbours_turn && members.all_support_tree_broadcast();
-        let neighbour =
-            members.next_ring_neighbour().filter(|_| self.is_neighbours_turn).map(|row| row.name.clone());
+        // Each member is probed at least once in two probe intervals, as long as its predecessor on the ring is running.
+        let neighbour = members.ring_successors().find(|row| row.is_alive());
+        let neighbour = neighbour.filter(|_| self.is_neighbours_turn).map(|row| row.name.clone());
         if neighbour.is_none() {
             self.next_random_probe = now + MIN_RANDOM_PROBE_INTERVAL;
         } else if self.next_round < self.next_random_probe && !members.needs_random_probe() {
@@ -244,13 +293,13 @@ impl Prober {
         }
         let random = || members.next_to_probe(rng).map(|row| row.name.clone());
         let Some(node) = neighbour.or_else(random) else { return };
-        self.probe_member(&node, false, members, now, rng, effects);
+        self.probe_member(&node, ProbeKind::Regular, members, now, rng, effects);
     }
 
     fn probe_member(
         &mut self,
         node: &NodeName,
-        is_retry: bool,
+        kind: ProbeKind,
         members: &Members,
         now: Moment,
         rng: &mut Rng,
@@ -260,9 +309,14 @@ impl Prober {
         let config = members.config();
         let (interval, timeout) = (config.probe_interval, config.probe_timeout);
         let length = members.awareness().scale_timeout(interval);
-        let deadline = now + if is_retry { length.max(self.probe_retry_timeout) } else { length };
+        let length = match kind {
+            ProbeKind::Regular => length,
+            ProbeKind::Retry => length.max(self.probe_retry_timeout),
+            // This agent was healthy before the probe that has caused the roll call.
+            ProbeKind::RollCall => interval,
+        };
         let source = members.local_source();
-        let degraded = members.awareness().score() > 0;
+        let degraded = members.awareness().score() > 0 && kind != ProbeKind::RollCall;
         // If this agent is unhealthy, it may be overloaded, so it sends the TCP ping only after the probe timeout.
         let delays_tcp_ping = degraded || config.crash_patience.is_zero();
         let tcp_ping_delay = if delays_tcp_ping { timeout } else { config.tcp_ping_delay() };
@@ -285,17 +339,18 @@ impl Prober {
         });
         counters::PROBES_SENT.inc();
         counters::PROBES_DEGRADED.add(usize::from(degraded));
-        self.round = Some(ProbeRound {
+        self.rounds.push(ProbeRound {
             node: row.name.clone(),
             incarnation: row.incarnation,
             seq_no,
             sent: now,
-            is_retry,
+            kind,
+            has_contact: false,
             tcp_ping_at: now + tcp_ping_delay,
             tcp_ping_sent: false,
             indirect_pings_at: now + timeout,
             indirect_pings_sent: false,
-            deadline,
+            deadline: now + length,
             tcp: None,
             indirect_peers: Vec::new(),
         });
@@ -304,12 +359,15 @@ impl Prober {
     /// Requests indirect pings from `indirect_checks` other members, because no ack has arrived in time.
     fn send_indirect_pings(
         &mut self,
+        at: usize,
         members: &mut Members,
         now: Moment,
         rng: &mut Rng,
         effects: &mut Effects,
     ) {
-        let Some(round) = &mut self.round else { return };
+        // Members that have not responded to their own probes yet would probably not help.
+        let probed: Vec<NodeName> = self.rounds.iter().map(|round| round.node.clone()).collect();
+        let round = &mut self.rounds[at];
         round.indirect_pings_sent = true;
         // If the requests are sent late, extend the deadline, so that the indirect pings still have their full time.
         let response_time = round.deadline.since(round.indirect_pings_at);
@@ -317,8 +375,10 @@ impl Prober {
         let Some(row) = members.row(&round.node) else { return };
         log::debug!(target: "memberlist", "Failed UDP ping: {} (timeout reached)", round.node);
         let source = members.local_source();
-        let k = members.config().indirect_checks;
-        let is_eligible = |row: &Row| row.is_alive() && row.name != round.node;
+        let (k, is_roll_call) = (members.config().indirect_checks, round.kind == ProbeKind::RollCall);
+        let is_eligible = |row: &Row| {
+            row.is_alive() && row.name != round.node && !(is_roll_call && probed.contains(&row.name))
+        };
         for peer in members.random_peers(k, rng, &is_eligible) {
             let is_other_host = round.indirect_peers.iter().all(|other| other.addr.ip() != peer.addr.ip());
             let nack = is_other_host && peer.versions.protocol_max >= NACK_PROTOCOL;
@@ -340,8 +400,14 @@ impl Prober {
     }
 
     /// Ends a probe without an ack. Suspects the member, unless it has responded over TCP.
-    fn fail_probe(&mut self, members: &mut Members, now: Moment, rng: &mut Rng, effects: &mut Effects) {
-        let Some(round) = self.round.take() else { return };
+    fn fail_probe(
+        &mut self,
+        round: &ProbeRound,
+        members: &mut Members,
+        now: Moment,
+        rng: &mut Rng,
+        effects: &mut Effects,
+    ) {
         metrics::PROBE_TIME.record_time(now.since(round.sent));
         if round.tcp == Some(TcpPingResult::Acked) {
             counters::PROBES_TCP_ONLY.inc();
@@ -356,24 +422,31 @@ impl Prober {
         }
         counters::PROBES_FAILED.inc();
         let crash_timeout = members.config().crash_patience;
-        let refused = round.tcp == Some(TcpPingResult::Refused)
-            && !crash_timeout.is_zero()
-            && members.row(&round.node).is_some_and(|row| !is_tcp_blocked(&row.probes));
+        let refused = round.is_refused(members);
+        if !round.has_contact {
+            members.record_silent_probe(round.sent);
+        }
         members.update_probe_record(&round.node, |r| r.tcp_failed = r.tcp_failed.saturating_add(1));
         // Missing nacks suggest that this agent's own messages are being lost, so each one raises the local health
         // score by one. Each received nack cancels one missing nack. If no nacks were requested, the score rises by
-        // one.
+        // one. A refused connection shows that the network works, and a roll call must not count one fault many times.
         let expected = round.indirect_peers.iter().filter(|peer| peer.nacks).count();
         let nacked: Vec<&IndirectPeer> = round.indirect_peers.iter().filter(|peer| peer.has_nacked).collect();
         let missing = if expected > 0 { expected.saturating_sub(2 * nacked.len()) as i32 } else { 1 };
-        members.awareness.apply_delta(missing);
+        let (was_healthy, is_roll_call) = (members.awareness.score() == 0, round.kind == ProbeKind::RollCall);
+        members.awareness.apply_delta(if refused || is_roll_call { 0 } else { missing });
         let Some(row) = members.row(&round.node) else { return };
-        if !row.is_active() || row.incarnation > round.incarnation {
+        // If nobody responds to a roll call, this agent is probably the one that is cut off.
+        if !row.is_active() || row.incarnation > round.incarnation || is_roll_call && !round.has_contact {
             return;
         }
-        if self.has_stalled_recently(now) && !round.is_retry {
+        // A roll call that finds further failures continues with the members behind them.
+        if is_roll_call && row.is_alive() || !is_roll_call && was_healthy {
+            self.roll_call_cause = Some(round.node.clone());
+        }
+        if self.has_stalled_recently(now) && round.kind == ProbeKind::Regular {
             log::debug!(target: "memberlist", "Probing {} a second time: this process has stalled recently", round.node);
-            return self.probe_member(&round.node, true, members, now, rng, effects);
+            return self.probe_member(&round.node, ProbeKind::Retry, members, now, rng, effects);
         }
         let node = &round.node;
         if row.is_alive() && refused {
@@ -403,11 +476,19 @@ impl Prober {
         }
     }
 
+    fn find_round(&mut self, seq_no: u32) -> Option<&mut ProbeRound> {
+        self.rounds.iter_mut().find(|round| round.seq_no == seq_no)
+    }
+
+    /// Records that another host has responded, which shows that this agent's network works.
+    fn record_contact(&mut self, members: &mut Members) {
+        self.rounds.iter_mut().for_each(|round| round.has_contact = true);
+        members.record_contact();
+    }
+
     /// Handles a ping that could not be sent: starts the TCP ping and the indirect pings without waiting for an ack.
     pub fn handle_send_error(&mut self, seq_no: u32, now: Moment) {
-        if let Some(round) = &mut self.round
-            && round.seq_no == seq_no
-        {
+        if let Some(round) = self.find_round(seq_no) {
             round.indirect_pings_at = now;
             round.tcp_ping_at = now;
         }
@@ -420,7 +501,7 @@ impl Prober {
         members: &mut Members,
         now: Moment,
     ) {
-        let Some(round) = self.round.as_mut().filter(|round| round.seq_no == seq_no) else { return };
+        let Some(round) = self.find_round(seq_no) else { return };
         round.tcp = Some(outcome);
         match outcome {
             TcpPingResult::Acked => {
@@ -428,9 +509,15 @@ impl Prober {
             }
             // No ack will arrive, because no process listens at the address. Request indirect pings at once, because
             // other members may still be able to reach the member.
-            TcpPingResult::Refused => round.indirect_pings_at = round.indirect_pings_at.min(now),
-            TcpPingResult::Failed => {}
+            TcpPingResult::Refused => {
+                round.indirect_pings_at = round.indirect_pings_at.min(now);
+                if round.kind == ProbeKind::Regular && round.is_refused(members) {
+                    self.roll_call_cause = Some(round.node.clone());
+                }
+            }
+            TcpPingResult::Failed => return,
         }
+        self.record_contact(members);
     }
 
     /// Pings a member on behalf of another one.
@@ -501,16 +588,17 @@ impl Prober {
             effects.send(pending.requester, Message::from(ack));
             return None;
         }
-        let round = self
-            .round
-            .take_if(|round| round.seq_no == msg.seq_no && round.accepts_ack_from(from, members))?;
+        let is_acked =
+            |round: &ProbeRound| round.seq_no == msg.seq_no && round.accepts_ack_from(from, members);
+        let round = self.rounds.remove(self.rounds.iter().position(is_acked)?);
         metrics::PROBE_TIME.record_time(now.since(round.sent));
         members.awareness.apply_delta(-1);
+        self.record_contact(members);
         // Count only a direct ack as proof that the member runs at its address. Members that were asked for an indirect
         // ping also have the sequence number, and could forge an ack.
         if !round.indirect_pings_sent && members.is_plausible_sender(&round.node, from) {
             members.update_probe_record(&round.node, |r| {
-                r.last_ping_acked = true;
+                (r.last_ping_acked, r.is_tcp_blocked) = (true, r.tcp_failed > r.udp_failed);
                 r.udp_ok = r.udp_ok.saturating_add(1);
             });
         }
@@ -526,12 +614,12 @@ impl Prober {
     }
 
     /// Records a nack, with which a member reports that its indirect ping received no ack.
-    pub fn handle_nack(&mut self, msg: &Nack, from: SocketAddr) {
-        if let Some(round) = &mut self.round
-            && round.seq_no == msg.seq_no
+    pub fn handle_nack(&mut self, msg: &Nack, from: SocketAddr, members: &mut Members) {
+        if let Some(round) = self.find_round(msg.seq_no)
             && let Some(peer) = round.indirect_peers.iter_mut().find(|peer| peer.addr == from && peer.nacks)
         {
             peer.has_nacked = true;
+            self.record_contact(members);
         }
     }
 
@@ -577,12 +665,6 @@ impl Prober {
             now < pending.deadline
         });
     }
-}
-
-/// Returns whether TCP connections to a member seem to be blocked: none has succeeded, and some have failed although
-/// UDP worked. A refused connection then does not prove that the process has crashed.
-fn is_tcp_blocked(probes: &ProbeRecord) -> bool {
-    probes.tcp_ok == 0 && probes.tcp_failed >= probes.udp_failed
 }
 
 /// Converts a number of probe intervals to a duration, counting each as at most [`MAX_STALL_INTERVAL`].

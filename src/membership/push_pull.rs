@@ -225,6 +225,9 @@ impl Members {
     /// Counts the success or failure of a sync that this agent started. A member that responds over UDP but not over
     /// TCP stays alive, so these counts are the only sign that TCP is blocked.
     pub fn record_sync_result(&mut self, node: &NodeName, succeeded: bool) {
+        if succeeded {
+            self.record_contact();
+        }
         self.update_probe_record(node, |probes| {
             let count = if succeeded { &mut probes.tcp_ok } else { &mut probes.tcp_failed };
             *count = count.saturating_add(1);

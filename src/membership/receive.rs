@@ -66,7 +66,7 @@ fn handle_probe_message(
         ProbeMessage::Ping(m) => handle_ping(&m, from, members, effects),
         ProbeMessage::IndirectPing(m) => prober.handle_indirect_ping(&m, members, now, rng, effects),
         ProbeMessage::Ack(m) => return prober.handle_ack(m, from, members, now, effects),
-        ProbeMessage::Nack(m) => prober.handle_nack(&m, from),
+        ProbeMessage::Nack(m) => prober.handle_nack(&m, from, members),
         // Only some agents of version 1.0.0 send these messages. This agent detects crashes by its own TCP pings.
         ProbeMessage::TcpProbeRequest(_) | ProbeMessage::TcpProbeRefused(_) => {}
         // The leader election has already handled this message.

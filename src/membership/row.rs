@@ -81,6 +81,8 @@ pub struct ProbeRecord {
     pub tcp_ok: u32,
     /// Number of probes that failed over TCP as well, plus the number of failed syncs.
     pub tcp_failed: u32,
+    /// Whether TCP had failed more often than UDP when the member last acked a probe.
+    pub is_tcp_blocked: bool,
 }
 
 /// Network coordinate of a member, with the round-trip times that this agent has measured.

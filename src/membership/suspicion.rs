@@ -14,6 +14,8 @@ pub struct Suspicion {
     max: Duration,
     /// Number of confirmations that reduce the timeout to `min`.
     required_confirmations: u32,
+    /// Number of other members that could confirm the suspicion, because they are not suspects themselves.
+    pub(super) witnesses: u32,
     /// Names of the first accuser, and of up to `required_confirmations` members that confirmed the suspicion.
     accusers: Vec<NodeName>,
     /// Whether the timeout was already extended because this process stalled.
@@ -38,6 +40,7 @@ impl Suspicion {
             min,
             max,
             required_confirmations: required,
+            witnesses: u32::MAX,
             accusers,
             was_extended: false,
             next_notice_at: now + min / 2,
@@ -67,7 +70,7 @@ impl Suspicion {
     /// Adds a member that confirms the suspicion. Returns whether the confirmation counts and has to be broadcast. Each
     /// member counts once, and further confirmations are ignored when the suspicion has enough of them.
     pub fn confirm(&mut self, from: &NodeName) -> bool {
-        if self.is_confirmed() || self.accusers.contains(from) {
+        if self.confirmations() >= self.required_confirmations || self.accusers.contains(from) {
             return false;
         }
         self.accusers.push(from.clone());
@@ -76,7 +79,13 @@ impl Suspicion {
 
     /// Returns whether the required number of confirmations has been reached.
     pub fn is_confirmed(&self) -> bool {
-        self.confirmations() >= self.required_confirmations
+        self.confirmations() >= self.attainable_confirmations()
+    }
+
+    /// Returns the number of confirmations that reduce the timeout to its minimum, given the members that can still
+    /// confirm. If there are none, this agent may be cut off, unless the suspect's host refuses connections.
+    fn attainable_confirmations(&self) -> u32 {
+        self.required_confirmations.min(self.witnesses.max(self.refused_since.is_none().into()))
     }
 
     /// Returns the number of independent confirmations, not counting the first accuser.
@@ -99,7 +108,8 @@ impl Suspicion {
 
     /// Returns the time at which the suspect is declared failed.
     pub fn deadline(&self) -> Moment {
-        self.start + suspicion_timeout(self.confirmations(), self.required_confirmations, self.min, self.max)
+        self.start
+            + suspicion_timeout(self.confirmations(), self.attainable_confirmations(), self.min, self.max)
     }
 
     /// Returns the time of the next action: a notice to the suspect, or the end of the suspicion timeout.

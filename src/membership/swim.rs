@@ -1,9 +1,10 @@
 //! Rules for alive, suspect and dead messages (SWIM §4, Lifeguard §IV).
 
+use super::config::MAX_ACTIVE;
 use super::effects::{Effects, Rebroadcast, Transmit};
 use super::row::{ProbeRecord, Row, State};
 use super::suspicion::Suspicion;
-use super::table::{LocalStatus, MAX_ACTIVE, Members};
+use super::table::{LocalStatus, Members};
 use crate::model::{
     Incarnation, MAX_META_LEN, MemberEvent, MemberEventKind, Moment, NodeName, Tags, TagsError, Versions,
     canonical_addr, is_unicast,
@@ -296,7 +297,7 @@ impl Members {
     pub fn handle_suspect(&mut self, msg: &Suspect, now: Moment, effects: &mut Effects) {
         let accused = self.handle_accusation("suspect", &msg.node, msg.incarnation, &msg.from, now, effects);
         let Some(incarnation) = accused else { return };
-        let active = self.num_active();
+        let (active, witnesses) = (self.num_active(), self.witnesses);
         let (min, max) = self.suspicion_timeouts();
         // As in memberlist, `suspicion_mult - 2` confirmations reduce the timeout to its minimum. No confirmations are
         // required if the cluster has too few members besides this agent and the suspect.
@@ -313,7 +314,8 @@ impl Members {
                 // A newer incarnation shows that the member has refuted the previous suspicion. The new one gets the
                 // full timeout.
                 State::Alive | State::Suspect(_) => {
-                    let suspicion = Suspicion::new(msg.from.clone(), required, min, max, now);
+                    let mut suspicion = Suspicion::new(msg.from.clone(), required, min, max, now);
+                    suspicion.witnesses = witnesses;
                     row.state = State::Suspect(Box::new(suspicion));
                     row.incarnation = incarnation;
                     counters::SUSPICIONS.inc();
@@ -325,6 +327,7 @@ impl Members {
                 }
             }
         });
+        self.update_witnesses();
         if let Some(Some(incarnation)) = to_broadcast {
             counters::MESSAGES_SUSPECT.inc();
             effects.broadcasts.push(Message::from(Suspect { incarnation, ..msg.clone() }));
@@ -353,7 +356,11 @@ impl Members {
             let from = by.clone();
             return self.mark_failed_or_left(&Dead { incarnation, node: node.clone(), from }, now, effects);
         }
+        if !suspicion.is_confirmed() {
+            counters::SUSPICIONS_UNCONFIRMED.inc();
+        }
         if let Some(since) = suspicion.refused_since() {
+            self.record_contact();
             let time = now.since(since).as_secs_f64();
             log::info!(target: "memberlist", "Marking {node} as failed, it has refused connections for {time:.1} s");
             counters::CRASHES.inc();
@@ -364,15 +371,16 @@ impl Members {
                 "Marking {node} as failed, suspect timeout reached ({confirmations} peer confirmations)"
             );
         }
-        if !suspicion.is_confirmed() {
-            counters::SUSPICIONS_UNCONFIRMED.inc();
-        }
         self.mark_failed_or_left(&Dead { incarnation, node: node.clone(), from }, now, effects);
     }
 
     fn schedule_suspect_notice(&mut self, node: &NodeName, now: Moment) {
-        let next = now + self.config.probe_interval;
-        self.change_suspicion(node, |suspicion| suspicion.schedule_suspect_notice(next));
+        let (next, margin) = (now + self.config.probe_interval, self.config.probe_timeout / 5);
+        self.change_suspicion(node, |suspicion| {
+            // A last notice shortly before the timeout reaches a suspect that has only just returned.
+            let last = Moment::from_start(suspicion.deadline().since_start().saturating_sub(margin));
+            suspicion.schedule_suspect_notice(if last > now { next.min(last) } else { next });
+        });
     }
 
     /// Handles a dead message. If a member has sent the message about itself, the member is leaving.

@@ -5,12 +5,14 @@ mod addresses;
 mod changes;
 mod index;
 mod invariants;
+mod silence;
 mod timers;
 mod views;
 
 use super::awareness::Awareness;
 use super::change_log::{ChangeLog, LoggedRow};
 use super::config::Config;
+use super::contact::Silence;
 use super::effects::Effects;
 use super::name_reclaims::NameReclaims;
 use super::reaped_members::ReapedMembers;
@@ -27,9 +29,6 @@ use index::{Index, IndexedRow};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Maximum number of active members, which limits the memory of the table. Gossip at the default intervals is suitable
-/// only for much smaller clusters.
-pub const MAX_ACTIVE: usize = 100_000;
 /// Maximum total size of all names and tags, in bytes. It ensures that a single sync can transfer the whole table.
 pub(super) const MAX_NAMES_AND_TAGS_BYTES: usize = 56 << 20;
 /// Maximum number of failed, left and reaped members. If there are more, the oldest are forgotten early. This limit
@@ -75,6 +74,12 @@ pub struct Members {
     /// End of this agent's last long stall, during which other members may have declared it failed.
     pub(super) last_stall_end: Option<Moment>,
     pub(super) awareness: Awareness,
+    /// Probes without a response, or `None` if another host has responded since the last one.
+    silence: Option<Silence>,
+    /// Whether the table has ever contained another member.
+    pub has_joined: bool,
+    /// Number of members that could confirm a suspicion, as all suspicions have stored it.
+    pub(super) witnesses: u32,
     /// State of this agent's network coordinate. `None` if coordinates are disabled.
     pub(super) vivaldi: Option<Box<Vivaldi>>,
     pub(super) warning_limit: RateLimit<NodeName>,
@@ -124,6 +129,9 @@ impl Members {
             deferred_incarnation_raise: None,
             set_alive_at: None,
             last_stall_end: None,
+            silence: None,
+            has_joined: false,
+            witnesses: 0,
             warning_limit: RateLimit::new(1, WARNING_INTERVAL),
             change_log: None,
         };
@@ -175,6 +183,7 @@ impl Members {
         let name = row.name.clone();
         self.index.update(&name, None, Some(IndexedRow::from_row(&row)));
         self.rows.insert(row);
+        self.has_joined |= self.len() > 1;
         self.log_change(&name, None);
     }
 

@@ -426,6 +426,9 @@ impl StreamProtocol {
         ctx: &mut StreamContext,
     ) {
         counters::STREAMS_FAILED.inc();
+        if matches!(error, StreamFailure::ConnectionRefused) {
+            ctx.table.members.record_refusal(peer);
+        }
         let now = ctx.now;
         match purpose {
             StreamPurpose::DeltaSync(id) => {

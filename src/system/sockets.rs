@@ -36,10 +36,6 @@ fn explain_bind_error(why: io::Error) -> io::Error {
     }
 }
 
-/// Delay before the agent tries to accept connections again after an error. The usual cause is a lack of file
-/// descriptors, and the system sends no notification when descriptors become available again.
-pub(crate) const ACCEPT_RETRY: Duration = Duration::from_secs(1);
-
 /// Maximum number of connections that wait to be accepted. The kernel caps the value at `net.core.somaxconn`. If the
 /// queue is full, the kernel drops connection requests, and the affected clients retry only after a second.
 const BACKLOG: i32 = 4096;

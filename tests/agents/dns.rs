@@ -257,7 +257,7 @@ fn isolated_agent_keeps_its_answers_but_names_no_leader() {
         "tags": {"web": "passing"}}"#;
     let spec = |name, host| hosts.agent(name, host).settings(&scratch, settings);
     let a = spec("a", 1).start();
-    let b = spec("b", 2).tag("primary", "active").join(a.gossip()).start();
+    let b = spec("b", 2).tag("primary", "active").tag("db", "passing").join(a.gossip()).start();
     let _c = spec("c", 3).join(a.gossip()).start();
     let is = |host, name, expected| expect(dig(&hosts, host, "127.0.0.1", name)?, expected);
     let all = "10.99.0.1 10.99.0.2 10.99.0.3";
@@ -268,18 +268,19 @@ fn isolated_agent_keeps_its_answers_but_names_no_leader() {
 
     hosts.disconnect_switches();
     wait_until(within(120), "a is isolated", || {
-        assert_eq!(is(1, "web.service.serf", all), Ok(()));
+        assert_eq!(is(1, "db.service.serf", "10.99.0.2"), Ok(()));
         check_statuses(&[&a], &[("b", "failed"), ("c", "failed")])?;
         check_statuses(&[&b], &[("a", "failed")])
     });
     check_throughout(Duration::from_secs(1), "a keeps its answers", || {
-        is(1, "web.service.serf", all).and(is(1, "primary.leader.serf", ""))
+        is(1, "db.service.serf", "10.99.0.2")?;
+        is(1, "web.service.serf", "10.99.0.1").and(is(1, "primary.leader.serf", ""))
     });
     wait_until(soon(), "the others drop a", || is(2, "web.service.serf", "10.99.0.2 10.99.0.3"));
 
     hosts.reconnect_switches();
     wait_until(soon(), "a names the leader again", || {
-        assert_eq!(is(1, "web.service.serf", all), Ok(()));
+        is(1, "web.service.serf", all)?;
         is(1, "primary.leader.serf", "10.99.0.2").and(is(2, "web.service.serf", all))
     });
 }

@@ -1,7 +1,9 @@
 //! The HTTP interface of an agent, tested with plain sockets, a browser and Prometheus's `promtool`.
 
+use crate::harness::netns::Hosts;
 use crate::harness::notes::skip;
-use crate::harness::{Agent, Network, Scratch, Signal, soon, wait_until, within};
+use crate::harness::virtual_host::boot;
+use crate::harness::{Agent, Network, Scratch, Signal, check_throughout, soon, wait_until, within};
 use serde_json::Value;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -70,15 +72,97 @@ fn members_are_served_as_json() {
         "__meta_serf_name": "n2", "__meta_serf_status": "alive", "__meta_serf_tag_role": "db" } }])
     );
 
-    // Prometheus still has to scrape failed members. An agent that has lost all other members is unhealthy.
-    n2.kill();
-    wait_until(soon(), "n1 is isolated", || match get(addr, "/healthz") {
-        (status, _, why) if status.contains(" 503 ") && why.contains("isolated") => Ok(()),
-        other => Err(format!("{other:?}")),
+    // Prometheus still has to scrape failed members. An agent that loses all other members in silence is unhealthy.
+    let mut n3 = net.agent("n3", 3).join(net.gossip(1)).start();
+    [&mut n2, &mut n3].into_iter().for_each(|agent| agent.signal(Signal::Stop));
+    wait_until(soon(), "n1 is isolated", || {
+        match (get(addr, "/healthz"), n1.info("serf", "failed")?.as_str()) {
+            ((status, _, why), "2") if status.contains(" 503 ") && why.contains("isolated") => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
     });
     assert!(send(addr, "OPTIONS / HTTP/1.0\r\n\r\n").starts_with("HTTP/1.1 503 "), "as with GET /healthz");
     let labels = &json(addr, "/prometheus/sd?port=9100&tag.role=db")[0]["labels"];
     assert_eq!(labels["__meta_serf_status"], "failed");
+}
+
+#[test]
+fn isolation_outlasts_reaping_and_a_refusing_seed_until_the_user_gives_the_members_up() {
+    let (net, scratch) = (Network::claim(), Scratch::new("reaped"));
+    let settings = format!(
+        r#"{{"http_addr": "{}", "reconnect_interval": "1s", "reconnect_timeout": "2s", "retry_interval": "1s",
+            "retry_join": ["{}", "{}"]}}"#,
+        net.ip(1),
+        net.gossip(2),
+        net.gossip(9)
+    );
+    let n1 = net.agent("n1", 1).settings(&scratch, &settings).start();
+    let mut others = [2, 3].map(|host| net.agent(&format!("n{host}"), host).join(net.gossip(1)).start());
+    others.iter_mut().for_each(|agent| agent.signal(Signal::Stop));
+    let health = || get((net.ip(1), PORT).into(), "/healthz").2;
+    let is_isolated = || match (n1.info("serf", "members")?, health()) {
+        (members, why) if members == "1" && why.contains("cannot reach the other members") => Ok(()),
+        other => Err(format!("{other:?}")),
+    };
+    wait_until(within(120), "the others are reaped", is_isolated);
+    check_throughout(Duration::from_secs(3), "n1 is isolated", is_isolated);
+    let file = scratch.file("members", "n2\nn3\n");
+    for (name, contact) in [("typo", "isolated"), ("n2", "lost-only-peer"), ("n3", "connected")] {
+        n1.ctl(&["force-leave", name]).expect_success();
+        assert_eq!(n1.info("serf", "contact").unwrap(), contact, "{name}");
+    }
+    assert_eq!(health(), "ok\n");
+    n1.ctl(&["members", "-name=n[23]", "-format=names", &format!("-output={file}")]).expect_success();
+    assert_eq!(std::fs::read_to_string(file).unwrap(), "");
+}
+
+#[test]
+fn survivor_whose_last_peer_refuses_connections_is_not_isolated() {
+    let (net, scratch) = (Network::claim(), Scratch::new("survivor"));
+    let (n1, addr) = start_with_http(&net, "n1", 1);
+    let mut others = [2, 3].map(|host| net.agent(&format!("n{host}"), host).join(net.gossip(1)).start());
+    let file = scratch.file("members", "old");
+    for (other, failed) in others.iter_mut().zip(["1", "2"]) {
+        other.kill();
+        wait_until(soon(), "n1 lists the failure", || {
+            n1.info("serf", "failed").and_then(|it| if it == failed { Ok(()) } else { Err(it) })
+        });
+    }
+    assert_eq!(get(addr, "/healthz").0, "HTTP/1.1 200 OK");
+    n1.ctl(&["members", "-status=alive", "-format=names", &format!("-output={file}")]).expect_success();
+    assert_eq!(std::fs::read_to_string(file).unwrap(), "n1\n");
+}
+
+#[test]
+fn survivor_of_a_pair_is_healthy_and_a_refused_reconnect_ends_its_doubts() {
+    let (net, scratch) = (Network::claim(), Scratch::new("pair"));
+    let settings = format!(r#"{{"http_addr": "{}", "reconnect_interval": "1s"}}"#, net.ip(1));
+    let n1 = net.agent("n1", 1).settings(&scratch, &settings).start();
+    let mut n2 = net.agent("n2", 2).join(net.gossip(1)).start();
+    let wait_for = |expected: &str| {
+        wait_until(soon(), expected, || {
+            n1.info("serf", "contact").and_then(|it| if it == expected { Ok(()) } else { Err(it) })
+        });
+    };
+    n2.signal(Signal::Stop);
+    wait_until(soon(), "n2 has failed", || n1.logged("EventMemberFailed"));
+    wait_for("lost-only-peer");
+    assert_eq!(get((net.ip(1), PORT).into(), "/healthz").0, "HTTP/1.1 200 OK");
+    n2.kill();
+    wait_for("connected");
+}
+
+#[test]
+fn health_is_served_while_the_lookup_of_statsd_hangs() {
+    let (Some(_), Some(hosts)) = (crate::harness::peers::tool("curl"), Hosts::claim(1)) else { return };
+    let [machine] = boot(&hosts);
+    machine.write("etc/serf/agent.json", r#"{"statsd_addr": "statsd.example", "http_addr": "127.0.0.1"}"#);
+    // Opening this pipe blocks for ever.
+    machine.run("rm /etc/hosts; mkfifo /etc/hosts");
+    let _agent = machine.agent(&hosts, 1, &["-config-dir=/etc/serf"]);
+    check_throughout(Duration::from_secs(3), "/healthz responds", || {
+        machine.try_run("curl -sm 20 --noproxy '*' 127.0.0.1:7374/healthz").map(drop)
+    });
 }
 
 #[test]

@@ -404,6 +404,9 @@ fn an_isolated_agent_changes_no_file() {
     let kept = WatchedFile::start(&balancer, &directory, &["-tag=role=web", "-format=names"]);
     wait_until(soon(), "all servers stand there", || kept.check_names("n2 n3 n4"));
     servers.iter_mut().for_each(|server| server.signal(Signal::Stop));
+    wait_until(soon(), "the first server has failed", || balancer.logged("EventMemberFailed"));
+    let once = ["members", "-status=alive", "-format=names", &format!("-output={}", kept.file.display())];
+    assert!(balancer.ctl(&once).expect_failure().contains("isolated"));
     wait_until(soon(), "the agent is isolated", || match balancer.info("serf", "failed")?.as_str() {
         "3" => kept.check_names("n2 n3 n4"),
         failed => kept.check_names("n2 n3 n4").and(Err(format!("{failed} have failed"))),
@@ -419,6 +422,27 @@ fn an_isolated_agent_changes_no_file() {
     servers[0].kill();
     servers[1..].iter_mut().for_each(|server| server.signal(Signal::Continue));
     wait_until(soon(), "the file follows again", || kept.check_names("n3 n4"));
+}
+
+#[test]
+fn an_agent_that_has_not_found_its_seeds_changes_no_file() {
+    let (net, directory) = (Network::claim(), Scratch::new("unjoined"));
+    let agent = net.agent("lb", 1).flag(format!("-retry-join={}", net.gossip(2))).start();
+    let output = format!("-output={}", directory.file("servers", "n2\n"));
+    for filter in ["-name=n2", "-status=alive"] {
+        let said = agent.ctl(&["members", filter, "-format=names", &output]).expect_failure();
+        assert!(said.contains("not found any other member"), "{said}");
+    }
+}
+
+#[test]
+fn an_agent_that_has_not_found_the_members_of_its_snapshot_changes_no_file() {
+    let (net, directory) = (Network::claim(), Scratch::new("unjoined-snapshot"));
+    let snapshot = directory.file("snapshot", &format!("alive: n2 {}\n", net.gossip(2)));
+    let agent = net.agent("lb", 1).flag(format!("-snapshot={snapshot}")).start();
+    let output = format!("-output={}", directory.file("servers", "n2\n"));
+    let said = agent.ctl(&["members", "-name=n2", "-format=names", &output]).expect_failure();
+    assert!(said.contains("not found any other member"), "{said}");
 }
 
 #[test]

@@ -275,12 +275,13 @@ pub(crate) fn dns_query(bytes: &[u8]) {
     RESPONDER.with(|responder| {
         let (mut rng, mut buffer) = (fastrand::Rng::with_seed(1), Vec::new());
         for transport in [Transport::Udp, Transport::Tcp] {
-            let Some(reply) = responder.handle_query(bytes, transport, &mut rng, &mut buffer) else {
+            let Some(reply) = responder.handle_query(bytes, transport, &Vec::new, &mut rng, &mut buffer)
+            else {
                 return assert!(bytes.len() < 12 || bytes[2] & 0x80 != 0, "every query gets a reply");
             };
             let may_be_large = transport == Transport::Tcp || bytes[10..12] != [0, 0];
             assert!(reply[..2] == bytes[..2] && (reply.len() <= 512 || may_be_large));
-            assert_eq!(responder.handle_query(reply, transport, &mut rng, &mut Vec::new()), None);
+            assert_eq!(responder.handle_query(reply, transport, &Vec::new, &mut rng, &mut Vec::new()), None);
         }
     });
 }
@@ -299,8 +300,13 @@ fn dns_responder() -> Responder {
         members.handle_alive(&alive, now, effects);
     }
     members.enable_change_log();
-    let mut responder =
-        Responder::new(ZoneConfig { domain: "serf".parse().unwrap(), ttl: 0, has_seeds: true });
+    let mut responder = Responder::new(ZoneConfig {
+        domain: "serf".parse().unwrap(),
+        ttl: 0,
+        own_name: NodeName::new("me").unwrap(),
+        has_seeds: true,
+        services: Vec::new(),
+    });
     responder.apply_changes(members.take_changes());
     responder
 }

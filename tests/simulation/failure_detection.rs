@@ -180,3 +180,60 @@ fn badly_connected_members_rarely_cause_failures_of_others() {
     );
     assert!(runs < ALL || falsely <= 55, "{falsely}");
 }
+
+/// Returns the milliseconds until all survivors have reported the last `gone` of `n` members, for each seed.
+fn times_until_all_are_reported(n: usize, gone: usize, is_silent: bool) -> Vec<u128> {
+    let run = |seed| {
+        let mut world = cluster(n, seed, lan());
+        let ended = world.now;
+        for pid in n - gone..n {
+            if is_silent { world.pause(pid, S(1000)) } else { world.crash(pid) }
+        }
+        while logged_events(&world, Failed).len() < gone * (n - gone) && world.now < ended + S(60) {
+            world.run_for(S(1));
+        }
+        let reports = logged_events(&world, Failed);
+        assert_eq!(reports.len(), gone * (n - gone), "{gone} of {n}, seed {seed}");
+        reports.iter().map(|(at, ..)| at.since(ended).as_millis()).max().unwrap_or(0)
+    };
+    (0..by_effort(6, 30)).map(run).collect()
+}
+
+#[test]
+fn hosts_that_fail_together_are_reported_almost_as_soon_as_one() {
+    let mut late = Vec::new();
+    // A sole survivor that hears nobody may be cut off, so it waits for the maximum suspicion timeout.
+    for (gone, n, silent) in [
+        (2, 4, 8000),
+        (3, 5, 8000),
+        (4, 6, 8000),
+        (3, 4, 50_000),
+        (6, 12, 7000),
+        (10, 30, 7000),
+        (14, 16, 8000),
+    ] {
+        for (is_silent, limit) in [(false, 5000), (true, silent)] {
+            let times = times_until_all_are_reported(n, gone, is_silent);
+            println!(
+                "{gone} of {n}, silent {is_silent}: known everywhere after (ms) {}",
+                percentiles(times.clone())
+            );
+            late.extend(times.iter().any(|time| *time > limit).then_some((gone, n, is_silent, times)));
+        }
+    }
+    assert_eq!(late, []);
+}
+
+/// Half of a small cluster that falls silent is reported soon, but not before it has had the usual time to return.
+#[test]
+fn partition_of_two_seconds_causes_no_failure() {
+    for (n, seed) in [4, 5, 6].into_iter().flat_map(|n| (0..20).map(move |seed| (n, seed))) {
+        let mut world = cluster(n, seed, lan());
+        let [some, others]: [BTreeSet<SocketAddr>; 2] =
+            [0..2, 2..n].map(|side| side.map(|pid| world.processes[pid].addr).collect());
+        world.cut(LinkFault { from: some.clone(), to: others.clone(), loss: 1.0 }, S(2));
+        world.cut(LinkFault { from: others, to: some, loss: 1.0 }, S(2));
+        world.run_for(S(30));
+        assert_eq!(logged_events(&world, Failed), [], "n {n}, seed {seed}");
+    }
+}

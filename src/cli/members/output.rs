@@ -12,7 +12,7 @@ use crate::cli::connection::{client_config, connect};
 use crate::cli::console::{Console, Failure};
 use crate::cli::interrupt;
 use crate::config::Flags;
-use crate::membership::Awareness;
+use crate::membership::{Awareness, Contact};
 use crate::model::Text;
 use crate::rpc::record::MembersFilteredCall;
 use crate::rpc::{Client, ClientError};
@@ -33,8 +33,8 @@ const RECHECK_DELAY: Duration = Duration::from_secs(4);
 const MAX_REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 /// Delay between attempts to connect to an agent that has stopped.
 const RETRY: Duration = Duration::from_secs(1);
-/// Time after connecting to an agent during which a list without other members is ignored. The agent may have just
-/// started, and may not have joined its cluster yet.
+/// Time during which a list without other members is ignored, because the agent may not have joined its cluster yet. It
+/// counts from the connection with `-watch`, and otherwise from the start of an agent that has seeds.
 const ALONE_GRACE_PERIOD: Duration = Duration::from_secs(30);
 /// Paths that refer to this process's open file descriptors. Output is appended to them and never replaces them, even
 /// if the descriptor is a regular file.
@@ -265,28 +265,38 @@ fn append_to_stream(path: &Path, text: &[u8], console: &mut Console<'_>) -> Resu
 /// Returns why the agent's member list must not overwrite the file, or `None` if the list can be trusted.
 ///
 /// An agent that reaches no other member is probably isolated or has just started, while the members in the file are
-/// healthy. Such an agent marks the others as failed one by one, which takes minutes in a large cluster. Its health
-/// score reveals the isolation sooner. The score is checked only with `-watch`, which can try again later.
-///
-/// In a cluster of two members, an agent cannot tell which of the two is isolated. In that case, its list is trusted
-/// unless it is empty.
+/// healthy. If the agent has lost only one member, its list is trusted unless it is empty.
 fn reason_to_distrust_list(
     client: &mut Client,
     is_empty: bool,
     connected: Option<Duration>,
 ) -> Result<Option<String>, Failure> {
     let stats = client.stats().map_err(|e| Failure::with_context("Error querying agent", e))?;
-    let count = |key: &str| -> usize {
-        let count = stats.get("serf").and_then(|serf| serf.get(key.as_bytes()));
-        count.and_then(|count| count.to_lossy().parse().ok()).unwrap_or_default()
-    };
+    let entry = |key: &str| stats.get("serf")?.get(key.as_bytes());
+    let count = |key| entry(key).and_then(|count| count.to_lossy().parse().ok()).unwrap_or(0_usize);
     let (members, failed, left) = (count("members"), count("failed"), count("left"));
-    let is_isolated = members.saturating_sub(failed + left) <= 1;
-    Ok(if connected.is_some() && !is_isolated && count("health_score") >= Awareness::UNHEALTHY as usize {
-        Some("the agent does not receive most responses of other members, and may be isolated".into())
-    } else if is_isolated && (failed > 1 || failed == 1 && is_empty) {
-        Some(format!("the agent is isolated: it reaches none of {failed} others"))
-    } else if members == 1 && connected.is_some_and(|time| time < ALONE_GRACE_PERIOD || is_empty) {
+    let has_peers = members.saturating_sub(failed + left) > 1;
+    let contact =
+        Contact::ALL.into_iter().find(|known| entry("contact").is_some_and(|it| *it == known.as_str()));
+    let is_unhealthy = count("health_score") >= Awareness::UNHEALTHY as usize;
+    // Agents of earlier releases do not report their contact.
+    let contact = contact.unwrap_or(match has_peers {
+        true if is_unhealthy => Contact::Isolated,
+        true => Contact::Connected,
+        false => Contact::after_losing(failed),
+    });
+    let [has_seeds, has_joined] =
+        ["has_seeds", "has_joined"].map(|key| entry(key).is_some_and(|it| *it == "true"));
+    let waited = connected.or(has_seeds.then(|| Duration::from_secs(count("uptime") as u64)));
+    Ok(if has_peers {
+        // After an outage, the members come back one by one. The health score recovers more slowly than that.
+        (contact == Contact::Isolated || is_unhealthy && failed > 0)
+            .then(|| "the agent misses the responses from other members, and may be isolated".into())
+    } else if contact == Contact::Isolated || contact == Contact::LostOnlyPeer && is_empty {
+        let others = if failed > 1 { failed.to_string() } else { "the".into() };
+        Some(format!("the agent is isolated: it reaches none of {others} others"))
+    } else if members == 1 && !has_joined && waited.is_some_and(|time| time < ALONE_GRACE_PERIOD || is_empty)
+    {
         Some("the agent has not found any other member yet".into())
     } else {
         None

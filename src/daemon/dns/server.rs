@@ -26,6 +26,7 @@ impl Server {
             let changes = self.handle.take_member_changes();
             self.responder.apply_changes(changes);
         }
-        self.responder.handle_query(message, transport, &mut self.rng, &mut self.buffer)
+        let elections = || self.handle.elections().lock().statuses(self.handle.clock().now());
+        self.responder.handle_query(message, transport, &elections, &mut self.rng, &mut self.buffer)
     }
 }

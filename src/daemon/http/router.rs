@@ -6,7 +6,7 @@ use super::response::{BodyStream, Response};
 use super::state::HttpState;
 use crate::agent::Handle;
 use crate::daemon::gauges;
-use crate::membership::LocalStatus;
+use crate::membership::{Contact, LocalStatus};
 use crate::model::Text;
 use crate::rpc::filter::MemberFilter;
 use crate::rpc::record::MembersFilteredCall;
@@ -134,11 +134,11 @@ impl Router {
             Some("This agent is leaving the cluster".into())
         } else if !self.http_state.is_serving() {
             Some("This agent has not joined the cluster yet, or it is stopping".into())
-        } else if members.num_failed() > 0 && !members.has_alive_peers() {
-            Some(format!(
-                "This agent is isolated: it cannot reach any of {} other members",
-                members.num_failed()
-            ))
+        } else if members.contact() == Contact::Isolated {
+            // The survivor of a pair stays healthy, or a load balancer would have no server left.
+            let others = members.len() - members.num_left() - 1;
+            let others = if others > 1 { format!("any of {others}") } else { "the".into() };
+            Some(format!("This agent is isolated: it cannot reach {others} other members"))
         } else {
             None
         }

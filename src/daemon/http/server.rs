@@ -5,7 +5,8 @@ use super::request::{BadRequest, Request};
 use super::response::{BodyStream, Response};
 use super::router::{Router, Scope};
 use crate::model::Moment;
-use crate::system::sockets::{ACCEPT_RETRY, bind_with_retry, listen};
+use crate::system::acceptor::Acceptor;
+use crate::system::sockets::{bind_with_retry, listen};
 use crate::telemetry::counters;
 use mio::net::{TcpListener, TcpStream};
 use mio::{Interest, Poll, Token};
@@ -26,13 +27,11 @@ pub(crate) const MAX_BUFFERED_BYTES: usize = MAX_CLIENTS * 24 * 1024;
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) struct HttpServer {
-    listeners: Vec<(TcpListener, Scope)>,
+    listeners: Vec<(TcpListener, Acceptor, Scope)>,
     clients: BTreeMap<Token, Client>,
     /// Poll token of the first listener. The other listeners and the clients have higher tokens.
     first_token: usize,
     next_token: usize,
-    /// Time at which to resume accepting connections after `accept` has failed.
-    retry_at: Moment,
 }
 
 struct Client {
@@ -59,27 +58,23 @@ impl HttpServer {
             let mut listener = bind_with_retry(|| listen(*addr))
                 .map_err(|e| io::Error::new(e.kind(), format!("{what} listener on {addr}: {e}")))?;
             poll.registry().register(&mut listener, Token(first_token + i), Interest::READABLE)?;
-            listeners.push((listener, *scope));
+            listeners.push((listener, Acceptor::new("agent", "an HTTP client"), *scope));
         }
         let next_token = first_token + listeners.len();
-        Ok(HttpServer {
-            listeners,
-            clients: BTreeMap::new(),
-            first_token,
-            next_token,
-            retry_at: Moment::NEVER,
-        })
+        Ok(HttpServer { listeners, clients: BTreeMap::new(), first_token, next_token })
     }
 
     /// Returns the time at which [`HttpServer::tick`] has to be called.
     pub(crate) fn deadline(&self) -> Moment {
-        self.clients.values().map(|client| client.deadline).fold(self.retry_at, Moment::min)
+        let listeners = self.listeners.iter().map(|(_, acceptor, _)| acceptor.deadline);
+        self.clients.values().map(|client| client.deadline).chain(listeners).fold(Moment::NEVER, Moment::min)
     }
 
-    pub(crate) fn handle_ready_socket(&mut self, token: Token, poll: &Poll, now: Moment, router: &Router) {
-        let listener = token.0.checked_sub(self.first_token).filter(|i| *i < self.listeners.len());
-        if let Some(listener) = listener {
-            return self.accept_connections(listener, poll, now, router);
+    pub(crate) fn handle_ready_socket(&mut self, token: Token, now: Moment, router: &Router) {
+        if let Some((_, acceptor, _)) =
+            token.0.checked_sub(self.first_token).and_then(|at| self.listeners.get_mut(at))
+        {
+            acceptor.wake();
         }
         if let Some(client) = self.clients.get_mut(&token)
             && !client.serve_until_blocked(now, router)
@@ -88,49 +83,35 @@ impl HttpServer {
         }
     }
 
-    /// Closes connections whose deadline has passed, and retries `accept` if it failed earlier.
+    /// Closes connections whose deadline has passed, and accepts new ones.
     pub(crate) fn tick(&mut self, poll: &Poll, now: Moment, router: &Router) {
         self.clients.retain(|_, client| client.deadline > now);
-        if self.retry_at <= now {
-            self.retry_at = Moment::NEVER;
-            (0..self.listeners.len())
-                .for_each(|listener| self.accept_connections(listener, poll, now, router));
-        }
-    }
-
-    fn accept_connections(&mut self, listener: usize, poll: &Poll, now: Moment, router: &Router) {
-        let Some((listener, scope)) = self.listeners.get(listener) else { return };
-        loop {
-            match listener.accept() {
-                Ok((mut stream, _)) => {
-                    let token = Token(self.next_token);
-                    self.next_token =
-                        self.next_token.wrapping_add(1).max(self.first_token + self.listeners.len());
-                    let interest = Interest::READABLE | Interest::WRITABLE;
-                    if poll.registry().register(&mut stream, token, interest).is_err() {
-                        continue;
-                    }
-                    let (head, outgoing) = Default::default();
-                    let mut client =
-                        Client { stream, scope: *scope, deadline: now + TIMEOUT, head, outgoing };
-                    // Serve the client at once if its request has already arrived. Otherwise a newer client could evict
-                    // the connection first.
-                    if !client.serve_until_blocked(now, router) {
-                        continue;
-                    }
-                    if self.clients.len() >= MAX_CLIENTS
-                        && let Some((idle, _)) = self.clients.iter().min_by_key(|(_, client)| client.deadline)
-                    {
-                        counters::METRICS_REFUSED.inc();
-                        let idle = *idle;
-                        self.clients.remove(&idle);
-                    }
-                    self.clients.insert(token, client);
+        let first_client = self.first_token + self.listeners.len();
+        for (listener, acceptor, scope) in &mut self.listeners {
+            while let Some((mut stream, _)) = acceptor.accept(now, || listener.accept()) {
+                let token = Token(self.next_token);
+                self.next_token = self.next_token.wrapping_add(1).max(first_client);
+                if poll
+                    .registry()
+                    .register(&mut stream, token, Interest::READABLE | Interest::WRITABLE)
+                    .is_err()
+                {
+                    continue;
                 }
-                Err(e)
-                    if matches!(e.kind(), io::ErrorKind::Interrupted | io::ErrorKind::ConnectionAborted) => {}
-                Err(e) if e.kind() == io::ErrorKind::WouldBlock => return,
-                Err(_) => return self.retry_at = now + ACCEPT_RETRY,
+                let (head, outgoing) = Default::default();
+                let mut client = Client { stream, scope: *scope, deadline: now + TIMEOUT, head, outgoing };
+                // Serve the client at once if its request has already arrived. Otherwise a newer client could evict the
+                // connection first.
+                if !client.serve_until_blocked(now, router) {
+                    continue;
+                }
+                if self.clients.len() >= MAX_CLIENTS
+                    && let Some((&idle, _)) = self.clients.iter().min_by_key(|(_, client)| client.deadline)
+                {
+                    counters::METRICS_REFUSED.inc();
+                    self.clients.remove(&idle);
+                }
+                self.clients.insert(token, client);
             }
         }
     }

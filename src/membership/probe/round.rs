@@ -1,4 +1,4 @@
-//! State and deadlines of the probe in progress.
+//! State and deadlines of a probe in progress.
 
 use crate::membership::effects::{Effects, StreamRequest, TcpPingResult};
 use crate::membership::table::Members;
@@ -7,14 +7,23 @@ use crate::wire::message::Ping;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ProbeKind {
+    Regular,
+    /// A second probe, which is made only after this process has stalled.
+    Retry,
+    RollCall,
+}
+
 #[derive(Debug)]
 pub(super) struct ProbeRound {
     pub node: NodeName,
     pub incarnation: Incarnation,
     pub seq_no: u32,
     pub sent: Moment,
-    /// Whether this probe is a retry, which is made only after this process has stalled.
-    pub is_retry: bool,
+    pub kind: ProbeKind,
+    /// Whether any host has responded to any probe since this one was sent.
+    pub has_contact: bool,
     /// Time at which the TCP ping is due.
     pub tcp_ping_at: Moment,
     pub tcp_ping_sent: bool,
@@ -43,6 +52,14 @@ impl ProbeRound {
     pub(super) fn accepts_ack_from(&self, from: SocketAddr, members: &Members) -> bool {
         self.indirect_peers.iter().any(|peer| peer.addr == from)
             || members.is_plausible_sender(&self.node, from)
+    }
+
+    /// Returns whether the host has refused the TCP ping, so that the process has probably ended. A refusal proves
+    /// nothing if a firewall seems to block TCP.
+    pub(super) fn is_refused(&self, members: &Members) -> bool {
+        self.tcp == Some(TcpPingResult::Refused)
+            && !members.config().crash_patience.is_zero()
+            && members.row(&self.node).is_some_and(|row| row.probes.tcp_ok > 0 || !row.probes.is_tcp_blocked)
     }
 
     /// Extends all deadlines by the time for which this agent did not run.

@@ -3,6 +3,7 @@
 use super::Members;
 use crate::membership::awareness::Awareness;
 use crate::membership::change_log::{ChangeFlag, Changes, LoggedRow, TableState};
+use crate::membership::contact::Contact;
 use crate::model::NodeName;
 
 impl Members {
@@ -25,12 +26,14 @@ impl Members {
 
     /// Records that a row was added, changed or removed.
     pub(super) fn log_change(&mut self, name: &NodeName, before: Option<LoggedRow>) {
-        let table = TableState {
-            has_other_rows: self.len() > 1,
-            has_active_peers: self.num_active() > 1,
-            failed: self.num_failed(),
-            is_unhealthy: self.awareness.score() >= Awareness::UNHEALTHY,
+        let (contact, is_unhealthy) = (self.contact(), self.awareness.score() >= Awareness::UNHEALTHY);
+        // After an isolation, the local health score takes some seconds to recover. That gives members that were
+        // wrongly declared failed time to refute.
+        let has_doubts = match self.num_active() {
+            ..=1 => self.silence.is_some(),
+            _ => is_unhealthy || contact != Contact::Connected,
         };
+        let table = TableState { has_joined: self.has_joined, contact, has_doubts };
         let after = self.row_for_change_log(name);
         if let Some(log) = &mut self.change_log {
             log.record_change(name, before, after, table);

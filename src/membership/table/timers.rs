@@ -33,6 +33,7 @@ impl Members {
     /// again.
     pub fn tick(&mut self, now: Moment, effects: &mut Effects) {
         self.adapt_detection_time(now);
+        self.update_witnesses();
         for _ in 0..MAX_PER_TICK {
             let Some((_, name)) = self.index.suspects.first().filter(|(due, _)| *due <= now).cloned() else {
                 break;
@@ -52,11 +53,23 @@ impl Members {
     /// Extends all suspicions by `lateness`, the time for which this agent did not run. A refutation may have been sent
     /// in this time.
     pub fn extend_suspicions(&mut self, lateness: Duration) {
-        let suspects: Vec<NodeName> = self.index.suspects.iter().map(|(_, name)| name.clone()).collect();
         let grace = self.config.probe_interval;
-        for name in suspects {
-            self.change_suspicion(&name, |suspicion| suspicion.extend_timeout(lateness, grace));
+        self.change_all_suspicions(&|suspicion| suspicion.extend_timeout(lateness, grace));
+    }
+
+    /// Tells all suspicions how many members could confirm them, if that number has changed and is low enough to
+    /// matter.
+    pub(in crate::membership) fn update_witnesses(&mut self) {
+        let alive = self.num_active().saturating_sub(1 + self.index.suspects.len());
+        let witnesses = alive.min(self.config.suspicion_mult as usize) as u32;
+        if std::mem::replace(&mut self.witnesses, witnesses) != witnesses {
+            self.change_all_suspicions(&|suspicion| suspicion.witnesses = witnesses);
         }
+    }
+
+    fn change_all_suspicions(&mut self, change: &dyn Fn(&mut Suspicion)) {
+        let suspects: Vec<NodeName> = self.index.suspects.iter().map(|(_, name)| name.clone()).collect();
+        suspects.iter().for_each(|name| self.change_suspicion(name, change));
     }
 
     pub(in crate::membership) fn change_suspicion(
@@ -82,8 +95,12 @@ impl Members {
         for _ in 0..MAX_PER_TICK {
             let due = |set, timeout| self.oldest_peer_entry(set).filter(|(since, _)| *since + timeout <= now);
             let failed = due(&self.index.failed, self.config.reconnect_timeout);
-            let due = failed.or_else(|| due(&self.index.left, self.config.tombstone_timeout));
-            let Some((_, name)) = due.cloned() else { break };
+            let (is_failed, due) =
+                (failed.is_some(), failed.or_else(|| due(&self.index.left, self.config.tombstone_timeout)));
+            let Some((since, name)) = due.cloned() else { break };
+            if is_failed {
+                self.record_reaped_failure(&name, since);
+            }
             if let Some(row) = self.remove_member(&name, effects) {
                 self.reaped_members.insert_reaped(row);
             }

@@ -81,7 +81,7 @@ impl Members {
     }
 
     /// Returns the failed members, beginning with the earliest failure.
-    pub fn failed_rows(&self) -> impl Iterator<Item = &Row> {
+    pub fn failed_rows(&self) -> impl DoubleEndedIterator<Item = &Row> {
         self.index.failed.iter().filter_map(|(_, name)| self.row(name))
     }
 
@@ -269,12 +269,10 @@ impl Members {
         !self.index.suspects.is_empty() || self.rows.has_scheduled_probe()
     }
 
-    /// Returns the next alive member on the repair ring. Every second probe goes to this neighbour, so each member is
-    /// probed at least once in two probe intervals, as long as its predecessor on the ring is running.
-    pub(in crate::membership) fn next_ring_neighbour(&self) -> Option<&Row> {
+    /// Returns the other active members in the order of the repair ring, beginning after this agent.
+    pub(in crate::membership) fn ring_successors(&self) -> impl Iterator<Item = &Row> {
         let at = ring_position(&self.me, REPAIR_RING);
-        let next = neighbours(self.rings().repair_ring(), at, Direction::Forward);
-        next.filter_map(|(_, name)| self.row(name)).find(|row| row.is_alive())
+        neighbours(self.rings().repair_ring(), at, Direction::Forward).filter_map(|(_, name)| self.row(name))
     }
 
     /// Returns whether the table has many members, but few hosts that have responded to a ping. This can be a sign of a

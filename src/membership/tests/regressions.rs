@@ -206,8 +206,9 @@ fn accuser_notifies_the_suspect_until_the_timeout_expires() {
             reminders += 1;
         }
     }
-    // The maximum suspicion timeout with five members is 24 s, and one notice is sent per second.
-    assert_eq!(reminders, 23);
+    // The maximum suspicion timeout with five members is 24 s. One notice is sent per second, and a last one just before
+    // the timeout.
+    assert_eq!(reminders, 23 + 1);
 }
 
 /// A suspect may receive from all members, but reach only a few of them. If its broadcast refutation is lost, these few

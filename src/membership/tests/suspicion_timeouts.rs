@@ -112,9 +112,17 @@ fn crash_patience_also_applies_while_an_agent_restarts() {
 
 #[test]
 fn refused_connection_is_ignored_if_tcp_is_blocked_or_crash_patience_is_zero() {
-    let mut blocked = TestMember::with_many(20);
+    let [mut blocked, mut crashed] = [(); 2].map(|()| TestMember::with_many(20));
     for member in 0..20 {
         blocked.members.record_sync_result(&name(format!("m{member}")), false);
+        crashed.members.record_sync_result(&name(format!("m{member}")), false);
+    }
+    // Only an ack after the failed sync shows that the process was running at the time.
+    let who = crashed.next_dies(TcpPingResult::Refused, 2);
+    assert_eq!(crashed.suspicion_time(&who), S(1));
+    for _ in 0..100 {
+        let (who, seq_no) = blocked.next_round();
+        blocked.ack(&who, seq_no);
     }
     let mut off =
         TestMember::configured(Config { crash_patience: S(0), ..Config::for_profile(Profile::Lan) });
@@ -142,7 +150,7 @@ fn every_other_probe_goes_to_the_neighbour_on_the_repair_ring() {
             probed.push(who);
         }
         let neighbour =
-            b.members.next_ring_neighbour().expect("the cluster has other members").name.to_string();
+            b.members.ring_successors().next().expect("the cluster has other members").name.to_string();
         let turns = probed.iter().filter(|who| **who == neighbour).count();
         assert_eq!(turns >= 6, all_take_part, "{probed:?}");
     }

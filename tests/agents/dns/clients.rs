@@ -28,6 +28,10 @@ int main(int argc, char **argv) {
 }
 "#;
 
+/// Configuration of a system bus that allows everything.
+const OPEN_BUS: &str = r#"<busconfig><listen>unix:path=/run/dbus/system_bus_socket</listen><policy context="default">
+<allow user="*"/><allow own="*"/><allow send_destination="*"/><allow receive_sender="*"/></policy></busconfig>"#;
+
 const BOTH: &str = "10.99.0.2 10.99.0.3";
 
 /// Returns the configuration file below a heading.
@@ -39,7 +43,7 @@ fn recipe(heading: &str) -> String {
 struct Cluster {
     agents: [Agent; 3],
     machines: [Machine; 3],
-    _hosts: Hosts,
+    hosts: Hosts,
 }
 
 impl Cluster {
@@ -54,7 +58,7 @@ impl Cluster {
             &["-check=web=true", "-tag=web_port=80", "-tag=role=db", "-tag=dc=west"],
         ];
         let agents = [0, 1, 2].map(|at| machines[at].agent(&hosts, at as u8 + 1, flags[at]));
-        let cluster = Cluster { agents, machines, _hosts: hosts };
+        let cluster = Cluster { agents, machines, hosts };
         cluster.wait_for("dig @127.0.0.1 -p 7353 +short web.service.serf", BOTH);
         Some(cluster)
     }
@@ -68,8 +72,8 @@ impl Cluster {
         });
     }
 
-    /// Checks the resolver in `/etc/resolv.conf` with glibc and `dig`, also after a change.
-    fn check_resolver(&self) {
+    /// Checks the resolver in `/etc/resolv.conf` with glibc and `dig`, also after a change and a restart of the agent.
+    fn check_resolver(&mut self) {
         let glibc = |name: &str| format!("getent ahosts {name} | cut -d' ' -f1");
         self.wait_for(&glibc("web.service.serf"), BOTH);
         self.wait_for(&glibc("N2.node.serf"), "10.99.0.2");
@@ -80,12 +84,28 @@ impl Cluster {
         self.wait_for("dig north.dc.tag.serf | grep -o 'status: [A-Z]*'", "status: NXDOMAIN");
         self.agents[2].ctl(&["tags", "-set", "dc=north"]).expect_success();
         self.wait_for(&glibc("north.dc.tag.serf"), "10.99.0.3");
+        self.restart_first_agent(|cluster| {
+            drop(cluster.machines[0].try_run("dig +tries=1 +time=2 n3.node.serf"))
+        });
+        self.wait_for(&glibc("web.service.serf"), BOTH);
+    }
+
+    /// Stops the agent with the DNS server, and starts it again without a running seed. `check` is called in both
+    /// states. Then the agent joins the others.
+    fn restart_first_agent(&mut self, check: impl Fn(&Cluster)) {
+        self.agents[0].ctl(&["leave"]).expect_success();
+        self.agents[0].wait_exit(soon());
+        check(self);
+        self.agents[0] =
+            self.machines[0].agent(&self.hosts, 1, &["-dns-addr=127.0.0.1:7353", "-retry-join=10.99.0.1:1"]);
+        check(self);
+        self.agents[0].ctl(&["join", "10.99.0.2"]).expect_success();
     }
 }
 
 #[test]
 fn dig_kdig_and_glibc_and_musl_through_dnsmasq() {
-    let Some(cluster) = Cluster::start(&["kdig", "dnsmasq", "musl-gcc"]) else { return };
+    let Some(mut cluster) = Cluster::start(&["kdig", "dnsmasq", "musl-gcc"]) else { return };
     let host = &cluster.machines[0];
     for client in ["dig", "dig +tcp", "dig +noedns", "dig +dnssec", "kdig", "kdig +tcp", "kdig +padding"] {
         let ask = format!("{client} @127.0.0.1 -p 7353");
@@ -102,6 +122,8 @@ fn dig_kdig_and_glibc_and_musl_through_dnsmasq() {
         "dnsmasq -C /etc/dnsmasq.d/serf.conf --no-resolv --stop-dns-rebind --bogus-priv --domain-needed",
     );
     cluster.check_resolver();
+    let host = &cluster.machines[0];
+    cluster.wait_for("dig -x 10.99.0.77 | grep -o 'status: [A-Z]*'", "status: NXDOMAIN");
     cluster.wait_for("getent hosts 10.99.0.2 | tr -s ' '", "10.99.0.2 n2.node.serf");
     host.write("etc/lookup.c", LOOKUP_PROGRAM);
     host.run("musl-gcc -static -o /etc/lookup /etc/lookup.c");
@@ -111,7 +133,7 @@ fn dig_kdig_and_glibc_and_musl_through_dnsmasq() {
 
 #[test]
 fn unbound_with_strict_qname_minimisation_and_random_case() {
-    let Some(cluster) = Cluster::start(&["unbound"]) else { return };
+    let Some(mut cluster) = Cluster::start(&["unbound"]) else { return };
     let strict = "server:\n username: \"\"\n chroot: \"\"\n pidfile: \"\"\n use-syslog: no\n verbosity: 0\n use-caps-for-id: yes\n \
         qname-minimisation: yes\n qname-minimisation-strict: yes\n harden-below-nxdomain: yes\n \
         private-address: 10.0.0.0/8\n";
@@ -123,16 +145,28 @@ fn unbound_with_strict_qname_minimisation_and_random_case() {
 #[test]
 fn systemd_resolved_forwards_the_domain() {
     let Some(resolved) = systemd_resolved() else { return };
-    let Some(cluster) = Cluster::start(&[]) else { return };
+    let Some(mut cluster) = Cluster::start(&["dbus-daemon"]) else { return };
     let host = &cluster.machines[0];
     host.run(
-        "rm -rf /etc/systemd/resolved.conf*; mkdir -p /etc/systemd/resolved.conf.d /run/systemd
+        "rm -rf /etc/systemd/resolved.conf*; mkdir -p /run/systemd
         id systemd-resolve || echo systemd-resolve:x:64999:64999::/:/bin/false >> /etc/passwd
         echo nameserver 127.0.0.53 > /etc/resolv.conf",
     );
-    host.write("etc/systemd/resolved.conf.d/serf.conf", &recipe("systemd-resolved"));
+    host.write("etc/bus.conf", OPEN_BUS);
+    host.run("mkdir /run/dbus; dbus-daemon --config-file=/etc/bus.conf --fork");
     let _resolved = host.start_recipe(&format!("SYSTEMD_LOG_LEVEL=warning exec {resolved}"));
+    let resolvectl = resolved.replace("systemd-resolved'", "resolvectl'");
+    for command in recipe("systemd-resolved").lines().filter_map(|line| line.strip_prefix("ExecStart=")) {
+        let command =
+            command.trim_start_matches('-').replace("resolvectl", &resolvectl).replace("~serf", "'~serf'");
+        // Some kernels for tests have no dummy interfaces.
+        let command = format!("{command} || {}", command.replace("type dummy", "type bridge"));
+        wait_until(soon(), &command, || host.try_run(&command));
+    }
     cluster.check_resolver();
+    cluster.machines[0].run("dig +tries=1 +time=1 other.example || true");
+    cluster.machines[0].run("dig @127.0.0.1 -p 7353 direct.example");
+    assert_eq!(cluster.agents[0].info("counters", "dns_refused_total").as_deref(), Ok("1"));
 }
 
 #[test]
@@ -145,23 +179,39 @@ fn haproxy_and_nginx_follow_three_servers() {
     host.write("etc/haproxy.cfg", &format!("{defaults}{}", recipe("haproxy")));
     host.write("etc/nginx.conf", &format!("events {{}}\nhttp {{\n{}}}\n", recipe("nginx")));
     host.run("haproxy -q -D -f /etc/haproxy.cfg; nginx -c /etc/nginx.conf -e /var/log/nginx/error.log");
-    let wait_for = |expected: &str| {
+    let wait_for = |cluster: &Cluster, expected: &str| {
         for port in [8080, 8081] {
             let what = format!("'{expected}' respond at port {port}");
-            wait_until(soon(), &what, || expect(responding_hosts(host, port)?, expected));
+            wait_until(soon(), &what, || expect(responding_hosts(&cluster.machines[0], port)?, expected));
         }
     };
-    wait_for("n1 n2 n3");
+    wait_for(&cluster, "n1 n2 n3");
     // The web servers continue to run, so that only DNS can remove them.
     cluster.agents[2].kill();
-    wait_for("n1 n2");
-    cluster.agents[1].ctl(&["leave"]).expect_success();
+    wait_for(&cluster, "n1 n2");
     cluster.agents[0].ctl(&["tags", "-set", "web=critical"]).expect_success();
-    wait_until(soon(), "haproxy has no server", || {
-        expect(host.try_run("curl -s -o /dev/null -w '%{http_code}' localhost:8080/name")?, "503")
+    wait_for(&cluster, "n2");
+    cluster.restart_first_agent(|cluster| {
+        check_throughout(Duration::from_secs(5), "haproxy keeps its server", || {
+            expect(responding_hosts(&cluster.machines[0], 8080)?, "n2")
+        });
     });
-    cluster.agents[0].ctl(&["tags", "-set", "web=passing"]).expect_success();
-    wait_for("n1");
+    wait_for(&cluster, "n2");
+}
+
+#[test]
+fn haproxy_falls_back_to_the_web_server_if_no_agent_is_healthy() {
+    let Some(cluster) = Cluster::start(&["haproxy", "curl", "python3"]) else { return };
+    let host = &cluster.machines[0];
+    host.serve_pages();
+    let defaults = "defaults\n mode http\n timeout connect 5s\n timeout client 5s\n timeout server 5s\n";
+    let recipe = examples("monitoring", "Health checks").concat().replace("10.0.0.1", "10.99.0.1");
+    host.write("etc/haproxy.cfg", &format!("{defaults}{recipe}"));
+    // The agent has no `http_addr`, so its check fails.
+    host.run("haproxy -q -D -f /etc/haproxy.cfg");
+    let responds = || expect(responding_hosts(host, 8080)?, "n1");
+    wait_until(soon(), "the web server responds", responds);
+    check_throughout(Duration::from_secs(3), "the web server responds", responds);
 }
 
 /// Returns the addresses and ports of the servers that haproxy uses.

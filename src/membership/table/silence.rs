@@ -1,0 +1,90 @@
+//! Methods of the membership table that track the silence of the other members (`contact.rs`).
+
+use super::Members;
+use crate::membership::contact::{Contact, Silence};
+use crate::membership::row::Row;
+use crate::model::{Moment, NodeName};
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+
+/// Number of probes in a row without any response after which this agent counts as isolated, although it still lists
+/// other members as alive.
+const MAX_SILENT_PROBES: u32 = 3;
+
+impl Members {
+    pub fn contact(&self) -> Contact {
+        let Some(silence) = &self.silence else { return Contact::Connected };
+        let lost = silence.reaped.len() + self.rows_failed_in_silence().take(2).count();
+        let peers = self.num_active().saturating_sub(1);
+        Contact::after_losing(lost + if lost > 0 || silence.probes >= MAX_SILENT_PROBES { peers } else { 0 })
+    }
+
+    fn rows_failed_in_silence(&self) -> impl Iterator<Item = &Row> {
+        let since = self.silence.as_ref().map_or(Moment::NEVER, |silence| silence.since);
+        self.failed_rows().rev().take_while(move |row| row.state_since >= since)
+    }
+
+    /// Records that another host has responded.
+    pub(in crate::membership) fn record_contact(&mut self) {
+        if self.silence.take().is_some() {
+            // The change log reads the contact with each change of a row.
+            self.change_local_row(|_| ());
+        }
+    }
+
+    /// Records that a stream was refused. Failed members get no probes, so only a reconnect can show that their hosts
+    /// are back. A refusal at any other address proves nothing about them: the name of a seed may lead to this host,
+    /// and a member that crashed earlier may be on this side of the cut.
+    pub(crate) fn record_refusal(&mut self, peer: SocketAddr) {
+        if peer.ip() != self.local_row().addr.ip()
+            && self.rows_failed_in_silence().any(|row| row.addr == peer)
+        {
+            self.record_contact();
+        }
+    }
+
+    /// Stops waiting for a member that was reaped during the silence, because the user has declared it gone.
+    pub(in crate::membership) fn give_up_reaped_member(&mut self, name: &NodeName) {
+        let was_awaited = self.silence.as_mut().is_some_and(|silence| silence.reaped.remove(name));
+        if was_awaited && self.contact() == Contact::Connected {
+            self.record_contact();
+        }
+    }
+
+    /// Records that a member that failed at this time is being reaped.
+    pub(in crate::membership) fn record_reaped_failure(&mut self, name: &NodeName, failed_at: Moment) {
+        if let Some(silence) = self.silence.as_mut().filter(|silence| failed_at >= silence.since) {
+            silence.reaped.insert(name.clone());
+        }
+    }
+
+    /// Records that nobody has responded since a probe was sent at the time `sent`.
+    pub(in crate::membership) fn record_silent_probe(&mut self, sent: Moment) {
+        let silence = self.silence.get_or_insert(Silence { since: sent, probes: 0, reaped: BTreeSet::new() });
+        silence.probes = silence.probes.saturating_add(1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::membership::tests::{S, TestMember, name};
+
+    #[test]
+    fn only_members_that_have_fallen_silent_count() {
+        let mut me = TestMember::with(&["a", "b", "c"]);
+        let addr = |me: &TestMember, member| me.members.row(name(member)).unwrap().addr;
+        me.dead("a", 1, "b");
+        me.now += S(10);
+        me.members.record_silent_probe(me.now);
+        assert_eq!(me.members.contact(), Contact::Connected);
+        me.dead("b", 1, "me");
+        assert_eq!(me.members.contact(), Contact::Isolated, "nobody has responded since b became a suspect");
+        me.members.record_refusal(addr(&me, "a"));
+        assert_eq!(me.members.contact(), Contact::Isolated, "a has failed earlier");
+        me.members.record_refusal(addr(&me, "b"));
+        assert_eq!(me.members.contact(), Contact::Connected);
+        (0..MAX_SILENT_PROBES).for_each(|_| me.members.record_silent_probe(me.now + S(1)));
+        assert_eq!(me.members.contact(), Contact::LostOnlyPeer);
+    }
+}
