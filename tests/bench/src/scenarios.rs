@@ -208,13 +208,18 @@ fn query(program: &Program, members: usize) -> Outcome<Vec<Figure>> {
     ])
 }
 
-/// Returns the time until all other agents list an agent as failed after `end` was called with it.
-fn time_to_detect(program: &Program, members: usize, end: fn(&mut Agent) -> io::Result<()>) -> Outcome<f64> {
+/// Returns the time until all other agents list `gone` agents as failed after `end` was called with them.
+fn time_to_detect(
+    program: &Program,
+    members: usize,
+    gone: usize,
+    end: fn(&mut Agent) -> io::Result<()>,
+) -> Outcome<f64> {
     let mut cluster = start_and_settle(program, members)?;
-    let last = members - 1;
+    let ended: Vec<usize> = (members - gone..members).collect();
     let start = Instant::now();
-    end(&mut cluster.agents[last])?;
-    cluster.wait("all other agents list the failed one", |count| count("failed") == Some(1), &[last])?;
+    cluster.agents[members - gone..].iter_mut().try_for_each(end)?;
+    cluster.wait("all other agents list the failed ones", |count| count("failed") == Some(gone), &ended)?;
     Ok(start.elapsed().as_secs_f64())
 }
 
@@ -222,11 +227,15 @@ fn fail(program: &Program, members: usize) -> Outcome<Vec<Figure>> {
     Ok(vec![
         (
             "killed agent: listed as failed by all members after (s)",
-            time_to_detect(program, members, Agent::kill)?,
+            time_to_detect(program, members, 1, Agent::kill)?,
         ),
         (
             "silent host: listed as failed by all members after (s)",
-            time_to_detect(program, members, Agent::pause)?,
+            time_to_detect(program, members, 1, Agent::pause)?,
+        ),
+        (
+            "4 silent hosts of 6: listed as failed by the others after (s)",
+            time_to_detect(program, 6, 4, Agent::pause)?,
         ),
     ])
 }
