@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 pub enum Contact {
     #[default]
     Connected,
-    /// The last other member has fallen silent. This agent cannot tell which of the two is cut off.
+    /// The last other member has fallen silent. Either it or this agent may be cut off.
     LostOnlyPeer,
     /// Several members have fallen silent, and none responds.
     Isolated,

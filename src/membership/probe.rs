@@ -436,7 +436,7 @@ impl Prober {
         let (was_healthy, is_roll_call) = (members.awareness.score() == 0, round.kind == ProbeKind::RollCall);
         members.awareness.apply_delta(if refused || is_roll_call { 0 } else { missing });
         let Some(row) = members.row(&round.node) else { return };
-        // If nobody responds to a roll call, this agent is probably the one that is cut off.
+        // If nobody responds to a roll call, this agent is probably cut off itself.
         if !row.is_active() || row.incarnation > round.incarnation || is_roll_call && !round.has_contact {
             return;
         }

@@ -180,7 +180,7 @@ impl NameVote {
             VoteStage::Collecting { asked, claimant, tally: VoteTally { voters, votes: BTreeMap::new() } };
     }
 
-    /// Schedules another vote after one that has decided nothing.
+    /// Schedules the repetition of a vote that has decided nothing.
     fn repeat_vote(&mut self, claimant: SocketAddr, members: &Members, now: Moment) {
         if self.undecided_since.is_none() {
             log_undecided(members, claimant);

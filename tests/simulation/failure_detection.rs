@@ -202,7 +202,7 @@ fn times_until_all_are_reported(n: usize, gone: usize, is_silent: bool) -> Vec<u
 #[test]
 fn hosts_that_fail_together_are_reported_almost_as_soon_as_one() {
     let mut late = Vec::new();
-    // A sole survivor that hears nobody may be cut off, so it waits for the maximum suspicion timeout.
+    // A sole survivor that gets no response may be cut off, so it waits for the maximum suspicion timeout.
     for (gone, n, silent) in [
         (2, 4, 8000),
         (3, 5, 8000),
