@@ -23,6 +23,8 @@ mod table;
 mod text;
 
 pub(crate) use text::wrap_words;
+use weezl::BitOrder;
+use weezl::decode::Decoder;
 
 /// Purpose of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,8 +42,8 @@ pub(crate) struct Topic {
     pub(crate) name: &'static str,
     /// Aliases of the topic: the names of earlier topics that were merged into it.
     pub(crate) others: &'static [&'static str],
-    /// Text in Markdown.
-    pub(crate) text: &'static str,
+    /// Text, as `scripts/compress_manual.rs` writes it.
+    compressed: &'static [u8],
 }
 
 macro_rules! topics {
@@ -51,7 +53,7 @@ macro_rules! topics {
             kind: TopicKind::$kind,
             name: $name,
             others: &[$($($other),+)?],
-            text: include_str!(concat!("manual/", $name, ".md")),
+            compressed: include_bytes!(concat!(env!("OUT_DIR"), "/", $name, ".lzw")),
         }),+];
     };
 }
@@ -85,15 +87,22 @@ impl Topic {
         self.name == word || self.others.contains(&word)
     }
 
+    /// Returns the text in Markdown.
+    pub(crate) fn text(&self) -> String {
+        let bytes = Decoder::new(BitOrder::Lsb, 8).decode(self.compressed);
+        String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned()
+    }
+
     /// Returns the description from the first line.
-    pub(crate) fn description(&self) -> &'static str {
-        let title = self.text.lines().next().unwrap_or_default();
-        title.split_once(": ").map_or("", |(_, about)| about)
+    pub(crate) fn description(&self) -> String {
+        let text = self.text();
+        let title = text.lines().next().unwrap_or_default();
+        title.split_once(": ").map_or("", |(_, about)| about).to_string()
     }
 
     /// Returns the topic as plain text, without a final line break.
     pub(crate) fn plain_text(&self) -> String {
-        plain::render(self.text)
+        plain::render(&self.text())
     }
 }
 

@@ -145,7 +145,7 @@ fn completions(
         (None, _) if ["", "help"].contains(&name) => {
             let owned = |(word, about): (&str, &str)| (word.to_string(), about.to_string());
             let commands = program.command_specs().map(|command| (command.name, command.synopsis)).map(owned);
-            let topics = program.topics.iter().map(|topic| (topic.name, topic.description())).map(owned);
+            let topics = program.topics.iter().map(|topic| (topic.name.to_string(), topic.description()));
             let others = [
                 ("help", "Explain a command or a topic of the manual"),
                 ("-help", "List the commands"),

@@ -99,7 +99,7 @@ pub(super) fn print_help(
     let sections = search_sections(topics, words);
     if !sections.is_empty() {
         let rows = sections.iter().take(MAX_SECTIONS);
-        let list = usage::format_name_table(rows.map(|row| (row.topic, row.heading.as_str())).collect());
+        let list = usage::format_name_table(rows.map(|row| (row.topic, row.heading.clone())).collect());
         return console.print_line(format!(
             "Sections of the manual that contain '{wanted}':\n\n{list}\nPrint a topic with '{program} help <topic>'."
         ));

@@ -89,7 +89,7 @@ fn render_page(page: &Page, program: Program) -> String {
         }
     }
     for topic in topics.split(' ').filter_map(|name| program.topics.iter().find(|topic| topic.name == name)) {
-        text += &format!("{}\n", topic.text);
+        text += &format!("{}\n", topic.text());
     }
     if *name == "serf-agent" {
         text += &format!("# METRICS\n\n{}\n\n", (program.metrics)().join("\n"));

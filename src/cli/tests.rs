@@ -105,7 +105,7 @@ fn help_alone_lists_commands_and_topics() {
     assert_eq!(ran.out, format!("{}\n{topics}", SERF.format_command_list()));
     for topic in manual::TOPICS {
         let listed =
-            |line: &str| line.trim_start().starts_with(topic.name) && line.ends_with(topic.description());
+            |line: &str| line.trim_start().starts_with(topic.name) && line.ends_with(&topic.description());
         assert!(topics.lines().any(|line| listed(line) && line.chars().count() <= 80), "{}", topic.name);
     }
     for arguments in [["help", "-h"], ["help", "--help"], ["-h", "help"]] {
@@ -389,7 +389,8 @@ proptest! {
 /// Returns the first cells of the table with these headings.
 fn first_cells(topic: &str, head: &str) -> Vec<String> {
     let topic = manual::TOPICS.iter().find(|t| t.name == topic).expect("a topic");
-    let rows = topic.text.lines().skip_while(|line| *line != head).take_while(|line| line.starts_with('|'));
+    let text = topic.text();
+    let rows = text.lines().skip_while(|line| *line != head).take_while(|line| line.starts_with('|'));
     rows.skip(2).filter_map(|row| row.split('`').nth(1)).map(str::to_string).collect()
 }
 

@@ -36,7 +36,7 @@ pub(super) fn format_command_list<'a>(
     has_manual: bool,
     commands: impl IntoIterator<Item = &'a CommandSpec>,
 ) -> String {
-    let commands = commands.into_iter().map(|command| (command.name, command.synopsis)).collect();
+    let commands = commands.into_iter().map(|command| (command.name, command.synopsis.into())).collect();
     let mut usage = format!("Usage: {program} [--version] [--help] <command> [<args>]");
     if has_manual {
         let _ = write!(usage, "\nManual: {program} help");
@@ -45,7 +45,7 @@ pub(super) fn format_command_list<'a>(
 }
 
 /// Formats names and their descriptions in two columns.
-pub(super) fn format_name_table(names: Vec<(&str, &str)>) -> String {
+pub(super) fn format_name_table(names: Vec<(&str, String)>) -> String {
     let width = names.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
     names.iter().map(|(name, about)| format!("    {name:width$}    {about}\n")).collect()
 }

@@ -45,10 +45,10 @@ pub(crate) fn search_sections(topics: &[Topic], words: &[String]) -> Vec<Section
 /// Splits a topic into its sections, each with its text in lower case.
 fn split_sections(topic: &Topic) -> Vec<(Section, String)> {
     let mut sections: Vec<(Section, String)> = Vec::new();
-    for block in parse_blocks(topic.text) {
+    for block in parse_blocks(&topic.text()) {
         let text = match block {
             Block::Heading(level, text) => {
-                let heading = if level == 1 { topic.description().to_string() } else { plain_text(&text) };
+                let heading = if level == 1 { topic.description() } else { plain_text(&text) };
                 sections.push((Section { topic: topic.name, heading, score: (0, 0) }, String::new()));
                 continue;
             }

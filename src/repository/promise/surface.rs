@@ -148,7 +148,9 @@ fn environment_variables_are_compatible() {
             word.contains('_')
                 && word.len() > 1
                 && word.bytes().all(|b| b.is_ascii_uppercase() || b == b'_')
+                // Cargo sets these for the compiler.
                 && !word.starts_with("CARGO")
+                && *word != "OUT_DIR"
         };
         found.extend(code.split('"').filter(is_variable).map(str::to_string));
     }
