@@ -42,3 +42,4 @@ mod tests;
 pub(crate) use handlers::{KEEPER_FLAG, run_keeper};
 pub(crate) use process::run;
 pub(crate) use start::check_config;
+pub(crate) use terminal::message_start;

@@ -52,7 +52,7 @@ pub use commands::{AgentRequest, Request};
 pub(crate) use commands::{Call, Command, markdown_table};
 #[cfg_attr(not(internals), doc(hidden))]
 pub use connection::Connection;
-pub(crate) use connection::Phase;
+pub(crate) use connection::{ClientUser, Phase};
 pub(crate) use member_list::{ListBudget, MemberList};
 #[cfg_attr(not(internals), doc(hidden))]
 pub use {crate::wire::frame, call_id::CallId};

@@ -3,12 +3,14 @@
 #![allow(clippy::disallowed_methods, reason = "this layer does I/O")]
 
 pub(crate) mod acceptor;
+pub(crate) mod accounts;
 pub(crate) mod atomic_file;
 pub(crate) mod children;
 pub(crate) mod clock;
 pub(crate) mod netlink;
 pub(crate) mod service;
 pub(crate) mod shell;
+pub(crate) mod socket_owner;
 pub(crate) mod sockets;
 pub(crate) mod thread;
 

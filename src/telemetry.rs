@@ -27,5 +27,6 @@ pub use syslog::Facility;
 pub use timestamps::format_rfc3339;
 pub(crate) use timestamps::http_date;
 pub use writer::Format;
+pub(crate) use writer::{is_journal, journal_prefix};
 #[cfg(test)]
 pub(crate) use {lines::MAX_RECENT_BYTES, logger::MAX_QUEUE_BYTES};

@@ -9,16 +9,17 @@ use std::process::ExitCode;
 ///
 /// Warnings and errors begin with `==>`, like the other start messages of an agent.
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
+    let [warn, error] = [log::Level::Warn, log::Level::Error].map(crate::daemon::message_start);
     let (config, warnings) =
-        AgentConfig::load(flags, false).map_err(|e| Failure::Message(format!("==> {e}")))?;
+        AgentConfig::load(flags, false).map_err(|e| Failure::Message(format!("{error}{e}")))?;
     for warning in warnings {
-        console.print_line(format!("==> {}", sanitize_message(&warning)))?;
+        console.print_line(format!("{warn}{}", sanitize_message(&warning)))?;
     }
     if flags.is_enabled(&CHECK_CONFIG) {
         let mut warnings = Vec::new();
         let result = crate::daemon::check_config(&config, |warning| warnings.push(warning));
-        result.map_err(|e| Failure::Message(format!("==> {e}")))?;
-        warnings.iter().try_for_each(|warning| console.print_line(format!("==> Warning: {warning}")))?;
+        result.map_err(|e| Failure::Message(format!("{error}{e}")))?;
+        warnings.iter().try_for_each(|warning| console.print_line(format!("{warn}Warning: {warning}")))?;
         if flags.num_given() == 1 {
             console.print_error_line("No file was checked. Add -config-dir or -config-file to check one.");
         }

@@ -67,7 +67,7 @@ pub(super) fn connect_to(agent: &ClientConfig) -> Result<Client, Failure> {
 }
 
 /// Returns whether the connection failed because no process listens at the address.
-fn has_no_listener(error: &ClientError) -> bool {
+pub(super) fn has_no_listener(error: &ClientError) -> bool {
     use std::io::ErrorKind::{ConnectionRefused, NotFound};
     matches!(error, ClientError::Connect { error, .. } if [ConnectionRefused, NotFound].contains(&error.kind()))
 }

@@ -4,14 +4,15 @@ use super::addresses::RpcAddress;
 use super::checks::read_checks;
 use super::cross_checks::{
     MdnsConfig, read_advertise_addr, read_dns_ttl, read_join_addresses, read_mdns_config, read_node_name,
-    read_protocol_version, read_rpc_addr, read_snapshot_path, read_syslog_facility, read_tags,
+    read_protocol_version, read_rpc_addr, read_rpc_users, read_snapshot_path, read_syslog_facility,
+    read_tags,
 };
 use super::encryption::{KeySource, key_from_environment, read_key_source};
 use super::files;
 use super::flags::Flags;
 use super::handlers::EventScript;
 use super::leader::read_elections;
-use super::options::{OptionSpec, setting_spec};
+use super::options::{CHECK_CONFIG, OptionSpec, setting_spec};
 use super::raw::{RawConfig, Value, ValueSource};
 use super::reading::Setting;
 use crate::dns::Domain;
@@ -19,6 +20,7 @@ use crate::membership::Profile;
 use crate::messaging::event_filter::EventFilter;
 use crate::model::{Label, NodeName, Tags, Text};
 use crate::scripts::{Check, ElectionConfig};
+use crate::system::service::{CONFIG_FOLDER, unreadable_file_warnings};
 use crate::system::shell::SHELL;
 use crate::telemetry::{Facility, Format};
 use log::LevelFilter;
@@ -96,6 +98,8 @@ agent_config! {
         rpc_addr: RpcAddress = read_rpc_addr(raw)?;
         /// Auth key that RPC clients must send. There is no flag for it, because flags are visible in the process list.
         rpc_auth: Option<String>;
+        /// Local users and groups that may command the agent, besides root and its own user. `None` allows everybody.
+        rpc_users: Option<Vec<String>> = read_rpc_users(raw)?;
         /// Encryption keys for gossip.
         keys as "encrypt_key": KeySource = read_key_source(raw)?;
         /// Whether unencrypted gossip is rejected. Only used with encryption keys.
@@ -106,7 +110,7 @@ agent_config! {
         label: Label;
         /// Tags of this member. Their encoded size fits into an `Alive` message.
         tags: Tags = read_tags(raw)?;
-        /// File that stores tags that were changed at run time. Cannot be combined with configured tags.
+        /// File that stores tags that were changed at run time.
         tags_file: Option<PathBuf>;
         /// Set of protocol timings for a type of network.
         profile: Profile;
@@ -238,7 +242,41 @@ impl AgentConfig {
         if runs_scripts && !Path::new(SHELL).exists() {
             warnings.push(format!("Warning: event handlers and checks need {SHELL}, which does not exist"));
         }
+        if !is_reload {
+            warnings.extend(config.access_warnings());
+        }
+        // Files elsewhere are probably not meant for the service.
+        if flags.is_enabled(&CHECK_CONFIG) && raw.files.iter().any(|file| file.starts_with(CONFIG_FOLDER)) {
+            let keyring = if let KeySource::File(path) = &config.keys { Some(path.clone()) } else { None };
+            raw.files.extend(
+                [keyring, config.tags_file.clone(), config.snapshot_path.clone()].into_iter().flatten(),
+            );
+            warnings
+                .extend(unreadable_file_warnings(&raw.files).iter().map(|text| format!("Warning: {text}")));
+        }
         Ok((config, warnings))
+    }
+
+    /// Returns warnings if other users or hosts can read the key or run the handlers.
+    fn access_warnings(&self) -> impl Iterator<Item = String> {
+        let (has_key, has_handlers) = (self.keys != KeySource::None, !self.event_handlers.is_empty());
+        let is_open = self.rpc_users.is_none()
+            && self.rpc_auth.is_none()
+            && matches!(self.rpc_addr, RpcAddress::Tcp(_));
+        let warnings = [
+            (
+                is_open && (has_key || has_handlers),
+                "every user of this host can command the cluster; set \"rpc_users\": []",
+            ),
+            (
+                has_handlers && !has_key && !self.bind.ip().is_loopback(),
+                "every host that reaches this agent can run its event handlers; set a key",
+            ),
+        ];
+        warnings
+            .into_iter()
+            .filter(|(applies, _)| *applies)
+            .map(|(_, text)| format!("Warning: {text} (see 'serf help security')"))
     }
 
     /// Builds the configuration of an embedded member from the given settings and the defaults, without reading files

@@ -6,6 +6,7 @@ use super::options::{OptionSpec, setting_spec};
 use super::raw::{RawConfig, Value, ValueSource, invalid_value_message};
 use super::reading::Setting;
 use crate::model::{MAX_STRICT_NAME_LEN, NodeName, SeedAddress, Tags, TagsError, Versions, format_duration};
+use crate::system::accounts::Accounts;
 use crate::telemetry::Facility;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -79,6 +80,21 @@ pub(super) fn read_rpc_addr(raw: &RawConfig) -> Result<RpcAddress, String> {
     address.map_err(|problem| raw.value_source("rpc_addr").error_message(problem))
 }
 
+/// Returns the users and groups that may command the agent, or `None` if all may. An unknown name causes only a
+/// warning, so that deleting a user does not keep the agent from starting.
+pub(super) fn read_rpc_users(raw: &mut RawConfig) -> Result<Option<Vec<String>>, String> {
+    const ROW: &OptionSpec = setting_spec("rpc_users");
+    let names: Vec<String> = Vec::read(raw, ROW)?;
+    let accounts = if names.is_empty() { Accounts::default() } else { Accounts::read() };
+    for name in names.iter().filter(|name| accounts.includes(name, 0).is_none()) {
+        let file = if name.starts_with('@') { "/etc/group" } else { "/etc/passwd" };
+        raw.warnings.push(format!(
+            "Warning: rpc_users: '{name}' is not in {file}; correct it, or list users by number"
+        ));
+    }
+    Ok(Some(names).filter(|names| !names.is_empty() || raw.empty_values.contains_key(ROW.key())))
+}
+
 /// Collects the tags from files and flags. The deprecated setting `role` takes precedence over the tag `role`.
 pub(super) fn read_tags(raw: &mut RawConfig) -> Result<Tags, String> {
     let mut tags = Tags::default();
@@ -94,9 +110,6 @@ pub(super) fn read_tags(raw: &mut RawConfig) -> Result<Tags, String> {
         source = raw.value_source("role");
         raw.warnings.push("Deprecation warning: 'Role' has been replaced with 'Tags'".to_string());
         tags.0.insert("role".into(), role);
-    }
-    if raw.text_or_default(const { setting_spec("tags_file") }).is_some() && !tags.0.is_empty() {
-        return Err(source.error_message("Tags config not allowed while using tag files"));
     }
     tags.encode().map_err(|e| tags_error(&source, &e))?;
     Ok(tags)

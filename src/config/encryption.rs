@@ -74,6 +74,7 @@ fn parse_configured_key(text: &str, source: &ValueSource) -> Result<Key, String>
 
 fn read_key_file(path: &Path, raw: &mut RawConfig) -> Result<Key, String> {
     let file = TextFile::read(path, FileKind::Key, raw.is_reload)?;
+    raw.files.push(path.into());
     raw.warnings.extend(file.world_readable_warning("the key"));
     let text = Zeroizing::new(decode_utf8_lossy(&file.text).into_owned());
     parse_key(text.trim()).map_err(|what| {

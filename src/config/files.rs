@@ -60,6 +60,7 @@ fn list_json_files(directory: &Path) -> Result<Vec<PathBuf>, String> {
 
 fn read_config_file(path: &Path, raw: &mut RawConfig) -> Result<(), String> {
     let file = TextFile::read(path, FileKind::Settings, raw.is_reload)?;
+    raw.files.push(path.into());
     let secret = json::read_settings(path, &file.text, raw).map_err(|problem| file.error_message(problem))?;
     raw.warnings.extend(secret.and_then(|key| file.world_readable_warning(&format!("'{key}'"))));
     Ok(())

@@ -176,7 +176,11 @@ impl<'a> JsonReader<'a, '_> {
                 (text, TEXT)
             }
             (Syntax::Text, true) if json.starts_with('[') => {
-                for (i, item) in self.parse_slice::<Vec<&'a RawValue>>(json)?.into_iter().enumerate() {
+                let items: Vec<&'a RawValue> = self.parse_slice(json)?;
+                if items.is_empty() {
+                    self.raw.empty_values.insert(key, ValueSource::Default);
+                }
+                for (i, item) in items.into_iter().enumerate() {
                     let text = self.parse_text(item)?;
                     let text =
                         text.ok_or_else(|| self.type_error(format!("{key}[{i}]"), item, false, TEXT))?;

@@ -20,6 +20,8 @@ pub struct RawConfig {
     settings: BTreeMap<&'static str, Vec<Value>>,
     /// Settings that were given an empty or zero value, which counts as not set, with the source of each value.
     pub(super) empty_values: BTreeMap<&'static str, ValueSource>,
+    /// Files that have been read.
+    pub(super) files: Vec<std::path::PathBuf>,
     /// Warnings about the configuration, one line each.
     pub(super) warnings: Vec<String>,
 }

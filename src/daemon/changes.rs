@@ -18,15 +18,9 @@ use std::time::Duration;
 
 impl Daemon {
     /// Reloads the configuration after a SIGHUP. If the configuration contains an error, nothing changes.
-    pub(super) fn reload(&mut self) {
+    pub(super) fn reload(&mut self) -> Result<(), String> {
         print_line(&self.logger, "Reloading configuration...");
-        let refuse = |why: String| {
-            log::error!(target: "agent", "Failed to reload configuration, nothing has changed: {why}");
-        };
-        let (new, warnings) = match AgentConfig::load(&self.flags, true) {
-            Ok(loaded) => loaded,
-            Err(why) => return refuse(why.to_string()),
-        };
+        let (new, warnings) = AgentConfig::load(&self.flags, true).map_err(|why| why.to_string())?;
         // Refuse a mistyped address. Otherwise, each reloaded host would drop the addresses that work.
         for election in &new.leader {
             let is_changed = self
@@ -37,31 +31,25 @@ impl Daemon {
             if let Some(ip) =
                 election.address.as_deref().filter(|_| is_changed).and_then(find_misplaced_address)
             {
-                return refuse(format!(
+                return Err(format!(
                     "no interface is in the network of the floating address {ip}; correct it, or set \"interface\""
                 ));
             }
         }
-        let tags = match self.tags.with_config(new.tags.clone(), new.check_and_election_tags(), log_warning) {
-            Ok(tags) => tags,
-            Err(why) => return refuse(why),
-        };
+        let tags = self.tags.with_config(new.tags.clone(), new.check_and_election_tags(), log_warning)?;
         for warning in warnings {
             log::warn!(target: "agent", "{warning}");
         }
-        if tags.effective_tags() != self.tags.effective_tags()
-            && let Err(why) = self.handle.set_tags(tags.effective_tags())
-        {
-            return refuse(why.to_string());
+        if tags.effective_tags() != self.tags.effective_tags() {
+            self.handle.set_tags(tags.effective_tags()).map_err(|why| why.to_string())?;
         }
         self.tags = tags;
         let changes = self.config.reload(new);
         if changes.is_applied("log_level") {
             self.logger.set_level(self.config.log_level);
         }
-        if changes.is_applied("rpc_auth") {
-            self.services.set_auth_key(self.config.rpc_auth.clone().unwrap_or_default());
-        }
+        // The members of a group may have changed, even if the settings have not.
+        self.services.set_access(&self.config);
         self.configure_scripts();
         if changes.is_applied("event_handlers") {
             self.services.rpc.sender.send(RpcMessage::Handlers(scripts_by_filter(&self.config)));
@@ -74,6 +62,7 @@ impl Daemon {
         if !changes.at_restart.is_empty() {
             log::warn!(target: "agent", "These settings changed and take effect after a restart: {}", format_setting_names(&changes.at_restart));
         }
+        Ok(())
     }
 
     /// Changes this member's tags at the request of an RPC client. The new tags are announced even if the tags file

@@ -224,7 +224,11 @@ impl Daemon {
     /// Reloads the configuration, and notifies the service manager when the reload begins and ends.
     fn reload_and_notify(&mut self) {
         self.notifier.notify_reloading();
-        self.reload();
+        let result = self.reload();
+        if let Err(why) = &result {
+            log::error!(target: "agent", "Failed to reload configuration, nothing has changed: {why}");
+        }
+        self.notifier.report_reload(result.is_ok());
         self.notifier.notify_ready();
     }
 }

@@ -2,11 +2,12 @@
 //!
 //! With systemd (`Type=notify`), the environment variable `NOTIFY_SOCKET` names a socket for the sd_notify protocol,
 //! and `WATCHDOG_USEC` may enable a watchdog. With s6 or dinit, `SERF_READY_FD` contains the number of a file
-//! descriptor. If none of these variables is set, nothing is sent.
+//! descriptor. `SERF_RELOAD_FILE` names a file for the result of each reload, because a signal has no reply. If none of
+//! these variables is set, nothing is sent.
 
 use crate::agent::Watchdog;
 use rustix::time::{ClockId, clock_gettime};
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::ffi::OsStrExt;
@@ -23,6 +24,7 @@ pub(crate) struct Notifier {
     socket: Option<(UnixDatagram, SocketAddr)>,
     /// File descriptor from `SERF_READY_FD`. Once the agent is ready, it writes a newline to this descriptor.
     ready: Option<File>,
+    reload_file: Option<OsString>,
 }
 
 impl Notifier {
@@ -30,7 +32,8 @@ impl Notifier {
     /// `@` is an abstract name, all others are paths.
     pub(crate) fn from_environment() -> Notifier {
         let notifier = open_from_env("NOTIFY_SOCKET", Notifier::new).unwrap_or_default();
-        Notifier { ready: open_from_env("SERF_READY_FD", open_inherited_fd), ..notifier }
+        let reload_file = std::env::var_os("SERF_RELOAD_FILE");
+        Notifier { ready: open_from_env("SERF_READY_FD", open_inherited_fd), reload_file, ..notifier }
     }
 
     fn new(name: &OsStr) -> io::Result<Notifier> {
@@ -41,7 +44,7 @@ impl Notifier {
         };
         let socket = UnixDatagram::unbound()?;
         socket.set_nonblocking(true)?;
-        Ok(Notifier { socket: Some((socket, addr)), ready: None })
+        Ok(Notifier { socket: Some((socket, addr)), ..Notifier::default() })
     }
 
     /// Notifies the service manager that the agent is ready, at the start or after a reload.
@@ -50,6 +53,14 @@ impl Notifier {
         if let Some(mut ready) = self.ready.take()
             && let Err(e) = ready.write_all(b"\n")
         {
+            log::warn!(target: "agent", "Failed to notify the service manager: {e}");
+        }
+    }
+
+    /// Writes the result of a reload to the file for which `ExecReload` in `serf.service` waits.
+    pub(crate) fn report_reload(&self, is_applied: bool) {
+        let Some(path) = &self.reload_file else { return };
+        if let Err(e) = std::fs::write(path, if is_applied { "applied\n" } else { "refused\n" }) {
             log::warn!(target: "agent", "Failed to notify the service manager: {e}");
         }
     }

@@ -6,7 +6,7 @@ use super::start::start;
 use super::terminal::{print_error, print_line};
 use crate::config::{AgentConfig, Flags};
 use crate::system::{thread, with_context};
-use crate::telemetry::{LogOptions, Logger};
+use crate::telemetry::{LogOptions, Logger, is_journal};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -19,6 +19,7 @@ pub(crate) fn run(config: AgentConfig, flags: Flags) -> ExitCode {
     abort_on_panic();
     ignore_unused_signals();
     let options = LogOptions {
+        is_journal: is_journal(),
         level: config.log_level,
         format: config.log_format,
         directives: std::env::var("SERF_LOG").ok(),

@@ -76,9 +76,9 @@ impl RequestExecutor for AgentExecutor {
                 let members = self.handle.matching_members(|member| filter.matches(member));
                 Some(RpcReply::from_member_list(MemberList::new(members, self.handle.now(), &self.lists)))
             }
-            AgentRequest::Stats => {
+            AgentRequest::Stats { may_command } => {
                 self.stats_source.update_process_gauges(self.handle.now());
-                Some(self.stats_source.collect_stats(&self.handle).into())
+                Some(self.stats_source.collect_stats(&self.handle, may_command).into())
             }
             AgentRequest::Coordinate(node) => {
                 let coordinate = self.handle.members().coordinate(&node).copied();

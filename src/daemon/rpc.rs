@@ -10,6 +10,7 @@ pub(super) mod actor;
 pub(super) mod channels;
 mod session;
 mod socket;
+mod users;
 
 pub(crate) use actor::RequestExecutor;
 pub(crate) use channels::{RpcMessage, RpcSender};
@@ -32,6 +33,8 @@ pub(crate) struct RpcServer {
     poll: Poll,
     listener: Listener,
     auth_key: String,
+    /// Value of `rpc_users`.
+    pub(crate) users: Option<Vec<String>>,
     sender: RpcSender,
     receiver: RpcReceiver,
 }
@@ -53,10 +56,11 @@ impl RpcServer {
         {
             log::warn!(
                 target: "agent.ipc",
-                "RPC listens on {addr}, beyond loopback, without rpc_auth: anyone who reaches it controls this agent"
+                "RPC listens on {addr}, beyond loopback, without rpc_auth: anyone who reaches it controls this agent, \
+                 or with rpc_users, reads the members"
             );
         }
-        Ok(RpcServer { poll, listener, auth_key, sender, receiver })
+        Ok(RpcServer { poll, listener, auth_key, users: None, sender, receiver })
     }
 
     /// Returns the sender for replies, events and log lines.
@@ -71,8 +75,9 @@ impl RpcServer {
         executor: Box<dyn RequestExecutor>,
         clock: Clock,
     ) -> Result<Service<RpcSender>, String> {
-        let RpcServer { poll, listener, auth_key, sender, receiver } = self;
-        let actor = RpcActor::new(poll, listener, sender.clone(), receiver, auth_key, executor, clock);
+        let RpcServer { poll, listener, auth_key, users, sender, receiver } = self;
+        let mut actor = RpcActor::new(poll, listener, sender.clone(), receiver, auth_key, executor, clock);
+        actor.users.allowed = users;
         let waker = sender.clone();
         let thread = Thread::spawn(move || actor, move || waker.wake()).map_err(format_start_error)?;
         Ok(Service { sender, thread })

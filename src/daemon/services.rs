@@ -57,8 +57,9 @@ impl Services {
         let dns =
             dns::spawn(config, has_seeds, handle.clone()).map_err(with_context("Failed to start DNS"))?;
 
-        let server = RpcServer::bind(&config.rpc_addr, config.rpc_auth.clone().unwrap_or_default())
+        let mut server = RpcServer::bind(&config.rpc_addr, config.rpc_auth.clone().unwrap_or_default())
             .map_err(with_context("Error starting RPC listener"))?;
+        server.users.clone_from(&config.rpc_users);
         print_line(logger, "Starting Serf agent RPC...");
         let executor = AgentExecutor {
             handle: handle.clone(),
@@ -93,12 +94,13 @@ impl Services {
         }
     }
 
-    /// Changes the auth key for new RPC connections and for HTTP requests.
-    pub(super) fn set_auth_key(&self, auth_key: String) {
+    /// Applies `rpc_auth` and `rpc_users`.
+    pub(super) fn set_access(&self, config: &AgentConfig) {
+        let auth_key = config.rpc_auth.clone().unwrap_or_default();
         if let Some(http) = &self.http {
             http.set_auth_key(auth_key.clone());
         }
-        self.rpc.sender.send(RpcMessage::AuthKey(auth_key));
+        self.rpc.sender.send(RpcMessage::Access { auth_key, users: config.rpc_users.clone() });
     }
 
     /// Sets whether `/healthz` reports that the agent is ready.

@@ -37,8 +37,10 @@ pub(super) fn log_warning(warning: String) {
 
 fn restore_tags(config: &AgentConfig, mut warn: impl FnMut(String)) -> io::Result<OwnTags> {
     let stored = config.tags_file.as_ref().map(|path| read_tags_file(path, &mut warn)).transpose()?;
-    let tags = OwnTags::new(config.tags.clone(), stored.unwrap_or_default());
-    tags.with_config(config.tags.clone(), config.check_and_election_tags(), warn).map_err(io::Error::other)
+    let tags = OwnTags::new(config.tags.clone(), stored);
+    let place = config.tags_file.as_ref().map(|path| format!(" (with the tags in '{}')", path.display()));
+    tags.with_config(config.tags.clone(), config.check_and_election_tags(), warn)
+        .map_err(|why| io::Error::other(why + &place.unwrap_or_default()))
 }
 
 /// Starts the member and the other threads of the daemon.

@@ -61,16 +61,19 @@ impl StatsSource {
         }
     }
 
-    /// Returns the statistics. Call [`StatsSource::update_process_gauges`] first.
-    pub(super) fn collect_stats(&self, handle: &Handle) -> StatsWriter {
+    /// Returns the statistics. Call [`StatsSource::update_process_gauges`] first. `may_command` describes the client,
+    /// and is `None` without `rpc_users`.
+    pub(super) fn collect_stats(&self, handle: &Handle, may_command: Option<bool>) -> StatsWriter {
+        let hides_scripts = may_command == Some(false);
+        let shown = |text: &str| if hides_scripts { "(hidden; see rpc_users)" } else { text }.to_string();
         let (members, mut out) = (&*handle.members(), StatsWriter::default());
         out.add_text("name", members.local_name().as_bytes());
         out.end_group("agent");
         self.write_runtime_stats(&mut out);
-        self.write_serf_stats(members, handle, &mut out);
+        self.write_serf_stats(members, handle, may_command.is_some(), &mut out);
         members.local_row().meta.tags().0.iter().for_each(|(key, value)| out.add_text(key, value));
         out.end_group("tags");
-        self.handlers.iter().for_each(|(filter, script)| out.add_text(filter, script));
+        self.handlers.iter().for_each(|(filter, script)| out.add_text(filter, shown(script)));
         out.end_group("event_handlers");
         write_native_stats(members, handle, &mut out);
         write_counters(&mut out);
@@ -82,7 +85,10 @@ impl StatsSource {
             );
         }
         out.end_group("probe_trouble");
-        self.checks.check_descriptions().iter().for_each(|(name, text)| out.add_text(name, text));
+        self.checks
+            .check_descriptions()
+            .iter()
+            .for_each(|(name, text)| out.add_text(name, shown(&text.to_lossy())));
         out.end_group_unless_empty("checks");
         write_election_stats(members, handle, &mut out);
         out
@@ -100,7 +106,13 @@ impl StatsSource {
         out.end_group("runtime");
     }
 
-    fn write_serf_stats(&self, members: &Members, handle: &Handle, out: &mut StatsWriter) {
+    fn write_serf_stats(
+        &self,
+        members: &Members,
+        handle: &Handle,
+        has_rpc_users: bool,
+        out: &mut StatsWriter,
+    ) {
         let ([event_time, query_time], gauges) = (handle.lamport_times(), handle.gauges());
         out.add_formatted("members", members.len());
         out.add_formatted("failed", members.num_failed());
@@ -108,6 +120,7 @@ impl StatsSource {
         out.add_formatted("health_score", members.awareness().score());
         out.add_formatted("contact", members.contact().as_str());
         out.add_formatted("has_joined", members.has_joined);
+        out.add_formatted("has_rpc_users", has_rpc_users);
         out.add_formatted("has_seeds", self.has_seeds);
         out.add_formatted("uptime", handle.now().since(members.local_row().known_since).as_secs());
         out.add_formatted("member_time", members.lamport_time());
@@ -197,8 +210,9 @@ mod tests {
         let config = AgentConfig::from_settings([("bind", vec!["127.0.0.1:0".into()])]).unwrap();
         let member =
             PreparedMember::new(&config, config.tags.clone(), None, Sockets::open(&config).unwrap()).unwrap();
-        let encoded =
-            StatsSource::new(&config, false, ScriptStatus::default()).collect_stats(member.handle()).finish();
+        let encoded = StatsSource::new(&config, false, ScriptStatus::default())
+            .collect_stats(member.handle(), None)
+            .finish();
         let mut stats: Stats = decode(&encoded).unwrap();
         // The names of counters are checked together with the metrics.
         stats.remove("counters");

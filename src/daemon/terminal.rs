@@ -4,7 +4,8 @@
 use crate::agent::Endpoints;
 use crate::config::sanitize_message;
 use crate::config::{AgentConfig, KeySource};
-use crate::telemetry::Logger;
+use crate::telemetry::{Logger, is_journal, journal_prefix};
+use log::Level;
 use std::io::{self, Write};
 
 /// Prints a line that starts with `==>`, as HashiCorp's Serf does.
@@ -41,10 +42,16 @@ pub(crate) fn print_banner(config: &AgentConfig, endpoints: &Endpoints, logger: 
     }
 }
 
+/// Returns the start of a warning or an error that is not a log line.
+pub(crate) fn message_start(level: Level) -> String {
+    format!("{}==> ", if is_journal() { journal_prefix(level) } else { "" })
+}
+
 /// Prints an error message as the last line of standard error before the agent exits, because an operator looks there
 /// first. Only the main thread may call this function.
 pub(crate) fn print_error(line: &str) {
     // The line is written with a single call, because the logger uses standard error, too. Errors are ignored,
     // because standard error may be closed.
-    let _ = io::stderr().write_all(format!("==> {}\n", sanitize_message(line)).as_bytes());
+    let _ = io::stderr()
+        .write_all(format!("{}{}\n", message_start(Level::Error), sanitize_message(line)).as_bytes());
 }

@@ -8,7 +8,8 @@
 //!
 //! 1. Add the records of its call and its reply to the file of `record/` that fits the subject.
 //! 2. Add its row here, and a variant to [`AgentRequest`].
-//! 3. In `connection/requests.rs`, convert the call into the [`AgentRequest`].
+//! 3. In `connection/requests.rs`, convert the call into the [`AgentRequest`]. Only `rpc_users` may send the command,
+//!    unless you list it in `connection/access.rs`.
 //! 4. Execute the request in `daemon/requests.rs`, with the handle of the member. If this takes longer, reply later
 //!    with `RpcSender::reply` and the `call_id` of the request.
 //! 5. For a command of the program, add a file to `cli/` that uses `Client::call`, a row in `cli.rs`, and the flags
@@ -213,7 +214,10 @@ pub enum Request {
 pub enum AgentRequest {
     /// List the members that match the filter.
     Members(MemberFilter),
-    Stats,
+    Stats {
+        /// Right of the client, or `None` without `rpc_users`.
+        may_command: Option<bool>,
+    },
     /// Return the coordinate of the member with this name.
     Coordinate(Text),
     ForceLeave(ForceLeaveCall),

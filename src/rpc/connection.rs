@@ -14,10 +14,12 @@
 //! | --- | --- |
 //! | `state` | the state of the connection, replies, errors, timeouts and closing |
 //! | `requests` | decoding of requests, and execution of requests that need no agent |
+//! | `access` | the rights of users |
 //! | `streams` | streamed records: events, query responses, log lines |
 //! | `runs` | runs and their records |
 //! | `limits` | all limits |
 
+mod access;
 pub(crate) mod limits;
 mod requests;
 mod runs;
@@ -25,7 +27,7 @@ mod state;
 mod streams;
 
 pub use state::Connection;
-pub(crate) use state::Phase;
+pub(crate) use state::{ClientUser, Phase};
 
 #[cfg(test)]
 mod tests;

@@ -24,8 +24,8 @@ pub struct RunRequest {
 }
 
 impl RunRequest {
-    /// Validates a `run` request.
-    pub(super) fn new(call: RunCall) -> Result<RunRequest, String> {
+    /// Validates a `run` request of this user.
+    pub(super) fn new(call: RunCall, user: Option<Text>) -> Result<RunRequest, String> {
         if call.name.is_empty() || call.name.starts_with("_serf_") || call.name.as_bytes().contains(&0) {
             return Err(format!("{:?} cannot be the name of a handler", call.name));
         }
@@ -59,6 +59,7 @@ impl RunRequest {
             ..MembersFilteredCall::default()
         })?;
         let params = RunParams {
+            user,
             name: call.name,
             payload: call.payload,
             targets: Vec::new(),

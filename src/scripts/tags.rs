@@ -1,7 +1,7 @@
 //! This member's tags, which come from the configuration and from changes at run time.
 //!
-//! The changes are stored separately, so that a reload of the configuration does not revert them. If a tags file is
-//! configured, the configuration contains no tags, and the file contains the result of all changes.
+//! The changes are stored separately, so that a reload of the configuration does not revert them. The tags file
+//! contains the tags that were set. A configured tag that was deleted returns at the next start.
 //!
 //! The results of health checks and the roles in elections are tags, too, but they are not written to the file. An
 //! operator can set such a tag to `maintenance`. Until the operator deletes it, this value hides the result of the
@@ -22,6 +22,8 @@ pub struct OwnTags {
     configured: Tags,
     set: BTreeMap<Text, Text>,
     deleted: BTreeSet<Text>,
+    /// Whether `set` is stored in a tags file.
+    is_stored: bool,
     /// Results of the configured health checks, and this member's roles in elections, by tag name. The value is `None`
     /// if a check has no result yet.
     results: BTreeMap<Text, Option<Text>>,
@@ -35,9 +37,14 @@ fn is_leader_role(result: &Text) -> bool {
 }
 
 impl OwnTags {
-    /// Creates the initial tags from those of the configuration and those of the tags file.
-    pub fn new(configured: Tags, stored: BTreeMap<Text, Text>) -> OwnTags {
-        OwnTags { configured, set: stored, ..OwnTags::default() }
+    /// Creates the initial tags from those of the configuration and those of the tags file, if there is one.
+    pub fn new(configured: Tags, stored: Option<BTreeMap<Text, Text>>) -> OwnTags {
+        OwnTags {
+            configured,
+            is_stored: stored.is_some(),
+            set: stored.unwrap_or_default(),
+            ..OwnTags::default()
+        }
     }
 
     /// Returns the tags that are announced to the cluster.
@@ -77,7 +84,14 @@ impl OwnTags {
     /// Returns an error if the tags would exceed the size limit with the longest possible results of all checks.
     fn check_size(&self) -> Result<(), String> {
         let tags = self.tags_with_results(|_| Some(CheckState::LONGEST.into()));
-        tags.encode().map(drop).map_err(|error| error.to_string())
+        tags.encode().map_err(|error| error.to_string())?;
+        if !self.is_stored || self.deleted.is_empty() {
+            return Ok(());
+        }
+        let after_restart = OwnTags { deleted: BTreeSet::new(), ..self.clone() }.check_size();
+        after_restart.map_err(|why| {
+            format!("{why}, because deleted tags of the configuration return at the next start")
+        })
     }
 
     /// Stores the results of the health checks and the roles in elections. Returns whether anything has changed.
@@ -158,7 +172,7 @@ impl OwnTags {
 
     /// Returns the tags for the tags file.
     pub fn tags_to_store(&self) -> Tags {
-        self.apply_overrides(&self.configured)
+        Tags(self.set.clone())
     }
 }
 
@@ -177,7 +191,7 @@ mod tests {
 
     #[test]
     fn changes_at_run_time_survive_reload() {
-        let mut own = OwnTags::new(tags(&["role=web", "rack=1", "dc=a"]), BTreeMap::new());
+        let mut own = OwnTags::new(tags(&["role=web", "rack=1", "dc=a"]), None);
         assert_eq!(
             change(&mut own, &["role=db", "new=x"], &["rack", "none"]),
             Ok("dc=a,new=x,role=db".into())
@@ -191,8 +205,16 @@ mod tests {
     }
 
     #[test]
+    fn change_is_refused_if_the_tags_would_be_too_large_after_a_restart() {
+        let [old, new] = ["old", "new"].map(|key| format!("{key}={}", "x".repeat(260)));
+        let replace = |stored| change(&mut OwnTags::new(tags(&[&old]), stored), &[&new], &["old"]);
+        assert!(replace(None).is_ok());
+        assert!(replace(Some(BTreeMap::new())).unwrap_err().contains("at the next start"));
+    }
+
+    #[test]
     fn tags_are_unchanged_if_new_ones_are_too_large() {
-        let mut own = OwnTags::new(tags(&["a=b"]), BTreeMap::new());
+        let mut own = OwnTags::new(tags(&["a=b"]), None);
         let long = format!("long={}", "x".repeat(600));
         assert!(change(&mut own, &[&long], &["a"]).unwrap_err().contains("exceeds limit of 512 bytes"));
         assert!(own.with_config(tags(&[&long]), &[], drop).is_err());
@@ -201,7 +223,7 @@ mod tests {
 
     #[test]
     fn check_results_are_announced_but_not_stored() {
-        let restore = |stored: Tags| OwnTags::new(Tags::default(), stored.0);
+        let restore = |stored: Tags| OwnTags::new(Tags::default(), Some(stored.0));
         let check = Text::from("web");
         let mut own = OwnTags::default().with_config(Tags::default(), [&check], drop).unwrap();
         let result = || BTreeMap::from([(Text::from("web"), Text::from("passing"))]);

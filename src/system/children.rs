@@ -21,8 +21,8 @@ const FIRST_OTHER_FILE: c_int = 3;
 
 /// Environment variables through which a service manager communicates with the agent. Scripts must not inherit them:
 /// container tools, for example, would report their own state as if it were the agent's.
-pub(crate) const SERVICE_MANAGER_VARIABLES: [&str; 4] =
-    ["NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID", "SERF_READY_FD"];
+pub(crate) const SERVICE_MANAGER_VARIABLES: [&str; 5] =
+    ["NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID", "SERF_READY_FD", "SERF_RELOAD_FILE"];
 
 /// Ensures that child processes start with default signal handling and inherit only the standard streams, whichever
 /// thread starts them. Installs a handler that does nothing for each signal for which `survives` returns true, and for

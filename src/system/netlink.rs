@@ -9,6 +9,7 @@ use std::io;
 use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 
+const NETLINK_ROUTE: u32 = 0;
 // Types of messages.
 const NLMSG_ERROR: u16 = 2;
 const NLMSG_DONE: u16 = 3;
@@ -63,20 +64,28 @@ pub(crate) struct Netlink {
 }
 
 impl Netlink {
-    #[cfg(target_os = "linux")]
     pub(crate) fn open() -> io::Result<Netlink> {
-        use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
-        let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-        // `None` selects protocol 0, which is NETLINK_ROUTE.
-        Ok(Netlink {
-            socket: socket_with(AddressFamily::NETLINK, SocketType::RAW, flags, None)?,
-            sequence: 0,
-        })
+        Netlink::open_protocol(NETLINK_ROUTE)
+    }
+
+    #[cfg(target_os = "linux")]
+    pub(super) fn open_protocol(protocol: u32) -> io::Result<Netlink> {
+        use rustix::net::{AddressFamily, Protocol, SocketFlags, SocketType, socket_with};
+        let (flags, protocol) =
+            (SocketFlags::CLOEXEC | SocketFlags::NONBLOCK, std::num::NonZero::new(protocol));
+        let socket =
+            socket_with(AddressFamily::NETLINK, SocketType::RAW, flags, protocol.map(Protocol::from_raw))?;
+        Ok(Netlink { socket, sequence: 0 })
     }
 
     #[cfg(not(target_os = "linux"))]
-    pub(crate) fn open() -> io::Result<Netlink> {
+    pub(super) fn open_protocol(_: u32) -> io::Result<Netlink> {
         Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// Requests a single object, and passes it to `handle`.
+    pub(super) fn get(&mut self, kind: u16, body: &[u8], handle: &mut dyn FnMut(&[u8])) -> io::Result<()> {
+        self.request(kind, NLM_F_ACK, body, handle)
     }
 
     pub(crate) fn addresses(&mut self) -> io::Result<Vec<InterfaceAddress>> {
@@ -89,7 +98,7 @@ impl Netlink {
     pub(crate) fn has_link(&mut self, interface: u32) -> io::Result<bool> {
         let (mut flags, request) = (0, [0, interface, 0, 0].map(u32::to_ne_bytes));
         let mut read_flags = |body: &[u8]| flags = read_at(body, 8).map_or(0, u32::from_ne_bytes);
-        self.request(RTM_GETLINK, NLM_F_ACK, request.as_flattened(), &mut read_flags)?;
+        self.get(RTM_GETLINK, request.as_flattened(), &mut read_flags)?;
         Ok(flags & IFF_LOWER_UP != 0)
     }
 
@@ -177,16 +186,16 @@ fn ignore(kind: io::ErrorKind, result: io::Result<()>) -> io::Result<bool> {
     result.map(|()| true).or_else(|why| if why.kind() == kind { Ok(false) } else { Err(why) })
 }
 
-fn read_at<const N: usize>(bytes: &[u8], at: usize) -> Option<[u8; N]> {
+pub(super) fn read_at<const N: usize>(bytes: &[u8], at: usize) -> Option<[u8; N]> {
     bytes.get(at..)?.first_chunk().copied()
 }
 
 /// Returns AF_INET or AF_INET6.
-fn family(ip: IpAddr) -> u8 {
+pub(super) fn family(ip: IpAddr) -> u8 {
     if ip.is_ipv4() { 2 } else { 10 }
 }
 
-fn octets(ip: IpAddr) -> Vec<u8> {
+pub(super) fn octets(ip: IpAddr) -> Vec<u8> {
     match ip {
         IpAddr::V4(ip) => ip.octets().into(),
         IpAddr::V6(ip) => ip.octets().into(),

@@ -33,6 +33,8 @@ const PRINT_TIMEOUT: Duration = Duration::from_millis(250);
 
 #[derive(Clone, Debug)]
 pub struct LogOptions {
+    /// Whether lines begin with their priority for the journal.
+    pub is_journal: bool,
     /// Log level for the terminal. It can be changed later with [`Logger::set_level`].
     pub level: LevelFilter,
     /// Directives in the syntax of `env_logger`, normally the value of `SERF_LOG`.
@@ -75,7 +77,7 @@ impl Logger {
         let (queue, commands) =
             channel::bounded_with_byte_limit(QUEUE_LINES, MAX_QUEUE_BYTES, Command::memory_size);
         let (ended_sender, ended) = bounded(0);
-        let LogOptions { level, directives, format, .. } = options;
+        let LogOptions { level, directives, format, is_journal, .. } = options;
         let (lines, parking) =
             (Arc::new(LogBuffer::new(level, directives.as_deref())), Arc::<Parking>::default());
         let writer = Writer {
@@ -84,6 +86,7 @@ impl Logger {
             lines: Arc::clone(&lines),
             terminal: Box::new(terminal),
             format,
+            is_journal,
             syslog,
             held: Some(Vec::new()),
             pending: Vec::new(),

@@ -67,7 +67,13 @@ fn log_message(logger: &Logger, level: Level, target: &str, message: &str) {
 }
 
 fn options() -> LogOptions {
-    LogOptions { level: LevelFilter::Info, directives: None, format: Format::Serf, syslog: None }
+    LogOptions {
+        level: LevelFilter::Info,
+        directives: None,
+        format: Format::Serf,
+        syslog: None,
+        is_journal: false,
+    }
 }
 
 /// Starts a logger that still holds its lines back.

@@ -32,6 +32,23 @@ pub enum Format {
     Json,
 }
 
+/// Returns whether standard output goes to systemd's journal. Programs that a service starts inherit the variable, so it
+/// has to name this very stream.
+pub(crate) fn is_journal() -> bool {
+    let stream = rustix::fs::fstat(std::io::stdout()).map(|file| format!("{}:{}", file.st_dev, file.st_ino));
+    stream.is_ok_and(|stream| std::env::var("JOURNAL_STREAM") == Ok(stream))
+}
+
+/// Returns the start of a line that gives it a priority in the journal. The journal removes the prefix.
+pub(crate) fn journal_prefix(level: Level) -> &'static str {
+    match level {
+        Level::Error => "<3>",
+        Level::Warn => "<4>",
+        Level::Info => "",
+        Level::Debug | Level::Trace => "<7>",
+    }
+}
+
 /// Command for the log thread.
 pub(super) enum Command {
     /// Write a log line to the terminal and to syslog.
@@ -61,6 +78,7 @@ pub(super) struct Writer {
     pub(super) lines: Arc<LogBuffer>,
     pub(super) terminal: Box<dyn Write + Send>,
     pub(super) format: Format,
+    pub(super) is_journal: bool,
     pub(super) syslog: Option<Syslog>,
     /// Lines that are held back while the agent starts. `None` after they have been released.
     pub(super) held: Option<Vec<(SystemTime, Arc<LogLine>)>>,
@@ -126,6 +144,9 @@ impl Writer {
         let (_, content) = line.text.split_once("] ").unwrap_or_default();
         if let Some(syslog) = &mut self.syslog {
             syslog.write(&self.lines.zone.syslog_timestamp(at), line.level, content);
+        }
+        if self.is_journal {
+            self.pending.extend(journal_prefix(line.level).as_bytes());
         }
         match self.format {
             Format::Serf => self.buffer_output("    ", &line.text),

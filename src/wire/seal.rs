@@ -253,6 +253,12 @@ impl Keyring {
         std::iter::once(&*self.primary).chain(self.others.iter().map(|key| &**key))
     }
 
+    /// Returns a number that is equal for keyrings with the same primary key, and the same other keys in any order.
+    pub fn checksum(&self) -> u32 {
+        let hash = |key: &Key| crc32fast::hash(key.to_base64().as_bytes());
+        self.keys().map(hash).fold(hash(self.primary()), u32::wrapping_add)
+    }
+
     #[allow(clippy::len_without_is_empty, reason = "it never is")]
     pub fn len(&self) -> usize {
         1 + self.others.len()

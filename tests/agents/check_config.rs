@@ -21,7 +21,8 @@ fn error_message(scratch: &Scratch, args: &[&str]) -> String {
     let output = check(args);
     let directory = format!("{}/", scratch.path().display());
     output.expect_failure();
-    assert_eq!(output.stdout, "", "errors are printed on standard error: {output}");
+    let is_about_access = |line: &str| line.ends_with("(see 'serf help security')");
+    assert!(output.stdout.lines().all(is_about_access), "errors are printed on standard error: {output}");
     let said = output.stderr.replace(&directory, "");
     let line = said.strip_suffix('\n').expect("the message is a line");
     assert!(!line.contains('\n'), "the message is a single line: {output}");

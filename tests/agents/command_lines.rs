@@ -127,7 +127,9 @@ impl Outcome {
     fn from_agent_start(code: Option<i32>, out: &str, stderr: &str) -> Outcome {
         let mut output =
             if out.contains("==> Serf agent running!") { "starts" } else { "does not start" }.to_string();
-        for line in out.lines().filter(|line| line.contains("arning: ") && line.starts_with("==> ")) {
+        // Every row with a key or a handler would differ in the warnings about an open agent.
+        let is_compared = |line: &&str| line.contains("arning: ") && !line.contains("serf help security");
+        for line in out.lines().filter(|line| line.starts_with("==> ")).filter(is_compared) {
             output += &format!("\n{line}");
         }
         Outcome { code, output, stderr: String::new(), has_stderr: !stderr.trim().is_empty() }

@@ -29,6 +29,7 @@ mod keys;
 mod late_messages;
 mod queries;
 mod query_responses;
+mod rpc_users;
 mod run;
 
 // The agent and its host

@@ -17,6 +17,13 @@ use std::time::Duration;
 /// Heading of the recipe for deploys.
 const DEPLOY: &str = "A deploy, one host after the other";
 
+/// Stands in for systemd and the unit `serf-deploy@`.
+const FAKE_SYSTEMCTL: &str = r#"#!/bin/sh
+[ "$1" = start ] || exec cat /run/status
+/usr/local/bin/install-version "$(basename "${2#*@}" .service)" > "/run/${2%.service}.out" 2>&1
+echo $? > /run/status; exit "$(cat /run/status)"
+"#;
+
 /// Returns the only example below a heading.
 fn recipe(heading: &str) -> String {
     let [recipe] = steps(heading);
@@ -186,6 +193,9 @@ fn with_web_servers(claim: fn(u8) -> Option<Hosts>, act: impl FnOnce(&Machine)) 
     let mut agents = vec![balancer.agent(&hosts, 1, &[])];
     for (number, server) in (2..).zip(servers) {
         server.write("etc/serf/deploy.json", &handler);
+        server.write("etc/serf/deploy.sh", &examples("running", "Let a handler do one thing as root")[2]);
+        server.write("bin/systemctl", FAKE_SYSTEMCTL);
+        server.run(&format!("chmod +x {}/bin/systemctl", server.files.path().display()));
         server.write("etc/serf/check.json", &recipe("A check takes a host out of rotation"));
         // The server is gone for a moment, and the version `bad` has no pages. The script waits for the new server,
         // which starts slowly on a busy machine.
@@ -243,6 +253,9 @@ fn leader_reboots_one_host_after_the_other_and_itself_last() {
         machine.write("bin/systemctl", &format!("#!/bin/sh\nhostname >> {reboots}"));
         machine.run(&format!("chmod +x {}/bin/systemctl", machine.files.path().display()));
     }
+    // With cron's search path, the script finds the program and reports that no agent is running.
+    machines[0].run("ln -s $(command -v serf) /usr/local/bin/");
+    assert!(machines[0].try_run(&format!("PATH=/nowhere\n{job}")).unwrap_err().contains("No agent listens"));
     let mut agents = [0, 1, 2].map(start);
     let leader = wait_until(soon(), "all have the same leader", || {
         let leaders = machines.each_ref().map(|machine| machine.try_run("serf leader cron"));

@@ -26,18 +26,22 @@ fn scripts_do_not_inherit_the_variables_of_the_service_manager() {
 }
 
 #[test]
-fn unit_reloads_the_agent_with_nothing_but_a_shell() {
+fn reload_command_of_the_unit_reports_the_result_and_needs_no_kill_program() {
     let unit = include_str!("../../scripts/packaging/serf.service");
-    let line = unit.lines().find_map(|line| line.strip_prefix("ExecReload=")).unwrap();
-    let script =
-        line.strip_prefix("/bin/sh -c ").expect("only the shell is on every host").trim_matches('\'');
-    let net = Network::claim();
-    let agent = net.agent("n1", 1).start();
-    let script = script.replace("${MAINPID}", &agent.pid().to_string());
-    assert!(
-        Command::new("/bin/sh").args(["-c", &script]).env("PATH", "/nonexistent").status().unwrap().success()
-    );
-    agent.wait_logged(1, "Reloading configuration");
+    let line = unit.lines().find_map(|line| line.strip_prefix("ExecReload=/bin/sh -ec ")).unwrap();
+    let (net, scratch) = (Network::claim(), Scratch::new("unit-reload"));
+    let (config, result) = (scratch.file("agent.json", "{}"), scratch.file("result", ""));
+    std::os::unix::fs::symlink("/bin/sleep", scratch.path().join("sleep")).unwrap();
+    let agent =
+        net.agent("n1", 1).flag(format!("-config-file={config}")).env("SERF_RELOAD_FILE", &result).start();
+    for (content, is_valid) in [("{", false), (r#"{"tags": {"a": "b"}}"#, true), ("[", false)] {
+        fs::write(&config, content).unwrap();
+        let mut shell = Command::new("/bin/sh");
+        shell.args(["-ec", &line.trim_matches('\'').replace("$$", "$")]).env("PATH", scratch.path());
+        shell.env("MAINPID", agent.pid().to_string()).env("SERF_RELOAD_FILE", &result);
+        assert_eq!(shell.status().unwrap().success(), is_valid, "{content}");
+    }
+    assert!(agent.ctl(&["members"]).expect_success().contains("a=b"));
 }
 
 #[test]
@@ -93,4 +97,20 @@ fn stop_script_can_change_tags_while_the_agent_ends() {
     agent.signal(Signal::Terminate);
     agent.wait_exit(soon());
     assert!(done.exists());
+}
+
+#[test]
+fn warnings_have_their_priority_only_in_the_journal() {
+    let net = Network::claim();
+    let [journal, other] = [(1, "/proc/$$/fd/1"), (2, "/")].map(|(host, stream)| {
+        let script = format!(r#"JOURNAL_STREAM=$(stat -Lc %d:%i {stream}) exec "$@""#);
+        let spec = net.agent("n1", host).also_run_through(&["sh", "-c", &script, "sh"]);
+        spec.flag("-role=web").flag(format!("-retry-join={}", net.gossip(9))).start()
+    });
+    for agent in [&journal, &other] {
+        agent.wait_logged(1, "[WARN]");
+    }
+    let log = journal.log();
+    assert!(log.starts_with("<4>==> Deprecation") && log.contains("\n<4>    2"), "{log}");
+    assert_eq!(other.log_count("<4>"), 0);
 }

@@ -99,9 +99,12 @@ fn invalid_tags_file_prevents_the_start() {
         file.display()
     );
     assert!(refused.expect_failure().contains(&error), "{refused}");
-    fs::write(&file, "{}").unwrap();
-    let both = spec.tag("role", "web").run();
-    assert!(both.expect_failure().contains("Tags config not allowed while using tag files"), "{both}");
+    // The file overrides configured tags, and does not store them.
+    fs::write(&file, r#"{"rack": "2"}"#).unwrap();
+    let both = spec.tag("role", "web").tag("rack", "1").start();
+    both.ctl(&["tags", "-set=new=1"]).expect_success();
+    assert!(both.ctl(&["members"]).expect_success().contains("new=1,rack=2,role=web"));
+    assert!(!fs::read_to_string(&file).unwrap().contains("role"));
 }
 
 #[test]

@@ -42,6 +42,7 @@ impl<C: Choices> Liar<'_, C> {
             if self.coin() { (now, Moment::NEVER) } else { (self.moment(), self.moment()) };
         let (check, drain) = (self.coin().then(|| self.text()), self.duration());
         JobRequest {
+            user: self.coin().then(|| "root\n".into()),
             ticket: Ticket { process: self.process(), issued, deadline },
             is_check: self.choices.below(4) == 1,
             name: self.text(),

@@ -149,6 +149,7 @@ impl SyncActor {
     pub(crate) fn new(mut parts: SyncParts) -> Self {
         let now = parts.shared.now();
         let mut protocol = StreamProtocol::new(&parts.shared.table.read().members, now, &mut parts.rng);
+        protocol.keyring = parts.options.envelope.keyring.clone();
         if parts.ignores_old_events {
             protocol.ignore_old_events();
         }

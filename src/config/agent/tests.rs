@@ -138,7 +138,8 @@ fn empty_key_causes_a_warning() {
     let warnings = |arguments: &[&str]| build(arguments).unwrap().1;
     assert_eq!(warnings(&["-encrypt="]), ["Warning: -encrypt is empty and has no effect"]);
     assert_eq!(warnings(&["-keyring-file="]), ["Warning: -keyring-file is empty and has no effect"]);
-    assert!(warnings(&["-keyring-file=", "-encrypt=enjTwAFRe4IE71bOFhirzQ=="]).is_empty());
+    let with_key = warnings(&["-keyring-file=", "-encrypt=enjTwAFRe4IE71bOFhirzQ=="]);
+    assert!(with_key.iter().all(|warning| !warning.contains("is empty")), "{with_key:?}");
 }
 
 #[test]

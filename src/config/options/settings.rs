@@ -374,8 +374,8 @@ const FLAGS: &[OptionSpec] = &[
         Path,
         "--tags-file",
         "Save the tags of this member in this file when 'serf tags' changes them, and read them again when \
-         the agent starts. Without this file, such changes are lost when the agent stops. You cannot combine \
-         this flag with -tag, or with tags in a configuration file.",
+         the agent starts. Without this file, such changes are lost when the agent stops. The tags in \
+         the file override those of -tag and of the configuration.",
     )
     .with_key("tags_file"),
     option(Switch, "--syslog", "Send log messages to syslog, in addition to the standard output.")
@@ -428,6 +428,7 @@ pub(crate) const FILE_ONLY: &[OptionSpec] = &[
     file_setting(Duration, "reconnect_timeout").default(DefaultValue::Duration(DEFAULT_TOMBSTONE_TIMEOUT)),
     file_setting(Text, "rpc_auth").with_placeholder("auth-key").secret().reloadable(),
     file_setting(Text, "rpc_socket_mode").with_placeholder("octal").default(DefaultValue::Text("0600")),
+    file_setting(Text, "rpc_users").with_placeholder("user").repeatable().reloadable(),
     file_setting(Switch, "skip_leave_on_interrupt").reloadable(),
     file_setting(HostPort, "statsd_addr"),
     file_setting(HostPort, "statsite_addr"),

@@ -3,6 +3,7 @@
 use super::channels::{RpcMessage, RpcReceiver, RpcSender};
 use super::session::Session;
 use super::socket::{Listener, SessionSocket};
+use super::users::Users;
 use crate::messaging::event_filter::EventFilter;
 use crate::messaging::runs::RunProgress;
 use crate::model::{JobId, Moment};
@@ -21,11 +22,11 @@ pub(super) const LISTENER: mio::Token = mio::Token(0);
 pub(super) const WAKER: mio::Token = mio::Token(1);
 /// Maximum number of clients that are served at the same time.
 pub(super) const MAX_CLIENTS: usize = 128;
-/// Maximum number of unauthenticated clients, in addition to `MAX_CLIENTS`. At this limit, each new connection replaces
-/// an unauthenticated client, so that clients without the auth key cannot lock out others.
+/// Maximum number of clients that are unauthenticated or may only read, in addition to `MAX_CLIENTS`. At this limit,
+/// each new connection replaces one of them, so that they cannot lock out others.
 const MAX_UNAUTHENTICATED_CLIENTS: usize = 32;
 /// Maximum memory for incomplete requests and unsent data of all clients together, in bytes. If the limit is exceeded,
-/// the client that uses the most memory is closed.
+/// the client that uses the most memory is closed. Clients that may not command go first.
 pub(crate) const MAX_BUFFERED_BYTES: usize = 3584 * 1024;
 /// Maximum number of refused clients that are kept connected until they have received their error message. Clients are
 /// refused when [`MAX_CLIENTS`] is reached. Further refused clients are disconnected without a message.
@@ -74,6 +75,7 @@ pub(super) struct RpcActor {
     sender: RpcSender,
     receiver: RpcReceiver,
     auth_key: Arc<str>,
+    pub(super) users: Users,
     clients: BTreeMap<u64, Session>,
     next_client: u64,
     /// Runs that have neither ended nor been cancelled.
@@ -138,6 +140,7 @@ impl RpcActor {
             sender,
             receiver,
             auth_key: auth_key.into(),
+            users: Users::default(),
             clients: BTreeMap::new(),
             runs: BTreeMap::new(),
             next_client: FIRST_CLIENT,
@@ -240,7 +243,15 @@ impl RpcActor {
             RpcMessage::Log(line) => {
                 self.send_to_streams(now, |connection| connection.deliver_log_line(&line))
             }
-            RpcMessage::AuthKey(auth_key) => self.auth_key = auth_key.into(),
+            RpcMessage::Access { auth_key, users } => {
+                (self.auth_key, self.users.allowed) = (auth_key.into(), users);
+                for client in self.clients.values_mut() {
+                    if !client.connection.set_access(self.users.identify(&*client.socket), &self.auth_key) {
+                        log::warn!(target: "agent.ipc", "Closing client {}: rpc_users no longer allows it", client.peer);
+                        client.connection.abort();
+                    }
+                }
+            }
             RpcMessage::Handlers(handlers) => self.executor.set_event_handlers(handlers),
         }
     }
@@ -291,11 +302,15 @@ impl RpcActor {
     }
 
     fn add_client(&mut self, mut socket: Box<dyn SessionSocket>, peer: String, now: Moment) {
-        self.close_unauthenticated_client();
+        let mut connection = Connection::new(self.next_client, Arc::clone(&self.auth_key), now);
+        connection.set_access(self.users.identify(&*socket), &self.auth_key);
+        if !connection.may_command() {
+            self.close_unauthenticated_client();
+        }
         if self.clients.len() >= MAX_CLIENTS + MAX_UNAUTHENTICATED_CLIENTS + MAX_REFUSED_CLIENTS {
             return;
         }
-        let is_served = |c: &&Session| c.connection.is_open_and_accepted() && c.connection.authenticated;
+        let is_served = |c: &&Session| c.connection.is_open_and_accepted() && c.connection.may_command();
         let served = self.clients.values().filter(is_served).count();
         let id = self.next_client;
         let Ok(token) = usize::try_from(id) else { return };
@@ -305,7 +320,6 @@ impl RpcActor {
             log::error!(target: "agent.ipc", "Failed to accept client: {peer}: {e}");
             return;
         }
-        let mut connection = Connection::new(id, Arc::clone(&self.auth_key), now);
         if served >= MAX_CLIENTS {
             counters::RPC_REFUSED.inc();
             log::warn!(target: "agent.ipc", "Refused client: {peer}: {MAX_CLIENTS} are connected");
@@ -317,12 +331,12 @@ impl RpcActor {
         self.clients.insert(id, Session::new(socket, peer, connection));
     }
 
-    /// Closes an unauthenticated client if there are too many. Picks the oldest client that has not sent a handshake,
-    /// or else the oldest unauthenticated client.
+    /// Closes a client that may not command, if there are too many. Picks the oldest client that has not sent a
+    /// handshake, or else the oldest one.
     fn close_unauthenticated_client(&mut self) {
         let unauthenticated = || {
             let clients = self.clients.iter();
-            clients.filter(|(_, c)| c.connection.is_open_and_accepted() && !c.connection.authenticated)
+            clients.filter(|(_, c)| !c.connection.may_command())
         };
         if unauthenticated().count() < MAX_UNAUTHENTICATED_CLIENTS {
             return;
@@ -331,7 +345,7 @@ impl RpcActor {
         let Some(id) = silent.or_else(|| unauthenticated().next()).map(|(id, _)| *id) else { return };
         if let Some(client) = self.clients.remove(&id) {
             counters::RPC_REFUSED.inc();
-            log::debug!(target: "agent.ipc", "Dropped client: {}: it has not authenticated", client.peer);
+            log::debug!(target: "agent.ipc", "Dropped client: {}: too many clients may not command", client.peer);
         }
     }
 
@@ -339,7 +353,9 @@ impl RpcActor {
     fn enforce_memory_limit(&mut self, now: Moment) {
         let buffered = |client: &Session| client.connection.buffered_bytes();
         while self.clients.values().map(buffered).sum::<usize>() > MAX_BUFFERED_BYTES
-            && let Some(largest) = self.clients.values_mut().max_by_key(|client| buffered(client))
+            && let Some(largest) = self.clients.values_mut().max_by_key(|client| {
+                (!client.connection.may_command() && buffered(client) > 0, buffered(client))
+            })
         {
             counters::RPC_EVICTED.inc();
             if let Some(permit) = self.warning_limit.allow((), "memory", now) {
@@ -408,6 +424,12 @@ impl RpcActor {
             while let Some((call_id, request)) = client.connection.next_request(now) {
                 busy = true;
                 counters::RPC_COMMANDS.inc();
+                if let Some((_, command)) =
+                    client.connection.awaiting_reply.filter(|(_, it)| !it.is_for_readers())
+                    && let Some(user) = client.connection.describe_user()
+                {
+                    log::info!(target: "agent.ipc", "Command '{}' from {user} at {}", command.protocol_name(), client.peer);
+                }
                 match request {
                     Request::Agent(request) => {
                         if let Some(reply) = self.executor.handle_request(request, call_id) {

@@ -100,7 +100,7 @@ impl RpcSender {
             RpcMessage::QueryProgress { progress: QueryProgress::Done, .. }
             | RpcMessage::Reply { .. }
             | RpcMessage::RunProgress { .. }
-            | RpcMessage::AuthKey(_)
+            | RpcMessage::Access { .. }
             | RpcMessage::Handlers(_) => (true, false),
             RpcMessage::Event(_) | RpcMessage::QueryProgress { .. } => (false, false),
             RpcMessage::Log(_) => (false, is_half_full()),
@@ -206,8 +206,9 @@ pub(crate) enum RpcMessage {
     RunProgress { call_id: CallId, progress: RunProgress },
     /// Log line for the clients that monitor the log.
     Log(Arc<LogLine>),
-    /// New value of `rpc_auth`, or an empty string if no auth key is required. It applies to new connections.
-    AuthKey(String),
+    /// New values of `rpc_auth`, which is empty if it is not set, and of `rpc_users`. They travel together, so that an
+    /// agent that changes from one to the other is never open in between.
+    Access { auth_key: String, users: Option<Vec<String>> },
     /// New list of event handlers. The key is the filter, and the value is the script.
     Handlers(BTreeMap<String, String>),
 }
@@ -226,7 +227,7 @@ impl RpcMessage {
                 },
                 RpcMessage::RunProgress { progress, .. } => progress.output_size(),
                 RpcMessage::Log(line) => line.text.len(),
-                RpcMessage::Reply { .. } | RpcMessage::AuthKey(_) | RpcMessage::Handlers(_) => 0,
+                RpcMessage::Reply { .. } | RpcMessage::Access { .. } | RpcMessage::Handlers(_) => 0,
             }
     }
 }
@@ -283,9 +284,12 @@ mod tests {
         let lines = receiver.queue_len();
         assert!(sender.send(ack(1)), "half of the channel is reserved for events");
         while sender.send(ack(1)) {}
-        assert!(sender.send(RpcMessage::AuthKey("k".into())), "settings are always accepted");
+        assert!(
+            sender.send(RpcMessage::Access { auth_key: "k".into(), users: None }),
+            "settings are always accepted"
+        );
         let all: Vec<_> = std::iter::from_fn(|| receiver.next()).collect();
-        assert!(lines > 100 && matches!(all.last(), Some(RpcMessage::AuthKey(_))));
+        assert!(lines > 100 && matches!(all.last(), Some(RpcMessage::Access { .. })));
     }
 
     #[test]

@@ -15,7 +15,7 @@ const MAX_WRITE_PER_TURN: usize = 256 * 1024;
 const FLUSH_THRESHOLD: usize = 16 * 1024;
 
 pub(super) struct Session {
-    socket: Box<dyn SessionSocket>,
+    pub(super) socket: Box<dyn SessionSocket>,
     /// Address of the client, for log messages.
     pub(super) peer: String,
     pub(super) connection: Connection,

@@ -2,6 +2,7 @@
 
 use crate::config::RpcAddress;
 use crate::model::canonical_addr;
+use crate::system::socket_owner::{TcpOwners, unix_peer};
 use crate::system::sockets::listen;
 use mio::event::Source;
 use mio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
@@ -107,7 +108,20 @@ fn bind_with_mode(path: &Path, mode: u32) -> io::Result<UnixListener> {
 }
 
 /// Connection to a client, over TCP or a Unix socket.
-pub(super) trait SessionSocket: Source + Read + Write + Send {}
+pub(super) trait SessionSocket: Source + Read + Write + Send {
+    /// Returns the user of the client, or `None` if it is unknown.
+    fn owner(&self, owners: &mut TcpOwners) -> Option<u32>;
+}
 
-impl SessionSocket for TcpStream {}
-impl SessionSocket for UnixStream {}
+impl SessionSocket for TcpStream {
+    fn owner(&self, owners: &mut TcpOwners) -> Option<u32> {
+        // After a reset, another user's connection can have the same addresses. The socket then has no peer.
+        owners.find(self.peer_addr().ok()?, self.local_addr().ok()?).filter(|_| self.peer_addr().is_ok())
+    }
+}
+
+impl SessionSocket for UnixStream {
+    fn owner(&self, _: &mut TcpOwners) -> Option<u32> {
+        unix_peer(self)
+    }
+}

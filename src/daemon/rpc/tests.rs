@@ -102,7 +102,7 @@ impl RequestExecutor for FakeAgent {
                 let members = passing.map(MemberInfo::from).collect();
                 return Some(RpcReply::from_body::<MembersCall>(&MembersReply { members }));
             }
-            AgentRequest::Stats => {
+            AgentRequest::Stats { .. } => {
                 let name = [("name".into(), "a".into())];
                 return Some(RpcReply::from_body::<StatsCall>(&[("agent".to_string(), name.into())].into()));
             }
@@ -309,7 +309,7 @@ fn wrong_keys_are_rejected_and_third_attempt_closes_connection() {
     }
     assert!(matches!(client.next_record(Some(TIMEOUT)), Ok(None)), "the third attempt closes the connection");
     // A changed key applies to new clients.
-    server.handle.sender.send(RpcMessage::AuthKey("other".into()));
+    server.handle.sender.send(RpcMessage::Access { auth_key: "other".into(), users: None });
     let deadline = clock() + TIMEOUT;
     while Client::connect(&server.config("other")).is_err() {
         assert!(clock() < deadline);

@@ -234,7 +234,7 @@ impl Jobs {
             self.forgotten = self.forgotten.max(self.jobs.remove(oldest).map(|job| job.issued));
         }
         let (refusal, needs) = (self.find_refusal(id, has_handler, &request, now), needs_of(&request));
-        let JobRequest { is_check, name, payload, mut options, .. } = request;
+        let JobRequest { is_check, name, payload, mut options, user, .. } = request;
         let (time, reboot, is_rollout) =
             (ticket.deadline.since(ticket.issued).min(MAX_TIMEOUT), options.reboot, options.is_rollout);
         let (issued, deadline) = (ticket.issued.min(now), ticket.issued + time);
@@ -254,7 +254,8 @@ impl Jobs {
             claims_until: if is_rollout { Moment::NEVER } else { Moment::ZERO },
             ..KnownJob::default()
         };
-        log::info!(target: "agent", "{} ({}) begins, with the text {:?}", job.label(), query.source.addr, decode_utf8_lossy(&payload));
+        let user = user.map(|user| format!(" for the user '{user:.64}'")).unwrap_or_default();
+        log::info!(target: "agent", "{} ({}) begins{user}, with the text {:?}", job.label(), query.source.addr, decode_utf8_lossy(&payload));
         self.jobs.push_back(job);
         if let Some(outcome) = refusal {
             self.handle_update(JobUpdate::Ended(id, outcome), now, out);

@@ -20,6 +20,8 @@ pub enum BatchSize {
 /// Parameters of a run.
 #[derive(Clone, Debug, Default)]
 pub struct RunParams {
+    /// Local user who has asked for the run, if the agent knows.
+    pub user: Option<Text>,
     pub name: Text,
     pub payload: Vec<u8>,
     /// Targets, ordered by name.

@@ -125,7 +125,14 @@ impl Turn {
         let RunParams { name, payload, check, drain, reboot, batch, .. } = params;
         let options =
             JobOptions { check: check.clone(), drain: *drain, reboot: *reboot, is_rollout: batch.is_some() };
-        JobRequest { ticket, name: name.clone(), payload: payload.clone(), options, ..JobRequest::default() }
+        JobRequest {
+            ticket,
+            name: name.clone(),
+            payload: payload.clone(),
+            user: params.user.clone(),
+            options,
+            ..JobRequest::default()
+        }
     }
 
     /// Returns the query for the current step. Ends the step instead if it has timed out or the target is down.

@@ -101,7 +101,7 @@ fn the_program_writes_the_log_lines_of_the_manual() {
 fn invalid_example_commands_are_detected() {
     let found = extract_commands("x\n    $ serf event 'a  b' c \\\n        -d &\n    1 serf\n");
     assert_eq!(found, [["event", "a  b", "c", "-d"]]);
-    for line in ["serf members -bogus", "serf agent -tag a=b -tags-file=/x", "serf memebers"] {
+    for line in ["serf members -bogus", "serf agent -tag no-value", "serf memebers"] {
         assert!(!arguments_were_accepted(&run_without_agent(&split_arguments(line))), "{line}");
     }
 }

@@ -51,7 +51,7 @@ impl Connection {
         let mut request = None;
         while request.is_none() && self.phase == Phase::Open && !self.is_paused() {
             let rest = self.input.get(consumed..).unwrap_or_default();
-            let is_known = self.handshaken && self.authenticated;
+            let is_known = self.handshaken && self.may_command();
             let limit = if is_known { MAX_FRAME } else { MAX_FRAME_BEFORE_AUTH };
             match self.scanner.scan(rest, limit) {
                 Ok(Some(len)) => {
@@ -120,9 +120,13 @@ impl Connection {
             self.warning = Some(format!("command {:?} not recognized", truncate_for_log(&header.command)));
             return None;
         };
-        if !self.authenticated && !matches!(command, Command::Handshake | Command::Auth) {
+        let lacks_key = !self.authenticated && !matches!(command, Command::Handshake | Command::Auth);
+        if lacks_key || !self.may_command() && !command.is_for_readers() {
             counters::RPC_UNAUTHENTICATED.inc();
-            self.output.push(seq, "Authentication required", None);
+            match lacks_key {
+                true => self.output.push(seq, "Authentication required", None),
+                false => self.push_error_reply(seq, command, &self.permission_error()),
+            }
             if command.properties().has_request_body {
                 self.expected = Expected::Ignored;
             }
@@ -181,7 +185,9 @@ impl Connection {
             Command::Stop => return Ok(self.handle_stop(&decode(body)?)),
             Command::Members => Ok(AgentRequest::Members(MemberFilter::default())),
             Command::MembersFiltered => MemberFilter::compile(&decode(body)?).map(AgentRequest::Members),
-            Command::Stats => Ok(AgentRequest::Stats),
+            Command::Stats => {
+                Ok(AgentRequest::Stats { may_command: self.user.as_ref().map(|_| self.may_command()) })
+            }
             Command::GetCoordinate => Ok(AgentRequest::Coordinate(decode::<CoordinateCall>(body)?.node)),
             Command::ForceLeave => Ok(AgentRequest::ForceLeave(decode(body)?)),
             Command::Join => Ok(AgentRequest::Join(decode(body)?)),
@@ -219,7 +225,7 @@ impl Connection {
         // The comparison takes the same time for all wrong auth keys of the same length, so that an attacker cannot
         // guess the auth key byte by byte.
         if bool::from(call.auth_key.as_bytes().ct_eq(self.auth_key.as_bytes())) {
-            self.authenticated = true;
+            (self.authenticated, self.has_auth_key) = (true, true);
             return Ok(None);
         }
         counters::RPC_UNAUTHENTICATED.inc();
@@ -229,6 +235,9 @@ impl Connection {
 
     fn handle_stream(&mut self, seq: u64, call: &StreamCall) -> Outcome {
         let filters = EventFilter::parse(&call.kind).map_err(|e| e.to_string())?;
+        if !self.may_command() && !filters.iter().all(|filter| matches!(filter, EventFilter::Member(_))) {
+            return Err(self.permission_error());
+        }
         if self.streams.contains_key(&seq) {
             return Err("Stream with given sequence exists".into());
         }

@@ -13,7 +13,7 @@ impl Connection {
         if self.runs.contains_key(&seq) {
             return Err("Run with given sequence exists".into());
         }
-        let request = RunRequest::new(call)?;
+        let request = RunRequest::new(call, self.user.as_ref().and_then(|user| user.name.clone()))?;
         self.runs.insert(seq, true);
         Ok(AgentRequest::Run(Box::new(request)))
     }

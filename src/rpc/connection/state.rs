@@ -2,7 +2,7 @@
 
 use super::limits::*;
 use crate::messaging::event_filter::EventFilter;
-use crate::model::{Moment, QueryKey};
+use crate::model::{Moment, QueryKey, Text};
 use crate::rpc::call_id::CallId;
 use crate::rpc::commands::{Command, RpcReply};
 use crate::rpc::output::Output;
@@ -44,6 +44,14 @@ pub(super) struct Monitor {
     pub(super) first_line: u64,
 }
 
+/// Local user of a client.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ClientUser {
+    /// `None` if the client is on another host, or had already closed its socket.
+    pub(crate) name: Option<Text>,
+    pub(crate) may_command: bool,
+}
+
 /// State of the connection to an RPC client. Converts received bytes into requests, and replies into bytes.
 #[derive(Debug, Default)]
 pub struct Connection {
@@ -62,13 +70,16 @@ pub struct Connection {
     pub(super) stalled_since: Option<Moment>,
 
     pub(crate) handshaken: bool,
-    /// Whether the client has sent the correct auth key, or none is required.
+    /// Whether the client has sent the correct auth key, or needs none.
     pub(crate) authenticated: bool,
+    pub(super) has_auth_key: bool,
+    /// User of the client, if `rpc_users` is set.
+    pub(super) user: Option<ClientUser>,
     pub(super) auth_failures: u32,
     /// Reason for which the client is rejected, if any. It is sent as the reply to the first request.
     pub(super) rejection: Option<String>,
 
-    pub(super) awaiting_reply: Option<(u64, Command)>,
+    pub(crate) awaiting_reply: Option<(u64, Command)>,
     pub(super) streams: BTreeMap<u64, Vec<EventFilter>>,
     pub(super) monitor: Option<Monitor>,
     /// Running queries of the client, keyed by `Seq`. Once a query has ended, the value is the time at which its final

@@ -167,7 +167,7 @@ fn key_is_required_before_other_commands() {
     }
     t.ask(6, &AuthCall { auth_key: "secret".into() });
     assert_eq!(t.header(), (6, String::new()));
-    assert!(matches!(t.bare("stats", 7), Some((_, Request::Agent(AgentRequest::Stats)))));
+    assert!(matches!(t.bare("stats", 7), Some((_, Request::Agent(AgentRequest::Stats { .. })))));
 }
 
 #[test]

@@ -54,6 +54,8 @@ pub struct JobRequest {
     /// Standard input of the script.
     pub payload: Vec<u8>,
     pub options: JobOptions,
+    /// User on the caller's host who has asked for the run, for the log.
+    pub user: Option<Text>,
     /// Whether the job must not start any more.
     pub is_withdrawal: bool,
     /// Whether the caller is of release 1.1.0, which expects [`JobState::Restarted`] after each restart.
@@ -220,6 +222,7 @@ impl RunMessage {
                         ("Payload", Value::Bytes(&request.payload)),
                         ("Flags", number(Some(flags).filter(|_| !request.is_legacy))),
                         ("Drain", duration(options.drain)),
+                        ("User", optional_name(&request.user)),
                     ],
                 )
             }
@@ -250,6 +253,7 @@ impl RunMessage {
                 name,
                 payload: r.field("Payload").read_bytes()?.to_vec(),
                 options: JobOptions { check, drain, reboot: has(IS_REBOOT), is_rollout: has(IS_ROLLOUT) },
+                user: read_name(r, "User")?,
                 is_withdrawal: has(IS_WITHDRAWAL),
                 is_legacy: !has(HAS_FLAGS),
             })))

@@ -7,7 +7,6 @@ use super::expectation::{Row, meant, otherwise, same};
 const WARNS: &str = "prints an additional warning";
 const EMPTY: &str = "warns about an empty key or auth key, which leaves the agent unprotected";
 const READABLE: &str = "warns about a key in a file that all users can read";
-const REFUSED: &str = "prints only the reason if the agent does not start";
 const NO_KEY: &str = "rejects a key that consists of a line break, which would disable encryption";
 const WHOLE: &str = "rejects fractions and numbers that exceed 64 bits";
 const SIZE: &str = "rejects negative size limits and limits above the size of a datagram";
@@ -19,6 +18,7 @@ const PORT: &str = "rejects ports that are not valid numbers";
 const NO_PORT: &str = "uses Serf's default port if none is given";
 const OBJECT: &str = "rejects files that do not begin with an object";
 const HELP: &str = "-h prints help regardless of its value";
+const BOTH_TAGS: &str = "accepts configured tags beside a tags file";
 const VERSION: &str = "-version prints the version in any position";
 
 pub(super) const STARTS: &[Row] = &[
@@ -108,8 +108,8 @@ pub(super) const STARTS: &[Row] = &[
     same(Start, r#"starting -tag big="$(xs 600)""#),
     same(Start, "starting -tag a=b -role=c"),
     same(Start, "starting -tag role=a -role=b"),
-    same(Start, "starting -tag a=b -tags-file=$DIR/tags"),
-    meant(Start, "starting -role=b -tags-file=$DIR/tags", REFUSED),
+    meant(Start, "starting -tag a=b -tags-file=$DIR/tags", BOTH_TAGS),
+    meant(Start, "starting -role=b -tags-file=$DIR/tags", BOTH_TAGS),
     same(Start, "starting -tags-file=$DIR/tags"),
     same(Start, "starting -tags-file=$DIR"),
     same(Start, "starting -tags-file=$(json 'x')"),
@@ -372,7 +372,7 @@ pub(super) const STARTS: &[Row] = &[
     same(Start, r#"starting -config-file=$(json '{"start_join": null}')"#),
     same(Start, r#"starting -config-file=$(json '{"tags": {}}')"#),
     same(Start, r#"starting -config-file=$(json '{"tags": {"a": "b"}}') -tag a=c"#),
-    same(Start, r#"starting -config-file=$(json '{"tags": {"a": "b"}}') -tags-file=$DIR/t"#),
+    meant(Start, r#"starting -config-file=$(json '{"tags": {"a": "b"}}') -tags-file=$DIR/t"#, BOTH_TAGS),
     same(Start, r#"starting -config-file=$(json '{"tags": {}}') -tags-file=$DIR/t"#),
     same(Start, r#"starting -config-file=$(json '{"":1}')"#),
     same(Start, r#"starting -config-file=$(json '{"node_name":"x","node-name":"y"}')"#),

@@ -1,0 +1,30 @@
+//! The setting `rpc_users`: finds the user of a client, and decides whether that user may command the agent.
+
+use super::socket::SessionSocket;
+use crate::rpc::ClientUser;
+use crate::system::accounts::{Accounts, may_be_unmapped};
+use crate::system::socket_owner::TcpOwners;
+
+#[derive(Debug, Default)]
+pub(super) struct Users {
+    /// Value of the setting. Without it, users are not told apart.
+    pub(super) allowed: Option<Vec<String>>,
+    owners: TcpOwners,
+}
+
+impl Users {
+    pub(super) fn identify(&mut self, socket: &dyn SessionSocket) -> Option<ClientUser> {
+        let allowed = self.allowed.as_ref()?;
+        Some(match socket.owner(&mut self.owners).filter(|uid| !may_be_unmapped(*uid)) {
+            None => ClientUser { name: None, may_command: false },
+            Some(0) => ClientUser { name: Some("root".into()), may_command: true },
+            Some(uid) => {
+                // The files are read for each client, so that a changed group needs no reload.
+                let accounts = Accounts::read();
+                let may_command = uid == rustix::process::geteuid().as_raw()
+                    || allowed.iter().any(|name| accounts.includes(name, uid) == Some(true));
+                ClientUser { name: Some(accounts.user_name(uid).into()), may_command }
+            }
+        })
+    }
+}

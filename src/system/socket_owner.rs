@@ -1,0 +1,142 @@
+//! Finds the user at the other end of a connection from this host.
+
+use super::netlink::{Netlink, family, octets, read_at};
+use crate::model::canonical_addr;
+use std::io::{self, BufRead, BufReader};
+use std::net::{IpAddr, SocketAddr};
+use std::os::fd::AsFd;
+
+const NETLINK_SOCK_DIAG: u32 = 4;
+const SOCK_DIAG_BY_FAMILY: u16 = 20;
+const IPPROTO_TCP: u8 = 6;
+
+/// What the kernel reports about a TCP socket.
+struct SocketFacts {
+    state: u8,
+    uid: u32,
+    inode: u64,
+}
+
+impl SocketFacts {
+    /// Returns the owner if this is a client that is still open.
+    ///
+    /// A closed socket has no inode, and appears to belong to root. If no connection matches, the kernel reports a
+    /// listener on the port instead. A socket that is only connecting may have reused the port of a closed client.
+    fn client_owner(self) -> Option<u32> {
+        // The last two are the states of a client that has closed its sending side.
+        const ESTABLISHED_OR_FIN_WAIT: [u8; 3] = [1, 4, 5];
+        (self.inode != 0 && ESTABLISHED_OR_FIN_WAIT.contains(&self.state)).then_some(self.uid)
+    }
+}
+
+/// Lookup of TCP sockets, by sock_diag(7), or in `/proc/net` if the kernel lacks it.
+#[derive(Debug, Default)]
+pub(crate) struct TcpOwners {
+    netlink: Option<Netlink>,
+    /// Whether sock_diag has ever found a socket. A kernel without it gives the same error as for a missing socket.
+    has_sock_diag: bool,
+}
+
+impl TcpOwners {
+    /// Returns the owner of the socket at the address `client` that is connected to `server`.
+    pub(crate) fn find(&mut self, client: SocketAddr, server: SocketAddr) -> Option<u32> {
+        let ends = [client, server].map(canonical_addr);
+        let found = self.ask_kernel(ends).ok().flatten();
+        self.has_sock_diag |= found.is_some();
+        if self.has_sock_diag { found?.client_owner() } else { search_proc(ends) }
+    }
+
+    fn ask_kernel(&mut self, ends: [SocketAddr; 2]) -> io::Result<Option<SocketFacts>> {
+        let netlink = self.netlink.take().map_or_else(|| Netlink::open_protocol(NETLINK_SOCK_DIAG), Ok)?;
+        let mut request = vec![family(ends[0].ip()), IPPROTO_TCP, 0, 0, 0xff, 0xff, 0xff, 0xff];
+        request.extend(ends.iter().flat_map(|end| end.port().to_be_bytes()));
+        for end in ends {
+            request.extend(octets(end.ip()).into_iter().chain([0; 12]).take(16));
+        }
+        // Any interface, and no cookie.
+        request.extend([0; 4].into_iter().chain([0xff; 8]));
+        let parse = |body: &[u8]| {
+            let number = |at| read_at(body, at).map(u32::from_ne_bytes);
+            Some(SocketFacts { state: *body.get(1)?, uid: number(64)?, inode: number(68)?.into() })
+        };
+        let mut found = None;
+        self.netlink.insert(netlink).get(SOCK_DIAG_BY_FAMILY, &request, &mut |body| found = parse(body))?;
+        Ok(found)
+    }
+}
+
+/// Searches both tables, because a client with an IPv6 socket can connect to an IPv4 address.
+fn search_proc(ends: [SocketAddr; 2]) -> Option<u32> {
+    let files =
+        ["/proc/net/tcp", "/proc/net/tcp6"].into_iter().filter_map(|path| std::fs::File::open(path).ok());
+    files.flat_map(|file| BufReader::new(file).lines().map_while(Result::ok)).find_map(|line| {
+        let fields: Vec<&str> = line.split_whitespace().collect();
+        let &[_, own, other, state, _, _, _, uid, _, inode, ..] = fields.as_slice() else { return None };
+        let facts = SocketFacts {
+            state: u8::from_str_radix(state, 16).ok()?,
+            uid: uid.parse().ok()?,
+            inode: inode.parse().ok()?,
+        };
+        facts.client_owner().filter(|_| [own, other].map(parse_proc_address) == ends.map(Some))
+    })
+}
+
+/// Parses an address that is written as hexadecimal words in the byte order of this host, and a port.
+fn parse_proc_address(text: &str) -> Option<SocketAddr> {
+    let (ip, port) = text.split_once(':')?;
+    let mut bytes = Vec::new();
+    for at in (0..ip.len()).step_by(8) {
+        bytes.extend(u32::from_str_radix(ip.get(at..at + 8)?, 16).ok()?.to_ne_bytes());
+    }
+    let ip = read_at::<16>(&bytes, 0).map(IpAddr::from).or(read_at::<4>(&bytes, 0).map(IpAddr::from))?;
+    Some(canonical_addr(SocketAddr::new(ip, u16::from_str_radix(port, 16).ok()?)))
+}
+
+/// Returns the user that has connected to a Unix socket. The function of `rustix` fails for a peer in another PID
+/// namespace.
+#[cfg(target_os = "linux")]
+pub(crate) fn unix_peer(socket: impl AsFd) -> Option<u32> {
+    nix::sys::socket::getsockopt(&socket, nix::sys::socket::sockopt::PeerCredentials)
+        .ok()
+        .map(|peer| peer.uid())
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn unix_peer(_: impl AsFd) -> Option<u32> {
+    None
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+    use std::net::{Shutdown, TcpListener, TcpStream};
+
+    #[test]
+    fn only_a_client_that_is_still_open_has_an_owner() {
+        let me = Some(rustix::process::geteuid().as_raw());
+        let mut owners = TcpOwners::default();
+        let mut find =
+            |ends: [SocketAddr; 2]| [owners.find(ends[0], ends[1]), search_proc(ends.map(canonical_addr))];
+        for (listen, connect) in [
+            ("127.0.0.1", "127.0.0.1"),
+            ("127.0.0.1", "::ffff:127.0.0.1"),
+            ("::", "127.0.0.1"),
+            ("::1", "::1"),
+        ] {
+            // This host may have no IPv6.
+            let Ok(listener) = TcpListener::bind((listen, 0)) else { continue };
+            let Ok(client) = TcpStream::connect((connect, listener.local_addr().unwrap().port())) else {
+                continue;
+            };
+            let (server, peer) = listener.accept().unwrap();
+            let ends = [peer, server.local_addr().unwrap()];
+            assert_eq!(find(ends), [me; 2], "{connect} to {listen}");
+            assert_eq!(find([ends[1], (ends[1].ip(), 1).into()]), [None; 2], "a listener is no client");
+            client.shutdown(Shutdown::Write).unwrap();
+            assert_eq!(find(ends), [me; 2], "half-closed");
+            drop(client);
+            // A child process of another test can hold the socket for a moment.
+            assert!((0..10_000).any(|_| find(ends) == [None; 2]), "a closed client has an owner");
+        }
+    }
+}

@@ -1,0 +1,191 @@
+//! The setting `rpc_users`. A thread of the test changes its user, so these tests need root.
+
+use crate::harness::notes::skip;
+use crate::harness::{Agent, Network, Scratch, Signal, run, serf, soon, wait_until};
+use serde_json::{Value, json};
+use std::io::Write;
+use std::net::TcpStream;
+
+const OTHER: u32 = 64_990;
+const NAMED: u32 = 64_991;
+
+fn is_root() -> bool {
+    rustix::process::geteuid().is_root() || skip::<()>("changing the user needs root").is_some()
+}
+
+/// Calls `open` on a thread whose sockets belong to this user.
+fn as_user<T: Send>(uid: u32, open: impl FnOnce() -> T + Send) -> T {
+    let change_and_open = || {
+        rustix::thread::set_thread_res_uid(None, rustix::process::Uid::from_raw(uid), None).unwrap();
+        open()
+    };
+    std::thread::scope(|scope| scope.spawn(change_and_open).join().unwrap())
+}
+
+fn request(command: &str, body: Option<Value>) -> Vec<u8> {
+    let values = [json!({"Command": command, "Seq": 1})].into_iter().chain(body);
+    values.flat_map(|value| rmp_serde::to_vec(&value).unwrap()).collect()
+}
+
+fn handshake() -> Vec<u8> {
+    request("handshake", Some(json!({"Version": 1})))
+}
+
+/// Sends a request, and returns the error in the header of the reply.
+fn call(stream: &mut (impl std::io::Read + Write), request: &[u8]) -> String {
+    #[derive(serde::Deserialize)]
+    struct Header {
+        #[serde(rename = "Error")]
+        error: String,
+    }
+    let _ = stream.write_all(request);
+    rmp_serde::from_read(stream).map_or_else(|why| format!("closed: {why}"), |header: Header| header.error)
+}
+
+fn connect(agent: &Agent, uid: u32) -> TcpStream {
+    let rpc = agent.rpc();
+    let mut stream = as_user(uid, || TcpStream::connect(rpc).unwrap());
+    assert_eq!(call(&mut stream, &handshake()), "");
+    stream
+}
+
+fn event() -> Vec<u8> {
+    request("event", Some(json!({"Name": "go"})))
+}
+
+#[test]
+fn other_users_may_send_only_the_commands_that_read() {
+    if !is_root() {
+        return;
+    }
+    let (net, scratch) = (Network::claim(), Scratch::new("rpc-users"));
+    let settings = r#"{"rpc_users": ["64991"], "event_handlers": ["query:go=true hunter2"], "checks": {"web": {"script": "echo hunter2"}}}"#;
+    let agent = net.agent("n1", 1).settings(&scratch, settings).start();
+    let target = net.agent("n2", 2).flag("-event-handler=query:go=true").join(agent.gossip()).start();
+    // The table in the manual is generated from the list of all commands.
+    let manual = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/src/manual/rpc.md")).unwrap();
+    let rows = manual
+        .lines()
+        .skip_while(|line| !line.starts_with("| `auth`"))
+        .take_while(|line| line.starts_with('|'));
+    let mut allowed = Vec::new();
+    for row in rows {
+        let cells: Vec<&str> = row.split('|').map(|cell| cell.trim().trim_matches('`')).collect();
+        let body = (!cells[2].is_empty()).then(|| json!({}));
+        let error = call(&mut connect(&agent, OTHER), &request(cells[1], body));
+        if !error.contains(
+            "the user '64990' may only read from this agent. Use sudo, or add the user to rpc_users",
+        ) {
+            allowed.push(cells[1]);
+        }
+    }
+    assert_eq!(
+        allowed,
+        ["auth", "get-coordinate", "handshake", "members-filtered", "members", "stats", "stop"]
+    );
+    let mut reader = connect(&agent, OTHER);
+    assert_eq!(call(&mut reader, &request("auth", Some(json!({"AuthKey": ""})))), "");
+    assert_eq!(call(&mut reader, &request("stream", Some(json!({"Type": "member-join"})))), "");
+    assert!(call(&mut reader, &event()).starts_with("Permission denied"));
+
+    wait_until(soon(), "the check has output", || {
+        agent.info("checks", "web").and_then(|it| if it.contains("hunter2") { Ok(()) } else { Err(it) })
+    });
+    let rpc = agent.rpc().to_string();
+    let stats = as_user(OTHER, || {
+        serf::rpc::Client::connect(&serf::rpc::ClientConfig::new(rpc)).unwrap().stats().unwrap()
+    });
+    assert!(stats.contains_key("checks") && !format!("{stats:?}").contains("hunter2"), "{stats:?}");
+
+    assert_eq!(call(&mut connect(&agent, NAMED), &event()), "");
+    agent.wait_logged(1, "Command 'event' from the user '64991'");
+    agent.ctl(&["run", "go"]).expect_success();
+    target.wait_logged(1, "begins for the user 'root'");
+
+    let _readers: Vec<TcpStream> = (0..200).map(|_| connect(&agent, OTHER)).collect();
+    assert_eq!(call(&mut connect(&agent, NAMED), &event()), "");
+}
+
+#[test]
+fn client_that_has_closed_its_socket_is_not_root_and_a_reload_ends_old_rights() {
+    if !is_root() {
+        return;
+    }
+    let (net, scratch) = (Network::claim(), Scratch::new("rpc-users-reload"));
+    let file = scratch.file("users.json", r#"{"rpc_users": ["64991"]}"#);
+    let mut agent = net.agent("n1", 1).flag(format!("-config-file={file}")).start();
+    let rpc = agent.rpc();
+    agent.signal(Signal::Stop);
+    as_user(OTHER, || TcpStream::connect(rpc).unwrap().write_all(&[handshake(), event()].concat()).unwrap());
+    let mut half_closed = as_user(NAMED, || TcpStream::connect(rpc).unwrap());
+    half_closed.write_all(&[handshake(), event()].concat()).unwrap();
+    half_closed.shutdown(std::net::Shutdown::Write).unwrap();
+    agent.signal(Signal::Continue);
+    assert_eq!([call(&mut half_closed, &[]), call(&mut half_closed, &[])], ["", ""]);
+    agent.wait_logged(1, "Command 'event' from the user '64991'");
+    assert_eq!(agent.log_count("Command 'event'"), 1);
+
+    let (mut named, mut other) = (connect(&agent, NAMED), connect(&agent, OTHER));
+    std::fs::write(&file, r#"{"rpc_users": ["64990"]}"#).unwrap();
+    agent.signal(Signal::Hangup);
+    agent.wait_logged(1, "rpc_users no longer allows it");
+    assert!(call(&mut named, &event()).starts_with("closed"));
+    assert_eq!(call(&mut other, &event()), "");
+
+    let mut reader = connect(&agent, NAMED);
+    std::fs::write(&file, r#"{"rpc_auth": "secret"}"#).unwrap();
+    agent.signal(Signal::Hangup);
+    agent.wait_logged(3, "rpc_users no longer allows it");
+    assert!(call(&mut reader, &event()).starts_with("closed"));
+}
+
+#[test]
+fn named_users_need_no_auth_key_also_on_a_unix_socket() {
+    if !is_root() {
+        return;
+    }
+    let (net, scratch) = (Network::claim(), Scratch::new("rpc-users-socket"));
+    let path = std::env::temp_dir().join(format!("serf-users-{}", std::process::id()));
+    let settings = r#"{"rpc_users": ["64991"], "rpc_auth": "secret", "rpc_socket_mode": "0666"}"#;
+    // The clients are outside the agent's PID namespace.
+    let spec = net
+        .agent("n1", 1)
+        .also_run_through(&["unshare", "--pid", "--kill-child"])
+        .settings(&scratch, settings);
+    let _agent = spec.flag(format!("-rpc-addr=unix:{}", path.display())).spawn();
+    let [mut named, mut other] = [NAMED, OTHER].map(|uid| {
+        let open =
+            || as_user(uid, || std::os::unix::net::UnixStream::connect(&path).map_err(|why| why.to_string()));
+        let mut stream = wait_until(soon(), "the agent listens", open);
+        assert_eq!(call(&mut stream, &handshake()), "");
+        stream
+    });
+    std::fs::remove_file(&path).unwrap();
+    assert_eq!(call(&mut named, &event()), "");
+    assert_eq!(call(&mut other, &request("members", None)), "Authentication required");
+    assert_eq!(call(&mut other, &request("auth", Some(json!({"AuthKey": "secret"})))), "");
+    assert_eq!(call(&mut other, &event()), "");
+}
+
+#[test]
+fn open_agents_and_unknown_names_cause_warnings() {
+    let scratch = Scratch::new("open");
+    let (users, hosts) = ("every user of this host", "every host that reaches");
+    let (handlers, key) = (r#""event_handlers": ["true"]"#, r#""encrypt_key": "enjTwAFRe4IE71bOFhirzQ==""#);
+    for (settings, expected) in [
+        (String::new(), vec![]),
+        (handlers.into(), vec![users, hosts]),
+        (key.into(), vec![users]),
+        (format!(r#"{handlers}, "rpc_auth": "x""#), vec![hosts]),
+        (format!(r#"{handlers}, "rpc_addr": "unix:x", "bind": "127.0.0.1""#), vec![]),
+        (format!(r#"{handlers}, {key}, "rpc_users": []"#), vec![]),
+        (r#""rpc_users": ["root", "@no-such-group"]"#.into(), vec!["is not in /etc/"]),
+    ] {
+        let file = scratch.file("c.json", &format!("{{{settings}}}"));
+        let output = run(&serf(), ["agent", "-check-config", "-config-file", &file]);
+        let found = [users, hosts, "is not in /etc/"]
+            .into_iter()
+            .filter(|text| output.expect_success().contains(text));
+        assert_eq!(found.collect::<Vec<_>>(), expected, "{settings}");
+    }
+}
