@@ -2,7 +2,7 @@
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `agent` | starts an agent |
+//! | `agent`, `init` | start an agent, and set up its host |
 //! | `completion` | scripts that complete commands in a shell |
 //! | `event`, `force_leave`, `info`, `join`, `keygen`, `keys`, `leader`, `leave`, `members`, `monitor`, `query`, `reachability`, `rtt`, `run`, `tags`, `top`, `version` | the command with this name |
 //! | `help`, `man` | `help WORD` prints a command's help or a topic of the manual; `help -man PAGE` prints a manual page |
@@ -33,6 +33,7 @@ mod force_leave;
 mod format;
 mod help;
 mod info;
+mod init;
 mod interrupt;
 mod join;
 mod keygen;
@@ -73,23 +74,27 @@ const NO_SUCH_COMMAND: u8 = 127;
 /// The program `serf` with all commands and the manual.
 pub const SERF: Program = Program {
     name: "serf",
-    agent: Some(&AGENT),
+    host_commands: HOST_COMMANDS,
     keeper: Some(crate::daemon::run_keeper),
     client_commands: CLIENT_COMMANDS,
     topics: manual::TOPICS,
     metrics: metrics::markdown_table,
 };
-/// The program `serf-ctl` with all commands except `agent`.
+/// The program `serf-ctl` with all commands except `agent` and `init`.
 pub const SERF_CTL: Program = Program {
     name: "serf-ctl",
-    agent: None,
+    host_commands: &[],
     keeper: None,
     client_commands: CLIENT_COMMANDS,
     topics: &[],
     metrics: Vec::new,
 };
 
-const AGENT: CliCommand = CliCommand { spec: &options::AGENT, action: Action::Agent(agent::run) };
+/// Commands that need the code of the agent.
+const HOST_COMMANDS: &[CliCommand] = &[
+    CliCommand { spec: &options::AGENT, action: Action::Agent(agent::run) },
+    client_command(&init::COMMAND, init::run),
+];
 
 const fn client_command(spec: &'static CommandSpec, run: CommandFn) -> CliCommand {
     CliCommand { spec, action: Action::Client(run) }
@@ -98,7 +103,7 @@ const fn client_command(spec: &'static CommandSpec, run: CommandFn) -> CliComman
 const COMPLETION: CliCommand =
     CliCommand { spec: &completion::COMMAND, action: Action::Describe(completion::run) };
 
-/// Client commands (all except `agent`), sorted by name. Both programs have them.
+/// Client commands, sorted by name. Both programs have them.
 const CLIENT_COMMANDS: &[CliCommand] = &[
     COMPLETION,
     client_command(&event::COMMAND, event::run),

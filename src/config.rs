@@ -34,7 +34,7 @@ pub(crate) mod text_file;
 
 pub use crate::scripts::EventScript;
 pub use addresses::RpcAddress;
-pub(crate) use addresses::resolve_host;
+pub(crate) use addresses::{parse_listen_address, resolve_host};
 pub use agent::AgentConfig;
 pub use cross_checks::MdnsConfig;
 pub use encryption::KeySource;

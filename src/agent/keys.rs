@@ -112,7 +112,7 @@ pub fn parse_keyring(text: &[u8]) -> Result<Keyring, FileProblem> {
 }
 
 /// Returns the content of a keyring file, in the format of HashiCorp's Serf.
-fn encode_keyring(ring: &Keyring) -> Zeroizing<String> {
+pub(crate) fn encode_keyring(ring: &Keyring) -> Zeroizing<String> {
     let keys: Vec<_> = ring.keys().map(Key::to_base64).collect();
     let lines: Vec<_> = keys.iter().map(|key| format!("  \"{}\"", **key)).collect();
     let text = Zeroizing::new(format!("[\n{}\n]", lines.join(",\n")));

@@ -22,7 +22,7 @@ const MAX_SECTIONS: usize = 12;
 #[derive(Clone, Copy)]
 pub struct Program {
     pub(super) name: &'static str,
-    pub(super) agent: Option<&'static CliCommand>,
+    pub(super) host_commands: &'static [CliCommand],
     /// Function that runs when the agent starts this program as the keeper of a job.
     pub(super) keeper: Option<fn(&[OsString]) -> ExitCode>,
     pub(super) client_commands: &'static [CliCommand],
@@ -51,7 +51,9 @@ pub(super) struct CliCommand {
 
 impl Program {
     pub(super) fn commands(self) -> impl Iterator<Item = &'static CliCommand> {
-        self.agent.into_iter().chain(self.client_commands)
+        let mut all: Vec<_> = self.host_commands.iter().chain(self.client_commands).collect();
+        crate::model::compact::sort_by_key(&mut all, |command| command.spec.name);
+        all.into_iter()
     }
 
     /// Returns the names, flags and help of all commands.

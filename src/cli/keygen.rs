@@ -4,8 +4,9 @@ use super::console::{Console, Failure};
 use super::format::FORMAT;
 use crate::config::Flags;
 use crate::config::options::{CommandSpec, Operands};
-use crate::wire::base64_text;
+use crate::wire::seal::Key;
 use serde_json::json;
+use zeroize::Zeroizing;
 
 pub(super) const COMMAND: CommandSpec = CommandSpec {
     name: "keygen",
@@ -20,10 +21,14 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
 /// Length of the generated key in bytes, for AES-256.
 const KEY_LEN: usize = 32;
 
+pub(super) fn random_key() -> Result<Key, String> {
+    let mut bytes = Zeroizing::new([0u8; KEY_LEN]);
+    getrandom::fill(&mut *bytes).map_err(|why| format!("Error reading random data: {why}"))?;
+    Key::new(&*bytes).map_err(|why| why.to_string())
+}
+
 pub(super) fn run(_flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
-    let mut key = [0u8; KEY_LEN];
-    getrandom::fill(&mut key).map_err(|e| Failure::with_context("Error reading random data", e))?;
-    let key = base64_text::encode(&key);
+    let key = random_key().map_err(Failure::Message)?.to_base64();
     console.print_json(&json!({ "key": key.as_str() }))?;
     console.print_line(key.as_str())
 }
@@ -38,7 +43,7 @@ mod tests {
         for out in &mut printed {
             run(&Flags::default(), &mut Console::new(out, &mut Vec::new())).unwrap();
             let text = std::str::from_utf8(out).unwrap().strip_suffix('\n').unwrap();
-            assert_eq!(base64_text::decode(text).unwrap().len(), KEY_LEN);
+            assert_eq!(crate::wire::base64_text::decode(text).unwrap().len(), KEY_LEN);
         }
         assert_ne!(printed[0], printed[1]);
     }

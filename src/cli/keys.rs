@@ -9,6 +9,10 @@ use crate::model::Text;
 use crate::rpc::record::KeyResponse;
 use crate::rpc::{ClientError, KeyAction, KeyOutcome};
 use serde_json::{Value, json};
+use std::io::{self, BufRead, IsTerminal, Read};
+
+/// Maximum size of a key on standard input, in bytes.
+const MAX_LINE_BYTES: u64 = 1024;
 
 pub(super) const COMMAND: CommandSpec = CommandSpec {
     name: "keys",
@@ -18,7 +22,8 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
     about: "Lists or changes the encryption keys of all members of the cluster. Set exactly one of the flags \
             -install, -use, -remove and -list. To replace the key of a cluster, install the new key, then \
             use it, then remove the old key. Continue with the next step only if the exit status is 0, which \
-            means that every member has made the change. You can repeat each step.",
+            means that every member has made the change. You can repeat each step. Write '-' instead of a key to read it \
+            from standard input, where other users cannot see it.",
     options: &[INSTALL.spec, USE.spec, REMOVE.spec, LIST.spec, FORMAT.spec, RPC_ADDR.spec, RPC_AUTH.spec],
 };
 
@@ -90,6 +95,7 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     match (changes.collect::<Vec<_>>().as_slice(), flags.is_enabled(&LIST)) {
         ([], true) => list_keys(flags, console),
         ([((_, action, doing, done), key)], false) => {
+            let key = &if key == "-" { read_key(console)? } else { key.clone() };
             let mut client = connect(flags)?;
             console.print_line(format!("==> {doing} on all members..."))?;
             let failed = format!("Error {}", doing.to_lowercase());
@@ -98,6 +104,23 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
         }
         ([], false) => Err(Failure::Misuse("One of -install, -use, -remove or -list is needed".into())),
         _ => Err(Failure::Message("Only one of -install, -use, -remove, or -list allowed".into())),
+    }
+}
+
+/// Reads a key from the first line of standard input.
+fn read_key(console: &mut Console<'_>) -> Result<String, Failure> {
+    if io::stdin().is_terminal() {
+        console.print_error_line("Paste the key, and press Enter:");
+    }
+    let mut line = String::new();
+    io::stdin()
+        .lock()
+        .take(MAX_LINE_BYTES)
+        .read_line(&mut line)
+        .map_err(|e| Failure::with_context("Error reading the key", e))?;
+    match line.trim() {
+        "" => Err(Failure::Message("Standard input contains no key.".into())),
+        key => Ok(key.into()),
     }
 }
 

@@ -33,7 +33,7 @@ impl fmt::Display for RpcAddress {
 
 /// Parses an address to listen at. `:port` means all addresses of the host, as in Go. If the port is missing, the
 /// default port of the setting is used. If the setting has no default port, a missing port is an error.
-pub(super) fn parse_listen_address(
+pub(crate) fn parse_listen_address(
     option: &str,
     text: &str,
     kind: SettingKind,

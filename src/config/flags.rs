@@ -36,6 +36,11 @@ pub(crate) enum Parsed {
 }
 
 impl Flags {
+    /// Returns the flags of an agent that reads this folder.
+    pub(crate) fn for_config_folder(folder: &str) -> Flags {
+        Flags { given: vec![("config-dir", folder.into())], ..Flags::default() }
+    }
+
     /// Returns the last value of a string flag, which can be empty. Returns `None` if the flag was not given.
     pub(crate) fn text_value(&self, flag: &Flag<Text>) -> Option<&Text> {
         self.last_value(flag.spec.name())

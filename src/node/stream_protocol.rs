@@ -3,6 +3,7 @@
 //! This module decides which messages to send, and handles the received ones. The calling code opens the streams, and
 //! enforces their timeouts and size limits.
 
+mod call_back;
 mod delta_dispatch;
 mod delta_session;
 mod effects;
@@ -14,6 +15,7 @@ mod table_changes;
 #[cfg(test)]
 mod tests;
 
+pub use call_back::CALL_BACK;
 pub use effects::{
     DeltaSessionId, LargeResponseId, MAX_SESSION_BYTES, OutboundSessionId, PendingSync, StreamContext,
     StreamEffect, StreamFailure, StreamId, StreamPurpose,
@@ -33,6 +35,7 @@ use crate::wire::message::{
     Ack, EventHistory, MembershipMessage, Message, PeerRow, PeerState, Ping, ProbeMessage, PushPull,
     SerfMessage, SkippedEntries,
 };
+use crate::wire::seal::SharedKeyring;
 use crate::wire::stream::StreamMessage;
 use delta_session::DeltaSession;
 use fastrand::Rng;
@@ -56,6 +59,8 @@ pub struct StreamProtocol {
     pub push_pull_schedule: PushPullSchedule,
     reconnect: ReconnectSchedule,
     pub seeds: Seeds,
+    /// Keys of this member, which `serf init` compares with its own.
+    pub keyring: Option<SharedKeyring>,
     joins: BTreeMap<JoinId, Join>,
     next_join: u64,
     /// Whether the agent was started with a join without replay, see [`StreamProtocol::ignore_old_events`].
@@ -78,6 +83,7 @@ impl StreamProtocol {
             push_pull_schedule: schedule,
             reconnect,
             seeds: Seeds::new(members, now, rng),
+            keyring: None,
             joins: BTreeMap::new(),
             next_join: 0,
             ignores_old_events: false,
@@ -139,6 +145,14 @@ impl StreamProtocol {
             StreamMessage::Delta(DeltaMessage::Hello(hello)) => self.handle_sync_hello(stream, hello, ctx),
             StreamMessage::Delta(message) => {
                 self.handle_sync_message(DeltaSessionId::Inbound(stream), peer, message, ctx);
+            }
+            StreamMessage::Ping(ping) if ping.node.as_bytes() == CALL_BACK.as_bytes() => {
+                let (mut response, keys) =
+                    (None, self.keyring.as_ref().map_or(0, |keys| keys.load().checksum()));
+                change_table(ctx, |members, rng, effects| {
+                    response = Some(call_back::respond(&ping, peer, keys, members, rng, effects))
+                });
+                ctx.effects.extend(response.map(|response| StreamEffect::Response(stream, response)));
             }
             StreamMessage::Ping(ping) => {
                 let response = tcp_ping_response(&ping, &ctx.table.members);

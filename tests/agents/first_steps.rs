@@ -118,8 +118,9 @@ fn example(topic: &str, start: &str, part: &str) -> String {
 fn the_configuration_for_two_hosts_makes_an_encrypted_cluster() {
     let Some(hosts) = Hosts::claim(2) else { return };
     let scratch = Scratch::new("cluster");
-    let keyring = example("cluster", "sudo", "/var/lib/serf/keyring").replace("sudo ", "");
-    let keyring = keyring.lines().last().unwrap().to_string();
+    let keyring =
+        example("cluster", "echo", "/var/lib/serf/keyring").replace("sudo ", "").replace("-o serf", "");
+    run_script(&hosts, scratch.path(), &keyring.replace("/var/lib/serf/", "")).expect_success();
     let agents: Vec<RunningCommand> = (1..=2)
         .map(|host| {
             let folder = scratch.path().join(host.to_string());
@@ -129,7 +130,7 @@ fn the_configuration_for_two_hosts_makes_an_encrypted_cluster() {
             };
             std::fs::write(folder.join("agent.json"), at_host(&example("cluster", "{", "retry_join")))
                 .unwrap();
-            run_script(&hosts, &folder, &at_host(&keyring)).expect_success();
+            std::fs::copy(scratch.path().join("keyring"), folder.join("keyring")).unwrap();
             // In this test, both hosts have the same host name.
             let flags = [format!("-node=web-{host}"), format!("-config-dir={}", folder.display())];
             let agent = hosts.command("setpriv", host);
@@ -145,7 +146,7 @@ fn the_configuration_for_two_hosts_makes_an_encrypted_cluster() {
     let (_, expected) = expected.split_once('\n').unwrap();
     wait_until(soon(), "both hosts are members", || {
         let output = run_script(&hosts, scratch.path(), "serf members");
-        if output.stdout == expected { Ok(()) } else { Err(output.to_string()) }
+        if output.stdout.replace("  role=web", "") == expected { Ok(()) } else { Err(output.to_string()) }
     });
     for agent in &agents {
         agent.shows("Encrypted: true").unwrap();

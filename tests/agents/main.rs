@@ -58,6 +58,7 @@ mod command_lines;
 mod commands;
 mod completion_and_man_pages;
 mod first_steps;
+mod init;
 mod json_output;
 mod rpc_clients;
 mod rpc_library;

@@ -166,6 +166,13 @@ fn private_address_preference(ip: IpAddr) -> Option<u8> {
     }
 }
 
+impl InterfaceAddr {
+    /// Returns whether other hosts may be able to reach this address.
+    pub(crate) fn is_reachable(&self) -> bool {
+        self.up && !self.ip.is_loopback() && !is_link_local(self.ip)
+    }
+}
+
 fn is_link_local(ip: IpAddr) -> bool {
     match ip {
         IpAddr::V4(ip) => ip.is_link_local(),
