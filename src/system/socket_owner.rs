@@ -10,7 +10,7 @@ const NETLINK_SOCK_DIAG: u32 = 4;
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
 const IPPROTO_TCP: u8 = 6;
 
-/// What the kernel reports about a TCP socket.
+/// Record of the kernel about a TCP socket.
 struct SocketFacts {
     state: u8,
     uid: u32,

@@ -1,4 +1,4 @@
-//! Reads the configuration of this host, and the state of its agent.
+//! Reads the configuration of this host and the state of its agent, and checks how other members treat that agent.
 
 use super::network::{Newcomer, OTHER_KEYS_ADVICE};
 use crate::agent::KeyringStore;

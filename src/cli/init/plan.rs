@@ -327,7 +327,7 @@ fn write_own_file(content: &[u8]) -> io::Result<()> {
 /// Creates a keyring that belongs to the owner of the state folder, who is the user of the service.
 fn create_keyring(path: &Path, keys: &Keyring) -> io::Result<()> {
     let folder = fs::metadata(service::state_folder())?;
-    // Some service managers give the folder to the user `serf` only when they start the agent.
+    // OpenRC, runit and s6 give the folder to the user `serf` only when the agent starts.
     let user = Accounts::read().ids(service::USER).filter(|_| folder.uid() == 0);
     let (uid, gid) = user.unwrap_or((folder.uid(), folder.gid()));
     let mut file = atomic_file::create_private_file(path)?;

@@ -7,7 +7,7 @@ use crate::system::socket_owner::TcpOwners;
 
 #[derive(Debug, Default)]
 pub(super) struct Users {
-    /// Value of the setting. Without it, users are not told apart.
+    /// Value of `rpc_users`. If the setting is missing, the agent does not look up the user of a client.
     pub(super) allowed: Option<Vec<String>>,
     owners: TcpOwners,
 }

@@ -1,4 +1,4 @@
-//! What a client may do if `rpc_users` is set.
+//! Rights of a client if `rpc_users` is set.
 
 use super::state::{ClientUser, Connection};
 use crate::rpc::commands::Command;
