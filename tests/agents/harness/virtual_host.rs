@@ -91,7 +91,8 @@ impl Machine {
         let command_prefix = self.command_prefix();
         let mut command = command(Path::new(&command_prefix[0]));
         command.args(&command_prefix[1..]).args(["sh", "-ec", script]);
-        let output = run_command(command, Duration::from_secs(30));
+        // `serf init` waits for 45 seconds before it fails.
+        let output = run_command(command, Duration::from_secs(90));
         if output.code() == Some(0) { Ok(output.stdout) } else { Err(output.to_string()) }
     }
 
