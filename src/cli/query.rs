@@ -234,7 +234,7 @@ mod tests {
     use super::*;
     use crate::model::{Incarnation, Member, NodeName, Versions};
     use crate::rpc::ClientError;
-    use crate::rpc::filter::MemberFilter;
+    use crate::rpc::server::filter::MemberFilter;
 
     fn ack(from: &str) -> Result<QueryAnswer, Failure> {
         Ok(QueryAnswer::Ack { from: from.into() })

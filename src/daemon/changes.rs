@@ -11,7 +11,7 @@ use super::terminal::print_line;
 use crate::config::AgentConfig;
 use crate::model::Text;
 use crate::rpc::record::TagsCall;
-use crate::rpc::{CallId, RpcReply};
+use crate::rpc::server::{CallId, RpcReply};
 use crate::scripts::{ScriptConfig, ScriptInput};
 use std::path::PathBuf;
 use std::time::Duration;

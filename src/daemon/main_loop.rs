@@ -10,7 +10,7 @@ use crate::agent::{EndReason, Handle, RunningMember};
 use crate::channel::{Mailbox, Receiver};
 use crate::config::{AgentConfig, Flags};
 use crate::membership::LocalStatus;
-use crate::rpc::CallId;
+use crate::rpc::server::CallId;
 use crate::scripts::{DrainMap, OwnTags};
 use crate::telemetry::Logger;
 use std::ops::ControlFlow::{self, Break, Continue};

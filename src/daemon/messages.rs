@@ -3,8 +3,8 @@
 use super::signals::Signal;
 use crate::agent::EndReason;
 use crate::node::stream_protocol::JoinError;
-use crate::rpc::CallId;
 use crate::rpc::record::TagsCall;
+use crate::rpc::server::CallId;
 
 /// Message to the main thread. When 256 messages are queued, further requests from RPC clients get an error reply.
 #[derive(Debug)]

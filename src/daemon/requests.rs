@@ -10,7 +10,7 @@ use crate::model::{JobId, NodeName, Text};
 use crate::node::inputs::EventRequest;
 use crate::node::output::EventReply;
 use crate::rpc::record::*;
-use crate::rpc::{AgentRequest, CallId, ListBudget, MemberList, RpcReply};
+use crate::rpc::server::{AgentRequest, CallId, ListBudget, MemberList, RpcReply};
 use crate::telemetry::{LogLine, Logger};
 use log::LevelFilter;
 use std::collections::BTreeMap;

@@ -1,6 +1,6 @@
 //! The thread `serf-rpc`, which serves the clients of the RPC protocol.
 //!
-//! One mio event loop serves all clients without blocking. `rpc/connection.rs` implements the protocol, and
+//! One mio event loop serves all clients without blocking. `rpc/server/connection.rs` implements the protocol, and
 //! `RequestExecutor` executes the requests. If a client stops reading, the agent ends that client's streams, so that
 //! other clients are not delayed.
 //!

@@ -14,7 +14,7 @@ use crate::channel::Mailbox;
 use crate::config::AgentConfig;
 use crate::model::{Event, FNV_START, fnv1a};
 use crate::rpc::record::LeaveCall;
-use crate::rpc::{CallId, ListBudget, RpcReply};
+use crate::rpc::server::{CallId, ListBudget, RpcReply};
 use crate::scripts::ScriptConfig;
 use crate::system::thread::{Service, Thread};
 use crate::system::with_context;

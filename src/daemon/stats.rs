@@ -8,7 +8,7 @@ use crate::election::ElectionStatus;
 use crate::membership::{Members, ProbeRecord, Row};
 use crate::model::compact::CollectMap;
 use crate::model::{Moment, Role, Text, format_duration};
-use crate::rpc::stats_writer::StatsWriter;
+use crate::rpc::server::stats_writer::StatsWriter;
 use crate::telemetry::metric_types::Value;
 use crate::telemetry::{counters, metrics};
 use std::collections::BTreeMap;

@@ -2,7 +2,7 @@
 //! exceed the value in `manual/limits.md`. The definition of each limit explains what happens when it is reached.
 
 use super::{handlers, http, rpc};
-use crate::rpc::member_list;
+use crate::rpc::server::member_list;
 use crate::{agent, messaging, model, node, telemetry, wire};
 
 /// Maximum sum of all limits, in bytes.

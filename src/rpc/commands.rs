@@ -7,24 +7,16 @@
 //! # To add a command
 //!
 //! 1. Add the records of its call and its reply to the file of `record/` that fits the subject.
-//! 2. Add its row here, and a variant to [`AgentRequest`].
-//! 3. In `connection/requests.rs`, convert the call into the [`AgentRequest`]. Only `rpc_users` may send the command,
-//!    unless you list it in `connection/access.rs`.
+//! 2. Add its row here, and a variant to `AgentRequest` in `server/exchange.rs`.
+//! 3. In `server/connection/requests.rs`, convert the call into the `AgentRequest`. Only `rpc_users` may send the
+//!    command, unless you list it in `server/connection/access.rs`.
 //! 4. Execute the request in `daemon/requests.rs`, with the handle of the member. If this takes longer, reply later
 //!    with `RpcSender::reply` and the `call_id` of the request.
 //! 5. For a command of the program, add a file to `cli/` that uses `Client::call`, a row in `cli.rs`, and the flags
 //!    and the help in that file.
 
 use super::codec::Field;
-use super::filter::MemberFilter;
-use super::member_list::MemberList;
 use super::record::*;
-use super::run_request::RunRequest;
-use crate::messaging::QueryParams;
-use crate::messaging::keys::KeyCommand;
-use crate::model::{QueryKey, Text};
-use log::Level;
-use std::fmt::Display;
 
 /// Generates the `Command` enum, the properties of each command, and the `Call` implementation for each request type.
 macro_rules! commands {
@@ -198,40 +190,6 @@ impl Command {
     }
 }
 
-/// Request that the connection cannot execute itself, and therefore returns to the calling code.
-#[derive(Clone, Debug)]
-#[allow(missing_docs, reason = "hidden from the documentation")]
-pub enum Request {
-    Agent(AgentRequest),
-    /// Start a monitor for log lines up to this level. The thread that serves the connection supplies the recent log
-    /// lines. See `Connection::start_monitor`.
-    Monitor(Level),
-}
-
-/// Validated request to the agent.
-#[derive(Clone, Debug)]
-#[allow(missing_docs, reason = "hidden from the documentation")]
-pub enum AgentRequest {
-    /// List the members that match the filter.
-    Members(MemberFilter),
-    Stats {
-        /// Right of the client, or `None` without `rpc_users`.
-        may_command: Option<bool>,
-    },
-    /// Return the coordinate of the member with this name.
-    Coordinate(Text),
-    ForceLeave(ForceLeaveCall),
-    Join(JoinCall),
-    Leave,
-    Tags(TagsCall),
-    Event(EventCall),
-    Query(QueryParams),
-    /// Respond to this query.
-    Respond(QueryKey, Vec<u8>),
-    Keys(KeyCommand),
-    Run(Box<RunRequest>),
-}
-
 /// Returns the manual's table of RPC commands, as Markdown lines.
 #[cfg(test)]
 pub(crate) fn markdown_table() -> Vec<String> {
@@ -249,52 +207,6 @@ pub(crate) fn markdown_table() -> Vec<String> {
     rows.sort();
     let head = ["| command | request | reply | meaning |", "| --- | --- | --- | --- |"];
     head.into_iter().map(str::to_string).chain(rows).collect()
-}
-
-/// Reply to a request: the error, if any, and the encoded body.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct RpcReply {
-    /// Error message for the client, or empty if the request was successful.
-    pub(super) error: String,
-    /// Encoded body, or `None` if the reply has none. After an error, the connection adds an empty body if the command
-    /// needs one.
-    pub(super) body: Option<Vec<u8>>,
-    /// Member list to send as the body. It is encoded incrementally, as the client reads it.
-    pub(super) list: Option<MemberList>,
-}
-
-impl RpcReply {
-    pub(crate) fn from_result<C: Call>(result: Result<C::ReplyBody, impl Display>) -> RpcReply {
-        match result {
-            Ok(reply_body) => RpcReply::from_body::<C>(&reply_body),
-            Err(why) => RpcReply::from_error(why),
-        }
-    }
-
-    /// Creates a successful reply.
-    pub(crate) fn from_body<C: Call>(reply_body: &C::ReplyBody) -> RpcReply {
-        let mut body = Vec::new();
-        reply_body.write(&mut body);
-        RpcReply { error: String::new(), body: C::ReplyBody::PRESENT.then_some(body), list: None }
-    }
-
-    /// Creates a reply with a member list, or an error reply if the list could not be produced.
-    pub(crate) fn from_member_list(list: Result<MemberList, impl Display>) -> RpcReply {
-        match list {
-            Ok(list) => RpcReply { error: String::new(), body: None, list: Some(list) },
-            Err(why) => RpcReply::from_error(why),
-        }
-    }
-
-    /// Adds an error to a reply that has a body. This is used for requests that were partly successful.
-    pub(crate) fn with_error(mut self, error: Option<impl Display>) -> RpcReply {
-        self.error = error.map(|why| why.to_string()).unwrap_or_default();
-        self
-    }
-
-    pub(crate) fn from_error(why: impl Display) -> RpcReply {
-        RpcReply { error: why.to_string(), body: None, list: None }
-    }
 }
 
 #[cfg(test)]

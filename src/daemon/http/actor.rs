@@ -5,7 +5,7 @@ use super::server::HttpServer;
 use super::state::HttpState;
 use crate::agent::Handle;
 use crate::config::AgentConfig;
-use crate::rpc::ListBudget;
+use crate::rpc::server::ListBudget;
 use crate::system::thread::{Actor, StopFlag, Thread, wait_for_events};
 use mio::{Events, Poll, Token, Waker};
 use std::io;

@@ -7,7 +7,7 @@ use super::users::Users;
 use crate::messaging::event_filter::EventFilter;
 use crate::messaging::runs::RunProgress;
 use crate::model::{JobId, Moment};
-use crate::rpc::{AgentRequest, CallId, Connection, Phase, Request, RpcReply};
+use crate::rpc::server::{AgentRequest, CallId, Connection, Phase, Request, RpcReply};
 use crate::system::acceptor::Acceptor;
 use crate::system::clock::Clock;
 use crate::system::thread::{Actor, StopFlag, wait_for_events};

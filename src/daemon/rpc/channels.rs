@@ -10,7 +10,7 @@ use crate::channel::{Receiver, Sender, bounded_with_byte_limit};
 use crate::messaging::QueryProgress;
 use crate::messaging::runs::RunProgress;
 use crate::model::{Event, Footprint};
-use crate::rpc::{CallId, RpcReply};
+use crate::rpc::server::{CallId, RpcReply};
 use crate::telemetry::{LogLine, counters};
 use mio::Waker;
 use std::collections::BTreeMap;

@@ -2,7 +2,7 @@
 
 use super::socket::SessionSocket;
 use crate::model::Moment;
-use crate::rpc::Connection;
+use crate::rpc::server::Connection;
 use mio::event::Event;
 use std::io;
 

@@ -13,9 +13,10 @@ use crate::model::{
     Status, Tags, Text, UserEvent, Versions,
 };
 use crate::rpc::codec::encode;
-use crate::rpc::connection::limits::LINGER_TIMEOUT;
 use crate::rpc::record::*;
-use crate::rpc::{AgentRequest, Call, CallId, Client, ClientConfig, ClientError, Record, RpcReply};
+use crate::rpc::server::connection::limits::LINGER_TIMEOUT;
+use crate::rpc::server::{AgentRequest, CallId, RpcReply};
+use crate::rpc::{Call, Client, ClientConfig, ClientError, Record};
 use crate::telemetry::LogLine;
 use log::{Level, LevelFilter};
 use std::collections::BTreeMap;
@@ -398,7 +399,7 @@ fn clients_without_handshake_are_closed_after_timeout() {
         let reply = String::from_utf8_lossy(&read_all(&socket)).into_owned();
         assert!(reply.contains("No handshake within 10 seconds"), "{reply}");
     }
-    assert!(begun.elapsed() >= crate::rpc::connection::limits::HANDSHAKE_TIMEOUT);
+    assert!(begun.elapsed() >= crate::rpc::server::connection::limits::HANDSHAKE_TIMEOUT);
 }
 
 #[test]

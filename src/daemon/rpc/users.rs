@@ -1,7 +1,7 @@
 //! The setting `rpc_users`: finds the user of a client, and decides whether that user may command the agent.
 
 use super::socket::SessionSocket;
-use crate::rpc::ClientUser;
+use crate::rpc::server::ClientUser;
 use crate::system::accounts::{Accounts, may_be_unmapped};
 use crate::system::socket_owner::TcpOwners;
 

@@ -4,7 +4,7 @@ use super::*;
 use crate::messaging::QueryProgress;
 use crate::model::{Moment, QueryEvent};
 use crate::rpc::QueryAnswer;
-use crate::rpc::connection::limits::MAX_STREAM_BACKLOG;
+use crate::rpc::server::connection::limits::MAX_STREAM_BACKLOG;
 
 fn query(id: u32, deadline: Moment) -> Event {
     let key = QueryKey { ltime: LamportTime(3), id };

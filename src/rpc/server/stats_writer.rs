@@ -1,8 +1,8 @@
 //! Encodes the reply to `stats` directly while the values are collected. Monitoring tools send this command often, and
-//! building the maps of [`Stats`](super::record::Stats) first would account for most of the time spent on each request.
+//! building the maps of [`Stats`](crate::rpc::record::Stats) first would take most of the time of each request.
 
-use super::codec::{write_map_head, write_str};
-use super::commands::RpcReply;
+use crate::rpc::codec::{write_map_head, write_str};
+use crate::rpc::server::exchange::RpcReply;
 use std::fmt::{Display, Write};
 
 /// Encoder for named groups of key/value pairs. Keys must not repeat within a group.

@@ -1,10 +1,10 @@
 //! Validates a `run` request, and selects the members on which the script runs (the targets).
 
 use super::filter::MemberFilter;
-use super::record::{MembersFilteredCall, RunCall};
 use crate::messaging::runs::{BatchSize, MAX_TIMEOUT, RunParams};
 use crate::model::compact::CollectMap;
 use crate::model::{JobId, Member, NodeName, Status, Text, format_duration};
+use crate::rpc::record::{MembersFilteredCall, RunCall};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

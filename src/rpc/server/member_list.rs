@@ -1,9 +1,9 @@
 //! Member list in an RPC reply. The list is encoded piece by piece while the client reads it. All lists share one
 //! memory limit.
 
-use super::codec::{Field, write_list_head, write_map_head};
-use super::record::MemberInfo;
 use crate::model::{Member, Moment};
+use crate::rpc::codec::{Field, write_list_head, write_map_head};
+use crate::rpc::record::MemberInfo;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 

@@ -9,11 +9,12 @@ use crate::messaging::event_filter::EventFilter;
 use crate::model::{
     Event, Incarnation, Member, MemberEventKind, MemberEvents, Moment, NodeName, Status, Tags, Text, Versions,
 };
-use crate::rpc::call_id::CallId;
 use crate::rpc::codec::{Field, decode, encode};
-use crate::rpc::commands::RpcReply;
-use crate::rpc::commands::{AgentRequest, Call, Command, Request};
+use crate::rpc::commands::{Call, Command};
 use crate::rpc::record::*;
+use crate::rpc::server::call_id::CallId;
+use crate::rpc::server::exchange::RpcReply;
+use crate::rpc::server::exchange::{AgentRequest, Request};
 use crate::telemetry::LogLine;
 use crate::wire::frame::FrameScanner;
 use log::Level;

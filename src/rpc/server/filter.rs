@@ -1,8 +1,8 @@
 //! Filters for members, based on regular expressions.
 
-use super::record::MembersFilteredCall;
 use crate::messaging::expression::Expression;
 use crate::model::{Member, Text};
+use crate::rpc::record::MembersFilteredCall;
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
 //! Send buffer of a connection.
 
-use super::codec::Field;
 use super::member_list::MemberList;
-use super::record::ReplyHeader;
+use crate::rpc::codec::Field;
+use crate::rpc::record::ReplyHeader;
 
 /// Number of bytes of a member list that are encoded ahead of what the client has read.
 const PIECE: usize = 64 * 1024;
@@ -86,8 +86,8 @@ impl Output {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rpc::member_list::ListBudget;
-    use crate::rpc::member_list::tests::{members, now};
+    use crate::rpc::server::member_list::ListBudget;
+    use crate::rpc::server::member_list::tests::{members, now};
 
     #[test]
     fn bytes_are_sent_in_order_in_steps_of_any_size() {

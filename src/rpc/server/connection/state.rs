@@ -3,9 +3,10 @@
 use super::limits::*;
 use crate::messaging::event_filter::EventFilter;
 use crate::model::{Moment, QueryKey, Text};
-use crate::rpc::call_id::CallId;
-use crate::rpc::commands::{Command, RpcReply};
-use crate::rpc::output::Output;
+use crate::rpc::commands::Command;
+use crate::rpc::server::call_id::CallId;
+use crate::rpc::server::exchange::RpcReply;
+use crate::rpc::server::output::Output;
 use crate::wire::frame::FrameScanner;
 use log::Level;
 use std::collections::BTreeMap;

@@ -2,11 +2,11 @@
 
 use super::state::{Connection, Phase};
 use crate::messaging::runs::RunProgress;
-use crate::rpc::call_id::CallId;
 use crate::rpc::codec::encode;
-use crate::rpc::commands::{AgentRequest, RpcReply};
 use crate::rpc::record::{RunCall, RunRecord, RunReply};
-use crate::rpc::run_request::RunRequest;
+use crate::rpc::server::call_id::CallId;
+use crate::rpc::server::exchange::{AgentRequest, RpcReply};
+use crate::rpc::server::run_request::RunRequest;
 
 impl Connection {
     pub(super) fn handle_run(&mut self, seq: u64, call: RunCall) -> Result<AgentRequest, String> {

@@ -1,0 +1,91 @@
+//! The requests that a connection passes to the agent, and the replies of the agent.
+
+use super::filter::MemberFilter;
+use super::member_list::MemberList;
+use super::run_request::RunRequest;
+use crate::messaging::QueryParams;
+use crate::messaging::keys::KeyCommand;
+use crate::model::{QueryKey, Text};
+use crate::rpc::codec::Field;
+use crate::rpc::commands::Call;
+use crate::rpc::record::*;
+use log::Level;
+use std::fmt::Display;
+
+/// Request that the connection cannot execute itself, and therefore returns to the calling code.
+#[derive(Clone, Debug)]
+pub enum Request {
+    Agent(AgentRequest),
+    /// Start a monitor for log lines up to this level. The thread that serves the connection supplies the recent log
+    /// lines. See `Connection::start_monitor`.
+    Monitor(Level),
+}
+
+/// Validated request to the agent.
+#[derive(Clone, Debug)]
+pub enum AgentRequest {
+    /// List the members that match the filter.
+    Members(MemberFilter),
+    Stats {
+        /// Right of the client, or `None` without `rpc_users`.
+        may_command: Option<bool>,
+    },
+    /// Return the coordinate of the member with this name.
+    Coordinate(Text),
+    ForceLeave(ForceLeaveCall),
+    Join(JoinCall),
+    Leave,
+    Tags(TagsCall),
+    Event(EventCall),
+    Query(QueryParams),
+    /// Respond to this query.
+    Respond(QueryKey, Vec<u8>),
+    Keys(KeyCommand),
+    Run(Box<RunRequest>),
+}
+
+/// Reply to a request: the error, if any, and the encoded body.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RpcReply {
+    /// Error message for the client, or empty if the request was successful.
+    pub(super) error: String,
+    /// Encoded body, or `None` if the reply has none. After an error, the connection adds an empty body if the command
+    /// needs one.
+    pub(super) body: Option<Vec<u8>>,
+    /// Member list to send as the body. It is encoded incrementally, as the client reads it.
+    pub(super) list: Option<MemberList>,
+}
+
+impl RpcReply {
+    pub(crate) fn from_result<C: Call>(result: Result<C::ReplyBody, impl Display>) -> RpcReply {
+        match result {
+            Ok(reply_body) => RpcReply::from_body::<C>(&reply_body),
+            Err(why) => RpcReply::from_error(why),
+        }
+    }
+
+    /// Creates a successful reply.
+    pub(crate) fn from_body<C: Call>(reply_body: &C::ReplyBody) -> RpcReply {
+        let mut body = Vec::new();
+        reply_body.write(&mut body);
+        RpcReply { error: String::new(), body: C::ReplyBody::PRESENT.then_some(body), list: None }
+    }
+
+    /// Creates a reply with a member list, or an error reply if the list could not be produced.
+    pub(crate) fn from_member_list(list: Result<MemberList, impl Display>) -> RpcReply {
+        match list {
+            Ok(list) => RpcReply { error: String::new(), body: None, list: Some(list) },
+            Err(why) => RpcReply::from_error(why),
+        }
+    }
+
+    /// Adds an error to a reply that has a body. This is used for requests that were partly successful.
+    pub(crate) fn with_error(mut self, error: Option<impl Display>) -> RpcReply {
+        self.error = error.map(|why| why.to_string()).unwrap_or_default();
+        self
+    }
+
+    pub(crate) fn from_error(why: impl Display) -> RpcReply {
+        RpcReply { error: why.to_string(), body: None, list: None }
+    }
+}
