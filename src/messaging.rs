@@ -3,7 +3,6 @@
 pub mod coalesce;
 pub mod dissemination;
 pub mod event_filter;
-pub mod expression;
 mod gossip;
 pub mod internal_queries;
 pub mod keys;

@@ -7,6 +7,7 @@ pub(crate) mod compact;
 mod coordinate;
 mod duration;
 mod event;
+pub mod expression;
 mod fnv;
 mod footprint;
 mod job;

@@ -12,10 +12,10 @@ mod outbound;
 pub use limits::{IgnoredResponse, MAX_OUTBOUND_QUERIES, QueryError, QueryLimits};
 pub use outbound::{MAX_NAME_BYTES, MAX_UNKNOWN_BYTES};
 
-use super::expression::BadExpression;
 use super::internal_queries::CONFLICT_QUERY;
 use super::query_params::{QueryParams, QueryProgress};
 use crate::membership::{Effects, Members, StreamRequest, Target, Transmit};
+use crate::model::expression::BadExpression;
 use crate::model::{
     Ceilings, LamportClock, LamportTime, Moment, NodeName, QueryEvent, QueryKey, Status, Versions,
 };

@@ -230,7 +230,7 @@ pub(crate) fn rpc_frame(bytes: &[u8]) {
 pub(crate) fn event_filter(bytes: &[u8]) {
     if let Ok(text) = std::str::from_utf8(bytes) {
         let _ = serf::messaging::event_filter::EventFilter::parse(text);
-        let _ = serf::messaging::expression::Expression::unanchored_for_query(text, 1);
+        let _ = serf::model::expression::Expression::unanchored_for_query(text, 1);
     }
 }
 

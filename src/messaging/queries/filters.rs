@@ -1,7 +1,7 @@
 //! Filters of a query, which select its receivers.
 
 use crate::membership::Row;
-use crate::messaging::expression::{BadExpression, Expression};
+use crate::model::expression::{BadExpression, Expression};
 use crate::model::{NodeName, Text};
 use crate::wire::message::QueryFilter;
 use std::cell::LazyCell;

@@ -1,6 +1,6 @@
 //! Limits and errors of queries.
 
-use crate::messaging::expression::BadExpression;
+use crate::model::expression::BadExpression;
 
 /// Maximum number of this agent's queries that can collect responses at the same time. At the limit, a new query ends
 /// the oldest one.

@@ -1,6 +1,6 @@
 //! Filters for members, based on regular expressions.
 
-use crate::messaging::expression::Expression;
+use crate::model::expression::Expression;
 use crate::model::{Member, Text};
 use crate::rpc::record::MembersFilteredCall;
 use std::cell::LazyCell;
