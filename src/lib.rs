@@ -66,6 +66,8 @@ mod channel;
 pub mod cli;
 #[cfg_attr(not(internals), doc(hidden))]
 pub mod config;
+#[cfg(test)]
+mod consistency_tests;
 mod daemon;
 #[cfg_attr(not(internals), doc(hidden))]
 pub mod dns;
@@ -81,8 +83,6 @@ pub mod messaging;
 pub mod model;
 #[cfg_attr(not(internals), doc(hidden))]
 pub mod node;
-#[cfg(test)]
-mod repository;
 pub mod rpc;
 #[cfg_attr(not(internals), doc(hidden))]
 pub mod scripts;

@@ -220,6 +220,6 @@ mod tests {
             let keys = facts.into_keys().map(|key| format!("{group}.{key}")).collect::<Vec<_>>();
             if keys.is_empty() { vec![group] } else { keys }
         };
-        crate::repository::promise::assert_surface_unchanged("info", stats.into_iter().flat_map(keys));
+        crate::consistency_tests::promise::assert_surface_unchanged("info", stats.into_iter().flat_map(keys));
     }
 }

@@ -1,4 +1,4 @@
-//! Tests for the topics. `repository/reference.rs` compares their tables with the code.
+//! Tests for the topics. `consistency_tests/reference.rs` compares their tables with the code.
 
 use super::*;
 

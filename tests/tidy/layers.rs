@@ -26,7 +26,7 @@ const LAYERS: &[&str] = &[
     "cli",
     "bin",
     "examples",
-    "repository",
+    "consistency_tests",
 ];
 
 /// Imports of a higher layer that are allowed: the importing layer, and the imported one.
@@ -34,7 +34,7 @@ const EXCEPTIONS: &[(&str, &str)] = &[
     // The log has a thread of its own.
     ("telemetry", "channel"),
     // Unit tests compare private tables with the lists of released names.
-    ("daemon", "repository"),
+    ("daemon", "consistency_tests"),
 ];
 
 /// Returns a message for each file that belongs to no layer, and for each higher layer that a file imports. Imports of

@@ -222,6 +222,6 @@ mod tests {
 
     #[test]
     fn published_paths_are_unchanged() {
-        crate::repository::promise::assert_surface_unchanged("routes", PATHS.map(str::to_string));
+        crate::consistency_tests::promise::assert_surface_unchanged("routes", PATHS.map(str::to_string));
     }
 }

@@ -17,7 +17,7 @@ fn read_production_sources() -> Vec<String> {
     let mut texts = Vec::new();
     let mut paths = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join("src")];
     while let Some(path) = paths.pop() {
-        if path.file_stem().is_some_and(|name| name == "tests" || name == "repository") {
+        if path.file_stem().is_some_and(|name| name == "tests" || name == "consistency_tests") {
             continue;
         }
         if path.is_dir() {

@@ -4,12 +4,12 @@
 use super::promise_file_path;
 use crate::config::options::{AGENT, settings};
 use crate::config::{AgentConfig, Parsed, parse_arguments};
+use crate::consistency_tests::UPDATE;
 use crate::membership::ring_position;
 use crate::membership::tests::{TestMember, name};
 use crate::model::{Incarnation, LamportTime, Text, UserEvent, Versions};
 use crate::node::snapshot::line::Clocks;
 use crate::node::snapshot::reader::SnapshotReader;
-use crate::repository::UPDATE;
 use crate::wire::ballot::{Ballot, BallotKind, Offer, Turn};
 use crate::wire::datagram::Packer;
 use crate::wire::delta::{Compare, DeltaMessage, Hello, Ids, Rows};

@@ -2,7 +2,7 @@
 
 use super::{topic_names, topic_path};
 use crate::cli::tests::{CommandOutput, UNREACHABLE_AGENT, serf};
-use crate::repository::read_production_sources;
+use crate::consistency_tests::read_production_sources;
 
 /// Returns the arguments of each `serf` command in the examples of a topic. Skips commands that contain `$(`, and cuts
 /// off redirections and `&`.

@@ -4,8 +4,8 @@
 use super::assert_surface_unchanged;
 use crate::cli::tests::{UNREACHABLE_AGENT, serf};
 use crate::config::options::{DefaultValue, Limits, OptionSpec, SettingKind, settings};
+use crate::consistency_tests::read_production_sources;
 use crate::manual::TOPICS;
-use crate::repository::read_production_sources;
 use crate::rpc::Command;
 use crate::telemetry::{metrics, older_names};
 use serde_json::{Deserializer, Value};
