@@ -12,17 +12,18 @@
 //! | `addresses` | the leader of an election holds the addresses of an [`AddressConfig`] |
 //! | `tags` | [`OwnTags`] merges these tags with those of the configuration and of the operator |
 //!
-//! The owner executes the [`Action`]s of [`Scripts::tick`], and reports the end of each run to [`Scripts::finish_run`].
-//! Each handler, check and election has at most one run at a time, even if a reload changes its configuration.
+//! The owner executes the [`Action`]s of [`Scripts::tick`], and reports the end of each execution to
+//! [`Scripts::finish_execution`]. Each handler, check and election has at most one run at a time, even if a reload
+//! changes its configuration.
 
 mod addresses;
 mod checks;
 mod drains;
 mod elections;
+mod execution;
 mod handlers;
 mod jobs;
 mod responses;
-mod run;
 mod tags;
 
 use crate::election::{Candidacy, ElectionResult};
@@ -36,13 +37,13 @@ use checks::CheckSchedule;
 pub use drains::{Drain, DrainMap};
 pub use elections::ElectionConfig;
 use elections::ElectionSchedule;
+pub use execution::{Action, CheckState, ElectionScript, ExecutionEnd, Launch, ScriptId};
 use fastrand::Rng;
 use handlers::HandlerQueues;
 pub use handlers::{EventScript, MAX_QUEUED_BYTES, MAX_QUEUED_EVENTS};
 use jobs::ScriptJobs;
 #[cfg(test)]
 pub(crate) use responses::RESPONSE_MARGIN;
-pub use run::{Action, CheckState, ElectionScript, Launch, RunEnd, ScriptId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -96,7 +97,7 @@ impl Scripts {
     }
 
     /// Takes over the drains and the jobs of earlier agents on this host. For each handler of these jobs, the owner
-    /// then has to call [`Scripts::finish_run`], at once or when the handler ends.
+    /// then has to call [`Scripts::finish_execution`], at once or when the handler ends.
     pub fn recover(&mut self, drains: DrainMap, jobs: Vec<JobRecord>) {
         self.jobs.recover(drains, jobs, &mut self.actions);
     }
@@ -155,20 +156,22 @@ impl Scripts {
     }
 
     /// Records that a script has ended or could not be started.
-    pub fn finish_run(&mut self, id: &ScriptId, end: RunEnd, now: Moment) {
+    pub fn finish_execution(&mut self, id: &ScriptId, end: ExecutionEnd, now: Moment) {
         match id {
-            ScriptId::Handler(queue) => self.handlers.finish_run(*queue, end.outcome, &mut self.actions),
+            ScriptId::Handler(queue) => {
+                self.handlers.finish_execution(*queue, end.outcome, &mut self.actions)
+            }
             ScriptId::Job(job, part) => {
-                self.jobs.finish_run(*job, *part, end.outcome, now, &mut self.actions)
+                self.jobs.finish_execution(*job, *part, end.outcome, now, &mut self.actions)
             }
             ScriptId::Check(name) => {
                 if let Some(check) = self.checks.get_mut(name) {
-                    check.finish_run(end.into_result(), now);
+                    check.finish_execution(end.into_result(), now);
                 }
             }
             ScriptId::Election(name, script) => {
                 if let Some(election) = self.elections.get_mut(name) {
-                    election.finish_run(*script, end, now);
+                    election.finish_execution(*script, end, now);
                 }
             }
         }

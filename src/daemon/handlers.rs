@@ -12,19 +12,19 @@
 //! Architecture invariant: the thread waits only for its poll, and never for a script or a disk.
 //!
 //! [`HandlerSender`] sends an event to the thread, whose state is [`HandlerActor`]. [`Scripts`] decides when each
-//! script runs, and `run` manages the process of a script. `orphans` handles processes that scripts leave behind. If
-//! the agent has a snapshot, each script of `serf run` has a `keeper` process, which records its outcome in
+//! script runs, and `execution` manages the process of a script. `orphans` handles processes that scripts leave behind.
+//! If the agent has a snapshot, each script of `serf run` has a `keeper` process, which records its outcome in
 //! `job_files`. `floating` and `announcer` add and announce the floating addresses of elections.
 
 mod announcer;
 mod environment;
+mod execution;
 mod exit_code;
 mod floating;
 mod job_files;
 mod keeper;
 mod orphans;
 mod output;
-mod run;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -34,12 +34,13 @@ use crate::election::SharedElections;
 use crate::messaging::event_filter::any_matches;
 use crate::model::{Event, Footprint, HostFacts, JobEvent, JobResult, JobUpdate, Member, Moment, QueryKey};
 use crate::scripts::{
-    Action, Launch, MAX_QUEUED_EVENTS, RunEnd, ScriptConfig, ScriptId, ScriptInput, Scripts,
+    Action, ExecutionEnd, Launch, MAX_QUEUED_EVENTS, ScriptConfig, ScriptId, ScriptInput, Scripts,
 };
 use crate::system::clock::Clock;
 use crate::system::shell::REAP_TIMEOUT;
 use crate::system::thread::{Actor, Service, StopFlag, Thread, wait_for_events};
 use crate::telemetry::{RateLimit, counters};
+use execution::{Execution, ExecutionContext, ExecutionProgress};
 use fastrand::Rng;
 pub(crate) use floating::find_misplaced_address;
 use floating::{FloatingAddresses, IsMemberAddress};
@@ -48,7 +49,6 @@ pub(crate) use keeper::run_keeper;
 use mio::{Events, Poll, Token, Waker};
 use orphans::{SigchldSignals, register_sigchld};
 use output::MAX_OUTPUT;
-use run::{RunContext, RunProgress, ScriptRun};
 use status::ScriptResults;
 pub(crate) use status::ScriptStatus;
 use std::io;
@@ -144,7 +144,7 @@ pub(crate) fn spawn(
             settings.timeout.filter(|timeout| !timeout.is_zero()),
             HostFacts { boot: settings.boot, keeps_jobs },
         ),
-        runs: Vec::new(),
+        executions: Vec::new(),
         hanging: Vec::new(),
         guards: Vec::new(),
         addresses: FloatingAddresses::new(settings.is_member_address, clock),
@@ -262,9 +262,9 @@ pub(crate) struct HandlerActor {
     /// Configuration that was last applied to `scripts`.
     config: Arc<ScriptConfig>,
     scripts: Scripts,
-    runs: Vec<ScriptRun>,
+    executions: Vec<Execution>,
     /// Killed scripts of checks and elections whose processes still exist, for example because they hang in the kernel.
-    hanging: Vec<ScriptRun>,
+    hanging: Vec<Execution>,
     /// Guards of finished `start` scripts, until they have been reaped.
     guards: Vec<Child>,
     addresses: FloatingAddresses,
@@ -317,7 +317,7 @@ impl HandlerActor {
     /// Waits until a pipe, a signal or the waker is ready, or until the next deadline, but not longer than `limit`.
     fn wait_for_work(&mut self, polled: &mut Events, busy: bool, limit: Moment) -> bool {
         let limit = limit.min(self.scripts.next_deadline());
-        let deadline = self.runs.iter().map(ScriptRun::deadline).fold(limit, Moment::min);
+        let deadline = self.executions.iter().map(Execution::deadline).fold(limit, Moment::min);
         let timeout = if busy { Some(Duration::ZERO) } else { self.clock.time_until(deadline) };
         wait_for_events(Self::NAME, &mut self.poll, polled, timeout)
     }
@@ -335,7 +335,7 @@ impl HandlerActor {
                     let command = self.job_files.as_ref()?.waiting_command(record.id, part);
                     let pipes = (self.poll.registry(), PIPES);
                     let run = ensure_sigchld(&mut self.sigchld, &self.poll).and_then(|()| {
-                        ScriptRun::spawn(
+                        Execution::spawn(
                             id.clone(),
                             record.name.clone(),
                             command,
@@ -347,10 +347,14 @@ impl HandlerActor {
                     });
                     let unknown =
                         |why| JobResult::Lost.with_message(format!("the script cannot be followed: {why}"));
-                    run.map(|run| self.runs.push(run.into_keeper())).err().map(unknown)
+                    run.map(|run| self.executions.push(run.into_keeper())).err().map(unknown)
                 });
                 if let Some(outcome) = outcome {
-                    self.scripts.finish_run(&id, RunEnd { outcome, ..RunEnd::default() }, now);
+                    self.scripts.finish_execution(
+                        &id,
+                        ExecutionEnd { outcome, ..ExecutionEnd::default() },
+                        now,
+                    );
                 }
             }
         }
@@ -391,27 +395,27 @@ impl HandlerActor {
         let children = self.sigchld.as_mut().is_some_and(|children| children.pending().count() > 0);
         let now = self.clock.now();
         let mut busy = false;
-        let has_ended = |run: &mut ScriptRun| {
+        let has_ended = |run: &mut Execution| {
             let progress = run.poll(now, children);
-            busy |= progress == RunProgress::Busy;
+            busy |= progress == ExecutionProgress::Busy;
             if let ScriptId::Job(job, _) = run.id
-                && progress != RunProgress::Finished
+                && progress != ExecutionProgress::Finished
                 && run.take_start()
             {
                 self.scripts.confirm_start(job);
             }
-            progress == RunProgress::Finished
+            progress == ExecutionProgress::Finished
         };
-        for mut run in self.runs.extract_if(.., has_ended).collect::<Vec<_>>() {
+        for mut run in self.executions.extract_if(.., has_ended).collect::<Vec<_>>() {
             let end = run.finish(now);
-            self.scripts.finish_run(&run.id, end, now);
+            self.scripts.finish_execution(&run.id, end, now);
             self.guards.extend(run.dismiss_guard());
-            self.hanging.extend(Some(run).filter(ScriptRun::may_be_hanging));
-            self.hanging.retain_mut(ScriptRun::is_hanging);
+            self.hanging.extend(Some(run).filter(Execution::may_be_hanging));
+            self.hanging.retain_mut(Execution::is_hanging);
         }
         self.guards.retain_mut(|guard| matches!(guard.try_wait(), Ok(None)));
         if self.adopts_orphans {
-            busy |= orphans::reap_children(self.runs.iter_mut().map(|run| &mut run.process));
+            busy |= orphans::reap_children(self.executions.iter_mut().map(|run| &mut run.process));
         }
         busy
     }
@@ -448,7 +452,7 @@ impl HandlerActor {
                     self.scripts.finish_address_step(&task, result, self.clock.now());
                 }
                 Action::Interrupt(id) => {
-                    for run in self.runs.iter_mut().filter(|run| run.id == id) {
+                    for run in self.executions.iter_mut().filter(|run| run.id == id) {
                         run.interrupt(self.clock.now(), INTERRUPT_GRACE);
                     }
                 }
@@ -465,7 +469,7 @@ impl HandlerActor {
         }
     }
 
-    /// Starts a script. If this is impossible, the run ends at once.
+    /// Starts a script. If this is impossible, the execution ends at once.
     fn start_run(&mut self, launch: Launch) {
         let (id, script, now) = (launch.id.clone(), launch.command.clone(), self.clock.now());
         let Err(e) = self.try_start_run(launch, now) else { return };
@@ -476,11 +480,11 @@ impl HandlerActor {
                 log::error!(target: "agent", "Error invoking script '{script}': {e}{passed}");
             }
         }
-        self.scripts.finish_run(&id, RunEnd::not_started(e.to_string()), now);
+        self.scripts.finish_execution(&id, ExecutionEnd::not_started(e.to_string()), now);
     }
 
     fn try_start_run(&mut self, launch: Launch, now: Moment) -> io::Result<()> {
-        // Do not start a script whose previous run still hangs, because hanging processes would accumulate.
+        // Do not start a script whose previous execution still hangs, because hanging processes would accumulate.
         if self.hanging.iter_mut().any(|run| run.is_same_script(&launch) && run.is_hanging()) {
             return Err(io::Error::other("its last run hangs and cannot be ended"));
         }
@@ -488,8 +492,8 @@ impl HandlerActor {
         let (registry, me) = (self.poll.registry(), &(self.local_member)());
         let job_files = self.job_files.as_ref().filter(|files| files.can_keep_jobs());
         let context =
-            RunContext { registry, token: PIPES, me, output_limit: self.output_limit, job_files, now };
-        self.runs.push(ScriptRun::start(launch, &context)?);
+            ExecutionContext { registry, token: PIPES, me, output_limit: self.output_limit, job_files, now };
+        self.executions.push(Execution::start(launch, &context)?);
         Ok(())
     }
 
@@ -500,11 +504,11 @@ impl HandlerActor {
         // Checks are ended at once, because their results are no longer announced.
         self.scripts.shut_down();
         self.has_elections = false;
-        for run in self.runs.iter_mut().filter(|run| !run.is_event_handler()) {
+        for run in self.executions.iter_mut().filter(|run| !run.is_event_handler()) {
             run.interrupt(now, STOP_GRACE);
         }
         let mut busy = self.advance_scripts();
-        while (busy || !self.runs.iter().all(ScriptRun::is_kept))
+        while (busy || !self.executions.iter().all(Execution::is_kept))
             && self.clock.now() < give_up
             && self.wait_for_work(polled, busy, give_up)
         {
@@ -517,11 +521,12 @@ impl HandlerActor {
     fn shut_down(mut self, polled: &mut Events) {
         let now = self.clock.now();
         self.drop_queued_events();
-        self.runs = std::mem::take(&mut self.runs).into_iter().filter_map(ScriptRun::detach).collect();
-        self.runs.iter_mut().for_each(|run| run.interrupt(now, STOP_GRACE));
+        self.executions =
+            std::mem::take(&mut self.executions).into_iter().filter_map(Execution::detach).collect();
+        self.executions.iter_mut().for_each(|run| run.interrupt(now, STOP_GRACE));
         let give_up = now + STOP_GRACE + REAP_TIMEOUT;
         let mut busy = true;
-        while !self.runs.is_empty() {
+        while !self.executions.is_empty() {
             if self.clock.now() >= give_up || !self.wait_for_work(polled, busy, give_up) {
                 return log::error!(target: "agent", "Scripts could not be ended; leaving them behind");
             }

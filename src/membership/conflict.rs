@@ -76,7 +76,7 @@ impl Members {
     ///
     /// The alive message of the other process is not refuted, because it is not about this agent. Instead, this agent
     /// broadcasts an alive message of its own with a higher incarnation, so that all members are informed about the
-    /// conflict. If the other process was a previous run of this agent and has ended, other members then replace the
+    /// conflict. If the other side was a previous process of this agent and has ended, other members then replace the
     /// old address by the new one.
     pub(super) fn reassert_name(
         &mut self,
@@ -181,8 +181,8 @@ impl Members {
     }
 
     /// Returns how long this agent waits before it starts a vote to resolve a conflict about its name. The conflict may
-    /// be caused by a previous run of this agent at another address, which other members still consider alive. They
-    /// need up to three times the minimum suspicion timeout to detect that this run has ended.
+    /// be caused by a previous process of this agent at another address, which other members still consider alive. They
+    /// need up to three times the minimum suspicion timeout to detect that this process has ended.
     pub fn conflict_grace_period(&self) -> Duration {
         self.config.suspicion_timeouts(self.num_active()).0.max(self.config.crash_patience) * 3
     }

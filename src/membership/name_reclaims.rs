@@ -1,9 +1,9 @@
 //! Claims to a member's name by a process at a different address.
 //!
 //! A member keeps its name as long as it is active. If a container restarts, it may get a new address before other
-//! members have detected the end of its previous run. The claim of the new run then waits until the previous run is
-//! declared failed. Leaves and failures can be forged to take over a name. Therefore the previous holder is notified,
-//! and the name moves only if the holder does not refute in time.
+//! members have detected the end of its previous process. The claim of the new process then waits until the previous
+//! process is declared failed. Leaves and failures can be forged to take over a name. Therefore the previous holder is
+//! notified, and the name moves only if the holder does not refute in time.
 //!
 //! Claims are stored for some minutes, because a process whose name was refused may ask other members which process
 //! holds the name.

@@ -251,7 +251,7 @@ impl Members {
     }
 
     /// Handles an alive message with this agent's own name. It can be an echo of this agent's current state, a message
-    /// from a previous run, or a message from another process with the same name.
+    /// from a previous process, or a message from another agent with the same name.
     fn handle_self_update(&mut self, msg: &Alive, addr: SocketAddr, now: Moment, effects: &mut Effects) {
         let me = self.local_row();
         if self.local_status != LocalStatus::Alive || msg.incarnation < me.incarnation {

@@ -140,8 +140,8 @@ impl Members {
         Ok(members)
     }
 
-    /// Advances the Lamport clock to the last time that the previous run of this agent recorded, so that new intents
-    /// are newer than those of that run. Ignores an implausibly high time.
+    /// Advances the Lamport clock to the last time that the previous process of this agent recorded, so that new
+    /// intents are newer than those of that run. Ignores an implausibly high time.
     pub fn restore_lamport_clock(&mut self, last: LamportTime, now: Moment) {
         let _ = self.clock.witness(last, now);
     }

@@ -1,6 +1,6 @@
 //! Vote on a name that two agents claim.
 //!
-//! If another process claims the name of this agent, the cause may be an earlier run of this agent that other members
+//! If somebody else claims the name of this agent, the cause may be an earlier process of this agent that other members
 //! still list as alive. Therefore the vote starts only after the other members have had time to detect the end of that
 //! run. Then this agent asks a few members which process holds the name (`_serf_conflict`, as in Serf). A response with
 //! the address of this agent is a vote for it, and a response with another address is a vote against it. If the name is

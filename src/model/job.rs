@@ -89,7 +89,7 @@ pub struct CheckFacts {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JobEvent {
     Run(Box<Job>),
-    /// Asks to wait until a new run of a health check has passed.
+    /// Asks to wait until a new execution of a health check has passed.
     AwaitCheck {
         id: JobId,
         check: Text,

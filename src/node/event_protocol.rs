@@ -50,7 +50,7 @@ pub struct EventSettings {
     pub resolve_names: bool,
     /// Keyring for responses to the query that lists the keys. `None` if encryption is disabled.
     pub keyring: Option<SharedKeyring>,
-    /// Lamport clocks from the snapshot of the previous run.
+    /// Lamport clocks from the snapshot of the previous process.
     pub restored_clocks: Clocks,
     /// Maximum plausible Lamport times. Messages with higher Lamport times are ignored.
     pub ceilings: Ceilings,

@@ -1,12 +1,12 @@
 //! Health checks: their schedule, and the state that results from their runs.
 
-use super::run::{Action, CheckState, Run, RunResult, ScriptId};
+use super::execution::{Action, CheckState, ExecutionResult, ExecutionState, ScriptId};
 use crate::model::{Moment, Text};
 use fastrand::Rng;
 use std::time::Duration;
 
-/// Minimum pause after a run has timed out. The killed processes may need some time to exit, and would otherwise be
-/// reported as hanging.
+/// Minimum pause after an execution has timed out. The killed processes may need some time to exit, and would otherwise
+/// be reported as hanging.
 const PAUSE_AFTER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Maximum time between two runs of a health check while `serf run -check` is waiting for it to pass, or watches it.
@@ -33,20 +33,20 @@ pub struct Check {
 
 #[derive(Debug, Default)]
 pub(super) struct CheckSchedule {
-    /// Configuration, or `None` if the check was removed and its last run has not ended yet.
+    /// Configuration, or `None` if the check was removed and its last execution has not ended yet.
     config: Option<Check>,
-    run: Run,
-    /// Time of the next run, or `None` if the check has not run with its current configuration.
+    execution: ExecutionState,
+    /// Time of the next execution, or `None` if the check has not run with its current configuration.
     due: Option<Moment>,
-    /// Time at which the last run reaches its timeout.
+    /// Time at which the last execution reaches its timeout.
     timeout_at: Moment,
-    /// Start of the current or last run.
+    /// Start of the current or last execution.
     started: Moment,
-    /// Start and end time of the last run that produced a result. Interrupted runs are ignored.
+    /// Start and end time of the last execution that produced a result. Interrupted executions are ignored.
     last_result: Option<(Moment, Moment)>,
     /// State that is announced to the cluster. `None` until enough results in a row agree.
     state: Option<CheckState>,
-    /// Output of the last run.
+    /// Output of the last execution.
     output: String,
     /// Whether the last result was `passing`.
     is_good: bool,
@@ -69,11 +69,11 @@ impl CheckSchedule {
         }
     }
 
-    /// Starts a run if it is due. The first run starts immediately, and the second after a random part of the interval.
-    /// This distributes the checks of all hosts over the interval.
+    /// Starts an execution if it is due. The first execution starts immediately, and the second after a random part of
+    /// the interval. This distributes the checks of all hosts over the interval.
     pub(super) fn tick(&mut self, now: Moment, rng: &mut Rng) -> Option<Action> {
-        if self.run != Run::None {
-            return if self.due.is_none() { self.run.interrupt() } else { None };
+        if self.execution != ExecutionState::None {
+            return if self.due.is_none() { self.execution.interrupt() } else { None };
         }
         let check = self.config.as_ref().filter(|_| self.due <= Some(now))?;
         let part = if self.due.is_none() { rng.f64() } else { 1.0 };
@@ -82,15 +82,15 @@ impl CheckSchedule {
         if now < self.watched_until {
             self.due = self.due.min(Some(now + MAX_INTERVAL_DURING_JOB));
         }
-        Some(Action::Start(self.run.start(
+        Some(Action::Start(self.execution.start(
             ScriptId::Check(check.name.clone()),
             check.script.clone(),
             self.timeout_at,
         )))
     }
 
-    pub(super) fn finish_run(&mut self, result: Option<RunResult>, now: Moment) {
-        let counts = self.run.finish();
+    pub(super) fn finish_execution(&mut self, result: Option<ExecutionResult>, now: Moment) {
+        let counts = self.execution.finish();
         let (true, Some(check), Some(due), Some(result)) = (counts, &self.config, &mut self.due, result)
         else {
             return;
@@ -109,14 +109,15 @@ impl CheckSchedule {
         }
     }
 
-    /// Returns `Ok` if the check passes, or `Err` with its output if it does not. Returns `None` until a run that began
-    /// at or after `since` has ended. While the check is not passing, also schedules its next run early.
+    /// Returns `Ok` if the check passes, or `Err` with its output if it does not. Returns `None` until an execution
+    /// that began at or after `since` has ended. While the check is not passing, also schedules its next execution
+    /// early.
     pub(super) fn poll_result_since(&mut self, since: Moment) -> Option<Result<(), String>> {
         let ended = self.last_result.filter(|(started, _)| *started >= since).map(|(_, ended)| ended);
         if ended.is_some() && self.is_good && self.state == Some(CheckState::Passing) {
             return Some(Ok(()));
         }
-        if self.run == Run::None {
+        if self.execution == ExecutionState::None {
             self.due = self.due.min(Some(ended.map_or(since, |ended| ended + MAX_INTERVAL_DURING_JOB)));
         }
         ended.map(|_| Err(self.output.clone()))
@@ -134,7 +135,7 @@ impl CheckSchedule {
     }
 
     pub(super) fn next_deadline(&self) -> Moment {
-        self.due.filter(|_| self.run == Run::None).unwrap_or(Moment::NEVER)
+        self.due.filter(|_| self.execution == ExecutionState::None).unwrap_or(Moment::NEVER)
     }
 
     pub(super) fn state(&self) -> Option<CheckState> {
@@ -143,7 +144,7 @@ impl CheckSchedule {
 
     /// Returns whether the check was removed from the configuration and its script is no longer running.
     pub(super) fn has_ended(&self) -> bool {
-        self.config.is_none() && self.run == Run::None
+        self.config.is_none() && self.execution == ExecutionState::None
     }
 
     /// Returns the state and the last output, or `None` if the check was removed.

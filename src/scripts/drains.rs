@@ -22,7 +22,7 @@ pub struct Drain {
 pub(super) enum Awaits {
     /// The job has to succeed, including its reboot.
     Job,
-    /// A run of the check has to pass that began after the success of the job.
+    /// An execution of the check has to pass that began after the success of the job.
     Check,
     /// The check has not passed in time. The caller has reported a failure, so only a later job counts.
     Repair,

@@ -2,7 +2,9 @@
 //! `stop` script undoes its effects afterwards. Floating addresses are added before `start`, and removed after `stop`.
 
 use super::addresses::{AddressConfig, AddressResult, AddressSchedule, AddressStep, AddressTask};
-use super::run::{Action, CheckState, ElectionScript, Launch, Run, RunEnd, RunResult, ScriptId};
+use super::execution::{
+    Action, CheckState, ElectionScript, ExecutionEnd, ExecutionResult, ExecutionState, Launch, ScriptId,
+};
 use crate::election::{Candidacy, ElectionResult, NO_QUORUM, Readiness, VotingRules};
 use crate::model::{Moment, Role, Text, format_duration};
 use std::sync::Arc;
@@ -61,7 +63,7 @@ pub(super) struct ElectionSchedule {
     /// Whether the election was removed from the configuration. It is dropped once its `stop` script has ended.
     is_removed: bool,
     phase: Phase,
-    run: Run,
+    execution: ExecutionState,
     address: AddressSchedule,
     /// Time at which the `start` script runs next.
     due: Moment,
@@ -82,8 +84,8 @@ pub(super) struct ElectionSchedule {
     old_stop: Option<(Text, VotingRules)>,
     /// Time and reason of this member's last failure as the leader. Cleared after [`FAILURE_PENALTY_TIME`].
     failure: Option<(Moment, &'static str)>,
-    /// Whether the `start` script failed on its last run with this configuration. If so, this member's priority is
-    /// treated as 0. Otherwise it would repeatedly displace a working leader and then fail again.
+    /// Whether the `start` script failed on its last execution with this configuration. If so, this member's priority
+    /// is treated as 0. Otherwise it would repeatedly displace a working leader and then fail again.
     has_start_failed: bool,
     /// Latest result of the votes.
     election_result: ElectionResult,
@@ -104,7 +106,7 @@ impl ElectionSchedule {
             election_result: ElectionResult::initial(config.name.clone(), config.is_witness),
             config,
             is_removed: false,
-            run: Run::None,
+            execution: ExecutionState::None,
             due: Moment::ZERO,
             old_stop: None,
             poll_at: Moment::ZERO,
@@ -153,8 +155,8 @@ impl ElectionSchedule {
         self.config.check.as_ref()
     }
 
-    /// Advances the phase, and returns the next action, if any. If the election has a check, `check` contains its state,
-    /// which is `None` before the first result.
+    /// Advances the phase, and returns the next action, if any. If the election has a check, `check` contains its
+    /// state, which is `None` before the first result.
     pub(super) fn tick(
         &mut self,
         election_result: Option<&ElectionResult>,
@@ -252,12 +254,12 @@ impl ElectionSchedule {
     fn next_run(&mut self, now: Moment) -> Option<Action> {
         let must_stop = matches!(self.phase, Phase::Stopping(_)) || self.old_stop.is_some();
         let may_start = !must_stop && self.may_start(now);
-        let (script, command, warn_after) = match self.run {
+        let (script, command, warn_after) = match self.execution {
             // Interrupt `start`, because `stop` has to run soon, and the two scripts must not run at the same time.
-            Run::Running(ScriptId::Election(_, ElectionScript::Start)) if must_stop => {
-                return self.run.interrupt();
+            ExecutionState::Running(ScriptId::Election(_, ElectionScript::Start)) if must_stop => {
+                return self.execution.interrupt();
             }
-            Run::None if must_stop && self.stop_retry.is_none_or(|at| now >= at) => {
+            ExecutionState::None if must_stop && self.stop_retry.is_none_or(|at| now >= at) => {
                 let command = self.old_stop.as_ref().map_or(&self.config.stop, |(command, _)| command);
                 (ElectionScript::Stop, command.clone(), Some(self.rules().stop_time))
             }
@@ -278,16 +280,16 @@ impl ElectionSchedule {
         }
         self.overdue = warn_after.map(|time| (now + time, script));
         let id = ScriptId::Election(self.config.name.clone(), script);
-        let launch = self.run.start(id, command, now + self.rules().timeout);
+        let launch = self.execution.start(id, command, now + self.rules().timeout);
         Some(Action::Start(Launch { held_until: Some(self.election_result.held_until), ..launch }))
     }
 
-    /// Returns whether the `start` script is due and may begin. Also records whether the script or the address waits for
-    /// more recent votes.
+    /// Returns whether the `start` script is due and may begin. Also records whether the script or the address waits
+    /// for more recent votes.
     fn may_start(&mut self, now: Moment) -> bool {
         let votes = &self.election_result;
         let leads = matches!(self.phase, Phase::Starting | Phase::Active);
-        let is_due = leads && self.run == Run::None && now >= self.due;
+        let is_due = leads && self.execution == ExecutionState::None && now >= self.due;
         // If the agent is killed, the effects of the script must have this much time to expire before the next leader
         // begins.
         let has_time = votes.held_until.since(now) >= self.config.rules.stop_time + votes.lease * 3 / 4;
@@ -316,9 +318,9 @@ impl ElectionSchedule {
         );
     }
 
-    pub(super) fn finish_run(&mut self, script: ElectionScript, end: RunEnd, now: Moment) {
+    pub(super) fn finish_execution(&mut self, script: ElectionScript, end: ExecutionEnd, now: Moment) {
         self.overdue = None;
-        if !self.run.finish() {
+        if !self.execution.finish() {
             return;
         }
         let name = &self.config.name;
@@ -330,7 +332,7 @@ impl ElectionSchedule {
             return;
         }
         let failure = end.into_result().filter(|result| result.state != CheckState::Passing);
-        if let Some(RunResult { output, .. }) = &failure {
+        if let Some(ExecutionResult { output, .. }) = &failure {
             log::warn!(target: "agent", "Election '{name}': the script '{}' has failed: {output}", script.as_str());
         }
         self.record_end(script, failure.is_none(), now);
@@ -368,7 +370,7 @@ impl ElectionSchedule {
     }
 
     pub(super) fn next_deadline(&self) -> Moment {
-        let is_idle = self.run == Run::None;
+        let is_idle = self.execution == ExecutionState::None;
         let by_phase = match (self.phase, self.failure) {
             (Phase::Starting | Phase::Active, _) => {
                 let next = match self.postponed_since {

@@ -1,7 +1,7 @@
 //! Event handlers. Each has a queue of its own, so that a slow script delays only its own events.
 
+use super::execution::{Action, Launch, ScriptId};
 use super::responses::Responses;
-use super::run::{Action, Launch, ScriptId};
 use crate::messaging::event_filter::{EventFilter, any_matches};
 use crate::model::{Event, Footprint, JobOutcome, JobResult, Moment, Text};
 use crate::telemetry::{RateLimit, counters};
@@ -252,7 +252,7 @@ impl HandlerQueues {
     }
 
     /// Records the end of a handler. If it has succeeded and has printed something, that is its response to a query.
-    pub(super) fn finish_run(&mut self, id: usize, outcome: JobOutcome, actions: &mut Vec<Action>) {
+    pub(super) fn finish_execution(&mut self, id: usize, outcome: JobOutcome, actions: &mut Vec<Action>) {
         let queue = self.queues.iter_mut().find(|queue| queue.id == id);
         if let Some(position) = queue.and_then(|queue| queue.running.take()) {
             let response =

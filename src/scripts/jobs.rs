@@ -1,10 +1,10 @@
 //! Jobs of `serf run`. A job runs all handlers with its name at once, after their earlier events and before their later
-//! ones. Other jobs wait until a new run of a health check has passed.
+//! ones. Other jobs wait until a new execution of a health check has passed.
 
 use super::checks::{Check, CheckSchedule};
 use super::drains::{Awaits, Drain, DrainMap, Successes};
+use super::execution::{Action, Launch, ScriptId};
 use super::handlers::{EventScript, HandlerQueues};
-use super::run::{Action, Launch, ScriptId};
 use crate::model::{
     Event, HostFacts, Job, JobId, JobOutcome, JobRecord, JobResult, JobUpdate, MAX_JOB_OUTPUT, Moment, Text,
 };
@@ -114,7 +114,8 @@ impl ScriptJobs {
     pub(super) fn await_check(&mut self, id: JobId, check: Text, deadline: Moment, now: Moment) {
         // The caller asks for the check only after it has seen the script and the reboot succeed.
         self.successes.record(&mut self.drains, id.run(), now);
-        // The run of the check that ends a drain also ends this job. Otherwise, a host could be back and yet fail.
+        // The execution of the check that ends a drain also ends this job. Otherwise, a host could be back and yet
+        // fail.
         let since = self.successes.time_of(&check, id.run()).unwrap_or(now);
         self.check_jobs.push(CheckJob { id, check, since, deadline });
     }
@@ -252,7 +253,7 @@ impl ScriptJobs {
         actions.extend(job.map(|job| Action::Report(JobUpdate::Started(id, job.deadline))));
     }
 
-    pub(super) fn finish_run(
+    pub(super) fn finish_execution(
         &mut self,
         id: JobId,
         part: usize,

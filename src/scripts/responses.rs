@@ -1,7 +1,7 @@
 //! Responses of event handlers to queries. They are sent in the order in which the handlers are configured, so an
 //! earlier handler wins even if a later one finishes first. The first response that can be sent is used.
 
-use super::run::Action;
+use super::execution::Action;
 use crate::model::{Moment, QueryEvent, QueryKey};
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -8,7 +8,7 @@
 //! check, or excludes the member from the election. Other values are refused, and ignored if an old tags file contains
 //! them.
 
-use super::run::CheckState;
+use super::execution::CheckState;
 use crate::model::compact::CollectMap;
 use crate::model::{Role, Tags, Text};
 use std::collections::{BTreeMap, BTreeSet};

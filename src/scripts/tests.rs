@@ -98,9 +98,9 @@ impl Bench {
     fn finish(&mut self, state: CheckState) -> String {
         let result = if state == Passing { JobResult::Ok } else { JobResult::Failed };
         let outcome = JobOutcome { exit_status: Some(state as u8), ..result.with_message("") };
-        self.scripts.finish_run(
+        self.scripts.finish_execution(
             &self.running.remove(0),
-            RunEnd { outcome, summary: "said".into(), has_not_started: false },
+            ExecutionEnd { outcome, summary: "said".into(), has_not_started: false },
             self.now,
         );
         self.tick()

@@ -8,7 +8,7 @@ use crate::world::{Event, Start, World};
 use serf::model::{HostFacts, JobEvent, JobId, JobResult, JobUpdate, Moment, Role, Tags, Text};
 use serf::node::inputs::EventInput;
 use serf::scripts::{
-    Action, DrainMap, ElectionScript, OwnTags, RunEnd, ScriptConfig, ScriptId, ScriptInput, Scripts,
+    Action, DrainMap, ElectionScript, ExecutionEnd, OwnTags, ScriptConfig, ScriptId, ScriptInput, Scripts,
     initial_tags,
 };
 use std::time::Duration;
@@ -91,9 +91,9 @@ impl World {
             host.runs.iter_mut().filter(|run| run.record.is_some()).for_each(|run| run.owner = Some(pid));
             for run in host.runs.iter_mut().filter(|run| run.has_ended) {
                 run.owner = None;
-                scripts.finish_run(
+                scripts.finish_execution(
                     &run.id,
-                    RunEnd { outcome: run.outcome.clone(), ..RunEnd::default() },
+                    ExecutionEnd { outcome: run.outcome.clone(), ..ExecutionEnd::default() },
                     self.now,
                 );
             }
@@ -200,9 +200,9 @@ impl World {
         }
         self.hosts[at].runs.retain_mut(|run| {
             if run.owner.take_if(|_| run.has_ended).is_some() {
-                scripts.finish_run(
+                scripts.finish_execution(
                     &run.id,
-                    RunEnd { outcome: run.outcome.clone(), ..RunEnd::default() },
+                    ExecutionEnd { outcome: run.outcome.clone(), ..ExecutionEnd::default() },
                     now,
                 );
             }
@@ -241,9 +241,9 @@ impl World {
                     ScriptId::Job(id, _) => scripts.confirm_start(id),
                     ScriptId::Election(..) if self.hosts[at].cannot_launch => {
                         self.tally.count("scripts that could not be launched");
-                        return scripts.finish_run(
+                        return scripts.finish_execution(
                             &launch.id,
-                            RunEnd::not_started("no files".into()),
+                            ExecutionEnd::not_started("no files".into()),
                             clock.local(self.now),
                         );
                     }

@@ -25,7 +25,7 @@ pub(crate) type HostId = usize;
 
 /// Process of a script.
 #[derive(Clone, Debug)]
-pub(crate) struct ScriptRun {
+pub(crate) struct Execution {
     pub id: ScriptId,
     /// Id of the query or job that the script handles.
     pub query: Option<JobId>,
@@ -42,7 +42,7 @@ pub(crate) struct ScriptRun {
     pub has_ended: bool,
 }
 
-impl ScriptRun {
+impl Execution {
     pub(crate) fn is_job(&self) -> bool {
         matches!(self.id, ScriptId::Job(..))
     }
@@ -58,8 +58,8 @@ pub(crate) enum Fact {
     /// The scripts have reported the end of this job.
     Closed(JobId),
     AwaitsCheck(JobId),
-    Started(ScriptRun),
-    Ended(ScriptRun),
+    Started(Execution),
+    Ended(Execution),
     Announced(Tags),
     /// An operator has deleted the tag of the check.
     TagDeleted,
@@ -112,7 +112,7 @@ pub(crate) struct Host {
     /// Number of times that the floating address has been announced.
     pub announcements: u32,
     /// Scripts that are running, or whose outcomes an agent may still read.
-    pub runs: Vec<ScriptRun>,
+    pub runs: Vec<Execution>,
 }
 
 impl Host {
@@ -157,7 +157,7 @@ impl Host {
 
     /// Returns whether the election's `stop` cannot be launched, or takes longer than `stop_time`.
     pub(crate) fn has_stuck_stop(&self) -> bool {
-        let is_stuck = |run: &ScriptRun| {
+        let is_stuck = |run: &Execution| {
             matches!(run.id, ScriptId::Election(_, ElectionScript::Stop))
                 && run.outcome.result == JobResult::Timeout
         };
@@ -191,7 +191,7 @@ impl Host {
     pub(crate) fn end_agent(&mut self) {
         (self.daemon, self.is_unattended) = (None, true);
         let goes_on =
-            |run: &ScriptRun| run.is_job() || matches!(run.id, ScriptId::Election(_, ElectionScript::Stop));
+            |run: &Execution| run.is_job() || matches!(run.id, ScriptId::Election(_, ElectionScript::Stop));
         self.runs.retain(|run| run.record.is_some() || goes_on(run) && !run.has_ended);
         self.runs.iter_mut().for_each(|run| run.owner = None);
     }
@@ -239,7 +239,7 @@ impl World {
         }
         self.signal(at, Signal::Kill);
         self.cut_off_jobs(at, JobResult::Lost.with_message(""));
-        self.hosts[at].runs.retain(ScriptRun::is_job);
+        self.hosts[at].runs.retain(Execution::is_job);
         (self.hosts[at].has_effect, self.hosts[at].address_until) = (false, Moment::ZERO);
         self.hosts[at].boot += 1;
     }
@@ -272,7 +272,7 @@ impl World {
             }
         };
         let deadline = self.processes[host.pid].clock.global(launch.deadline).max(now);
-        let run = ScriptRun {
+        let run = Execution {
             id: launch.id,
             query: launch.event.and_then(|event| match &*event {
                 model::Event::Query(query) => Some(JobId(query.key.id)),
@@ -288,7 +288,7 @@ impl World {
             has_ended: false,
         };
         // Without a record, a new agent cannot know that the script of an earlier one is still running.
-        let is_copy = |other: &ScriptRun| {
+        let is_copy = |other: &Execution| {
             let is_known = !other.has_ended && (other.owner.is_some() || other.record.is_some());
             let share_handler = run.query.and(other.query).is_some() && (run.is_job() || other.is_job());
             is_known && (other.id == run.id || share_handler)

@@ -4,12 +4,12 @@
 //! The keeper prints [`JobFiles::STARTED`] when the script has started, and then the encoded outcome. An agent that has
 //! restarted meanwhile starts a second process, which waits for the keeper's file and prints the same.
 
+use super::execution::{Execution, ExecutionProgress};
 use super::job_files::{JobFiles, create_job_file, read_job_file};
 use super::orphans::register_sigchld;
-use super::run::{RunProgress, ScriptRun};
 use crate::daemon::signals::ignore_unused_signals;
 use crate::model::{JobId, JobOutcome, Text};
-use crate::scripts::{RunEnd, ScriptId};
+use crate::scripts::{ExecutionEnd, ScriptId};
 use crate::system::clock::Clock;
 use crate::system::shell::shell_command;
 use crate::system::thread::{spawn_named, wait_for_events};
@@ -68,8 +68,8 @@ fn keep_job(path: PathBuf, record: Vec<u8>, time: Duration, script: Text) -> Vec
     // The wait also ends when the thread has ended, or could not start.
     let wait_for_disk = || stored.recv_timeout(DISK_TIMEOUT).ok();
     wait_for_disk();
-    let outcome =
-        run_script(script, time, agent).unwrap_or_else(|why| RunEnd::not_started(why.to_string()).outcome);
+    let outcome = run_script(script, time, agent)
+        .unwrap_or_else(|why| ExecutionEnd::not_started(why.to_string()).outcome);
     let encoded = JobState::ended(outcome).encode();
     if writer.is_ok() && outcomes.send(encoded.clone()).is_ok() {
         while wait_for_disk().is_some() {}
@@ -86,17 +86,17 @@ fn run_script(script: Text, time: Duration, agent: u32) -> io::Result<JobOutcome
     let prefix = format!("command eval PPID={agent} 2>/dev/null; ");
     let command = shell_command(&[prefix.as_bytes(), script.as_bytes()].concat().into());
     let (id, now) = (ScriptId::Job(JobId::default(), 0), clock.now());
-    let mut run = ScriptRun::spawn(id, script, command, input, now + time, (poll.registry(), Token(0)), now)?;
+    let mut run = Execution::spawn(id, script, command, input, now + time, (poll.registry(), Token(0)), now)?;
     print(JobFiles::STARTED);
     let mut events = Events::with_capacity(4);
     loop {
         sigchld.pending().count();
         match run.poll(clock.now(), true) {
-            RunProgress::Finished => return Ok(run.finish(clock.now()).outcome),
-            RunProgress::Waiting => {
+            ExecutionProgress::Finished => return Ok(run.finish(clock.now()).outcome),
+            ExecutionProgress::Waiting => {
                 wait_for_events("serf-job", &mut poll, &mut events, clock.time_until(run.deadline()));
             }
-            RunProgress::Busy => {}
+            ExecutionProgress::Busy => {}
         }
     }
 }

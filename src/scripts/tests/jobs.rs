@@ -53,7 +53,7 @@ fn job_that_has_waited_gets_its_whole_time_or_does_not_start() {
     assert_eq!(bench.input(ScriptInput::Job(JobEvent::Withdraw(JobId(8)))), "8 skipped");
     assert_eq!(bench.input(ScriptInput::Job(JobEvent::Withdraw(JobId(4)))), "", "the job has started");
     bench.now += S(59);
-    bench.scripts.finish_run(&bench.running.remove(0), RunEnd::default(), bench.now);
+    bench.scripts.finish_execution(&bench.running.remove(0), ExecutionEnd::default(), bench.now);
     let actions = bench.scripts.tick(&[], bench.now, &mut Rng::with_seed(1));
     assert!(
         matches!(&actions[..], [_, Action::Start(launch)] if launch.deadline == bench.now + S(60)),
@@ -143,7 +143,7 @@ fn drain_stays_if_the_check_has_not_passed_in_time_even_after_a_restart() {
     let mut next = Bench::new(|config| *config = bench.config.clone());
     let record = JobRecord { id: JobId(4), parts: 1, ..JobRecord::default() };
     next.scripts.recover(serde_json::from_str(&stored).unwrap(), vec![record]);
-    next.scripts.finish_run(&ScriptId::Job(JobId(4), 0), RunEnd::default(), next.now);
+    next.scripts.finish_execution(&ScriptId::Job(JobId(4), 0), ExecutionEnd::default(), next.now);
     next.tick();
     assert_eq!((next.finish(Passing), next.tags()), (String::new(), "web=drained".into()));
 }

@@ -12,7 +12,7 @@
 //! `World::start_script` checks that no two copies of a handler overlap.
 
 use super::trial::{Effect, Run, STEP, Trial};
-use crate::host::{CHECK, Fact, HostId, ScriptRun};
+use crate::host::{CHECK, Execution, Fact, HostId};
 use crate::process::Pid;
 use crate::releases::Release;
 use serf::messaging::runs::{BatchSize, RunProgress};
@@ -30,7 +30,7 @@ pub(super) struct Truth {
     /// Agent that has drained the host, and has neither started nor given up the job.
     pub draining: Option<Pid>,
     has_drained: bool,
-    pub script: Option<ScriptRun>,
+    pub script: Option<Execution>,
     /// Agent that has started the script.
     starter: Pid,
     has_passed_check: bool,
@@ -73,8 +73,8 @@ impl Trial {
         self.runs.iter().position(|run| id.is_some_and(|id| run.id == Ok(id)))
     }
 
-    fn running_script(&self, run: &Run, at: HostId) -> Option<&ScriptRun> {
-        let is_own = |script: &&ScriptRun| script.query.is_some_and(|id| run.id == Ok(id));
+    fn running_script(&self, run: &Run, at: HostId) -> Option<&Execution> {
+        let is_own = |script: &&Execution| script.query.is_some_and(|id| run.id == Ok(id));
         self.world.hosts[at].runs.iter().filter(is_own).find(|script| !script.has_ended)
     }
 
@@ -102,7 +102,7 @@ impl Trial {
         let id = match &fact {
             Fact::Announced(tags) => return self.check_tags(time, at, tags),
             Fact::TagDeleted => return self.services[at].kept_out_by = None,
-            Fact::Ended(ScriptRun { id: ScriptId::Check(_), started, outcome, .. }) => {
+            Fact::Ended(Execution { id: ScriptId::Check(_), started, outcome, .. }) => {
                 for truth in self.runs.iter_mut().map(|run| &mut run.truth[at]) {
                     let is_after_script =
                         truth.script.as_ref().is_some_and(|s| s.has_ended && s.ends <= *started);
@@ -151,7 +151,7 @@ impl Trial {
         }
     }
 
-    fn check_start(&mut self, index: usize, at: HostId, script: ScriptRun) {
+    fn check_start(&mut self, index: usize, at: HostId, script: Execution) {
         self.begin_effects(at, script.started);
         let (run, host) = (&self.runs[index], &self.world.hosts[at]);
         let (truth, started, pid) = (&run.truth[at], script.started, host.pid);
@@ -206,8 +206,8 @@ impl Trial {
         }
     }
 
-    /// Returns whether a host drains, runs the script or reboots for a run. A script that has outlived an agent without a
-    /// snapshot does not count, because no agent knows of it.
+    /// Returns whether a host drains, runs the script or reboots for a run. A script that has outlived an agent without
+    /// a snapshot does not count, because no agent knows of it.
     fn is_busy(&self, run: &Run, at: HostId) -> bool {
         let (truth, host) = (&run.truth[at], &self.world.hosts[at]);
         let will_stop =

@@ -1,4 +1,4 @@
-//! A run of a script: the request to start or to interrupt it, and its result.
+//! An execution of a script: the request to start or to interrupt it, and its result.
 
 use super::addresses::AddressTask;
 use crate::model::{
@@ -36,7 +36,7 @@ impl CheckState {
     }
 }
 
-/// Script that a run belongs to.
+/// Script that an execution belongs to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ScriptId {
     /// Event handler, identified by the number of its queue. Numbers are not reused after a reload.
@@ -78,7 +78,7 @@ pub enum Action {
 
 /// End of a script of any kind.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RunEnd {
+pub struct ExecutionEnd {
     /// Exit status and output. The result is `lost` if the exit status is unknown, or the script was interrupted.
     pub outcome: JobOutcome,
     /// For checks and elections: one line with the output, and the reason if the script has failed.
@@ -87,10 +87,10 @@ pub struct RunEnd {
     pub has_not_started: bool,
 }
 
-impl RunEnd {
+impl ExecutionEnd {
     /// Returns the end of a script that could not be started.
-    pub fn not_started(why: String) -> RunEnd {
-        RunEnd {
+    pub fn not_started(why: String) -> ExecutionEnd {
+        ExecutionEnd {
             outcome: JobResult::Failed.with_message(format!("the script could not start: {why}")),
             summary: why,
             has_not_started: true,
@@ -98,20 +98,20 @@ impl RunEnd {
     }
 
     /// Returns the result of a check or an election script, if it has one.
-    pub(super) fn into_result(self) -> Option<RunResult> {
+    pub(super) fn into_result(self) -> Option<ExecutionResult> {
         let state = match (self.outcome.result, self.outcome.exit_status) {
             (JobResult::Lost, _) => return None,
             (JobResult::Ok, _) => CheckState::Passing,
             (JobResult::Failed, Some(1)) => CheckState::Warning,
             _ => CheckState::Critical,
         };
-        Some(RunResult { state, output: self.summary })
+        Some(ExecutionResult { state, output: self.summary })
     }
 }
 
 /// Result of running a health check or an election script.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct RunResult {
+pub(super) struct ExecutionResult {
     pub(super) state: CheckState,
     /// Summary of the script's output, including the reason if the script failed.
     pub(super) output: String,
@@ -119,28 +119,28 @@ pub(super) struct RunResult {
 
 /// Whether the script of a health check or election is running. Each check or election runs one script at a time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) enum Run {
+pub(super) enum ExecutionState {
     #[default]
     None,
     Running(ScriptId),
-    /// The run is being ended, and its result does not count.
+    /// The execution is being ended, and its result does not count.
     Interrupted,
 }
 
-impl Run {
+impl ExecutionState {
     pub(super) fn start(&mut self, id: ScriptId, command: Text, deadline: Moment) -> Launch {
-        *self = Run::Running(id.clone());
+        *self = ExecutionState::Running(id.clone());
         Launch { id, command, deadline, event: None, job: None, held_until: None }
     }
 
     pub(super) fn interrupt(&mut self) -> Option<Action> {
-        let Run::Running(id) = self.clone() else { return None };
-        *self = Run::Interrupted;
+        let ExecutionState::Running(id) = self.clone() else { return None };
+        *self = ExecutionState::Interrupted;
         Some(Action::Interrupt(id))
     }
 
-    /// Records the end of the run. Returns false if the run was interrupted, so that its result has to be ignored.
+    /// Records the end of the execution. Returns false if the execution was interrupted, so that its result has to be ignored.
     pub(super) fn finish(&mut self) -> bool {
-        matches!(std::mem::take(self), Run::Running(_))
+        matches!(std::mem::take(self), ExecutionState::Running(_))
     }
 }

@@ -1,7 +1,7 @@
 //! A single run of a script, with its process, pipes and deadlines. No function blocks. The thread calls
-//! [`ScriptRun::poll`] when a pipe, a signal or a deadline may be ready.
+//! [`Execution::poll`] when a pipe, a signal or a deadline may be ready.
 //!
-//! A run ends when the child process ends, not when its output ends, because a background process of the script may
+//! An execution ends when the child process ends, not when its output ends, because a background process of the script may
 //! keep the output open indefinitely. The remaining output is read, then the pipe is closed. A background process
 //! that continues to write receives SIGPIPE, so it should redirect its output. The exception is a job, whose
 //! background process is often the server that it has deployed: its further output is discarded.
@@ -17,7 +17,7 @@ use super::job_files::JobFiles;
 use super::orphans::is_group_running;
 use super::output::{OutputTail, summarize_output};
 use crate::model::{Event, JobOutcome, JobResult, MAX_JOB_OUTPUT, Member, Moment, Text, format_duration};
-use crate::scripts::{ElectionScript, Launch, RunEnd, ScriptId};
+use crate::scripts::{ElectionScript, ExecutionEnd, Launch, ScriptId};
 use crate::system::children::SERVICE_MANAGER_VARIABLES;
 use crate::system::shell::{Progress, ShellProcess, shell_command};
 use crate::system::thread::spawn_named;
@@ -31,10 +31,10 @@ use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
-/// Run time above which an event handler is logged as slow, once per run (`warnSlow` in HashiCorp's Serf).
+/// Run time above which an event handler is logged as slow, once per execution (`warnSlow` in HashiCorp's Serf).
 pub(crate) const SLOW_SCRIPT_THRESHOLD: Duration = Duration::from_secs(1);
 
-/// Maximum number of output bytes to read per call of [`ScriptRun::poll`], so that a script with endless output does
+/// Maximum number of output bytes to read per call of [`Execution::poll`], so that a script with endless output does
 /// not delay other scripts.
 const MAX_OUTPUT_PER_POLL: usize = 64 * 1024;
 
@@ -54,8 +54,8 @@ const AWAIT_GUARD: &[u8] = b"read -r _ || { echo 'the agent could not start a se
 /// Script of the guard. Its input ends without a line if the agent dies.
 const GUARD: &str = "trap '' TERM; read -r _ || kill -KILL 0";
 
-/// Values that [`ScriptRun::start`] needs in addition to the [`Launch`] of the script.
-pub(crate) struct RunContext<'a> {
+/// Values that [`Execution::start`] needs in addition to the [`Launch`] of the script.
+pub(crate) struct ExecutionContext<'a> {
     pub(crate) registry: &'a Registry,
     /// Token of the pipes.
     pub(crate) token: Token,
@@ -69,13 +69,13 @@ pub(crate) struct RunContext<'a> {
 
 /// Running script.
 #[derive(Debug)]
-pub(crate) struct ScriptRun {
+pub(crate) struct Execution {
     pub(super) id: ScriptId,
     script: Text,
     kind: &'static str,
     /// Whether the process is a keeper, which runs the script and prints its outcome.
     is_keeper: bool,
-    /// Whether [`ScriptRun::take_start`] has reported the start.
+    /// Whether [`Execution::take_start`] has reported the start.
     is_start_reported: bool,
     pub(super) process: ShellProcess,
     stdin: Option<(Sender, Vec<u8>)>,
@@ -101,21 +101,21 @@ enum StopReason {
     Stop,
 }
 
-/// Result of [`ScriptRun::poll`].
+/// Result of [`Execution::poll`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RunProgress {
+pub(crate) enum ExecutionProgress {
     /// There is more to do immediately.
     Busy,
     /// There is nothing to do until the next event or deadline.
     Waiting,
-    /// The run has ended and its process has been reaped. The exception is a check or election script whose process
-    /// survives SIGKILL (see [`ScriptRun::is_hanging`]).
+    /// The execution has ended and its process has been reaped. The exception is a check or election script whose process
+    /// survives SIGKILL (see [`Execution::is_hanging`]).
     Finished,
 }
 
-impl ScriptRun {
+impl Execution {
     /// Starts a script. If an error is returned, no process is running.
-    pub(super) fn start(launch: Launch, context: &RunContext<'_>) -> io::Result<ScriptRun> {
+    pub(super) fn start(launch: Launch, context: &ExecutionContext<'_>) -> io::Result<Execution> {
         let (event, now) = (launch.event.as_deref(), context.now);
         let keeper = context.job_files.and_then(|files| files.keeper_command(&launch, now));
         let is_keeper = keeper.is_some();
@@ -134,7 +134,7 @@ impl ScriptRun {
         );
         let deadline = if is_keeper { launch.deadline + KEEPER_GRACE } else { launch.deadline };
         let input = event.map(script_input).unwrap_or_default();
-        let mut run = ScriptRun::spawn(
+        let mut run = Execution::spawn(
             launch.id,
             launch.command,
             command,
@@ -150,7 +150,7 @@ impl ScriptRun {
         if event.is_some() {
             counters::HANDLERS_RUN.inc();
         }
-        let run = ScriptRun {
+        let run = Execution {
             kind: event.map_or(CHECK, Event::kind),
             slow_at: if event.is_some() { now + SLOW_SCRIPT_THRESHOLD } else { Moment::NEVER },
             tail: if launch.job.is_some() { run.tail } else { OutputTail::with_limit(context.output_limit) },
@@ -168,7 +168,7 @@ impl ScriptRun {
         deadline: Moment,
         (registry, token): (&Registry, Token),
         now: Moment,
-    ) -> io::Result<ScriptRun> {
+    ) -> io::Result<Execution> {
         let (child_stdin, stdin) = io::pipe()?;
         let (output, child_output) = io::pipe()?;
         let stdin = Sender::from(OwnedFd::from(stdin));
@@ -185,7 +185,7 @@ impl ScriptRun {
             registry.register(pipe, token, Interest::WRITABLE)?;
         }
         command.stdin(child_stdin).stdout(child_output.try_clone()?).stderr(child_output);
-        Ok(ScriptRun {
+        Ok(Execution {
             id,
             script,
             kind: "query",
@@ -204,8 +204,8 @@ impl ScriptRun {
     }
 
     /// Declares that the process is a keeper.
-    pub(super) fn into_keeper(self) -> ScriptRun {
-        ScriptRun { is_keeper: true, tail: OutputTail::with_limit(2 * MAX_JOB_OUTPUT), ..self }
+    pub(super) fn into_keeper(self) -> Execution {
+        Execution { is_keeper: true, tail: OutputTail::with_limit(2 * MAX_JOB_OUTPUT), ..self }
     }
 
     /// Returns true once, as soon as the script itself has started.
@@ -214,16 +214,20 @@ impl ScriptRun {
         has_started && !std::mem::replace(&mut self.is_start_reported, true)
     }
 
-    /// Returns the time at which [`ScriptRun::poll`] has to be called even if no event occurs.
+    /// Returns the time at which [`Execution::poll`] has to be called even if no event occurs.
     pub(crate) fn deadline(&self) -> Moment {
         self.diagnosis.as_ref().map_or(self.process.deadline().min(self.slow_at), Diagnosis::deadline)
     }
 
     /// Transfers input and output, checks whether the script has ended, and handles expired deadlines. `children` is
     /// true if any child process of the agent has ended since the last call.
-    pub(crate) fn poll(&mut self, now: Moment, children: bool) -> RunProgress {
+    pub(crate) fn poll(&mut self, now: Moment, children: bool) -> ExecutionProgress {
         if let Some(diagnosis) = &mut self.diagnosis {
-            return if diagnosis.poll(now) { RunProgress::Finished } else { RunProgress::Waiting };
+            return if diagnosis.poll(now) {
+                ExecutionProgress::Finished
+            } else {
+                ExecutionProgress::Waiting
+            };
         }
         let more = self.read_output(MAX_OUTPUT_PER_POLL);
         self.write_input();
@@ -239,17 +243,17 @@ impl ScriptRun {
                     let code = self.process.exit_status().and_then(|status| status.code());
                     self.diagnosis = code.and_then(|code| Diagnosis::start(&self.script, code, now));
                     return if self.diagnosis.is_some() {
-                        RunProgress::Waiting
+                        ExecutionProgress::Waiting
                     } else {
-                        RunProgress::Finished
+                        ExecutionProgress::Finished
                     };
                 }
-                Progress::Hanging if !self.is_event_handler() => return RunProgress::Finished,
+                Progress::Hanging if !self.is_event_handler() => return ExecutionProgress::Finished,
                 Progress::TimedOut => self.handle_timeout(now),
                 Progress::Running | Progress::Hanging => {}
             }
         }
-        if more { RunProgress::Busy } else { RunProgress::Waiting }
+        if more { ExecutionProgress::Busy } else { ExecutionProgress::Waiting }
     }
 
     fn handle_timeout(&mut self, now: Moment) {
@@ -280,7 +284,7 @@ impl ScriptRun {
         matches!(self.id, ScriptId::Handler(_) | ScriptId::Job(..))
     }
 
-    /// Returns whether the next agent takes over this run, so that a stopping agent need not wait for it.
+    /// Returns whether the next agent takes over this execution, so that a stopping agent need not wait for it.
     pub(super) fn is_kept(&self) -> bool {
         self.is_keeper && self.stdin.is_none()
     }
@@ -302,12 +306,12 @@ impl ScriptRun {
         !self.process.try_reap() || is_group_running(self.process.pid())
     }
 
-    /// Lets the script keep running after the agent exits. If that is not possible, returns the run to be ended.
+    /// Lets the script keep running after the agent exits. If that is not possible, returns the execution to be ended.
     ///
     /// A script cannot be detached if it has not received all of its input, or if the agent is process 1, because then
     /// all processes end with the agent. Only the agent can enforce a time limit, so a script with one is ended, too.
     /// The exception is a job: it may be the upgrade that restarts the agent, and must not be left half done.
-    pub(crate) fn detach(mut self) -> Option<ScriptRun> {
+    pub(crate) fn detach(mut self) -> Option<Execution> {
         let is_job = matches!(self.id, ScriptId::Job(..)) && self.stop_reason.is_none();
         let is_free = (is_job || self.process.has_no_time_limit()) && self.stdin.is_none();
         if !is_free || std::process::id() == 1 {
@@ -327,7 +331,7 @@ impl ScriptRun {
     }
 
     /// Returns the end of a finished run, and logs it for an event handler.
-    pub(super) fn finish(&mut self, now: Moment) -> RunEnd {
+    pub(super) fn finish(&mut self, now: Moment) -> ExecutionEnd {
         self.stdin = None;
         if let Some(output) =
             self.output.take().filter(|_| matches!(self.id, ScriptId::Job(..)) && !self.is_keeper)
@@ -339,7 +343,7 @@ impl ScriptRun {
         if self.is_event_handler() {
             metrics::SCRIPT_TIME.record_time(now.since(self.started));
             self.log_end(&outcome);
-            return RunEnd { outcome, ..RunEnd::default() };
+            return ExecutionEnd { outcome, ..ExecutionEnd::default() };
         }
         let why = match (outcome.result, self.process.exit_status()) {
             (JobResult::Timeout, Some(_)) => "it takes too long".to_string(),
@@ -349,7 +353,7 @@ impl ScriptRun {
         };
         let parts = [summarize_output(&outcome.output), why].into_iter().filter(|text| !text.is_empty());
         let summary = Some(parts.collect::<Vec<_>>().join(", ")).filter(|summary| !summary.is_empty());
-        RunEnd {
+        ExecutionEnd {
             summary: summary.unwrap_or_else(|| describe_exit(&outcome)),
             outcome,
             has_not_started: false,
