@@ -64,6 +64,7 @@ topics![
     Guide "running" takes in "containers" "logs" "minimal",
     Guide "joining" takes in "names" "snapshot",
     Guide "events" takes in "handlers",
+    Guide "checks",
     Guide "rollouts",
     Guide "recipes",
     Guide "elections",

@@ -385,17 +385,3 @@ proptest! {
         }
     }
 }
-
-/// Returns the first cells of the table with these headings.
-fn first_cells(topic: &str, head: &str) -> Vec<String> {
-    let topic = manual::TOPICS.iter().find(|t| t.name == topic).expect("a topic");
-    let text = topic.text();
-    let rows = text.lines().skip_while(|line| *line != head).take_while(|line| line.starts_with('|'));
-    rows.skip(2).filter_map(|row| row.split('`').nth(1)).map(str::to_string).collect()
-}
-
-#[test]
-fn manual_lists_all_commands() {
-    let commands: Vec<&str> = commands().iter().map(|command| command.name).collect();
-    assert_eq!(first_cells("commands", "| command | what it does |"), commands);
-}

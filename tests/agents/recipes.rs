@@ -35,6 +35,11 @@ fn steps<const N: usize>(heading: &str) -> [String; N] {
     examples("recipes", heading).try_into().unwrap_or_else(|found| panic!("{heading}: {found:?}"))
 }
 
+/// Returns the configuration of the check `web`.
+fn check_config() -> String {
+    examples("checks", "Add a check").remove(0)
+}
+
 #[track_caller]
 fn wait_for(balancer: &Machine, port: u16, expected: &str) {
     wait_until(soon(), &format!("{expected} respond at port {port}"), || {
@@ -53,7 +58,7 @@ fn load_balancers_and_name_server_follow_healthy_members() {
     let Some(hosts) = Hosts::claim(3) else { return };
     let machines: [Machine; 3] = boot(&hosts);
     let [balancer, second, third] = &machines;
-    let config = recipe("A check takes a host out of rotation");
+    let config = check_config();
     let directory = Scratch::new("checks");
     let config = directory.file("serf.json", &config);
     [second, third].iter().for_each(|machine| machine.serve_pages());
@@ -196,7 +201,7 @@ fn with_web_servers(claim: fn(u8) -> Option<Hosts>, act: impl FnOnce(&Machine)) 
         server.write("etc/serf/deploy.sh", &examples("running", "Let a handler do one thing as root")[2]);
         server.write("bin/systemctl", FAKE_SYSTEMCTL);
         server.run(&format!("chmod +x {}/bin/systemctl", server.files.path().display()));
-        server.write("etc/serf/check.json", &recipe("A check takes a host out of rotation"));
+        server.write("etc/serf/check.json", &check_config());
         // The server is gone for a moment, and the version `bad` has no pages. The script waits for the new server,
         // which starts slowly on a busy machine.
         let install = "#!/bin/sh\n[ ! -e /run/pid ] || kill $(cat /run/pid)\nmkdir -p /run/$1; cd /run/$1\n\
@@ -242,7 +247,8 @@ fn leader_reboots_one_host_after_the_other_and_itself_last() {
     let machines: [Machine; 3] = boot(&hosts);
     let directory = Scratch::new("reboots");
     let reboots = directory.file("reboots", "");
-    let [handler, election, job] = steps("Nightly reboots, one host after the other");
+    let [handler, job] = steps("Nightly reboots, one host after the other");
+    let election = examples("elections", "Run a job on one host").remove(0);
     let seeds = [2, 3].map(|host| format!("-retry-join={}", hosts.ip(host)));
     let start = |at: usize| {
         machines[at].agent(&hosts, at as u8 + 1, &["-config-dir=/etc/serf", &seeds[0], &seeds[1]])
@@ -302,7 +308,7 @@ fn prometheus_discovers_all_agents() {
         .zip(&machines)
         .map(|(number, machine)| machine.agent(&hosts, number, &["-http-addr=0.0.0.0"]))
         .collect();
-    let config = recipe("Metrics of all for Prometheus");
+    let config = examples("monitoring", "Prometheus").remove(0);
     let url = config.split_whitespace().find(|word| word.starts_with("http://")).unwrap();
     let found = wait_until(soon(), "both agents are discovered", || {
         let found = machines[0].try_run(&format!("curl -fs '{url}'"))?;
