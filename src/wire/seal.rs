@@ -8,7 +8,16 @@
 //! sent. `envelope` decides which messages are encrypted.
 //!
 //! Encryption does not prevent replay attacks, as in memberlist: a recorded message can be decrypted again later.
-//! Replayed broadcasts have no effect, because their incarnations and Lamport times are outdated.
+//! An agent ignores a replayed broadcast only if the incarnation or the Lamport time shows that it is outdated:
+//!
+//! | broadcast | ignored by |
+//! | --- | --- |
+//! | user event, query, key change | an agent that has received the broadcast and has been running since |
+//! | query, key change | an agent that started later, and joined through a member that had received the broadcast |
+//! | user event | an agent that joined later without `-replay`, or whose snapshot has recorded the event |
+//! | state of a member | an agent that has the same or a newer state of this member |
+//!
+//! A replayed vote request can delay an election by about as long as a normal change of leader takes.
 //!
 //! A [`Keyring`] contains the primary key, which encrypts messages, and other keys for decryption. All threads use the
 //! same [`SharedKeyring`], whose content is replaced as a whole. To rotate keys, install the new key on all members,

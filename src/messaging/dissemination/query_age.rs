@@ -2,6 +2,10 @@
 //! and the clocks of the hosts are not synchronized. Therefore a query carries its age ([`QueryAge`]). Before a member
 //! forwards the query, it increases the age by the time it has held the query. Time in the network is not counted.
 //!
+//! A script can therefore start after the timeout of its query. Each hop can add its transit time and up to
+//! [`MIN_SENT_AGE`]. HashiCorp agents and earlier releases send no age, so the delay is unlimited if such an agent was
+//! paused or isolated while it held the query.
+//!
 //! Members that support query ages resend even expired queries to each other. This keeps their digests equal, and lets
 //! a member that was briefly unreachable receive the key changes that it missed.
 
