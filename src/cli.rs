@@ -65,7 +65,7 @@ pub use help::Program;
 use help::{Action, CliCommand, CommandFn};
 use std::ffi::{OsStr, OsString};
 use std::process::ExitCode;
-use usage::{command_help, format_command_list};
+use usage::{command_help, format_command_list, short_usage};
 
 const HELP_FLAGS: [&str; 3] = ["-h", "-help", "--help"];
 /// Exit status if the command does not exist, as in a shell.
@@ -174,7 +174,12 @@ pub fn run_program(program: Program) -> ExitCode {
 
 /// Finds and runs the command, reports errors, and returns the exit status.
 fn dispatch_command(program: Program, mut arguments: Vec<OsString>, console: &mut Console<'_>) -> ExitCode {
-    let flags_before = arguments.iter().take_while(|a| a.as_encoded_bytes().starts_with(b"-")).count();
+    let is_command = |word: &OsString| word == "help" || program.commands().any(|it| word == it.spec.name);
+    let flags_before = match arguments.iter().take_while(|a| a.as_encoded_bytes().starts_with(b"-")).count() {
+        0 => 0,
+        // The word after the flags can be the value of the last one.
+        count => arguments.iter().position(is_command).unwrap_or(count),
+    };
     let mut rest = arguments.split_off(flags_before).into_iter();
     let name = rest.next();
     let command =
@@ -196,10 +201,19 @@ fn dispatch_command(program: Program, mut arguments: Vec<OsString>, console: &mu
         }
         (None, None) if wants_help => console.print_line(program.format_command_list()),
         (None, name) => {
-            console.print_error_line(program.format_command_list());
-            if let Some(name) = &name {
-                console.print_error_line(program.unknown_command_error(&name.to_string_lossy()));
-            }
+            let error = match name {
+                // The name may be the value of a flag, and that may be secret.
+                _ if flags_before > 0 && !wants_help => {
+                    "The command has to come first, and flags after it.".into()
+                }
+                Some(name) => program.unknown_command_error(&name.to_string_lossy()),
+                None => {
+                    console.print_error_line(program.format_command_list());
+                    return ExitCode::from(NO_SUCH_COMMAND);
+                }
+            };
+            console.print_error_line(error);
+            console.print_error_line(short_usage(program.name, None));
             return ExitCode::from(NO_SUCH_COMMAND);
         }
     };
@@ -209,11 +223,8 @@ fn dispatch_command(program: Program, mut arguments: Vec<OsString>, console: &mu
         Err(Failure::Printed) => {}
         Err(Failure::Message(text)) => console.report_error(&text),
         Err(Failure::Misuse(text)) => {
-            let usage = command.map(|command| command_help(program.name, command.spec));
-            console.print_error_line(usage.unwrap_or_else(|| program.format_command_list()));
-            console.print_error_line("");
-            // The error follows the usage, so that it stays visible on a small terminal.
             console.report_error(&text);
+            console.print_error_line(short_usage(program.name, command.map(|command| command.spec)));
         }
     }
     ExitCode::FAILURE

@@ -23,7 +23,7 @@ pub(super) enum Failure {
     Printed,
     /// The command failed for this reason.
     Message(String),
-    /// The arguments are wrong. The usage is printed before this message.
+    /// The arguments are wrong. The usage line follows this message.
     Misuse(String),
 }
 
@@ -126,6 +126,12 @@ impl<'a> Console<'a> {
         let error = sanitize_message(error);
         let error = match self.format.is_json() {
             true => to_json_line(&serde_json::json!({ "error": error.trim() })).unwrap_or_default(),
+            // Any command can get this error. The agent has to word it as HashiCorp's does, because clients compare it.
+            false if error.ends_with("Authentication required") => {
+                format!(
+                    "{error}. Set SERF_RPC_AUTH or -rpc-auth to the value of the agent's setting rpc_auth"
+                )
+            }
             false => error,
         };
         self.write_stderr_line(error.as_bytes());

@@ -12,7 +12,7 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
     name: "event",
     arguments: "[options] name [payload]",
     operands: Operands::Others,
-    synopsis: "Send a custom event through the Serf cluster",
+    synopsis: "Sends a user event to all members",
     about: "Sends a user event to all members of the cluster. Each member runs the event handlers that are \
             configured for it. The payload is optional text for these handlers. If it is '-', the command \
             reads it from standard input.",

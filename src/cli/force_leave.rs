@@ -11,7 +11,7 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
     name: "force-leave",
     arguments: "[options] name",
     operands: Operands::MemberNames,
-    synopsis: "Forces a member of the cluster to enter the \"left\" state",
+    synopsis: "Marks a failed member as left",
     about: "Changes the status of a failed member to 'left'. Use this command if the member will not come \
             back: the other members then stop trying to reconnect to it. If the member is still running, it \
             rejoins the cluster by itself.",

@@ -13,7 +13,7 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
     name: "info",
     arguments: "[options]",
     operands: Operands::None,
-    synopsis: "Provides debugging information for operators",
+    synopsis: "Shows the state and the counters of the agent",
     about: "Prints details about a running agent that help to find a problem: its tags, the number of \
             members, the length of its queues, and counters of errors and dropped messages.",
     options: &[FORMAT.spec, RPC_ADDR.spec, RPC_AUTH.spec],

@@ -11,7 +11,7 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
     name: "join",
     arguments: "[options] address ...",
     operands: Operands::Others,
-    synopsis: "Tell Serf agent to join cluster",
+    synopsis: "Makes the agent join a cluster",
     about: "Makes a running agent join the cluster of the members at these addresses. One member that \
             responds is enough. An address is a host name or an IP address, followed by ':' and the port if \
             that is not 7946. 'srv:NAME' stands for the hosts in the DNS SRV records of this name.",

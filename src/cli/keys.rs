@@ -18,7 +18,7 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
     name: "keys",
     arguments: "[options]",
     operands: Operands::None,
-    synopsis: "Manipulate the internal encryption keyring used by Serf",
+    synopsis: "Lists or changes the encryption keys of the cluster",
     about: "Lists or changes the encryption keys of all members of the cluster. Set exactly one of the flags \
             -install, -use, -remove and -list. To replace the key of a cluster, install the new key, then \
             use it, then remove the old key. Continue with the next step only if the exit status is 0, which \

@@ -11,7 +11,7 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
     name: "leave",
     arguments: "[options]",
     operands: Operands::None,
-    synopsis: "Gracefully leaves the Serf cluster and shuts down",
+    synopsis: "Leaves the cluster and stops the agent",
     about: "Makes a running agent leave the cluster and exit. The other members then list it as 'left', and \
             not as 'failed'.",
     options: &[FORMAT.spec, RPC_ADDR.spec, RPC_AUTH.spec],

@@ -11,7 +11,7 @@ mod watch;
 use super::connection::connect;
 use super::console::{Console, Failure};
 use super::format::{OutputFormat, OutputReader, format_columns};
-use crate::config::Flags;
+use crate::config::{Flags, sanitize_message};
 use crate::model::{Status, Tags};
 use crate::rpc::record::{MemberInfo, MembersFilteredCall};
 pub(super) use flags::COMMAND;
@@ -34,6 +34,7 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
         status: flags.text_value(&flags::STATUS).cloned().unwrap_or_default(),
         name: flags.text_value(&flags::NAME).cloned().unwrap_or_default(),
     };
+    warn_about_status(&filter.status.to_lossy(), console);
     let usage_error = |why: String| Failure::Message(format!("Error: {why}"));
     for (flag, other) in [
         (&ONLY.spec, &LINE.spec),
@@ -73,6 +74,33 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
                 has_colour,
             ))
         }
+    }
+}
+
+/// Warns about a word in the expression that matches no status, because the shorter list would look like a result.
+///
+/// Only alternatives of plain words, with `.*` around them, are checked. The engine for complete expressions would make
+/// `serf-ctl` an eighth larger.
+fn warn_about_status(expression: &str, console: &mut Console<'_>) {
+    let expression = expression.trim_start_matches('^').trim_end_matches('$');
+    let group = expression.strip_prefix('(').and_then(|rest| rest.strip_suffix(')'));
+    let words = group.unwrap_or(expression);
+    if words.is_empty() || words.contains(['(', ')', '[', '{', '\\', '?', '+', '^', '$']) {
+        return;
+    }
+    // Without parentheses, the anchors apply only to the beginning of the first word and the end of the last one.
+    let is_anchored = group.is_some() || !words.contains('|');
+    let statuses = [Status::Alive, Status::Leaving, Status::Left, Status::Failed].map(Status::as_str);
+    let can_match = |word: &str| {
+        let text = word.trim_start_matches(".*").trim_end_matches(".*");
+        let matches =
+            |status: &&str| if is_anchored && text == word { *status == text } else { status.contains(text) };
+        text.contains(['.', '*']) || statuses.iter().any(matches)
+    };
+    if let Some(word) = words.split('|').find(|word| !can_match(word)) {
+        let word = sanitize_message(word);
+        console
+            .warn(format!("'{word}' in -status matches none of alive, leaving, left and failed").as_bytes());
     }
 }
 

@@ -17,7 +17,7 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
     name: "monitor",
     arguments: "[options]",
     operands: Operands::None,
-    synopsis: "Stream logs from a Serf agent",
+    synopsis: "Streams the log of the agent",
     about: "Prints the latest log messages of a running agent, and then all new messages and events until \
             you press Ctrl-C. You can see more than the agent itself logs: with -log-level=debug, the \
             command also prints debug messages of an agent that logs at the level info.",

@@ -20,7 +20,7 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
     name: "query",
     arguments: "[options] name [payload]",
     operands: Operands::Others,
-    synopsis: "Send a query to the Serf cluster",
+    synopsis: "Sends a query and prints the responses",
     about: "Sends a query to the members of the cluster and prints their responses. The responses come from \
             the event handlers of the members. The command ends when all members have responded, or after \
             the timeout. The payload is optional text for the handlers. If it is '-', the command reads it \
@@ -59,7 +59,7 @@ const TAG: Flag<Vec<Text>> = option(
     "--tag",
     "Send the query only to members with a certain tag. The text after '=' is a regular expression, \
      which can match any part of the value: 'role=web' also selects the role 'webmail', and \
-     'role=^web$' does not. If you repeat this flag for other tags, all expressions must match.",
+     'role=^web$' does not. With several tags, all expressions must match.",
 )
 .with_placeholder("key=regexp")
 .repeatable()

@@ -17,7 +17,7 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
     name: "reachability",
     arguments: "[options]",
     operands: Operands::None,
-    synopsis: "Test network reachability",
+    synopsis: "Tests whether the agent reaches all members",
     about: "Tests whether all members of the cluster can be reached. The agent sends a ping to all members, \
             and the command compares the members that respond with those that are listed as alive. The exit \
             status is 1 if they differ.",

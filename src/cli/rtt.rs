@@ -13,7 +13,7 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
     name: "rtt",
     arguments: "[options] node1 [node2]",
     operands: Operands::MemberNames,
-    synopsis: "Estimates network round trip time between nodes",
+    synopsis: "Estimates the round-trip time between two members",
     about: "Estimates the network round-trip time between two members. The estimate is based on the \
             measurements that agents make all the time, so the command itself sends nothing to these \
             members. If you give only one name, the other member is the agent that you ask. 'serf members' \

@@ -23,7 +23,7 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
     name: "run",
     arguments: "[options] name [payload]",
     operands: Operands::Others,
-    synopsis: "Run a handler on members and report each result",
+    synopsis: "Runs a handler on members and reports each result",
     about: "Runs the event handlers 'query:NAME' on the selected members, and prints the result and the output of \
             each member. The exit status is 0 only if all of them have succeeded. The payload is optional text \
             for the handlers. If it is '-', the command reads it from standard input. If it looks like a \
@@ -65,8 +65,8 @@ const TAG: Flag<Vec<Text>> = option(
     SettingKind::Text,
     "--tag",
     "Select only members with a certain tag. The text after '=' is a regular expression, which has to match the \
-     whole value: 'role=web|db' does not select the role 'webmail'. If you repeat this flag for other tags, all \
-     expressions must match.",
+     whole value: 'role=web|db' does not select the role 'webmail'. With several tags, all expressions must \
+     match.",
 )
 .with_placeholder("key=regexp")
 .repeatable()

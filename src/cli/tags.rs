@@ -13,7 +13,7 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
     name: "tags",
     arguments: "[options]",
     operands: Operands::None,
-    synopsis: "Modify tags of a running Serf agent",
+    synopsis: "Changes the tags of this member",
     about: "Changes the tags of a running agent and informs the other members. The agent keeps the change \
             when it reloads its configuration. It keeps the change after a restart only if it runs with \
             -tags-file.",

@@ -66,8 +66,11 @@ fn serf_ctl_has_all_commands_except_agent_and_init() {
     assert_eq!(names(SERF_CTL), without);
     let refused = ran(SERF_CTL, &["agent"]);
     assert_eq!(refused.code, ExitCode::from(127));
-    assert!(refused.err.starts_with("Usage: serf-ctl "));
-    assert!(refused.err.ends_with("\nserf-ctl has no command 'agent'.\n"), "{}", refused.err);
+    assert!(
+        refused.err.starts_with("serf-ctl has no command 'agent'.\n\nUsage: serf-ctl "),
+        "{}",
+        refused.err
+    );
 }
 
 #[test]
@@ -75,8 +78,8 @@ fn unknown_or_missing_command_prints_usage_and_returns_127() {
     for arguments in [&[][..], &["bogus"], &["-bogus"], &["bogus", "-h"]] {
         let ran = serf(arguments);
         assert_eq!(ran.code, ExitCode::from(127), "{arguments:?}");
-        let usage = "Usage: serf [--version] [--help] <command> [<args>]\nManual: serf help\n\nAvailable commands are:\n";
-        assert!(ran.err.contains(usage), "{}", ran.err);
+        assert!(ran.err.contains("Usage: serf [--version] [--help] <command> [<args>]\n"), "{}", ran.err);
+        assert_eq!(ran.err.contains("Available commands are:"), arguments.is_empty(), "{arguments:?}");
         assert_eq!(ran.out, "");
     }
     for flag in ["-h", "-help", "--help"] {
@@ -87,12 +90,17 @@ fn unknown_or_missing_command_prints_usage_and_returns_127() {
 }
 
 #[test]
+fn value_of_a_flag_before_the_command_is_not_taken_for_the_command() {
+    let ran = serf(&["-profile", "lan", "agent"]);
+    assert!(ran.err.starts_with("Flags go after the command: serf agent"), "{}", ran.err);
+    assert!(serf(&["-rpc-auth", "secret", "membrs"]).err.starts_with("The command has to come first"));
+}
+
+#[test]
 fn unknown_command_error_suggests_similar_command() {
     for (name, meant) in [("member", "members"), ("Event", "event"), ("force_leave", "force-leave")] {
-        let expected = format!(
-            "{}\nserf has no command '{name}': did you mean '{meant}'?\n",
-            SERF.format_command_list()
-        );
+        let expected =
+            format!("serf has no command '{name}': did you mean '{meant}'?\n{}\n", short_usage("serf", None));
         assert_eq!(serf(&[name]).err, expected);
     }
 }
@@ -193,28 +201,49 @@ fn every_command_has_help() {
 }
 
 #[test]
-fn wrong_flags_are_reported_after_the_usage() {
+fn wrong_flags_are_reported_with_the_usage_line() {
     for command in commands() {
-        let usage = command_help("serf", command);
+        let usage = short_usage("serf", Some(command));
         let refused = serf(&[command.name, "-bogus"]);
         if command.operands == Operands::Ignored {
             assert_eq!((refused.code, refused.err), (ExitCode::SUCCESS, String::new()));
         } else {
             assert_eq!((refused.code, refused.out), (ExitCode::FAILURE, String::new()));
-            let no_flag = command.options.is_empty() || refused.err.ends_with("unknown flag: -bogus\n");
-            assert!(no_flag && refused.err.starts_with(&usage), "{}", refused.err);
+            let no_flag = command.options.is_empty() || refused.err.starts_with("unknown flag: -bogus\n");
+            assert!(no_flag && refused.err.lines().count() == 4, "{}", refused.err);
         }
         for option in command.options.iter().filter(|o| o.kind != SettingKind::Switch) {
             let name = option.name();
             let refused = serf(&[command.name, &format!("-{name}")]);
             assert_eq!(refused.code, ExitCode::FAILURE);
-            assert_eq!(refused.err, format!("{usage}\n\nflag -{name} needs a value\n"));
+            assert_eq!(refused.err, format!("flag -{name} needs a value\n{usage}\n"));
         }
     }
     let misplaced = serf(&["-detailed", "members"]);
     assert_eq!(misplaced.code, ExitCode::FAILURE);
-    assert!(misplaced.err.starts_with("Usage: serf members"));
-    assert!(misplaced.err.ends_with("\n\nFlags go after the command: serf members ...\n"));
+    assert_eq!(
+        misplaced.err,
+        "Flags go after the command: serf members ...\n\nUsage: serf members [options]\nFor help, run 'serf members -h'.\n"
+    );
+}
+
+#[test]
+fn status_that_cannot_match_causes_a_warning() {
+    for (status, warns) in [
+        ("alvie", true),
+        ("aliv", true),
+        ("(left|failed)", false),
+        ("", false),
+        ("(", false),
+        ("left|faild", true),
+        ("dead.*", true),
+        ("l.*", false),
+        ("l.ft", false),
+        ("(?i)LEFT", false),
+    ] {
+        let ran = serf(&["members", &format!("-status={status}"), "-rpc-addr=unix:/nonexistent"]);
+        assert_eq!(ran.err.contains("in -status matches none of alive"), warns, "{status}: {}", ran.err);
+    }
 }
 
 #[test]
@@ -254,8 +283,11 @@ fn missing_and_invalid_arguments_are_reported() {
     ] {
         let refused = serf(arguments);
         assert_eq!((refused.code, refused.out), (ExitCode::FAILURE, String::new()), "{arguments:?}");
-        let last = refused.err.trim_end().rsplit("\n\n").next().unwrap_or_default();
-        assert!(last.starts_with(text), "{arguments:?}: {}", refused.err);
+        assert!(
+            refused.err.starts_with(text) && refused.err.lines().count() <= 4,
+            "{arguments:?}: {}",
+            refused.err
+        );
     }
 }
 
@@ -306,7 +338,7 @@ fn errors_describe_characters_that_look_like_others() {
         ),
     ] {
         let refused = serf(&arguments);
-        assert!(refused.err.trim_end().ends_with(named), "{}", refused.err);
+        assert!(refused.err.lines().next().unwrap().ends_with(named), "{}", refused.err);
     }
 }
 

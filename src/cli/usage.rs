@@ -9,21 +9,30 @@ const WIDTH: usize = 80;
 /// Column at which the description of each option starts.
 const TEXT_COLUMN: usize = 30;
 
+/// Returns the usage line of a command, or of the whole program.
+fn usage_line(program: &str, command: Option<&CommandSpec>) -> String {
+    match command {
+        Some(command) => format!("Usage: {program} {} {}", command.name, command.arguments).trim_end().into(),
+        None => format!("Usage: {program} [--version] [--help] <command> [<args>]"),
+    }
+}
+
+/// Returns the lines that follow the error about a wrong call.
+pub(super) fn short_usage(program: &str, command: Option<&CommandSpec>) -> String {
+    let name = command.map(|command| format!(" {}", command.name)).unwrap_or_default();
+    format!("\n{}\nFor help, run '{program}{name} -h'.", usage_line(program, command))
+}
+
 /// Returns the help text of a command, without a final line break.
 pub(super) fn command_help(program: &str, command: &CommandSpec) -> String {
-    let mut out = format!("Usage: {program} {}", command.name);
-    if !command.arguments.is_empty() {
-        out.push(' ');
-        out.push_str(command.arguments);
-    }
-    out.push_str("\n\n");
+    let mut out = usage_line(program, Some(command)) + "\n\n";
     for line in wrap_words(command.about, WIDTH - 2) {
         let _ = writeln!(out, "  {line}");
     }
-    if !command.options.is_empty() {
-        out.push_str("\nOptions:\n\n");
-    }
-    for option in command.options {
+    for (index, option) in command.options.iter().enumerate() {
+        if let Some(heading) = option.heading.or((index == 0).then_some("Options")) {
+            let _ = write!(out, "\n{heading}:\n\n");
+        }
         write_option(&mut out, option);
     }
     out.truncate(out.trim_end().len());
@@ -37,7 +46,7 @@ pub(super) fn format_command_list<'a>(
     commands: impl IntoIterator<Item = &'a CommandSpec>,
 ) -> String {
     let commands = commands.into_iter().map(|command| (command.name, command.synopsis.into())).collect();
-    let mut usage = format!("Usage: {program} [--version] [--help] <command> [<args>]");
+    let mut usage = usage_line(program, None);
     if has_manual {
         let _ = write!(usage, "\nManual: {program} help");
     }
@@ -109,6 +118,9 @@ mod tests {
                 let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
                 assert!(words.contains(&option.default_text()), "{}", option.name());
             }
+            assert!(
+                command.options.iter().all(|o| option_description(o).matches("repeat this flag").count() < 2)
+            );
             assert!(text.lines().all(|l| l.chars().count() <= WIDTH), "{text}");
             assert!(!text.lines().any(|l| l.ends_with(' ')), "{text}");
         }
@@ -128,7 +140,17 @@ mod tests {
              \x20 -format=<text|json>         Print the output in this format: 'text' for\n\
              \x20                             people, or 'json' for programs. Default: text."
         );
-        assert!(command_help("serf", &options::AGENT).contains("Find other members on the local"));
+        let agent = command_help("serf", &options::AGENT);
+        let places = ["\nCommon options:\n\n  -node=", "\nTimings:\n", "  -protocol="]
+            .map(|it| agent.find(it).unwrap());
+        assert!(places.is_sorted());
+    }
+
+    #[test]
+    fn all_descriptions_in_the_command_list_have_the_same_form() {
+        for command in crate::cli::commands() {
+            assert!(command.synopsis.split(' ').next().unwrap().ends_with('s'), "{}", command.synopsis);
+        }
     }
 
     #[test]
@@ -142,8 +164,8 @@ mod tests {
             "Usage: serf-ctl [--version] [--help] <command> [<args>]\n\
              \n\
              Available commands are:\n\
-             \x20   force-leave    Forces a member of the cluster to enter the \"left\" state\n\
-             \x20   info           Provides debugging information for operators\n"
+             \x20   force-leave    Marks a failed member as left\n\
+             \x20   info           Shows the state and the counters of the agent\n"
         );
     }
 }

@@ -12,8 +12,8 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::time::Duration;
 
-const STRAY_KEY: &str =
-    "found an encryption key that belongs to no flag (to set the key of an agent, use -encrypt=KEY)";
+const STRAY_KEY: &str = "found an encryption key that belongs to no flag (write -encrypt=KEY for an agent, or \
+                         -install=KEY for 'serf keys')";
 
 /// Parsed flags, and the arguments after them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -146,18 +146,13 @@ fn without_variable_parts(line: &str) -> String {
     words.collect::<Vec<_>>().join(" ")
 }
 
-/// Splits the output into the beginning of the usage line and the remaining text. This program prints the usage first
-/// and the error after an empty line. HashiCorp's program prints the usage last.
+/// Splits the output into the beginning of the usage line and the error before it.
 fn split_usage(text: &str) -> [String; 2] {
     let Some(at) = text.find("Usage: ") else { return [String::new(), text.to_string()] };
     let (before, usage) = text.split_at(at);
     let first: Vec<&str> = usage.lines().next().unwrap_or_default().split(' ').take(3).collect();
-    let error_after_usage = |(rest, last): (&str, &str)| {
-        (rest.contains("\n\n") && !last.starts_with(' ')).then(|| last.to_string())
-    };
-    let after = usage.trim_end().rsplit_once("\n\n").and_then(error_after_usage).unwrap_or_default();
     let before = before.trim_start_matches("==> ");
-    [first.join(" ") + "\n", format!("{before}{after}\n")]
+    [first.join(" ") + "\n", format!("{before}\n")]
 }
 
 /// Compares the results of both programs with the expectation of the row. Returns an error message if they do not
@@ -242,10 +237,9 @@ fn comparison_detects_unexpected_differences() {
     assert!(
         matches(Same, &outcome(1, "no\n", ""), &failed) && !matches(Same, &failed, &outcome(1, "no\n", ""))
     );
-    // This program prints the usage first and HashiCorp's program prints it last. The wording after the first line
-    // may differ.
+    // The wording after the beginning of the usage line may differ.
     let hashicorp = outcome(1, "none given\n\nUsage: serf x [options]\n\n  Text.\n\n  -a  b\n", "");
     assert_eq!(hashicorp.output, "Usage: serf x\nnone given");
-    let rust = outcome(1, "", "Usage: serf x [options] y\n\n  More.\n\nOptions:\n\n  -a  c\n\nnone given\n");
+    let rust = outcome(1, "", "none given\n\nUsage: serf x [options] y\nFor help, run 'serf x -h'.\n");
     assert!(matches(Same, &hashicorp, &rust), "{rust:?}");
 }

@@ -80,7 +80,10 @@ fn reload_applies_changes_and_names_those_that_need_a_restart() {
     // The activity of the handler is logged shortly after it has finished.
     wait_until(soon(), "the log level changed", || one.logged("[DEBUG]"));
     let without_auth_key = one.ctl(&["members"]);
-    assert!(without_auth_key.expect_failure().contains("Authentication required"), "{without_auth_key}");
+    assert!(
+        without_auth_key.expect_failure().contains("Authentication required. Set SERF_RPC_AUTH"),
+        "{without_auth_key}"
+    );
     let info = one.ctl(&["info", "-rpc-auth=secret"]);
     assert!(info.expect_success().contains(&second.display().to_string()), "{info}");
     one.signal(Signal::Terminate);

@@ -64,8 +64,8 @@ fn is_timestamped(line: &str) -> bool {
 fn startup_error(spec: &AgentSpec) -> String {
     let output = spec.run();
     let said = output.expect_failure();
-    // Progress messages, log lines and the usage may precede the reason.
-    let said = if said.contains("Usage:") { said.rsplit("\n\n").next().unwrap_or_default() } else { &said };
+    // Progress messages and log lines may precede the reason, and the usage may follow it.
+    let said = said.split("\nUsage: ").next().unwrap_or_default();
     let is_other_output = |line: &&str| {
         line.starts_with("==> Starting Serf agent") || is_timestamped(line) || line.trim().is_empty()
     };

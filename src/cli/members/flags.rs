@@ -162,7 +162,7 @@ pub(super) const TAG: Flag<Vec<Text>> = option(
     "--tag",
     "List only members with a certain tag. The text after '=' is a regular expression, which must \
      match the whole value: 'role=web' selects only the role 'web', and 'role=web.*' also selects \
-     'webmail'. If you repeat this flag for other tags, all expressions must match.",
+     'webmail'. With several tags, all expressions must match.",
 )
 .with_placeholder("key=regexp")
 .repeatable()

@@ -65,6 +65,11 @@ pub const AGENT: CommandSpec = CommandSpec {
 
 /// Flags of `serf agent`, in the order in which `-h` lists them.
 const FLAGS: &[OptionSpec] = &[
+    option(Text, "--node", "Use this name for this member. Each member of a cluster needs a different name.")
+        .with_placeholder("name")
+        .with_key("node_name")
+        .default(DefaultValue::Words("the host name"))
+    .begins_group("Common options"),
     option(
         Listen(Some(BIND_PORT)),
         "--bind",
@@ -74,6 +79,86 @@ const FLAGS: &[OptionSpec] = &[
     )
     .with_key("bind")
     .default(DefaultValue::Text("0.0.0.0")),
+    option(
+        Member,
+        "--retry-join",
+        "Join the cluster through the member at this address, and try again until it succeeds. The agent \
+         starts even if no member responds yet. With -join, it would exit with an error.",
+    )
+    .with_key("retry_join")
+    .reloadable(),
+    option(
+        Pair,
+        "--tag",
+        "Add this tag to this member, for example 'role=web'. Tags describe a member, and all members can \
+         see them. Commands and queries can select members by their tags. All tags of a member together can \
+         take up to 512 bytes.",
+    )
+    .with_key("tags")
+    .reloadable(),
+    option(
+        Path,
+        "--config-file",
+        "Read settings from this JSON file. If several files contain the same setting, the last file takes \
+         precedence. Flags take precedence over all files.",
+    )
+    .repeatable(),
+    option(
+        Path,
+        "--config-dir",
+        "Read settings from all files in this directory whose names end in .json, in alphabetical order.",
+    )
+    .repeatable(),
+    CHECK_CONFIG.spec,
+    option(
+        Path,
+        "--keyring-file",
+        "Read the encryption keys from this file, and save them there when 'serf keys' changes them. The \
+         file contains a JSON list of keys, and the agent encrypts with the first one. Without this file, \
+         changes made by 'serf keys' are lost when the agent stops. You cannot combine this flag with \
+         -encrypt.",
+    )
+    .with_key("keyring_file"),
+    option(
+        Path,
+        "--snapshot",
+        "Save the known members and the progress of events in this file. After a crash or a restart, the agent \
+         uses the file to rejoin the cluster, and does not process the same events again. Without this flag, \
+         the agent remembers nothing after a restart.",
+    )
+    .with_key("snapshot_path"),
+    option(
+        Text,
+        "--event-handler",
+        "Run this shell script when an event occurs in the cluster. To run it only for some events, write \
+         their type before it: 'member-failed=alert.sh', 'user:deploy=deploy.sh' or 'query:load=uptime'. \
+         Without a type, the script runs for every event, and finds the type in the environment variable \
+         SERF_EVENT.",
+    )
+    .with_placeholder("[type=]script")
+    .repeatable()
+    .with_key("event_handlers")
+    .reloadable(),
+    option(
+        Check,
+        "--check",
+        "Check a service on this host with a shell script that runs every 10 seconds, for example 'web=curl \
+         -fs localhost/health'. The agent publishes the result as a tag with the name of the check. Read \
+         'serf help checks'.",
+    )
+    .with_key("checks")
+    .reloadable(),
+    option(
+        Text,
+        "--advertise",
+        "Announce this address to the other members, which use it to connect to this agent. Set it if they \
+         cannot reach the address of -bind, for example because this host is behind NAT. If you give no \
+         port, the agent announces the port of -bind. Without this flag, the agent announces the address at \
+         which it listens.",
+    )
+    .with_placeholder("addr[:port]")
+    .with_key("advertise")
+    .begins_group("Addresses"),
     option(
         Text,
         "--iface",
@@ -91,6 +176,90 @@ const FLAGS: &[OptionSpec] = &[
          not exist.",
     )
     .with_key("wait_for_address"),
+    option(
+        Listen(Some(RPC_PORT)),
+        "--rpc-addr",
+        "Accept commands such as 'serf members' at this address and port (RPC). With the default address, \
+         only users of this host can send commands. To use a Unix socket, write 'unix:' and its path.",
+    )
+    .with_placeholder("addr:port")
+    .with_key("rpc_addr")
+    .default(DefaultValue::Text("127.0.0.1")),
+    option(
+        Member,
+        "--join",
+        "Join the cluster through the member at this address when the agent starts. One member that responds \
+         is enough. If none responds, the agent exits with an error; -retry-join tries again instead.",
+    )
+    .with_key("start_join")
+    .begins_group("Joining a cluster"),
+    option(
+        Duration,
+        "--retry-interval",
+        "Wait this long between two attempts of -retry-join, except in the first 15 seconds, when the \
+         agent tries more often.",
+    )
+    .with_key("retry_interval")
+    .default(DefaultValue::Duration(Duration::from_secs(30)))
+    .limits(Limits::AtLeast(MIN_RETRY_INTERVAL)),
+    option(
+        Number,
+        "--retry-max",
+        "Exit with an error if -retry-join has not succeeded after this number of retries. With 0, the agent \
+         never gives up.",
+    )
+    .with_key("retry_max_attempts")
+    .default(DefaultValue::Number(0))
+    // As in HashiCorp's Serf, a negative number means no limit.
+    .limits(Limits::NotBelow(0)),
+    option(
+        Switch,
+        "--rejoin",
+        "With -snapshot, rejoin the cluster when the agent starts, even if it left before it stopped. \
+         Without this flag, it rejoins by itself only after it stopped without leaving, for example after a \
+         crash. This flag needs -snapshot, because that file contains the addresses of the other members.",
+    )
+    .with_key("rejoin_after_leave"),
+    option(
+        Switch,
+        "--replay",
+        "Also process recent user events that were sent before this agent joined the cluster. Without this \
+         flag, the agent ignores them.",
+    )
+    .with_key("replay_on_join"),
+    option(
+        Text,
+        "--label",
+        "Keep this cluster separate from other clusters on the same network. An agent refuses members with a \
+         different label or without a label, so set the same label on all members. The label does not \
+         replace encryption, because it is sent in clear text. Without this flag, members have no label.",
+    )
+    .with_placeholder("text")
+    .with_key("label")
+    .default(DefaultValue::Text(""))
+    .limits(Limits::Length(Label::MAX_LEN)),
+    option(
+        Text,
+        "--encrypt",
+        "Encrypt the network traffic between members with this key. All members need the same key; 'serf \
+         keygen' creates one. Other users of this host can see the key in the process list. To hide it, set \
+         the environment variable SERF_ENCRYPT_KEY instead of this flag, or set encrypt_key_file in a \
+         configuration file. Without a key, the traffic is not encrypted.",
+    )
+    .with_placeholder("key")
+    .with_key("encrypt_key")
+    .secret(),
+    option(
+        Text,
+        "--discover",
+        "Find other members on the local network by multicast DNS, and join them. The value is a name for \
+         the cluster, which you can choose. Agents find each other only if they are started with the same \
+         name. Without this flag, an agent joins only the addresses that you give it, for example with \
+         -retry-join.",
+    )
+    .with_placeholder("cluster")
+    .with_key("discover")
+    .begins_group("Discovery on the local network"),
     option(
         Text,
         "--mdns-iface",
@@ -114,52 +283,33 @@ const FLAGS: &[OptionSpec] = &[
     )
     .with_key("mdns.disable_ipv6"),
     option(
-        Text,
-        "--advertise",
-        "Announce this address to the other members, which use it to connect to this agent. Set it if they \
-         cannot reach the address of -bind, for example because this host is behind NAT. If you give no \
-         port, the agent announces the port of -bind. Without this flag, the agent announces the address at \
-         which it listens.",
+        Duration,
+        "--detection-time",
+        "Report a host that stops responding as failed within about this time, if you set the same value \
+         on all members. A short time also reports hosts that only pause briefly. Without this flag, the profile \
+         determines the time; with the profile 'lan', it is about 5 seconds.",
     )
-    .with_placeholder("addr[:port]")
-    .with_key("advertise"),
+    .with_key("detection_time")
+    .limits(Limits::Within(DETECTION_TIME_RANGE.0, DETECTION_TIME_RANGE.1))
+    .begins_group("Timings"),
     option(
-        Path,
-        "--config-file",
-        "Read settings from this JSON file. If several files contain the same setting, the last file takes \
-         precedence. Flags take precedence over all files.",
+        Choice(&["lan", "wan", "local"]),
+        "--profile",
+        "Choose the timeouts that fit the network between the members: 'lan' for one site, 'wan' for several \
+         sites, and 'local' for a single host or rack. Use the same profile for all members.",
     )
-    .repeatable(),
+    .with_key("profile")
+    .default(DefaultValue::Text("lan")),
     option(
-        Path,
-        "--config-dir",
-        "Read settings from all files in this directory whose names end in .json, in alphabetical order.",
+        Duration,
+        "--broadcast-timeout",
+        "When this agent leaves the cluster, wait at most this long for the other members to receive each of \
+         its two leave messages. After this time, the agent continues without waiting.",
     )
-    .repeatable(),
-    option(
-        Check,
-        "--check",
-        "Check a service on this host with a shell script that runs every 10 seconds, for example 'web=curl \
-         -fs localhost/health'. The agent publishes the result as a tag of this member. The tag has the \
-         name of the check (here 'web'). Its value is 'passing' if the script exits with status 0, \
-         'warning' with status 1, and 'critical' with any other status or after more than 5s. A tag \
-         that is 'passing' changes only after two bad results in a row. You can change these numbers in a \
-         configuration file: {\"checks\": {\"web\": {\"script\": \"curl -fs localhost/health\", \
-         \"interval\": \"10s\", \"timeout\": \"5s\", \"failures\": 2, \"successes\": 1}}}.",
-    )
-    .with_key("checks")
+    .with_key("broadcast_timeout")
+    .default(DefaultValue::Duration(Duration::from_secs(5)))
+    .limits(Limits::AtLeast(MIN_BROADCAST_TIMEOUT))
     .reloadable(),
-    CHECK_CONFIG.spec,
-    option(
-        Text,
-        "--discover",
-        "Find other members on the local network by multicast DNS, and join them. The value is a name for \
-         the cluster, which you can choose. Agents find each other only if they are started with the same \
-         name. Without this flag, an agent joins only the addresses that you give it, for example with \
-         -retry-join.",
-    )
-    .with_placeholder("cluster")
-    .with_key("discover"),
     option(
         Listen(Some(DNS_PORT)),
         "--dns-addr",
@@ -167,7 +317,8 @@ const FLAGS: &[OptionSpec] = &[
          TCP. With 127.0.0.1, only programs on this host can ask. If you give no port, the agent uses port \
          7353. Without this flag, the agent runs no DNS server. Read 'serf help dns'.",
     )
-    .with_key("dns_addr"),
+    .with_key("dns_addr")
+    .begins_group("DNS server and status page"),
     option(
         Text,
         "--dns-domain",
@@ -187,38 +338,6 @@ const FLAGS: &[OptionSpec] = &[
     .default(DefaultValue::Duration(Duration::ZERO))
     .allows_zero(),
     option(
-        Text,
-        "--encrypt",
-        "Encrypt the network traffic between members with this key. All members need the same key; 'serf \
-         keygen' creates one. Other users of this host can see the key in the process list. To hide it, set \
-         the environment variable SERF_ENCRYPT_KEY instead of this flag, or set encrypt_key_file in a \
-         configuration file. Without a key, the traffic is not encrypted.",
-    )
-    .with_placeholder("key")
-    .with_key("encrypt_key")
-    .secret(),
-    option(
-        Path,
-        "--keyring-file",
-        "Read the encryption keys from this file, and save them there when 'serf keys' changes them. The \
-         file contains a JSON list of keys, and the agent encrypts with the first one. Without this file, \
-         changes made by 'serf keys' are lost when the agent stops. You cannot combine this flag with \
-         -encrypt.",
-    )
-    .with_key("keyring_file"),
-    option(
-        Text,
-        "--event-handler",
-        "Run this shell script when an event occurs in the cluster. To run it only for some events, write \
-         their type before it: 'member-failed=alert.sh', 'user:deploy=deploy.sh' or 'query:load=uptime'. \
-         Without a type, the script runs for every event, and finds the type in the environment variable \
-         SERF_EVENT.",
-    )
-    .with_placeholder("[type=]script")
-    .repeatable()
-    .with_key("event_handlers")
-    .reloadable(),
-    option(
         Listen(Some(HTTP_PORT)),
         "--http-addr",
         "Show a status page for web browsers at this address. Programs can also get the list of members, \
@@ -228,24 +347,6 @@ const FLAGS: &[OptionSpec] = &[
     )
     .with_key("http_addr"),
     option(
-        Member,
-        "--join",
-        "Join the cluster through the member at this address when the agent starts. One member that responds \
-         is enough. If none responds, the agent exits with an error; -retry-join tries again instead.",
-    )
-    .with_key("start_join"),
-    option(
-        Text,
-        "--label",
-        "Keep this cluster separate from other clusters on the same network. An agent refuses members with a \
-         different label or without a label, so set the same label on all members. The label does not \
-         replace encryption, because it is sent in clear text. Without this flag, members have no label.",
-    )
-    .with_placeholder("text")
-    .with_key("label")
-    .default(DefaultValue::Text(""))
-    .limits(Limits::Length(Label::MAX_LEN)),
-    option(
         Choice(&["trace", "debug", "info", "warn", "err"]),
         "--log-level",
         "Log only messages of this severity or higher. The levels are, from lowest to highest: trace, debug, \
@@ -254,79 +355,18 @@ const FLAGS: &[OptionSpec] = &[
     .with_placeholder("level")
     .with_key("log_level")
     .default(DefaultValue::Text("info"))
-    .reloadable(),
-    option(Text, "--node", "Use this name for this member. Each member of a cluster needs a different name.")
-        .with_placeholder("name")
-        .with_key("node_name")
-        .default(DefaultValue::Words("the host name")),
+    .reloadable()
+    .begins_group("Log and saved tags"),
+    option(Switch, "--syslog", "Send log messages to syslog, in addition to the standard output.")
+        .with_key("enable_syslog"),
     option(
-        Choice(&["lan", "wan", "local"]),
-        "--profile",
-        "Choose the timeouts that fit the network between the members: 'lan' for one site, 'wan' for several \
-         sites, and 'local' for a single host or rack. Use the same profile for all members.",
+        Path,
+        "--tags-file",
+        "Save the tags of this member in this file when 'serf tags' changes them, and read them again when \
+         the agent starts. Without this file, such changes are lost when the agent stops. The tags in \
+         the file override those of -tag and of the configuration.",
     )
-    .with_key("profile")
-    .default(DefaultValue::Text("lan")),
-    option(
-        Number,
-        "--protocol",
-        "This flag has no effect. It exists so that commands written for HashiCorp's Serf still work. The \
-         agent always uses version 5 of the Serf protocol, and also works with members that use versions 2 \
-         to 4.",
-    )
-    .with_key("protocol")
-    .default(DefaultValue::Number(Versions::SERF_PROTOCOL_MAX as i64))
-    .limits(Limits::Between(Versions::SERF_PROTOCOL_MIN as i64, Versions::SERF_PROTOCOL_MAX as i64)),
-    option(
-        Switch,
-        "--rejoin",
-        "With -snapshot, rejoin the cluster when the agent starts, even if it left before it stopped. \
-         Without this flag, it rejoins by itself only after it stopped without leaving, for example after a \
-         crash. This flag needs -snapshot, because that file contains the addresses of the other members.",
-    )
-    .with_key("rejoin_after_leave"),
-    option(
-        Member,
-        "--retry-join",
-        "Join the cluster through the member at this address, and try again until it succeeds. The agent \
-         starts even if no member responds yet. With -join, it would exit with an error.",
-    )
-    .with_key("retry_join")
-    .reloadable(),
-    option(
-        Duration,
-        "--retry-interval",
-        "Wait this long between two attempts of -retry-join, except in the first 15 seconds, when the \
-         agent tries more often.",
-    )
-    .with_key("retry_interval")
-    .default(DefaultValue::Duration(Duration::from_secs(30)))
-    .limits(Limits::AtLeast(MIN_RETRY_INTERVAL)),
-    option(
-        Number,
-        "--retry-max",
-        "Exit with an error if -retry-join has not succeeded after this number of retries. With 0, the agent \
-         never gives up.",
-    )
-    .with_key("retry_max_attempts")
-    .default(DefaultValue::Number(0))
-    // As in HashiCorp's Serf, a negative number means no limit.
-    .limits(Limits::NotBelow(0)),
-    option(
-        Duration,
-        "--detection-time",
-        "Report a host that stops responding as failed within about this time, if you set the same value \
-         on all members. A short time also reports hosts that only pause briefly. Without this flag, the profile \
-         determines the time; with the profile 'lan', it is about 5 seconds.",
-    )
-    .with_key("detection_time")
-    .limits(Limits::Within(DETECTION_TIME_RANGE.0, DETECTION_TIME_RANGE.1)),
-    option(
-        Switch,
-        "--disable-compression",
-        "Do not compress the messages that this agent sends. Without this flag, it compresses messages to \
-         members that run HashiCorp's Serf, but no others. The agent can always read compressed messages.",
-    ),
+    .with_key("tags_file"),
     option(
         Switch,
         "--native-only",
@@ -334,7 +374,14 @@ const FLAGS: &[OptionSpec] = &[
          them. Set this flag either on all members of the cluster or on none. Without it, both programs can \
          be in one cluster.",
     )
-    .with_key("native_only"),
+    .with_key("native_only")
+    .begins_group("Compatibility with HashiCorp's Serf"),
+    option(
+        Switch,
+        "--disable-compression",
+        "Do not compress the messages that this agent sends. Without this flag, it compresses messages to \
+         members that run HashiCorp's Serf, but no others. The agent can always read compressed messages.",
+    ),
     option(
         Text,
         "--role",
@@ -345,58 +392,15 @@ const FLAGS: &[OptionSpec] = &[
     .with_key("role")
     .reloadable(),
     option(
-        Listen(Some(RPC_PORT)),
-        "--rpc-addr",
-        "Accept commands such as 'serf members' at this address and port (RPC). With the default address, \
-         only users of this host can send commands. To use a Unix socket, write 'unix:' and its path.",
+        Number,
+        "--protocol",
+        "This flag has no effect. It exists so that commands written for HashiCorp's Serf still work. The \
+         agent always uses version 5 of the Serf protocol, and also works with members that use versions 2 \
+         to 4.",
     )
-    .with_placeholder("addr:port")
-    .with_key("rpc_addr")
-    .default(DefaultValue::Text("127.0.0.1")),
-    option(
-        Path,
-        "--snapshot",
-        "Save the known members and the progress of events in this file. After a crash or a restart, the agent \
-         uses the file to rejoin the cluster, and does not process the same events again. Without this flag, \
-         the agent remembers nothing after a restart.",
-    )
-    .with_key("snapshot_path"),
-    option(
-        Pair,
-        "--tag",
-        "Add this tag to this member, for example 'role=web'. Tags describe a member, and all members can \
-         see them. Commands and queries can select members by their tags. All tags of a member together can \
-         take up to 512 bytes.",
-    )
-    .with_key("tags")
-    .reloadable(),
-    option(
-        Path,
-        "--tags-file",
-        "Save the tags of this member in this file when 'serf tags' changes them, and read them again when \
-         the agent starts. Without this file, such changes are lost when the agent stops. The tags in \
-         the file override those of -tag and of the configuration.",
-    )
-    .with_key("tags_file"),
-    option(Switch, "--syslog", "Send log messages to syslog, in addition to the standard output.")
-        .with_key("enable_syslog"),
-    option(
-        Duration,
-        "--broadcast-timeout",
-        "When this agent leaves the cluster, wait at most this long for the other members to receive each of \
-         its two leave messages. After this time, the agent continues without waiting.",
-    )
-    .with_key("broadcast_timeout")
-    .default(DefaultValue::Duration(Duration::from_secs(5)))
-    .limits(Limits::AtLeast(MIN_BROADCAST_TIMEOUT))
-    .reloadable(),
-    option(
-        Switch,
-        "--replay",
-        "Also process recent user events that were sent before this agent joined the cluster. Without this \
-         flag, the agent ignores them.",
-    )
-    .with_key("replay_on_join"),
+    .with_key("protocol")
+    .default(DefaultValue::Number(Versions::SERF_PROTOCOL_MAX as i64))
+    .limits(Limits::Between(Versions::SERF_PROTOCOL_MIN as i64, Versions::SERF_PROTOCOL_MAX as i64)),
 ];
 
 /// Settings of `serf agent` that have no flag, sorted by key. `manual/settings.md` describes them.

@@ -143,6 +143,8 @@ pub struct OptionSpec {
     pub(crate) allows_zero: bool,
     /// Whether a reload applies changes of the setting. Other changes take effect after a restart.
     pub(crate) is_reloadable: bool,
+    /// Heading in the help, if this option is the first of a group.
+    pub(crate) heading: Option<&'static str>,
 }
 
 /// Creates the description of a flag, without a default or limits. The builder methods of [`OptionSpec`] add them.
@@ -166,6 +168,7 @@ pub(crate) const fn option(kind: SettingKind, long: &'static str, help: &'static
         secret: false,
         allows_zero: false,
         is_reloadable: false,
+        heading: None,
     }
 }
 
@@ -255,6 +258,11 @@ impl OptionSpec {
 
     pub(crate) const fn with_key(mut self, key: &'static str) -> OptionSpec {
         self.key = Some(key);
+        self
+    }
+
+    pub(crate) const fn begins_group(mut self, heading: &'static str) -> OptionSpec {
+        self.heading = Some(heading);
         self
     }
 

@@ -10,6 +10,7 @@ const NO_COMMAND: &str = "reports the unknown command and suggests a similar one
 const VERSION: &str = "-version prints the version in any position";
 const HELP: &str = "-h prints help regardless of its value, and every command has a help text";
 const MANUAL: &str = "includes a manual that `help` lists and prints";
+const AUTH_HINT: &str = "explains how to pass the auth key";
 const CONNECT: &str = "uses its own wording";
 const PORT: &str = "rejects ports that are not valid numbers";
 const BEFORE: &str = "checks the arguments before connecting";
@@ -49,7 +50,7 @@ pub(super) const ROWS: &[Row] = &[
     same(Nobody, "serf join x -v"),
     meant(Nobody, "serf bogus", NO_COMMAND),
     meant(Nobody, "serf bogus -h", NO_COMMAND),
-    same(Nobody, "serf -bogus"),
+    meant(Nobody, "serf -bogus", ELSEWHERE),
     meant(Nobody, "serf -bogus members", ELSEWHERE),
     meant(Nobody, "serf member", NO_COMMAND),
     meant(Nobody, "serf Members", NO_COMMAND),
@@ -295,7 +296,7 @@ pub(super) const ROWS: &[Row] = &[
     same(Encrypted, "serf keys -remove=5K9OtfP7efFrNKe5WCQvXvnaXJ5cWP0SvXiwe0kkjM4="),
     meant(Encrypted, "serf keys -list", PRIMARY),
     same(Encrypted, "serf info | grep 'encrypted = '"),
-    same(Guarded, "serf members"),
+    meant(Guarded, "serf members", AUTH_HINT),
     same(Guarded, "serf members -rpc-auth=wrong"),
     same(Guarded, "serf members -rpc-auth=token"),
     same(Guarded, "SERF_RPC_AUTH=token serf members"),
@@ -319,7 +320,7 @@ pub(super) const ROWS: &[Row] = &[
     same(Agent, "serf members -tag 'é=x'"),
     same(Agent, "serf members -status alive -status failed"),
     same(Agent, "serf members --status=alive"),
-    same(Agent, "serf members -status=Alive"),
+    meant(Agent, "serf members -status=Alive", "warns that no status can match"),
     same(Agent, "serf members -status='leaving|left'"),
     same(Agent, "serf members -rpc-addr=$RPC"),
     same(Agent, "serf members -rpc-addr $RPC -name n1"),
@@ -416,18 +417,18 @@ pub(super) const ROWS: &[Row] = &[
     same(Encrypted, "serf join $NOBODY 2>&1 | head -c 27"),
     same(Guarded, "serf info -rpc-auth=token | grep 'name = '"),
     same(Guarded, "serf event -rpc-auth=token foo"),
-    same(Guarded, "serf event foo"),
-    same(Guarded, "serf query -timeout=1s foo"),
-    same(Guarded, "serf keys -list"),
-    same(Guarded, "serf join $GOSSIP"),
-    same(Guarded, "serf leave"),
-    same(Guarded, "serf rtt n1"),
-    same(Guarded, "serf monitor"),
-    same(Guarded, "serf tags -set a=b"),
-    same(Guarded, "serf force-leave nobody"),
+    meant(Guarded, "serf event foo", AUTH_HINT),
+    meant(Guarded, "serf query -timeout=1s foo", AUTH_HINT),
+    meant(Guarded, "serf keys -list", AUTH_HINT),
+    meant(Guarded, "serf join $GOSSIP", AUTH_HINT),
+    meant(Guarded, "serf leave", AUTH_HINT),
+    meant(Guarded, "serf rtt n1", AUTH_HINT),
+    meant(Guarded, "serf monitor", AUTH_HINT),
+    meant(Guarded, "serf tags -set a=b", AUTH_HINT),
+    meant(Guarded, "serf force-leave nobody", AUTH_HINT),
     meant(Guarded, "SERF_RPC_AUTH=wrong serf members", VARIABLE),
     same(Guarded, "SERF_RPC_AUTH=wrong serf members -rpc-auth=token"),
-    same(Guarded, "serf members -rpc-auth="),
+    meant(Guarded, "serf members -rpc-auth=", AUTH_HINT),
     // This row has to be the last one, because it stops the agent.
     same(Guarded, "serf leave -rpc-auth=token"),
 ];
