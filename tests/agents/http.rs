@@ -278,14 +278,27 @@ fn status_page_highlights_failing_checks_and_leaders() {
     let Some(chromium) = chromium() else { return };
     let net = Network::claim();
     let (n1, addr) = start_with_http(&net, "n1", 1);
-    n1.ctl(&["tags", "-set=web=passing", "-set=primary=active", "-set=state=active"]).expect_success();
+    n1.ctl(&["tags", "-set=web=passing", "-set=primary=active", "-set=state=active", "-set=y=1", "-set=z=2"])
+        .expect_success();
     let n2 = net.agent("n2", 2).flag("-check=web=exit 2").tag("primary", "witness").tag("state", "active");
     let _n2 = n2.join(net.gossip(1)).start();
+    wait_until(within(60), "the headline shows the check", || {
+        let page = rendered_page(&chromium, addr);
+        if page.contains("<title>1 member has a failing check") { Ok(()) } else { Err(page) }
+    });
+    net.agent("n3", 3).tag("web", "passing").tag("tier", "critical").join(net.gossip(1)).start().kill();
+    n1.ctl(&["tags", "-delete=role"]).expect_success();
     wait_until(within(60), "the page shows the check and the leader", || {
         let page = rendered_page(&chromium, addr).replace("<bdi>", "").replace("</bdi>", "");
         assert!(!page.contains("tag badge leader\">state"), "an ordinary tag is no election: {page}");
+        if page.matches("web=<b>passing").count() != 1 {
+            return Err("n3 shows the result of its check".into());
+        }
         let expected = [
-            "<title>1 member has a failing check",
+            "tier=<b>critical",
+            "class=\"mark alive critical\"",
+            "changed</span> primary=active, state=active, web=passing, y=1, …<",
+            "changed</span> role (deleted)<",
             "\"badge critical\">web critical on n2<",
             "\"badge leader\">n1 leads primary<",
             "\"tag badge critical\">web=",

@@ -75,7 +75,7 @@ fn top_shows_changes_of_the_cluster() {
         check_exact_members(&[&n1], &["n1", "n2", "n3"].map(|n| (n, "alive")))
     });
     terminal.type_line(&format!("{} top -rpc-addr={}", serf().display(), n1.rpc()));
-    terminal.wait_for_texts(&["n1   3 members   3 alive", "healthy", "here", " ms ▁"]);
+    terminal.wait_for_texts(&["n1   3 members   3 alive", "not encrypted", "here", " ms ▁"]);
 
     n2.ctl(&["event", "deploy"]).expect_success();
     // `serf top` receives the query, but must not delay the end of the query.
@@ -105,7 +105,7 @@ fn top_shows_changes_of_the_cluster() {
     n1.kill();
     terminal.wait_for_texts(&["No connection to the agent, trying again: "]);
     let _n1 = n1.spec().start();
-    terminal.wait_for_texts(&["healthy"]);
+    terminal.wait_for_texts(&["not encrypted"]);
 }
 
 #[test]

@@ -131,7 +131,8 @@ impl Cluster {
                 let since_now = Some((Duration::ZERO, now)).filter(|_| !old.is_empty());
                 let special_tags = SpecialTags::from_members(&members);
                 self.summary = special_tags.summarize(&members);
-                for info in members {
+                for mut info in members {
+                    special_tags.remove_outdated(&mut info);
                     let highlights = special_tags.highlighted_tags(&info);
                     let reported_age = info.status_age.map(|age| (Duration::from_secs(age), now));
                     let (known_age, trips) = match old.remove(&info.name) {

@@ -55,10 +55,19 @@ impl SpecialTags {
         special
     }
 
+    /// Removes the tags that would show a member as healthy or as a leader after it has failed or left.
+    pub(super) fn remove_outdated(&self, member: &mut MemberInfo) {
+        if !is_running(member) {
+            member.tags.retain(|tag, value| {
+                *value != "passing" && !(*value == Role::Active.as_str() && self.elections.contains(tag))
+            });
+        }
+    }
+
     /// Returns the highlighted tags of a member, the most urgent first. The tags of members that have failed or left
     /// are outdated, and are not highlighted.
     pub(super) fn highlighted_tags(&self, member: &MemberInfo) -> Vec<(Highlight, Text)> {
-        if !matches!(Status::from_name(&member.status), Some(Status::Alive | Status::Leaving)) {
+        if !is_running(member) {
             return Vec::new();
         }
         let highlight = |(tag, value): (&Text, &Text)| match value.as_bytes() {
@@ -132,4 +141,8 @@ mod tests {
             assert_eq!(texts.join(", "), expected, "{values}");
         }
     }
+}
+
+fn is_running(member: &MemberInfo) -> bool {
+    matches!(Status::from_name(&member.status), Some(Status::Alive | Status::Leaving))
 }

@@ -213,8 +213,8 @@ impl View {
     }
 }
 
-/// Draws the row with the agent's statistics. Queue lengths and dropped messages are shown only if they indicate a
-/// problem.
+/// Draws the row with the agent's statistics. Its health, queue lengths and dropped messages are shown only if they
+/// indicate a problem.
 fn draw_agent_stats(screen: &mut Screen, cluster: &Cluster, now: Moment) {
     let health = cluster.numeric_stat("serf", "health_score");
     let queues =
@@ -222,7 +222,7 @@ fn draw_agent_stats(screen: &mut Screen, cluster: &Cluster, now: Moment) {
     let queued =
         queues.into_iter().fold(cluster.numeric_stat("native", "membership_queue"), u64::saturating_add);
     let is_encrypted = cluster.stat("serf", "encrypted").is_some_and(|text| *text == "true");
-    let mut facts = vec![((if health == 0 { "healthy" } else { "unhealthy" }).to_string(), health > 0)];
+    let mut facts = Vec::from_iter((health > 0).then(|| ("this agent is unhealthy".to_string(), true)));
     if queued > MANY_QUEUED {
         facts.push((format!("{queued} messages queued"), true));
     }

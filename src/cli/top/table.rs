@@ -13,8 +13,8 @@ const MIN_LINE: usize = 8;
 const MIN_TAGS: usize = 12;
 /// Widest value expected in the column that shows how long a member has had its status.
 const MAX_AGE: &str = "9999d";
-/// Minimum screen width for a sparkline that is longer than `MIN_LINE`.
-const WIDE: usize = 110;
+/// Width that has to remain for the tags if the table shows the addresses, or a sparkline longer than `MIN_LINE`.
+const WIDE_TAGS: usize = 36;
 
 pub(super) fn status_style(status: Status) -> Style {
     match status {
@@ -32,12 +32,13 @@ pub(super) struct Columns {
     trip: usize,
     line: usize,
     agent: usize,
+    address: usize,
     tags: usize,
 }
 
 impl Columns {
     /// Calculates the columns of the table from the members of the cluster and the width of the screen. Names have
-    /// priority: the sparkline and the tags are left out before names are shortened.
+    /// priority: the addresses, the sparkline and the tags are left out before names are shortened.
     pub(super) fn new(cluster: &Cluster, screen: &Screen) -> Columns {
         let fixed = "leaving".len() + MAX_AGE.len() + "9.99 ms".len() + 3 * GAP;
         let longest =
@@ -53,13 +54,15 @@ impl Columns {
         let is_mixed = hashicorp > 0 && hashicorp < cluster.peers.len();
         let agent_width = if is_mixed { "HashiCorp".len() + GAP } else { 0 };
         let room = screen.width.saturating_sub(line + GAP + agent_width + MIN_TAGS);
-        let line_width = match room {
-            ..MIN_LINE => 0,
-            _ if screen.width < WIDE => MIN_LINE,
-            _ => room.min(3 * MIN_LINE),
-        };
+        let spare = room.saturating_sub(MIN_LINE + WIDE_TAGS - MIN_TAGS);
+        let longest = cluster.peers.values().map(|peer| peer.info.addr.0.to_string().len()).max();
+        let address_width = longest.unwrap_or(0).max("ADDRESS".len()) + GAP;
+        let (address_width, spare) =
+            spare.checked_sub(address_width).map_or((0, 0), |rest| (address_width, rest));
+        let line_width = if room < MIN_LINE { 0 } else { MIN_LINE + (spare / 2).min(2 * MIN_LINE) };
         let agent = line + line_width + if line_width > 0 { GAP } else { 1 };
-        Columns { status, since, trip, line, agent, tags: agent + agent_width }
+        let address = agent + agent_width;
+        Columns { status, since, trip, line, agent, address, tags: address + address_width }
     }
 
     /// Draws the headings, and highlights the one by which the members are sorted.
@@ -69,7 +72,8 @@ impl Columns {
             (self.status, self.since, "STATUS", Some(Order::Status)),
             (self.since + 2, self.trip, "FOR", Some(Order::Since)),
             (self.trip + 4, self.agent, "RTT", Some(Order::Trip)),
-            (self.agent, self.tags, "AGENT", None),
+            (self.agent, self.address, "AGENT", None),
+            (self.address, self.tags, "ADDRESS", None),
             (self.tags, usize::MAX, "TAGS", None),
         ] {
             let is_order = sorted == Some(order);
@@ -95,8 +99,9 @@ impl Columns {
             screen.draw_text(row, self.line, self.agent - 1, &line, Style::Accent);
         }
         if peer.is_hashicorp() {
-            screen.draw_text(row, self.agent, self.tags.saturating_sub(GAP), "HashiCorp", text);
+            screen.draw_text(row, self.agent, self.address.saturating_sub(GAP), "HashiCorp", text);
         }
+        screen.draw_text(row, self.address, self.tags, &peer.info.addr.0.to_string(), text);
         let (mut at, tags) = (self.tags, peer.styled_tags());
         for (index, (tag, style)) in tags.iter().enumerate() {
             let separator = if index + 1 < tags.len() { "," } else { "" };

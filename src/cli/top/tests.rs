@@ -109,7 +109,7 @@ fn members_agent_and_events_are_shown() {
     let lines = session.screen().lines();
     let expected = "\
 web-1   3 members   1 failed   1 alive   1 left
-healthy   encrypted   7.1 MB of memory   Serf 1.0.0
+encrypted   7.1 MB of memory   Serf 1.0.0
 
 MEMBER  STATUS     FOR      RTT           TAGS
 db-1    failed     12s                    role=db
@@ -176,7 +176,7 @@ fn paused_display_does_not_change_but_reports_lost_connection() {
         !session.shows("PAUSED") && session.shows("removed  web-2") && session.names() == ["db-1", "web-1"]
     );
     session.receive(AgentUpdate::Connected);
-    assert!(session.shows("healthy") && !session.shows("removed"), "the agent sends its log lines again");
+    assert!(session.shows("encrypted") && !session.shows("removed"), "the agent sends its log lines again");
 }
 
 #[test]
@@ -235,6 +235,19 @@ fn failing_checks_and_leaders_come_first_in_a_long_list() {
     assert_eq!(lines[2], "web critical on m299   web warning on m200   m100 leads primary");
     assert!(lines[4].ends_with("web=critical,primary=standby,role=web"), "{}", lines[4]);
     assert!(session.screen().diff(None).contains(";1;31mweb=critical"), "the tag is red");
+    session.receive_member(MemberInfo { status: "failed".into(), ..tagged(1) });
+    let lines = session.screen().lines();
+    assert!(lines[4].starts_with("m001") && lines[4].ends_with("  primary=standby,role=web"), "{}", lines[4]);
+}
+
+#[test]
+fn wide_screen_shows_the_addresses() {
+    let mut session = Session::new();
+    let addr = crate::rpc::record::WireAddr([10, 0, 0, 17].into());
+    session.receive_member(MemberInfo { addr, ..member("db-1", "alive", "db") });
+    assert!(!session.shows("10.0.0"));
+    session.size = (120, 24);
+    assert!(session.shows("ADDRESS    TAGS") && session.shows("10.0.0.17  role=db"));
 }
 
 #[test]
@@ -255,7 +268,7 @@ fn hashicorp_agents_are_labelled_in_a_mixed_cluster() {
     session.size = (120, 24);
     assert!(!session.shows("AGENT") && !session.shows("native"));
     session.receive_member(hashicorp("alive"));
-    assert!(session.shows("AGENT") && session.shows("HashiCorp  role=web"));
+    assert!(session.shows("AGENT") && session.shows("  HashiCorp  "));
     session.receive_member(hashicorp("failed"));
     assert!(!session.shows("AGENT"), "the program of a failed member is unknown");
 }

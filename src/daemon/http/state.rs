@@ -2,7 +2,7 @@
 //! exists only if `http_addr` is set.
 
 use crate::daemon::handlers::ScriptStatus;
-use crate::model::{Event, Text, decode_utf8_lossy};
+use crate::model::{Event, MemberEventKind, MemberEvents, Meta, NodeName, Text, decode_utf8_lossy};
 use serde::Serialize;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,8 +13,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 const MAX_EVENTS: usize = 64;
 /// Maximum length of a name in an event on the status page, in characters.
 const MAX_NAME_LEN: usize = 128;
-/// Maximum number of member names stored for an event. If the event has more members, only `MAX_NAMES - 1` names are
-/// stored, so that the status page says at least "and 2 more" rather than "and 1 more".
+/// Maximum number of member names, and of changed tags, that are stored for an event. If the event has more members,
+/// only `MAX_NAMES - 1` names are stored, so that the status page says at least "and 2 more" rather than "and 1 more".
 const MAX_NAMES: usize = 4;
 
 /// Handle to the published state. Each thread has a clone.
@@ -27,6 +27,8 @@ struct HttpStateInner {
     /// Value of `rpc_auth`, which a reload can change. It is empty if clients need no auth key.
     auth_key: Mutex<String>,
     recent: Mutex<VecDeque<RecentEvent>>,
+    /// Tags of each member in its last event.
+    tags: Mutex<BTreeMap<NodeName, Meta>>,
     checks: ScriptStatus,
 }
 
@@ -41,6 +43,8 @@ pub(super) struct RecentEvent {
     more: usize,
     /// Names of the first few members in the event, for the status page.
     names: Vec<String>,
+    /// For `member-update`: the first few tags that have changed, and "…" if there are more.
+    tags: Vec<String>,
     /// Unix time in seconds.
     at: u64,
 }
@@ -74,7 +78,7 @@ impl HttpState {
     }
 
     pub(crate) fn record_event(&self, event: &Event) {
-        let shortened = |name: &[u8]| decode_utf8_lossy(name).chars().take(MAX_NAME_LEN).collect::<String>();
+        let tags = if let Event::Members(events) = event { self.update_tags(events) } else { Vec::new() };
         let (names, total): (Vec<String>, usize) = match event {
             Event::Members(events) => {
                 let members = &events.members;
@@ -92,7 +96,34 @@ impl HttpState {
         if recent.len() >= MAX_EVENTS {
             recent.pop_front();
         }
-        recent.push_back(RecentEvent { kind: event.kind(), name, more, names, at });
+        recent.push_back(RecentEvent { kind: event.kind(), name, more, names, tags, at });
+    }
+
+    /// Stores the tags of the members. Returns those that an update has changed, with the new value if the event has
+    /// only one member.
+    fn update_tags(&self, events: &MemberEvents) -> Vec<String> {
+        let (mut known, mut changes) =
+            (self.0.tags.lock().unwrap_or_else(PoisonError::into_inner), Vec::new());
+        for member in &events.members {
+            let old = match events.kind {
+                MemberEventKind::Reap => known.remove(&member.name),
+                _ => known.insert(member.name.clone(), member.meta.clone()),
+            };
+            let Some(old) = old.filter(|_| events.kind == MemberEventKind::Update) else { continue };
+            let (old, new) = (old.tags().0, member.meta.tags().0);
+            for key in new.keys().chain(old.keys()).filter(|key| old.get(*key) != new.get(*key)) {
+                let name = shortened(key.as_bytes());
+                let change = match new.get(key) {
+                    _ if events.members.len() > 1 => name,
+                    Some(value) => format!("{name}={}", shortened(value.as_bytes())),
+                    None => format!("{name} (deleted)"),
+                };
+                if changes.len() <= MAX_NAMES && !changes.contains(&change) {
+                    changes.push(if changes.len() < MAX_NAMES { change } else { "…".into() });
+                }
+            }
+        }
+        changes
     }
 
     /// Returns the recent events, the newest first.
@@ -105,12 +136,14 @@ impl HttpState {
     }
 }
 
+fn shortened(text: &[u8]) -> String {
+    decode_utf8_lossy(text).chars().take(MAX_NAME_LEN).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::{
-        Incarnation, Member, MemberEventKind, MemberEvents, NodeName, Status, Tags, Versions,
-    };
+    use crate::model::{Incarnation, Member, Status, Tags, Versions};
 
     #[test]
     fn event_names_four_members_or_three_and_the_number_of_others() {
