@@ -3,12 +3,12 @@
 
 use crate::config::KeySource;
 use crate::config::text_file::{self, FileKind, FileProblem, TextFile, parse_key};
-use crate::system::atomic_file;
+use crate::system::{atomic_file, with_context};
 use crate::wire::seal::{Key, KeyError, Keyring, SharedKeyring};
 use serde::de::{self, Deserialize, Deserializer, Visitor};
 use std::fmt;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
 /// Keyring of this agent, with its file if one is configured. All clones share the same keyring.
@@ -51,6 +51,15 @@ impl KeyringStore {
                 Ok(Some(KeyringStore { ring: SharedKeyring::new(ring), file: kept }))
             }
         }
+    }
+
+    /// Saves the keys in a new keyring file, unless there is one.
+    pub(crate) fn create_missing_file(path: &Path, ring: &Keyring) -> io::Result<()> {
+        let create = || match path.try_exists()? {
+            true => Ok(()),
+            false => atomic_file::replace(path, encode_keyring(ring).as_bytes()),
+        };
+        create().map_err(with_context(&format!("Error creating keyring file '{}'", path.display())))
     }
 
     /// Returns the keyring that encrypts and decrypts packets.

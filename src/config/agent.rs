@@ -281,24 +281,22 @@ impl AgentConfig {
 
     /// Builds the configuration of an embedded member from the given settings and the defaults, without reading files
     /// or the environment. A library cannot print warnings, so they are returned as errors. Empty values are errors,
-    /// too.
+    /// too. Each setting consists of its key, the method of `Config` that errors name, and its values.
     pub(crate) fn from_settings(
-        settings: impl IntoIterator<Item = (&'static str, Vec<Text>)>,
+        settings: impl IntoIterator<Item = (&'static str, &'static str, Vec<Text>)>,
     ) -> Result<AgentConfig, String> {
         let mut raw = RawConfig::default();
-        for (key, texts) in settings {
+        for (key, method, texts) in settings {
+            let source = ValueSource::Program(method);
             for text in texts {
-                raw.push_value(
-                    setting_spec(key),
-                    Value { name: None, text, source: ValueSource::Program(key) },
-                );
+                raw.push_value(setting_spec(key), Value { name: None, text, source: source.clone() });
+            }
+            if !raw.empty_values.is_empty() {
+                return Err(source.error_message("the value is empty or zero"));
             }
         }
-        if let Some(key) = raw.empty_values.keys().next() {
-            return Err(format!("Invalid {key}: the value is empty or zero"));
-        }
         let config = AgentConfig::from_raw(&mut raw)?;
-        raw.warnings.first().map_or(Ok(config), |warning| Err(warning.replace("Warning: ", "Invalid ")))
+        raw.warnings.first().map_or(Ok(config), |warning| Err(warning.replace("Warning: ", "")))
     }
 
     /// Returns whether the agent is configured to look for other members.

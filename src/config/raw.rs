@@ -99,7 +99,7 @@ pub(crate) enum ValueSource {
     Default,
     /// The command-line flag with this name.
     Flag(&'static str),
-    /// The setting with this key, as set by a program that embeds a member.
+    /// The method of `Config` with this name, in a program that embeds a member.
     Program(&'static str),
     /// The environment variable with this name.
     Environment(&'static str),
@@ -117,7 +117,8 @@ impl ValueSource {
             }
             // The source is omitted for flags: the message already names the setting, and the user has just typed the
             // flag.
-            ValueSource::Flag(_) | ValueSource::Program(_) | ValueSource::Default => problem.to_string(),
+            ValueSource::Flag(_) | ValueSource::Default => problem.to_string(),
+            ValueSource::Program(_) => format!("{self}: {problem}"),
         }
     }
 }
@@ -127,7 +128,8 @@ impl fmt::Display for ValueSource {
         match self {
             ValueSource::Default => f.write_str("default"),
             ValueSource::Flag(flag) => write!(f, "-{flag}"),
-            ValueSource::Environment(name) | ValueSource::Program(name) => f.write_str(name),
+            ValueSource::Environment(name) => f.write_str(name),
+            ValueSource::Program(method) => write!(f, "Config::{method}"),
             ValueSource::File(place) => f.write_str(place),
         }
     }

@@ -9,10 +9,14 @@ use crate::agent::{
     EndReason, Handle, Hooks, KeyringStore, PreparedMember, RunningMember, Sockets, SubmitError,
 };
 use crate::channel::Receiver;
+use crate::config::KeySource;
+use crate::messaging::keys::{KeyCommand, KeyOperation};
 use crate::model::{NodeName, Tags};
 use crate::node::inputs::EventRequest;
 use crate::node::output::EventReply;
 use crate::node::stream_protocol::JoinError;
+use crate::rpc::KeyAction;
+use crate::rpc::record::KeyResponse;
 use crate::system::thread;
 use std::fmt;
 use std::net::SocketAddr;
@@ -56,9 +60,13 @@ impl Agent {
         config: Config,
         subscribe: fn(&Subscriptions) -> T,
     ) -> Result<(Agent, T), Error> {
-        let config = config.validate()?;
-        let keys = KeyringStore::load(&config.keys, drop).map_err(Error::Start)?;
-        let sockets = Sockets::open(&config).map_err(Error::Start)?;
+        let (config, first_keys) = config.validate()?;
+        if let (KeySource::File(path), Some(keys)) = (&config.keys, &first_keys) {
+            KeyringStore::create_missing_file(path, keys).map_err(Error::Start)?;
+        }
+        let warn = |warning| log::warn!(target: "agent", "{warning}");
+        let keys = KeyringStore::load(&config.keys, warn).map_err(Error::Start)?;
+        let sockets = Sockets::open(&config).map_err(Error::from_sockets)?;
         let prepared =
             PreparedMember::new(&config, config.tags.clone(), keys, sockets).map_err(Error::Start)?;
         let handle = prepared.handle().clone();
@@ -111,6 +119,18 @@ impl Agent {
         self.handle.matching_members(|_| true).iter().map(|(member, _)| Member::new(member)).collect()
     }
 
+    /// Returns this member, as the others see it.
+    pub fn local_member(&self) -> Member {
+        Member::new(&self.handle.members().local_row().to_member())
+    }
+
+    /// Returns the estimated round-trip time between this member and another one. Returns `None` until this member has
+    /// probed the other one, which takes about a second for each member of the cluster.
+    pub fn round_trip_time(&self, name: &str) -> Option<Duration> {
+        let members = self.handle.members();
+        Some(members.coordinate(&self.name)?.distance_to(members.coordinate(name)?))
+    }
+
     /// Returns the address at which other members reach this one.
     pub fn local_addr(&self) -> SocketAddr {
         self.handle.members().local_row().addr
@@ -161,6 +181,36 @@ impl Agent {
         let reason = self.state.stop_reason.wait();
         self.state.stop();
         if *reason == StopReason::Left { Ok(()) } else { Err(Error::Stopped(reason.clone())) }
+    }
+
+    /// Marks a failed member as left, so that the others stop trying to reconnect to it. With `prune`, they remove it from
+    /// their lists. A member that is still running objects, and stays. An unknown name is an error.
+    pub fn force_leave(&self, name: &str, prune: bool) -> Result<(), Error> {
+        self.check_is_running()?;
+        let known = self.handle.members().row(name).map(|row| row.name.clone());
+        let name = known.ok_or_else(|| Error::Invalid(format!("No member is called '{name}'")))?;
+        self.handle.force_leave(&name, prune);
+        Ok(())
+    }
+
+    /// Changes or lists the encryption keys of all members, like `serf keys`, and waits for their responses. `key` is
+    /// encoded in base64; [`KeyAction::List`] ignores it.
+    ///
+    /// To replace a key, install the new one, use it, and remove the old one. Stop after an error: some members may not
+    /// have taken the step.
+    pub fn manage_keys(&self, action: KeyAction, key: &str) -> Result<KeyResponse, Error> {
+        let change = |operation| KeyCommand::Change(operation, key.to_string().into());
+        let command = match action {
+            KeyAction::Install => change(KeyOperation::Install),
+            KeyAction::Use => change(KeyOperation::Use),
+            KeyAction::Remove => change(KeyOperation::Remove),
+            KeyAction::List => KeyCommand::List,
+        };
+        match self.submit_request(EventRequest::StartKeyQuery(command))?.recv(None) {
+            Ok(EventReply::Keys(Ok(report))) => Error::from_keys(&report).map_or(Ok((*report).into()), Err),
+            Ok(EventReply::Keys(Err(why))) => Err(Error::Invalid(why)),
+            _ => Err(self.stopped_error()),
+        }
     }
 
     /// Returns why the member has stopped, or `None` while it runs.

@@ -70,10 +70,18 @@ impl Config {
     /// Encrypts gossip with the first key, and accepts messages with any of them. Each key is encoded in base64, as
     /// `serf keygen` prints it. An empty list is an error.
     ///
-    /// The member applies key changes made with `serf keys`, but keeps them only in memory.
+    /// The member applies key changes made with `serf keys`. Without [`Config::keyring_file`], it keeps them only in
+    /// memory, and cannot reach the others if it restarts with a key that they have removed.
     pub fn encryption_keys(mut self, keys: impl IntoIterator<Item = impl Into<String>>) -> Config {
         self.keys = Some(keys.into_iter().map(|key| Zeroizing::new(key.into())).collect());
         self
+    }
+
+    /// Sets the file from which the member reads its keys, and in which it saves their changes. The file has the same
+    /// format as for `serf agent`. If it does not exist, it is created with [`Config::encryption_keys`]; otherwise these are
+    /// ignored.
+    pub fn keyring_file(self, path: impl AsRef<Path>) -> Config {
+        self.with_setting("keyring_file", path.as_ref().as_os_str().as_bytes())
     }
 
     /// Sets the timings. The default is [`Profile::Lan`].
@@ -115,17 +123,30 @@ impl Config {
         self
     }
 
-    pub(super) fn validate(self) -> Result<AgentConfig, Error> {
-        let mut config = AgentConfig::from_settings(self.settings).map_err(Error::Invalid)?;
+    /// Returns the configuration of the member, and the keys from [`Config::encryption_keys`].
+    pub(super) fn validate(self) -> Result<(AgentConfig, Option<Keyring>), Error> {
+        let settings = self.settings.into_iter().map(|(key, values)| (key, method_for(key), values));
+        let mut config = AgentConfig::from_settings(settings).map_err(Error::Invalid)?;
         self.tags.encode().map_err(Error::from_tags)?;
         config.tags = self.tags;
-        if let Some(keys) = self.keys {
-            let invalid = |why: String| Error::Invalid(format!("Invalid encryption keys: {why}"));
-            let keys: Result<Vec<_>, _> = keys.iter().map(|key| text_file::parse_key(key)).collect();
-            let ring = Keyring::from_keys(keys.map_err(invalid)?).map_err(|why| invalid(why.to_string()))?;
-            config.keys = KeySource::Key(ring);
+        let Some(keys) = self.keys else { return Ok((config, None)) };
+        let invalid = |why: String| Error::Invalid(format!("Config::encryption_keys: {why}"));
+        let keys: Result<Vec<_>, _> = keys.iter().map(|key| text_file::parse_key(key)).collect();
+        let ring = Keyring::from_keys(keys.map_err(invalid)?).map_err(|why| invalid(why.to_string()))?;
+        if config.keys == KeySource::None {
+            config.keys = KeySource::Key(ring.clone());
         }
-        Ok(config)
+        Ok((config, Some(ring)))
+    }
+}
+
+/// Returns the method of [`Config`] that sets a setting.
+fn method_for(key: &'static str) -> &'static str {
+    match key {
+        "node_name" => "new",
+        "retry_join" => "seeds",
+        "snapshot_path" => "snapshot",
+        _ => key,
     }
 }
 
@@ -135,6 +156,7 @@ impl fmt::Debug for Config {
         for (key, values) in &self.settings {
             shown.field(key, values);
         }
-        shown.field("tags", &self.tags.0).field("encrypted", &self.keys.is_some()).finish()
+        let is_encrypted = self.keys.is_some() || self.settings.contains_key("keyring_file");
+        shown.field("tags", &self.tags.0).field("encrypted", &is_encrypted).finish()
     }
 }

@@ -1,5 +1,6 @@
 //! Errors of an embedded member.
 
+use crate::messaging::keys::KeyReport;
 use crate::messaging::queries::QueryError;
 use crate::messaging::user_events::EventTooLarge;
 use crate::model::{MAX_META_LEN, TagsError};
@@ -14,7 +15,7 @@ pub enum Error {
     /// A setting or an argument is invalid. The text contains the details.
     #[error("{0}")]
     Invalid(String),
-    /// A socket, the snapshot or a thread could not be set up. If the port is taken, the kind of the error is
+    /// A socket, a file or a thread could not be set up. If the port is taken, the kind of the error is
     /// [`io::ErrorKind::AddrInUse`].
     #[error(transparent)]
     Start(io::Error),
@@ -34,6 +35,9 @@ pub enum Error {
     /// Too many requests are waiting. Nothing was sent; try again.
     #[error("the member has too much to do; try again")]
     Busy,
+    /// A key command has failed on some members, or they have not responded. The text names the failures.
+    #[error("{0}")]
+    Keys(String),
     /// The member no longer runs. To take part again, start a new one.
     #[error("the member has stopped: {0}")]
     Stopped(StopReason),
@@ -57,6 +61,19 @@ pub enum StopReason {
 
 // These conversions do not use `From`, because trait implementations would become part of the public API.
 impl Error {
+    /// Converts an error about the addresses, whose advice is written for the flags of `serf agent`.
+    pub(super) fn from_sockets(error: io::Error) -> Error {
+        let text =
+            error.to_string().replace(" -bind", " Config::bind").replace(" -advertise", " Config::advertise");
+        Error::Start(if text == error.to_string() { error } else { io::Error::new(error.kind(), text) })
+    }
+
+    pub(super) fn from_keys(report: &KeyReport) -> Option<Error> {
+        let summary = report.error_message()?;
+        let reasons = report.messages.iter().map(|(member, why)| format!("; {member}: {why}"));
+        Some(Error::Keys(summary + &reasons.collect::<String>()))
+    }
+
     pub(super) fn from_join(error: JoinError) -> Error {
         match error {
             JoinError::All(reasons) => Error::Join(reasons),

@@ -123,6 +123,7 @@ impl Requester for ReplySender {
 pub struct Query(Arc<ReceivedQuery>);
 
 struct ReceivedQuery {
+    sender: String,
     name: String,
     payload: Vec<u8>,
     key: QueryKey,
@@ -133,7 +134,13 @@ struct ReceivedQuery {
 impl Query {
     pub(super) fn new(event: &QueryEvent, handle: Handle) -> Query {
         let (name, payload) = (event.name.to_lossy().into(), event.payload.clone());
-        Query(Arc::new(ReceivedQuery { name, payload, key: event.key, deadline: event.deadline, handle }))
+        let (sender, key, deadline) = (event.sender.to_lossy().into(), event.key, event.deadline);
+        Query(Arc::new(ReceivedQuery { sender, name, payload, key, deadline, handle }))
+    }
+
+    /// Returns the name of the member that has sent the query. The sender states it itself, so it is no proof of identity.
+    pub fn sender(&self) -> &str {
+        &self.0.sender
     }
 
     /// Returns the name of the query.

@@ -359,7 +359,8 @@ impl Queries {
                 InboundQuery { source, deadline, relay_factor, responded, declined, for_claimant };
             self.inbound.insert(key, inbound_query);
             let (name, payload) = (query.name.clone(), query.payload.clone());
-            action.event = Some(QueryEvent { key, name, payload, deadline });
+            action.event =
+                Some(QueryEvent { key, sender: query.source.node.clone(), name, payload, deadline });
         }
         action
     }

@@ -115,6 +115,7 @@ pub struct QueryKey {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueryEvent {
     pub key: QueryKey,
+    pub sender: NodeName,
     pub name: Text,
     pub payload: Vec<u8>,
     /// Time after which responses are ignored.

@@ -2,6 +2,7 @@
 
 use crate::harness::peers::hashicorp_serf;
 use crate::harness::{Network, Scratch, check_statuses, soon, wait_until};
+use serf::rpc::KeyAction;
 use serf::{
     Agent, Config, Error, Event, MemberEventKind, MemberStatus, Profile, QueryRequest, StopReason,
     Subscription,
@@ -14,11 +15,6 @@ use std::time::{Duration, Instant};
 const KEY: &str = "HvY8ubRZMgafUOWvrOadwckVa1wN3QWAo46FVKbVN8o=";
 const OTHER_KEY: &str = "enjTwAFRe4IE71bOFhirzQ==";
 const TIMEOUT: Duration = Duration::from_secs(60);
-
-const _: fn() = || {
-    fn is_shareable<T: Send + Sync + 'static>() {}
-    is_shareable::<(Agent, Config, Error, Event, Subscription, serf::Responses)>();
-};
 
 /// Skips events until `pick` returns a value.
 #[track_caller]
@@ -70,7 +66,7 @@ fn member_exchanges_events_and_queries_with_daemons_of_both_programs() {
             let asked = scope.spawn(|| daemon.ctl(&["query", "-node=app", "-timeout=10s", "load", "now"]));
             let query =
                 next(&mut events, |event| if let Event::Query(query) = event { Some(query) } else { None });
-            assert_eq!((query.name(), query.payload()), ("load", &b"now"[..]));
+            assert_eq!((query.sender(), query.name(), query.payload()), (daemon.name(), "load", &b"now"[..]));
             assert!(matches!(query.respond(vec![0; 2000]), Err(Error::TooLarge { limit: 1024, .. })));
             query.respond("0.42").unwrap();
             assert!(matches!(query.respond("again"), Err(Error::QueryClosed)));
@@ -161,6 +157,46 @@ fn member_finds_a_late_seed_and_rejoins_from_its_snapshot() {
 }
 
 #[test]
+fn member_with_a_keyring_file_returns_after_the_key_was_replaced() {
+    let (net, scratch) = (Network::claim(), Scratch::new("embedded-keys"));
+    let config = |name, host| Config::new(name).bind(net.gossip(host)).encryption_keys([KEY]);
+    let with_file = || config("a", 1).keyring_file(scratch.path().join("keyring"));
+    let (a, b) = (Agent::start(with_file()).unwrap(), Agent::start(config("b", 2)).unwrap());
+    b.join([a.local_addr()]).unwrap();
+    let refused = b.manage_keys(KeyAction::Use, OTHER_KEY).unwrap_err();
+    assert!(matches!(&refused, Error::Keys(why) if why.contains("; a: ")), "{refused}");
+    assert!(matches!(b.manage_keys(KeyAction::Install, "!"), Err(Error::Invalid(_))));
+    for (action, key) in
+        [(KeyAction::Install, OTHER_KEY), (KeyAction::Use, OTHER_KEY), (KeyAction::Remove, KEY)]
+    {
+        b.manage_keys(action, key).unwrap();
+    }
+    assert_eq!(a.manage_keys(KeyAction::List, "").unwrap().keys, Some([(OTHER_KEY.into(), 2)].into()));
+    drop(a);
+    Agent::start(with_file()).unwrap().join([b.local_addr()]).unwrap();
+}
+
+#[test]
+fn member_knows_itself_and_round_trip_times_and_removes_a_failed_member() {
+    let net = Network::claim();
+    let config =
+        |name, host| Config::new(name).bind(net.gossip(host)).tag("role", name).profile(Profile::Local);
+    let (a, mut events) = Agent::start_and_subscribe(config("a", 1)).unwrap();
+    let b = Agent::start(config("b", 2)).unwrap();
+    b.join([a.local_addr()]).unwrap();
+    assert_eq!((b.local_member(), &*b.local_member().tags["role"]), (b.members().remove(1), "b"));
+    let time = wait_until(soon(), "a has probed b", || a.round_trip_time("b").ok_or("no estimate".into()));
+    assert!(time > Duration::ZERO && a.round_trip_time("c").is_none());
+    drop(b);
+    wait_for_member_event(&mut events, MemberEventKind::Failed, "b");
+    assert!(matches!(a.force_leave("c", false), Err(Error::Invalid(_))));
+    a.force_leave("b", false).unwrap();
+    assert_eq!(a.members()[1].status, MemberStatus::Left);
+    a.force_leave("b", true).unwrap();
+    wait_for_member_event(&mut events, MemberEventKind::Reap, "b");
+}
+
+#[test]
 fn member_with_a_used_name_stops_and_reports_the_holder() {
     let net = Network::claim();
     let start =
@@ -183,13 +219,17 @@ fn errors_are_typed_and_name_their_cause_without_keys() {
     let net = Network::claim();
     let config = || Config::new("a").bind(net.gossip(1));
     for (invalid, cause) in [
-        (Config::new(""), "node_name"),
-        (config().bind(""), "bind"),
-        (config().advertise("0.0.0.0"), "advertise"),
-        (config().detection_time(Duration::ZERO), "detection_time"),
-        (config().seeds(["a b"]), "'a b'"),
-        (config().encryption_keys([&KEY[1..]]), "encryption keys"),
-        (config().encryption_keys([""; 0]), "encryption keys"),
+        (Config::new(""), "Config::new: "),
+        (Config::new("x".repeat(5000)), "Config::new: "),
+        (config().bind(""), "Config::bind: "),
+        (config().bind("a b"), "Config::bind: "),
+        (config().advertise("0.0.0.0"), "Config::advertise: "),
+        (config().detection_time(Duration::from_millis(1)), "Config::detection_time: "),
+        (config().label("x".repeat(300)), "Config::label: "),
+        (config().snapshot(""), "Config::snapshot: "),
+        (config().seeds(["a b"]), "Config::seeds: 'a b'"),
+        (config().encryption_keys([&KEY[1..]]), "Config::encryption_keys: "),
+        (config().encryption_keys([""; 0]), "Config::encryption_keys: "),
     ] {
         assert!(!format!("{invalid:?}").contains(&KEY[1..]));
         let error = Agent::start(invalid).unwrap_err();
@@ -198,6 +238,9 @@ fn errors_are_typed_and_name_their_cause_without_keys() {
             "{error}"
         );
     }
+    let link_local = Agent::start(config().bind("fe80::1")).unwrap_err().to_string();
+    assert!(link_local.contains("with Config::advertise another address"), "{link_local}");
+    assert!(matches!(Agent::start(config().keyring_file("/nonexistent")), Err(Error::Start(_))));
     let agent = Agent::start(config().encryption_keys([KEY])).unwrap();
     assert!(!format!("{agent:?}").contains(KEY));
     assert!(matches!(Agent::start(config()), Err(Error::Start(why)) if why.kind() == ErrorKind::AddrInUse));

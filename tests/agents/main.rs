@@ -48,6 +48,7 @@ mod members_output;
 mod metrics;
 mod recipes;
 mod released_client;
+mod released_library;
 mod reload;
 mod service_manager;
 mod startup;

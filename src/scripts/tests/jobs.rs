@@ -12,8 +12,13 @@ impl Bench {
     /// Passes a job with a timeout of a minute to the scripts, and returns the actions.
     fn request(&mut self, id: u32, options: JobOptions) -> String {
         let key = QueryKey { ltime: LamportTime(1), id };
-        let query =
-            QueryEvent { key, name: "deploy".into(), payload: Vec::new(), deadline: self.now + S(60) };
+        let query = QueryEvent {
+            key,
+            sender: crate::model::NodeName::new("a").unwrap(),
+            name: "deploy".into(),
+            payload: Vec::new(),
+            deadline: self.now + S(60),
+        };
         self.input(ScriptInput::Job(JobEvent::Run(Box::new(Job {
             query,
             time: S(60),

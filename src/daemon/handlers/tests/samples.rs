@@ -31,5 +31,11 @@ pub(crate) fn user(name: &str, payload: &str) -> Event {
 pub(crate) fn query(name: &str, deadline: Moment) -> Event {
     let key = QueryKey { ltime: LamportTime(9), id: 1 };
     let payload = format!("{name}?").into_bytes();
-    Event::Query(QueryEvent { key, name: name.into(), payload, deadline })
+    Event::Query(QueryEvent {
+        key,
+        sender: crate::model::NodeName::new("a").unwrap(),
+        name: name.into(),
+        payload,
+        deadline,
+    })
 }

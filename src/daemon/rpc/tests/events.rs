@@ -8,7 +8,13 @@ use crate::rpc::server::connection::limits::MAX_STREAM_BACKLOG;
 
 fn query(id: u32, deadline: Moment) -> Event {
     let key = QueryKey { ltime: LamportTime(3), id };
-    Event::Query(QueryEvent { key, name: "load".into(), payload: b"now".to_vec(), deadline })
+    Event::Query(QueryEvent {
+        key,
+        sender: crate::model::NodeName::new("a").unwrap(),
+        name: "load".into(),
+        payload: b"now".to_vec(),
+        deadline,
+    })
 }
 
 fn user(name: &str, payload: &[u8]) -> Event {

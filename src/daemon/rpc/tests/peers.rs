@@ -69,6 +69,7 @@ fn hashicorp_event_and_monitor_commands_work() {
         ("deploy", &b"v2"[..], false)
     );
     let query = crate::model::QueryEvent {
+        sender: crate::model::NodeName::new("a").unwrap(),
         key: QueryKey { ltime: LamportTime(3), id: 9 },
         name: "load".into(),
         payload: Vec::new(),

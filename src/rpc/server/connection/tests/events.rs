@@ -12,7 +12,13 @@ fn user(payload: &[u8]) -> Event {
 
 fn query(id: u32, deadline: Moment) -> Event {
     let key = QueryKey { ltime: LamportTime(2), id };
-    Event::Query(QueryEvent { key, name: "n".into(), payload: b"xyz".to_vec(), deadline })
+    Event::Query(QueryEvent {
+        key,
+        sender: crate::model::NodeName::new("a").unwrap(),
+        name: "n".into(),
+        payload: b"xyz".to_vec(),
+        deadline,
+    })
 }
 
 fn ack() -> QueryProgress {
