@@ -22,4 +22,4 @@ mod tests;
 mod zone;
 
 pub use name::Domain;
-pub use responder::{OwnElections, Responder, Transport, ZoneConfig};
+pub use responder::{Responder, Transport, ZoneConfig};

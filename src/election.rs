@@ -47,7 +47,7 @@ use contest::{Election, Release, Stage};
 pub(crate) use exchange::NO_QUORUM;
 pub use exchange::{
     ADDRESS_EXPIRY_DELAY, Candidacy, ElectionResult, ElectionStatus, HIGHER_PRIORITY, MAX_STOP_TIME,
-    MIN_ADDRESS_LIFETIME, Readiness, VotingRules,
+    Readiness, VotingRules,
 };
 use fastrand::Rng;
 use older_agents::Pings;

@@ -2,6 +2,14 @@
 //! and exchange events and queries, without a server. The other members can be programs like yours, `serf agent`, or
 //! agents of HashiCorp's Serf.
 //!
+//! The crate `serf` in Cargo's public registry is another project, so do not run `cargo add serf`. Write the address of
+//! this repository in `Cargo.toml` instead. Without the default feature `programs`, Cargo leaves out the commands, the
+//! manual and the daemon.
+//!
+//! ```toml
+//! serf = { git = "ADDRESS", default-features = false }
+//! ```
+//!
 //! ```
 //! use serf::{Agent, Config, Event, QueryRequest};
 //!
@@ -50,48 +58,92 @@
 //! * Its internal metrics are global: all members of a process share them.
 //! * If one of its threads panics, the member stops, its subscriptions end, and [`Agent::stop_reason`] reports it.
 //!
-//! Everything in this documentation stays compatible in all later releases. Other modules are internal, and
-//! `src/architecture.md` describes them.
+//! Everything in this documentation stays compatible in all later releases. The feature `internals` exists only for the
+//! tests of this project; `src/architecture.md` describes the modules behind it.
 
 // `.clippy.toml` sets the maximum length of a function. Tests are exempt, because they read best as one sequence.
 #![cfg_attr(not(test), warn(clippy::too_many_lines))]
+// Items are `pub` if the tests outside the crate need them. Without `internals`, the lint for dead code checks them all.
+#![cfg_attr(not(feature = "internals"), allow(unreachable_pub))]
+// Parts of the shared modules serve only the programs.
+#![cfg_attr(not(feature = "programs"), allow(dead_code, unused_imports))]
 
-#[cfg_attr(not(internals), doc(hidden))]
-pub mod agent;
-#[cfg(internals)]
+#[cfg(doc)]
 #[doc = include_str!("architecture.md")]
-pub mod architecture {}
+mod architecture {}
 mod channel;
-#[cfg_attr(not(internals), doc(hidden))]
-pub mod cli;
-#[cfg_attr(not(internals), doc(hidden))]
-pub mod config;
+#[cfg(feature = "programs")]
+mod cli;
 #[cfg(test)]
 mod consistency_tests;
+#[cfg(feature = "programs")]
 mod daemon;
-#[cfg_attr(not(internals), doc(hidden))]
-pub mod dns;
-#[cfg_attr(not(internals), doc(hidden))]
-pub mod election;
 mod embed;
+#[cfg(feature = "programs")]
 mod manual;
-#[cfg_attr(not(internals), doc(hidden))]
-pub mod membership;
-#[cfg_attr(not(internals), doc(hidden))]
-pub mod messaging;
-#[cfg_attr(not(internals), doc(hidden))]
-pub mod model;
-#[cfg_attr(not(internals), doc(hidden))]
-pub mod node;
 pub mod rpc;
-#[cfg_attr(not(internals), doc(hidden))]
-pub mod scripts;
 mod system;
-#[cfg_attr(not(internals), doc(hidden))]
+
+// The simulator, the fuzz targets and the benchmarks import these modules.
+#[cfg(not(feature = "internals"))]
+mod agent;
+#[cfg(feature = "internals")]
+#[doc(hidden)]
+pub mod agent;
+#[cfg(not(feature = "internals"))]
+mod config;
+#[cfg(feature = "internals")]
+#[doc(hidden)]
+pub mod config;
+#[cfg(not(feature = "internals"))]
+mod dns;
+#[cfg(feature = "internals")]
+#[doc(hidden)]
+pub mod dns;
+#[cfg(not(feature = "internals"))]
+mod election;
+#[cfg(feature = "internals")]
+#[doc(hidden)]
+pub mod election;
+#[cfg(not(feature = "internals"))]
+mod membership;
+#[cfg(feature = "internals")]
+#[doc(hidden)]
+pub mod membership;
+#[cfg(not(feature = "internals"))]
+mod messaging;
+#[cfg(feature = "internals")]
+#[doc(hidden)]
+pub mod messaging;
+#[cfg(not(feature = "internals"))]
+mod model;
+#[cfg(feature = "internals")]
+#[doc(hidden)]
+pub mod model;
+#[cfg(not(feature = "internals"))]
+mod node;
+#[cfg(feature = "internals")]
+#[doc(hidden)]
+pub mod node;
+#[cfg(not(feature = "internals"))]
+mod scripts;
+#[cfg(feature = "internals")]
+#[doc(hidden)]
+pub mod scripts;
+#[cfg(not(feature = "internals"))]
+mod telemetry;
+#[cfg(feature = "internals")]
+#[doc(hidden)]
 pub mod telemetry;
-#[cfg_attr(not(internals), doc(hidden))]
+#[cfg(not(feature = "internals"))]
+mod wire;
+#[cfg(feature = "internals")]
+#[doc(hidden)]
 pub mod wire;
 
+#[cfg(feature = "programs")]
+#[doc(hidden)]
+pub use cli::{Program, SERF, SERF_CTL, run_program};
 pub use embed::{
     Agent, Config, Error, Event, Member, MemberEvent, MemberEventKind, MemberStatus, Profile, Query,
     QueryRequest, Response, Responses, StopReason, Subscription, UserEvent,

@@ -65,17 +65,19 @@ pub use config::{Config, MAX_ACTIVE, Profile};
 pub use contact::Contact;
 pub(crate) use delta::{bucket_index, num_buckets, row_id};
 pub use effects::{Effects, StreamRequest, Target, TcpPingResult, Transmit};
-pub use probe::{MAX_INDIRECT_PINGS, ProbeOutcome, Prober};
+pub use probe::Prober;
 pub use push_pull::{PARTIAL_PUSH_PULL_ROWS, PushPullSchedule, RebroadcastBudget};
+#[cfg(feature = "internals")]
 pub use reaped_members::MAX_INTENTS;
 pub use receive::{handle_batch, handle_ping};
 pub use reconnect::ReconnectSchedule;
 pub use retry_join::RetryJoin;
 pub use rings::{
-    Direction, REPAIR_RING, Ring, Rings, TREE_RING, first_member_in_range, members_between, neighbours,
+    Direction, REPAIR_RING, Ring, TREE_RING, first_member_in_range, members_between, neighbours,
     ring_position,
 };
-pub use row::{MemberCoordinate, ProbeRecord, Row, State};
-pub use seeds::{MAX_INTERVALS_BETWEEN_ATTEMPTS, MAX_SEEDS, SeedOrigin, Seeds};
-pub use table::{LocalStatus, MAX_TOMBSTONES, Members, SelfDescription};
-pub use vivaldi::{MAX_ROUND_TRIP, Vivaldi};
+pub use row::{ProbeRecord, Row, State};
+pub use seeds::{SeedOrigin, Seeds};
+#[cfg(feature = "internals")]
+pub use table::MAX_TOMBSTONES;
+pub use table::{LocalStatus, Members, SelfDescription};

@@ -17,4 +17,6 @@ pub mod user_events;
 
 pub use gossip::{Datagram, Gossip};
 pub use query_params::{QueryParams, QueryProgress};
-pub use queue::{BroadcastKind, BroadcastQueue, NotifyId};
+#[cfg(feature = "internals")]
+pub use queue::BroadcastQueue;
+pub use queue::{BroadcastKind, NotifyId};

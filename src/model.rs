@@ -24,7 +24,9 @@ mod text;
 pub use address::{HostPort, SeedAddress, canonical_addr, canonical_ip, is_unicast};
 pub(crate) use address::{invalid_host_error, is_dns_name, is_valid_host};
 pub use clocks::{Ceilings, Incarnation, LamportClock, LamportTime};
-pub use coordinate::{Coordinate, DIMENSIONS, MAX_ERROR, MAX_EXTENT, MIN_HEIGHT};
+#[cfg(feature = "internals")]
+pub use coordinate::MAX_EXTENT;
+pub use coordinate::{Coordinate, DIMENSIONS, MAX_ERROR, MIN_HEIGHT};
 pub use duration::{format_duration, parse_duration};
 pub use event::{
     DRAINED, Event, MemberEvent, MemberEventKind, MemberEvents, QueryEvent, QueryKey, UserEvent,
@@ -38,7 +40,7 @@ pub use job::{
 pub use label::Label;
 pub use member::{Member, Status, Versions};
 pub use moment::Moment;
-pub use name::{MAX_NAME_LEN, MAX_STRICT_NAME_LEN, NodeName};
+pub use name::{MAX_STRICT_NAME_LEN, NodeName};
 pub use network::Network;
 pub use number::parse_number;
 pub use role::{CHECK_RESULTS, Role, choose_leader, looks_like_election};

@@ -33,5 +33,6 @@ pub mod table;
 pub use event_protocol::EventProtocol;
 pub use leave::GracefulLeave;
 pub use rejoin::Rejoin;
+#[cfg(feature = "internals")]
 pub use stream_protocol::StreamProtocol;
 pub use table::Table;

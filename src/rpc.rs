@@ -19,11 +19,14 @@ mod client;
 pub(crate) mod codec;
 mod commands;
 pub mod record;
-#[cfg_attr(not(internals), doc(hidden))]
+#[cfg(all(feature = "programs", not(feature = "internals")))]
+pub(crate) mod server;
+#[cfg(feature = "internals")]
+#[doc(hidden)]
 pub mod server;
 
 pub use crate::model::Text;
-#[cfg_attr(not(internals), doc(hidden))]
+#[doc(hidden)]
 pub use crate::wire::frame;
 pub use client::{
     Answers, Client, ClientConfig, ClientError, KeyAction, KeyOutcome, QueryAnswer, Record, Run,

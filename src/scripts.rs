@@ -34,13 +34,15 @@ use crate::model::{
 pub use addresses::{AddressConfig, AddressResult, AddressStep, AddressTask, address_lifetime};
 pub use checks::Check;
 use checks::CheckSchedule;
-pub use drains::{Drain, DrainMap};
+pub use drains::DrainMap;
 pub use elections::ElectionConfig;
 use elections::ElectionSchedule;
 pub use execution::{Action, CheckState, ElectionScript, ExecutionEnd, Launch, ScriptId};
 use fastrand::Rng;
 use handlers::HandlerQueues;
-pub use handlers::{EventScript, MAX_QUEUED_BYTES, MAX_QUEUED_EVENTS};
+#[cfg(feature = "internals")]
+pub use handlers::MAX_QUEUED_BYTES;
+pub use handlers::{EventScript, MAX_QUEUED_EVENTS};
 use jobs::ScriptJobs;
 #[cfg(test)]
 pub(crate) use responses::RESPONSE_MARGIN;

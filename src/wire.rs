@@ -38,11 +38,14 @@ pub mod stream;
 mod stream_message;
 mod tags;
 
-pub use bounded::{MAX_EVENT_BYTES, MAX_ROW_BYTES};
+pub use bounded::MAX_EVENT_BYTES;
+#[cfg(feature = "internals")]
+pub use bounded::MAX_ROW_BYTES;
 pub use datagram::{
     Dialect, EncodedMessage, MessageSelection, broadcast_id, decode, decode_datagram, encode,
     for_each_encoded_message, may_be_broadcast,
 };
 pub use error::WireError;
 pub use hashicorp::serf_encoded_size;
+#[cfg(feature = "internals")]
 pub use stream_message::MAX_DECOMPRESSED;

@@ -1,6 +1,6 @@
 //! `serf-ctl`: all commands except `agent` and `init`, for hosts that only send RPC commands to agents on other hosts.
 
-use serf::cli::{SERF_CTL, run_program};
+use serf::{SERF_CTL, run_program};
 use std::process::ExitCode;
 
 fn main() -> ExitCode {

@@ -1,6 +1,6 @@
 //! `serf`: the agent, and the commands that send RPC requests to a running agent.
 
-use serf::cli::{SERF, run_program};
+use serf::{SERF, run_program};
 use std::process::ExitCode;
 
 fn main() -> ExitCode {

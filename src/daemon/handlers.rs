@@ -7,7 +7,7 @@
 //! | queue | limit, and what happens if the queue is full |
 //! | --- | --- |
 //! | events on their way to the thread | [`EVENTS_CAPACITY`] events, [`MAX_EVENT_BYTES`]; new events are refused and counted |
-//! | events that wait for a script | [`MAX_QUEUED_EVENTS`] events, [`MAX_QUEUED_BYTES`](crate::scripts::MAX_QUEUED_BYTES); the oldest events are dropped and counted |
+//! | events that wait for a script | [`MAX_QUEUED_EVENTS`] events, `MAX_QUEUED_BYTES`; the oldest events are dropped and counted |
 //!
 //! Architecture invariant: the thread waits only for its poll, and never for a script or a disk.
 //!

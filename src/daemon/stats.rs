@@ -207,7 +207,7 @@ mod tests {
 
     #[test]
     fn published_statistics_are_unchanged() {
-        let config = AgentConfig::from_settings([("bind", vec!["127.0.0.1:0".into()])]).unwrap();
+        let config = AgentConfig::from_settings([("bind", "bind", vec!["127.0.0.1:0".into()])]).unwrap();
         let member =
             PreparedMember::new(&config, config.tags.clone(), None, Sockets::open(&config).unwrap()).unwrap();
         let encoded = StatsSource::new(&config, false, ScriptStatus::default())

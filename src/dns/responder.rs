@@ -42,7 +42,7 @@ pub struct ZoneConfig {
 }
 
 /// Function that returns the elections in which this agent votes.
-pub type OwnElections<'a> = &'a dyn Fn() -> Vec<ElectionStatus>;
+pub(super) type OwnElections<'a> = &'a dyn Fn() -> Vec<ElectionStatus>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Transport {

@@ -13,7 +13,7 @@ pub const HIGHER_PRIORITY: &str = "another member has a higher priority";
 pub const MAX_STOP_TIME: Duration = Duration::from_secs(120);
 
 /// Shortest lifetime that Linux accepts for an address.
-pub const MIN_ADDRESS_LIFETIME: Duration = Duration::from_secs(1);
+pub(crate) const MIN_ADDRESS_LIFETIME: Duration = Duration::from_secs(1);
 
 /// Maximum time by which Linux removes an expired address late. It checks the lifetimes whenever any address changes,
 /// and then not again for a second.

@@ -94,6 +94,7 @@ impl NameReclaims {
         self.names.get(&(name.clone(), addr)).map(|claim| claim.alive.versions)
     }
 
+    #[cfg(feature = "internals")]
     pub(super) fn len(&self) -> usize {
         self.names.len()
     }

@@ -29,7 +29,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 /// Maximum number of simultaneous indirect pings for other members.
-pub const MAX_INDIRECT_PINGS: usize = 1024;
+pub(crate) const MAX_INDIRECT_PINGS: usize = 1024;
 
 /// Minimum memberlist protocol version of members that send nacks.
 const NACK_PROTOCOL: u8 = 4;

@@ -178,6 +178,7 @@ impl ReapedMembers {
     }
 
     /// Panics if an index does not match its values, or if a reaped member is also in the table.
+    #[cfg(feature = "internals")]
     pub(super) fn check_invariants(&self, is_known: impl Fn(&NodeName) -> bool) {
         self.reaped.check_invariants();
         self.pruned.check_invariants();

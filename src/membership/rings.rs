@@ -93,6 +93,7 @@ impl Rings {
     }
 
     /// Returns whether no member supports tree broadcast.
+    #[cfg(feature = "internals")]
     pub fn is_empty(&self) -> bool {
         self.tree_ring.is_empty()
     }

@@ -28,10 +28,10 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 /// Maximum number of seeds. If there are more, the oldest of the seeds that came from the snapshot are removed.
-pub const MAX_SEEDS: usize = 1024;
+pub(crate) const MAX_SEEDS: usize = 1024;
 /// Upper limit for the average time between this agent's attempts to contact a seed while members seem to be missing,
 /// in reconnect intervals.
-pub const MAX_INTERVALS_BETWEEN_ATTEMPTS: u32 = 10;
+pub(crate) const MAX_INTERVALS_BETWEEN_ATTEMPTS: u32 = 10;
 /// Maximum number of addresses per seed.
 const MAX_ADDRESSES: usize = 64;
 /// Maximum time to wait for the DNS lookup of a seed.

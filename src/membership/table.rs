@@ -4,6 +4,7 @@
 mod addresses;
 mod changes;
 mod index;
+#[cfg(feature = "internals")]
 mod invariants;
 mod silence;
 mod timers;

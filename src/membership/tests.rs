@@ -19,6 +19,8 @@ mod suspicion_timeouts;
 mod swim;
 mod versions;
 
+use super::probe::{MAX_INDIRECT_PINGS, ProbeOutcome};
+use super::seeds::MAX_SEEDS;
 use super::*;
 use crate::model::{Incarnation, LamportTime, Member, Moment, NodeName, Tags, Versions};
 use crate::wire::message::*;

@@ -11,7 +11,7 @@ use fastrand::Rng;
 use std::time::Duration;
 
 /// Maximum round-trip time that is accepted (Serf's `maxRTT`).
-pub const MAX_ROUND_TRIP: Duration = Duration::from_secs(10);
+pub(crate) const MAX_ROUND_TRIP: Duration = Duration::from_secs(10);
 
 /// Maximum influence of one measurement on the error estimate and on the position (Serf's `VivaldiCE` and `VivaldiCC`).
 const ERROR_GAIN: f64 = 0.25;
@@ -31,7 +31,7 @@ const ZERO_THRESHOLD: f64 = 1.0e-6;
 
 /// The most recent round-trip times to one member.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct RoundTrips {
+pub(super) struct RoundTrips {
     seconds: [f64; LATENCY_WINDOW],
     observed: usize,
 }
@@ -50,7 +50,7 @@ impl RoundTrips {
 
 /// Network coordinate of this agent, and the state needed to update it.
 #[derive(Clone, Debug)]
-pub struct Vivaldi<const D: usize = DIMENSIONS> {
+pub(super) struct Vivaldi<const D: usize = DIMENSIONS> {
     coordinate: Coordinate<D>,
     /// Measured minus estimated round-trip time for each of the most recent samples, in seconds.
     differences: [f64; ADJUSTMENT_WINDOW],
@@ -70,18 +70,18 @@ impl<const D: usize> Default for Vivaldi<D> {
 }
 
 impl<const D: usize> Vivaldi<D> {
-    pub fn coordinate(&self) -> &Coordinate<D> {
+    pub(super) fn coordinate(&self) -> &Coordinate<D> {
         &self.coordinate
     }
 
     /// Returns how often the coordinate left the valid range and was reset to the origin.
-    pub fn num_resets(&self) -> u64 {
+    pub(super) fn num_resets(&self) -> u64 {
         self.resets
     }
 
     /// Updates the coordinate after a round trip to a member with the coordinate `other`. In case of an error, the
     /// coordinate does not change.
-    pub fn observe_round_trip(
+    pub(super) fn observe_round_trip(
         &mut self,
         other: &Coordinate<D>,
         round_trip: Duration,

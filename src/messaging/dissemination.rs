@@ -45,9 +45,9 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 use store::{Confirmer, ReceivedVia, Store, StoredBroadcast, broadcast_id_of};
-use tree::{TreeChild, all_ring_members, split_range};
-
+#[cfg(feature = "internals")]
 pub use store::{MAX_BYTES, MAX_SEEN_BYTES};
+use tree::{TreeChild, all_ring_members, split_range};
 
 /// Maximum time between the first receipt of a broadcast and its forwarding.
 pub const FORWARD_WINDOW: Duration = Duration::from_secs(2);

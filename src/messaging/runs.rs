@@ -29,7 +29,8 @@ mod rollout;
 mod tests;
 mod turn;
 
+#[cfg(feature = "internals")]
 pub use claims::CLAIM_TIME;
 pub use jobs::{JobOutput, JobResponse, Jobs};
-pub use params::{BatchSize, MAX_TIMEOUT, OUTPUT_GRACE, RUN_QUERY, RunParams, RunProgress};
+pub use params::{BatchSize, MAX_TIMEOUT, RUN_QUERY, RunParams, RunProgress};
 pub use rollout::{Rollout, RolloutOutput, RunContext};

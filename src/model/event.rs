@@ -3,6 +3,7 @@
 use super::clocks::LamportTime;
 use super::member::Member;
 use super::moment::Moment;
+use super::name::NodeName;
 use super::text::Text;
 use serde::{Deserialize, Serialize};
 use std::fmt;

@@ -12,7 +12,7 @@ use triomphe::ThinArc;
 /// Serf limits names only by the size of a datagram, unless `validate_node_names` is set. This limit ensures that a
 /// datagram, with all headers, can hold two names (pings and suspect messages), or one name and tags of the maximum
 /// size (alive messages).
-pub const MAX_NAME_LEN: usize = 512;
+pub(crate) const MAX_NAME_LEN: usize = 512;
 
 /// A node name of 1 to [`MAX_NAME_LEN`] bytes, which is usually but not necessarily UTF-8. All clones share their
 /// memory, because each name occurs in several indexes of the membership table.

@@ -15,19 +15,22 @@ use std::os::unix::ffi::OsStrExt;
 pub struct Text(Box<[u8]>);
 
 impl Text {
+    /// Returns the original bytes.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
 
+    /// Returns the length in bytes.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
+    /// Returns whether the text has no bytes.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Returns the text for display (see [`decode_utf8_lossy`]).
+    /// Returns the text for display, with U+FFFD in place of invalid UTF-8.
     pub fn to_lossy(&self) -> Cow<'_, str> {
         decode_utf8_lossy(&self.0)
     }
@@ -37,6 +40,7 @@ impl Text {
         OsStr::from_bytes(&self.0)
     }
 
+    /// Returns whether the text begins with `prefix`.
     pub fn starts_with(&self, prefix: &str) -> bool {
         self.0.starts_with(prefix.as_bytes())
     }

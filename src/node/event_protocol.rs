@@ -173,6 +173,7 @@ impl EventProtocol {
     }
 
     /// Returns the number of queries of this agent that are still waiting for responses.
+    #[cfg(feature = "internals")]
     pub fn num_outbound_queries(&self) -> usize {
         self.queries.num_outbound()
     }

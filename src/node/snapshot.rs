@@ -9,6 +9,8 @@ pub mod reader;
 pub mod state;
 
 pub use buffer::{SnapshotBuffer, UPDATE_DELAY};
-pub use line::{ClockKind, Clocks, Line};
+#[cfg(test)]
+pub use line::ClockKind;
+pub use line::{Clocks, Line};
 pub use reader::{ReplayedSnapshot, SnapshotReader};
 pub use state::SnapshotState;

@@ -16,9 +16,11 @@ mod table_changes;
 mod tests;
 
 pub use call_back::CALL_BACK;
+#[cfg(feature = "internals")]
+pub use effects::MAX_SESSION_BYTES;
 pub use effects::{
-    DeltaSessionId, LargeResponseId, MAX_SESSION_BYTES, OutboundSessionId, PendingSync, StreamContext,
-    StreamEffect, StreamFailure, StreamId, StreamPurpose,
+    DeltaSessionId, OutboundSessionId, PendingSync, StreamContext, StreamEffect, StreamFailure, StreamId,
+    StreamPurpose,
 };
 pub use join_state::{JoinError, JoinId};
 pub use large_responses::response_ack;

@@ -47,6 +47,7 @@ impl BroadcastOutbox {
         std::mem::take(self).queue
     }
 
+    #[cfg(feature = "internals")]
     pub fn len(&self) -> usize {
         self.queue.len()
     }

@@ -131,6 +131,7 @@ impl StreamReader {
 }
 
 /// Decodes a message, or returns `None` if it is incomplete. See [`StreamReader::read_message`].
+#[cfg(feature = "internals")]
 pub fn decode(buffer: &[u8]) -> Result<Option<StreamMessage>, WireError> {
     StreamReader::default().read_message(buffer)
 }

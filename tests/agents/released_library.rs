@@ -13,6 +13,7 @@ use std::time::Duration;
 
 type Result<T> = std::result::Result<T, Error>;
 type Text = &'static str;
+type Tag = (Text, String);
 
 /// Checks the type of each function, and lists the functions in `PINNED`.
 macro_rules! functions {
@@ -31,7 +32,7 @@ functions! {
     Agent::local_member: fn(&Agent) -> Member;
     Agent::round_trip_time: fn(&Agent, &str) -> Option<Duration>;
     Agent::local_addr: fn(&Agent) -> SocketAddr;
-    Agent::set_tags: fn(&Agent, [(Text, String); 1]) -> Result<()>;
+    Agent::set_tags: fn(&Agent, [Tag; 1]) -> Result<()>;
     Agent::user_event: fn(&Agent, Text, Vec<u8>) -> Result<()>;
     Agent::query: fn(&Agent, QueryRequest) -> Result<Responses>;
     Agent::leave: fn(&Agent) -> Result<()>;

@@ -108,6 +108,10 @@ impl SpecialTags {
     }
 }
 
+fn is_running(member: &MemberInfo) -> bool {
+    matches!(Status::from_name(&member.status), Some(Status::Alive | Status::Leaving))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -141,8 +145,4 @@ mod tests {
             assert_eq!(texts.join(", "), expected, "{values}");
         }
     }
-}
-
-fn is_running(member: &MemberInfo) -> bool {
-    matches!(Status::from_name(&member.status), Some(Status::Alive | Status::Leaving))
 }

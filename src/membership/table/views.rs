@@ -71,6 +71,7 @@ impl Members {
     }
 
     /// Returns whether the table has no rows. Always false, because the row of this agent is never removed.
+    #[cfg(feature = "internals")]
     pub fn is_empty(&self) -> bool {
         self.rows.len() == 0
     }
@@ -139,6 +140,7 @@ impl Members {
     }
 
     /// Returns the number of stored intents about unknown members.
+    #[cfg(feature = "internals")]
     pub fn num_recent_intents(&self) -> usize {
         let [.., intents] = self.reaped_members.entry_counts();
         intents
@@ -146,6 +148,7 @@ impl Members {
 
     /// Returns the total number of entries in the containers of the table, to detect unlimited growth. Claims to member
     /// names are not counted, because their number has a small fixed limit.
+    #[cfg(feature = "internals")]
     pub fn num_stored_entries(&self) -> usize {
         let rows = self.rows.len() + self.index.suspects.len() + self.num_failed() + self.num_left();
         let remembered: usize = self.reaped_members.entry_counts().iter().sum();
@@ -154,6 +157,7 @@ impl Members {
 
     /// Returns the number of reaped and pruned members that are remembered, so that outdated messages do not add them
     /// again.
+    #[cfg(feature = "internals")]
     pub fn num_reaped_and_pruned(&self) -> usize {
         let [reaped, pruned, _] = self.reaped_members.entry_counts();
         reaped + pruned

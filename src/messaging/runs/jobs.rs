@@ -264,7 +264,8 @@ impl Jobs {
         } else {
             self.claims.overtake_others(id, &needs, &caller);
             options.drain = options.drain.min(MAX_TIMEOUT);
-            let query = QueryEvent { key: query.key(), sender: caller.clone(), name, payload, deadline };
+            let query =
+                QueryEvent { key: query.key(), sender: query.source.node.clone(), name, payload, deadline };
             out.events.push(JobEvent::Run(Box::new(Job { query, time, caller, options })));
         }
         None

@@ -8,7 +8,7 @@ pub const RUN_QUERY: &str = "_serf_run";
 /// Maximum timeout of a batch.
 pub const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 /// Grace period after a job's deadline, during which the job's output may still arrive over TCP.
-pub const OUTPUT_GRACE: Duration = Duration::from_secs(20);
+pub(crate) const OUTPUT_GRACE: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BatchSize {

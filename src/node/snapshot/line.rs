@@ -167,8 +167,8 @@ pub struct Clocks {
 }
 
 impl Clocks {
-    pub fn to_lines(&self) -> [Line; 3] {
-        let Clocks { member, event, query } = *self;
+    pub fn to_lines(self) -> [Line; 3] {
+        let Clocks { member, event, query } = self;
         let lines = [(ClockKind::Member, member), (ClockKind::Event, event), (ClockKind::Query, query)];
         lines.map(|(kind, time)| Line::Clock(kind, time))
     }
