@@ -7,7 +7,7 @@ use crate::config::Flags;
 use crate::config::options::{CommandSpec, Flag, Operands, SettingKind, option};
 use crate::model::Text;
 use crate::rpc::record::KeyResponse;
-use crate::rpc::{ClientError, KeyAction, KeyOutcome};
+use crate::rpc::{Client, ClientError, KeyAction, KeyOutcome};
 use serde_json::{Value, json};
 use std::io::{self, BufRead, IsTerminal, Read};
 
@@ -22,8 +22,8 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
     about: "Lists or changes the encryption keys of all members of the cluster. Set exactly one of the flags \
             -install, -use, -remove and -list. To replace the key of a cluster, install the new key, then \
             use it, then remove the old key. Continue with the next step only if the exit status is 0, which \
-            means that every member has made the change. You can repeat each step. Write '-' instead of a key to read it \
-            from standard input, where other users cannot see it.",
+            means that every running member has made the change. You can repeat each step. Write '-' instead \
+            of a key to read it from standard input, where other users cannot see it.",
     options: &[INSTALL.spec, USE.spec, REMOVE.spec, LIST.spec, FORMAT.spec, RPC_ADDR.spec, RPC_AUTH.spec],
 };
 
@@ -51,7 +51,7 @@ const REMOVE: Flag<Text> = option(
     SettingKind::Text,
     "--remove",
     "Remove this key from all members. They can then no longer decrypt messages with it. You cannot \
-     remove the key with which the members encrypt.",
+     remove the key with which the members encrypt. Removing an unknown key succeeds, so check with -list.",
 )
 .with_placeholder("key")
 .secret()
@@ -90,6 +90,12 @@ const CHANGES: [(&Flag<Text>, KeyAction, &str, &str); 3] = [
 ];
 
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
+    // Otherwise, the removal of two keys would succeed and leave the first one valid.
+    if CHANGES.iter().any(|change| flags.has_conflicting_values(change.0)) {
+        return Err(Failure::Message(
+            "Only one key can be changed at a time. Run the command for each key.".into(),
+        ));
+    }
     let key = |flag| flags.text_value(flag).filter(|key| !key.is_empty()).map(Text::to_string);
     let changes = CHANGES.iter().filter_map(|change| Some((change, key(change.0)?)));
     match (changes.collect::<Vec<_>>().as_slice(), flags.is_enabled(&LIST)) {
@@ -100,10 +106,25 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
             console.print_line(format!("==> {doing} on all members..."))?;
             let failed = format!("Error {}", doing.to_lowercase());
             report_outcome(client.manage_keys(*action, key), &failed, console)?;
+            warn_about_missed_members(&mut client, console);
             console.print_line(format!("==> Successfully {done}!"))
         }
         ([], false) => Err(Failure::Misuse("One of -install, -use, -remove or -list is needed".into())),
         _ => Err(Failure::Message("Only one of -install, -use, -remove, or -list allowed".into())),
+    }
+}
+
+/// Warns about members that a successful change has not reached. As with HashiCorp's command, they are no error.
+fn warn_about_missed_members(client: &mut Client, console: &mut Console<'_>) {
+    let Ok(stats) = client.stats() else { return };
+    let has = |key: &str, value: &str| {
+        stats.get("serf").and_then(|group| group.get(key.as_bytes())).is_some_and(|it| *it == value)
+    };
+    if has("has_seeds", "true") && has("has_joined", "false") {
+        console.warn(b"this agent has not joined its cluster, so only its own keys have changed");
+    } else if !has("failed", "0") {
+        console
+            .warn(b"failed members have missed this change, and can be locked out; see 'serf help security'");
     }
 }
 

@@ -51,6 +51,13 @@ impl Flags {
         self.all_values(&[flag.spec.name()])
     }
 
+    /// Returns whether the last value of a flag overrides a different one that is not empty.
+    pub(crate) fn has_conflicting_values(&self, flag: &Flag<Text>) -> bool {
+        self.all_values(&[flag.spec.name()])
+            .iter()
+            .any(|it| !it.is_empty() && Some(it) != self.text_value(flag))
+    }
+
     /// Returns the value of a boolean flag, or its default.
     pub(crate) fn is_enabled(&self, flag: &Flag<bool>) -> bool {
         self.last_value(flag.spec.name())

@@ -6,7 +6,7 @@
 
 use super::query_params::QueryParams;
 use crate::model::{NodeName, QueryKey, Text};
-use crate::wire::base64_text::{NotBase64, decode};
+use crate::wire::base64_text::decode;
 use crate::wire::payload::keys::{NodeKeyResponse, read_key_request, read_key_response, write_key_request};
 use crate::wire::seal::{Key, KeyError, Keyring};
 use std::collections::BTreeMap;
@@ -76,13 +76,18 @@ impl fmt::Debug for KeyCommand {
 }
 
 impl KeyCommand {
-    /// Returns the parameters of the internal query for this command. The key length is not validated here, because
-    /// each receiving member validates it.
-    pub fn query_params(&self) -> Result<QueryParams, NotBase64> {
+    /// Returns the parameters of the internal query for this command. The members validate the length of the key,
+    /// except for a removal, which would succeed with a truncated key and leave the real one valid.
+    pub fn query_params(&self) -> Result<QueryParams, String> {
         let (name, key) = match self {
-            KeyCommand::Change(step, text) => (step.query_name(), decode(text)?),
+            KeyCommand::Change(step, text) => {
+                (step.query_name(), decode(text).map_err(|why| why.to_string())?)
+            }
             KeyCommand::List => (LIST_KEYS_QUERY, Zeroizing::default()),
         };
+        if let KeyCommand::Change(KeyOperation::Remove, _) = self {
+            Key::new(&key).map_err(|why| why.to_string())?;
+        }
         Ok(QueryParams { name: name.into(), payload: write_key_request(&key), ..QueryParams::default() })
     }
 }

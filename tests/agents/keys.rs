@@ -338,3 +338,29 @@ fn member_is_excluded_by_new_keyring_files() {
     wait_for_all(&agents);
     assert_eq!(fs::read_to_string(scratch.path().join("ring3")).unwrap(), format!("[\"{OLD}\"]"));
 }
+
+#[test]
+fn key_command_reports_what_it_has_not_changed() {
+    let net = Network::claim();
+    let start = |name, host| net.agent(name, host).flag(format!("-encrypt={OLD}"));
+    let a = start("a", 1).tag("failed", "0").flag(format!("-retry-join={}", net.gossip(2))).start();
+    let warning = |flag: &str| {
+        let output = a.ctl(&["keys", &format!("{flag}={NEW}")]);
+        output.expect_success();
+        output.stderr
+    };
+    assert!(warning("-install").contains("has not joined its cluster"));
+    let mut b = start("b", 2).join(net.gossip(1)).start();
+    wait_until(soon(), "b has joined", || {
+        Some(warning("-install")).filter(String::is_empty).ok_or("a warning".into())
+    });
+    let twice = a.ctl(&["keys", "-remove", OLD, "-remove", NEW]);
+    assert!(twice.expect_failure().contains("Only one key"), "{twice}");
+    a.ctl(&["keys", "-install", NEW, "-install", NEW]).expect_success();
+    assert_eq!(warning("-remove"), "");
+    b.kill();
+    wait_until(soon(), "the command warns about b", || {
+        let output = a.ctl(&["keys", "-install", NEW]);
+        if output.stderr.contains("failed members have missed") { Ok(()) } else { Err(output.to_string()) }
+    });
+}

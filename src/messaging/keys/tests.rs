@@ -1,6 +1,7 @@
 //! Tests of key changes, from the operator's command to the summary of the responses.
 
 use super::*;
+use crate::wire::base64_text::NotBase64;
 use crate::wire::payload::keys::write_key_response;
 use crate::wire::seal::MAX_KEYS;
 use proptest::prelude::*;

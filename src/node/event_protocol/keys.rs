@@ -29,7 +29,7 @@ impl EventProtocol {
         request_id: RequestId,
         ctx: &mut EventContext,
     ) {
-        let query = command.query_params().map_err(|error| error.to_string()).and_then(|params| {
+        let query = command.query_params().and_then(|params| {
             let query = self.queries.create_query(params, ctx.members, ctx.now, ctx.rng);
             query.map_err(|error| error.to_string())
         });

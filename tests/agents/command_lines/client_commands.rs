@@ -410,7 +410,7 @@ pub(super) const ROWS: &[Row] = &[
     meant(Encrypted, "serf keys -remove=$KEY", NEWER),
     same(Encrypted, "serf keys -use=$KEY"),
     meant(Encrypted, "serf keys -use=YWJj", NEWER),
-    same(Encrypted, "serf keys -remove=YWJj"),
+    otherwise(Encrypted, "serf keys -remove=YWJj", "refuses to remove a truncated key"),
     same(Encrypted, "serf keys -use=bogus"),
     same(Encrypted, "serf members"),
     same(Encrypted, "serf query -timeout=1s foo"),
