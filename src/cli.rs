@@ -218,9 +218,12 @@ fn dispatch_command(program: Program, mut arguments: Vec<OsString>, console: &mu
         }
     };
     match outcome {
-        Ok(()) | Err(Failure::ReaderGone) => return ExitCode::SUCCESS,
+        Ok(()) | Err(Failure::ReaderGone) => {
+            console.report_as_json(None);
+            return ExitCode::SUCCESS;
+        }
         Err(Failure::Output(error)) => console.report_error(&format!("Error writing output: {error}")),
-        Err(Failure::Printed) => {}
+        Err(Failure::Printed) => console.report_as_json(None),
         Err(Failure::Message(text)) => console.report_error(&text),
         Err(Failure::Misuse(text)) => {
             console.report_error(&text);
@@ -267,7 +270,7 @@ fn warn_about_ignored_arguments(command: &CommandSpec, flags: &Flags, console: &
     for word in flags.rest.iter().filter(is_ignored) {
         let word = console.error_reader.escape(word);
         let why = format!("' is ignored: {} accepts only flags", command.name);
-        console.print_error_line([b"Warning: '", &*word, why.as_bytes()].concat());
+        console.warn(&[b"'", &*word, why.as_bytes()].concat());
     }
 }
 

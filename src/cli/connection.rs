@@ -5,7 +5,9 @@ use super::console::Failure;
 use crate::config::Flags;
 use crate::config::options::{DefaultValue, Flag, SettingKind, option};
 use crate::model::{Text, lookalike_hint};
+use crate::rpc::record::MemberInfo;
 use crate::rpc::{Client, ClientConfig, ClientError, Record};
+use std::net::{IpAddr, SocketAddr};
 use std::os::unix::ffi::OsStringExt;
 
 pub(super) const RPC_ADDR: Flag<Text> = option(
@@ -42,6 +44,38 @@ const AUTH_VARIABLE: &str = "SERF_RPC_AUTH";
 /// Connects to the agent that the flags or environment variables select.
 pub(super) fn connect(flags: &Flags) -> Result<Client, Failure> {
     connect_to(&client_config(flags))
+}
+
+/// Connects for a command that changes only the agent's own member. Such a command ignores its arguments, so one that
+/// names another member would hit the wrong host.
+pub(super) fn connect_to_own_member(flags: &Flags) -> Result<Client, Failure> {
+    let mut client = connect(flags)?;
+    if !flags.rest.is_empty() {
+        let failed = |why| Failure::with_context("Error querying agent", why);
+        let (stats, members) = (client.stats().map_err(failed)?, client.members().map_err(failed)?);
+        let own = stats.get("agent").and_then(|group| group.get(b"name".as_slice()));
+        let is_named =
+            |member: &&MemberInfo| flags.rest.iter().any(|word| names_host(&word.to_lossy(), member));
+        // Several members can share an address, or the first part of a name.
+        let means_own = members.iter().filter(is_named).any(|it| Some(&it.name) == own)
+            && !members.iter().any(|it| Some(&it.name) != own && flags.rest.contains(&it.name));
+        if let Some(other) = members.iter().filter(is_named).find(|it| !means_own && Some(&it.name) != own) {
+            return Err(Failure::Message(format!(
+                "This command cannot change '{}'. Run it on that host.",
+                other.name
+            )));
+        }
+    }
+    Ok(client)
+}
+
+/// Returns whether a word is the address of a member, or its name in any case, with or without a domain.
+fn names_host(word: &str, member: &MemberInfo) -> bool {
+    let host = |name: &str| name.split('.').next().unwrap_or_default().to_lowercase();
+    match word.parse::<IpAddr>().or(word.parse::<SocketAddr>().map(|addr| addr.ip())) {
+        Ok(addr) => addr == member.addr.0 || member.name == word,
+        Err(_) => host(word) == host(&member.name.to_lossy()),
+    }
 }
 
 /// Returns the RPC address and the auth key of the agent that the flags or environment variables select.

@@ -55,13 +55,23 @@ pub(super) struct Console<'a> {
     pub(super) has_colour: bool,
     /// Output format selected with `-format`.
     pub(super) format: OutputFormat,
+    /// Warnings that wait for the end of the command, because programs read standard error as one JSON object.
+    json_warnings: Vec<String>,
 }
 
 impl<'a> Console<'a> {
     /// Creates a console that writes to these streams as if they were pipes: without colours and without escaping.
     pub(super) fn new(out: &'a mut dyn Write, err: &'a mut dyn Write) -> Console<'a> {
         let (reader, format) = (OutputReader::Program, OutputFormat::Text);
-        Console { out, err, reader, error_reader: reader, has_colour: false, format }
+        Console {
+            out,
+            err,
+            reader,
+            error_reader: reader,
+            has_colour: false,
+            format,
+            json_warnings: Vec::new(),
+        }
     }
 
     /// Creates a console for the standard streams of the process. Uses colours if standard output is a terminal that
@@ -81,6 +91,7 @@ impl<'a> Console<'a> {
         if self.format == OutputFormat::Json {
             self.format = OutputFormat::JsonLines;
         }
+        self.report_as_json(None);
     }
 
     /// Prints a line of text to standard output. Prints nothing if the output format is JSON.
@@ -121,20 +132,37 @@ impl<'a> Console<'a> {
         }
     }
 
+    /// Prints a warning to standard error. In the JSON format, it waits for [`Console::report_as_json`].
+    pub(super) fn warn(&mut self, text: &[u8]) {
+        if self.format.is_json() {
+            self.json_warnings.push(String::from_utf8_lossy(text).into());
+        }
+        self.print_error_line([b"Warning: ", text].concat());
+    }
+
     /// Prints an error message to standard error, as a JSON object if the output format is JSON.
     pub(super) fn report_error(&mut self, error: &str) {
         let error = sanitize_message(error);
-        let error = match self.format.is_json() {
-            true => to_json_line(&serde_json::json!({ "error": error.trim() })).unwrap_or_default(),
-            // Any command can get this error. The agent has to word it as HashiCorp's does, because clients compare it.
-            false if error.ends_with("Authentication required") => {
-                format!(
-                    "{error}. Set SERF_RPC_AUTH or -rpc-auth to the value of the agent's setting rpc_auth"
-                )
-            }
-            false => error,
+        if self.format.is_json() {
+            return self.report_as_json(Some(error.trim()));
+        }
+        // Any command can get this error. The agent has to word it as HashiCorp's does, because clients compare it.
+        let hint = match error.ends_with("Authentication required") {
+            true => ". Set SERF_RPC_AUTH or -rpc-auth to the value of the agent's setting rpc_auth",
+            false => "",
         };
-        self.write_stderr_line(error.as_bytes());
+        self.write_stderr_line((error + hint).as_bytes());
+    }
+
+    /// Prints the error and the waiting warnings as one object, unless there are none.
+    pub(super) fn report_as_json(&mut self, error: Option<&str>) {
+        let warnings = std::mem::take(&mut self.json_warnings).join("; ");
+        let fields = [("error", error), ("warning", Some(&*warnings).filter(|text| !text.is_empty()))];
+        let object: serde_json::Map<_, _> =
+            fields.into_iter().filter_map(|(name, text)| Some((name.into(), text?.into()))).collect();
+        if !object.is_empty() {
+            self.write_stderr_line(to_json_line(&object).unwrap_or_default().as_bytes());
+        }
     }
 
     /// Replaces the progress line, if standard error is a terminal. An empty text removes the line.

@@ -43,9 +43,7 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
         Some(_) => "",
     };
     if !why.is_empty() {
-        console.print_error_line(
-            [b"Warning: '", &*console.error_reader.escape(node), b"' ", why.as_bytes()].concat(),
-        );
+        console.warn(&[b"'", &*console.error_reader.escape(node), b"' ", why.as_bytes()].concat());
     }
     console.print_json(&json!({ "name": node, "prune": prune }))
 }

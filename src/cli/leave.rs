@@ -1,6 +1,6 @@
 //! `serf leave`: makes a running agent leave its cluster and exit.
 
-use super::connection::{RPC_ADDR, RPC_AUTH, connect};
+use super::connection::{RPC_ADDR, RPC_AUTH, connect_to_own_member};
 use super::console::{Console, Failure};
 use super::format::FORMAT;
 use crate::config::Flags;
@@ -18,7 +18,7 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
 };
 
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
-    connect(flags)?.leave().map_err(|e| Failure::with_context("Error leaving", e))?;
+    connect_to_own_member(flags)?.leave().map_err(|e| Failure::with_context("Error leaving", e))?;
     console.print_json(&json!({ "left": true }))?;
     console.print_line("Graceful leave complete")
 }

@@ -21,7 +21,7 @@ pub(super) fn describe_flag_like_operand(flags: &Flags) -> Option<String> {
 /// Prints a warning if the payload looks like a flag. HashiCorp's Serf accepts such payloads, so they are no error.
 pub(super) fn warn_of_flag_like_payload(flags: &Flags, console: &mut Console<'_>) {
     if let Some(warning) = describe_flag_like_operand(flags) {
-        console.print_error_line(sanitize_message(&format!("Warning: {warning}")));
+        console.warn(sanitize_message(&warning).as_bytes());
     }
 }
 

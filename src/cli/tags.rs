@@ -1,6 +1,6 @@
 //! `serf tags`: changes the tags of a running agent.
 
-use super::connection::{RPC_ADDR, RPC_AUTH, connect};
+use super::connection::{RPC_ADDR, RPC_AUTH, connect_to_own_member};
 use super::console::{Console, Failure};
 use super::format::FORMAT;
 use crate::config::Flags;
@@ -45,8 +45,11 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
         return Err(Failure::Misuse("At least one tag to set or to delete must be specified.".into()));
     }
     let set = Tags::from_pairs(set).map_err(|e| Failure::with_context("Error", e))?;
+    if delete.iter().any(|key| key.as_bytes().contains(&b'=')) {
+        console.warn(b"-delete takes only the key of a tag, without '=' and the value");
+    }
     let call = TagsCall { tags: set.0, delete_tags: delete };
-    connect(flags)?.call(&call).map_err(|e| Failure::with_context("Error setting tags", e))?;
+    connect_to_own_member(flags)?.call(&call).map_err(|e| Failure::with_context("Error setting tags", e))?;
     console.print_json(&json!({ "set": call.tags, "deleted": call.delete_tags }))?;
     console.print_line("Successfully updated agent tags")
 }

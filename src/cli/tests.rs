@@ -322,7 +322,18 @@ fn ignored_arguments_cause_only_a_warning() {
     let failed = serf(&["members", UNREACHABLE_AGENT, "web"]);
     assert!(failed.err.starts_with(expected), "{}", failed.err);
     let as_json = serf(&["members", UNREACHABLE_AGENT, "-format=json", "--", "web"]);
-    assert!(as_json.err.starts_with("{\"error\":"), "{}", as_json.err);
+    let object: serde_json::Value = serde_json::from_str(&as_json.err).unwrap();
+    assert!(object["error"].is_string() && object["warning"].is_string(), "{object}");
+}
+
+#[test]
+fn endless_command_prints_its_json_warning_at_once() {
+    let (mut out, mut err) = (Vec::new(), Vec::new());
+    let mut console = Console::new(&mut out, &mut err);
+    console.format = OutputFormat::Json;
+    console.warn(b"odd");
+    console.use_json_lines();
+    assert_eq!(err, b"{\"warning\":\"odd\"}\n");
 }
 
 #[test]

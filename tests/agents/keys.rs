@@ -217,6 +217,7 @@ fn hashicorps_command_can_rotate_keys() {
         output.expect_success().lines().any(|l| l == line) && !output.expect_success().contains(OLD),
         "{output}"
     );
+    assert!(keys(&format!("-remove={}", &OLD[..20])).expect_failure().contains("key size must be"));
     let refused = keys(&format!("-remove={NEW}"));
     assert!(refused.expect_failure().contains("removing the primary key is not allowed"), "{refused}");
     assert!(refused.all_output().contains("Error removing key: 3/3 nodes reported failure"), "{refused}");

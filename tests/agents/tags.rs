@@ -157,3 +157,22 @@ fn member_that_returns_with_other_tags_during_other_events_causes_an_event() {
     let _n2 = start("8080");
     wait_until(soon(), "the handler receives the new tag", || has_seen("port=8080\n"));
 }
+
+#[test]
+fn command_for_the_own_member_refuses_the_name_of_another_one() {
+    let net = Network::claim();
+    let agents = [("a", 1), ("b", 2)].map(|(name, host)| net.agent(name, host).start());
+    agents[1].ctl(&["join", &net.gossip(1).to_string()]).expect_success();
+    for command in [&["leave"][..], &["tags", "-set", "a=b"]] {
+        for other in [agents[0].name(), "A.example.com", &net.ip(1).to_string()] {
+            let output = agents[1].ctl(&[command, &[other]].concat());
+            assert!(output.expect_failure().contains("Run it on that host"), "{output}");
+        }
+    }
+    assert!(agents[1].ctl(&["tags", "-delete", "a=b"]).stderr.contains("only the key"));
+    let output = agents[1].ctl(&["tags", "-format=json", "-set", "a=b", agents[1].name()]);
+    assert!(
+        output.expect_success().contains("\"a\"") && output.stderr.starts_with("{\"warning\":"),
+        "{output}"
+    );
+}
