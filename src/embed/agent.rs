@@ -11,7 +11,7 @@ use crate::agent::{
 use crate::channel::Receiver;
 use crate::config::KeySource;
 use crate::messaging::keys::{KeyCommand, KeyOperation};
-use crate::model::{NodeName, Tags};
+use crate::model::{NodeName, Status, Tags};
 use crate::node::inputs::EventRequest;
 use crate::node::output::EventReply;
 use crate::node::stream_protocol::JoinError;
@@ -61,12 +61,12 @@ impl Agent {
         subscribe: fn(&Subscriptions) -> T,
     ) -> Result<(Agent, T), Error> {
         let (config, first_keys) = config.validate()?;
+        let sockets = Sockets::open(&config).map_err(Error::from_sockets)?;
         if let (KeySource::File(path), Some(keys)) = (&config.keys, &first_keys) {
             KeyringStore::create_missing_file(path, keys).map_err(Error::Start)?;
         }
         let warn = |warning| log::warn!(target: "agent", "{warning}");
         let keys = KeyringStore::load(&config.keys, warn).map_err(Error::Start)?;
-        let sockets = Sockets::open(&config).map_err(Error::from_sockets)?;
         let prepared =
             PreparedMember::new(&config, config.tags.clone(), keys, sockets).map_err(Error::Start)?;
         let handle = prepared.handle().clone();
@@ -125,9 +125,12 @@ impl Agent {
     }
 
     /// Returns the estimated round-trip time between this member and another one. Returns `None` until this member has
-    /// probed the other one, which takes about a second for each member of the cluster.
+    /// probed the other one, which takes about a second for each member of the cluster, and after either is gone.
     pub fn round_trip_time(&self, name: &str) -> Option<Duration> {
         let members = self.handle.members();
+        members
+            .row(name)
+            .filter(|row| row.is_active() && row.name != self.name && self.stop_reason().is_none())?;
         Some(members.coordinate(&self.name)?.distance_to(members.coordinate(name)?))
     }
 
@@ -183,8 +186,8 @@ impl Agent {
         if *reason == StopReason::Left { Ok(()) } else { Err(Error::Stopped(reason.clone())) }
     }
 
-    /// Marks a failed member as left, so that the others stop trying to reconnect to it. With `prune`, they remove it from
-    /// their lists. A member that is still running objects, and stays. An unknown name is an error.
+    /// Marks a failed member as left, so that the others stop trying to reconnect to it. With `prune`, they remove it
+    /// from their lists. A member that is still running objects, and stays. An unknown name is an error.
     pub fn force_leave(&self, name: &str, prune: bool) -> Result<(), Error> {
         self.check_is_running()?;
         let known = self.handle.members().row(name).map(|row| row.name.clone());
@@ -197,8 +200,16 @@ impl Agent {
     /// encoded in base64; [`KeyAction::List`] ignores it.
     ///
     /// To replace a key, install the new one, use it, and remove the old one. Stop after an error: some members may not
-    /// have taken the step.
+    /// have taken the step. Each step can be repeated, so removing an unknown key succeeds.
+    ///
+    /// A change reaches only the running members in [`Agent::members`], and others cannot return without the new key.
+    /// It is therefore refused while this member is alone, or lists a failed member (see [`Agent::force_leave`]).
+    /// A member does not list those that failed before it started, so prefer one that has been running for long.
     pub fn manage_keys(&self, action: KeyAction, key: &str) -> Result<KeyResponse, Error> {
+        self.check_is_running()?;
+        if action != KeyAction::List {
+            self.check_cluster_is_complete()?;
+        }
         let change = |operation| KeyCommand::Change(operation, key.to_string().into());
         let command = match action {
             KeyAction::Install => change(KeyOperation::Install),
@@ -208,7 +219,7 @@ impl Agent {
         };
         match self.submit_request(EventRequest::StartKeyQuery(command))?.recv(None) {
             Ok(EventReply::Keys(Ok(report))) => Error::from_keys(&report).map_or(Ok((*report).into()), Err),
-            Ok(EventReply::Keys(Err(why))) => Err(Error::Invalid(why)),
+            Ok(EventReply::Keys(Err(why))) => Err(Error::Invalid(format!("Invalid key: {why}"))),
             _ => Err(self.stopped_error()),
         }
     }
@@ -225,6 +236,21 @@ impl Agent {
             Ok(()) => Ok(replies),
             Err(SubmitError::Busy) => Err(Error::Busy),
             Err(SubmitError::Stopped) => Err(self.stopped_error()),
+        }
+    }
+
+    /// Fails if a change of the keys would lock out a member.
+    fn check_cluster_is_complete(&self) -> Result<(), Error> {
+        let others = self.handle.matching_members(|it| it.name != self.name && it.status != Status::Left);
+        match others.iter().find(|(member, _)| member.status == Status::Failed) {
+            Some((failed, _)) => Err(Error::Keys(format!(
+                "'{}' has failed, and would miss the change; wait, or call force_leave",
+                failed.name
+            ))),
+            None if others.is_empty() => {
+                Err(Error::Keys("This member is alone; join its cluster first".into()))
+            }
+            None => Ok(()),
         }
     }
 

@@ -78,10 +78,10 @@ impl Config {
     }
 
     /// Sets the file from which the member reads its keys, and in which it saves their changes. The file has the same
-    /// format as for `serf agent`. If it does not exist, it is created with [`Config::encryption_keys`]; otherwise these are
-    /// ignored.
+    /// format as for `serf agent`. If it does not exist, it is created with [`Config::encryption_keys`]; otherwise
+    /// these are only validated.
     pub fn keyring_file(self, path: impl AsRef<Path>) -> Config {
-        self.with_setting("keyring_file", path.as_ref().as_os_str().as_bytes())
+        self.with_path("keyring_file", path.as_ref())
     }
 
     /// Sets the timings. The default is [`Profile::Lan`].
@@ -108,7 +108,7 @@ impl Config {
     /// Sets the file in which the member stores the other members and its Lamport clocks. After a restart with the same
     /// file, the member rejoins the cluster automatically unless it has left, and does not deliver old events again.
     pub fn snapshot(self, path: impl AsRef<Path>) -> Config {
-        self.with_setting("snapshot_path", path.as_ref().as_os_str().as_bytes())
+        self.with_path("snapshot_path", path.as_ref())
     }
 
     /// Sets addresses of other members, in the formats accepted by [`Agent::join`](crate::Agent::join). The member
@@ -121,6 +121,12 @@ impl Config {
     fn with_setting(mut self, key: &'static str, value: impl Into<Text>) -> Config {
         self.settings.insert(key, vec![value.into()]);
         self
+    }
+
+    /// Makes the path absolute, because the program may change its working directory while the member runs.
+    fn with_path(self, key: &'static str, path: &Path) -> Config {
+        let path = std::path::absolute(path).unwrap_or_else(|_| path.into());
+        self.with_setting(key, path.as_os_str().as_bytes())
     }
 
     /// Returns the configuration of the member, and the keys from [`Config::encryption_keys`].

@@ -35,7 +35,8 @@ pub enum Error {
     /// Too many requests are waiting. Nothing was sent; try again.
     #[error("the member has too much to do; try again")]
     Busy,
-    /// A key command has failed on some members, or they have not responded. The text names the failures.
+    /// A key command was refused, has failed on some members, or has not reached all of them. The text contains the
+    /// reasons.
     #[error("{0}")]
     Keys(String),
     /// The member no longer runs. To take part again, start a new one.

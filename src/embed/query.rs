@@ -138,7 +138,8 @@ impl Query {
         Query(Arc::new(ReceivedQuery { sender, name, payload, key, deadline, handle }))
     }
 
-    /// Returns the name of the member that has sent the query. The sender states it itself, so it is no proof of identity.
+    /// Returns the name of the member that has sent the query. The sender states it itself, so it is no proof of
+    /// identity.
     pub fn sender(&self) -> &str {
         &self.0.sender
     }

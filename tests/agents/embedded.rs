@@ -172,6 +172,10 @@ fn member_with_a_keyring_file_returns_after_the_key_was_replaced() {
         b.manage_keys(action, key).unwrap();
     }
     assert_eq!(a.manage_keys(KeyAction::List, "").unwrap().keys, Some([(OTHER_KEY.into(), 2)].into()));
+    let alone = Agent::start(config("c", 3)).unwrap();
+    assert!(alone.manage_keys(KeyAction::Install, OTHER_KEY).unwrap_err().to_string().contains("is alone"));
+    let folder = std::env::current_dir().unwrap();
+    assert!(format!("{:?}", config("c", 3).keyring_file("k")).contains(folder.join("k").to_str().unwrap()));
     drop(a);
     Agent::start(with_file()).unwrap().join([b.local_addr()]).unwrap();
 }
@@ -189,6 +193,8 @@ fn member_knows_itself_and_round_trip_times_and_removes_a_failed_member() {
     assert!(time > Duration::ZERO && a.round_trip_time("c").is_none());
     drop(b);
     wait_for_member_event(&mut events, MemberEventKind::Failed, "b");
+    assert_eq!((a.round_trip_time("a"), a.round_trip_time("b")), (None, None));
+    assert!(a.manage_keys(KeyAction::Use, KEY).unwrap_err().to_string().contains("'b' has failed"));
     assert!(matches!(a.force_leave("c", false), Err(Error::Invalid(_))));
     a.force_leave("b", false).unwrap();
     assert_eq!(a.members()[1].status, MemberStatus::Left);
