@@ -92,7 +92,7 @@ const TIMEOUT: Flag<Duration> = option(
 const BATCH: Flag<Text> = option(
     SettingKind::Text,
     "--batch",
-    "Run the handler on this many members at a time, for example '2' or '25%', in the order of their names and \
+    "Run the handler on this many members at a time, for example '2' or '25%', normally by name and \
      on this host last. After a failure, no further batch starts.",
 )
 .with_placeholder("size")

@@ -106,13 +106,13 @@ commands! {
     "query" Query(QueryCall) -> (), Usual;
     /// Responds to a query that was received from a stream.
     "respond" Respond(RespondCall) -> (), Usual;
-    /// Installs a key on all members, so that they can decrypt with it.
+    /// Installs a key on running members, so that they can decrypt with it.
     "install-key" InstallKey(InstallKeyCall) -> KeyResponse, Long;
-    /// Makes all members encrypt with a key.
+    /// Makes running members encrypt with a key.
     "use-key" UseKey(UseKeyCall) -> KeyResponse, Long;
-    /// Removes a key from all members.
+    /// Removes a key from running members.
     "remove-key" RemoveKey(RemoveKeyCall) -> KeyResponse, Long;
-    /// Lists the keys of all members.
+    /// Lists the keys of running members.
     "list-keys" ListKeys(ListKeysCall) -> KeyResponse, Long;
     /// Runs a handler on members and streams the results.
     "run" Run(RunCall) -> RunReply, Usual;

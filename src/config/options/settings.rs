@@ -106,7 +106,7 @@ const FLAGS: &[OptionSpec] = &[
     option(
         Path,
         "--config-dir",
-        "Read settings from all files in this directory whose names end in .json, in alphabetical order.",
+        "Read settings from the .json files in this directory, except .#NAME and ._NAME, in ASCII order.",
     )
     .repeatable(),
     CHECK_CONFIG.spec,
@@ -196,8 +196,7 @@ const FLAGS: &[OptionSpec] = &[
     option(
         Duration,
         "--retry-interval",
-        "Wait this long between two attempts of -retry-join, except in the first 15 seconds, when the \
-         agent tries more often.",
+        "Repeat -retry-join at this interval. In the first 15 seconds, the agent makes additional attempts.",
     )
     .with_key("retry_interval")
     .default(DefaultValue::Duration(Duration::from_secs(30)))
@@ -205,8 +204,8 @@ const FLAGS: &[OptionSpec] = &[
     option(
         Number,
         "--retry-max",
-        "Exit with an error if -retry-join has not succeeded after this number of retries. With 0, the agent \
-         never gives up.",
+        "Exit with an error if -retry-join still fails after this number of retry intervals. With 0, the \
+         agent never gives up.",
     )
     .with_key("retry_max_attempts")
     .default(DefaultValue::Number(0))
@@ -285,9 +284,9 @@ const FLAGS: &[OptionSpec] = &[
     option(
         Duration,
         "--detection-time",
-        "Report a host that stops responding as failed within about this time, if you set the same value \
-         on all members. A short time also reports hosts that only pause briefly. Without this flag, the profile \
-         determines the time; with the profile 'lan', it is about 5 seconds.",
+        "Report a silent host as failed within about this time, if all members set it and \
+         crash_patience is shorter. A short time also reports hosts that only pause briefly. Without this flag, \
+         the profile determines the time; with the profile 'lan', it is about 5 seconds.",
     )
     .with_key("detection_time")
     .limits(Limits::Within(DETECTION_TIME_RANGE.0, DETECTION_TIME_RANGE.1))
@@ -362,17 +361,16 @@ const FLAGS: &[OptionSpec] = &[
     option(
         Path,
         "--tags-file",
-        "Save the tags of this member in this file when 'serf tags' changes them, and read them again when \
-         the agent starts. Without this file, such changes are lost when the agent stops. The tags in \
-         the file override those of -tag and of the configuration.",
+        "Save the tags that 'serf tags' sets in this file, and read them when the agent starts. Without this \
+         file, such changes are lost when the agent stops. The file overrides -tag and the configuration, but \
+         cannot delete their tags.",
     )
     .with_key("tags_file"),
     option(
         Switch,
         "--native-only",
-        "Refuse members that run HashiCorp's Serf, because the cluster detects failures more slowly with \
-         them. Set this flag either on all members of the cluster or on none. Without it, both programs can \
-         be in one cluster.",
+        "Refuse HashiCorp's Serf, which slows failure detection, and joins of members without this flag. Set \
+         it either on all members of the cluster or on none. Without it, both programs can be in one cluster.",
     )
     .with_key("native_only")
     .begins_group("Compatibility with HashiCorp's Serf"),
@@ -385,8 +383,7 @@ const FLAGS: &[OptionSpec] = &[
     option(
         Text,
         "--role",
-        "Set the role of this member. This flag is deprecated: use '-tag role=name' instead, which does the \
-         same.",
+        "Set the tag 'role', overriding -tag. This flag is deprecated: use '-tag role=name' instead.",
     )
     .with_placeholder("name")
     .with_key("role")
@@ -394,7 +391,7 @@ const FLAGS: &[OptionSpec] = &[
     option(
         Number,
         "--protocol",
-        "This flag has no effect. It exists so that commands written for HashiCorp's Serf still work. The \
+        "A valid value is ignored. It exists so that commands written for HashiCorp's Serf still work. The \
          agent always uses version 5 of the Serf protocol, and also works with members that use versions 2 \
          to 4.",
     )
