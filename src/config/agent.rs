@@ -262,15 +262,15 @@ impl AgentConfig {
         let (has_key, has_handlers) = (self.keys != KeySource::None, !self.event_handlers.is_empty());
         let is_open = self.rpc_users.is_none()
             && self.rpc_auth.is_none()
-            && matches!(self.rpc_addr, RpcAddress::Tcp(_));
+            && !matches!(self.rpc_addr, RpcAddress::Unix { mode, .. } if mode & 0o002 == 0);
         let warnings = [
             (
                 is_open && (has_key || has_handlers),
                 "every user of this host can command the cluster; set \"rpc_users\": []",
             ),
             (
-                has_handlers && !has_key && !self.bind.ip().is_loopback(),
-                "every host that reaches this agent can run its event handlers; set a key",
+                has_handlers && !(has_key && self.encrypt_verify_incoming) && !self.bind.ip().is_loopback(),
+                "every host that reaches this agent can run its event handlers; require a key",
             ),
         ];
         warnings

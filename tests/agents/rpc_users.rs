@@ -179,6 +179,8 @@ fn open_agents_and_unknown_names_cause_warnings() {
         (format!(r#"{handlers}, "rpc_auth": "x""#), vec![hosts]),
         (format!(r#"{handlers}, "rpc_addr": "unix:x", "bind": "127.0.0.1""#), vec![]),
         (format!(r#"{handlers}, {key}, "rpc_users": []"#), vec![]),
+        (format!(r#"{key}, "rpc_addr": "unix:x", "rpc_socket_mode": "0666""#), vec![users]),
+        (format!(r#"{handlers}, {key}, "rpc_users": [], "encrypt_verify_incoming": false"#), vec![hosts]),
         (r#""rpc_users": ["root", "@no-such-group"]"#.into(), vec!["is not in /etc/"]),
     ] {
         let file = scratch.file("c.json", &format!("{{{settings}}}"));
