@@ -156,8 +156,8 @@ fn badly_connected_members_rarely_cause_failures_of_others() {
     const ALL: u64 = 400;
     let (mut runs, mut falsely) = (0, 0);
     let needed_runs = |falsely: usize| match falsely {
-        0..=2 => by_effort(FIRST / 2, FIRST),
-        3..=4 => FIRST,
+        0..=1 => by_effort(FIRST / 4, FIRST),
+        2..=4 => FIRST,
         _ => ALL,
     };
     while runs < needed_runs(falsely) {
