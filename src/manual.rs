@@ -42,7 +42,7 @@ pub(crate) struct Topic {
     pub(crate) name: &'static str,
     /// Aliases of the topic: the names of earlier topics that were merged into it.
     pub(crate) others: &'static [&'static str],
-    /// Text, as `scripts/compress_manual.rs` writes it.
+    /// Text, as `scripts/compress_texts.rs` writes it.
     compressed: &'static [u8],
 }
 
