@@ -6,7 +6,7 @@ use crate::rpc::server::member_list;
 use crate::{agent, messaging, model, node, telemetry, wire};
 
 /// Maximum sum of all limits, in bytes.
-const TOTAL: usize = 64 << 20;
+const TOTAL: usize = 68 << 20;
 
 /// Purpose and size of each limit, in bytes.
 const BUDGETS: &[(&str, usize)] = &[
@@ -14,6 +14,7 @@ const BUDGETS: &[(&str, usize)] = &[
     ("the members in one message of a stream, decoded", wire::MAX_ROW_BYTES),
     ("the user events in one message of a stream, decoded", wire::MAX_EVENT_BYTES),
     ("delta syncs that other members have started", node::stream_protocol::MAX_SESSION_BYTES),
+    ("large responses that are not acknowledged yet", node::stream_protocol::MAX_WAITING_BYTES),
     ("user events that are remembered", messaging::user_events::MAX_BYTES),
     ("user events that are being coalesced", messaging::coalesce::MAX_PENDING_BYTES),
     ("messages of tree broadcasts", messaging::dissemination::MAX_BYTES),

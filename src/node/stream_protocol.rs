@@ -23,6 +23,8 @@ pub use effects::{
     StreamPurpose,
 };
 pub use join_state::{JoinError, JoinId};
+#[cfg(test)]
+pub(crate) use large_responses::MAX_WAITING_BYTES;
 pub use large_responses::response_ack;
 
 use crate::membership::{

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 /// Maximum total size of the responses that are not acknowledged yet, in bytes. Above it, the oldest responses are
 /// dropped.
-const MAX_WAITING_BYTES: usize = 4 << 20;
+pub(crate) const MAX_WAITING_BYTES: usize = 4 << 20;
 /// Delay before the first retry. The delay doubles with each further retry, up to [`MAX_RETRY_DELAY`].
 const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(50);
 const MAX_RETRY_DELAY: Duration = Duration::from_millis(1600);
