@@ -1,5 +1,6 @@
 //! `serf top` in a terminal (tmux): display, keys, window sizes, loss of the agent, and exit.
 
+use crate::harness::notes::skip;
 use crate::harness::peers::tool;
 use crate::harness::{Network, Scratch, check_exact_members, command, run, serf, serf_ctl, soon, wait_until};
 use std::path::{Path, PathBuf};
@@ -145,4 +146,20 @@ fn top_without_a_terminal_is_an_error() {
         let refused = run(&program, ["top"]).expect_failure();
         assert!(refused.contains("'top' needs a terminal"), "{refused}");
     }
+}
+
+#[test]
+fn user_who_may_only_read_sees_the_members() {
+    if !rustix::process::geteuid().is_root() {
+        return skip("changing the user needs root").unwrap_or_default();
+    }
+    let Some(terminal) = Terminal::open() else { return };
+    let (net, scratch) = (Network::claim(), Scratch::new("top-reader"));
+    let n1 = net.agent("n1", 1).settings(&scratch, r#"{"rpc_users": []}"#).start();
+    // With this capability, the user can start the program in a private folder of root.
+    let user = "setpriv --reuid=64990 --inh-caps=+dac_read_search --ambient-caps=+dac_read_search";
+    terminal.type_line(&format!("{user} {} top -rpc-addr={}", serf().display(), n1.rpc()));
+    terminal.wait_for_texts(&["n1   1 member   1 alive"]);
+    let _n2 = net.agent("n2", 2).join(n1.gossip()).start();
+    terminal.wait_for_texts(&["n1   2 members   2 alive"]);
 }

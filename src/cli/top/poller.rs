@@ -4,7 +4,7 @@
 //! the agent would then wait for responses from this program.
 
 use super::cluster::AgentUpdate;
-use crate::model::{Coordinate, Text};
+use crate::model::{Coordinate, MemberEventKind, Text};
 use crate::rpc::record::MemberInfo;
 use crate::rpc::{Client, ClientConfig, ClientError, Record};
 use std::time::{Duration, Instant};
@@ -62,7 +62,14 @@ struct AgentPoller<'a> {
 
 impl AgentPoller<'_> {
     fn new(mut client: Client, deliver: &Deliver) -> Result<AgentPoller<'_>, ClientError> {
-        client.monitor("info")?;
+        match client.monitor("info") {
+            // A user outside `rpc_users` may not read the log, but may receive member events.
+            Err(ClientError::Server(_)) => {
+                let kinds: Vec<&str> = MemberEventKind::ALL.iter().map(|kind| kind.as_str()).collect();
+                client.stream(&kinds.join(","))?
+            }
+            result => result?,
+        };
         let now = Instant::now();
         Ok(AgentPoller {
             client,
@@ -99,6 +106,7 @@ impl AgentPoller<'_> {
                     }
                     is_open &= (self.deliver)(AgentUpdate::Log(line));
                 }
+                Ok(Some((_, Record::Members(_)))) => self.list_due = self.list_due.min(self.changes_due),
                 Ok(Some(_)) | Err(ClientError::TimedOut(_)) => {}
                 Ok(None) => return Err(ClientError::Closed),
                 Err(error) => return Err(error),
