@@ -77,13 +77,30 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     }
 }
 
-/// Warns about an expression that can match no status, because the empty list would look like a result. The agent
-/// reports an invalid expression.
-fn warn_about_status(status: &Text, console: &mut Console<'_>) {
-    let all = [Status::Alive, Status::Leaving, Status::Left, Status::Failed];
-    let matches_none = |expression: Expression| !all.iter().any(|it| expression.is_match(it.as_str()));
-    if !status.is_empty() && Expression::anchored(status).is_ok_and(matches_none) {
-        console.warn(b"-status matches none of alive, leaving, left and failed");
+/// Warns about a word in the expression that matches no status, because the shorter list would look like a result.
+///
+/// Only alternatives of plain words, with `.*` around them, are checked. The engine for complete expressions would make
+/// `serf-ctl` an eighth larger.
+fn warn_about_status(expression: &str, console: &mut Console<'_>) {
+    let expression = expression.trim_start_matches('^').trim_end_matches('$');
+    let group = expression.strip_prefix('(').and_then(|rest| rest.strip_suffix(')'));
+    let words = group.unwrap_or(expression);
+    if words.is_empty() || words.contains(['(', ')', '[', '{', '\\', '?', '+', '^', '$']) {
+        return;
+    }
+    // Without parentheses, the anchors apply only to the beginning of the first word and the end of the last one.
+    let is_anchored = group.is_some() || !words.contains('|');
+    let statuses = [Status::Alive, Status::Leaving, Status::Left, Status::Failed].map(Status::as_str);
+    let can_match = |word: &str| {
+        let text = word.trim_start_matches(".*").trim_end_matches(".*");
+        let matches =
+            |status: &&str| if is_anchored && text == word { *status == text } else { status.contains(text) };
+        text.contains(['.', '*']) || statuses.iter().any(matches)
+    };
+    if let Some(word) = words.split('|').find(|word| !can_match(word)) {
+        let word = sanitize_message(word);
+        console
+            .warn(format!("'{word}' in -status matches none of alive, leaving, left and failed").as_bytes());
     }
 }
 
