@@ -51,7 +51,7 @@ impl Flags {
         self.all_values(&[flag.spec.name()])
     }
 
-    /// Returns whether the last value of a flag overrides a different one that is not empty.
+    /// Returns whether a flag was given several times with different values. An earlier empty value does not count.
     pub(crate) fn has_conflicting_values(&self, flag: &Flag<Text>) -> bool {
         self.all_values(&[flag.spec.name()])
             .iter()

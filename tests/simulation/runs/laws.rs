@@ -280,7 +280,7 @@ impl Trial {
             is_plain || output.is_none_or(|output| ended.is_some_and(|ended| ended.output == *output)),
             "{name}"
         );
-        // The report has to say so if the result or the output of the script has not arrived.
+        // If the result or the output of the script has not arrived, the report has to mention that.
         let is_complete = ended.is_some_and(|ended| ended.output.is_empty() || output.is_some());
         let is_true = match outcome.result {
             JobResult::Ok if params.check.is_some() && !truth.has_passed_check => false,
