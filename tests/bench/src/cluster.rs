@@ -9,12 +9,12 @@ use std::{fs, io, thread};
 /// Result of a measurement. An error ends the measurement.
 pub type Outcome<T> = Result<T, Box<dyn std::error::Error>>;
 
-/// Timeout of all operations.
+/// Timeout of an operation on one agent.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval between two queries of an agent's state.
 const POLL: Duration = Duration::from_millis(10);
-/// Unit of processor times in `/proc`: hundredths of a second on every architecture.
-const TICKS_PER_SECOND: f64 = 100.0;
+/// Timeout until all agents agree. If HashiCorp's agents miss a join, they may need several syncs, 30 seconds apart.
+const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(240);
 
 /// A program to measure, and additional flags for its agents.
 pub struct Program {
@@ -80,13 +80,16 @@ impl Agent {
         Command::new("kill").args(["-STOP", &self.child.id().to_string()]).status().map(drop)
     }
 
-    /// Returns the processor time of the agent so far, in seconds.
+    /// Returns the processor time of the agent's current threads so far, in seconds.
+    ///
+    /// `schedstat` counts nanoseconds. `stat` counts in steps of 10 ms, which an idle agent uses in half a minute.
     pub fn cpu(&self) -> Outcome<f64> {
-        let stat = fs::read_to_string(format!("/proc/{}/stat", self.child.id()))?;
-        let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
-        let ticks = |at: usize| fields.get(at).and_then(|field| field.parse::<f64>().ok());
-        let (user, system) = ticks(11).zip(ticks(12)).ok_or("no processor time in /proc")?;
-        Ok((user + system) / TICKS_PER_SECOND)
+        let mut nanoseconds = 0.0;
+        for thread in fs::read_dir(format!("/proc/{}/task", self.child.id()))? {
+            let times = fs::read_to_string(thread?.path().join("schedstat"))?;
+            nanoseconds += times.split(' ').next().unwrap_or_default().parse::<f64>()?;
+        }
+        Ok(nanoseconds / 1e9)
     }
 
     /// Returns the resident memory of the agent, in bytes.
@@ -157,8 +160,8 @@ impl Cluster {
                 }
             }
             remaining = unfinished;
-            if start.elapsed() > TIMEOUT {
-                return Err(format!("timeout after {TIMEOUT:?}: {what}").into());
+            if start.elapsed() > AGREEMENT_TIMEOUT {
+                return Err(format!("timeout after {AGREEMENT_TIMEOUT:?}: {what}").into());
             }
             if !remaining.is_empty() {
                 thread::sleep(POLL);

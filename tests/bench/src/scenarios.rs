@@ -209,6 +209,9 @@ fn query(program: &Program, members: usize) -> Outcome<Vec<Figure>> {
 }
 
 /// Returns the time until all other agents list `gone` agents as failed after `end` was called with them.
+///
+/// A single time varies by a second, depending on when the first probe happens to reach the agent. The result is
+/// therefore the mean of several failures in a row, which together remove a tenth of a cluster of 50.
 fn time_to_detect(
     program: &Program,
     members: usize,
@@ -216,11 +219,18 @@ fn time_to_detect(
     end: fn(&mut Agent) -> io::Result<()>,
 ) -> Outcome<f64> {
     let mut cluster = start_and_settle(program, members)?;
-    let ended: Vec<usize> = (members - gone..members).collect();
+    let rounds = (members / 10 / gone).clamp(1, 10);
     let start = Instant::now();
-    cluster.agents[members - gone..].iter_mut().try_for_each(end)?;
-    cluster.wait("all other agents list the failed ones", |count| count("failed") == Some(gone), &ended)?;
-    Ok(start.elapsed().as_secs_f64())
+    for failed in (1..=rounds).map(|round| round * gone) {
+        let ended: Vec<usize> = (members - failed..members).collect();
+        cluster.agents[members - failed..][..gone].iter_mut().try_for_each(end)?;
+        cluster.wait(
+            "all other agents list the failed ones",
+            |count| count("failed") == Some(failed),
+            &ended,
+        )?;
+    }
+    Ok(start.elapsed().as_secs_f64() / rounds as f64)
 }
 
 fn fail(program: &Program, members: usize) -> Outcome<Vec<Figure>> {
