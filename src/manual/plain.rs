@@ -10,22 +10,15 @@ const EXAMPLE_INDENT: usize = 4;
 /// Formats a Markdown text as plain text, without a final line break.
 pub(super) fn render(markdown: &str) -> String {
     let blocks = parse_blocks(markdown);
-    let mut out: Vec<String> = Vec::new();
-    for (i, block) in blocks.iter().enumerate() {
-        if i > 0 && !is_same_list(&blocks[i - 1], block) {
-            out.push(String::new());
-        }
-        out.extend(render_block(block));
-    }
-    out.join("\n")
+    // A blank line separates the blocks, except for the items of one list.
+    let groups = blocks.chunk_by(is_same_list).map(|group| group.iter().flat_map(render_block).collect());
+    let lines = groups.collect::<Vec<Vec<String>>>().join(&String::new());
+    lines.join("\n")
 }
 
 /// Returns whether two blocks are items of the same list.
 fn is_same_list(before: &Block, block: &Block) -> bool {
-    match (before, block) {
-        (Block::Item(before, _), Block::Item(mark, _)) => (before == "*") == (mark == "*"),
-        _ => false,
-    }
+    matches!((before, block), (Block::Item(a, _), Block::Item(b, _)) if (a == "*") == (b == "*"))
 }
 
 fn render_block(block: &Block) -> Vec<String> {

@@ -1,8 +1,7 @@
 //! Formats Markdown as roff with the macros of man(7).
 
 use super::markdown::{Block, parse_blocks};
-use super::text::wrap_words;
-use super::text::{NO_BREAK_SPACE, strip_markup};
+use super::text::{NO_BREAK_SPACE, strip_markup, wrap_words};
 use std::fmt::Write;
 
 /// Maximum length of a line in bytes, not counting an escape sequence that may be prepended to it.
@@ -22,11 +21,9 @@ pub(crate) fn render_sections(markdown: &str) -> String {
             Block::Paragraph(words) => {
                 let _ = writeln!(out, "{}{}", paragraph_macro(&out), wrap_text(&render_inline(&words)));
             }
-            Block::Item(mark, words) if mark == "*" => {
-                let _ = writeln!(out, ".IP \\(bu 2\n{}", wrap_text(&render_inline(&words)));
-            }
             Block::Item(mark, words) => {
-                let _ = writeln!(out, ".IP {mark} 4\n{}", wrap_text(&render_inline(&words)));
+                let (mark, indent) = if mark == "*" { ("\\(bu", 2) } else { (mark.as_str(), 4) };
+                let _ = writeln!(out, ".IP {mark} {indent}\n{}", wrap_text(&render_inline(&words)));
             }
             Block::Example(lines) => {
                 let lines: Vec<String> = lines.iter().map(|line| escape_roff(line)).collect();
@@ -93,7 +90,7 @@ fn escape_roff(text: &str) -> String {
             '`' => out.push_str("\\(ga"),
             '^' => out.push_str("\\(ha"),
             '~' => out.push_str("\\(ti"),
-            NO_BREAK_SPACE => out.push(c),
+            // This includes `NO_BREAK_SPACE`, which `render_inline` replaces afterwards.
             c if c.is_ascii() => out.push(c),
             c => drop(write!(out, "\\[u{:04X}]", u32::from(c))),
         }

@@ -45,24 +45,16 @@ fn max_char_count<'a>(texts: impl Iterator<Item = &'a str>) -> usize {
 }
 
 fn render_as_columns(rows: &[Vec<String>], widths: &[usize]) -> Vec<String> {
-    let mut wrapped: Vec<Vec<String>> = rows.iter().map(|row| render_row(row, widths)).collect();
+    let wrapped: Vec<Vec<String>> = rows.iter().map(|row| render_row(row, widths)).collect();
+    let Some((head, body)) = wrapped.split_first() else { return Vec::new() };
     let rule: Vec<String> = widths.iter().map(|width| "-".repeat(*width)).collect();
+    let rule = rule.join(&" ".repeat(GAP)).trim_end().to_string();
     // If the first cell of a row is empty or wrapped, blank lines show where each row begins.
     let first_lines = |row: &Vec<String>| row.first().map_or(0, |cell| wrap_text(cell, widths[0]).len());
-    let several = wrapped.iter().skip(1).any(|lines| lines.len() > 1);
+    let several = body.iter().any(|lines| lines.len() > 1);
     let apart = several && rows.iter().skip(1).any(|row| first_lines(row) != 1);
-    if let Some(head) = wrapped.first_mut() {
-        head.push(rule.join(&" ".repeat(GAP)).trim_end().to_string());
-    }
-    let separators = wrapped.len().saturating_sub(1);
-    let mut out = Vec::new();
-    for (i, lines) in wrapped.into_iter().enumerate() {
-        out.extend(lines);
-        if apart && i > 0 && i < separators {
-            out.push(String::new());
-        }
-    }
-    out
+    let body = if apart { body.join(&String::new()) } else { body.concat() };
+    [head.clone(), vec![rule], body].concat()
 }
 
 /// Formats a row, with each cell wrapped within its column.

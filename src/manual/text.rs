@@ -29,17 +29,10 @@ pub(super) fn strip_markup(text: &str, quote: bool) -> String {
         let (is_code, closed) = (i % 2 == 1, i + 1 < parts.len());
         match (is_code, closed) {
             (false, _) => out.push_str(&strip_emphasis(part)),
-            (true, false) => {
-                out.push('`');
-                out.push_str(part);
-            }
+            (true, false) => out.extend(["`", part]),
             (true, true) => {
-                let quote = match (part.contains('\''), part.contains('"')) {
-                    _ if !quote || !part.contains(' ') => "",
-                    (_, true) => "",
-                    (true, false) => "\"",
-                    (false, false) => "'",
-                };
+                let mark = if part.contains('\'') { "\"" } else { "'" };
+                let quote = if quote && part.contains(' ') && !part.contains('"') { mark } else { "" };
                 let unbroken = part.chars().count() <= LONGEST_UNBROKEN;
                 let code =
                     if unbroken { part.replace(' ', &NO_BREAK_SPACE.to_string()) } else { part.to_string() };
