@@ -1,9 +1,8 @@
 //! Data about the cluster that `serf top` has received from the agent: members, statistics and recent events.
 
-use super::highlights::{Highlight, SpecialTags};
+use super::highlights::{Highlight, SpecialTags, is_running};
 use super::screen::Style;
-use crate::model::compact;
-use crate::model::{Moment, Status, Tags, Text};
+use crate::model::{Moment, Status, Text, compact};
 use crate::rpc::record::{MemberInfo, Stats};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -66,17 +65,13 @@ impl Peer {
 
     /// Returns the latest estimated round-trip time, if the member is alive or leaving.
     pub(super) fn last_round_trip(&self) -> Option<Duration> {
-        self.trips.back().copied().filter(|_| matches!(self.status(), Status::Alive | Status::Leaving))
+        self.trips.back().copied().filter(|_| is_running(&self.info))
     }
 
     /// Returns whether the member runs HashiCorp's Serf. Returns false for members that have left or failed, because
     /// the agent reports HashiCorp's dialect for all of them.
     pub(super) fn is_hashicorp(&self) -> bool {
-        matches!(self.status(), Status::Alive | Status::Leaving) && self.info.dialect() != MemberInfo::NATIVE
-    }
-
-    pub(super) fn format_tags(&self) -> String {
-        Text::from(Tags(self.info.tags.clone()).to_bytes()).to_string()
+        is_running(&self.info) && self.info.dialect() != MemberInfo::NATIVE
     }
 
     /// Returns each tag as `name=value` with its style if it is highlighted. Highlighted tags come first, so that they
@@ -140,10 +135,8 @@ impl Cluster {
                         Some(old) => (since_now, old.trips),
                         None => (since_now, VecDeque::new()),
                     };
-                    self.peers.insert(
-                        info.name.clone(),
-                        Peer { info, status_age_at: reported_age.or(known_age), trips, highlights },
-                    );
+                    let status_age_at = reported_age.or(known_age);
+                    self.peers.insert(info.name.clone(), Peer { info, status_age_at, trips, highlights });
                 }
             }
             AgentUpdate::Stats(stats) => {

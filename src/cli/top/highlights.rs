@@ -4,8 +4,7 @@
 //! recognised by comparing their values across the cluster. The status page (`status.html`) applies the same rules.
 
 use super::screen::Style;
-use crate::model::compact;
-use crate::model::{CHECK_RESULTS, Role, Status, Text, looks_like_election};
+use crate::model::{CHECK_RESULTS, Role, Status, Text, compact, looks_like_election};
 use crate::rpc::record::MemberInfo;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -108,7 +107,7 @@ impl SpecialTags {
     }
 }
 
-fn is_running(member: &MemberInfo) -> bool {
+pub(super) fn is_running(member: &MemberInfo) -> bool {
     matches!(Status::from_name(&member.status), Some(Status::Alive | Status::Leaving))
 }
 

@@ -3,8 +3,8 @@
 use super::cluster::Cluster;
 use super::screen::{Screen, Style, TerminalCaps};
 use super::table::{Columns, GAP, format_age, format_megabytes, format_rtt, sparkline, status_style};
-use super::view::{Page, View};
-use crate::model::{Moment, Status};
+use super::view::{Page, STATUS_ORDER, View};
+use crate::model::Moment;
 
 /// Number of rows above the members: the cluster, the agent, the summary of checks and elections, and the headings.
 const HEADER_ROWS: usize = 4;
@@ -95,12 +95,8 @@ impl View {
             }
         }
         if is_cut {
-            let text = format!(
-                "Members {} to {} of {}. PageDown and PageUp scroll.",
-                above + 1,
-                above + rows,
-                members.len()
-            );
+            let (first, last, all) = (above + 1, above + rows, members.len());
+            let text = format!("Members {first} to {last} of {all}. PageDown and PageUp scroll.");
             screen.draw_text(HEADER_ROWS + rows, 0, usize::MAX, &text, Style::Notice);
         }
         // Events are drawn from oldest to newest, and old events that do not fit are skipped.
@@ -123,7 +119,7 @@ impl View {
             count => format!("{count} members"),
         };
         let mut counts = vec![(members, Style::Plain)];
-        for status in [Status::Failed, Status::Leaving, Status::Alive, Status::Left] {
+        for status in STATUS_ORDER {
             let count = cluster.peers.values().filter(|peer| peer.status() == status).count();
             if count > 0 {
                 counts.push((format!("{count} {status}"), status_style(status)));
@@ -134,13 +130,8 @@ impl View {
         }
         // A long agent name is truncated, because the member counts matter more.
         let taken: usize = counts.iter().map(|(text, _)| text.len() + 3).sum();
-        let mut at = screen.draw_text(
-            0,
-            0,
-            end.saturating_sub(taken),
-            &cluster.agent_name().to_lossy(),
-            Style::Strong,
-        );
+        let name = cluster.agent_name();
+        let mut at = screen.draw_text(0, 0, end.saturating_sub(taken), &name.to_lossy(), Style::Strong);
         for (text, style) in counts {
             at = screen.draw_text(0, at + 3, end, &text, style);
         }
@@ -222,26 +213,23 @@ fn draw_agent_stats(screen: &mut Screen, cluster: &Cluster, now: Moment) {
     let queued =
         queues.into_iter().fold(cluster.numeric_stat("native", "membership_queue"), u64::saturating_add);
     let is_encrypted = cluster.stat("serf", "encrypted").is_some_and(|text| *text == "true");
-    let mut facts = Vec::from_iter((health > 0).then(|| ("this agent is unhealthy".to_string(), true)));
+    let mut facts = Vec::from_iter((health > 0).then(|| ("this agent is unhealthy".into(), Style::Notice)));
     if queued > MANY_QUEUED {
-        facts.push((format!("{queued} messages queued"), true));
+        facts.push((format!("{queued} messages queued"), Style::Notice));
     }
     if cluster.has_recent_drops(now) {
-        facts.push((format!("{} messages dropped", cluster.dropped_message_count()), true));
+        facts.push((format!("{} messages dropped", cluster.dropped_message_count()), Style::Notice));
     }
-    facts.push(((if is_encrypted { "encrypted" } else { "not encrypted" }).to_string(), false));
+    facts.push(((if is_encrypted { "encrypted" } else { "not encrypted" }).to_string(), Style::Quiet));
     // HashiCorp's agents do not report their memory use.
     if cluster.stat("native", "resident_bytes").is_some() {
+        let memory = format_megabytes(cluster.numeric_stat("native", "resident_bytes"));
         let version = cluster.stat("runtime", "version").cloned().unwrap_or_default();
-        facts.push((
-            format!("{} of memory", format_megabytes(cluster.numeric_stat("native", "resident_bytes"))),
-            false,
-        ));
-        facts.push((format!("Serf {version}"), false));
+        facts.push((format!("{memory} of memory"), Style::Quiet));
+        facts.push((format!("Serf {version}"), Style::Quiet));
     }
     let mut at = 0;
-    for (text, is_notable) in facts {
-        let style = if is_notable { Style::Notice } else { Style::Quiet };
+    for (text, style) in facts {
         at = screen.draw_text(1, at, usize::MAX, &text, style) + 3;
     }
 }

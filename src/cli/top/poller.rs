@@ -4,8 +4,8 @@
 //! the agent would then wait for responses from this program.
 
 use super::cluster::AgentUpdate;
+use super::highlights::is_running;
 use crate::model::{Coordinate, MemberEventKind, Text};
-use crate::rpc::record::MemberInfo;
 use crate::rpc::{Client, ClientConfig, ClientError, Record};
 use std::time::{Duration, Instant};
 
@@ -117,8 +117,7 @@ impl AgentPoller<'_> {
 
     fn poll_members(&mut self) -> Result<bool, ClientError> {
         let members = self.client.members()?;
-        let present = |member: &&MemberInfo| ["alive", "leaving"].contains(&member.status.as_str());
-        self.names = members.iter().filter(present).map(|member| member.name.clone()).collect();
+        self.names = members.iter().filter(|it| is_running(it)).map(|it| it.name.clone()).collect();
         let thousands = u32::try_from(1 + members.len() / 1000).unwrap_or(u32::MAX);
         let now = Instant::now();
         self.list_due = now + LIST_INTERVAL.saturating_mul(thousands);

@@ -2,10 +2,12 @@
 
 use super::cluster::{Cluster, Peer};
 use super::keys::Key;
-use crate::model::compact;
-use crate::model::{Moment, Status, Text};
+use crate::model::{Moment, Status, Tags, Text, compact};
 use std::cmp::Reverse;
 use std::time::Duration;
+
+/// Order of the statuses in the header and in the list of members.
+pub(super) const STATUS_ORDER: [Status; 4] = [Status::Failed, Status::Leaving, Status::Alive, Status::Left];
 
 /// Order of the members.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -78,10 +80,7 @@ impl View {
             (Page::Help, _) => self.page = Page::Members,
             (_, Key::Char('?' | 'h')) => self.page = Page::Help,
             (_, Key::Char(' ' | 'f')) => {
-                self.frozen = match self.frozen {
-                    Some(_) => None,
-                    None => Some(Box::new(self.cluster.clone())),
-                };
+                self.frozen = self.frozen.is_none().then(|| Box::new(self.cluster.clone()));
             }
             (Page::Member, Key::Escape | Key::Enter | Key::Backspace) => self.page = Page::Members,
             (Page::Members, Key::Escape) => {
@@ -130,12 +129,8 @@ impl View {
         match self.order {
             Order::Name => {}
             Order::Status => compact::sort_by_key(&mut members, |peer| {
-                let rank = match peer.status() {
-                    Status::Failed => 0,
-                    Status::Leaving => 1,
-                    Status::Alive => 2,
-                    Status::Left => 3,
-                };
+                let status = peer.status();
+                let rank = STATUS_ORDER.iter().position(|known| *known == status);
                 (rank, peer.highlights.is_empty(), peer.highlights.first().map(|(highlight, _)| *highlight))
             }),
             Order::Since => compact::sort_by_key(&mut members, |peer| {
@@ -160,9 +155,8 @@ fn matches_filter(peer: &Peer, words: &[String]) -> bool {
     if words.is_empty() {
         return true;
     }
-    let info = &peer.info;
-    let shown =
-        format!("{} {} {} {} {}", info.name, info.status, peer.format_tags(), info.addr.0, info.dialect());
+    let (info, tags) = (&peer.info, Tags(peer.info.tags.clone()));
+    let shown = format!("{} {} {tags} {} {}", info.name, info.status, info.addr.0, info.dialect());
     let shown = shown.to_lowercase();
     words.iter().all(|word| shown.contains(word))
 }
