@@ -32,11 +32,9 @@ pub(super) fn choose_address(seeds: &[SocketAddr], interface: Option<&str>) -> R
             let socket = UdpSocket::bind((if seed.is_ipv4() { "0.0.0.0" } else { "::" }, 0)).ok()?;
             socket.connect(seed).and_then(|()| socket.local_addr()).ok()
         };
-        return Ok(seeds
-            .iter()
-            .find_map(source_for)
-            .ok_or(format!("This host has no route to {first}."))?
-            .ip());
+        let source =
+            seeds.iter().find_map(source_for).ok_or(format!("This host has no route to {first}."))?;
+        return Ok(source.ip());
     }
     let host = Host::detect().map_err(|why| format!("Error reading the addresses of this host: {why}"))?;
     let mut usable: Vec<_> = host.addrs.iter().filter(|addr| addr.is_reachable()).collect();
@@ -170,22 +168,15 @@ impl Newcomer {
 
     fn exchange(&self, mut stream: TcpStream) -> io::Result<StreamMessage> {
         let node = NodeName::new(CALL_BACK).map_err(io::Error::other)?;
-        let request = stream::encode(
-            Dialect::Native,
-            &StreamMessage::Ping(Ping { seq_no: 1, node, source: self.source.clone() }),
-        );
-        stream.write_all(
-            &self.envelope.wrap_request(request).map_err(|why| io::Error::other(why.to_string()))?,
-        )?;
+        let ping = StreamMessage::Ping(Ping { seq_no: 1, node, source: self.source.clone() });
+        let request = self.envelope.wrap_request(stream::encode(Dialect::Native, &ping));
+        stream.write_all(&request.map_err(|why| io::Error::other(why.to_string()))?)?;
         let (mut reader, mut received, mut chunk) = (StreamReader::new(None), Vec::new(), [0; 4096]);
         loop {
             let length = stream.read(&mut chunk)?;
             received.extend_from_slice(&chunk[..length]);
-            match self
-                .envelope
-                .read_stream_message(Side::Acceptor, &mut reader, &mut received)
-                .map_err(|why| io::Error::new(ErrorKind::InvalidData, why))?
-            {
+            let message = self.envelope.read_stream_message(Side::Acceptor, &mut reader, &mut received);
+            match message.map_err(|why| io::Error::new(ErrorKind::InvalidData, why))? {
                 Some(response) => return Ok(response),
                 None if length == 0 => return Err(io::Error::other("no response")),
                 None => {}
@@ -226,13 +217,13 @@ impl Newcomer {
         udp.set_read_timeout(Some(POLL_INTERVAL))?;
         let send = || drop(udp.send_to(&ping, seed));
         send();
-        match retry(&send, &mut || matches!(self.receive(&udp), Some(ProbeMessage::Ack(_)))) {
-            true => Ok(()),
-            false => Err(io::Error::other(format!(
-                "This host does not reach {seed} by UDP. {}",
-                self.rule_at(seed, "udp")
-            ))),
+        if retry(&send, &mut || matches!(self.receive(&udp), Some(ProbeMessage::Ack(_)))) {
+            return Ok(());
         }
+        Err(io::Error::other(format!(
+            "This host does not reach {seed} by UDP. {}",
+            self.rule_at(seed, "udp")
+        )))
     }
 
     /// Waits briefly for a ping or an ack.

@@ -290,14 +290,13 @@ fn choose_bind(
             config.bind.port(),
         ),
     };
-    match (network::is_reachable_address(bind.ip()) || given.is_none() && is_unset(config.bind))
-        && bind.port() != 0
-    {
-        true => Ok(bind),
-        false => Err(format!(
-            "{bind} is not an address of this host that others can reach. Pass the right one with -bind."
-        )),
+    let is_reachable = network::is_reachable_address(bind.ip()) || given.is_none() && is_unset(config.bind);
+    if is_reachable && bind.port() != 0 {
+        return Ok(bind);
     }
+    Err(format!(
+        "{bind} is not an address of this host that others can reach. Pass the right one with -bind."
+    ))
 }
 
 fn create_folders() -> io::Result<()> {
