@@ -100,12 +100,9 @@ const fn client_command(spec: &'static CommandSpec, run: CommandFn) -> CliComman
     CliCommand { spec, action: Action::Client(run) }
 }
 
-const COMPLETION: CliCommand =
-    CliCommand { spec: &completion::COMMAND, action: Action::Describe(completion::run) };
-
 /// Client commands, sorted by name. Both programs have them.
 const CLIENT_COMMANDS: &[CliCommand] = &[
-    COMPLETION,
+    CliCommand { spec: &completion::COMMAND, action: Action::Describe(completion::run) },
     client_command(&event::COMMAND, event::run),
     client_command(&force_leave::COMMAND, force_leave::run),
     client_command(&info::COMMAND, info::run),
@@ -200,17 +197,15 @@ fn dispatch_command(program: Program, mut arguments: Vec<OsString>, console: &mu
             program.run_help_command(&words, console)
         }
         (None, None) if wants_help => console.print_line(program.format_command_list()),
+        (None, None) if flags_before == 0 => {
+            console.print_error_line(program.format_command_list());
+            return ExitCode::from(NO_SUCH_COMMAND);
+        }
         (None, name) => {
-            let error = match name {
-                // The name may be the value of a flag, and that may be secret.
-                _ if flags_before > 0 && !wants_help => {
-                    "The command has to come first, and flags after it.".into()
-                }
+            // After flags, the name may be the value of the last one, and that may be secret.
+            let error = match name.filter(|_| flags_before == 0 || wants_help) {
                 Some(name) => program.unknown_command_error(&name.to_string_lossy()),
-                None => {
-                    console.print_error_line(program.format_command_list());
-                    return ExitCode::from(NO_SUCH_COMMAND);
-                }
+                None => "The command has to come first, and flags after it.".into(),
             };
             console.print_error_line(error);
             console.print_error_line(short_usage(program.name, None));

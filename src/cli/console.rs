@@ -80,8 +80,8 @@ impl<'a> Console<'a> {
         let set = |name| std::env::var_os(name).is_some_and(|v| !v.is_empty());
         let dumb = std::env::var_os("TERM").is_some_and(|v| v == "dumb");
         let has_colour = out.is_terminal() && !dumb && !set("NO_COLOR");
-        let [reader, error_reader] =
-            [out.is_terminal(), err.is_terminal()].map(OutputReader::from_is_terminal);
+        let reader_for = |is_terminal| if is_terminal { OutputReader::Person } else { OutputReader::Program };
+        let (reader, error_reader) = (reader_for(out.is_terminal()), reader_for(err.is_terminal()));
         Console { reader, error_reader, has_colour, ..Console::new(out, err) }
     }
 

@@ -91,11 +91,6 @@ pub(super) enum OutputReader {
 }
 
 impl OutputReader {
-    /// Returns `Person` for a terminal and `Program` for anything else.
-    pub(super) fn from_is_terminal(terminal: bool) -> OutputReader {
-        if terminal { OutputReader::Person } else { OutputReader::Program }
-    }
-
     /// Escapes a text that must stay on one line. For a person, control characters are escaped, and invalid UTF-8
     /// becomes U+FFFD.
     pub(super) fn escape(self, text: impl AsRef<[u8]>) -> Vec<u8> {

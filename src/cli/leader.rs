@@ -11,7 +11,7 @@ use crate::model::{
 use crate::rpc::record::{MemberInfo, MembersFilteredCall, Stats};
 use crate::rpc::{Client, ClientError};
 use crate::system::service::{self, DROP_IN_FOLDER};
-use serde::Serialize;
+use serde_json::json;
 use std::collections::BTreeMap;
 use std::fs;
 use std::time::{Duration, Instant};
@@ -60,11 +60,6 @@ AmbientCapabilities=CAP_NET_ADMIN CAP_NET_RAW
 ";
 const BOUNDING_SET: &str = "CapabilityBoundingSet=CAP_NET_ADMIN CAP_NET_RAW\n";
 
-#[derive(Serialize)]
-struct Leader<'a> {
-    leader: &'a str,
-}
-
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
     let (is_self, wait) = (flags.is_enabled(&IS_SELF), flags.duration_value(&WAIT).unwrap_or_default());
     let election = match (flags.rest.as_slice(), flags.is_enabled(&ALLOW_ADDRESSES)) {
@@ -103,7 +98,7 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
                 return if is_local(name, election, &stats) { Ok(()) } else { Err(Failure::Printed) };
             }
             Some(name) => {
-                console.print_json(&Leader { leader: &name.to_lossy() })?;
+                console.print_json(&json!({ "leader": name }))?;
                 return console.print_line(console.reader.escape(name));
             }
             None if is_self && wait.is_zero() && entry("leader").is_some() => return Err(Failure::Printed),
@@ -183,7 +178,7 @@ fn list_elections(client: &mut Client, console: &mut Console<'_>) -> Result<(), 
         let [election, leader] = [election, leader.unwrap_or(&none)].map(|text| console.reader.escape(text));
         console.print_line([election.as_ref(), padding.as_bytes(), leader.as_ref()].concat())?;
     }
-    console.print_json(&serde_json::json!({ "leaders": leaders }))
+    console.print_json(&json!({ "leaders": leaders }))
 }
 
 fn allow_addresses(console: &mut Console<'_>) -> Result<(), Failure> {

@@ -66,13 +66,8 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
         (None, None) => {
             let members = fetch_members(&mut connect(flags)?, &filter)?;
             console.print_json(&json_output(&members))?;
-            let (reader, has_colour) = (console.reader, console.has_colour);
-            console.print_line(format_members(
-                &members,
-                flags.is_enabled(&flags::DETAILED),
-                reader,
-                has_colour,
-            ))
+            let detailed = flags.is_enabled(&flags::DETAILED);
+            console.print_line(format_members(&members, detailed, console.reader, console.has_colour))
         }
     }
 }

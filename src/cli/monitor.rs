@@ -8,10 +8,9 @@ use crate::config::Flags;
 use crate::config::options::{CommandSpec, DefaultValue, Flag, Operands, SettingKind, option};
 use crate::model::{Text, decode_utf8_lossy};
 use crate::rpc::Record;
-use crate::rpc::record::MemberInfo;
+use crate::rpc::record::{MemberInfo, QueryEventRecord, UserEventRecord};
 use serde::Serialize;
 use std::borrow::Cow;
-use std::fmt::Write;
 
 pub(super) const COMMAND: CommandSpec = CommandSpec {
     name: "monitor",
@@ -85,46 +84,34 @@ impl RecordLine<'_> {
     }
 }
 
-/// Formats a log line unchanged, and an event as `Event Info:` followed by one line for each field.
+/// Formats a log line unchanged, and an event as `Event Info:` followed by one line for each field. Strings are quoted,
+/// and control characters in them are escaped.
 ///
 /// HashiCorp's Serf prints the fields in random order and the members in Go's notation. Here the fields are sorted, and
 /// members look like those of `serf members`.
 fn format_record(record: &Record, reader: OutputReader) -> Vec<u8> {
-    let mut out = String::from("Event Info:");
     let mut members = Vec::new();
-    match record {
+    let fields = match record {
         Record::Log(line) => return reader.escape_lines(line),
-        Record::User(e) => {
-            append_field(&mut out, "Coalesce", e.coalesce);
-            append_field(&mut out, "Event", &e.event);
-            append_field(&mut out, "LTime", e.ltime);
-            append_field(&mut out, "Name", &e.name);
-            append_field(&mut out, "Payload", format_args!("{}", go_byte_literal(&e.payload)));
-        }
-        Record::Query(e) => {
-            append_field(&mut out, "Event", &e.event);
-            append_field(&mut out, "ID", e.id);
-            append_field(&mut out, "LTime", e.ltime);
-            append_field(&mut out, "Name", &e.name);
-            append_field(&mut out, "Payload", format_args!("{}", go_byte_literal(&e.payload)));
-        }
+        Record::User(UserEventRecord { coalesce, event, ltime, name, payload }) => format!(
+            "\n\tCoalesce: {coalesce}\n\tEvent: {event:?}\n\tLTime: {ltime}\n\tName: {name:?}\n\tPayload: {}",
+            go_byte_literal(payload)
+        ),
+        Record::Query(QueryEventRecord { event, id, ltime, name, payload }) => format!(
+            "\n\tEvent: {event:?}\n\tID: {id}\n\tLTime: {ltime}\n\tName: {name:?}\n\tPayload: {}",
+            go_byte_literal(payload)
+        ),
         Record::Members(e) => {
-            append_field(&mut out, "Event", &e.event);
-            append_field(&mut out, "Members", e.members.len());
             for member in &e.members {
                 members.extend_from_slice(b"\n\t\t");
                 members.extend_from_slice(reader.member_cells(member).join(&b"  "[..]).trim_ascii_end());
             }
+            format!("\n\tEvent: {:?}\n\tMembers: {}", e.event, e.members.len())
         }
         // Responses arrive only on connections that have sent a query.
-        Record::Answer(_) => {}
-    }
-    [out.into_bytes(), members].concat()
-}
-
-/// Appends a line `name: value`. Strings are quoted, and control characters in them are escaped.
-fn append_field(out: &mut String, name: &str, value: impl std::fmt::Debug) {
-    let _ = write!(out, "\n\t{name}: {value:?}");
+        Record::Answer(_) => String::new(),
+    };
+    [b"Event Info:", fields.as_bytes(), &members].concat()
 }
 
 /// Formats bytes like Go's `%#v`. HashiCorp's Serf prints an empty payload as `<nil>`.
@@ -136,7 +123,7 @@ fn go_byte_literal(bytes: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rpc::record::{MemberEventRecord, QueryEventRecord, UserEventRecord, WireAddr};
+    use crate::rpc::record::{MemberEventRecord, WireAddr};
 
     fn describe(record: &Record) -> String {
         String::from_utf8(super::format_record(record, OutputReader::Program)).unwrap()

@@ -28,10 +28,7 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
         _ => return Err(Failure::Misuse("One or two node names must be specified".into())),
     };
     let mut client = connect(flags)?;
-    let second = match second {
-        Some(second) => second,
-        None => fetch_agent_name(&mut client)?,
-    };
+    let second = second.map_or_else(|| fetch_agent_name(&mut client), Ok)?;
     let distance =
         fetch_coordinate(&mut client, first)?.distance_to(&fetch_coordinate(&mut client, &second)?);
     let ms = distance.as_secs_f64() * 1000.0;

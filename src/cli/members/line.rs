@@ -10,7 +10,6 @@ use crate::model::{Text, decode_utf8_lossy};
 use crate::rpc::Client;
 use crate::rpc::record::{MemberInfo, MembersFilteredCall};
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 
 const FIELDS: &str =
     "{name}, {addr}, {port}, {status}, {tag:NAME}, {tag:NAME|TEXT IF MISSING}; '{{' is a brace";
@@ -126,13 +125,10 @@ impl LineTemplate {
             match piece {
                 Piece::Text(text) => line.extend_from_slice(text),
                 Piece::Name => line.extend_from_slice(member.name.as_bytes()),
-                Piece::Address { before_port } => line.extend_from_slice(
-                    match member.addr.0 {
-                        IpAddr::V6(ip) if *before_port => format!("[{ip}]"),
-                        ip => ip.to_string(),
-                    }
-                    .as_bytes(),
-                ),
+                Piece::Address { before_port: true } if member.addr.0.is_ipv6() => {
+                    line.extend_from_slice(format!("[{}]", member.addr.0).as_bytes());
+                }
+                Piece::Address { .. } => line.extend_from_slice(member.addr.0.to_string().as_bytes()),
                 Piece::Port => line.extend_from_slice(member.port.to_string().as_bytes()),
                 Piece::Status => line.extend_from_slice(member.status.as_bytes()),
                 Piece::Tag { name, if_missing } => {

@@ -45,8 +45,6 @@ pub(super) struct Output<'a> {
     filter: &'a MembersFilteredCall,
     list_format: ListFormat,
     path: &'a Path,
-    head: Option<&'a Path>,
-    tail: Option<&'a Path>,
     command: Option<RunCommand<'a>>,
     /// Last text that was written to a pipe or device. It is kept for comparison, because it cannot be read back.
     streamed: Option<Vec<u8>>,
@@ -70,8 +68,7 @@ impl<'a> Output<'a> {
         flags: &'a Flags,
         filter: &'a MembersFilteredCall,
     ) -> Output<'a> {
-        let file = |flag| flags.text_value(flag).map(|text| Path::new(text.as_os_str()));
-        let (head, tail, path) = (file(&flags::HEAD), file(&flags::TAIL), Path::new(path.as_os_str()));
+        let path = Path::new(path.as_os_str());
         let command = RunCommand::new(flags, Some(path).filter(|path| !is_pipe_or_device(path)));
         if command.is_some() {
             children::reset_inherited_files_and_signals(|_| false);
@@ -81,8 +78,6 @@ impl<'a> Output<'a> {
             filter,
             list_format,
             path,
-            head,
-            tail,
             command,
             streamed: None,
             last_warnings: Default::default(),
@@ -136,6 +131,7 @@ impl<'a> Output<'a> {
     ) -> Result<Infallible, Failure> {
         let mut client = open_event_stream(self.flags)?;
         let connected = Instant::now();
+        let delay = self.flags.duration_value(&flags::DELAY).unwrap_or(CHANGE_WINDOW);
         loop {
             let (next, kept) = match self.write_if_changed(&mut client, Some(connected.elapsed()), console)? {
                 Update::Same => (MAX_REFRESH_INTERVAL, String::new()),
@@ -151,10 +147,7 @@ impl<'a> Output<'a> {
             let retry = self.command.as_ref().and_then(RunCommand::time_until_next_attempt);
             *has_worked = true;
             match client.next_record(Some(retry.map_or(next, |retry| retry.min(next)))) {
-                Ok(Some(_)) => discard_events_for(
-                    &mut client,
-                    self.flags.duration_value(&flags::DELAY).unwrap_or(CHANGE_WINDOW),
-                ),
+                Ok(Some(_)) => discard_events_for(&mut client, delay),
                 Err(ClientError::TimedOut(_)) => {}
                 Ok(None) => {
                     return Err(Failure::Message(
@@ -184,9 +177,9 @@ impl<'a> Output<'a> {
         let (lines, warning) =
             self.list_format.fetch_and_format_members(client, self.filter, console.error_reader)?;
         let is_empty = lines.is_empty() && warning.is_empty();
-        let mut text = read_optional_file(self.head)?;
+        let mut text = read_optional_file(self.flags.text_value(&flags::HEAD))?;
         lines.into_iter().for_each(|line| text.extend([&*line, b"\n"].concat()));
-        text.extend(read_optional_file(self.tail)?);
+        text.extend(read_optional_file(self.flags.text_value(&flags::TAIL))?);
         self.print_if_changed(0, warning, console);
         let before = if is_stream { self.streamed.clone() } else { fs::read(self.path).ok() };
         if before.as_ref() == Some(&text) {
@@ -232,8 +225,8 @@ impl<'a> Output<'a> {
 }
 
 /// Reads the file given with `-head` or `-tail`, and appends a line break if the last line has none.
-fn read_optional_file(path: Option<&Path>) -> Result<Vec<u8>, Failure> {
-    let Some(path) = path else { return Ok(Vec::new()) };
+fn read_optional_file(path: Option<&Text>) -> Result<Vec<u8>, Failure> {
+    let Some(path) = path.map(|path| Path::new(path.as_os_str())) else { return Ok(Vec::new()) };
     let mut text = fs::read(path)
         .map_err(|e| Failure::with_context(&format!("Error reading '{}'", path.display()), e))?;
     if text.last().is_some_and(|last| *last != b'\n') {

@@ -5,8 +5,7 @@
 
 use crate::cli::console::{Console, Failure};
 use crate::cli::format::{OutputFormat, OutputReader, escape_unsafe_chars};
-use crate::model::compact;
-use crate::model::{JobOutcome, JobResult, Text, decode_utf8_lossy};
+use crate::model::{JobOutcome, JobResult, Text, compact, decode_utf8_lossy};
 use crate::rpc::record::{RunCall, RunRecord};
 use serde::Serialize;
 use std::borrow::Cow;
