@@ -54,7 +54,8 @@ pub(crate) struct StreamOptions {
 /// TCP connection with its receive and send buffers.
 #[derive(Debug)]
 pub(crate) struct Stream {
-    socket: TcpStream,
+    /// Socket, which `serf-sync` registers with its poll.
+    pub(crate) socket: TcpStream,
     options: StreamOptions,
     reader: stream::StreamReader,
     /// Dialect of sent messages. A reply has the dialect of the request.
@@ -127,11 +128,6 @@ impl Stream {
         let socket = TcpStream::connect(to.addr)?;
         let stream = Stream::from_accepted(socket, to.addr, (now, deadline), options);
         Ok(Stream { connected: false, reads_from: Side::Acceptor, outbox, ..stream })
-    }
-
-    /// Returns the socket, so that it can be registered with a poll.
-    pub(crate) fn socket(&mut self) -> &mut TcpStream {
-        &mut self.socket
     }
 
     /// Queues a reply to the side that opened the stream. [`Stream::send_and_receive`] sends it.

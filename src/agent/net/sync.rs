@@ -131,9 +131,7 @@ impl Actor for SyncActor {
             self.accept_connections();
             // Each running delta sync processes only a limited number of members per iteration, so that neither the
             // membership table nor this thread is blocked for long.
-            self.run_protocol_read_only(|protocol, members, rng, effects| {
-                protocol.process_sessions(members, rng, effects)
-            });
+            self.run_protocol_read_only(StreamProtocol::process_sessions);
             self.close_expired_streams();
             self.enforce_buffer_limits();
             let now = self.shared.now();
@@ -305,22 +303,17 @@ impl SyncActor {
     fn send_delta_message(&mut self, session_id: DeltaSessionId, message: DeltaMessage, last: bool) {
         let Some(token) = self.session_token(session_id) else { return };
         let now = self.shared.now();
-        let Some((stream, state)) = self.streams.get_mut(&token) else { return };
-        if last {
-            *state = StreamState::SendingReply;
-            self.outbound_sessions.retain(|_, other| *other != token);
-        }
+        let Some((stream, _)) = self.streams.get_mut(&token) else { return };
         stream.extend_deadline(now + MESSAGE_TIMEOUT);
-        let mut sent = stream.queue_reply(StreamMessage::Delta(message), now);
-        if !last {
-            // Only send here, and leave reading the peer's next message to the main loop. Handling that message here
-            // would recurse into this function, and a long, fast exchange could overflow the stack.
-            sent = sent.and_then(|()| stream.flush(now));
+        if last {
+            self.outbound_sessions.retain(|_, other| *other != token);
+            return self.send_reply(token, StreamMessage::Delta(message));
         }
-        match sent {
-            Ok(()) if last => self.handle_ready_stream(token),
-            Ok(()) => {}
-            Err(e) => self.abort_stream(token, &e.into()),
+        // Only send here, and leave reading the peer's next message to the main loop. Handling that message here would
+        // recurse into this function, and a long, fast exchange could overflow the stack.
+        let queued = stream.queue_reply(StreamMessage::Delta(message), now);
+        if let Err(e) = queued.and_then(|()| stream.flush(now)) {
+            self.abort_stream(token, &e.into());
         }
     }
 
@@ -453,7 +446,7 @@ impl SyncActor {
         let token = Token(self.next_token);
         self.next_token += 1;
         let interest = Interest::READABLE | Interest::WRITABLE;
-        if let Err(e) = self.poll.registry().register(stream.socket(), token, interest) {
+        if let Err(e) = self.poll.registry().register(&mut stream.socket, token, interest) {
             self.report_stream_failure(state, stream.peer, &e.into());
             return None;
         }
@@ -469,31 +462,30 @@ impl SyncActor {
     fn send_and_receive(&mut self, token: Token) {
         let now = self.shared.now();
         let Some((stream, state)) = self.streams.get_mut(&token) else { return };
-        let is_outbound = match state {
-            StreamState::PreparingReply => return,
+        match state {
+            StreamState::PreparingReply => {}
             StreamState::SendingReply => {
                 if stream.flush(now).is_err() || stream.is_flushed() {
                     self.close_stream(token);
                 }
-                return;
             }
-            StreamState::AwaitingRequest | StreamState::DeltaSync => false,
-            StreamState::Outbound(_) => true,
-        };
-        match (stream.send_and_receive(now), is_outbound) {
-            (Ok(None), _) => {}
-            (Ok(Some(message)), false) => self.handle_request(token, message),
-            (Ok(Some(message)), true) => self.handle_reply(token, message),
-            (Err(why), is_outbound) => self.handle_broken_stream(token, &why, is_outbound),
+            StreamState::AwaitingRequest | StreamState::DeltaSync | StreamState::Outbound(_) => {
+                match stream.send_and_receive(now) {
+                    Ok(None) => {}
+                    Ok(Some(message)) if state.is_inbound() => self.handle_request(token, message),
+                    Ok(Some(message)) => self.handle_reply(token, message),
+                    Err(why) => self.handle_broken_stream(token, &why),
+                }
+            }
         }
     }
 
     /// Handles an error on a stream: counts invalid data and reports it to the other side.
-    fn handle_broken_stream(&mut self, token: Token, why: &StreamFailure, is_outbound: bool) {
+    fn handle_broken_stream(&mut self, token: Token, why: &StreamFailure) {
         let now = self.shared.now();
-        if let (StreamFailure::Unreadable(e), Some((stream, _))) = (why, self.streams.get_mut(&token)) {
+        if let (StreamFailure::Unreadable(e), Some((stream, state))) = (why, self.streams.get_mut(&token)) {
             rejected_packets::count_rejected(e);
-            if !is_outbound {
+            if state.is_inbound() {
                 // Send the reason to the other side, so that the error appears in its log as well. The usual cause is a
                 // different encryption key or label.
                 if let Some(permit) =
@@ -520,7 +512,7 @@ impl SyncActor {
             }
         }
         // Deregistering fails only for a socket that is not registered.
-        let _ = self.poll.registry().deregister(stream.socket());
+        let _ = self.poll.registry().deregister(&mut stream.socket);
         stream.shut_down();
         Some((stream, state))
     }

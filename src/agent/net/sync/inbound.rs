@@ -32,11 +32,10 @@ impl SyncActor {
     /// Returns the time at which the next connection can be accepted. If all inbound streams are in use, this is the
     /// time at which one of them may be closed.
     pub(super) fn next_accept_deadline(&self) -> Moment {
-        match self.next_stream_to_evict() {
-            _ if self.inbound_streams().count() < MAX_INBOUND => self.acceptor.deadline,
-            Some((at, _)) => self.acceptor.deadline.max(at),
-            None => Moment::NEVER,
+        if !self.is_inbound_limit_reached() {
+            return self.acceptor.deadline;
         }
+        self.next_stream_to_evict().map_or(Moment::NEVER, |(at, _)| self.acceptor.deadline.max(at))
     }
 
     /// Replaces the listener, after the agent has changed its address.
@@ -68,14 +67,13 @@ impl SyncActor {
         }
     }
 
-    fn inbound_streams(&self) -> impl Iterator<Item = (Token, &Stream, &StreamState)> {
-        let all = self.streams.iter().map(|(token, (stream, state))| (*token, stream, state));
-        all.filter(|(_, _, state)| state.is_inbound())
+    fn is_inbound_limit_reached(&self) -> bool {
+        self.streams.values().filter(|(_, state)| state.is_inbound()).count() >= MAX_INBOUND
     }
 
     /// If the limit of inbound streams has been reached, closes the stream whose eviction timeout expires first.
     fn evict_stream_if_full(&mut self) {
-        if self.inbound_streams().count() >= MAX_INBOUND
+        if self.is_inbound_limit_reached()
             && let Some((_, token)) = self.next_stream_to_evict()
         {
             counters::STREAMS_REFUSED.inc();
@@ -86,7 +84,7 @@ impl SyncActor {
     /// Returns the inbound stream that may be closed first, and the time from which it may be closed. Streams that are
     /// waiting for this agent's reply are not considered.
     fn next_stream_to_evict(&self) -> Option<(Moment, Token)> {
-        let closable_from = |token: Token, stream: &Stream, state: &StreamState| {
+        let closable_from = |(&token, (stream, state)): (&Token, &(Stream, StreamState))| {
             let timeout = match state {
                 StreamState::PreparingReply | StreamState::Outbound(_) => return None,
                 StreamState::DeltaSync if self.stream_protocol.is_processing(StreamId(token.0)) => {
@@ -96,10 +94,8 @@ impl SyncActor {
                 StreamState::AwaitingRequest => FIRST_MESSAGE_TIMEOUT,
                 StreamState::DeltaSync | StreamState::SendingReply => IDLE_TIMEOUT,
             };
-            Some((stream.idle_since() + timeout).min(stream.since + MAX_INBOUND_DURATION))
+            Some(((stream.idle_since() + timeout).min(stream.since + MAX_INBOUND_DURATION), token))
         };
-        self.inbound_streams()
-            .filter_map(|(token, stream, state)| Some((closable_from(token, stream, state)?, token)))
-            .min()
+        self.streams.iter().filter_map(closable_from).min()
     }
 }

@@ -31,9 +31,8 @@ impl SyncActor {
     /// Returns the time at which the next stream expires or is considered stalled.
     pub(super) fn next_stream_deadline(&self) -> Moment {
         let blocked = self.has_blocked_syncs();
-        let due = |(stream, _): &(Stream, StreamState)| match stream.send_buffer_usage() {
-            (1.., since) if blocked => stream.deadline.min(since + STALL_TIMEOUT),
-            _ => stream.deadline,
+        let due = |(stream, _): &(Stream, StreamState)| {
+            if blocked { stream.deadline.min(stall_deadline(stream)) } else { stream.deadline }
         };
         self.streams.values().map(due).min().unwrap_or(Moment::NEVER)
     }
@@ -112,17 +111,19 @@ impl SyncActor {
     /// Closes one stream whose peer has stopped reading, if syncs are waiting for memory.
     pub(super) fn close_stalled_stream(&mut self) {
         let now = self.shared.now();
-        if self.has_blocked_syncs() {
-            let is_stalled = |stream: &Stream| matches!(stream.send_buffer_usage(), (1.., since) if since + STALL_TIMEOUT <= now);
-            let stalled = self.streams.iter().find(|(_, (s, _))| is_stalled(s)).map(|(token, _)| *token);
-            if let Some(token) = stalled {
-                self.close_to_free_memory(
-                    token,
-                    &StreamFailure::Broken("it does not read, and others wait".into()),
-                );
-            }
+        if self.has_blocked_syncs()
+            && let Some((&token, _)) = self.streams.iter().find(|(_, (s, _))| stall_deadline(s) <= now)
+        {
+            let why = StreamFailure::Broken("it does not read, and others wait".into());
+            self.close_to_free_memory(token, &why);
         }
     }
+}
+
+/// Returns the time from which a stream counts as stalled, or [`Moment::NEVER`] if it has nothing to send.
+fn stall_deadline(stream: &Stream) -> Moment {
+    let (bytes, sent_at) = stream.send_buffer_usage();
+    if bytes > 0 { sent_at + STALL_TIMEOUT } else { Moment::NEVER }
 }
 
 #[derive(Clone, Copy, Debug)]
