@@ -11,6 +11,7 @@ use crate::telemetry::{RateLimit, counters};
 use crate::wire::datagram::MAX_DATAGRAM;
 use crate::wire::envelope::Envelope;
 use crate::wire::{Dialect, EncodedMessage, MessageSelection, WireError, for_each_encoded_message};
+use log::Level;
 use mio::net::UdpSocket;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::io;
@@ -48,8 +49,11 @@ impl DatagramSender {
         *self.socket.write().unwrap_or_else(PoisonError::into_inner) = socket;
     }
 
-    pub(crate) fn send(&self, datagram: &Datagram) -> io::Result<()> {
-        self.send_to(datagram.to, &datagram.bytes)
+    /// Sends packed datagrams. Errors are counted but not returned, because lost messages are sent again.
+    pub(crate) fn send_all(&self, datagrams: &[Datagram]) {
+        for datagram in datagrams {
+            let _ = self.send_to(datagram.to, &datagram.bytes);
+        }
     }
 
     /// Packs messages into a datagram and sends it. Fills the remaining space with `broadcasts`.
@@ -136,15 +140,8 @@ impl DatagramReceiver {
         required_dialect: Option<Dialect>,
         clock: Clock,
     ) -> Self {
-        let buffer = vec![0; MAX_DATAGRAM];
-        DatagramReceiver {
-            socket,
-            envelope,
-            required_dialect,
-            warning_limit: rejected_packets::new_warning_limit(),
-            clock,
-            buffer,
-        }
+        let (warning_limit, buffer) = (rejected_packets::new_warning_limit(), vec![0; MAX_DATAGRAM]);
+        DatagramReceiver { socket, envelope, required_dialect, warning_limit, clock, buffer }
     }
 
     /// Receives one datagram, if there is one, and decodes the messages that match `selection`. Calls `handle` with the
@@ -201,8 +198,15 @@ impl DatagramReceiver {
         packet
     }
 
+    /// Counts a rejected datagram and logs it, unless there have been too many from the same address recently.
     fn report_invalid_datagram(&mut self, from: SocketAddr, why: &WireError) {
-        rejected_packets::reject_datagram(&mut self.warning_limit, from, why, self.clock.now());
+        rejected_packets::count_rejected(why);
+        let cause = rejected_packets::cause_name(why);
+        if let Some(permit) = self.warning_limit.allow(from.ip(), cause, self.clock.now()) {
+            let level = if why.indicates_other_cluster() { Level::Warn } else { Level::Debug };
+            let hint = why.operator_hint();
+            log::log!(target: "memberlist", level, "Ignoring a datagram from {from}: {why}{hint}{permit}");
+        }
     }
 }
 

@@ -63,11 +63,7 @@ impl GossipActor {
             }
             datagrams
         };
-        for datagram in &datagrams {
-            // Lost datagrams are harmless, because gossip sends each broadcast several times. `DatagramSender` counts
-            // the error.
-            let _ = self.shared.sender.send(datagram);
-        }
+        self.shared.sender.send_all(&datagrams);
         for notify_id in self.gossip.queue.take_finished() {
             self.shared.channels.report_broadcast_finished(notify_id);
         }

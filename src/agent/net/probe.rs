@@ -79,7 +79,7 @@ impl Actor for ProbeActor {
         let mut readable = true;
         let mut watchdog_at = if self.watchdog.is_some() { Moment::ZERO } else { Moment::NEVER };
         loop {
-            let is_busy = readable || self.has_backlog() || !self.messages.is_empty();
+            let is_busy = readable || !self.backlog.is_empty() || !self.messages.is_empty();
             let deadline =
                 self.datagram_protocol.schedule_tick(&self.shared.table.read().members, self.shared.now());
             let deadline = deadline.min(watchdog_at);
@@ -103,7 +103,7 @@ impl Actor for ProbeActor {
             if stopping {
                 return;
             }
-            if self.has_backlog() {
+            if !self.backlog.is_empty() {
                 let packets = self.next_backlog_batch();
                 self.process_batch(packets, Vec::new());
             }
@@ -143,7 +143,7 @@ impl ProbeActor {
             if probes >= MAX_BATCH_MESSAGES {
                 return true;
             }
-            let is_limited = is_batch_full(packets, bytes) || self.has_backlog();
+            let is_limited = is_batch_full(packets, bytes) || !self.backlog.is_empty();
             let selection = if is_limited { MessageSelection::Probes } else { MessageSelection::Whole };
             let (backlog, disseminator) = (&mut self.backlog, &self.datagram_protocol.disseminator);
             let may_be_more =
@@ -162,11 +162,6 @@ impl ProbeActor {
             }
         }
         true
-    }
-
-    /// Returns whether received messages are waiting to be processed.
-    fn has_backlog(&self) -> bool {
-        !self.backlog.is_empty()
     }
 
     /// Takes datagrams from the backlog and decodes them, until the batch is full.
@@ -214,10 +209,8 @@ impl ProbeActor {
             }
             self.execute_output(output);
         }
-        self.shared
-            .gauges
-            .unconfirmed
-            .store(self.datagram_protocol.disseminator.num_unconfirmed(), Ordering::Relaxed);
+        let unconfirmed = self.datagram_protocol.disseminator.num_unconfirmed();
+        self.shared.gauges.unconfirmed.store(unconfirmed, Ordering::Relaxed);
     }
 
     #[deny(unused_variables)]
@@ -235,10 +228,7 @@ impl ProbeActor {
         if elections_changed {
             (self.on_election_results)();
         }
-        for datagram in &datagrams {
-            // Errors are ignored, because `DatagramSender` counts them and lost messages are sent again.
-            let _ = shared.sender.send(datagram);
-        }
+        shared.sender.send_all(&datagrams);
         shared.send_event_inputs(event_inputs);
         let count = gossip.len();
         if count > 0

@@ -1,10 +1,8 @@
-//! Counts rejected packets by cause, and logs them at a limited rate.
+//! Counts rejected packets by cause, and limits the rate of log messages about them.
 
-use crate::model::Moment;
 use crate::telemetry::{RateLimit, counters};
 use crate::wire::WireError;
-use log::Level;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::time::Duration;
 
 /// Maximum number of log messages per sender address and cause in each [`WARNING_INTERVAL`].
@@ -14,21 +12,6 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(crate) fn new_warning_limit() -> RateLimit<IpAddr> {
     RateLimit::new(MAX_WARNINGS, WARNING_INTERVAL)
-}
-
-/// Counts a rejected datagram and logs it, unless there have been too many from the same address recently.
-pub(crate) fn reject_datagram(
-    warning_limit: &mut RateLimit<IpAddr>,
-    from: SocketAddr,
-    why: &WireError,
-    now: Moment,
-) {
-    count_rejected(why);
-    if let Some(permit) = warning_limit.allow(from.ip(), cause_name(why), now) {
-        let level = if why.indicates_other_cluster() { Level::Warn } else { Level::Debug };
-        let hint = why.operator_hint();
-        log::log!(target: "memberlist", level, "Ignoring a datagram from {from}: {why}{hint}{permit}");
-    }
 }
 
 /// Counts a rejected packet by its cause.
