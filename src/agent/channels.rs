@@ -87,11 +87,6 @@ pub(crate) struct JoinRequest {
 }
 
 impl JoinRequest {
-    /// Creates a request to join through `addrs`. `reply` is called once with the result.
-    pub(crate) fn new(addrs: Vec<String>, replay: bool, reply: JoinReply) -> Self {
-        JoinRequest { addrs, replay, reply: Some(reply) }
-    }
-
     pub(crate) fn report_result(mut self, result: JoinResult) {
         if let Some(reply) = self.reply.take() {
             reply(result);
@@ -239,8 +234,10 @@ impl Channels {
         }
     }
 
-    /// Passes a join request to `serf-sync`. If the channel is full, the join fails.
-    pub(crate) fn send_join(&self, request: JoinRequest) {
+    /// Asks `serf-sync` to join through `addrs`. `reply` is called once with the result. If the channel is full, the
+    /// join fails.
+    pub(crate) fn send_join(&self, addrs: Vec<String>, replay: bool, reply: JoinReply) {
+        let request = JoinRequest { addrs, replay, reply: Some(reply) };
         if let Err(ToSync::Join(request)) = self.sync.send(ToSync::Join(request)) {
             request.report_result(Err(JoinError::TooMany));
         }

@@ -1,6 +1,6 @@
 //! The handle through which the daemon and the public API access a running member.
 
-use super::channels::{JoinRequest, JoinResult, ToEvents, ToLifecycle};
+use super::channels::{JoinResult, ToEvents, ToLifecycle};
 use super::hooks::Requester;
 use super::shared_state::{SharedGauges, SharedState};
 use crate::election::SharedElections;
@@ -114,7 +114,7 @@ impl Handle {
         replay: bool,
         report: impl FnOnce(JoinResult) + Send + 'static,
     ) {
-        self.0.channels.send_join(JoinRequest::new(addrs, replay, Box::new(report)));
+        self.0.channels.send_join(addrs, replay, Box::new(report));
     }
 
     /// Starts the attempts to join the addresses of `retry_join`, if there are any.

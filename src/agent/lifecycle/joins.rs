@@ -1,7 +1,7 @@
 //! Joins that the member starts by itself: the attempts of `retry_join`, and joins of members from the snapshot.
 
 use super::LifecycleActor;
-use crate::agent::channels::{JoinRequest, JoinResult, ToLifecycle};
+use crate::agent::channels::{JoinResult, ToLifecycle};
 use crate::agent::hooks::EndReason;
 use crate::membership::{RetryJoin, SeedOrigin};
 use crate::model::format_duration;
@@ -66,6 +66,6 @@ impl LifecycleActor {
     fn start_join(&self, addrs: Vec<String>, replay: bool, report: fn(JoinResult) -> ToLifecycle) {
         let mailbox = self.shared.channels.lifecycle.clone();
         let reply = Box::new(move |result| mailbox.force_send(report(result)));
-        self.shared.channels.send_join(JoinRequest::new(addrs, replay, reply));
+        self.shared.channels.send_join(addrs, replay, reply);
     }
 }

@@ -46,10 +46,8 @@ impl LifecycleActor {
         let Some(watch) = &mut self.address else { return Ok(()) };
         let before = watch.endpoints().clone();
         // Keep the current port, even if it was originally assigned by the system.
-        let mut endpoints = addresses::find_endpoints(
-            &self.config,
-            SocketAddr::new(self.config.bind.ip(), before.bind.port()),
-        )?;
+        let bind = SocketAddr::new(self.config.bind.ip(), before.bind.port());
+        let mut endpoints = addresses::find_endpoints(&self.config, bind)?;
         let shared = &self.shared;
         if endpoints.bind != before.bind {
             let (tcp, udp) = addresses::bind_sockets(&mut endpoints)?;
@@ -67,11 +65,10 @@ impl LifecycleActor {
         }
         shared.change_members(|members, now, effects| members.change_advertise_addr(to, now, effects));
         // Restarts multicast DNS, if it is enabled, to announce the new address.
-        let mdns = &mut self.mdns;
-        if let Some(mut before) = mdns.take() {
+        if let Some(mut before) = self.mdns.take() {
             before.stop();
             match mdns::start_discovery(&self.config, to, shared, panic_callback(&self.on_end)) {
-                Ok(thread) => *mdns = thread,
+                Ok(thread) => self.mdns = thread,
                 Err(why) => log::error!(target: "agent", "Error starting mDNS listener: {why}"),
             }
         }

@@ -9,7 +9,7 @@ mod group;
 mod message;
 mod peers;
 
-use crate::agent::channels::{JoinRequest, JoinResult};
+use crate::agent::channels::JoinResult;
 use crate::agent::shared_state::SharedState;
 use crate::config::AgentConfig;
 use crate::model::Moment;
@@ -76,7 +76,7 @@ pub(crate) fn start_discovery(
         peers: Peers::new(addr),
         next_query: Moment::NEVER,
         next_announcement: Moment::NEVER,
-        last_announcement: None,
+        earliest_announcement: Moment::ZERO,
         ip: addr.ip(),
         interface,
         replay: config.replay_on_join,
@@ -93,7 +93,8 @@ struct MdnsActor {
     peers: Peers,
     next_query: Moment,
     next_announcement: Moment,
-    last_announcement: Option<Moment>,
+    /// Earliest time of the next announcement, according to [`MIN_ANNOUNCEMENT_INTERVAL`].
+    earliest_announcement: Moment,
     /// Address that is announced.
     ip: IpAddr,
     /// Interface to use, or `None` for all suitable interfaces.
@@ -149,14 +150,14 @@ impl MdnsActor {
 
     /// Schedules the next announcement, as soon as [`MIN_ANNOUNCEMENT_INTERVAL`] has passed since the last one.
     fn schedule_announcement(&mut self) {
-        let earliest = self.last_announcement.map_or(Moment::ZERO, |last| last + MIN_ANNOUNCEMENT_INTERVAL);
-        self.next_announcement = earliest.max(self.shared.now());
+        self.next_announcement = self.earliest_announcement.max(self.shared.now());
     }
 
     fn send_announcement(&mut self, now: Moment) {
         let announcement = self.instance.encode_announcement();
         self.groups.iter().for_each(|group| group.send_announcement(&announcement));
-        (self.last_announcement, self.next_announcement) = (Some(now), Moment::NEVER);
+        self.earliest_announcement = now + MIN_ANNOUNCEMENT_INTERVAL;
+        self.next_announcement = Moment::NEVER;
     }
 
     /// Receives and processes messages of other hosts. Returns whether more may be available.
@@ -169,10 +170,9 @@ impl MdnsActor {
             let Ok(message) = Packet::parse(buffer.get(..len).unwrap_or_default()) else { continue };
             let now = self.shared.now();
             if message.has_flags(PacketFlag::RESPONSE) {
-                self.instance
-                    .announced_addresses(&message)
-                    .into_iter()
-                    .for_each(|addr| self.peers.add(addr, now));
+                for addr in self.instance.announced_addresses(&message) {
+                    self.peers.add(addr, now);
+                }
             } else if self.instance.has_new_answers(&message) {
                 match group.is_in_own_network(sender.ip()).filter(|_| sender.port() != group::PORT) {
                     Some(true) => {
@@ -194,18 +194,14 @@ impl MdnsActor {
         if batch.is_empty() {
             return;
         }
-        log::info!(target: "agent.mdns", "Discovered {} peers, joining: {}", batch.len(), format_addrs(&batch));
-        let addrs = batch.iter().map(SocketAddr::to_string).collect();
+        let addrs: Vec<String> = batch.iter().map(SocketAddr::to_string).collect();
+        log::info!(target: "agent.mdns", "Discovered {} peers, joining: {}", addrs.len(), addrs.join(", "));
         let reply = Box::new(|result: JoinResult| match result {
             Ok(n) => log::info!(target: "agent.mdns", "Joined {n} hosts"),
             Err(why) => log::error!(target: "agent.mdns", "Failed to join: {why}"),
         });
-        self.shared.channels.send_join(JoinRequest::new(addrs, self.replay, reply));
+        self.shared.channels.send_join(addrs, self.replay, reply);
     }
-}
-
-fn format_addrs(addrs: &[SocketAddr]) -> String {
-    addrs.iter().map(SocketAddr::to_string).collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]

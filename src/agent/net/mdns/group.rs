@@ -95,15 +95,15 @@ impl Group {
     /// Sends a query on all joined interfaces.
     pub(super) fn send_query(&self, query: &[u8]) {
         for interface in &self.joined {
-            Self::send_on_interface(&self.socket, self.addr, query, interface);
-            Self::send_on_interface(&self.ephemeral_socket, self.addr, query, interface);
+            self.send_on_interface(&self.socket, query, interface);
+            self.send_on_interface(&self.ephemeral_socket, query, interface);
         }
     }
 
     /// Sends an announcement on the interfaces whose network contains this agent's address.
     pub(super) fn send_announcement(&self, message: &[u8]) {
         let home = self.joined.iter().filter(|interface| interface.is_own_network);
-        home.for_each(|interface| Self::send_on_interface(&self.socket, self.addr, message, interface));
+        home.for_each(|interface| self.send_on_interface(&self.socket, message, interface));
     }
 
     pub(super) fn send_unicast_reply(&self, message: &[u8], to: SocketAddr) {
@@ -120,17 +120,13 @@ impl Group {
         networks().next().map(|_| networks().any(|network| network_contains(network, client)))
     }
 
-    fn send_on_interface(
-        socket: &UdpSocket,
-        to: SocketAddr,
-        message: &[u8],
-        Interface { index, ip, .. }: &Interface,
-    ) {
+    fn send_on_interface(&self, socket: &UdpSocket, message: &[u8], interface: &Interface) {
+        let Interface { index, ip, .. } = interface;
         let chosen = match ip {
             IpAddr::V4(ip) => sockopt::set_ip_multicast_if_with_ifindex(socket, &GROUP_V4, ip, *index),
             IpAddr::V6(_) => sockopt::set_ipv6_multicast_if(socket, *index),
         };
-        let sent = chosen.map_err(io::Error::from).and_then(|()| socket.send_to(message, to));
+        let sent = chosen.map_err(io::Error::from).and_then(|()| socket.send_to(message, self.addr));
         if let Err(why) = sent {
             log::debug!(target: "agent.mdns", "cannot send from {ip}: {why}");
         }

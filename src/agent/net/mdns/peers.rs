@@ -1,7 +1,6 @@
 //! Decides which of the announced agents are joined, and when. Does no I/O.
 
-use crate::model::compact;
-use crate::model::{Moment, is_unicast};
+use crate::model::{Moment, compact, is_unicast};
 use crate::telemetry::counters;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -37,10 +36,7 @@ impl Peers {
     }
 
     pub(super) fn add(&mut self, addr: SocketAddr, now: Moment) {
-        if addr == self.me || addr.port() == 0 || !is_unicast(addr.ip()) {
-            return;
-        }
-        if self.known.contains_key(&addr) {
+        if addr == self.me || addr.port() == 0 || !is_unicast(addr.ip()) || self.known.contains_key(&addr) {
             return;
         }
         if self.known.len() >= MAX_PEERS {
@@ -71,19 +67,14 @@ impl Peers {
         let mut due: Vec<_> = self.known.iter_mut().filter(|(_, at)| **at <= now).collect();
         // Begin with the addresses that have waited longest, because not all may fit into one retry interval.
         compact::sort_by_key(&mut due, |(_, at)| **at);
-        let batch: Vec<SocketAddr> = due
-            .into_iter()
-            .take(MAX_BATCH)
-            .map(|(addr, at)| {
-                *at = now + JOIN_RETRY_INTERVAL;
-                *addr
-            })
-            .collect();
-        if !batch.is_empty() {
+        let mut batch = Vec::new();
+        for (addr, at) in due.into_iter().take(MAX_BATCH) {
+            *at = now + JOIN_RETRY_INTERVAL;
             self.not_before = now + MIN_JOIN_INTERVAL;
+            batch.push(*addr);
         }
         let soonest = self.known.values().copied().min().unwrap_or(Moment::NEVER);
-        self.next = if soonest == Moment::NEVER { soonest } else { soonest.max(now + MIN_JOIN_INTERVAL) };
+        self.next = soonest.max(now + MIN_JOIN_INTERVAL);
         batch
     }
 }
