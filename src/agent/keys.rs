@@ -22,35 +22,33 @@ impl KeyringStore {
     /// Loads the configured keys. Returns `None` if encryption is disabled. `warn` receives warnings about the
     /// permissions of the keyring file.
     pub(crate) fn load(source: &KeySource, mut warn: impl FnMut(String)) -> io::Result<Option<KeyringStore>> {
-        match source {
-            KeySource::None => Ok(None),
+        let path = match source {
+            KeySource::None => return Ok(None),
             KeySource::Key(ring) => {
-                Ok(Some(KeyringStore { ring: SharedKeyring::new(ring.clone()), file: None }))
+                return Ok(Some(KeyringStore { ring: SharedKeyring::new(ring.clone()), file: None }));
             }
-            KeySource::File(path) => {
-                let file = TextFile::read(path, FileKind::Keyring, false).map_err(io::Error::other)?;
-                if file.group_and_other_mode() != 0 {
-                    let path = path.display();
-                    warn(format!(
-                        "Others than its owner may use keyring file {path}; make the agent's user its owner, then run \
-                         'chmod 600 {path}'"
-                    ));
-                }
-                if file.is_regular_file() && !atomic_file::is_replaceable(path) {
-                    warn(format!(
-                        "Keyring file {} cannot be written, so that this agent refuses new keys; move it to a directory of \
-                         the agent's user, such as /var/lib/serf",
-                        path.display()
-                    ));
-                }
-                let ring = parse_keyring(&file.text)
-                    .map_err(|problem| io::Error::other(file.error_message(problem)))?;
-                log::info!(target: "agent", "Restored keyring with {} keys from {}", ring.len(), path.display());
-                // Key changes cannot be saved to a pipe, so keys that were read from a pipe are kept only in memory.
-                let kept = Some(path.clone()).filter(|_| file.is_regular_file());
-                Ok(Some(KeyringStore { ring: SharedKeyring::new(ring), file: kept }))
-            }
+            KeySource::File(path) => path,
+        };
+        let file = TextFile::read(path, FileKind::Keyring, false).map_err(io::Error::other)?;
+        let shown = path.display();
+        if file.group_and_other_mode() != 0 {
+            warn(format!(
+                "Others than its owner may use keyring file {shown}; make the agent's user its owner, then run \
+                 'chmod 600 {shown}'"
+            ));
         }
+        if file.is_regular_file() && !atomic_file::is_replaceable(path) {
+            warn(format!(
+                "Keyring file {shown} cannot be written, so that this agent refuses new keys; move it to a directory \
+                 of the agent's user, such as /var/lib/serf"
+            ));
+        }
+        let ring =
+            parse_keyring(&file.text).map_err(|problem| io::Error::other(file.error_message(problem)))?;
+        log::info!(target: "agent", "Restored keyring with {} keys from {shown}", ring.len());
+        // Key changes cannot be saved to a pipe, so keys that were read from a pipe are kept only in memory.
+        let kept = Some(path.clone()).filter(|_| file.is_regular_file());
+        Ok(Some(KeyringStore { ring: SharedKeyring::new(ring), file: kept }))
     }
 
     /// Saves the keys in a new keyring file, unless there is one.
@@ -80,7 +78,7 @@ impl KeyringStore {
         if ring != *before {
             match &self.file {
                 Some(path) => atomic_file::replace(path, encode_keyring(&ring).as_bytes())
-                    .map_err(|e| io::Error::other(format!("Failed to write keyring file: {e}")))?,
+                    .map_err(with_context("Failed to write keyring file"))?,
                 None => log::warn!(
                     target: "agent",
                     "The keys have changed in memory only: after a restart this agent has the key of its configuration \

@@ -31,12 +31,17 @@ use actor::SnapshotActor;
 use disk::SnapshotFile;
 use std::io;
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Wraps an error that occurred while the snapshot was opened. The agent does not start after such an error, because an
 /// operator would otherwise notice the missing snapshot only after a crash.
 fn snapshot_error(why: io::Error) -> io::Error {
     io::Error::other(format!("Failed to setup snapshot: {why}"))
+}
+
+/// Resolves symbolic links, so that all paths to the same file use the same lock. Returns `None` for `/dev/null`.
+fn resolve_path(path: &Path) -> Option<PathBuf> {
+    Some(atomic_file::resolve_symlinks(path)).filter(|path| path != Path::new("/dev/null"))
 }
 
 /// Snapshot that has been loaded from its file. [`Snapshot::spawn_writer`] starts the thread that updates it.
@@ -49,12 +54,8 @@ pub(crate) struct Snapshot {
 impl Snapshot {
     /// Checks whether an agent could use this snapshot path, without changing anything.
     pub(crate) fn check_path(path: &Path) -> io::Result<()> {
-        let path = atomic_file::resolve_symlinks(path);
-        if path == Path::new("/dev/null") {
-            Ok(())
-        } else {
-            disk::check_snapshot_path(&path).map_err(snapshot_error)
-        }
+        let Some(path) = resolve_path(path) else { return Ok(()) };
+        disk::check_snapshot_path(&path).map_err(snapshot_error)
     }
 
     /// Opens the file at `path`, or creates an empty one, and locks it for the agent `owner`. If `rejoin` is set, the
@@ -62,11 +63,7 @@ impl Snapshot {
     ///
     /// Returns `None` for `/dev/null`, which stands for no snapshot.
     pub(crate) fn open(path: &Path, rejoin: bool, owner: &str) -> io::Result<Option<Snapshot>> {
-        // The symbolic links are resolved first, so that all paths to the same file use the same lock.
-        let path = atomic_file::resolve_symlinks(path);
-        if path == Path::new("/dev/null") {
-            return Ok(None);
-        }
+        let Some(path) = resolve_path(path) else { return Ok(None) };
         let (file, replayed) = SnapshotFile::open(&path, rejoin, owner).map_err(snapshot_error)?;
         Ok(Some(Snapshot { file, state: replayed.state }))
     }

@@ -97,10 +97,8 @@ impl Subscriptions {
     }
 
     pub(super) fn subscribe(&self) -> Subscription {
-        let (sender, queue) =
-            bounded_with_byte_limit(MAX_UNREAD_EVENTS, MAX_UNREAD_BYTES, |unread: &UnreadEvent| {
-                unread.event.memory_size()
-            });
+        let size = |unread: &UnreadEvent| unread.event.memory_size();
+        let (sender, queue) = bounded_with_byte_limit(MAX_UNREAD_EVENTS, MAX_UNREAD_BYTES, size);
         let dropped = Arc::<AtomicUsize>::default();
         if let Some(queues) = &mut *self.lock() {
             // Remove the queues of dropped subscriptions. Nothing else holds a reference to their counters.
@@ -121,10 +119,8 @@ impl Subscriptions {
         };
         for (sender, dropped) in self.lock().iter().flatten() {
             let dropped_before = dropped.swap(0, Ordering::SeqCst);
-            if sender
-                .try_send(UnreadEvent { event: Arc::clone(event), query: query.clone(), dropped_before })
-                .is_err()
-            {
+            let unread = UnreadEvent { event: Arc::clone(event), query: query.clone(), dropped_before };
+            if sender.try_send(unread).is_err() {
                 dropped.fetch_add(dropped_before + 1, Ordering::SeqCst);
             }
         }

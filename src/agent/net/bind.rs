@@ -17,8 +17,7 @@
 //! Public, loopback and link-local addresses are advertised only if they are configured.
 
 use super::host::{Host, InterfaceAddr};
-use crate::model::compact;
-use crate::model::{canonical_ip, is_unicast};
+use crate::model::{canonical_ip, compact, is_unicast};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
