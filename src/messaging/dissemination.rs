@@ -258,18 +258,17 @@ impl Disseminator {
         ctx: &mut DisseminationContext,
     ) -> bool {
         let (message, now) = (broadcast.message(), ctx.now);
+        let has_lamport_time = store::lamport_time_of(message).is_some();
         if let Some(item) = self.store.get(id) {
             // The table handles a repeated membership message again after a while, because the member's state may have
             // changed. Events and queries are delivered only once.
-            return now.since(item.received_at) >= FORWARD_WINDOW
-                && store::lamport_time_of(message).is_none();
+            return now.since(item.received_at) >= FORWARD_WINDOW && !has_lamport_time;
         }
         if self.store.contains(id, message) {
             return false;
         }
         let mut item = StoredBroadcast::new(broadcast.clone(), received_via, now);
         item.age = age;
-        let has_lamport_time = store::lamport_time_of(message).is_some();
         let ceiling = ctx.members.config().ceilings.max_lamport_time(now);
         if has_lamport_time && !self.store.is_plausible(message, ctx.clocks, ceiling) {
             // The event protocol rejects the message and reports the reason.
@@ -417,9 +416,7 @@ impl Disseminator {
             return;
         }
         counters::TREE_BROADCASTS_FORWARDED.inc();
-        for child in split_range(ctx.members, end) {
-            send_to_child(&child, &broadcasts, ctx);
-        }
+        send_to_children(&split_range(ctx.members, end), &broadcasts, ctx);
     }
 
     /// Marks broadcasts as forwarded. Returns the broadcasts that were not marked yet and still have to be sent.
@@ -463,9 +460,7 @@ impl Disseminator {
         let me = ring_position(ctx.members.local_name(), TREE_RING);
         let is_small = ctx.members.rings().len() <= MAX_DIRECT_RING_SIZE;
         let children = if is_small { all_ring_members(ctx.members) } else { split_range(ctx.members, me) };
-        for child in children {
-            send_to_child(&child, &broadcasts, ctx);
-        }
+        send_to_children(&children, &broadcasts, ctx);
     }
 }
 
@@ -495,14 +490,17 @@ fn fits_in_datagram(broadcast: &EncodedMessage, members: &Members) -> bool {
         <= datagram::max_broadcast_size(members.config().datagram_budget)
 }
 
-fn send_to_child(child: &TreeChild, broadcasts: &[Transmission], ctx: &mut DisseminationContext) {
-    let forward = Message::from(Forward { ring: TREE_RING, end: child.end });
-    send_broadcasts(child.row, Some(&forward), broadcasts, ctx);
+fn send_to_children(children: &[TreeChild], broadcasts: &[Transmission], ctx: &mut DisseminationContext) {
+    for child in children {
+        let forward = Message::from(Forward { ring: TREE_RING, end: child.end });
+        send_broadcasts(child.row, Some(&forward), broadcasts, ctx);
+    }
 }
 
 // ---- datagrams ----
 
 /// Sends broadcasts to a member, in as many datagrams as necessary. Each datagram begins with the message `header`.
+/// Sends nothing if there are no broadcasts.
 fn send_broadcasts(
     row: &Row,
     header: Option<&Message>,
@@ -518,14 +516,13 @@ fn send_broadcasts(
         packer
     };
     let mut packer = new_packer();
-    let mut has_content = broadcasts.is_empty();
+    let mut has_content = false;
     for broadcast in broadcasts.iter().filter(|broadcast| broadcast.may_be_sent_to(row)) {
-        if !broadcast.append_to(&mut packer, row, to.dialect) {
+        has_content = broadcast.append_to(&mut packer, row, to.dialect);
+        if !has_content {
             finish_datagram(std::mem::replace(&mut packer, new_packer()), to, ctx);
             // Broadcasts that do not fit into an empty datagram were rejected when they were queued.
             has_content = broadcast.append_to(&mut packer, row, to.dialect);
-        } else {
-            has_content = true;
         }
     }
     if has_content {

@@ -19,7 +19,7 @@ const MIN_MEMBERSHIP_PER_SECOND: usize = 10;
 const REPAIR_DELAY_MS: std::ops::Range<u64> = 15..25;
 /// Maximum time by which an announcement (IHAVE) is sent early if the agent is already awake. This saves a wake-up,
 /// which costs more than sending the message.
-pub(super) const REPAIR_LEEWAY: Duration = Duration::from_millis(9);
+const REPAIR_LEEWAY: Duration = Duration::from_millis(9);
 /// Rate limit for announcing broadcast ids (IHAVE) to the neighbours on the repair ring.
 const ANNOUNCEMENT_LIMIT: BurstLimit = BurstLimit { spacing: Duration::from_millis(150), burst: 8 };
 /// Minimum time between two announcements of broadcast ids while the rate of membership messages is high.
@@ -108,7 +108,7 @@ impl PendingTreeBroadcasts {
 #[derive(Debug, Default)]
 pub(super) struct RepairSchedule {
     pub(super) unannounced: Vec<BroadcastId>,
-    pub(super) announce_at: Option<Moment>,
+    announce_at: Option<Moment>,
     last: Moment,
     /// Earliest time at which the rate limit permits the next announcement.
     free_at: Moment,
@@ -142,10 +142,15 @@ impl RepairSchedule {
         self.announce_at = Some(self.announce_at.map_or(at, |scheduled| scheduled.min(at)));
     }
 
-    /// Counts a sent announcement against the rate limit.
-    pub(super) fn record_announcement(&mut self, now: Moment) {
+    /// Removes and returns up to `limit` ids if an announcement is due, and counts the announcement against the rate
+    /// limit. Any remaining ids are due at once.
+    pub(super) fn take_due_announcements(&mut self, limit: usize, now: Moment) -> Option<Vec<BroadcastId>> {
+        self.announce_at.take_if(|at| *at <= now + REPAIR_LEEWAY)?;
+        let remaining = self.unannounced.split_off(self.unannounced.len().min(limit));
+        self.announce_at = (!remaining.is_empty()).then_some(now);
         self.free_at = ANNOUNCEMENT_LIMIT.next_allowed_at(self.free_at, now);
         self.last = now;
+        Some(std::mem::replace(&mut self.unannounced, remaining))
     }
 
     pub(super) fn next_deadline(&self) -> Moment {

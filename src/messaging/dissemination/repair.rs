@@ -9,12 +9,10 @@
 //! HashiCorp agents do not support tree broadcast. Instead, three members that do support it send each HashiCorp agent
 //! every event, query and intent in HashiCorp's dialect, and a second copy a little later.
 
-use super::pacing::REPAIR_LEEWAY;
 use super::query_age::Transmission;
-use super::store::{Confirmer, LamportKind, StoredBroadcast, is_far_behind};
+use super::store::{Confirmer, LamportKind, is_far_behind};
 use super::{DisseminationContext, Disseminator, finish_datagram, send_broadcasts};
 use crate::membership::{Direction, Members, REPAIR_RING, Row, neighbours, ring_position};
-use crate::messaging::NotifyId;
 use crate::model::{LamportTime, NodeName};
 use crate::telemetry::counters;
 use crate::wire::datagram::{PART_OVERHEAD, Packer};
@@ -92,14 +90,7 @@ impl Disseminator {
         if self.repair_schedule.retries.len() > 2 * self.store.len() + MAX_PER_TICK {
             self.repair_schedule.retries.retain(|(_, id, _)| self.store.get(*id).is_some());
         }
-        if self.repair_schedule.announce_at.is_some_and(|at| at <= now + REPAIR_LEEWAY) {
-            let remaining = self
-                .repair_schedule
-                .unannounced
-                .split_off(self.repair_schedule.unannounced.len().min(MAX_PER_TICK));
-            let ids = std::mem::replace(&mut self.repair_schedule.unannounced, remaining);
-            self.repair_schedule.announce_at = (!self.repair_schedule.unannounced.is_empty()).then_some(now);
-            self.repair_schedule.record_announcement(now);
+        if let Some(ids) = self.repair_schedule.take_due_announcements(MAX_PER_TICK, now) {
             for side in 0..2 {
                 self.announce_to_neighbour(side, &ids, ctx);
             }
@@ -232,17 +223,14 @@ impl Disseminator {
             let Some(item) = self.store.get_mut(*id).filter(|item| item.notify_id.is_some()) else {
                 continue;
             };
-            let is_done = |item: &StoredBroadcast, side: usize| {
-                let is_confirmed = |row: &Row| item.is_confirmed_by(Confirmer::new(&row.name));
+            let is_confirmed = |row: &Row| item.is_confirmed_by(Confirmer::new(&row.name));
+            let confirmed = (0..num_neighbour_sides(members)).all(|side| {
                 item.repair_states[side].done || nearest_neighbour(members, side).is_none_or(is_confirmed)
-            };
-            let num_sides = num_neighbour_sides(members);
-            let confirmed = (0..num_sides).all(|side| is_done(item, side));
+            });
             let is_scheduled = self.off_ring_sends.iter().any(|(_, scheduled)| scheduled == id);
             let is_sent_off_ring = members.rings().num_without_tree_broadcast() == 0 || !is_scheduled;
             if confirmed && is_sent_off_ring {
-                let notify_id: Option<NotifyId> = item.notify_id.take();
-                self.finished.extend(notify_id);
+                self.finished.extend(item.notify_id.take());
             }
         }
     }
@@ -272,6 +260,7 @@ impl Disseminator {
         let (mut known, mut missing) = (Vec::new(), Vec::new());
         let is_nearest = [0, 1].map(|at| neighbours_on_side(ctx.members, at).next() == Some(&row.name));
         let confirmer = Confirmer::new(&row.name);
+        let requested = &self.repair_schedule.requested;
         for id in ihave.ids.iter().take(MAX_IDS) {
             if let Some(item) = self.store.get_mut(*id) {
                 item.record_confirmation(confirmer);
@@ -287,12 +276,7 @@ impl Disseminator {
                 known.push(*id);
             } else if self.store.has_seen(*id) {
                 known.push(*id);
-            } else if self
-                .repair_schedule
-                .requested
-                .get(id)
-                .is_none_or(|at| ctx.now.since(*at) >= REQUEST_TIMEOUT)
-            {
+            } else if requested.get(id).is_none_or(|at| ctx.now.since(*at) >= REQUEST_TIMEOUT) {
                 missing.push(*id);
             }
         }
@@ -325,9 +309,7 @@ impl Disseminator {
                 broadcasts.push(Transmission::new(*id, item, ctx.now));
             }
         }
-        if !broadcasts.is_empty() {
-            send_broadcasts(row, None, &broadcasts, ctx);
-        }
+        send_broadcasts(row, None, &broadcasts, ctx);
     }
 
     /// Sends the ids of the latest broadcasts to a member. Both `max_ids` and [`MAX_LISTED_IDS`] limit their number.
@@ -356,11 +338,9 @@ impl Disseminator {
             self.clocks_ahead = Some(EventHistory { event_ltime, query_ltime, events: Vec::new() });
         }
         let differs = |kind: LamportKind, digest: Option<BroadcastDigest>| {
-            digest.and_then(|d| self.store.differs_from_digest(kind, &d))
+            digest.is_some_and(|d| self.store.differs_from_digest(kind, &d))
         };
-        let differences =
-            [differs(LamportKind::Events, theirs.events), differs(LamportKind::Queries, theirs.queries)];
-        if differences.contains(&Some(true))
+        if (differs(LamportKind::Events, theirs.events) || differs(LamportKind::Queries, theirs.queries))
             && self.repair_schedule.last_compared.is_none_or(|at| ctx.now.since(at) >= MIN_COMPARE_INTERVAL)
         {
             self.repair_schedule.last_compared = Some(ctx.now);
@@ -398,9 +378,7 @@ impl Disseminator {
             let unconfirmed = items.filter(|(_, item)| !item.is_confirmed_by(confirmer));
             let broadcasts: Vec<Transmission> =
                 unconfirmed.map(|(id, item)| Transmission::new(id, item, ctx.now)).collect();
-            if !broadcasts.is_empty() {
-                send_broadcasts(row, None, &broadcasts, ctx);
-            }
+            send_broadcasts(row, None, &broadcasts, ctx);
         }
         self.report_confirmed_broadcasts(&due, members);
     }
@@ -427,9 +405,6 @@ fn send_ihave(row: &Row, ids: &[BroadcastId], ctx: &mut DisseminationContext) {
 }
 
 fn send_with_ihave(row: &Row, broadcasts: Vec<(BroadcastId, Transmission)>, ctx: &mut DisseminationContext) {
-    if broadcasts.is_empty() {
-        return;
-    }
     let (ids, broadcasts): (Vec<BroadcastId>, Vec<Transmission>) = broadcasts.into_iter().unzip();
     send_broadcasts(row, Some(&Message::from(IHave { ids, wants_response: true })), &broadcasts, ctx);
 }

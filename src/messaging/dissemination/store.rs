@@ -129,10 +129,7 @@ impl StoredBroadcast {
     /// Returns whether the broadcast is still useful to members that lack it. `clocks` contains the Lamport clocks for
     /// events and for queries.
     pub(super) fn is_worth_sending(&self, clocks: [LamportTime; 2], now: Moment) -> bool {
-        let kept = match self.message.message() {
-            Message::Membership(_) => MEMBERSHIP_RETENTION,
-            Message::Serf(_) | Message::Probe(_) | Message::Dissemination(_) => MESSAGE_RETENTION,
-        };
+        let kept = if self.is_membership() { MEMBERSHIP_RETENTION } else { MESSAGE_RETENTION };
         let is_current = lamport_time_of(self.message.message())
             .is_none_or(|(kind, time)| is_within_lamport_window(kind, time, clocks));
         self.accepted && is_current && now.since(self.received_at) < kept
@@ -253,14 +250,13 @@ impl Store {
         ceiling: LamportTime,
     ) -> bool {
         let Some((kind, ltime)) = lamport_time_of(message) else { return false };
-        let fits = match message {
-            Message::Serf(SerfMessage::UserEvent(event)) => {
-                event.name.len() + event.payload.len() <= EVENT_SIZE_CEILING
-            }
-            _ => true,
-        };
+        if let Message::Serf(SerfMessage::UserEvent(event)) = message
+            && event.name.len() + event.payload.len() > EVENT_SIZE_CEILING
+        {
+            return false;
+        }
         let is_known = ltime >= self.seen[kind as usize].forgotten;
-        fits && is_known && ltime <= ceiling && is_within_lamport_window(kind, ltime, clocks)
+        is_known && ltime <= ceiling && is_within_lamport_window(kind, ltime, clocks)
     }
 
     /// Stores a broadcast and its id. If the store is full, the oldest broadcasts are evicted.
@@ -328,9 +324,8 @@ impl Store {
     /// Removes the ids of deleted broadcasts from the `order` list once they make up most of the list.
     fn remove_stale_order_entries(&mut self) {
         if self.order.len() > 2 * self.items.len() + MIN_EXPIRY_BATCH {
-            let items = &self.items;
             self.order.retain(|(received_at, id)| {
-                items.get(id).is_some_and(|item| item.received_at == *received_at)
+                self.items.get(id).is_some_and(|item| item.received_at == *received_at)
             });
         }
     }
@@ -403,12 +398,12 @@ impl Store {
         })
     }
 
-    /// Returns whether the ids stored here differ from another member's digest. Returns `None` if the digest covers
+    /// Returns whether the ids stored here differ from another member's digest. Returns false if the digest covers
     /// Lamport times for which this agent may not have all ids.
-    pub(super) fn differs_from_digest(&self, kind: LamportKind, theirs: &BroadcastDigest) -> Option<bool> {
+    pub(super) fn differs_from_digest(&self, kind: LamportKind, theirs: &BroadcastDigest) -> bool {
         let seen = &self.seen[kind as usize];
         let is_covered = theirs.from >= seen.floor && theirs.from <= theirs.to;
-        is_covered.then(|| seen.xor_of_ids(theirs.from, theirs.to) != theirs.ids)
+        is_covered && seen.xor_of_ids(theirs.from, theirs.to) != theirs.ids
     }
 }
 

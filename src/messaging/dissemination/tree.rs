@@ -1,8 +1,7 @@
 //! Division of the ring into ranges, and selection of the member that forwards broadcasts in each range.
 
 use crate::membership::{
-    Direction, Members, Ring, Row, TREE_RING, first_member_in_range, members_between, neighbours,
-    ring_position,
+    Direction, Members, Row, TREE_RING, first_member_in_range, members_between, neighbours, ring_position,
 };
 use crate::model::NodeName;
 
@@ -21,6 +20,13 @@ pub(super) struct TreeChild<'a> {
     pub(super) end: u64,
 }
 
+/// Returns the member at the position `at` as a leaf of the tree, which forwards nothing. Returns `None` for this agent,
+/// which already has the broadcast.
+fn leaf<'a>(members: &'a Members, at: u64, name: &NodeName) -> Option<TreeChild<'a>> {
+    let row = members.row(name).filter(|row| row.name != *members.local_name())?;
+    Some(TreeChild { row, end: at.wrapping_add(1) })
+}
+
 /// Divides the range between this agent and the position `end`, and returns the members that receive the broadcast from
 /// this agent. If `end` is the position of this agent, the range contains all other members.
 ///
@@ -29,12 +35,9 @@ pub(super) struct TreeChild<'a> {
 pub(super) fn split_range<'a>(members: &'a Members, end: u64) -> Vec<TreeChild<'a>> {
     let me = ring_position(members.local_name(), TREE_RING);
     let ring = members.rings().tree_ring();
-    let row = |name: &NodeName| members.row(name).filter(|row| row.name != *members.local_name());
     let in_range: Vec<(&u64, &NodeName)> = members_between(ring, me, end).take(FANOUT + 1).collect();
     if in_range.len() <= FANOUT {
-        let leaf =
-            |(at, name): (&u64, &NodeName)| Some(TreeChild { row: row(name)?, end: at.wrapping_add(1) });
-        return in_range.into_iter().filter_map(leaf).collect();
+        return in_range.into_iter().filter_map(|(at, name)| leaf(members, *at, name)).collect();
     }
     let length = u128::from(end.wrapping_sub(me).wrapping_sub(1)) + 1;
     let boundary = |i: usize| me.wrapping_add((length * i as u128 / FANOUT as u128) as u64);
@@ -43,37 +46,26 @@ pub(super) fn split_range<'a>(members: &'a Members, end: u64) -> Vec<TreeChild<'
         // The first part starts just after this agent's own position, because this agent already has the broadcast.
         let start = if i == 0 { me.wrapping_add(1) } else { boundary(i) };
         let stop = if i + 1 == FANOUT { end } else { boundary(i + 1) };
-        push_children(ring, start, stop, &row, &mut children);
+        push_children(members, start, stop, &mut children);
     }
     children
 }
 
 /// Adds the children for the ring range from `start` to `stop`. The first member that is not suspected forwards the
 /// broadcast to the rest of the range. Suspected members before it receive a copy, but forward nothing.
-fn push_children<'a>(
-    ring: &'a Ring,
-    mut start: u64,
-    stop: u64,
-    row: &impl Fn(&NodeName) -> Option<&'a Row>,
-    children: &mut Vec<TreeChild<'a>>,
-) {
+fn push_children<'a>(members: &'a Members, mut start: u64, stop: u64, children: &mut Vec<TreeChild<'a>>) {
+    let ring = members.rings().tree_ring();
     for num_suspects in 0.. {
         if start == stop {
             return;
         }
         let Some((at, name)) = first_member_in_range(ring, start, stop) else { return };
-        let next = at.wrapping_add(1);
-        let Some(row) = row(name) else {
-            // This position belongs to this agent, which already has the broadcast. Continue with the next member.
-            start = next;
-            continue;
-        };
-        let is_responsible = row.is_alive() || num_suspects >= MAX_SKIPPED;
-        children.push(TreeChild { row, end: if is_responsible { stop } else { next } });
-        if is_responsible {
-            return;
+        start = at.wrapping_add(1);
+        let Some(child) = leaf(members, at, name) else { continue };
+        if child.row.is_alive() || num_suspects >= MAX_SKIPPED {
+            return children.push(TreeChild { end: stop, ..child });
         }
-        start = next;
+        children.push(child);
     }
 }
 
@@ -81,7 +73,5 @@ fn push_children<'a>(
 pub(super) fn all_ring_members(members: &Members) -> Vec<TreeChild<'_>> {
     let me = ring_position(members.local_name(), TREE_RING);
     let others = neighbours(members.rings().tree_ring(), me, Direction::Forward);
-    others
-        .filter_map(|(at, name)| Some(TreeChild { row: members.row(name)?, end: at.wrapping_add(1) }))
-        .collect()
+    others.filter_map(|(at, name)| leaf(members, *at, name)).collect()
 }
