@@ -63,13 +63,8 @@ impl Group {
 
     /// Starts a round of questions. Answers to questions that were sent at `from` or later count for it.
     pub(super) fn begin_round(&mut self, from: Moment) {
-        let is_missing = |target: &Target| target.confirmed < Some(from);
-        self.missing = self
-            .targets
-            .iter()
-            .filter(|(_, target)| is_missing(target))
-            .map(|(name, _)| name.clone())
-            .collect();
+        let missing = self.targets.iter().filter(|(_, target)| target.confirmed < Some(from));
+        self.missing = missing.map(|(name, _)| name.clone()).collect();
         self.round_from = from;
     }
 
@@ -196,10 +191,8 @@ impl Group {
 }
 
 fn describe_sick(name: &NodeName, params: &RunParams) -> String {
-    format!(
-        "check '{}' no longer passes on '{name}' after its turn",
-        params.check.clone().unwrap_or_default()
-    )
+    let check = params.check.clone().unwrap_or_default();
+    format!("check '{check}' no longer passes on '{name}' after its turn")
 }
 
 /// Returns what the table says about a member of an earlier release. Whether it has the handler and the check shows

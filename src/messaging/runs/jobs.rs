@@ -150,13 +150,9 @@ impl Jobs {
                 self.handle_job(query, has_handler(&request.name), request, now, out)
             }
         };
+        let Some(state) = state else { return };
         let (key, to) = (query.key(), query.source.clone());
-        out.responses.extend(state.map(|state| JobResponse {
-            key,
-            to,
-            payload: state.encode(),
-            stream_deadline: None,
-        }));
+        out.responses.push(JobResponse { key, to, payload: state.encode(), stream_deadline: None });
     }
 
     /// Returns the caller of another run that stands in the way of `run`.

@@ -7,7 +7,7 @@ use super::turn::{NO_STATUS, Poll, Subject, Turn, TurnContext};
 use crate::membership::{Members, Row};
 use crate::model::{JobId, JobOutcome, JobResult, LamportTime, Moment, NodeName, QueryKey, Status};
 use crate::wire::datagram::max_broadcast_size;
-use crate::wire::message::{Query, QueryFilter, QueryResponse, ResponseKind, Source};
+use crate::wire::message::{Query, QueryFilter, QueryResponse, ResponseKind};
 use crate::wire::payload::job::{JobState, Purpose, Question, RunMessage, Ticket};
 use crate::wire::serf_encoded_size;
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,9 +48,10 @@ pub struct RunContext<'a> {
     pub out: &'a mut RolloutOutput,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Phase {
     /// The run waits for the turns of the current batch. Before the first batch, there are none.
+    #[default]
     Batch,
     /// The run waits for the answers of all targets, until this time.
     Asking(Moment),
@@ -59,7 +60,7 @@ enum Phase {
     Done,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Rollout {
     params: RunParams,
     id: JobId,
@@ -105,17 +106,10 @@ impl Rollout {
             params,
             ltime: LamportTime(u64::MAX),
             batch_size,
-            phase: Phase::Batch,
             group: if asks { Group::new(&targets) } else { Group::default() },
             waiting: targets.into_iter().collect(),
-            turns: BTreeMap::new(),
-            num_batches: 0,
-            results: BTreeMap::new(),
-            error: None,
-            is_cancelled: false,
             interval: FIRST_INTERVAL,
-            next_poll: Moment::ZERO,
-            next_renewal: Moment::ZERO,
+            ..Rollout::default()
         };
         for name in std::mem::take(&mut rollout.params.finished) {
             rollout.group.set_stage(&name, Stage::Finished(Moment::ZERO), Moment::ZERO);
@@ -135,15 +129,15 @@ impl Rollout {
         let size = serf_encoded_size(&self.build_query(longest, poll, members, Moment::NEVER).into());
         let is_local = self.waiting.iter().all(|name| name == members.local_name());
         let room = if is_local { usize::MAX } else { max_broadcast_size(members.config().datagram_budget) };
-        match [(size_limit, "query_size_limit"), (room, "a datagram")]
-            .into_iter()
-            .find(|(limit, _)| size > *limit)
-        {
-            Some((limit, what)) => {
-                Err(format!("the text is {} bytes too long for {what} ({limit} bytes)", size - limit))
+        for (limit, what) in [(size_limit, "query_size_limit"), (room, "a datagram")] {
+            if size > limit {
+                return Err(format!(
+                    "the text is {} bytes too long for {what} ({limit} bytes)",
+                    size - limit
+                ));
             }
-            None => Ok(()),
         }
+        Ok(())
     }
 
     fn label(&self) -> String {
@@ -358,11 +352,8 @@ impl Rollout {
     /// Skips the waiting targets, and begins to release the handlers.
     fn close(&mut self, ctx: &mut RunContext) {
         let skipped = self.waiting.iter().cloned().collect();
-        self.report_result(
-            skipped,
-            JobResult::Skipped.with_message(self.error.clone().unwrap_or_default()),
-            ctx,
-        );
+        let outcome = JobResult::Skipped.with_message(self.error.clone().unwrap_or_default());
+        self.report_result(skipped, outcome, ctx);
         if self.params.is_dry {
             self.group = Group::default();
         }
@@ -471,7 +462,7 @@ impl Rollout {
         Query {
             ltime: self.ltime,
             id: self.id.0 + subject as u32,
-            source: Source { node: members.local_name().clone(), addr: members.local_row().addr },
+            source: members.local_source(),
             filters: vec![QueryFilter::Nodes(vec![to.clone()])],
             ack: matches!(poll, Poll::Plain(_)),
             no_broadcast: true,
@@ -495,12 +486,8 @@ impl Rollout {
         } else if response.kind == ResponseKind::Ack {
             return;
         } else {
-            (
-                turn.handle_plain_response(
-                    Some(response.payload).filter(|_| response.kind == ResponseKind::Payload),
-                ),
-                false,
-            )
+            let payload = (response.kind == ResponseKind::Payload).then_some(response.payload);
+            (turn.handle_plain_response(payload), false)
         };
         if let Some(JobOutcome { output, is_truncated, .. }) =
             output.filter(|outcome| !outcome.output.is_empty())
@@ -541,10 +528,7 @@ fn added_interval(targets: usize) -> Duration {
 }
 
 fn format_names<'a>(names: impl ExactSizeIterator<Item = &'a NodeName>) -> String {
-    let more = names
-        .len()
-        .checked_sub(MAX_LOGGED_NAMES)
-        .filter(|more| *more > 0)
-        .map(|more| format!("and {more} more"));
+    let excess = names.len().saturating_sub(MAX_LOGGED_NAMES);
+    let more = (excess > 0).then(|| format!("and {excess} more"));
     names.take(MAX_LOGGED_NAMES).map(NodeName::to_string).chain(more).collect::<Vec<_>>().join(", ")
 }

@@ -49,10 +49,11 @@ pub(super) enum Poll {
     Job(Subject, RunMessage),
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 enum Step {
     /// The member does not support jobs, and gets an ordinary query. The field is how many more times it may be sent.
     Plain(u8),
+    #[default]
     Script,
     /// The script has succeeded. The step ends when a process other than this one responds, or the same one still
     /// responds at this time.
@@ -76,7 +77,7 @@ pub(super) struct TurnContext<'a> {
     pub(super) now: Moment,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Turn {
     step: Step,
     ticket: Option<Ticket>,
@@ -100,18 +101,8 @@ impl Turn {
         let TurnContext { params, row, now } = ctx;
         let is_plain =
             row.is_some_and(|row| !row.versions.supports_jobs()) && !params.reboot && params.check.is_none();
-        Turn {
-            step: if is_plain { Step::Plain(PLAIN_COPIES) } else { Step::Script },
-            ticket: None,
-            host: None,
-            began: now,
-            deadline: now + params.timeout,
-            has_started: None,
-            running_at: Moment::ZERO,
-            output_due: None,
-            is_withdrawn: false,
-            notes: Vec::new(),
-        }
+        let step = if is_plain { Step::Plain(PLAIN_COPIES) } else { Step::Script };
+        Turn { step, began: now, deadline: now + params.timeout, ..Turn::default() }
     }
 
     /// Continues the turn of this member after a restart of its agent. The invalid ticket cannot start the script
@@ -165,10 +156,8 @@ impl Turn {
             (Step::Check, None) => Poll::Job(Subject::Check, RunMessage::TicketRequest),
             (Step::Check, Some(ticket)) => {
                 let name = ctx.params.check.clone()?;
-                Poll::Job(
-                    Subject::Check,
-                    RunMessage::Job(JobRequest { ticket, is_check: true, name, ..JobRequest::default() }),
-                )
+                let request = JobRequest { ticket, is_check: true, name, ..JobRequest::default() };
+                Poll::Job(Subject::Check, RunMessage::Job(request))
             }
             (Step::Done(_), _) => return None,
         })
@@ -178,7 +167,7 @@ impl Turn {
         use JobResult::{Down, Lost, Timeout};
         let (is_late, is_over) = (ctx.now >= self.deadline, ctx.now >= self.deadline + RESULT_GRACE);
         let has_ticket = self.ticket.is_some();
-        let may_return = ctx.params.reboot || self.host.is_some_and(|host| host.keeps_jobs);
+        let may_return = ctx.params.reboot || self.keeps_jobs();
         Some(match &self.step {
             Step::Plain(_) if is_late || !is_up => Lost.with_message(format!("no response from {NO_STATUS}")),
             Step::Script if !has_ticket && !is_up => Down.with_message(""),
