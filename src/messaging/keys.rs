@@ -210,15 +210,9 @@ impl KeyReport {
 
     pub fn add_response(&mut self, from: &NodeName, payload: &[u8]) {
         self.responses += 1;
-        let response = match read_key_response(payload) {
-            Ok(response) => response,
-            Err(why) => {
-                self.errors += 1;
-                self.messages
-                    .insert(from.into(), format!("Failed to decode key query response: {why}").into());
-                return;
-            }
-        };
+        let response = read_key_response(payload).unwrap_or_else(|why| {
+            NodeKeyResponse::failed(format!("Failed to decode key query response: {why}"))
+        });
         if !response.done {
             self.errors += 1;
         }

@@ -201,15 +201,12 @@ impl NameVote {
 
     /// Handles the end of a query. Returns an error if this was the last query and the vote is lost.
     pub fn handle_query_end(&mut self, over: QueryKey, members: &Members, now: Moment) -> Option<NameLost> {
-        let VoteStage::Collecting { asked, .. } = &mut self.stage else { return None };
+        let VoteStage::Collecting { asked, claimant, tally } = &mut self.stage else { return None };
         if asked.remove(&over).is_none() || !asked.is_empty() {
             return None;
         }
-        let VoteStage::Collecting { claimant, tally, .. } =
-            std::mem::replace(&mut self.stage, VoteStage::Idle)
-        else {
-            return None;
-        };
+        let (claimant, tally) = (*claimant, std::mem::take(tally));
+        self.stage = VoteStage::Idle;
         let (name, ours) = (members.local_name(), members.local_row().addr);
         let (matching, responses) = tally.count_votes(ours);
         let is_lost = responses > 0 && tally.is_lost_by(ours);

@@ -18,14 +18,14 @@ pub use outbound::MAX_UNKNOWN_BYTES;
 
 use super::internal_queries::CONFLICT_QUERY;
 use super::query_params::{QueryParams, QueryProgress};
-use crate::membership::{Effects, Members, StreamRequest, Target, Transmit};
+use crate::membership::{Effects, Members, Row, StreamRequest, Target, Transmit};
 use crate::model::expression::BadExpression;
 use crate::model::{
     Ceilings, LamportClock, LamportTime, Moment, NodeName, QueryEvent, QueryKey, Status, Versions,
 };
 use crate::telemetry::{RateLimit, counters};
 use crate::wire::datagram::{Packer, max_broadcast_size};
-use crate::wire::message::{Message, Query, QueryFilter, QueryResponse, Relay, ResponseKind, Source};
+use crate::wire::message::{Message, Query, QueryFilter, QueryResponse, Relay, ResponseKind};
 use crate::wire::{self, Dialect, serf_encoded_size};
 use fastrand::Rng;
 use filters::CompiledFilters;
@@ -169,11 +169,10 @@ impl Queries {
         rng: &mut Rng,
     ) -> Result<Query, QueryError> {
         let timeout = params.timeout.unwrap_or_else(|| default_timeout(members)).min(MAX_TIMEOUT);
-        let me = members.local_row();
         let query = Query {
             ltime: self.clock.time(),
             id: rng.u32(..),
-            source: Source { node: me.name.clone(), addr: me.addr },
+            source: members.local_source(),
             filters: params.filters(),
             ack: params.request_ack,
             no_broadcast: false,
@@ -190,10 +189,10 @@ impl Queries {
             members.rows().filter(|row| row.status() == Status::Alive && compiled_filters.matches(row));
         // Queries are only sent in datagrams, so a query that is too large for one would reach no other member.
         let max_size = max_broadcast_size(members.config().datagram_budget);
+        let is_other_target =
+            |row: &Row| row.is_active() && row.name != query.source.node && compiled_filters.matches(row);
         if wire::encode(members.least_compact_dialect(), &query.clone().into()).len() > max_size
-            && members
-                .rows()
-                .any(|row| row.is_active() && row.name != me.name && compiled_filters.matches(row))
+            && members.rows().any(is_other_target)
         {
             return Err(QueryError::TooLargeToSend(max_size));
         }
@@ -284,12 +283,17 @@ impl Queries {
         for pending in self.outbound.values_mut() {
             pending.handle_member_gone(name);
         }
-        let finished: Vec<QueryKey> =
-            self.outbound.iter().filter(|(_, query)| query.is_complete()).map(|(key, _)| *key).collect();
-        for key in &finished {
+        self.remove_outbound(OutboundQuery::is_complete)
+    }
+
+    /// Removes the queries of this agent that have ended, and returns their keys.
+    fn remove_outbound(&mut self, has_ended: impl Fn(&OutboundQuery) -> bool) -> Vec<QueryKey> {
+        let ended: Vec<QueryKey> =
+            self.outbound.iter().filter(|(_, query)| has_ended(query)).map(|(key, _)| *key).collect();
+        for key in &ended {
             self.outbound.remove(key);
         }
-        finished
+        ended
     }
 
     /// Returns when [`Queries::tick`] has to be called next.
@@ -305,12 +309,7 @@ impl Queries {
     pub fn tick(&mut self, now: Moment) -> Vec<QueryKey> {
         self.inbound.remove_expired(now);
         let mut finished = std::mem::take(&mut self.ended_early);
-        let timed_out: Vec<QueryKey> =
-            self.outbound.iter().filter(|(_, query)| query.deadline() <= now).map(|(key, _)| *key).collect();
-        for key in &timed_out {
-            self.outbound.remove(key);
-        }
-        finished.extend(timed_out);
+        finished.extend(self.remove_outbound(|query| query.deadline() <= now));
         finished
     }
 
@@ -342,32 +341,28 @@ impl Queries {
             self.seen_queries -= ids.len();
             self.floor = self.floor.max(time.next());
         }
-        let mut action = QueryAction::default();
-        let compiled_filters = match self.take_compiled_filters(&query.filters) {
-            Ok(compiled_filters) => compiled_filters,
-            Err(bad) => return QueryAction { bad_filter: Some(bad), ..action },
-        };
-        if compiled_filters.matches(members.local_row()) {
-            let timeout = Duration::from_millis(query.timeout_ms).min(MAX_TIMEOUT);
-            let (key, deadline) = (query.key(), now + timeout);
-            let source = query.source.clone();
-            let mut relay_factor = query.relay_factor.min(MAX_RELAY_FACTOR);
-            let is_member = members.member_versions(&source).is_some();
-            if relay_factor > 0 && is_member && self.relayed.allow(source.addr, "relay", now).is_none() {
-                relay_factor = 0;
-            }
-            let for_claimant = query.name == CONFLICT_QUERY
-                && members.claimant_versions(&source).is_some()
-                && self.claimants.allow(source.addr, "conflict", now).is_some();
-            let (responded, declined) = (false, false);
-            let inbound_query =
-                InboundQuery { source, deadline, relay_factor, responded, declined, for_claimant };
-            self.inbound.insert(key, inbound_query);
-            let (name, payload) = (query.name.clone(), query.payload.clone());
-            action.event =
-                Some(QueryEvent { key, sender: query.source.node.clone(), name, payload, deadline });
+        match self.take_compiled_filters(filters) {
+            Ok(filters) if filters.matches(members.local_row()) => {}
+            other => return QueryAction { event: None, bad_filter: other.err() },
         }
-        action
+        let timeout = Duration::from_millis(query.timeout_ms).min(MAX_TIMEOUT);
+        let (key, deadline) = (query.key(), now + timeout);
+        let source = query.source.clone();
+        let mut relay_factor = query.relay_factor.min(MAX_RELAY_FACTOR);
+        let is_member = members.member_versions(&source).is_some();
+        if relay_factor > 0 && is_member && self.relayed.allow(source.addr, "relay", now).is_none() {
+            relay_factor = 0;
+        }
+        let for_claimant = query.name == CONFLICT_QUERY
+            && members.claimant_versions(&source).is_some()
+            && self.claimants.allow(source.addr, "conflict", now).is_some();
+        let (responded, declined) = (false, false);
+        let inbound_query =
+            InboundQuery { source, deadline, relay_factor, responded, declined, for_claimant };
+        self.inbound.insert(key, inbound_query);
+        let (name, payload) = (name.clone(), payload.clone());
+        let event = QueryEvent { key, sender: query.source.node.clone(), name, payload, deadline };
+        QueryAction { event: Some(event), bad_filter: None }
     }
 
     /// Responds to a query. If this agent sent the query, the response is returned instead of sent.
@@ -392,8 +387,7 @@ impl Queries {
         if serf_encoded_size(&response.clone().into()) > self.limits.response {
             return Err(QueryError::ResponseTooLarge(self.limits.response));
         }
-        let is_own_query =
-            pending.source.node == *members.local_name() && pending.source.addr == members.local_row().addr;
+        let is_own_query = pending.source == members.local_source();
         let claimant = || members.claimant_versions(&pending.source).filter(|_| pending.for_claimant);
         let source_versions = members.member_versions(&pending.source).or_else(claimant);
         let budget = members.config().datagram_budget;
@@ -408,8 +402,6 @@ impl Queries {
             ResponseKind::Declined | ResponseKind::AckOnly => pending.declined = true,
             ResponseKind::Ack => {}
         }
-        let (source, relay_factor, deadline) =
-            (pending.source.clone(), pending.relay_factor, pending.deadline);
         if is_own_query {
             return Ok(Some(response));
         }
@@ -425,12 +417,13 @@ impl Queries {
             other => other,
         };
         let response = QueryResponse { kind, ..response };
+        let source = &pending.source;
         let to = Target::for_member(source.addr, &versions);
         if is_large {
-            effects.streams.push(StreamRequest::QueryResponse { to, response, deadline });
+            effects.streams.push(StreamRequest::QueryResponse { to, response, deadline: pending.deadline });
             return Ok(None);
         }
-        let num_relays = usize::from(relay_factor);
+        let num_relays = usize::from(pending.relay_factor);
         let relays = members.random_peers(num_relays, rng, &|r| r.is_alive() && r.name != source.node);
         for member in relays {
             let relay = Relay { to: source.clone(), response: response.clone() };
@@ -450,15 +443,14 @@ fn fits_in_datagram(response: &QueryResponse, versions: &Versions, budget: usize
 /// Forwards a response of another member to the source of the query, which must be a member. If this agent is the
 /// source, returns the response.
 pub fn relay_response(msg: Relay, members: &Members, effects: &mut Effects) -> Option<QueryResponse> {
-    if msg.to.node == *members.local_name() && msg.to.addr == members.local_row().addr {
+    if msg.to == members.local_source() {
         // The responder also sends the response directly. The relayed copy is marked, because it could be forged.
         return Some(QueryResponse { is_relayed: true, ..msg.response });
     }
     match members.member_versions(&msg.to) {
         Some(versions) => {
-            let (to, messages) =
-                (Target::for_member(msg.to.addr, &versions), vec![Message::from(msg.response)]);
-            effects.transmits.push(Transmit::new(to, messages));
+            let to = Target::for_member(msg.to.addr, &versions);
+            effects.transmits.push(Transmit::new(to, vec![Message::from(msg.response)]));
         }
         None => counters::REFUSED_UNKNOWN_SENDER.inc(),
     }
