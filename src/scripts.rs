@@ -168,7 +168,7 @@ impl Scripts {
             }
             ScriptId::Check(name) => {
                 if let Some(check) = self.checks.get_mut(name) {
-                    check.finish_execution(end.into_result(), now);
+                    check.finish_execution(end, now);
                 }
             }
             ScriptId::Election(name, script) => {

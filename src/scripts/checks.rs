@@ -1,6 +1,6 @@
 //! Health checks: their schedule, and the state that results from their runs.
 
-use super::execution::{Action, CheckState, ExecutionResult, ExecutionState, ScriptId};
+use super::execution::{Action, CheckState, ExecutionEnd, ExecutionState, ScriptId};
 use crate::model::{Moment, Text};
 use fastrand::Rng;
 use std::time::Duration;
@@ -82,30 +82,27 @@ impl CheckSchedule {
         if now < self.watched_until {
             self.due = self.due.min(Some(now + MAX_INTERVAL_DURING_JOB));
         }
-        Some(Action::Start(self.execution.start(
-            ScriptId::Check(check.name.clone()),
-            check.script.clone(),
-            self.timeout_at,
-        )))
+        let id = ScriptId::Check(check.name.clone());
+        Some(Action::Start(self.execution.start(id, check.script.clone(), self.timeout_at)))
     }
 
-    pub(super) fn finish_execution(&mut self, result: Option<ExecutionResult>, now: Moment) {
-        let counts = self.execution.finish();
-        let (true, Some(check), Some(due), Some(result)) = (counts, &self.config, &mut self.due, result)
-        else {
+    pub(super) fn finish_execution(&mut self, end: ExecutionEnd, now: Moment) {
+        if !self.execution.finish() {
             return;
-        };
+        }
+        let (Some(check), Some(due)) = (&self.config, &mut self.due) else { return };
+        let Some(state) = end.check_state() else { return };
         if now >= self.timeout_at {
             *due = (now + PAUSE_AFTER_TIMEOUT).max(*due);
         }
-        let is_good = result.state == CheckState::Passing;
+        let is_good = state == CheckState::Passing;
         self.streak = if is_good == self.is_good { self.streak.saturating_add(1) } else { 1 };
-        (self.is_good, self.output) = (is_good, result.output);
+        (self.is_good, self.output) = (is_good, end.summary);
         self.last_result = Some((self.started, now));
         let needed = if is_good { check.successes } else { check.failures };
-        if self.streak >= needed && self.state.replace(result.state) != Some(result.state) {
+        if self.streak >= needed && self.state.replace(state) != Some(state) {
             let level = if is_good { log::Level::Info } else { log::Level::Warn };
-            log::log!(target: "agent", level, "Check '{}' is {}: {}", check.name, result.state.as_str(), self.output);
+            log::log!(target: "agent", level, "Check '{}' is {}: {}", check.name, state.as_str(), self.output);
         }
     }
 

@@ -2,9 +2,7 @@
 //! `stop` script undoes its effects afterwards. Floating addresses are added before `start`, and removed after `stop`.
 
 use super::addresses::{AddressConfig, AddressResult, AddressSchedule, AddressStep, AddressTask};
-use super::execution::{
-    Action, CheckState, ElectionScript, ExecutionEnd, ExecutionResult, ExecutionState, Launch, ScriptId,
-};
+use super::execution::{Action, CheckState, ElectionScript, ExecutionEnd, ExecutionState, Launch, ScriptId};
 use crate::election::{Candidacy, ElectionResult, NO_QUORUM, Readiness, VotingRules};
 use crate::model::{Moment, Role, Text, format_duration};
 use std::sync::Arc;
@@ -266,11 +264,8 @@ impl ElectionSchedule {
             _ if may_start => {
                 self.due = now + self.config.interval;
                 let is_repeated = self.phase == Phase::Active && !self.has_warned_of_start;
-                (
-                    ElectionScript::Start,
-                    self.config.start.clone(),
-                    is_repeated.then(|| self.config.interval * 3 / 2),
-                )
+                let warn_after = is_repeated.then(|| self.config.interval * 3 / 2);
+                (ElectionScript::Start, self.config.start.clone(), warn_after)
             }
             _ => return None,
         };
@@ -331,11 +326,11 @@ impl ElectionSchedule {
             }
             return;
         }
-        let failure = end.into_result().filter(|result| result.state != CheckState::Passing);
-        if let Some(ExecutionResult { output, .. }) = &failure {
-            log::warn!(target: "agent", "Election '{name}': the script '{}' has failed: {output}", script.as_str());
+        let has_failed = end.check_state().is_some_and(|state| state != CheckState::Passing);
+        if has_failed {
+            log::warn!(target: "agent", "Election '{name}': the script '{}' has failed: {}", script.as_str(), end.summary);
         }
-        self.record_end(script, failure.is_none(), now);
+        self.record_end(script, !has_failed, now);
     }
 
     fn record_end(&mut self, script: ElectionScript, has_succeeded: bool, now: Moment) {
@@ -407,16 +402,14 @@ impl ElectionSchedule {
         };
         let ElectionConfig { name, is_witness, address, .. } = &self.config;
         let expires = self.address.expires.filter(|_| self.address.holds(address.as_ref()));
+        let has_address = address.is_some() || !self.address.is_clear();
         Candidacy {
             name: name.clone(),
             rules: self.rules(),
             is_ending: self.is_removed,
             is_witness: *is_witness,
             address_digest: address.as_deref().map_or(0, AddressConfig::digest),
-            address_expires: address
-                .as_ref()
-                .or(self.address.present.as_ref())
-                .map(|_| expires.unwrap_or(Moment::ZERO)),
+            address_expires: has_address.then(|| expires.unwrap_or(Moment::ZERO)),
             readiness,
             role,
             finished_term: self.finished_term,

@@ -63,6 +63,12 @@ pub struct Launch {
     pub held_until: Option<Moment>,
 }
 
+impl Launch {
+    pub(super) fn new(id: ScriptId, command: Text, deadline: Moment) -> Launch {
+        Launch { id, command, deadline, event: None, job: None, held_until: None }
+    }
+}
+
 /// Action that the caller of the state machine has to execute.
 #[derive(Debug)]
 pub enum Action {
@@ -98,23 +104,14 @@ impl ExecutionEnd {
     }
 
     /// Returns the result of a check or an election script, if it has one.
-    pub(super) fn into_result(self) -> Option<ExecutionResult> {
-        let state = match (self.outcome.result, self.outcome.exit_status) {
-            (JobResult::Lost, _) => return None,
-            (JobResult::Ok, _) => CheckState::Passing,
-            (JobResult::Failed, Some(1)) => CheckState::Warning,
-            _ => CheckState::Critical,
-        };
-        Some(ExecutionResult { state, output: self.summary })
+    pub(super) fn check_state(&self) -> Option<CheckState> {
+        match (self.outcome.result, self.outcome.exit_status) {
+            (JobResult::Lost, _) => None,
+            (JobResult::Ok, _) => Some(CheckState::Passing),
+            (JobResult::Failed, Some(1)) => Some(CheckState::Warning),
+            _ => Some(CheckState::Critical),
+        }
     }
-}
-
-/// Result of running a health check or an election script.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct ExecutionResult {
-    pub(super) state: CheckState,
-    /// Summary of the script's output, including the reason if the script failed.
-    pub(super) output: String,
 }
 
 /// Whether the script of a health check or election is running. Each check or election runs one script at a time.
@@ -130,7 +127,7 @@ pub(super) enum ExecutionState {
 impl ExecutionState {
     pub(super) fn start(&mut self, id: ScriptId, command: Text, deadline: Moment) -> Launch {
         *self = ExecutionState::Running(id.clone());
-        Launch { id, command, deadline, event: None, job: None, held_until: None }
+        Launch::new(id, command, deadline)
     }
 
     pub(super) fn interrupt(&mut self) -> Option<Action> {

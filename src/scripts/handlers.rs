@@ -219,18 +219,9 @@ impl HandlerQueues {
                 let query_ends =
                     if let Event::Query(query) = &*event { query.deadline } else { Moment::NEVER };
                 if query_ends > now {
-                    let (id, deadline) = (
-                        ScriptId::Handler(queue.id),
-                        self.timeout.map_or(query_ends, |timeout| now + timeout),
-                    );
-                    actions.push(Action::Start(Launch {
-                        id,
-                        command,
-                        deadline,
-                        event: Some(event),
-                        job: None,
-                        held_until: None,
-                    }));
+                    let deadline = self.timeout.map_or(query_ends, |timeout| now + timeout);
+                    let launch = Launch::new(ScriptId::Handler(queue.id), command, deadline);
+                    actions.push(Action::Start(Launch { event: Some(event), ..launch }));
                     queue.running = Some(position);
                     break;
                 }

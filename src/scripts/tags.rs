@@ -68,7 +68,10 @@ impl OwnTags {
 
     /// Returns this member's tags, calling `result` to get the value of each tag of a health check or an election.
     fn tags_with_results(&self, result: impl Fn(&Text) -> Option<Text>) -> Tags {
-        let mut tags = self.apply_overrides(&self.configured);
+        // Apply the run-time changes to the configured tags.
+        let mut tags = self.configured.clone();
+        tags.0.retain(|key, _| !self.deleted.contains(key));
+        tags.0.extend(self.set.clone());
         for name in self.results.keys() {
             tags.0.remove(name);
             tags.0.extend(result(name).map(|value| (name.clone(), value)));
@@ -106,14 +109,6 @@ impl OwnTags {
         is_new |= self.ending != results;
         self.ending = results;
         is_new
-    }
-
-    /// Applies the run-time changes to the configured tags.
-    fn apply_overrides(&self, configured: &Tags) -> Tags {
-        let mut tags = configured.clone();
-        tags.0.retain(|key, _| !self.deleted.contains(key));
-        tags.0.extend(self.set.clone());
-        tags
     }
 
     /// Deletes tags, then sets others. Returns the tags to announce to the cluster. Deleting the tag of a health check
