@@ -7,7 +7,6 @@ mod call_back;
 mod delta_dispatch;
 mod delta_session;
 mod effects;
-mod join_state;
 mod joining;
 mod large_responses;
 mod merge;
@@ -19,10 +18,9 @@ pub use call_back::CALL_BACK;
 #[cfg(feature = "internals")]
 pub use effects::MAX_SESSION_BYTES;
 pub use effects::{
-    DeltaSessionId, OutboundSessionId, PendingSync, StreamContext, StreamEffect, StreamFailure, StreamId,
-    StreamPurpose,
+    DeltaSessionId, JoinError, JoinId, OutboundSessionId, PendingSync, StreamContext, StreamEffect,
+    StreamFailure, StreamId, StreamPurpose,
 };
-pub use join_state::{JoinError, JoinId};
 #[cfg(test)]
 pub(crate) use large_responses::MAX_WAITING_BYTES;
 pub use large_responses::response_ack;
@@ -36,14 +34,14 @@ use crate::node::inputs::{DatagramInput, HistorySource};
 use crate::telemetry::{LogPermit, RateLimit, counters};
 use crate::wire::delta::DeltaMessage;
 use crate::wire::message::{
-    Ack, EventHistory, MembershipMessage, Message, PeerRow, PeerState, Ping, ProbeMessage, PushPull,
-    SerfMessage, SkippedEntries,
+    Ack, EventHistory, MembershipMessage, Message, PeerRow, PeerState, Ping, PushPull, SerfMessage,
+    SkippedEntries,
 };
 use crate::wire::seal::SharedKeyring;
 use crate::wire::stream::StreamMessage;
 use delta_session::DeltaSession;
 use fastrand::Rng;
-use join_state::Join;
+use joining::Join;
 use large_responses::LargeResponses;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -81,11 +79,9 @@ pub struct StreamProtocol {
 
 impl StreamProtocol {
     pub fn new(members: &Members, now: Moment, rng: &mut Rng) -> Self {
-        let schedule = PushPullSchedule::new(members, now, rng);
-        let reconnect = ReconnectSchedule::new(members, now, rng);
         StreamProtocol {
-            push_pull_schedule: schedule,
-            reconnect,
+            push_pull_schedule: PushPullSchedule::new(members, now, rng),
+            reconnect: ReconnectSchedule::new(members, now, rng),
             seeds: Seeds::new(members, now, rng),
             keyring: None,
             joins: BTreeMap::new(),
@@ -151,12 +147,11 @@ impl StreamProtocol {
                 self.handle_sync_message(DeltaSessionId::Inbound(stream), peer, message, ctx);
             }
             StreamMessage::Ping(ping) if ping.node.as_bytes() == CALL_BACK.as_bytes() => {
-                let (mut response, keys) =
-                    (None, self.keyring.as_ref().map_or(0, |keys| keys.load().checksum()));
-                change_table(ctx, |members, rng, effects| {
-                    response = Some(call_back::respond(&ping, peer, keys, members, rng, effects))
+                let keys = self.keyring.as_ref().map_or(0, |keys| keys.load().checksum());
+                let response = change_table(ctx, |members, rng, effects| {
+                    call_back::respond(&ping, peer, keys, members, rng, effects)
                 });
-                ctx.effects.extend(response.map(|response| StreamEffect::Response(stream, response)));
+                ctx.effects.push(StreamEffect::Response(stream, response));
             }
             StreamMessage::Ping(ping) => {
                 let response = tcp_ping_response(&ping, &ctx.table.members);
@@ -215,8 +210,7 @@ impl StreamProtocol {
         let now = ctx.now;
         match message {
             Message::Serf(message) => {
-                let input = DatagramInput::ReceivedOnStream(peer, message);
-                ctx.output.datagram_inputs.push(input);
+                ctx.output.datagram_inputs.push(DatagramInput::ReceivedOnStream(peer, message));
             }
             Message::Membership(MembershipMessage::JoinIntent(m)) => {
                 change_table(ctx, |members, _, effects| members.handle_join_intent(&m, now, effects));
@@ -227,15 +221,7 @@ impl StreamProtocol {
             Message::Membership(
                 MembershipMessage::Alive(_) | MembershipMessage::Suspect(_) | MembershipMessage::Dead(_),
             )
-            | Message::Probe(
-                ProbeMessage::Ping(_)
-                | ProbeMessage::IndirectPing(_)
-                | ProbeMessage::Ack(_)
-                | ProbeMessage::Nack(_)
-                | ProbeMessage::TcpProbeRequest(_)
-                | ProbeMessage::TcpProbeRefused(_)
-                | ProbeMessage::Ballot(_),
-            )
+            | Message::Probe(_)
             | Message::Dissemination(_) => {
                 // memberlist also rejects these messages on streams.
                 if let Some(permit) = self.allow_warning(peer, "datagram message", now) {
@@ -312,11 +298,8 @@ impl StreamProtocol {
             PendingSync::OpenPushPull { to, purpose } => {
                 let state = match purpose {
                     StreamPurpose::PushPull(_) => members.build_push_pull(false, event_history),
-                    _ => members.build_partial_push_pull(
-                        matches!(purpose, StreamPurpose::Join(_)),
-                        event_history,
-                        rng,
-                    ),
+                    StreamPurpose::Join(_) => members.build_partial_push_pull(true, event_history, rng),
+                    _ => members.build_partial_push_pull(false, event_history, rng),
                 };
                 StreamEffect::Connect { to, message: StreamMessage::PushPull(state), purpose }
             }
@@ -417,21 +400,13 @@ impl StreamProtocol {
                 start_reconnect_sync(&node, to, has_left, ctx);
             }
             (StreamPurpose::Ping(seq_no), StreamMessage::Ack(ack)) if ack.seq_no == seq_no => {
-                let input = DatagramInput::TcpPingResult(seq_no, TcpPingResult::Acked);
-                ctx.output.datagram_inputs.push(input);
+                ctx.output.datagram_inputs.push(DatagramInput::TcpPingResult(seq_no, TcpPingResult::Acked));
             }
             (StreamPurpose::QueryResponse(id), StreamMessage::Ack(_)) => self.large_responses.handle_ack(id),
             (purpose, StreamMessage::Error(error)) => {
                 self.handle_stream_failure(purpose, peer, &StreamFailure::RejectedByPeer(error), ctx);
             }
-            (
-                purpose,
-                StreamMessage::PushPull(_)
-                | StreamMessage::Ping(_)
-                | StreamMessage::Ack(_)
-                | StreamMessage::Delta(_)
-                | StreamMessage::User(_),
-            ) => self.handle_stream_failure(purpose, peer, &StreamFailure::Unexpected, ctx),
+            (purpose, _) => self.handle_stream_failure(purpose, peer, &StreamFailure::Unexpected, ctx),
         }
     }
 
@@ -501,8 +476,7 @@ impl StreamProtocol {
                 }
                 let is_refused = matches!(error, StreamFailure::ConnectionRefused);
                 let result = if is_refused { TcpPingResult::Refused } else { TcpPingResult::Failed };
-                let input = DatagramInput::TcpPingResult(seq_no, result);
-                ctx.output.datagram_inputs.push(input);
+                ctx.output.datagram_inputs.push(DatagramInput::TcpPingResult(seq_no, result));
             }
             StreamPurpose::QueryResponse(id) => {
                 log::debug!(target: "serf", "{peer} has not accepted a query response yet: {error}");

@@ -55,6 +55,13 @@ pub struct Hello {
     pub failed_hashes: Vec<u32>,
 }
 
+impl Hello {
+    /// Returns the sender's Lamport clocks for user events and queries, as a history without events.
+    pub fn event_clocks(&self) -> EventHistory {
+        EventHistory { event_ltime: self.event_ltime, query_ltime: self.query_ltime, events: Vec::new() }
+    }
+}
+
 /// Response to a [`Hello`], with the checksums of the responder's rows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Compare {

@@ -23,14 +23,9 @@ impl StreamProtocol {
     /// Handles the first message of a delta sync that another member has started.
     pub(super) fn handle_sync_hello(&mut self, stream: StreamId, hello: Hello, ctx: &mut StreamContext) {
         ctx.table.members.witness_time(hello.ltime, ctx.now);
-        let event_history = EventHistory {
-            event_ltime: hello.event_ltime,
-            query_ltime: hello.query_ltime,
-            events: Vec::new(),
-        };
         let source = self.history_source(HistorySource::Request);
         self.has_synced = true;
-        ctx.output.event_inputs.extend(EventInput::from_remote_history(event_history, source));
+        ctx.output.event_inputs.extend(EventInput::from_remote_history(hello.event_clocks(), source));
         ctx.effects
             .push(StreamEffect::StartSync(PendingSync::RespondToHello { stream, hello: Box::new(hello) }));
     }
@@ -64,7 +59,13 @@ impl StreamProtocol {
             Some(session) => session.handle_message(message, ctx),
             None => SessionAction::Unexpected,
         };
-        self.advance_session(session_id, peer, action, ctx);
+        if action == SessionAction::Unexpected {
+            self.abort_session(session_id, peer, ctx);
+        } else if let Some(ended) = self.send_next_message(session_id, action, ctx.effects)
+            && let Some(remote_name) = ended.remote_name
+        {
+            ctx.table.members.record_sync_result(&remote_name, true);
+        }
         self.enforce_memory_limit(ctx.effects);
     }
 
@@ -97,31 +98,13 @@ impl StreamProtocol {
         }
     }
 
-    fn advance_session(
-        &mut self,
-        session_id: DeltaSessionId,
-        peer: SocketAddr,
-        action: SessionAction,
-        ctx: &mut StreamContext,
-    ) {
-        if action != SessionAction::Unexpected {
-            if let Some(remote_name) = self
-                .send_next_message(session_id, action, ctx.effects)
-                .and_then(|session| session.remote_name)
-            {
-                ctx.table.members.record_sync_result(&remote_name, true);
-            }
-            return;
-        }
+    /// Ends a delta sync in which the other member has sent an invalid or unexpected message.
+    fn abort_session(&mut self, session_id: DeltaSessionId, peer: SocketAddr, ctx: &mut StreamContext) {
         ctx.effects.push(StreamEffect::EndSession(session_id));
         match session_id {
             DeltaSessionId::Outbound(id) => {
-                self.handle_stream_failure(
-                    StreamPurpose::DeltaSync(id),
-                    peer,
-                    &StreamFailure::Unexpected,
-                    ctx,
-                );
+                let purpose = StreamPurpose::DeltaSync(id);
+                self.handle_stream_failure(purpose, peer, &StreamFailure::Unexpected, ctx);
             }
             DeltaSessionId::Inbound(stream) => {
                 self.handle_stream_closed(stream);

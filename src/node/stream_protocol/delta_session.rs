@@ -10,8 +10,8 @@
 //!   permanently.
 
 use super::effects::StreamContext;
-use super::table_changes::merge_in_chunks;
-use crate::membership::{Effects, Members, RebroadcastBudget, bucket_index, num_buckets, row_id};
+use super::table_changes::{change_table, merge_in_chunks};
+use crate::membership::{Members, RebroadcastBudget, bucket_index, num_buckets, row_id};
 use crate::model::{FNV_START, Footprint, NodeName, UserEvent, fnv1a};
 use crate::node::inputs::{EventInput, HistorySource};
 use crate::wire::delta::{Compare, DeltaMessage, Hello, Ids, MAX_BUCKETS, RowId, Rows, Salt};
@@ -34,7 +34,8 @@ const MAX_CORRECTION_BYTES: usize = 512 * 1024;
 pub(super) struct DeltaSession {
     /// Name of the other member, if this agent has started the sync.
     pub remote_name: Option<NodeName>,
-    /// Determines how the event history of the other member is merged.
+    /// Determines how the event history of the other member is merged. The code that starts a sync replaces the initial
+    /// value, which is meant for an accepted sync.
     pub history_source: HistorySource,
     budget: RebroadcastBudget,
     /// Recent events of this agent. Emptied after they were sent, or if the other member has the same events.
@@ -130,11 +131,7 @@ impl DeltaSession {
         members: &Members,
     ) -> DeltaSession {
         DeltaSession {
-            history_source: if remote_name.is_some() {
-                HistorySource::Response
-            } else {
-                HistorySource::Request
-            },
+            history_source: HistorySource::Request,
             remote_name,
             budget: members.rebroadcast_budget(is_newcomer),
             events_hash: hash_events(&event_history.events),
@@ -253,12 +250,8 @@ impl DeltaSession {
         for (hash, _) in &hashes {
             differences[bucket_index(*hash, count)] ^= *hash as u32;
         }
-        let mut buckets: BTreeMap<u8, Vec<RowId>> = differences
-            .iter()
-            .enumerate()
-            .filter(|(_, sum)| **sum != 0)
-            .map(|(b, _)| (b as u8, Vec::new()))
-            .collect();
+        let differing = differences.iter().enumerate().filter(|(_, sum)| **sum != 0);
+        let mut buckets: BTreeMap<u8, Vec<RowId>> = differing.map(|(b, _)| (b as u8, Vec::new())).collect();
         if buckets.is_empty() {
             // Respond with an empty message instead of closing the stream. The other member then ends the sync
             // normally, and both sides record it as successful.
@@ -313,11 +306,7 @@ impl DeltaSession {
                     return SessionAction::Unexpected;
                 }
                 self.merge_rows(&m.rows, ctx);
-                let history = m.event_history.unwrap_or(EventHistory {
-                    event_ltime: m.hello.event_ltime,
-                    query_ltime: m.hello.query_ltime,
-                    events: Vec::new(),
-                });
+                let history = m.event_history.unwrap_or_else(|| m.hello.event_clocks());
                 self.forward_event_history(Some(history), ctx);
                 ctx.table.members.witness_time(m.hello.ltime, ctx.now);
                 self.corrections.extend(ctx.table.members.left_rows_by_hash(&m.hello.failed_hashes));
@@ -358,15 +347,14 @@ impl DeltaSession {
     /// Merges a chunk of received rows, and queues a correction for each outdated row. `room` is the number of bytes
     /// that are still available for corrections.
     fn merge_chunk(&mut self, rows: &[PeerRow], room: &mut usize, ctx: &mut StreamContext) {
-        let (now, budget, mut effects) = (ctx.now, &mut self.budget, Effects::default());
-        let corrections = ctx.table.members.merge_chunk(rows, budget, now, &mut effects).into_iter();
-        let corrections = corrections.take_while(|row| {
+        let (now, budget) = (ctx.now, &mut self.budget);
+        let corrections =
+            change_table(ctx, |members, _, effects| members.merge_chunk(rows, budget, now, effects));
+        let corrections = corrections.into_iter().take_while(|row| {
             *room = room.saturating_sub(row.memory_size());
             *room > 0
         });
         self.corrections.extend(corrections.filter(|row| self.corrected.insert(row.node.clone())));
-        let out = ctx.table.queue_effects(effects, None);
-        ctx.output.outgoing.append(out);
     }
 
     fn forward_event_history(&self, event_history: Option<EventHistory>, ctx: &mut StreamContext) {

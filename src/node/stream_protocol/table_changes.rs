@@ -22,12 +22,14 @@ pub(super) fn merge_in_chunks<T>(
     }
 }
 
-/// Applies a change to the membership table, and adds the resulting actions to the output.
-pub(super) fn change_table(
+/// Applies a change to the membership table, and adds the resulting actions to the output. Returns the result of
+/// `change`.
+pub(super) fn change_table<T>(
     ctx: &mut StreamContext,
-    change: impl FnOnce(&mut Members, &mut Rng, &mut Effects),
-) {
-    let rng = &mut *ctx.rng;
-    let out = ctx.table.apply_change(|members, effects| change(members, rng, effects));
-    ctx.output.outgoing.append(out);
+    change: impl FnOnce(&mut Members, &mut Rng, &mut Effects) -> T,
+) -> T {
+    let mut effects = Effects::default();
+    let result = change(&mut ctx.table.members, ctx.rng, &mut effects);
+    ctx.output.outgoing.append(ctx.table.queue_effects(effects, None));
+    result
 }
