@@ -24,8 +24,7 @@ use crate::messaging::user_events::{EventTooLarge, UserEvents};
 use crate::model::{
     Ceilings, Event, LamportTime, MemberEvent, MemberEventKind, Moment, NodeName, QueryKey, Text, UserEvent,
 };
-use crate::node::inputs::RequestId;
-use crate::node::inputs::{DatagramInput, EventInput, EventRequest, HistorySource};
+use crate::node::inputs::{DatagramInput, EventInput, EventRequest, HistorySource, RequestId};
 use crate::node::output::EventOutput;
 pub use crate::node::output::{EventReply, StartedQuery};
 use crate::node::snapshot::line::{ClockKind, Clocks, Line};

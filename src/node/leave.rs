@@ -45,15 +45,8 @@ impl GracefulLeave {
             broadcast_change(table, INTENT_BROADCAST, |members, effects| members.begin_leave(effects));
         // Without other active members, nobody can receive the broadcast.
         let deadline = if has_receivers { now + broadcast_timeout } else { now };
-        (
-            GracefulLeave {
-                step: LeaveStep::BroadcastingIntent,
-                deadline,
-                broadcast_timeout,
-                confirmed: false,
-            },
-            out,
-        )
+        let step = LeaveStep::BroadcastingIntent;
+        (GracefulLeave { step, deadline, broadcast_timeout, confirmed: false }, out)
     }
 
     /// Returns when [`GracefulLeave::advance`] has to be called next.

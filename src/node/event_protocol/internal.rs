@@ -8,19 +8,13 @@ use crate::membership::{Row, Transmit};
 use crate::messaging::QueryProgress;
 use crate::messaging::internal_queries::{CONFLICT_QUERY, PING_QUERY, conflict_response};
 use crate::messaging::keys::{KeyChange, LIST_KEYS_QUERY};
-use crate::model::{QueryEvent, QueryKey, Text};
-use crate::wire::message::{Message, ResponseKind};
+use crate::model::{QueryKey, Text};
+use crate::wire::message::{Message, Query, ResponseKind};
 use std::collections::BTreeMap;
 
 impl EventProtocol {
     /// Responds to an internal query. Some, such as `_serf_ping`, get only an ack and no response.
-    pub(super) fn handle_internal_query(
-        &mut self,
-        query: &QueryEvent,
-        needs_ack: bool,
-        is_for_all_members: bool,
-        ctx: &mut EventContext,
-    ) {
+    pub(super) fn handle_internal_query(&mut self, query: &Query, ctx: &mut EventContext) {
         let response = match &*query.name.to_lossy() {
             PING_QUERY => None,
             CONFLICT_QUERY => {
@@ -31,13 +25,14 @@ impl EventProtocol {
                 conflict_response(&name, ctx.members)
             }
             LIST_KEYS_QUERY => {
-                self.acknowledge_query(query.key, needs_ack, true, ctx);
-                return self.respond_with_key_list(query.key, ctx);
+                self.acknowledge_query(query, true, ctx);
+                return self.respond_with_key_list(query.key(), ctx);
             }
             name => {
                 if let Some(change) = KeyChange::parse(name, &query.payload) {
-                    self.acknowledge_query(query.key, needs_ack, true, ctx);
-                    return self.handle_key_request(change, query.key, is_for_all_members, ctx);
+                    self.acknowledge_query(query, true, ctx);
+                    let is_for_all_members = !query.no_broadcast && query.filters.is_empty();
+                    return self.handle_key_request(change, query.key(), is_for_all_members, ctx);
                 }
                 if let Some(permit) = self.warning_limit.allow((), "internal query", ctx.now) {
                     log::debug!(target: "serf", "Unhandled internal query{permit}");
@@ -45,9 +40,9 @@ impl EventProtocol {
                 None
             }
         };
-        self.acknowledge_query(query.key, needs_ack, response.is_some(), ctx);
+        self.acknowledge_query(query, response.is_some(), ctx);
         if let Some(payload) = response
-            && let Err(error) = self.send_response(query.key, ResponseKind::Payload, payload, ctx)
+            && let Err(error) = self.send_response(query.key(), ResponseKind::Payload, payload, ctx)
         {
             log::debug!(target: "serf", "Failed to respond to an internal query: {error}");
         }
@@ -82,14 +77,13 @@ impl EventProtocol {
         progress: QueryProgress,
         ctx: &mut EventContext,
     ) {
-        let name_lost = match progress {
-            QueryProgress::Ack { .. } => None,
-            QueryProgress::Response { from, payload } => {
-                self.name_vote.handle_response(key, &from, &payload);
-                None
+        match progress {
+            QueryProgress::Ack { .. } => {}
+            QueryProgress::Response { from, payload } => self.name_vote.handle_response(key, &from, &payload),
+            QueryProgress::Done => {
+                let name_lost = self.name_vote.handle_query_end(key, ctx.members, ctx.now);
+                ctx.output.name_lost = name_lost.or(ctx.output.name_lost.take());
             }
-            QueryProgress::Done => self.name_vote.handle_query_end(key, ctx.members, ctx.now),
-        };
-        ctx.output.name_lost = name_lost.or(ctx.output.name_lost.take());
+        }
     }
 }

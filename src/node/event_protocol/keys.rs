@@ -43,9 +43,7 @@ impl EventProtocol {
                     .insert(key, (KeyReport { listing, ..KeyReport::new(expected.len()) }, expected));
                 self.broadcast_query(query, QueryOwner::Keys(request_id), ctx);
             }
-            Err(error) => {
-                ctx.output.replies.push((request_id, EventReply::Keys(Err(error))));
-            }
+            Err(error) => ctx.output.replies.push((request_id, EventReply::Keys(Err(error)))),
         }
     }
 

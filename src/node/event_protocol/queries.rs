@@ -39,7 +39,6 @@ impl EventProtocol {
 
     pub(super) fn handle_query(&mut self, query: &Query, ctx: &mut EventContext) {
         let result = self.queries.handle_query(query, ctx.members, ctx.now);
-        let (key, needs_ack) = (query.key(), query.ack);
         if let Some(bad) = result.bad_filter
             && let Some(permit) = self.warning_limit.allow((), "filter", ctx.now)
         {
@@ -49,33 +48,26 @@ impl EventProtocol {
         let Some(event) = result.event else { return };
         counters::QUERIES.inc();
         metrics::QUERIES_BY_NAME.inc(&event.name.to_lossy());
-        ctx.output.snapshot_lines.push(Line::Clock(ClockKind::Query, key.ltime));
+        ctx.output.snapshot_lines.push(Line::Clock(ClockKind::Query, query.ltime));
         if event.name.starts_with(INTERNAL_PREFIX) {
-            let is_for_all_members = !query.no_broadcast && query.filters.is_empty();
-            return self.handle_internal_query(&event, needs_ack, is_for_all_members, ctx);
+            return self.handle_internal_query(query, ctx);
         }
         let event = Event::Query(event);
         let may_respond = any_matches(self.handlers.iter().chain(&self.streams), &event);
-        self.acknowledge_query(key, needs_ack, may_respond, ctx);
+        self.acknowledge_query(query, may_respond, ctx);
         emit_event(event, ctx);
     }
 
     /// Sends an ack if the query requests one. If `may_respond` is false, also declines the query, so that its sender
     /// does not wait for a response from this agent.
-    pub(super) fn acknowledge_query(
-        &mut self,
-        key: QueryKey,
-        needs_ack: bool,
-        may_respond: bool,
-        ctx: &mut EventContext,
-    ) {
-        let kind = match (needs_ack, may_respond) {
+    pub(super) fn acknowledge_query(&mut self, query: &Query, may_respond: bool, ctx: &mut EventContext) {
+        let kind = match (query.ack, may_respond) {
             (true, true) => ResponseKind::Ack,
             (true, false) => ResponseKind::AckOnly,
             (false, true) => return,
             (false, false) => ResponseKind::Declined,
         };
-        self.send_empty_response(key, kind, ctx);
+        self.send_empty_response(query.key(), kind, ctx);
     }
 
     /// Sends a response without payload. Errors are only logged at debug level, because they are normal: the query may
@@ -97,10 +89,7 @@ impl EventProtocol {
     ) -> Result<(), QueryError> {
         let mut effects = Effects::default();
         let own_response = self.queries.respond(key, kind, payload, ctx.members, ctx.rng, &mut effects)?;
-        add_effects_to_output(effects, ctx);
-        if let Some(response) = own_response {
-            self.handle_query_response(response, ctx);
-        }
+        self.dispatch_response(effects, own_response, ctx);
         Ok(())
     }
 
@@ -118,13 +107,11 @@ impl EventProtocol {
     /// Sends an event handler's response to a query. If several handlers respond, only the first response within the
     /// size limit is sent.
     pub(super) fn send_handler_response(&mut self, key: QueryKey, payload: Vec<u8>, ctx: &mut EventContext) {
-        match self.send_response(key, ResponseKind::Payload, payload, ctx) {
-            Ok(()) | Err(QueryError::AlreadyResponded) => {}
-            Err(error) => {
-                if let Some(permit) = self.warning_limit.allow((), "response", ctx.now) {
-                    log::warn!(target: "agent", "Failed to respond to a query: {error}{permit}");
-                }
-            }
+        if let Err(error) = self.send_response(key, ResponseKind::Payload, payload, ctx)
+            && error != QueryError::AlreadyResponded
+            && let Some(permit) = self.warning_limit.allow((), "response", ctx.now)
+        {
+            log::warn!(target: "agent", "Failed to respond to a query: {error}{permit}");
         }
     }
 
@@ -165,8 +152,15 @@ impl EventProtocol {
     pub(super) fn relay_response(&mut self, relay: Relay, ctx: &mut EventContext) {
         let mut effects = Effects::default();
         let own_response = queries::relay_response(relay, ctx.members, &mut effects);
-        add_effects_to_output(effects, ctx);
-        if let Some(response) = own_response {
+        self.dispatch_response(effects, own_response, ctx);
+    }
+
+    /// Adds the messages in `effects` to the output. `own` is a response to a query of this agent, which is handled
+    /// directly.
+    fn dispatch_response(&mut self, effects: Effects, own: Option<QueryResponse>, ctx: &mut EventContext) {
+        ctx.output.outgoing.transmits.extend(effects.transmits);
+        ctx.output.outgoing.streams.extend(effects.streams);
+        if let Some(response) = own {
             self.handle_query_response(response, ctx);
         }
     }
@@ -204,9 +198,4 @@ impl EventProtocol {
             None => {}
         }
     }
-}
-
-fn add_effects_to_output(effects: Effects, ctx: &mut EventContext) {
-    ctx.output.outgoing.transmits.extend(effects.transmits);
-    ctx.output.outgoing.streams.extend(effects.streams);
 }

@@ -7,8 +7,7 @@
 use super::{EventContext, EventProtocol, EventReply};
 use crate::membership::Members;
 use crate::model::Moment;
-use crate::node::inputs::EventRequest;
-use crate::node::inputs::RequestId;
+use crate::node::inputs::{EventRequest, RequestId};
 use std::time::Duration;
 
 /// Maximum time that an RPC request waits for another member's Lamport clocks after this process has stalled. Without

@@ -14,7 +14,7 @@ const UNIQUE_PREFIXES: [&[u8]; 5] =
 const COMMON_PREFIXES: [&[u8]; 2] = [b"clock: ", b"leave"];
 
 /// Incremental parser for a snapshot file. The result does not depend on the size of the chunks.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct SnapshotReader {
     state: SnapshotState,
     /// Line that is being read. At most [`MAX_LINE_BYTES`] + 1 bytes are kept, which is enough to detect that a line is
@@ -50,16 +50,7 @@ pub struct ReplayedSnapshot {
 impl SnapshotReader {
     /// Creates a parser. If `rejoin` is true, the parser ignores `leave` lines.
     pub fn new(rejoin: bool) -> SnapshotReader {
-        let (line, is_unique, has_others) = (Vec::new(), false, false);
-        SnapshotReader {
-            state: SnapshotState::new(rejoin),
-            line,
-            read: 0,
-            complete_bytes: 0,
-            skipped: 0,
-            is_unique,
-            has_others,
-        }
+        SnapshotReader { state: SnapshotState::new(rejoin), ..SnapshotReader::default() }
     }
 
     /// Parses the next bytes of the file.

@@ -18,7 +18,7 @@ const COMPACTION_THRESHOLD: u64 = 2;
 pub const MAX_STORED_MEMBERS: usize = MAX_ACTIVE;
 
 /// Alive members and Lamport clocks, as stored in a snapshot.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotState {
     alive: BTreeMap<NodeName, SocketAddr>,
     clocks: Clocks,
@@ -30,7 +30,7 @@ pub struct SnapshotState {
 
 impl SnapshotState {
     pub fn new(rejoin: bool) -> SnapshotState {
-        SnapshotState { alive: BTreeMap::new(), clocks: Clocks::default(), rejoin, left: false }
+        SnapshotState { rejoin, ..SnapshotState::default() }
     }
 
     /// Returns the names and addresses of the alive members, ordered by name.
