@@ -44,12 +44,8 @@ pub fn decode(payload: &[u8]) -> Result<Option<Coordinate>, String> {
 fn read_coordinate_fields(r: &Record) -> Result<(Vec<f64>, f64, f64, f64), DecodeError> {
     let mut position = r.field("Vec");
     let position = (0..position.read_list_len()?).map(|_| position.read_float()).collect::<Result<_, _>>()?;
-    Ok((
-        position,
-        r.field("Error").read_float()?,
-        r.field("Adjustment").read_float()?,
-        r.field("Height").read_float()?,
-    ))
+    let number = |name| r.field(name).read_float();
+    Ok((position, number("Error")?, number("Adjustment")?, number("Height")?))
 }
 
 #[cfg(test)]

@@ -100,9 +100,7 @@ pub fn decode(bytes: &[u8]) -> Result<Message, WireError> {
 /// Returns whether the message is in the native dialect and has a type that can be broadcast. Only the type is checked,
 /// so the result is also true for a query with the `no_broadcast` flag.
 pub fn may_be_broadcast(bytes: &[u8]) -> bool {
-    bytes.first().is_some_and(|tag| {
-        Dialect::from_first_byte(*tag) == Dialect::Native && native::may_be_broadcast(*tag)
-    })
+    bytes.first().is_some_and(|tag| native::may_be_broadcast(*tag))
 }
 
 /// Returns the id of a broadcast: a hash of its native encoding, which is the same on all hosts and in all versions.
@@ -124,15 +122,12 @@ pub enum MessageSelection {
 
 impl MessageSelection {
     fn includes(self, part: &[u8]) -> bool {
-        let is_probe = || match part.first() {
-            Some(&tag) if Dialect::from_first_byte(tag) == Dialect::Native => native::is_probe_type(tag),
-            Some(&tag) => hashicorp::is_probe_type(tag),
-            None => false,
-        };
+        // The two dialects use different ranges of type bytes.
+        let is_probe_type = |tag: &u8| native::is_probe_type(*tag) || hashicorp::is_probe_type(*tag);
         match self {
             MessageSelection::Whole => true,
-            MessageSelection::Probes => is_probe(),
-            MessageSelection::Rest => !is_probe(),
+            MessageSelection::Probes => part.first().is_some_and(is_probe_type),
+            MessageSelection::Rest => !part.first().is_some_and(is_probe_type),
         }
     }
 }
@@ -157,21 +152,16 @@ pub fn for_each_encoded_message(
     mut each: impl FnMut(&[u8]) -> Result<(), WireError>,
 ) -> Result<bool, WireError> {
     let mut has_more = false;
-    let mut read = |part: &[u8]| -> Result<(), WireError> {
-        if selection.includes(part) {
-            each(part)?;
-        } else {
-            has_more = true;
-        }
-        Ok(())
+    let mut read = |part: &[u8]| {
+        let is_selected = selection.includes(part);
+        has_more |= !is_selected;
+        if is_selected { each(part) } else { Ok(()) }
     };
     for part in split_datagram(bytes)? {
         check_dialect(part, only)?;
         if part.first() == Some(&COMPRESSED) {
             let plain = compression::decompress(part, compression::MAX_DECOMPRESSED_DATAGRAM)?;
-            for part in split_decompressed(&plain)? {
-                read(part)?;
-            }
+            split_decompressed(&plain)?.into_iter().try_for_each(&mut read)?;
         } else {
             read(part)?;
         }

@@ -21,13 +21,11 @@ use super::message::{MembershipMessage, Message, SerfMessage};
 pub(crate) fn encode(message: &Message) -> Vec<u8> {
     match message {
         Message::Probe(m) => memberlist::encode(m),
-        Message::Membership(m) => match m {
-            MembershipMessage::Alive(m) => memberlist::write_alive(m),
-            MembershipMessage::Suspect(m) => memberlist::write_suspect(m),
-            MembershipMessage::Dead(m) => memberlist::write_dead(m),
-            MembershipMessage::JoinIntent(m) => serf::write_join(m),
-            MembershipMessage::LeaveIntent(m) => serf::write_leave(m),
-        },
+        Message::Membership(MembershipMessage::Alive(m)) => memberlist::write_alive(m),
+        Message::Membership(MembershipMessage::Suspect(m)) => memberlist::write_suspect(m),
+        Message::Membership(MembershipMessage::Dead(m)) => memberlist::write_dead(m),
+        Message::Membership(MembershipMessage::JoinIntent(m)) => serf::write_join(m),
+        Message::Membership(MembershipMessage::LeaveIntent(m)) => serf::write_leave(m),
         Message::Serf(m) => serf::encode(m),
         // HashiCorp's dialect has no encoding for these messages, because its agents do not support tree broadcast.
         Message::Dissemination(_) => Vec::new(),

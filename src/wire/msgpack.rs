@@ -118,11 +118,9 @@ impl<'a> Reader<'a> {
 
     /// Skips the next value if it is nil. Returns whether a value was skipped.
     pub(crate) fn skip_nil(&mut self) -> bool {
-        let nil = self.rest.first() == Some(&Marker::Null.to_u8());
-        if nil {
-            self.rest = self.rest.get(1..).unwrap_or_default();
-        }
-        nil
+        let Some(rest) = self.rest.strip_prefix(NIL) else { return false };
+        self.rest = rest;
+        true
     }
 
     /// Reads a MessagePack string or binary value. Nil is read as an empty slice.
@@ -325,6 +323,11 @@ impl Writer {
 
     pub(crate) fn write_list_len(&mut self, elements: usize) {
         let _ = rmp::encode::write_array_len(&mut self.out, elements as u32);
+    }
+
+    /// Writes the header of a list. An empty list becomes nil, like an uninitialized list in Go.
+    pub(crate) fn write_list_len_or_nil(&mut self, elements: usize) {
+        if elements == 0 { self.out.extend_from_slice(NIL) } else { self.write_list_len(elements) }
     }
 
     /// Writes bytes or a string with MessagePack's old "raw" type, as HashiCorp agents do. `rmp` is not used here,

@@ -34,38 +34,37 @@ const HEADER: usize = 9;
 /// Maximum size of an encrypted message in bytes. One limit applies to all message types, because the type is known
 /// only after decryption.
 pub const MAX_SEALED_FRAME: usize = HEADER + MAX_FRAME + super::seal::MAX_OVERHEAD;
+
+/// Encodes a message. Messages of a delta sync exist only in the native dialect, so `dialect` does not apply to them.
 pub fn encode(dialect: Dialect, message: &StreamMessage) -> Vec<u8> {
-    let is_native = matches!(message, StreamMessage::Delta(_));
-    match if is_native { Dialect::Native } else { dialect } {
-        Dialect::Native => {
-            let mut out = vec![0; HEADER];
-            let tag = match message {
-                StreamMessage::PushPull(m) => write_body_returning_tag(&mut out, PUSH_PULL, m),
-                StreamMessage::Ping(m) => write_body_returning_tag(&mut out, PING, m),
-                StreamMessage::Ack(m) => write_body_returning_tag(&mut out, ACK, m),
-                StreamMessage::Error(m) => write_body_returning_tag(&mut out, ERROR, m),
-                StreamMessage::User(m) => {
-                    out.extend(native::encode(m));
-                    USER
-                }
-                StreamMessage::Delta(m) => match m {
-                    DeltaMessage::Hello(m) => write_body_returning_tag(&mut out, HELLO, m),
-                    DeltaMessage::Compare(m) => write_body_returning_tag(&mut out, COMPARE, m),
-                    DeltaMessage::Ids(m) => write_body_returning_tag(&mut out, IDS, m),
-                    DeltaMessage::Rows(m) => write_body_returning_tag(&mut out, ROWS, m),
-                    DeltaMessage::Done => DONE,
-                },
-            };
-            // The body is always much smaller than 4 GiB, because the size of the membership table is limited.
-            let len = (out.len() - HEADER) as u32;
-            let crc = checksum(tag, &out[HEADER..]);
-            out[0] = tag;
-            out[1..5].copy_from_slice(&len.to_le_bytes());
-            out[5..9].copy_from_slice(&crc.to_le_bytes());
-            out
-        }
-        Dialect::Hashicorp => hashicorp::stream::encode(message),
+    if dialect == Dialect::Hashicorp && !matches!(message, StreamMessage::Delta(_)) {
+        return hashicorp::stream::encode(message);
     }
+    let mut out = vec![0; HEADER];
+    let tag = match message {
+        StreamMessage::PushPull(m) => write_body_returning_tag(&mut out, PUSH_PULL, m),
+        StreamMessage::Ping(m) => write_body_returning_tag(&mut out, PING, m),
+        StreamMessage::Ack(m) => write_body_returning_tag(&mut out, ACK, m),
+        StreamMessage::Error(m) => write_body_returning_tag(&mut out, ERROR, m),
+        StreamMessage::User(m) => {
+            out.extend(native::encode(m));
+            USER
+        }
+        StreamMessage::Delta(m) => match m {
+            DeltaMessage::Hello(m) => write_body_returning_tag(&mut out, HELLO, m),
+            DeltaMessage::Compare(m) => write_body_returning_tag(&mut out, COMPARE, m),
+            DeltaMessage::Ids(m) => write_body_returning_tag(&mut out, IDS, m),
+            DeltaMessage::Rows(m) => write_body_returning_tag(&mut out, ROWS, m),
+            DeltaMessage::Done => DONE,
+        },
+    };
+    // The body is always much smaller than 4 GiB, because the size of the membership table is limited.
+    let len = (out.len() - HEADER) as u32;
+    let crc = checksum(tag, &out[HEADER..]);
+    out[0] = tag;
+    out[1..5].copy_from_slice(&len.to_le_bytes());
+    out[5..9].copy_from_slice(&crc.to_le_bytes());
+    out
 }
 
 fn write_body_returning_tag<T: serde::Serialize>(out: &mut Vec<u8>, tag: u8, body: &T) -> u8 {

@@ -153,15 +153,14 @@ pub(crate) fn read(r: &mut Reader) -> Result<PushPull, DecodeError> {
 
 /// Returns the entry if it is valid. Otherwise records the error in `skipped`.
 fn skip_if_invalid<T>(what: &str, entry: Result<T, DecodeError>, skipped: &mut SkippedEntries) -> Option<T> {
-    entry
-        .map_err(|error| {
-            counters::REFUSED_MALFORMED.inc();
-            if skipped.count == 0 {
-                skipped.first = format!("{what}: {error}");
-            }
-            skipped.count += 1;
-        })
-        .ok()
+    if let Err(error) = &entry {
+        counters::REFUSED_MALFORMED.inc();
+        if skipped.count == 0 {
+            skipped.first = format!("{what}: {error}");
+        }
+        skipped.count += 1;
+    }
+    entry.ok()
 }
 
 fn read_row(r: &Record) -> Result<PeerRow, DecodeError> {

@@ -111,14 +111,11 @@ pub(crate) fn encode(message: &StreamMessage) -> Vec<u8> {
 
 /// Decodes a complete message.
 pub(crate) fn decode(frame: &[u8]) -> Result<StreamMessage, WireError> {
-    if frame.first() == Some(&COMPRESSED) {
-        let plain = compression::decompress(frame, MAX_DECOMPRESSED)?;
-        return match plain.first() {
-            Some(&COMPRESSED) => Err(WireError::Nested),
-            _ => decode_uncompressed(&plain),
-        };
+    if frame.first() != Some(&COMPRESSED) {
+        return decode_uncompressed(frame);
     }
-    decode_uncompressed(frame)
+    let plain = compression::decompress(frame, MAX_DECOMPRESSED)?;
+    if plain.first() == Some(&COMPRESSED) { Err(WireError::Nested) } else { decode_uncompressed(&plain) }
 }
 
 fn decode_uncompressed(frame: &[u8]) -> Result<StreamMessage, WireError> {

@@ -24,6 +24,9 @@ const IS_WITHDRAWAL: u8 = 8;
 /// output fits into a datagram.
 const MAX_MESSAGE_BYTES: usize = 320;
 
+/// Error for a type byte, a purpose or a result that this release does not define.
+const UNKNOWN_VALUE: DecodeError = DecodeError::UnexpectedType("known value");
+
 /// Permission to start a job on a target member. The ticket is valid only for the agent process that issued it, and its
 /// times refer to the clock of that process. The default ticket is valid for no process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -237,17 +240,15 @@ impl RunMessage {
         let message = read_payload(REQUEST, bytes, |r| {
             let (name, check) = (r.field("Name").read_bytes()?.into(), read_name(r, "Check")?);
             if let Some(ask) = read_optional::<u8>(r, "Ask")? {
-                let drains = r.field("Drains").read_bool()?;
                 let purposes = [Purpose::Look, Purpose::Claim, Purpose::Watch, Purpose::Release];
-                let (purpose, sent) =
-                    (purposes.into_iter().find(|p| *p as u8 == ask), read_moment(r, "Sent")?);
-                return Ok(purpose
-                    .map(|purpose| RunMessage::Question(Question { purpose, sent, name, check, drains })));
+                let purpose = purposes.into_iter().find(|p| *p as u8 == ask).ok_or(UNKNOWN_VALUE)?;
+                let (sent, drains) = (read_moment(r, "Sent")?, r.field("Drains").read_bool()?);
+                return Ok(RunMessage::Question(Question { purpose, sent, name, check, drains }));
             }
             let (issued, deadline) = (read_moment(r, "Issued")?, read_moment(r, "Deadline")?);
             let (flags, drain): (u8, _) = (r.field("Flags").read_int()?, read_duration(r, "Drain")?);
             let has = |bit: u8| flags & bit != 0;
-            Ok(Some(RunMessage::Job(JobRequest {
+            Ok(RunMessage::Job(JobRequest {
                 ticket: Ticket { process: r.field("Process").read_int()?, issued, deadline },
                 is_check: r.field("IsCheck").read_bool()?,
                 name,
@@ -256,9 +257,9 @@ impl RunMessage {
                 user: read_name(r, "User")?,
                 is_withdrawal: has(IS_WITHDRAWAL),
                 is_legacy: !has(HAS_FLAGS),
-            })))
+            }))
         });
-        message.ok()?
+        message.ok()
     }
 }
 
@@ -298,24 +299,18 @@ impl JobState {
             ),
             JobState::Restarted => encode(RESTARTED, &[]),
             JobState::Expired => encode(EXPIRED, &[]),
-            JobState::Answer(Answer { sent, has_handler, check, rival, is_released }) => encode(
-                ANSWER,
-                &[
+            JobState::Answer(Answer { sent, has_handler, check, rival, is_released }) => {
+                let rival = rival.as_ref().map(Text::as_bytes).unwrap_or_default();
+                let fields = [
                     ("Sent", moment(*sent)),
                     ("Handler", Value::Switch(*has_handler)),
                     ("Out", number(check.map(|check| check.is_out))),
                     ("Passing", number(check.and_then(|check| check.is_passing))),
-                    (
-                        "Rival",
-                        Value::Bytes(
-                            rival
-                                .as_ref()
-                                .map_or(&[], |name| truncate_bytes(name.as_bytes(), MAX_MESSAGE_BYTES)),
-                        ),
-                    ),
+                    ("Rival", Value::Bytes(truncate_bytes(rival, MAX_MESSAGE_BYTES))),
                     ("Released", Value::Switch(*is_released)),
-                ],
-            ),
+                ];
+                encode(ANSWER, &fields)
+            }
         }
     }
 
@@ -327,52 +322,47 @@ impl JobState {
             Ok(match kind {
                 READY => {
                     let boot = read_optional(r, "Boot")?;
-                    Some(JobState::Ready {
+                    JobState::Ready {
                         process: r.field("Process").read_int()?,
                         now: read_moment(r, "Now")?,
                         host: read_flag(r, "Keeps")?.map(|keeps_jobs| HostFacts { boot, keeps_jobs }),
-                    })
+                    }
                 }
-                RUNNING => Some(JobState::Running { has_started: read_flag(r, "Started")?, time_left }),
-                ENDED => {
-                    let (output_follows, successor) =
-                        (r.field("Follows").read_bool()?, read_optional(r, "Process")?);
-                    read_outcome(r)?.map(|outcome| JobState::Ended {
-                        outcome,
-                        output_follows,
-                        time_left,
-                        successor,
-                    })
-                }
-                RESTARTED => Some(JobState::Restarted),
-                EXPIRED => Some(JobState::Expired),
+                RUNNING => JobState::Running { has_started: read_flag(r, "Started")?, time_left },
+                ENDED => JobState::Ended {
+                    outcome: read_outcome(r)?,
+                    output_follows: r.field("Follows").read_bool()?,
+                    time_left,
+                    successor: read_optional(r, "Process")?,
+                },
+                RESTARTED => JobState::Restarted,
+                EXPIRED => JobState::Expired,
                 ANSWER => {
                     let is_passing = read_flag(r, "Passing")?;
-                    Some(JobState::Answer(Answer {
+                    JobState::Answer(Answer {
                         sent: read_moment(r, "Sent")?,
                         has_handler: r.field("Handler").read_bool()?,
                         check: read_flag(r, "Out")?.map(|is_out| CheckFacts { is_passing, is_out }),
                         rival: read_name(r, "Rival")?,
                         is_released: r.field("Released").read_bool()?,
-                    }))
+                    })
                 }
-                _ => None,
+                _ => return Err(UNKNOWN_VALUE),
             })
         });
-        state.ok()?
+        state.ok()
     }
 }
 
-fn read_outcome(r: &Record) -> Result<Option<JobOutcome>, DecodeError> {
-    let Some(result) = JobResult::from_name(r.field("Result").read_bytes()?) else { return Ok(None) };
-    Ok(Some(JobOutcome {
-        result,
+fn read_outcome(r: &Record) -> Result<JobOutcome, DecodeError> {
+    Ok(JobOutcome {
+        result: JobResult::from_name(r.field("Result").read_bytes()?).ok_or(UNKNOWN_VALUE)?,
         exit_status: read_optional(r, "Status")?,
         signal: read_optional(r, "Signal")?,
         message: truncate_bytes(r.field("Message").read_bytes()?, MAX_MESSAGE_BYTES).into(),
         output: truncate_bytes(r.field("Output").read_bytes()?, MAX_JOB_OUTPUT).to_vec(),
         is_truncated: r.field("Cut").read_bool()?,
-    }))
+    })
 }
 
 fn truncate_bytes(bytes: &[u8], count: usize) -> &[u8] {

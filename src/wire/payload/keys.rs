@@ -44,11 +44,7 @@ pub fn write_key_response(response: &NodeKeyResponse) -> Vec<u8> {
     let mut w = Writer::start_message(KEY_RESPONSE, 4);
     w.field("Result").write_bool(response.done);
     w.field("Message").write_bytes(response.message.as_bytes());
-    match response.keys.len() {
-        // Go encodes an uninitialized list as nil.
-        0 => w.field("Keys").write_bytes_or_nil(&[]),
-        count => w.field("Keys").write_list_len(count),
-    }
+    w.field("Keys").write_list_len_or_nil(response.keys.len());
     response.keys.iter().for_each(|key| w.write_bytes(key.as_bytes()));
     w.field("PrimaryKey").write_bytes(response.primary.as_bytes());
     w.out
