@@ -189,11 +189,7 @@ impl Item for Text {}
 impl<T: Item> Field for Vec<T> {
     /// Decodes a list. Memory is not reserved in advance, because the length in the header cannot be trusted.
     fn read(r: &mut Reader) -> Result<Vec<T>, DecodeError> {
-        let mut items = Vec::new();
-        for _ in 0..r.read_list_len()? {
-            items.push(T::read(r)?);
-        }
-        Ok(items)
+        (0..r.read_list_len()?).map(|_| T::read(r)).collect()
     }
 
     fn write(&self, out: &mut Vec<u8>) {
@@ -239,9 +235,7 @@ impl<T: Field> Field for Option<T> {
     fn write(&self, out: &mut Vec<u8>) {
         match self {
             Some(value) => value.write(out),
-            None => {
-                let _ = rmp::encode::write_nil(out);
-            }
+            None => out.push(rmp::Marker::Null.to_u8()),
         }
     }
 

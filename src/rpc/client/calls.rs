@@ -65,7 +65,8 @@ pub struct Client {
     timeout: Duration,
     input: Vec<u8>,
     scanner: FrameScanner,
-    seq: u64,
+    /// Number of the latest request.
+    pub(super) seq: u64,
     /// Record type of each stream. Entries are not removed when an event stream ends, because a client opens few of
     /// them.
     streams: BTreeMap<u64, StreamKind>,
@@ -90,12 +91,10 @@ impl Client {
             pending_header: None,
             stored_records: VecDeque::new(),
         };
-        client.call(&ExtendedHandshakeCall { in_order: true, version: VERSION }).map_err(
-            |error| match error {
-                ClientError::Header(_) => ClientError::NoAgent { addr: config.addr.clone() },
-                error => error,
-            },
-        )?;
+        match client.call(&ExtendedHandshakeCall { in_order: true, version: VERSION }) {
+            Err(ClientError::Header(_)) => return Err(ClientError::NoAgent { addr: config.addr.clone() }),
+            result => result?,
+        }
         if !config.auth_key.is_empty() {
             client.call(&AuthCall { auth_key: config.auth_key.clone() })?;
         }
@@ -192,11 +191,6 @@ impl Client {
                 Err(error) => return Err(error),
             }
         }
-    }
-
-    /// Returns the number of the latest request.
-    pub(super) fn last_seq(&self) -> u64 {
-        self.seq
     }
 
     /// Ends all streams and monitors.
@@ -299,9 +293,7 @@ impl Client {
             let record = match kind {
                 StreamKind::Discarded => return Ok(None),
                 _ if !error.is_empty() => Err(error),
-                StreamKind::Events | StreamKind::Log | StreamKind::Responses => {
-                    Ok(kind.decode_record(&value)?)
-                }
+                _ => Ok(kind.decode_record(&value)?),
             };
             let is_last = matches!(record, Ok(Record::Answer(QueryAnswer::Done)) | Err(_));
             if kind == StreamKind::Responses && is_last {

@@ -48,7 +48,7 @@ impl Client {
             }
             error => error,
         })?;
-        Ok(Run { seq: self.last_seq(), client: self, reply, has_ended: false })
+        Ok(Run { seq: self.seq, client: self, reply, has_ended: false })
     }
 }
 

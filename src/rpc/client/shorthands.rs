@@ -117,6 +117,14 @@ impl Client {
     pub fn query(&mut self, query: &QueryCall) -> Result<u64, ClientError> {
         self.subscribe(query, StreamKind::Responses)
     }
+
+    /// Sends a query and returns an iterator over its acks and responses. `timeout` is the maximum time to wait for
+    /// each ack or response, or `None` to wait indefinitely. It should exceed the duration of the query, which is
+    /// usually several seconds.
+    pub fn ask(&mut self, query: &QueryCall, timeout: Option<Duration>) -> Result<Answers<'_>, ClientError> {
+        let query = self.query(query)?;
+        Ok(Answers { client: self, query, timeout, ended: false })
+    }
 }
 
 /// Iterator over the acks and responses of a query. It ends when the query has ended.
@@ -156,15 +164,5 @@ impl Drop for Answers<'_> {
         if !self.ended {
             self.client.discard_stream(self.query);
         }
-    }
-}
-
-impl Client {
-    /// Sends a query and returns an iterator over its acks and responses. `timeout` is the maximum time to wait for
-    /// each ack or response, or `None` to wait indefinitely. It should exceed the duration of the query, which is
-    /// usually several seconds.
-    pub fn ask(&mut self, query: &QueryCall, timeout: Option<Duration>) -> Result<Answers<'_>, ClientError> {
-        let query = self.query(query)?;
-        Ok(Answers { client: self, query, timeout, ended: false })
     }
 }

@@ -2,8 +2,8 @@
 
 use super::error::ClientError;
 use crate::model::Text;
-use crate::rpc::codec::{Field, RecordError, decode, record};
-use crate::rpc::commands::{Call, RpcCommand};
+use crate::rpc::codec::{RecordError, decode, record};
+use crate::rpc::commands::RpcCommand;
 use crate::rpc::record::*;
 
 /// Type of the records of a stream.
@@ -53,50 +53,35 @@ pub enum QueryAnswer {
     Done,
 }
 
-impl TryFrom<QueryRecord> for QueryAnswer {
-    type Error = RecordError;
-
-    fn try_from(record: QueryRecord) -> Result<QueryAnswer, RecordError> {
-        match record.kind.as_str() {
-            QueryRecord::ACK => Ok(QueryAnswer::Ack { from: record.from }),
-            QueryRecord::RESPONSE => {
-                let payload = record.payload.unwrap_or_default();
-                Ok(QueryAnswer::Response { from: record.from, payload })
-            }
-            QueryRecord::DONE => Ok(QueryAnswer::Done),
-            other => Err(RecordError(format!("unknown type {other:?}"))),
-        }
+impl StreamKind {
+    /// Decodes a streamed record. The error names the command that has started the stream.
+    pub(super) fn decode_record(self, value: &[u8]) -> Result<Record, ClientError> {
+        let (command, record) = match self {
+            StreamKind::Log => (RpcCommand::Monitor, decode(value).map(|LogRecord { log }| Record::Log(log))),
+            StreamKind::Responses => (RpcCommand::Query, decode_query_record(value).map(Record::Answer)),
+            StreamKind::Events | StreamKind::Discarded => (RpcCommand::Stream, decode_event_record(value)),
+        };
+        record.map_err(|error| ClientError::Reply { command, error })
     }
 }
 
-impl StreamKind {
-    pub(super) fn decode_record(self, value: &[u8]) -> Result<Record, ClientError> {
-        match self {
-            StreamKind::Log => Ok(Record::Log(decode_stream_record::<MonitorCall, LogRecord>(value)?.log)),
-            StreamKind::Responses => {
-                let answer = decode_stream_record::<QueryCall, QueryRecord>(value)?.try_into();
-                answer
-                    .map(Record::Answer)
-                    .map_err(|error| ClientError::Reply { command: RpcCommand::Query, error })
-            }
-            StreamKind::Events | StreamKind::Discarded => decode_event_record(value),
-        }
+fn decode_query_record(value: &[u8]) -> Result<QueryAnswer, RecordError> {
+    let QueryRecord { from, payload, kind } = decode(value)?;
+    match kind.as_str() {
+        QueryRecord::ACK => Ok(QueryAnswer::Ack { from }),
+        QueryRecord::RESPONSE => Ok(QueryAnswer::Response { from, payload: payload.unwrap_or_default() }),
+        QueryRecord::DONE => Ok(QueryAnswer::Done),
+        other => Err(RecordError(format!("unknown type {other:?}"))),
     }
 }
 
 /// Decodes a record of an event stream. The field `Event` determines its type.
-fn decode_event_record(value: &[u8]) -> Result<Record, ClientError> {
-    let event: EventName = decode_stream_record::<StreamCall, _>(value)?;
-    Ok(match event.event.as_str() {
-        "user" => Record::User(decode_stream_record::<StreamCall, _>(value)?),
-        "query" => Record::Query(decode_stream_record::<StreamCall, _>(value)?),
-        _ => Record::Members(decode_stream_record::<StreamCall, _>(value)?),
-    })
-}
-
-/// Decodes a streamed record. `C` is the call that started the stream, and is named in the error.
-fn decode_stream_record<C: Call, T: Field>(value: &[u8]) -> Result<T, ClientError> {
-    decode(value).map_err(|error| ClientError::Reply { command: C::COMMAND.to_public_command(), error })
+fn decode_event_record(value: &[u8]) -> Result<Record, RecordError> {
+    match decode::<EventName>(value)?.event.as_str() {
+        "user" => decode(value).map(Record::User),
+        "query" => decode(value).map(Record::Query),
+        _ => decode(value).map(Record::Members),
+    }
 }
 
 record! {

@@ -6,7 +6,7 @@ use super::run_request::RunRequest;
 use crate::messaging::QueryParams;
 use crate::messaging::keys::KeyCommand;
 use crate::model::{QueryKey, Text};
-use crate::rpc::codec::Field;
+use crate::rpc::codec::{Field, encode};
 use crate::rpc::commands::Call;
 use crate::rpc::record::*;
 use log::Level;
@@ -58,25 +58,17 @@ pub(crate) struct RpcReply {
 
 impl RpcReply {
     pub(crate) fn from_result<C: Call>(result: Result<C::ReplyBody, impl Display>) -> RpcReply {
-        match result {
-            Ok(reply_body) => RpcReply::from_body::<C>(&reply_body),
-            Err(why) => RpcReply::from_error(why),
-        }
+        result.map_or_else(RpcReply::from_error, |reply_body| RpcReply::from_body::<C>(&reply_body))
     }
 
     /// Creates a successful reply.
     pub(crate) fn from_body<C: Call>(reply_body: &C::ReplyBody) -> RpcReply {
-        let mut body = Vec::new();
-        reply_body.write(&mut body);
-        RpcReply { error: String::new(), body: C::ReplyBody::PRESENT.then_some(body), list: None }
+        RpcReply { body: C::ReplyBody::PRESENT.then(|| encode(reply_body)), ..RpcReply::default() }
     }
 
     /// Creates a reply with a member list, or an error reply if the list could not be produced.
     pub(crate) fn from_member_list(list: Result<MemberList, impl Display>) -> RpcReply {
-        match list {
-            Ok(list) => RpcReply { error: String::new(), body: None, list: Some(list) },
-            Err(why) => RpcReply::from_error(why),
-        }
+        list.map_or_else(RpcReply::from_error, |list| RpcReply { list: Some(list), ..RpcReply::default() })
     }
 
     /// Adds an error to a reply that has a body. This is used for requests that were partly successful.

@@ -45,26 +45,20 @@ pub(crate) struct MemberList {
 impl MemberList {
     /// Creates a list and reserves its memory in `budget`. Each member comes with the time of its last status change.
     pub(crate) fn new(
-        members: Vec<(Member, Moment)>,
+        mut members: Vec<(Member, Moment)>,
         now: Moment,
         budget: &ListBudget,
     ) -> Result<MemberList, &'static str> {
-        let mut members = members;
         members.shrink_to_fit();
         let bytes = members.capacity() * size_of::<(Member, Moment)>();
-        let reservation = BudgetReservation { budget: budget.clone(), bytes };
+        let reservation = Arc::new(BudgetReservation { budget: budget.clone(), bytes });
         // Reserve the memory before checking the limit, so that two lists created at the same time cannot both take the
         // remaining memory.
         let others = budget.0.fetch_add(bytes, Ordering::Relaxed);
         if others > 0 && others + bytes > MAX_LIST_BYTES {
             return Err(TOO_MANY_LISTS);
         }
-        Ok(MemberList {
-            members: Arc::new(members),
-            created: now,
-            written: None,
-            _reservation: Arc::new(reservation),
-        })
+        Ok(MemberList { members: Arc::new(members), created: now, written: None, _reservation: reservation })
     }
 
     /// Returns up to `max_count` further members, for callers that encode the list in a format other than MessagePack.

@@ -29,20 +29,14 @@ impl RunRequest {
         if call.name.is_empty() || call.name.starts_with("_serf_") || call.name.as_bytes().contains(&0) {
             return Err(format!("{:?} cannot be the name of a handler", call.name));
         }
-        let timeout = match u64::try_from(call.timeout).map(Duration::from_nanos) {
-            Ok(Duration::ZERO) => DEFAULT_TIMEOUT,
-            Ok(timeout) if timeout <= MAX_TIMEOUT => timeout,
-            _ => return Err(format!("the timeout must be between 0 and {}", format_duration(MAX_TIMEOUT))),
+        let timeout = match parse_time("timeout", call.timeout)? {
+            Duration::ZERO => DEFAULT_TIMEOUT,
+            timeout => timeout,
         };
-        let drain = match u64::try_from(call.drain).map(Duration::from_nanos) {
-            Ok(drain) if !drain.is_zero() && call.check.is_empty() => {
-                return Err("-drain needs -check, which names the tag to take the hosts out of".into());
-            }
-            Ok(drain) if drain <= MAX_TIMEOUT => drain,
-            _ => {
-                return Err(format!("the drain time must be between 0 and {}", format_duration(MAX_TIMEOUT)));
-            }
-        };
+        if call.drain > 0 && call.check.is_empty() {
+            return Err("-drain needs -check, which names the tag to take the hosts out of".into());
+        }
+        let drain = parse_time("drain time", call.drain)?;
         if let Some((key, _)) = call.filter_tags.iter().find(|(_, expression)| expression.is_empty()) {
             return Err(format!("the expression for the tag '{key}' is empty"));
         }
@@ -58,6 +52,7 @@ impl RunRequest {
             tags: call.filter_tags.iter().map(|(key, value)| (key.clone(), whole(value))).collect_map(),
             ..MembersFilteredCall::default()
         })?;
+        let finished = if call.resume.is_some() { call.finished } else { Vec::new() };
         let params = RunParams {
             user,
             name: call.name,
@@ -71,21 +66,11 @@ impl RunRequest {
             expect: usize::try_from(call.expect).unwrap_or(usize::MAX),
             is_dry: call.dry_run,
             resume: call.resume.map(JobId),
-            finished: call
-                .finished
-                .iter()
-                .filter(|_| call.resume.is_some())
-                .filter_map(|name| NodeName::new(name).ok())
-                .collect(),
+            finished: finished.iter().filter_map(|name| NodeName::new(name).ok()).collect(),
         };
         let nodes = call.filter_nodes.into_iter().collect();
-        Ok(RunRequest {
-            params,
-            nodes,
-            filter,
-            required_tags: call.filter_tags.into_keys().collect(),
-            excludes_left,
-        })
+        let required_tags = call.filter_tags.into_keys().collect();
+        Ok(RunRequest { params, nodes, filter, required_tags, excludes_left })
     }
 
     fn matches(&self, member: &Member) -> bool {
@@ -119,6 +104,12 @@ impl RunRequest {
             None => Ok(self.params),
         }
     }
+}
+
+/// Converts nanoseconds to a duration of at most [`MAX_TIMEOUT`]. `what` names the value in the error.
+fn parse_time(what: &str, nanos: i64) -> Result<Duration, String> {
+    let time = u64::try_from(nanos).ok().map(Duration::from_nanos).filter(|time| *time <= MAX_TIMEOUT);
+    time.ok_or_else(|| format!("the {what} must be between 0 and {}", format_duration(MAX_TIMEOUT)))
 }
 
 fn parse_batch_size(text: &str) -> Result<Option<BatchSize>, String> {

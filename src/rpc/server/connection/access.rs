@@ -37,25 +37,17 @@ impl Connection {
 
     /// Returns the user for a message, if `rpc_users` is set.
     pub(crate) fn describe_user(&self) -> Option<String> {
-        Some(
-            self.user
-                .as_ref()?
-                .name
-                .as_ref()
-                .map_or("an unknown user".into(), |name| format!("the user '{name}'")),
-        )
+        let name = self.user.as_ref()?.name.as_ref();
+        Some(name.map_or("an unknown user".into(), |name| format!("the user '{name}'")))
     }
 
     pub(super) fn permission_error(&self) -> String {
-        let remedy = match self.user.as_ref().is_some_and(|user| user.name.is_some()) {
-            true => "Use sudo, or add the user to rpc_users in the configuration of the agent",
-            false => {
-                "Run the command on the agent's host, and keep the connection open until the reply arrives"
-            }
+        let remedy = if self.user.as_ref().is_some_and(|user| user.name.is_some()) {
+            "Use sudo, or add the user to rpc_users in the configuration of the agent"
+        } else {
+            "Run the command on the agent's host, and keep the connection open until the reply arrives"
         };
-        format!(
-            "Permission denied: {} may only read from this agent. {remedy}",
-            self.describe_user().unwrap_or_default()
-        )
+        let user = self.describe_user().unwrap_or_default();
+        format!("Permission denied: {user} may only read from this agent. {remedy}")
     }
 }

@@ -82,12 +82,12 @@ impl Connection {
         } else {
             self.input = Vec::new();
         }
-        let (seq, request) = request?;
-        Some((CallId { connection: self.id, seq }, request))
+        let (seq, _) = self.awaiting_reply?;
+        Some((CallId { connection: self.id, seq }, request?))
     }
 
     /// Processes one complete MessagePack value of the input: a header or a body.
-    fn handle_value(&mut self, value: &[u8], now: Moment) -> Option<(u64, Request)> {
+    fn handle_value(&mut self, value: &[u8], now: Moment) -> Option<Request> {
         match std::mem::replace(&mut self.expected, Expected::Header) {
             // Some clients send an empty body (a map, a list or nil) even with commands that have none.
             Expected::Header if self.handshaken && matches!(value, [0x80 | 0x90 | 0xc0]) => None,
@@ -103,7 +103,7 @@ impl Connection {
         }
     }
 
-    fn handle_header(&mut self, header: &RequestHeader, now: Moment) -> Option<(u64, Request)> {
+    fn handle_header(&mut self, header: &RequestHeader, now: Moment) -> Option<Request> {
         let seq = header.seq;
         if let Some(error) = self.rejection.take() {
             self.output.push(seq, &error, None);
@@ -141,27 +141,17 @@ impl Connection {
     }
 
     /// Executes a command, or returns the request for the agent. `body` is the encoded body of the command.
-    fn handle_body(
-        &mut self,
-        seq: u64,
-        command: Command,
-        body: &[u8],
-        now: Moment,
-    ) -> Option<(u64, Request)> {
+    fn handle_body(&mut self, seq: u64, command: Command, body: &[u8], now: Moment) -> Option<Request> {
         match self.handle_call(seq, command, body, now) {
             Ok(Ok(Some(request))) => {
                 self.awaiting_reply = Some((seq, command));
-                return Some((seq, request));
+                return Some(request);
             }
             Ok(Ok(None)) => self.output.push(seq, "", None),
             Ok(Err(error)) => self.push_error_reply(seq, command, &error),
             Err(e) => {
-                self.fail_and_close(
-                    seq,
-                    Some(command),
-                    &format!("Invalid {} request: {e}", command.protocol_name()),
-                    now,
-                );
+                let error = format!("Invalid {} request: {e}", command.protocol_name());
+                self.fail_and_close(seq, Some(command), &error, now);
             }
         }
         if self.auth_failures >= MAX_AUTH_FAILURES {
@@ -178,6 +168,8 @@ impl Connection {
         body: &[u8],
         now: Moment,
     ) -> Result<Outcome, RecordError> {
+        let change_key =
+            |operation, key: String| Ok(AgentRequest::Keys(KeyCommand::Change(operation, key.into())));
         let request = match command {
             Command::Handshake => return Ok(self.handle_handshake(&decode(body)?)),
             Command::Auth => return Ok(self.handle_auth(&decode(body)?)),
@@ -198,13 +190,9 @@ impl Connection {
             Command::Query => self.handle_query(seq, decode(body)?),
             Command::Run | Command::Rollout => self.handle_run(seq, decode(body)?),
             Command::Respond => self.handle_respond(decode(body)?, now),
-            Command::InstallKey => {
-                Ok(key_change_request(KeyOperation::Install, decode::<InstallKeyCall>(body)?.key))
-            }
-            Command::UseKey => Ok(key_change_request(KeyOperation::Use, decode::<UseKeyCall>(body)?.key)),
-            Command::RemoveKey => {
-                Ok(key_change_request(KeyOperation::Remove, decode::<RemoveKeyCall>(body)?.key))
-            }
+            Command::InstallKey => change_key(KeyOperation::Install, decode::<InstallKeyCall>(body)?.key),
+            Command::UseKey => change_key(KeyOperation::Use, decode::<UseKeyCall>(body)?.key),
+            Command::RemoveKey => change_key(KeyOperation::Remove, decode::<RemoveKeyCall>(body)?.key),
             Command::ListKeys => Ok(AgentRequest::Keys(KeyCommand::List)),
         };
         Ok(request.map(|request| Some(Request::Agent(request))))
@@ -287,10 +275,6 @@ impl Connection {
         }
         Ok(Some(Request::Monitor(level)))
     }
-}
-
-fn key_change_request(operation: KeyOperation, key: String) -> AgentRequest {
-    AgentRequest::Keys(KeyCommand::Change(operation, key.into()))
 }
 
 /// Shortens client-supplied text to 64 characters, for use in log and error messages.

@@ -246,24 +246,16 @@ impl Connection {
             || self.output.num_unsent_bytes() >= OUTPUT_PAUSE
             || self.output.is_sending_member_list()
     }
-}
 
-impl Connection {
     /// Returns when [`Connection::handle_deadlines`] has to be called next.
     pub(crate) fn deadline(&self) -> Moment {
         match self.phase {
             Phase::Draining(until) | Phase::Lingering(until) => until,
             Phase::Closed => Moment::NEVER,
-            Phase::Open => [
-                self.handshake_deadline(),
-                self.request_deadline(),
-                self.stall_deadline(),
-                self.query_end_deadline(),
-            ]
-            .into_iter()
-            .flatten()
-            .min()
-            .unwrap_or(Moment::NEVER),
+            Phase::Open => {
+                let timeouts = [self.handshake_deadline(), self.request_deadline(), self.stall_deadline()];
+                timeouts.into_iter().flatten().chain(self.query_end_deadline()).min().unwrap_or(Moment::NEVER)
+            }
         }
     }
 
@@ -301,10 +293,10 @@ impl Connection {
     fn stall_deadline(&self) -> Option<Moment> {
         // A stream that the client does not read is simply ended, so it needs no timeout. The timeout applies only if
         // ordinary replies pile up, or if the client has closed its sending side.
-        let can_time_out =
-            self.output.is_sending_member_list() || self.output.num_unsent_bytes() > 2 * MAX_STREAM_BACKLOG;
-        let can_time_out = can_time_out || self.peer_closed;
-        let limit = if self.output.is_sending_member_list() { LIST_STALL_TIMEOUT } else { STALL_TIMEOUT };
+        let is_sending_list = self.output.is_sending_member_list();
+        let is_piling_up = self.output.num_unsent_bytes() > 2 * MAX_STREAM_BACKLOG;
+        let can_time_out = is_sending_list || is_piling_up || self.peer_closed;
+        let limit = if is_sending_list { LIST_STALL_TIMEOUT } else { STALL_TIMEOUT };
         self.stalled_since.filter(|_| can_time_out).map(|since| since + limit)
     }
 }
