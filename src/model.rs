@@ -45,4 +45,5 @@ pub use network::Network;
 pub use number::parse_number;
 pub use role::{CHECK_RESULTS, Role, choose_leader, looks_like_election};
 pub use tags::{MAX_META_LEN, Meta, Tags, TagsError};
+pub(crate) use text::split_pair;
 pub use text::{Text, decode_utf8_lossy, describe_lookalike, is_unsafe_to_print, lookalike_hint};

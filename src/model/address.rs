@@ -37,14 +37,8 @@ impl HostPort {
                 None if after.is_empty() => (host, None),
                 None => return Err(bad_brackets()),
             }
-        } else if text.matches(':').count() > 1 {
-            // An IPv6 address without brackets has no port.
-            (text, None)
         } else {
-            match text.split_once(':') {
-                Some((host, port)) => (host, Some(port)),
-                None => (text, None),
-            }
+            split_port(text)
         };
         let port = match port {
             Some(p) => p.parse().map_err(|_| format!("'{text}' has no valid port (expected 0 to 65535)"))?,
@@ -70,6 +64,14 @@ impl HostPort {
     /// Returns the socket address if the host is an IP address.
     pub fn socket_addr(&self) -> Option<SocketAddr> {
         self.host.parse::<IpAddr>().ok().map(|ip| SocketAddr::new(canonical_ip(ip), self.port))
+    }
+}
+
+/// Splits an address without brackets into its host and its port. An IPv6 address without brackets has no port.
+fn split_port(text: &str) -> (&str, Option<&str>) {
+    match text.split_once(':') {
+        Some((host, port)) if !port.contains(':') => (host, Some(port)),
+        _ => (text, None),
     }
 }
 
@@ -114,16 +116,12 @@ fn suggest_address(text: &str) -> Option<IpAddr> {
         let bytes: Option<Vec<u8>> = host.split('.').map(|part| part.parse().ok()).collect();
         Some(IpAddr::from(<[u8; 4]>::try_from(bytes?).ok()?))
     };
-    let host_part = |part: &str| match part.split_once(':') {
-        Some((host, port)) if !port.contains(':') => host.to_string(),
-        _ => part.to_string(),
-    };
-    let hosts = || text.split('/').map(host_part);
+    let hosts = || text.split('/').map(|part| split_port(part).0);
     // Addresses that begin with 0 are excluded. Otherwise a lone port such as 7946 would be taken for the address
     // 0.0.31.10.
-    let numeric_host = || hosts().find_map(|host| parse_numeric_host(&host).filter(|ip| ip.octets()[0] != 0));
+    let numeric_host = || hosts().find_map(|host| parse_numeric_host(host).filter(|ip| ip.octets()[0] != 0));
     hosts()
-        .find_map(|host| host.parse().ok().or_else(|| parse_decimal(&host)))
+        .find_map(|host| host.parse().ok().or_else(|| parse_decimal(host)))
         .or_else(|| numeric_host().map(IpAddr::V4))
 }
 

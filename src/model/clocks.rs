@@ -145,9 +145,7 @@ impl LamportClock {
         if !self.is_within_ceiling(seen, now) {
             return false;
         }
-        if seen >= self.time {
-            self.time = seen.next();
-        }
+        self.time = self.time.max(seen.next());
         true
     }
 

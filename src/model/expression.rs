@@ -59,11 +59,8 @@ impl Expression {
             return Err(BadExpression { expression, problem });
         }
         let given_text = std::str::from_utf8(given).map_err(|_| bad("invalid UTF-8".into()))?;
-        let pattern = translate::translate_from_go(
-            &format!("{before}{given_text}{after}"),
-            translate::MAX_CLASSES / count,
-        );
-        let pattern = pattern.map_err(bad)?;
+        let enclosed = format!("{before}{given_text}{after}");
+        let pattern = translate::translate_from_go(&enclosed, translate::MAX_CLASSES / count).map_err(bad)?;
         let compiled = RegexBuilder::new(&pattern).size_limit(MAX_SIZE / count).build();
         compiled.map(Expression).map_err(|e| bad(e.to_string()))
     }

@@ -6,12 +6,7 @@ const PREFIXES: [(&str, u32); 4] = [("0x", 16), ("0b", 2), ("0o", 8), ("0", 8)];
 /// Parses an integer like Go's `strconv.ParseInt` with base 0. Returns `None` if the text is invalid or the number too
 /// large.
 pub fn parse_number(text: &str) -> Option<i64> {
-    let (negative, digits) = match text.as_bytes().first()? {
-        b'-' => (true, &text[1..]),
-        b'+' => (false, &text[1..]),
-        _ => (false, text),
-    };
-    let digits = digits.to_ascii_lowercase();
+    let digits = text.strip_prefix(['-', '+']).unwrap_or(text).to_ascii_lowercase();
     let prefixed = PREFIXES.iter().find_map(|(prefix, radix)| Some((*radix, digits.strip_prefix(prefix)?)));
     let (radix, rest) = match prefixed.filter(|_| digits != "0") {
         Some((radix, rest)) => (radix, rest.strip_prefix('_').unwrap_or(rest)),
@@ -23,7 +18,7 @@ pub fn parse_number(text: &str) -> Option<i64> {
         return None;
     }
     let number = i128::from_str_radix(&rest.replace('_', ""), radix).ok()?;
-    i64::try_from(if negative { -number } else { number }).ok()
+    i64::try_from(if text.starts_with('-') { -number } else { number }).ok()
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Tags of a member, which are pairs of a key and a value. `wire/tags.rs` encodes them.
 
-use super::text::{Text, decode_utf8_lossy};
+use super::text::{Text, decode_utf8_lossy, split_pair};
 use std::collections::BTreeMap;
 use std::fmt;
 use triomphe::ThinArc;
@@ -55,7 +55,9 @@ impl Tags {
         let mut tags = BTreeMap::new();
         for pair in pairs {
             let pair = pair.as_ref();
-            let (key, value) = split_pair(pair).ok_or_else(|| TagsError::NoKey(pair.into()))?;
+            let (key, value) = split_pair(pair)
+                .filter(|(key, _)| !key.is_empty())
+                .ok_or_else(|| TagsError::NoKey(pair.into()))?;
             tags.insert(key.into(), value.into());
         }
         Ok(Tags(tags))
@@ -78,10 +80,4 @@ impl fmt::Display for Tags {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&decode_utf8_lossy(&self.to_bytes()))
     }
-}
-
-/// Splits `key=value`. Returns `None` if the key is empty.
-fn split_pair(pair: &[u8]) -> Option<(&[u8], &[u8])> {
-    let at = pair.iter().position(|byte| *byte == b'=').filter(|at| *at > 0)?;
-    Some((pair.get(..at)?, pair.get(at + 1..)?))
 }

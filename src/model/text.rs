@@ -60,6 +60,12 @@ pub fn decode_utf8_lossy(bytes: &[u8]) -> Cow<'_, str> {
     out.into()
 }
 
+/// Splits `key=value` at the first `=`. Returns `None` if there is no `=`.
+pub(crate) fn split_pair(pair: &[u8]) -> Option<(&[u8], &[u8])> {
+    let at = pair.iter().position(|byte| *byte == b'=')?;
+    Some((pair.get(..at)?, pair.get(at + 1..)?))
+}
+
 /// Returns whether a character can end a line, control a terminal or reorder text.
 pub fn is_unsafe_to_print(c: char) -> bool {
     c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')

@@ -12,7 +12,7 @@
 //!
 //! Error messages have the same text as in Go, if Go has a corresponding message.
 
-use super::unicode::{CharSet, add_case_variants, case_variants, chars_in_category};
+use super::unicode::{add_case_variants, case_variants, chars_in_category};
 
 /// Maximum total number of Unicode classes and case-insensitive ranges in the expressions of one query. Each costs up
 /// to 13 kB of memory and 0.1 ms to compile.
@@ -26,6 +26,9 @@ const NAMED_CLASSES: [&str; 14] = [
     "alnum", "alpha", "ascii", "blank", "cntrl", "digit", "graph", "lower", "print", "punct", "space",
     "upper", "word", "xdigit",
 ];
+
+/// Characters of `\S` in Go.
+const NOT_SPACE: [(char, char); 4] = [('\0', '\x08'), ('\x0B', '\x0B'), ('\x0E', '\x1F'), ('!', char::MAX)];
 
 /// Translates an expression from Go's syntax. `classes` is the maximum number of Unicode classes that it may contain.
 pub(super) fn translate_from_go(expression: &str, classes: usize) -> Result<String, String> {
@@ -117,7 +120,7 @@ impl<'a> Translator<'a> {
     }
 
     /// Writes the ranges of a set, without its brackets.
-    fn write_char_set(&mut self, set: &CharSet) {
+    fn write_char_set(&mut self, set: &[(char, char)]) {
         for (first, last) in set {
             self.write_escaped_char(*first);
             self.out.push('-');
@@ -132,12 +135,9 @@ impl<'a> Translator<'a> {
             quoted.chars().for_each(|c| self.write_literal(c));
             return Ok(());
         }
-        for same in ["A", "b", "B", "z"] {
-            if self.consume_prefix(same) {
-                self.out.push('\\');
-                self.out.push_str(same);
-                return Ok(());
-            }
+        if let Some(same) = ["A", "b", "B", "z"].into_iter().find(|same| self.consume_prefix(same)) {
+            self.out.extend(["\\", same]);
+            return Ok(());
         }
         let start = self.out.len();
         self.out.push('[');
@@ -158,15 +158,8 @@ impl<'a> Translator<'a> {
         match self.next() {
             Some(c @ ('d' | 'D' | 'w' | 'W')) => self.out.extend(['\\', c]),
             // Spell out `\s`, because it includes the vertical tab in `regex-lite` but not in Go.
-            Some('s') => self.write_char_set(&vec![('\t', '\n'), ('\x0C', '\r'), (' ', ' ')]),
-            Some('S') => {
-                self.write_char_set(&vec![
-                    ('\0', '\x08'),
-                    ('\x0B', '\x0B'),
-                    ('\x0E', '\x1F'),
-                    ('!', char::MAX),
-                ]);
-            }
+            Some('s') => self.write_char_set(&[('\t', '\n'), ('\x0C', '\r'), (' ', ' ')]),
+            Some('S') => self.write_char_set(&NOT_SPACE),
             Some(c @ ('p' | 'P')) => {
                 self.count_unicode_class()?;
                 let name = match self.rest.strip_prefix('{').map(|rest| rest.split_once('}')) {
@@ -304,6 +297,7 @@ impl<'a> Translator<'a> {
     /// Translates a group or flags. The opening parenthesis has been read already.
     fn translate_group(&mut self) -> Result<(), String> {
         let before = self.rest;
+        let unsupported = |part: &str| format!("invalid or unsupported Perl syntax: `({part}`");
         if !self.consume_prefix("?") {
             self.open_group("(?:");
             return Ok(());
@@ -311,7 +305,7 @@ impl<'a> Translator<'a> {
         if self.consume_prefix("P<") || self.consume_prefix("<") {
             let (name, rest) = self.rest.split_once('>').unwrap_or_default();
             if name.is_empty() || !name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_') {
-                return Err(format!("invalid or unsupported Perl syntax: `({before}`"));
+                return Err(unsupported(before));
             }
             self.rest = rest;
             self.open_group("(?:");
@@ -325,12 +319,7 @@ impl<'a> Translator<'a> {
         match self.next() {
             Some(':') => self.open_group(&format!("(?{flags}:")),
             Some(')') => self.out.push_str(&format!("(?{flags})")),
-            _ => {
-                return Err(format!(
-                    "invalid or unsupported Perl syntax: `({}`",
-                    self.input_consumed_since(before)
-                ));
-            }
+            _ => return Err(unsupported(self.input_consumed_since(before))),
         }
         self.fold = fold;
         Ok(())
