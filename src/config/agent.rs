@@ -248,9 +248,8 @@ impl AgentConfig {
         // Files elsewhere are probably not meant for the service.
         if flags.is_enabled(&CHECK_CONFIG) && raw.files.iter().any(|file| file.starts_with(CONFIG_FOLDER)) {
             let keyring = if let KeySource::File(path) = &config.keys { Some(path.clone()) } else { None };
-            raw.files.extend(
-                [keyring, config.tags_file.clone(), config.snapshot_path.clone()].into_iter().flatten(),
-            );
+            let state_files = [keyring, config.tags_file.clone(), config.snapshot_path.clone()];
+            raw.files.extend(state_files.into_iter().flatten());
             warnings
                 .extend(unreadable_file_warnings(&raw.files).iter().map(|text| format!("Warning: {text}")));
         }
@@ -258,25 +257,20 @@ impl AgentConfig {
     }
 
     /// Returns warnings if other users or hosts can read the key or run the handlers.
-    fn access_warnings(&self) -> impl Iterator<Item = String> {
+    fn access_warnings(&self) -> Vec<String> {
         let (has_key, has_handlers) = (self.keys != KeySource::None, !self.event_handlers.is_empty());
         let is_open = self.rpc_users.is_none()
             && self.rpc_auth.is_none()
             && !matches!(self.rpc_addr, RpcAddress::Unix { mode, .. } if mode & 0o002 == 0);
-        let warnings = [
-            (
-                is_open && (has_key || has_handlers),
-                "every user of this host can command the cluster; set \"rpc_users\": []",
-            ),
-            (
-                has_handlers && !(has_key && self.encrypt_verify_incoming) && !self.bind.ip().is_loopback(),
-                "every host that reaches this agent can run its event handlers; require a key",
-            ),
-        ];
+        let mut warnings = Vec::new();
+        let mut warn = |text: &str| warnings.push(format!("Warning: {text} (see 'serf help security')"));
+        if is_open && (has_key || has_handlers) {
+            warn("every user of this host can command the cluster; set \"rpc_users\": []");
+        }
+        if has_handlers && !(has_key && self.encrypt_verify_incoming) && !self.bind.ip().is_loopback() {
+            warn("every host that reaches this agent can run its event handlers; require a key");
+        }
         warnings
-            .into_iter()
-            .filter(|(applies, _)| *applies)
-            .map(|(_, text)| format!("Warning: {text} (see 'serf help security')"))
     }
 
     /// Builds the configuration of an embedded member from the given settings and the defaults, without reading files

@@ -6,7 +6,7 @@
 use super::cross_checks::tags_error;
 use super::json::{NUMBER, TEXT, parse_whole_number, shorten_for_message};
 use super::raw::{RawConfig, Value};
-use crate::model::{Tags, Text, parse_duration};
+use crate::model::{Tags, Text, parse_duration, split_pair};
 use crate::scripts::{Check, CheckState};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
@@ -101,14 +101,10 @@ pub(super) fn read_checks(raw: &RawConfig, tags: &Tags) -> Result<Vec<Check>, St
             // The JSON reader has already checked the syntax of the object.
             Some(name) => (name.clone(), parse_check(name, text.as_bytes())),
             None => {
-                let mut halves = text.as_bytes().splitn(2, |byte| *byte == b'=').map(Text::from);
-                let (Some(name), Some(script)) = (halves.next(), halves.next()) else {
-                    return Err(
-                        source.error_message(format!("Invalid check: '{text}' (expected name=script)"))
-                    );
-                };
-                let check = build_check(&name, script, &ObjectValues::default());
-                (name, check)
+                let (name, script) = split_pair(text.as_bytes()).ok_or_else(|| {
+                    source.error_message(format!("Invalid check: '{text}' (expected name=script)"))
+                })?;
+                (name.into(), build_check(&name.into(), script.into(), &ObjectValues::default()))
             }
         };
         let check = match read {

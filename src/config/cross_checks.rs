@@ -29,13 +29,12 @@ pub(super) fn read_node_name(raw: &mut RawConfig) -> Result<NodeName, String> {
         Some(name) => name,
         None => host_name().ok_or("Error determining hostname: this host has none; use -node")?.into(),
     };
-    let invalid_name = |raw: &RawConfig, why: String| {
-        raw.value_source("node_name").error_message(format!("Invalid node name: {why}"))
-    };
-    let node = NodeName::new(&name).map_err(|why| invalid_name(raw, why))?;
-    if bool::read(raw, const { setting_spec("validate_node_names") })? && node.validate_strictly().is_err() {
+    let is_strict = bool::read(raw, const { setting_spec("validate_node_names") })?;
+    let invalid_name = |why: String| raw.error_message("node_name", format!("Invalid node name: {why}"));
+    let node = NodeName::new(&name).map_err(invalid_name)?;
+    if is_strict && node.validate_strictly().is_err() {
         let allowed = format!("letters, digits, dashes and dots, at most {MAX_STRICT_NAME_LEN} of them");
-        return Err(invalid_name(raw, format!("'{name}' (validate_node_names allows {allowed})")));
+        return Err(invalid_name(format!("'{name}' (validate_node_names allows {allowed})")));
     }
     Ok(node)
 }
@@ -52,7 +51,7 @@ pub(super) fn host_name() -> Option<String> {
 pub(super) fn read_advertise_addr(raw: &RawConfig, bind: SocketAddr) -> Result<Option<SocketAddr>, String> {
     let address = raw.text_or_default(const { setting_spec("advertise") });
     let address = address.map(|text| parse_advertise_address(&text.to_lossy(), bind.port())).transpose();
-    address.map_err(|problem| raw.value_source("advertise").error_message(problem))
+    address.map_err(|problem| raw.error_message("advertise", problem))
 }
 
 /// Returns the address for RPC clients. `unix:PATH` selects a Unix domain socket, whose permissions are set by
@@ -63,11 +62,7 @@ pub(super) fn read_rpc_addr(raw: &RawConfig) -> Result<RpcAddress, String> {
     let mode = u32::from_str_radix(&text, 8).ok().filter(|mode| !text.starts_with('+') && *mode <= 0o777);
     let mode = mode.ok_or_else(|| {
         let expected = "permissions in octal, such as \"0660\"";
-        raw.value_source("rpc_socket_mode").error_message(invalid_value_message(
-            MODE,
-            &format!("'{text}'"),
-            expected,
-        ))
+        raw.error_message(MODE.key(), invalid_value_message(MODE, &format!("'{text}'"), expected))
     })?;
     const ADDRESS: &OptionSpec = setting_spec("rpc_addr");
     let text = raw.text_or_default(ADDRESS).unwrap_or_default().to_string();
@@ -77,7 +72,7 @@ pub(super) fn read_rpc_addr(raw: &RawConfig) -> Result<RpcAddress, String> {
         Some(path) => Ok(RpcAddress::Unix { path: path.into(), mode }),
         None => parse_listen_address("rpc-addr", &text, ADDRESS.kind).map(RpcAddress::Tcp),
     };
-    address.map_err(|problem| raw.value_source("rpc_addr").error_message(problem))
+    address.map_err(|problem| raw.error_message("rpc_addr", problem))
 }
 
 /// Returns the users and groups that may command the agent, or `None` if all may. An unknown name causes only a
@@ -154,10 +149,7 @@ pub(super) fn read_syslog_facility(raw: &mut RawConfig, used: bool) -> Result<Fa
 
 /// Returns the addresses of members to join. An invalid address, for example from an unset variable, causes only a
 /// warning, so that the agent still starts and joins the other members.
-pub(super) fn read_join_addresses(
-    raw: &mut RawConfig,
-    row: &'static OptionSpec,
-) -> Result<Vec<String>, String> {
+pub(super) fn read_join_addresses(raw: &mut RawConfig, row: &OptionSpec) -> Result<Vec<String>, String> {
     let mut warnings = Vec::new();
     for Value { text, source, .. } in raw.all_values(row.key()) {
         if let Err(why) = SeedAddress::parse(&text.to_lossy(), 0) {
@@ -183,7 +175,7 @@ pub(super) fn read_dns_ttl(raw: &mut RawConfig) -> Result<u32, String> {
     let ttl = Duration::read(raw, ROW)?;
     if ttl.subsec_nanos() != 0 || ttl.as_secs() > 24 * 3600 {
         let problem = invalid_value_message(ROW, &format_duration(ttl), "whole seconds, at most 24h");
-        return Err(raw.value_source(ROW.key()).error_message(problem));
+        return Err(raw.error_message(ROW.key(), problem));
     }
     Ok(ttl.as_secs() as u32)
 }

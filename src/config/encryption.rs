@@ -53,7 +53,7 @@ pub(super) fn read_key_source(raw: &mut RawConfig) -> Result<KeySource, String> 
         }
         (Some(text), None) => parse_configured_key(&text.to_lossy(), &raw.value_source("encrypt_key"))?,
         (None, Some(path)) => read_key_file(Path::new(path.as_os_str()), raw)
-            .map_err(|e| raw.value_source("encrypt_key_file").error_message(e))?,
+            .map_err(|e| raw.error_message("encrypt_key_file", e))?,
         (None, None) => match environment {
             None => return Ok(KeySource::None),
             // An empty variable is probably a mistake. For example, it may have been filled from a file that is

@@ -191,9 +191,7 @@ fn reject_misplaced_flags(command: &CommandSpec, words: &[Text]) -> Result<(), S
         let text = word.to_lossy();
         match guess_flag_name(&text).filter(|name| takes_none || command.find_option(name).is_some()) {
             Some(_) if i == 0 => return Err(unknown_flag_error(word)),
-            Some(flag) => {
-                return Err(format!("flag -{flag} must come before '{}'", words[0]));
-            }
+            Some(flag) => return Err(format!("flag -{flag} must come before '{}'", words[0])),
             None if takes_none && contains_encryption_key(&text) => return Err(STRAY_KEY.to_string()),
             None => {}
         }

@@ -3,7 +3,7 @@
 //! `messaging/event_filter.rs` applies the filters, and `node/scripts.rs` decides when the scripts run.
 
 use crate::messaging::event_filter::{EventFilter, MAX_EVENT_FILTERS};
-use crate::model::{Text, decode_utf8_lossy};
+use crate::model::{Text, decode_utf8_lossy, split_pair};
 pub(super) use crate::scripts::EventScript;
 
 impl EventScript {
@@ -12,11 +12,8 @@ impl EventScript {
     /// text as in HashiCorp's Serf.
     pub(crate) fn parse(text: impl AsRef<[u8]>) -> Result<EventScript, String> {
         let text = text.as_ref();
-        let mut halves = text.splitn(2, |byte| *byte == b'=');
-        let (filter, script) = match (halves.next(), halves.next()) {
-            (Some(filter), Some(script)) => (filter, Text::from(script)),
-            _ => (&[][..], Text::from(text)),
-        };
+        let (filter, script) = split_pair(text).unwrap_or((&[], text));
+        let script = Text::from(script);
         if filter.is_empty() {
             return Ok(EventScript { filters: vec![EventFilter::All], script });
         }

@@ -17,6 +17,8 @@ use std::path::Path;
 
 /// Maximum number of characters of an invalid value in an error message.
 const MAX_SHOWN_CHARS: usize = 40;
+/// Description of the boolean type, for the "expected …" part of error messages.
+pub(super) const BOOLEAN: &str = "true or false, without quotes";
 /// Description of the number type, for the "expected …" part of error messages.
 pub(super) const NUMBER: &str = "a whole number, without quotes";
 /// Description of the string type, for the "expected …" part of error messages.
@@ -95,10 +97,8 @@ impl<'a> JsonReader<'a, '_> {
             let line = self.line_number(value.get());
             if let Some(again) = later.get(&key) {
                 let shown = shorten_for_message(&qualified_key(group, &key));
-                self.warn(
-                    line,
-                    &format!("key '{shown}' is set again on line {again}; the last value is used"),
-                );
+                let what = format!("key '{shown}' is set again on line {again}; the last value is used");
+                self.warn(line, &what);
             } else {
                 later.insert(key.clone(), line);
                 members.push((key, value));
@@ -125,14 +125,14 @@ impl<'a> JsonReader<'a, '_> {
             // in files cannot contain a dot.
             let is_dotted = key.contains('.');
             // As in HashiCorp's Serf, keys are case-insensitive.
-            let keys = || settings().filter_map(|option| Some((option, option.key?))).filter(|_| !is_dotted);
-            let option = keys().find(|(_, key)| key.eq_ignore_ascii_case(&full));
-            let groups = || keys().filter_map(|(_, key)| Some(key.split_once('.')?.0));
-            let inner = groups().find(|group| group.eq_ignore_ascii_case(&full));
+            let known = || settings().filter(|_| !is_dotted);
+            let option = known().find(|option| option.key().eq_ignore_ascii_case(&full));
+            let mut groups = known().filter_map(|option| Some(option.key().split_once('.')?.0));
+            let inner = groups.find(|group| group.eq_ignore_ascii_case(&full));
             match (option, inner) {
                 // As in HashiCorp's Serf, `null` means that the key is not set.
                 (Some(_), _) | (_, Some(_)) if value.get() == "null" => {}
-                (Some((option, key)), _) => self.read_setting(option, key, value)?,
+                (Some(option), _) => self.read_setting(option, value)?,
                 (None, Some(inner)) if value.get().starts_with('{') => {
                     self.read_object(inner, value.get())?
                 }
@@ -151,18 +151,10 @@ impl<'a> JsonReader<'a, '_> {
         Ok(())
     }
 
-    fn read_setting(
-        &mut self,
-        option: &'static OptionSpec,
-        key: &'static str,
-        value: &'a RawValue,
-    ) -> Result<(), FileProblem> {
-        let json = value.get();
+    fn read_setting(&mut self, option: &OptionSpec, value: &'a RawValue) -> Result<(), FileProblem> {
+        let (key, json) = (option.key(), value.get());
         let (read, expected) = match (option.kind.syntax(), option.repeatable) {
-            (Syntax::Switch, _) => {
-                let switch = Some(json.to_string()).filter(|json| ["true", "false"].contains(&json.as_str()));
-                (switch, "true or false, without quotes")
-            }
+            (Syntax::Switch, _) => (matches!(json, "true" | "false").then(|| json.to_string()), BOOLEAN),
             (Syntax::Number, _) => (parse_whole_number(json).map(|number| number.to_string()), NUMBER),
             (Syntax::Duration, _) => {
                 let is_valid = |text: &String| text.is_empty() || option.parse_duration(text).is_ok();
@@ -238,13 +230,7 @@ impl<'a> JsonReader<'a, '_> {
         }
     }
 
-    fn push_value(
-        &mut self,
-        option: &'static OptionSpec,
-        written: &RawValue,
-        name: Option<Text>,
-        text: String,
-    ) {
+    fn push_value(&mut self, option: &OptionSpec, written: &RawValue, name: Option<Text>, text: String) {
         let (path, line) = (self.path.display(), self.line_number(written.get()));
         let source = ValueSource::File(format!("'{path}', line {line}, key '{}'", option.key()));
         self.raw.push_value(option, Value { name, text: text.into(), source });

@@ -5,7 +5,7 @@
 
 use super::checks::{ObjectValues, parse_json_string};
 use super::cross_checks::tags_error;
-use super::json::TEXT;
+use super::json::{BOOLEAN, TEXT};
 use super::raw::{RawConfig, Value};
 use crate::election::{MAX_STOP_TIME, VotingRules};
 use crate::model::compact::CollectMap;
@@ -47,7 +47,7 @@ fn parse_addresses(values: &ObjectValues<'_>) -> Result<Option<AddressConfig>, S
             IpAddr::V4(_) => false,
             IpAddr::V6(ip) => ip.to_ipv4_mapped().is_some() || ip.is_unicast_link_local(),
         };
-        if is_reserved || !is_unicast(address.ip) || address.ip.is_loopback() || address.ip.is_unspecified() {
+        if is_reserved || !is_unicast(address.ip) || address.ip.is_loopback() {
             return Err(format!(
                 "address: '{text}' cannot move between hosts (expected an unused address of your network)"
             ));
@@ -76,7 +76,7 @@ fn parse_election(name: &Text, json: &[u8], checks: &[Check]) -> Result<Election
         "witness",
     ];
     let values = ObjectValues::from_json(json, &keys)?;
-    let witness = values.parse_value("witness", "true or false, without quotes", |json| json.parse().ok())?;
+    let witness = values.parse_value("witness", BOOLEAN, |json| json.parse().ok())?;
     let is_witness = witness.unwrap_or(false);
     let address = parse_addresses(&values)?.filter(|_| !is_witness).map(Arc::new);
     let script = |key| match &address {
@@ -89,15 +89,12 @@ fn parse_election(name: &Text, json: &[u8], checks: &[Check]) -> Result<Election
     let needs_no_time = address.is_some() && script("stop")?.is_empty();
     let default_stop_time = if needs_no_time { Duration::ZERO } else { second };
     let stop_time = values.duration_or_default("stop_time", default_stop_time, Duration::ZERO)?;
+    let default_timeout = stop_time.max(second * 5);
     let rules = VotingRules {
         voters: values.optional_u32("voters")?.map(|voters| voters as usize),
         priority: values.optional_u32("priority")?.unwrap_or(0),
         stop_time,
-        timeout: values.duration_or_default(
-            "timeout",
-            stop_time.max(second * 5),
-            Duration::from_millis(1),
-        )?,
+        timeout: values.duration_or_default("timeout", default_timeout, Duration::from_millis(1))?,
     };
     if rules.voters == Some(0) {
         return Err("voters: 0 (expected the number of members that take part, including witnesses)".into());
@@ -148,9 +145,8 @@ pub(super) fn read_elections(
         elections.retain(|known| known.name != *name);
         elections.push(election);
         let mut seen = Vec::new();
-        for address in
-            elections.iter().filter_map(|known| known.address.as_ref()).flat_map(|it| &it.addresses)
-        {
+        let floating = elections.iter().filter_map(|known| known.address.as_ref());
+        for address in floating.flat_map(|config| &config.addresses) {
             if seen.contains(&address.ip) {
                 let why = format!("Invalid election '{name}': address: {} is configured twice", address.ip);
                 return Err(source.error_message(why));

@@ -66,6 +66,11 @@ impl RawConfig {
         self.all_values(key).last().map_or(ValueSource::Default, |value| value.source.clone())
     }
 
+    /// Formats an error message about the last value of a setting.
+    pub(super) fn error_message(&self, key: &str, problem: impl fmt::Display) -> String {
+        self.value_source(key).error_message(problem)
+    }
+
     /// Returns the text of the last value, or the default. A switch is off by default.
     pub(super) fn text_or_default(&self, row: &OptionSpec) -> Option<Text> {
         let default = match row.default {

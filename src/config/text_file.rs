@@ -110,16 +110,13 @@ impl TextFile {
         if text.starts_with(BYTE_ORDER_MARK) {
             text.drain(..BYTE_ORDER_MARK.len());
         }
-        let is_empty = text.trim_ascii().is_empty();
         let file = TextFile { kind, path: path.to_path_buf(), text, metadata };
+        let invalid = |what: &str| Err(file.error_message(FileProblem::on_line(0, what)));
         if is_utf16 {
-            return Err(
-                file.error_message(FileProblem::on_line(0, "the file is saved as UTF-16; save it as UTF-8"))
-            );
+            return invalid("the file is saved as UTF-16; save it as UTF-8");
         }
-        if is_empty {
-            return Err(file
-                .error_message(FileProblem::on_line(0, format!("the file is empty (expected {content})"))));
+        if file.text.trim_ascii().is_empty() {
+            return invalid(&format!("the file is empty (expected {content})"));
         }
         Ok(file)
     }

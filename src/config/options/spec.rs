@@ -153,14 +153,8 @@ pub(crate) const fn option(kind: SettingKind, long: &'static str, help: &'static
         long,
         kind,
         placeholder: "",
-        repeatable: matches!(
-            kind,
-            SettingKind::Member
-                | SettingKind::MemberName
-                | SettingKind::Pair
-                | SettingKind::Check
-                | SettingKind::Election
-        ),
+        repeatable: matches!(kind, SettingKind::Member | SettingKind::MemberName)
+            || matches!(kind.syntax(), Syntax::Pair),
         default: DefaultValue::None,
         limits: Limits::None,
         help,
