@@ -28,17 +28,7 @@ const SEND_RETRY_INTERVAL: Duration = Duration::from_millis(1);
 struct ByteLimit<T> {
     memory_size: fn(&T) -> usize,
     max_bytes: usize,
-    queued_bytes: Arc<AtomicUsize>,
-}
-
-impl<T> Clone for ByteLimit<T> {
-    fn clone(&self) -> Self {
-        ByteLimit {
-            memory_size: self.memory_size,
-            max_bytes: self.max_bytes,
-            queued_bytes: Arc::clone(&self.queued_bytes),
-        }
-    }
+    queued_bytes: AtomicUsize,
 }
 
 /// Creates a channel that holds up to `bound` messages. If several threads send at the same time, each of them can
@@ -55,8 +45,8 @@ pub(crate) fn bounded_with_byte_limit<T>(
     memory_size: fn(&T) -> usize,
 ) -> (Sender<T>, Receiver<T>) {
     let (queue, receiver) = unbounded();
-    let byte_limit = ByteLimit { memory_size, max_bytes, queued_bytes: Arc::default() };
-    (Sender { queue, bound, byte_limit: byte_limit.clone() }, Receiver { queue: receiver, byte_limit })
+    let byte_limit = Arc::new(ByteLimit { memory_size, max_bytes, queued_bytes: AtomicUsize::new(0) });
+    (Sender { queue, bound, byte_limit: Arc::clone(&byte_limit) }, Receiver { queue: receiver, byte_limit })
 }
 
 /// Sending side of a channel. Clones send to the same receiver.
@@ -64,12 +54,12 @@ pub(crate) fn bounded_with_byte_limit<T>(
 pub(crate) struct Sender<T> {
     queue: crossbeam_channel::Sender<T>,
     bound: usize,
-    byte_limit: ByteLimit<T>,
+    byte_limit: Arc<ByteLimit<T>>,
 }
 
 impl<T> Clone for Sender<T> {
     fn clone(&self) -> Self {
-        Sender { queue: self.queue.clone(), bound: self.bound, byte_limit: self.byte_limit.clone() }
+        Sender { queue: self.queue.clone(), bound: self.bound, byte_limit: Arc::clone(&self.byte_limit) }
     }
 }
 
@@ -79,7 +69,7 @@ impl<T> Sender<T> {
         if self.queue.len() >= self.bound {
             return Err(TrySendError::Full(message));
         }
-        let ByteLimit { memory_size, max_bytes, queued_bytes } = &self.byte_limit;
+        let ByteLimit { memory_size, max_bytes, queued_bytes } = &*self.byte_limit;
         let size = memory_size(&message);
         // Add the size before checking the limit, so that two senders cannot both take the remaining space.
         let before = queued_bytes.fetch_add(size, Ordering::Relaxed);
@@ -93,7 +83,7 @@ impl<T> Sender<T> {
     /// Sends a message even if the channel is full. Use this only for rare messages whose loss would leave another
     /// program waiting forever.
     pub(crate) fn force_send(&self, message: T) {
-        let ByteLimit { memory_size, queued_bytes, .. } = &self.byte_limit;
+        let ByteLimit { memory_size, queued_bytes, .. } = &*self.byte_limit;
         queued_bytes.fetch_add(memory_size(&message), Ordering::Relaxed);
         // Sending fails only if the receiver no longer exists. In this case the message is not needed.
         let _ = self.queue.send(message);
@@ -103,17 +93,15 @@ impl<T> Sender<T> {
     /// block.
     // The real clock is allowed here, because the time that a sender waits does not affect the protocol.
     #[allow(clippy::disallowed_methods)]
-    pub(crate) fn send_timeout(&self, message: T, timeout: Duration) -> Result<(), TrySendError<T>> {
+    pub(crate) fn send_timeout(&self, mut message: T, timeout: Duration) -> Result<(), TrySendError<T>> {
         let started = Instant::now();
-        let mut result = self.try_send(message);
-        while let Err(TrySendError::Full(message)) = result {
-            if started.elapsed() >= timeout {
-                return Err(TrySendError::Full(message));
+        loop {
+            match self.try_send(message) {
+                Err(TrySendError::Full(unsent)) if started.elapsed() < timeout => message = unsent,
+                result => return result,
             }
             thread::park_timeout(SEND_RETRY_INTERVAL);
-            result = self.try_send(message);
         }
-        result
     }
 
     /// Returns whether another message of `size` bytes fits into the channel.
@@ -123,9 +111,9 @@ impl<T> Sender<T> {
             && (queued_bytes == 0 || queued_bytes.saturating_add(size) <= self.byte_limit.max_bytes)
     }
 
-    /// Returns whether the channel has reached half of its maximum number of messages.
+    /// Returns whether the channel has reached half of its maximum number of messages, or half of its limit in bytes.
     pub(crate) fn is_half_full(&self) -> bool {
-        2 * self.queue.len() >= self.bound
+        2 * self.queue.len() >= self.bound || !self.has_room(self.byte_limit.max_bytes / 2)
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -136,7 +124,7 @@ impl<T> Sender<T> {
 #[derive(Debug)]
 pub(crate) struct Receiver<T> {
     queue: crossbeam_channel::Receiver<T>,
-    byte_limit: ByteLimit<T>,
+    byte_limit: Arc<ByteLimit<T>>,
 }
 
 impl<T> Receiver<T> {
@@ -175,7 +163,7 @@ impl<T> Receiver<T> {
 /// crossbeam's blocking receive is not used, because it spins and yields before it sleeps. If a thread is woken for
 /// each message, the spinning takes as much processor time as the wake-up itself.
 #[derive(Debug, Default)]
-pub(crate) struct Parking {
+struct Parking {
     /// Whether the thread has been woken since its last wait. While this is set, senders skip the system call that
     /// wakes the thread.
     woken: AtomicBool,
@@ -188,7 +176,7 @@ pub(crate) struct Parking {
 
 impl Parking {
     /// Wakes the thread. If the thread is not sleeping, its next wait ends immediately.
-    pub(crate) fn wake(&self) {
+    fn wake(&self) {
         // Before the first wait of the thread, setting the flag is sufficient.
         if !self.woken.swap(true, Ordering::SeqCst)
             && let Some(thread) = self.thread.get()
@@ -201,40 +189,17 @@ impl Parking {
     fn is_due_to_wake_by(&self, latest: Moment) -> bool {
         (1..=latest.as_nanos()).contains(&self.waits_until.load(Ordering::SeqCst))
     }
-
-    /// Waits until the thread is woken, `ready` returns true, or the deadline has passed. The `until` callback converts
-    /// the deadline to the remaining time, or to `None` if there is no time limit. Only one thread may call this
-    /// function.
-    pub(crate) fn wait(
-        &self,
-        deadline: Moment,
-        until: impl Fn(Moment) -> Option<Duration>,
-        ready: impl Fn() -> bool,
-    ) {
-        self.thread.get_or_init(thread::current);
-        self.waits_until.store(deadline.as_nanos(), Ordering::SeqCst);
-        // Reset the flag before checking the messages, so that a message that arrives in between is not missed. The
-        // loop is necessary because `park` can return spuriously.
-        while !self.woken.swap(false, Ordering::SeqCst) && !ready() {
-            match until(deadline) {
-                None => thread::park(),
-                Some(Duration::ZERO) => break,
-                Some(left) => thread::park_timeout(left),
-            }
-        }
-        self.waits_until.store(0, Ordering::SeqCst);
-    }
 }
 
 #[cfg(test)]
 impl Parking {
     /// Returns whether the next wait ends immediately.
-    pub(crate) fn is_woken(&self) -> bool {
+    fn is_woken(&self) -> bool {
         self.woken.load(Ordering::SeqCst)
     }
 
     /// Resets the wake-up flag without waiting.
-    pub(crate) fn clear_woken_flag(&self) {
+    fn clear_woken_flag(&self) {
         self.woken.store(false, Ordering::SeqCst);
     }
 }
@@ -336,9 +301,7 @@ impl<T> Mailbox<T> {
         }
         let dropped = messages.filter_map(|message| self.sender.try_send(message).err());
         let dropped = dropped.map(TrySendError::into_inner).collect();
-        let is_half_full =
-            self.sender.is_half_full() || !self.sender.has_room(self.sender.byte_limit.max_bytes / 2);
-        if is_half_full || self.sender.len() >= WAKE_THRESHOLD {
+        if self.sender.is_half_full() || self.sender.len() >= WAKE_THRESHOLD {
             self.wake();
         } else {
             self.ensure_awake_by(latest);
@@ -348,11 +311,7 @@ impl<T> Mailbox<T> {
 
     /// Wakes the thread unless it wakes up by the time `latest` anyway.
     pub(crate) fn ensure_awake_by(&self, latest: Moment) {
-        let wakes_by_itself = match &self.waker {
-            Waker::Poll(_) | Waker::Function(_) => false,
-            Waker::Park(parking) => parking.is_due_to_wake_by(latest),
-        };
-        if !wakes_by_itself {
+        if !matches!(&self.waker, Waker::Park(parking) if parking.is_due_to_wake_by(latest)) {
             self.wake();
         }
     }
@@ -369,6 +328,10 @@ impl<T> Mailbox<T> {
             Waker::Park(parking) => parking.wake(),
         }
     }
+
+    pub(crate) fn len(&self) -> usize {
+        self.sender.len()
+    }
 }
 
 /// Receiving side of a channel to a parked thread.
@@ -383,7 +346,19 @@ impl<T> ParkedReceiver<T> {
     /// the deadline to the remaining time, or to `None` if there is no time limit. Only one thread may call this
     /// function.
     pub(crate) fn wait(&self, deadline: Moment, until: impl Fn(Moment) -> Option<Duration>) {
-        self.parking.wait(deadline, until, || !self.messages.is_empty());
+        let Parking { woken, thread, waits_until } = &*self.parking;
+        thread.get_or_init(thread::current);
+        waits_until.store(deadline.as_nanos(), Ordering::SeqCst);
+        // Reset the flag before checking the messages, so that a message that arrives in between is not missed. The
+        // loop is necessary because `park` can return spuriously.
+        while !woken.swap(false, Ordering::SeqCst) && self.messages.is_empty() {
+            match until(deadline) {
+                None => thread::park(),
+                Some(Duration::ZERO) => break,
+                Some(left) => thread::park_timeout(left),
+            }
+        }
+        waits_until.store(0, Ordering::SeqCst);
     }
 
     pub(crate) fn next(&self) -> Option<T> {

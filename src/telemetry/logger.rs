@@ -11,7 +11,7 @@
 use super::lines::{LogBuffer, LogLine, build_filter};
 use super::syslog::{Facility, SYSLOG_SOCKET, Syslog};
 use super::writer::{Command, Format, Writer};
-use crate::channel::{self, Parking, Sender};
+use crate::channel::{Mailbox, bounded_with_byte_limit};
 use crossbeam_channel::{Receiver, RecvTimeoutError, bounded};
 use log::{Level, LevelFilter, Log, Metadata, Record};
 use std::io::{self, Write};
@@ -50,8 +50,7 @@ pub struct Logger {
     lines: Arc<LogBuffer>,
     directives: Option<String>,
     /// Queue of the log thread.
-    queue: Sender<Command>,
-    parking: Arc<Parking>,
+    queue: Mailbox<Command>,
     /// Channel that carries no messages and disconnects when the log thread has ended.
     ended: Receiver<()>,
 }
@@ -74,15 +73,13 @@ impl Logger {
         terminal: impl Write + Send + 'static,
         syslog: Option<Syslog>,
     ) -> io::Result<Logger> {
-        let (queue, commands) =
-            channel::bounded_with_byte_limit(QUEUE_LINES, MAX_QUEUE_BYTES, Command::memory_size);
+        let channel = bounded_with_byte_limit(QUEUE_LINES, MAX_QUEUE_BYTES, Command::memory_size);
+        let (queue, commands) = Mailbox::with_parking(channel);
         let (ended_sender, ended) = bounded(0);
         let LogOptions { level, directives, format, is_journal, .. } = options;
-        let (lines, parking) =
-            (Arc::new(LogBuffer::new(level, directives.as_deref())), Arc::<Parking>::default());
+        let lines = Arc::new(LogBuffer::new(level, directives.as_deref()));
         let writer = Writer {
             commands,
-            parking: Arc::clone(&parking),
             lines: Arc::clone(&lines),
             terminal: Box::new(terminal),
             format,
@@ -99,15 +96,7 @@ impl Logger {
             let why = explain_spawn_error(why);
             io::Error::new(why.kind(), format!("Failed to start the log thread: {why}"))
         })?;
-        Ok(Logger { lines, directives, queue, parking, ended })
-    }
-
-    /// Sends a command to the log thread, and waits up to `timeout` for free space in the queue. Returns whether the
-    /// command was sent.
-    fn send_command(&self, command: Command, timeout: Duration) -> bool {
-        let sent = self.queue.send_timeout(command, timeout).is_ok();
-        self.parking.wake();
-        sent
+        Ok(Logger { lines, directives, queue, ended })
     }
 
     /// Writes `text` to the terminal without a timestamp. The text goes through the same queue as log lines, but is not
@@ -116,14 +105,14 @@ impl Logger {
     /// Used for the lines that the agent prints when it starts. Only the log thread may write to the terminal, because
     /// the terminal can be a pipe that nobody reads. Waits for up to a quarter of a second if the queue is full.
     pub fn print(&self, text: impl Into<String>) {
-        if !self.send_command(Command::Print(text.into()), PRINT_TIMEOUT) {
+        if !self.queue.send_timeout(Command::Print(text.into()), PRINT_TIMEOUT) {
             self.lines.count_dropped_line();
         }
     }
 
     /// Writes the lines that were held back during startup, and stops holding lines back.
     pub fn release_held_lines(&self) {
-        self.send_command(Command::ReleaseHeldLines, PRINT_TIMEOUT);
+        self.queue.send_timeout(Command::ReleaseHeldLines, PRINT_TIMEOUT);
     }
 
     /// Changes the log level for the terminal. The directives from `SERF_LOG` still override it.
@@ -151,7 +140,7 @@ impl Logger {
     pub fn stop(&self, timeout: Duration) -> bool {
         let deadline = Instant::now() + timeout;
         // If the logger has already been stopped, sending fails. This is not an error.
-        self.send_command(Command::Stop, timeout);
+        self.queue.send_timeout(Command::Stop, timeout);
         self.ended.recv_deadline(deadline) == Err(RecvTimeoutError::Disconnected)
     }
 
@@ -172,7 +161,7 @@ impl Log for Logger {
         let at = SystemTime::now();
         let Some(line) = self.lines.store_line(record, at) else { return };
         let has_room = record.level() < Level::Debug || self.queue.len() < QUEUE_LINES_FOR_DEBUG;
-        if !has_room || !self.send_command(Command::Line(at, line), Duration::ZERO) {
+        if !has_room || !self.queue.send_timeout(Command::Line(at, line), Duration::ZERO) {
             self.lines.count_dropped_line();
         }
     }

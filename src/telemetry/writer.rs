@@ -9,7 +9,7 @@ use super::counters;
 use super::lines::{LogBuffer, LogLine, level_name};
 use super::syslog::Syslog;
 use super::timestamps::format_rfc3339;
-use crate::channel::{Parking, Receiver};
+use crate::channel::ParkedReceiver;
 use crate::model::Moment;
 use log::{Level, Record};
 use std::io::Write;
@@ -73,8 +73,7 @@ impl Command {
 }
 
 pub(super) struct Writer {
-    pub(super) commands: Receiver<Command>,
-    pub(super) parking: Arc<Parking>,
+    pub(super) commands: ParkedReceiver<Command>,
     pub(super) lines: Arc<LogBuffer>,
     pub(super) terminal: Box<dyn Write + Send>,
     pub(super) format: Format,
@@ -91,9 +90,9 @@ impl Writer {
     pub(super) fn run(mut self) {
         let mut is_stopping = false;
         while !is_stopping {
-            self.parking.wait(Moment::NEVER, |_| None, || !self.commands.is_empty());
+            self.commands.wait(Moment::NEVER, |_| None);
             // Process all waiting commands first, so that many lines need only one write.
-            while !is_stopping && let Ok(command) = self.commands.try_recv() {
+            while !is_stopping && let Some(command) = self.commands.next() {
                 match command {
                     Command::Line(at, line) => match &mut self.held {
                         None => self.write_log_line(at, &line),
@@ -125,16 +124,12 @@ impl Writer {
     /// Prints text that is not a log line. In the JSON format, the text is converted to a JSON object, without the
     /// `==>` at its start.
     fn print_text(&mut self, text: &str) {
+        let trimmed = text.trim_start_matches("==>").trim();
         match self.format {
             Format::Serf => self.buffer_output("", text),
+            Format::Json if trimmed.is_empty() => {}
             Format::Json => {
-                let trimmed = text.trim_start_matches("==>").trim();
-                if !trimmed.is_empty() {
-                    self.buffer_output(
-                        "",
-                        &format_json_line(SystemTime::now(), Level::Info, "agent", trimmed),
-                    );
-                }
+                self.buffer_output("", &format_json_line(SystemTime::now(), Level::Info, "agent", trimmed));
             }
         }
     }

@@ -92,7 +92,6 @@ impl RpcSender {
     /// Queues a message and wakes the thread. Events are ignored if no client has an event stream. Returns whether
     /// there was enough space. Dropped messages are counted but not logged, because the caller may be the logger.
     pub(crate) fn send(&self, message: RpcMessage) -> bool {
-        let is_half_full = || self.queue.is_half_full() || !self.queue.has_room(MAX_QUEUED_BYTES / 2);
         let (is_required, is_refused) = match &message {
             RpcMessage::Event(_) if !self.shared.wants_events.load(Ordering::SeqCst) => return true,
             // These messages must not be dropped. For example, a client would wait forever for a reply or for the end
@@ -103,7 +102,7 @@ impl RpcSender {
             | RpcMessage::Access { .. }
             | RpcMessage::Handlers(_) => (true, false),
             RpcMessage::Event(_) | RpcMessage::QueryProgress { .. } => (false, false),
-            RpcMessage::Log(_) => (false, is_half_full()),
+            RpcMessage::Log(_) => (false, self.queue.is_half_full()),
         };
         let large = match &message {
             RpcMessage::QueryProgress { call_id, progress } => {
