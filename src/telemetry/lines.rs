@@ -170,13 +170,7 @@ pub fn parse_level(text: &str) -> Option<LevelFilter> {
 
 /// Returns the name of the level, as shown in square brackets in log lines.
 pub(super) fn level_name(level: Level) -> &'static str {
-    match level {
-        Level::Error => "ERR",
-        Level::Warn => "WARN",
-        Level::Info => "INFO",
-        Level::Debug => "DEBUG",
-        Level::Trace => "TRACE",
-    }
+    if level == Level::Error { "ERR" } else { level.as_str() }
 }
 
 #[cfg(test)]

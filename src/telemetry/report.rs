@@ -1,7 +1,7 @@
 //! Converts the metrics to text: for SIGUSR1 in the format of go-metrics, for statsd and statsite, and for Prometheus.
 //! Does not send anything.
 
-use super::metric_types::{SampleSummary, Value};
+use super::metric_types::{Sample, SampleSummary, Value};
 use super::metrics::{SERVICE, all};
 use super::timestamps::TimeFormatter;
 use std::collections::HashMap;
@@ -13,51 +13,58 @@ use std::time::SystemTime;
 pub fn format_dump(now: SystemTime) -> String {
     let timestamp = TimeFormatter::from_environment().go_timestamp(now);
     let [mut gauges, mut counters, mut samples] = [const { String::new() }; 3];
-    for (value, dotted) in statsd_metrics() {
+    for (dotted, reading) in read_statsd_metrics(sanitize_name) {
         let name = format!("{SERVICE}.{dotted}");
-        match value {
-            Value::Gauge(gauge) => gauges += &format!("[{timestamp}][G] '{name}': {}.000\n", gauge.value()),
-            Value::GaugeFamily(family) => {
-                for (label, role, value) in family.values().iter() {
-                    let name = join_labels(&name, &sanitize_name(label), role);
-                    gauges += &format!("[{timestamp}][G] '{name}': {value}.000\n");
-                }
+        match reading {
+            Reading::Gauge(value) => gauges += &format!("[{timestamp}][G] '{name}': {value}.000\n"),
+            Reading::Counter(0) => {}
+            Reading::Counter(n) => {
+                counters += &format!("[{timestamp}][C] '{name}': Count: {n} Sum: {n}.000\n")
             }
-            Value::Counter(counter) => counters += &format_counter_line(&timestamp, &name, counter.value()),
-            Value::CounterFamily(family) => {
-                for (label, count) in family.counts() {
-                    counters += &format_counter_line(
-                        &timestamp,
-                        &format!("{name}.{}", sanitize_name(&label)),
-                        count as u64,
-                    );
-                }
-            }
-            Value::Timer(sample) | Value::Sample(sample) => {
+            Reading::Sample(sample) => {
                 samples += &format_sample_line(&timestamp, &name, &sample.total_summary())
             }
-            Value::Process(..) | Value::Version => {}
         }
     }
     gauges + &counters + &samples
 }
 
-/// Returns the value and the name of each metric for statsd, statsite and the dump on SIGUSR1. A metric with several
-/// names is returned once per name.
-fn statsd_metrics() -> impl Iterator<Item = (Value, String)> {
-    all().flat_map(|metric| metric.statsd_names().into_iter().map(|name| (metric.value, name)))
+/// Value of a single metric, or of one counter or gauge of a family.
+enum Reading {
+    Counter(usize),
+    Gauge(usize),
+    Sample(&'static Sample),
 }
 
-/// Returns the dotted name of one gauge of a family.
-fn join_labels(name: &str, label: &str, role: &str) -> String {
-    format!("{name}.{label}{}{role}", if role.is_empty() { "" } else { "." })
-}
-
-fn format_counter_line(timestamp: &str, name: &str, count: u64) -> String {
-    match count {
-        0 => String::new(),
-        n => format!("[{timestamp}][C] '{name}': Count: {n} Sum: {n}.000\n"),
+/// Returns the dotted name and the value of each metric for statsd, statsite and the dump on SIGUSR1. A metric with
+/// several names is returned once per name, and a family once per label. `escape` is applied to the labels.
+fn read_statsd_metrics(escape: fn(&str) -> String) -> Vec<(String, Reading)> {
+    let mut readings = Vec::new();
+    for metric in all() {
+        for name in metric.statsd_names() {
+            match metric.value {
+                Value::Counter(counter) => readings.push((name, Reading::Counter(counter.value() as usize))),
+                Value::Gauge(gauge) => readings.push((name, Reading::Gauge(gauge.value()))),
+                Value::Timer(sample) | Value::Sample(sample) => {
+                    readings.push((name, Reading::Sample(sample)))
+                }
+                Value::CounterFamily(family) => {
+                    for (label, count) in family.counts() {
+                        readings.push((format!("{name}.{}", escape(&label)), Reading::Counter(count)));
+                    }
+                }
+                Value::GaugeFamily(family) => {
+                    for (label, role, value) in family.values().iter() {
+                        let dot = if role.is_empty() { "" } else { "." };
+                        let name = format!("{name}.{}{dot}{role}", escape(label));
+                        readings.push((name, Reading::Gauge(*value)));
+                    }
+                }
+                Value::Process(..) | Value::Version => {}
+            }
+        }
     }
+    readings
 }
 
 fn format_sample_line(timestamp: &str, name: &str, summary: &SampleSummary) -> String {
@@ -87,35 +94,15 @@ impl StatsdReporter {
     /// name.
     pub fn next_report(&mut self, host: &str) -> Vec<String> {
         let mut lines = Vec::new();
-        for (value, dotted) in statsd_metrics() {
+        let host = escape_statsd(host);
+        for (dotted, reading) in read_statsd_metrics(escape_statsd) {
             let name = format!("{SERVICE}.{dotted}");
-            match value {
-                Value::Counter(counter) => {
-                    self.push_counter_increase(name, counter.value() as usize, &mut lines)
+            match reading {
+                Reading::Counter(count) => self.push_counter_increase(name, count, &mut lines),
+                Reading::Gauge(value) => lines.push(format!("{SERVICE}.{host}.{dotted}:{value}.000000|g")),
+                Reading::Sample(sample) => {
+                    push_sample_lines(&name, &sample.take_interval_summary(), &mut lines)
                 }
-                Value::CounterFamily(family) => {
-                    for (label, count) in family.counts() {
-                        self.push_counter_increase(
-                            format!("{name}.{}", escape_statsd(&label)),
-                            count,
-                            &mut lines,
-                        );
-                    }
-                }
-                Value::Gauge(gauge) => {
-                    let host = escape_statsd(host);
-                    lines.push(format!("{SERVICE}.{host}.{dotted}:{}.000000|g", gauge.value()));
-                }
-                Value::GaugeFamily(family) => {
-                    for (label, role, value) in family.values().iter() {
-                        let name = join_labels(&dotted, &escape_statsd(label), role);
-                        lines.push(format!("{SERVICE}.{}.{name}:{value}.000000|g", escape_statsd(host)));
-                    }
-                }
-                Value::Timer(sample) | Value::Sample(sample) => {
-                    push_sample_lines(&name, &sample.take_interval_summary(), &mut lines);
-                }
-                Value::Process(..) | Value::Version => {}
             }
         }
         lines
