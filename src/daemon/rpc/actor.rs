@@ -1,25 +1,29 @@
-//! Main loop of the thread `serf-rpc`: accepts clients, processes messages from other threads, and serves the clients.
+//! Start and main loop of the thread `serf-rpc`, which accepts clients, processes messages from other threads, and
+//! serves the clients.
 
-use super::channels::{RpcMessage, RpcReceiver, RpcSender};
+use super::channels::{RpcMessage, RpcReceiver, RpcSender, channel};
 use super::session::Session;
 use super::socket::{Listener, SessionSocket};
 use super::users::Users;
+use crate::config::RpcAddress;
 use crate::messaging::event_filter::EventFilter;
 use crate::messaging::runs::RunProgress;
 use crate::model::{JobId, Moment};
 use crate::rpc::server::{AgentRequest, CallId, Connection, Phase, Request, RpcReply};
 use crate::system::acceptor::Acceptor;
 use crate::system::clock::Clock;
-use crate::system::thread::{Actor, StopFlag, wait_for_events};
+use crate::system::sockets::bind_with_retry;
+use crate::system::thread::{Actor, Service, StopFlag, Thread, wait_for_events};
 use crate::telemetry::{LogLine, RateLimit, counters};
 use log::{Level, LevelFilter};
-use mio::{Events, Interest, Poll};
+use mio::{Events, Interest, Poll, Waker};
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(super) const LISTENER: mio::Token = mio::Token(0);
-pub(super) const WAKER: mio::Token = mio::Token(1);
+const LISTENER: mio::Token = mio::Token(0);
+const WAKER: mio::Token = mio::Token(1);
 /// Maximum number of clients that are served at the same time.
 pub(super) const MAX_CLIENTS: usize = 128;
 /// Maximum number of clients that are unauthenticated or may only read, in addition to `MAX_CLIENTS`. At this limit,
@@ -68,14 +72,94 @@ pub(crate) trait RequestExecutor: Send {
     fn recent_log_lines(&self) -> Vec<Arc<LogLine>>;
 }
 
-pub(super) struct RpcActor {
+/// RPC listener that is bound, but whose thread has not started yet. This separate step makes the `RpcSender` available
+/// first, because the request executor needs the sender for its replies.
+#[derive(Debug)]
+pub(crate) struct RpcServer {
+    poll: Poll,
+    pub(super) listener: Listener,
+    auth_key: String,
+    /// Value of `rpc_users`.
+    pub(crate) users: Option<Vec<String>>,
+    sender: RpcSender,
+    receiver: RpcReceiver,
+}
+
+impl RpcServer {
+    /// Binds the listener. `auth_key` is the value of `rpc_auth`, or empty if clients need no auth key. Clients that
+    /// connect before [`RpcServer::spawn`] wait in the listen backlog.
+    pub(crate) fn bind(address: &RpcAddress, auth_key: String) -> Result<RpcServer, String> {
+        let to_message = |error| format!("cannot listen for RPC on {address}: {error}");
+        let mut listener = bind_with_retry(|| Listener::bind(address)).map_err(to_message)?;
+        let addr = listener.address(address).map_err(to_message)?;
+        let poll = Poll::new().map_err(format_start_error)?;
+        listener.register(poll.registry(), LISTENER).map_err(format_start_error)?;
+        let waker = Waker::new(poll.registry(), WAKER).map_err(format_start_error)?;
+        let (sender, receiver) = channel(Arc::new(waker));
+        if let RpcAddress::Tcp(ip) = &addr
+            && auth_key.is_empty()
+            && !ip.ip().to_canonical().is_loopback()
+        {
+            log::warn!(
+                target: "agent.ipc",
+                "RPC listens on {addr}, beyond loopback, without rpc_auth: anyone who reaches it controls this agent, \
+                 or with rpc_users, reads the members"
+            );
+        }
+        Ok(RpcServer { poll, listener, auth_key, users: None, sender, receiver })
+    }
+
+    /// Returns the sender for replies, events and log lines.
+    pub(crate) fn sender(&self) -> RpcSender {
+        self.sender.clone()
+    }
+
+    /// Starts the RPC thread. `clock` must be the same clock that query deadlines are based on. When the thread is
+    /// stopped, it closes the listener, sends the queued replies and closes all connections.
+    pub(crate) fn spawn(
+        self,
+        executor: Box<dyn RequestExecutor>,
+        clock: Clock,
+    ) -> Result<Service<RpcSender>, String> {
+        let RpcServer { poll, listener, auth_key, users, sender, receiver } = self;
+        let mut actor = RpcActor {
+            poll,
+            listener: Some(listener),
+            sender: sender.clone(),
+            receiver,
+            auth_key: auth_key.into(),
+            users: Users::default(),
+            clients: BTreeMap::new(),
+            runs: BTreeMap::new(),
+            next_client: FIRST_CLIENT,
+            acceptor: Acceptor::new("agent.ipc", "client"),
+            executor,
+            monitor_level: LevelFilter::Off,
+            stream_filters: BTreeSet::new(),
+            ended_streams: 0,
+            unreported_drops: 0,
+            warning_limit: RateLimit::new(3, Duration::from_secs(60)),
+            clock,
+        };
+        actor.users.allowed = users;
+        let waker = sender.clone();
+        let thread = Thread::spawn(move || actor, move || waker.wake()).map_err(format_start_error)?;
+        Ok(Service { sender, thread })
+    }
+}
+
+fn format_start_error(error: io::Error) -> String {
+    format!("cannot start the RPC thread: {error}")
+}
+
+struct RpcActor {
     poll: Poll,
     /// RPC listener, or `None` while the thread is stopping.
     listener: Option<Listener>,
     sender: RpcSender,
     receiver: RpcReceiver,
     auth_key: Arc<str>,
-    pub(super) users: Users,
+    users: Users,
     clients: BTreeMap<u64, Session>,
     next_client: u64,
     /// Runs that have neither ended nor been cancelled.
@@ -125,40 +209,6 @@ impl Actor for RpcActor {
 }
 
 impl RpcActor {
-    pub(super) fn new(
-        poll: Poll,
-        listener: Listener,
-        sender: RpcSender,
-        receiver: RpcReceiver,
-        auth_key: String,
-        executor: Box<dyn RequestExecutor>,
-        clock: Clock,
-    ) -> RpcActor {
-        RpcActor {
-            poll,
-            listener: Some(listener),
-            sender,
-            receiver,
-            auth_key: auth_key.into(),
-            users: Users::default(),
-            clients: BTreeMap::new(),
-            runs: BTreeMap::new(),
-            next_client: FIRST_CLIENT,
-            acceptor: Acceptor::new("agent.ipc", "client"),
-            executor,
-            monitor_level: LevelFilter::Off,
-            stream_filters: BTreeSet::new(),
-            ended_streams: 0,
-            unreported_drops: 0,
-            warning_limit: RateLimit::new(3, Duration::from_secs(60)),
-            clock,
-        }
-    }
-
-    fn now(&self) -> Moment {
-        self.clock.now()
-    }
-
     /// Waits for sockets, the waker or the timeout, and records which sockets are ready.
     fn poll_sockets(&mut self, events: &mut Events, timeout: Option<Duration>) -> bool {
         if !wait_for_events(Self::NAME, &mut self.poll, events, timeout) {
@@ -179,17 +229,13 @@ impl RpcActor {
     }
 
     fn poll_timeout(&self) -> Option<Duration> {
-        let deadline = self
-            .clients
-            .values()
-            .map(|client| client.connection.deadline())
-            .fold(self.acceptor.deadline, Moment::min);
-        self.clock.time_until(deadline)
+        let deadlines = self.clients.values().map(|client| client.connection.deadline());
+        self.clock.time_until(deadlines.fold(self.acceptor.deadline, Moment::min))
     }
 
     /// Processes up to `limit` messages from other threads. Returns whether there may be more.
     fn process_messages(&mut self, limit: usize) -> bool {
-        let now = self.now();
+        let now = self.clock.now();
         self.receiver.reset_wake_flag();
         self.warn_about_drops(now);
         for _ in 0..limit {
@@ -268,10 +314,8 @@ impl RpcActor {
 
     fn cancel_unwanted_runs(&mut self) {
         self.runs.retain(|call, id| {
-            let is_wanted = self
-                .clients
-                .get(&call.connection)
-                .is_some_and(|client| client.connection.wants_run(call.seq));
+            let client = self.clients.get(&call.connection);
+            let is_wanted = client.is_some_and(|client| client.connection.wants_run(call.seq));
             if !is_wanted {
                 self.executor.cancel_run(*id);
             }
@@ -293,7 +337,7 @@ impl RpcActor {
     }
 
     fn accept_clients(&mut self) {
-        let now = self.now();
+        let now = self.clock.now();
         while let Some(listener) = &self.listener
             && let Some((socket, peer)) = self.acceptor.accept(now, || listener.accept())
         {
@@ -334,10 +378,7 @@ impl RpcActor {
     /// Closes a client that may not command, if there are too many. Picks the oldest client that has not sent a
     /// handshake, or else the oldest one.
     fn close_unauthenticated_client(&mut self) {
-        let unauthenticated = || {
-            let clients = self.clients.iter();
-            clients.filter(|(_, c)| !c.connection.may_command())
-        };
+        let unauthenticated = || self.clients.iter().filter(|(_, c)| !c.connection.may_command());
         if unauthenticated().count() < MAX_UNAUTHENTICATED_CLIENTS {
             return;
         }
@@ -372,7 +413,7 @@ impl RpcActor {
     /// Executes the requests of each client, then sends the replies and records. The work per client is limited, so
     /// that no client starves the others. Returns whether any client can continue immediately.
     fn serve_clients(&mut self, chunk: &mut [u8]) -> bool {
-        let now = self.now();
+        let now = self.clock.now();
         let mut busy = self.execute_requests(now, chunk);
         // Update the subscriptions before sending the replies, so that a stream has really started or ended by the time
         // its client is told so.
@@ -470,7 +511,7 @@ impl RpcActor {
 
     /// Closes the listener, sends the queued data, and closes the connections.
     fn shut_down(mut self, events: &mut Events, chunk: &mut [u8]) {
-        let deadline = self.now() + STOP_TIMEOUT;
+        let deadline = self.clock.now() + STOP_TIMEOUT;
         // Close the listener first. A client that receives the reply to `leave` may immediately start a new agent,
         // which needs the same address.
         self.listener = None;
@@ -478,7 +519,7 @@ impl RpcActor {
             client.connection.close(deadline);
         }
         loop {
-            let now = self.now();
+            let now = self.clock.now();
             self.clients.retain(|_, client| {
                 client.write(now);
                 let done = client.connection.unsent_output().is_empty() || client.failed;

@@ -31,9 +31,7 @@ pub(super) struct Session {
 
 impl Session {
     pub(super) fn new(socket: Box<dyn SessionSocket>, peer: String, connection: Connection) -> Session {
-        let (readable, writable) = (true, true);
-        let (ending, failed) = (false, false);
-        Session { socket, peer, connection, readable, ending, writable, failed }
+        Session { socket, peer, connection, readable: true, ending: false, writable: true, failed: false }
     }
 
     /// Updates the readiness of the socket from an event of the poll.
@@ -113,13 +111,7 @@ impl Session {
     /// Returns whether the socket call that returned the error has to be repeated. Marks the client as failed if the
     /// connection is broken.
     fn handle_io_error(&mut self, e: &io::Error) -> bool {
-        match e.kind() {
-            io::ErrorKind::Interrupted => true,
-            io::ErrorKind::WouldBlock => false,
-            _ => {
-                self.failed = true;
-                false
-            }
-        }
+        self.failed |= !matches!(e.kind(), io::ErrorKind::Interrupted | io::ErrorKind::WouldBlock);
+        e.kind() == io::ErrorKind::Interrupted
     }
 }

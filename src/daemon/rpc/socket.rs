@@ -2,6 +2,7 @@
 
 use crate::config::RpcAddress;
 use crate::model::canonical_addr;
+use crate::system::atomic_file::append_to_file_name;
 use crate::system::socket_owner::{TcpOwners, unix_peer};
 use crate::system::sockets::listen;
 use mio::event::Source;
@@ -90,9 +91,7 @@ fn remove_stale_socket(path: &Path) -> io::Result<()> {
 /// Binds a Unix socket in a private directory, sets its permissions to `mode`, and then moves it to `path`. This way,
 /// the socket is never accessible with other permissions, regardless of the umask.
 fn bind_with_mode(path: &Path, mode: u32) -> io::Result<UnixListener> {
-    let mut directory = path.as_os_str().to_owned();
-    directory.push(format!(".{}", std::process::id()));
-    let directory = PathBuf::from(directory);
+    let directory = append_to_file_name(path, &format!(".{}", std::process::id()));
     DirBuilder::new().mode(0o700).create(&directory)?;
     let inside = directory.join("s");
     let listener = UnixListener::bind(&inside).and_then(|listener| {

@@ -5,6 +5,7 @@ mod peers;
 
 use super::actor::MAX_CLIENTS;
 use super::*;
+use crate::config::RpcAddress;
 use crate::messaging::QueryParams;
 use crate::messaging::event_filter::EventFilter;
 use crate::messaging::keys::KeyCommand;
@@ -17,14 +18,15 @@ use crate::rpc::record::*;
 use crate::rpc::server::connection::limits::LINGER_TIMEOUT;
 use crate::rpc::server::{AgentRequest, CallId, RpcReply};
 use crate::rpc::{Call, Client, ClientConfig, ClientError, Record};
+use crate::system::clock::Clock;
+use crate::system::thread::Service;
 use crate::telemetry::LogLine;
 use log::{Level, LevelFilter};
 use std::collections::BTreeMap;
-use std::io::{ErrorKind, Read, Write};
+use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
-use std::sync::Mutex;
-use std::sync::mpsc;
+use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
