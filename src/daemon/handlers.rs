@@ -80,17 +80,13 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 /// File in memory that exists while systemd has a shutdown scheduled, as after `shutdown -r +1`.
 const SCHEDULED_SHUTDOWN: &str = "/run/systemd/shutdown/scheduled";
 
+// Token 2 is `execution::PIPES`.
 const WAKER: Token = Token(0);
 const SIGCHLD_TOKEN: Token = Token(1);
-/// Token of all pipes. The thread checks all pipes after each wake-up, because there are few and checking an empty pipe
-/// is cheap.
-const PIPES: Token = Token(2);
 /// Key in the rate limiter for warnings that concern all scripts. The numbers of event handlers start at 1.
 const ALL_HANDLERS: usize = 0;
 
 pub(crate) struct HandlerSettings {
-    /// Initial configuration of the scripts.
-    pub(crate) scripts: ScriptConfig,
     /// Maximum run time of an event handler. After that, its process group is terminated. If this is `None` or zero,
     /// handlers of queries may run until the deadline of the query, and others have no limit.
     pub(crate) timeout: Option<Duration>,
@@ -110,27 +106,26 @@ pub(crate) struct HandlerSettings {
     pub(crate) boot: Option<u64>,
     /// Place for the records of jobs and drains. `None` without a snapshot.
     pub(crate) job_files: Option<JobFiles>,
+    /// Returns the current state of this member. The function is called on `serf-handlers` and must not block for long.
+    pub(crate) local_member: Box<dyn Fn() -> Member + Send>,
+    /// Called for each query that [`HandlerSender::send`] has accepted.
+    pub(crate) on_response: ResponseFn,
 }
 
 /// Callback that receives the output of a successful script as a query response, or `None` if no script will respond.
 /// It may be called several times for one query. It runs on `serf-handlers` and must not block.
 pub(crate) type ResponseFn = Box<dyn Fn(QueryKey, Option<Vec<u8>>) + Send>;
 
-/// Returns the current state of this member. The function is called on `serf-handlers` and must not block for long.
-pub(crate) type LocalMemberFn = Box<dyn Fn() -> Member + Send>;
-
-/// Starts the thread. When the thread is stopped, it gives scripts time to finish, drops the remaining events, and
-/// then ends the running scripts or leaves them running. `on_response` is called for each query that
-/// [`HandlerSender::send`] has accepted.
+/// Starts the thread with the initial configuration `scripts`. When the thread is stopped, it gives scripts time to
+/// finish, drops the remaining events, and then ends the running scripts or leaves them running.
 pub(crate) fn spawn(
+    scripts: ScriptConfig,
     settings: HandlerSettings,
-    local_member: LocalMemberFn,
-    on_response: ResponseFn,
     clock: Clock,
 ) -> io::Result<Service<HandlerSender>> {
     let poll = Poll::new()?;
-    let (sender, events) = channel(Waker::new(poll.registry(), WAKER)?, settings.status);
-    sender.configure(settings.scripts);
+    let (sender, events) = channel(Waker::new(poll.registry(), WAKER)?, settings.status.clone());
+    sender.configure(scripts);
     let adopts_orphans = orphans::process_adopts_orphans();
     let sigchld = adopts_orphans.then(|| register_sigchld(poll.registry(), SIGCHLD_TOKEN)).transpose()?;
     let keeps_jobs = settings.job_files.as_ref().is_some_and(JobFiles::can_keep_jobs);
@@ -147,16 +142,9 @@ pub(crate) fn spawn(
         executions: Vec::new(),
         hanging: Vec::new(),
         guards: Vec::new(),
-        addresses: FloatingAddresses::new(settings.is_member_address, clock),
-        elections: settings.elections,
+        addresses: FloatingAddresses::new(clock),
         has_elections: false,
-        on_results: settings.on_results,
-        on_candidacies: settings.on_candidacies,
-        on_job_update: settings.on_job_update,
-        job_files: settings.job_files,
-        output_limit: settings.response_limit.max(MAX_OUTPUT),
-        local_member,
-        on_response,
+        settings,
         warning_limit: RateLimit::new(1, WARNING_INTERVAL),
         clock,
         rng: Rng::with_seed(getrandom::u64().unwrap_or_default()),
@@ -268,16 +256,9 @@ pub(crate) struct HandlerActor {
     /// Guards of finished `start` scripts, until they have been reaped.
     guards: Vec<Child>,
     addresses: FloatingAddresses,
-    elections: SharedElections,
-    /// Whether `scripts` or `elections` had an election after the last step.
+    /// Whether `scripts` or `settings.elections` had an election after the last step.
     has_elections: bool,
-    on_results: Box<dyn Fn() + Send>,
-    on_candidacies: Box<dyn Fn() + Send>,
-    on_job_update: Box<dyn Fn(JobUpdate) + Send>,
-    job_files: Option<JobFiles>,
-    output_limit: usize,
-    local_member: LocalMemberFn,
-    on_response: ResponseFn,
+    settings: HandlerSettings,
     /// Limits warnings per event handler.
     warning_limit: RateLimit<usize>,
     clock: Clock,
@@ -325,36 +306,26 @@ impl HandlerActor {
     /// Takes over the drains and the jobs of earlier agents. For a job that is still running, starts a process that
     /// waits for its outcome.
     fn recover_jobs(&mut self) {
-        let Some(files) = &self.job_files else { return };
+        let Some(files) = &self.settings.job_files else { return };
         let (jobs, now) = (files.read_jobs(), self.clock.now());
         self.scripts.recover(files.read_drains(), jobs.iter().map(|(record, _)| record.clone()).collect());
         for (record, parts) in jobs {
             for (part, outcome) in parts.into_iter().enumerate() {
                 let id = ScriptId::Job(record.id, part);
                 let outcome = outcome.or_else(|| {
-                    let command = self.job_files.as_ref()?.waiting_command(record.id, part);
-                    let pipes = (self.poll.registry(), PIPES);
+                    let command = files.waiting_command(record.id, part);
                     let run = ensure_sigchld(&mut self.sigchld, &self.poll).and_then(|()| {
-                        Execution::spawn(
-                            id.clone(),
-                            record.name.clone(),
-                            command,
-                            Vec::new(),
-                            Moment::NEVER,
-                            pipes,
-                            now,
-                        )
+                        let (script, registry) = (record.name.clone(), self.poll.registry());
+                        let input = Vec::new();
+                        Execution::spawn(id.clone(), script, command, input, Moment::NEVER, registry, now)
                     });
                     let unknown =
                         |why| JobResult::Lost.with_message(format!("the script cannot be followed: {why}"));
                     run.map(|run| self.executions.push(run.into_keeper())).err().map(unknown)
                 });
                 if let Some(outcome) = outcome {
-                    self.scripts.finish_execution(
-                        &id,
-                        ExecutionEnd { outcome, ..ExecutionEnd::default() },
-                        now,
-                    );
+                    let end = ExecutionEnd { outcome, ..ExecutionEnd::default() };
+                    self.scripts.finish_execution(&id, end, now);
                 }
             }
         }
@@ -424,13 +395,13 @@ impl HandlerActor {
     /// Returns whether there is more to do immediately.
     fn advance_scripts(&mut self) -> bool {
         let election_results =
-            if self.has_elections { self.elections.lock().election_results() } else { Vec::new() };
+            if self.has_elections { self.settings.elections.lock().election_results() } else { Vec::new() };
         let actions = self.scripts.tick(&election_results, self.clock.now(), &mut self.rng);
         if self.has_elections {
             let candidacies = self.scripts.candidacies();
             self.has_elections = !candidacies.is_empty() || !election_results.is_empty();
-            if self.elections.lock().set_candidacies(candidacies) {
-                (self.on_candidacies)();
+            if self.settings.elections.lock().set_candidacies(candidacies) {
+                (self.settings.on_candidacies)();
             }
         }
         self.sender.count_dropped(self.scripts.take_dropped_count());
@@ -438,17 +409,16 @@ impl HandlerActor {
         for action in actions {
             match action {
                 Action::Start(launch) => self.start_run(launch),
-                Action::Respond(query, response) => (self.on_response)(query, response),
+                Action::Respond(query, response) => (self.settings.on_response)(query, response),
                 Action::Report(update) => {
                     if matches!(update, JobUpdate::Host(_) | JobUpdate::Ended(..)) {
-                        (self.on_job_update)(JobUpdate::ShutdownScheduled(
-                            Path::new(SCHEDULED_SHUTDOWN).exists(),
-                        ));
+                        let is_scheduled = Path::new(SCHEDULED_SHUTDOWN).exists();
+                        (self.settings.on_job_update)(JobUpdate::ShutdownScheduled(is_scheduled));
                     }
-                    (self.on_job_update)(update);
+                    (self.settings.on_job_update)(update);
                 }
                 Action::Address(task) => {
-                    let result = self.addresses.execute(&task);
+                    let result = self.addresses.execute(&task, &self.settings.is_member_address);
                     self.scripts.finish_address_step(&task, result, self.clock.now());
                 }
                 Action::Interrupt(id) => {
@@ -465,7 +435,7 @@ impl HandlerActor {
         let (tags, drains) = (self.scripts.tags(), self.scripts.drains().clone());
         let results = ScriptResults { tags, drains, has_elections: self.has_elections };
         if self.sender.status().publish_results(&self.config, results, self.scripts.check_descriptions()) {
-            (self.on_results)();
+            (self.settings.on_results)();
         }
     }
 
@@ -489,10 +459,10 @@ impl HandlerActor {
             return Err(io::Error::other("its last run hangs and cannot be ended"));
         }
         ensure_sigchld(&mut self.sigchld, &self.poll)?;
-        let (registry, me) = (self.poll.registry(), &(self.local_member)());
-        let job_files = self.job_files.as_ref().filter(|files| files.can_keep_jobs());
-        let context =
-            ExecutionContext { registry, token: PIPES, me, output_limit: self.output_limit, job_files, now };
+        let (registry, me) = (self.poll.registry(), &(self.settings.local_member)());
+        let job_files = self.settings.job_files.as_ref().filter(|files| files.can_keep_jobs());
+        let output_limit = self.settings.response_limit.max(MAX_OUTPUT);
+        let context = ExecutionContext { registry, me, output_limit, job_files, now };
         self.executions.push(Execution::start(launch, &context)?);
         Ok(())
     }

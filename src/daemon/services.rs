@@ -137,13 +137,10 @@ fn start_handlers(
     main: Mailbox<ToMain>,
 ) -> io::Result<Service<HandlerSender>> {
     let [for_elections, for_member, for_queries, for_jobs, for_addresses] = [(); 5].map(|()| handle.clone());
+    // The main thread adds the elections when the agent has started.
+    let (handlers, checks) = (config.event_handlers.clone(), config.checks.clone());
+    let scripts = ScriptConfig { handlers, checks, ..ScriptConfig::default() };
     let settings = HandlerSettings {
-        // The main thread adds the elections when the agent has started.
-        scripts: ScriptConfig {
-            handlers: config.event_handlers.clone(),
-            checks: config.checks.clone(),
-            ..ScriptConfig::default()
-        },
         status,
         on_results: Box::new(move || main.wake()),
         elections: handle.elections().clone(),
@@ -156,9 +153,9 @@ fn start_handlers(
         job_files: JobFiles::beside_snapshot(config),
         timeout: config.handler_timeout,
         response_limit: config.query_response_size_limit,
+        local_member: Box::new(move || for_member.members().local_row().to_member()),
+        on_response: Box::new(move |query, response| for_queries.finish_query(query, response)),
     };
-    let local_member = Box::new(move || for_member.members().local_row().to_member());
-    let finish_query = Box::new(move |query, response| for_queries.finish_query(query, response));
     handle.set_handler_filters(config.handler_filters());
-    handlers::spawn(settings, local_member, finish_query, handle.clock())
+    handlers::spawn(scripts, settings, handle.clock())
 }

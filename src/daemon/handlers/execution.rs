@@ -34,6 +34,10 @@ use std::time::Duration;
 /// Run time above which an event handler is logged as slow, once per execution (`warnSlow` in HashiCorp's Serf).
 pub(crate) const SLOW_SCRIPT_THRESHOLD: Duration = Duration::from_secs(1);
 
+/// Poll token of all pipes. The thread checks all pipes after each wake-up, because there are few and checking an empty
+/// pipe is cheap.
+const PIPES: Token = Token(2);
+
 /// Maximum number of output bytes to read per call of [`Execution::poll`], so that a script with endless output does
 /// not delay other scripts.
 const MAX_OUTPUT_PER_POLL: usize = 64 * 1024;
@@ -57,8 +61,6 @@ const GUARD: &str = "trap '' TERM; read -r _ || kill -KILL 0";
 /// Values that [`Execution::start`] needs in addition to the [`Launch`] of the script.
 pub(crate) struct ExecutionContext<'a> {
     pub(crate) registry: &'a Registry,
-    /// Token of the pipes.
-    pub(crate) token: Token,
     pub(crate) me: &'a Member,
     /// Number of output bytes to keep.
     pub(crate) output_limit: usize,
@@ -134,15 +136,8 @@ impl Execution {
         );
         let deadline = if is_keeper { launch.deadline + KEEPER_GRACE } else { launch.deadline };
         let input = event.map(script_input).unwrap_or_default();
-        let mut run = Execution::spawn(
-            launch.id,
-            launch.command,
-            command,
-            input,
-            deadline,
-            (context.registry, context.token),
-            now,
-        )?;
+        let mut run =
+            Execution::spawn(launch.id, launch.command, command, input, deadline, context.registry, now)?;
         if needs_guard && let Some((pipe, _)) = run.stdin.take() {
             run.guard = spawn_guard(&run.process).ok();
             run.stdin = write_available(pipe, run.guard.iter().map(|_| b'\n').collect());
@@ -166,7 +161,7 @@ impl Execution {
         mut command: Command,
         input: Vec<u8>,
         deadline: Moment,
-        (registry, token): (&Registry, Token),
+        registry: &Registry,
         now: Moment,
     ) -> io::Result<Execution> {
         let (child_stdin, stdin) = io::pipe()?;
@@ -175,14 +170,14 @@ impl Execution {
         let mut output = Receiver::from(OwnedFd::from(output));
         stdin.set_nonblocking(true)?;
         output.set_nonblocking(true)?;
-        registry.register(&mut output, token, Interest::READABLE)?;
+        registry.register(&mut output, PIPES, Interest::READABLE)?;
         // The input usually fits into the pipe, and is then written completely before the script starts.
         let mut stdin = match id {
             ScriptId::Election(_, ElectionScript::Start) => Some((stdin, input)),
             _ => write_available(stdin, input),
         };
         if let Some((pipe, _)) = &mut stdin {
-            registry.register(pipe, token, Interest::WRITABLE)?;
+            registry.register(pipe, PIPES, Interest::WRITABLE)?;
         }
         command.stdin(child_stdin).stdout(child_output.try_clone()?).stderr(child_output);
         Ok(Execution {
@@ -230,7 +225,7 @@ impl Execution {
             };
         }
         let more = self.read_output(MAX_OUTPUT_PER_POLL);
-        self.write_input();
+        self.stdin = self.stdin.take().and_then(|(pipe, bytes)| write_available(pipe, bytes));
         if now >= self.slow_at {
             self.slow_at = Moment::NEVER;
             let limit = format_duration(SLOW_SCRIPT_THRESHOLD);
@@ -352,12 +347,9 @@ impl Execution {
             _ => describe_exit(&outcome),
         };
         let parts = [summarize_output(&outcome.output), why].into_iter().filter(|text| !text.is_empty());
-        let summary = Some(parts.collect::<Vec<_>>().join(", ")).filter(|summary| !summary.is_empty());
-        ExecutionEnd {
-            summary: summary.unwrap_or_else(|| describe_exit(&outcome)),
-            outcome,
-            has_not_started: false,
-        }
+        let summary = parts.collect::<Vec<_>>().join(", ");
+        let summary = if summary.is_empty() { describe_exit(&outcome) } else { summary };
+        ExecutionEnd { outcome, summary, has_not_started: false }
     }
 
     fn outcome(&self) -> JobOutcome {
@@ -426,12 +418,6 @@ impl Execution {
             }
         }
         true
-    }
-
-    fn write_input(&mut self) {
-        if let Some((pipe, bytes)) = self.stdin.take() {
-            self.stdin = write_available(pipe, bytes);
-        }
     }
 }
 

@@ -32,7 +32,6 @@ pub(crate) type IsMemberAddress = Box<dyn Fn(IpAddr) -> bool + Send>;
 pub(super) struct FloatingAddresses {
     netlink: Option<Netlink>,
     announcer: Option<Announcer>,
-    is_member_address: IsMemberAddress,
     error_limit: RateLimit<usize>,
     clock: Clock,
 }
@@ -47,18 +46,21 @@ struct Placement {
 }
 
 impl FloatingAddresses {
-    pub(super) fn new(is_member_address: IsMemberAddress, clock: Clock) -> FloatingAddresses {
+    pub(super) fn new(clock: Clock) -> FloatingAddresses {
         FloatingAddresses {
             netlink: None,
             announcer: None,
-            is_member_address,
             error_limit: RateLimit::new(1, ERROR_INTERVAL),
             clock,
         }
     }
 
-    pub(super) fn execute(&mut self, task: &AddressTask) -> AddressResult {
-        self.try_execute(task).unwrap_or_else(|why| {
+    pub(super) fn execute(
+        &mut self,
+        task: &AddressTask,
+        is_member_address: &IsMemberAddress,
+    ) -> AddressResult {
+        self.try_execute(task, is_member_address).unwrap_or_else(|why| {
             self.log_error(&task.election, "change", &why);
             if task.step == AddressStep::Inspect {
                 AddressResult::Unfit(NO_SOCKETS)
@@ -77,6 +79,7 @@ impl FloatingAddresses {
     fn try_execute(
         &mut self,
         AddressTask { election, config, step }: &AddressTask,
+        is_member_address: &IsMemberAddress,
     ) -> io::Result<AddressResult> {
         let netlink = self.netlink.take().map_or_else(Netlink::open, Ok)?;
         let netlink = self.netlink.insert(netlink);
@@ -106,7 +109,7 @@ impl FloatingAddresses {
             return Ok(AddressResult::Unfit(TAKEN));
         }
         let is_missing = |address: &&Network| present.iter().all(|found| found.network.ip != address.ip);
-        if config.addresses.iter().filter(is_missing).any(|address| (self.is_member_address)(address.ip)) {
+        if config.addresses.iter().filter(is_missing).any(|address| is_member_address(address.ip)) {
             return Ok(AddressResult::Unfit(OF_MEMBER));
         }
         // Without `interface`, an IPv6 address needs another one in its network, which shows that IPv6 works.
@@ -167,10 +170,8 @@ fn is_near(own: &InterfaceAddress, address: &Network) -> bool {
 
 /// Returns an address for which no interface of this host is in its network or configured.
 pub(crate) fn find_misplaced_address(config: &AddressConfig) -> Option<IpAddr> {
-    let all = Netlink::open()
-        .and_then(|mut netlink| netlink.addresses())
-        .ok()
-        .filter(|_| config.interface.is_none())?;
+    let all = Netlink::open().and_then(|mut netlink| netlink.addresses());
+    let all = all.ok().filter(|_| config.interface.is_none())?;
     let has_place = |address: &Network| all.iter().any(|own| !own.is_floating && is_near(own, address));
     config.addresses.iter().find(|address| !has_place(address)).map(|address| address.ip)
 }
@@ -183,21 +184,15 @@ fn place_addresses(
     netlink: &mut Netlink,
     announcer: &Announcer,
 ) -> Result<Vec<Placement>, &'static str> {
-    let named = config
-        .interface
-        .as_ref()
-        .map(|name| announcer.interface_index(name).ok_or(NO_INTERFACE))
-        .transpose()?;
+    let find_interface = |name: &String| announcer.interface_index(name).ok_or(NO_INTERFACE);
+    let named = config.interface.as_ref().map(find_interface).transpose()?;
     let place = |address: &Network| {
         let own =
             all.iter().filter(|own| !own.is_floating && named.is_none_or(|named| named == own.interface));
         let near = own.filter(|own| is_near(own, address));
         let best = near.max_by_key(|own| {
-            (
-                own.network.contains(address.ip),
-                own.network.prefix_len,
-                netlink.has_link(own.interface).unwrap_or(false),
-            )
+            let has_link = netlink.has_link(own.interface).unwrap_or(false);
+            (own.network.contains(address.ip), own.network.prefix_len, has_link)
         });
         let interface = named.or(best.map(|own| own.interface)).ok_or(NO_NETWORK)?;
         let has_route = best.is_some_and(|own| own.network.contains(address.ip));

@@ -9,8 +9,7 @@
 //! without an outcome means that the keeper was killed, or that the host went down.
 
 use crate::config::AgentConfig;
-use crate::model::compact;
-use crate::model::{JobId, JobOutcome, JobRecord, JobResult, Moment};
+use crate::model::{JobId, JobOutcome, JobRecord, JobResult, Moment, compact};
 use crate::scripts::{DrainMap, Launch, ScriptId};
 use crate::system::atomic_file::{self, append_to_file_name};
 use crate::wire::payload::job::JobState;
@@ -92,12 +91,9 @@ impl JobFiles {
         let mut jobs = BTreeMap::new();
         for path in list_job_files(&self.folder) {
             let Ok((Some(record), rest, is_running)) = read_job_file(&path, false) else { continue };
-            let Some(part) =
-                (0..record.parts.min(MAX_PARTS)).find(|part| path.ends_with(file_name(record.id, *part)))
-            else {
-                continue;
-            };
             let (parts, missing) = (record.parts.min(MAX_PARTS), Some(JobFiles::decode_outcome(&[])));
+            let is_this_file = |part: &usize| path.ends_with(file_name(record.id, *part));
+            let Some(part) = (0..parts).find(is_this_file) else { continue };
             let (_, outcomes) = jobs
                 .entry(record.id)
                 .or_insert_with(|| (JobRecord { parts, ..record }, vec![missing; parts]));

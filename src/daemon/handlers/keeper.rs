@@ -86,7 +86,7 @@ fn run_script(script: Text, time: Duration, agent: u32) -> io::Result<JobOutcome
     let prefix = format!("command eval PPID={agent} 2>/dev/null; ");
     let command = shell_command(&[prefix.as_bytes(), script.as_bytes()].concat().into());
     let (id, now) = (ScriptId::Job(JobId::default(), 0), clock.now());
-    let mut run = Execution::spawn(id, script, command, input, now + time, (poll.registry(), Token(0)), now)?;
+    let mut run = Execution::spawn(id, script, command, input, now + time, poll.registry(), now)?;
     print(JobFiles::STARTED);
     let mut events = Events::with_capacity(4);
     loop {

@@ -40,8 +40,8 @@ impl Bench {
         fs::create_dir_all(&dir).unwrap();
         let clock = Clock::start();
         let (sender, responses) = mpsc::channel();
+        let scripts = ScriptConfig { handlers: parse(&dir, scripts), ..ScriptConfig::default() };
         let settings = HandlerSettings {
-            scripts: ScriptConfig { handlers: parse(&dir, scripts), ..ScriptConfig::default() },
             timeout,
             response_limit: 1024,
             status: ScriptStatus::default(),
@@ -52,11 +52,11 @@ impl Bench {
             on_job_update: Box::new(drop),
             boot: None,
             job_files: None,
+            local_member: Box::new(|| member("me", "10.0.0.1", &["role=web"])),
+            // The receiver is gone if the test has already ended.
+            on_response: Box::new(move |key, answer| drop(sender.send((key, answer)))),
         };
-        let me = || member("me", "10.0.0.1", &["role=web"]);
-        // The receiver is gone if the test has already ended.
-        let answer = move |key, answer| drop(sender.send((key, answer)));
-        let Service { sender, thread } = spawn(settings, Box::new(me), Box::new(answer), clock).unwrap();
+        let Service { sender, thread } = spawn(scripts, settings, clock).unwrap();
         Bench { sender, thread, responses, clock, dir }
     }
 
