@@ -23,13 +23,9 @@ impl Daemon {
         let (new, warnings) = AgentConfig::load(&self.flags, true).map_err(|why| why.to_string())?;
         // Refuse a mistyped address. Otherwise, each reloaded host would drop the addresses that work.
         for election in &new.leader {
-            let is_changed = self
-                .config
-                .leader
-                .iter()
-                .any(|old| old.name == election.name && old.address != election.address);
-            if let Some(ip) =
-                election.address.as_deref().filter(|_| is_changed).and_then(find_misplaced_address)
+            let mut previous = self.config.leader.iter().filter(|old| old.name == election.name);
+            if previous.any(|old| old.address != election.address)
+                && let Some(ip) = election.address.as_deref().and_then(find_misplaced_address)
             {
                 return Err(format!(
                     "no interface is in the network of the floating address {ip}; correct it, or set \"interface\""
@@ -106,17 +102,13 @@ impl Daemon {
         let AgentConfig { event_handlers, checks, leader, .. } = &self.config;
         let timeouts = leader.iter().map(|election| election.rules.timeout);
         self.election_timeout = timeouts.fold(self.election_timeout, Duration::max);
+        let names = self.config.check_and_election_tags();
         self.services.handlers.sender.configure(ScriptConfig {
             handlers: event_handlers.clone(),
             checks: checks.clone(),
             elections: leader.clone(),
             is_stopping: self.is_stopping,
-            maintenance: self
-                .config
-                .check_and_election_tags()
-                .filter(|name| self.tags.is_in_maintenance(name))
-                .cloned()
-                .collect(),
+            maintenance: names.filter(|name| self.tags.is_in_maintenance(name)).cloned().collect(),
         });
     }
 }

@@ -152,12 +152,8 @@ impl DnsActor {
         while let Some((mut stream, _)) = self.acceptor.accept(now, || self.listener.accept()) {
             let token = Token(self.next_token);
             self.next_token = self.next_token.wrapping_add(1).max(FIRST_CONNECTION);
-            if self
-                .poll
-                .registry()
-                .register(&mut stream, token, Interest::READABLE | Interest::WRITABLE)
-                .is_err()
-            {
+            let interest = Interest::READABLE | Interest::WRITABLE;
+            if self.poll.registry().register(&mut stream, token, interest).is_err() {
                 continue;
             }
             if self.connections.len() >= MAX_CONNECTIONS

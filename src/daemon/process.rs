@@ -7,6 +7,7 @@ use super::terminal::{print_error, print_line};
 use crate::config::{AgentConfig, Flags};
 use crate::system::{thread, with_context};
 use crate::telemetry::{LogOptions, Logger, is_journal};
+use std::io;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -27,22 +28,21 @@ pub(crate) fn run(config: AgentConfig, flags: Flags) -> ExitCode {
     };
     let logger = match Logger::install(options) {
         Ok(logger) => logger,
-        Err(why) => {
-            print_error(&why.to_string());
-            return ExitCode::FAILURE;
-        }
+        Err(why) => return report_failure(why),
     };
     print_line(&logger, "Starting Serf agent...");
     let started = thread::run_in_thread("serf-start", || start(config, flags, &logger).map(Box::new));
     let code = match started.map_err(with_context("Failed to start a thread")).and_then(|daemon| daemon) {
         Ok(daemon) => daemon.run(),
-        Err(why) => {
-            print_error(&why.to_string());
-            ExitCode::FAILURE
-        }
+        Err(why) => report_failure(why),
     };
     logger.stop(LOG_TIMEOUT);
     code
+}
+
+fn report_failure(why: io::Error) -> ExitCode {
+    print_error(&why.to_string());
+    ExitCode::FAILURE
 }
 
 /// Makes a panic in any thread abort the process. An agent that continued without one of its threads would do more harm

@@ -46,10 +46,8 @@ impl AgentExecutor {
         }
         self.handle.join(addrs, replay, move |result| {
             let joined = |count| JoinReply { num: i32::try_from(count).unwrap_or(i32::MAX) };
-            rpc.reply(
-                call_id,
-                RpcReply::from_result::<JoinCall>(result.map(joined).map_err(|why| why.format_as_list())),
-            );
+            let result = result.map(joined).map_err(|why| why.format_as_list());
+            rpc.reply(call_id, RpcReply::from_result::<JoinCall>(result));
         });
     }
 
@@ -77,7 +75,6 @@ impl RequestExecutor for AgentExecutor {
                 Some(RpcReply::from_member_list(MemberList::new(members, self.handle.now(), &self.lists)))
             }
             AgentRequest::Stats { may_command } => {
-                self.stats_source.update_process_gauges(self.handle.now());
                 Some(self.stats_source.collect_stats(&self.handle, may_command).into())
             }
             AgentRequest::Coordinate(node) => {

@@ -52,18 +52,14 @@ impl StatsSource {
         }
     }
 
-    /// Reads the number of threads and the memory use, unless the cached values are still valid. Reading them takes
-    /// longer than collecting all other statistics.
-    pub(super) fn update_process_gauges(&mut self, now: Moment) {
+    /// Returns the statistics. `may_command` describes the client, and is `None` without `rpc_users`.
+    pub(super) fn collect_stats(&mut self, handle: &Handle, may_command: Option<bool>) -> StatsWriter {
+        // Reading the number of threads and the memory use takes longer than collecting all other statistics.
+        let now = handle.now();
         if now >= self.gauges_expire_at {
             self.gauges_expire_at = now + PROCESS_GAUGES_LIFETIME;
             gauges::update_process_gauges();
         }
-    }
-
-    /// Returns the statistics. Call [`StatsSource::update_process_gauges`] first. `may_command` describes the client,
-    /// and is `None` without `rpc_users`.
-    pub(super) fn collect_stats(&self, handle: &Handle, may_command: Option<bool>) -> StatsWriter {
         let hides_scripts = may_command == Some(false);
         let shown = |text: &str| if hides_scripts { "(hidden; see rpc_users)" } else { text }.to_string();
         let (members, mut out) = (&*handle.members(), StatsWriter::default());
@@ -85,10 +81,9 @@ impl StatsSource {
             );
         }
         out.end_group("probe_trouble");
-        self.checks
-            .check_descriptions()
-            .iter()
-            .for_each(|(name, text)| out.add_text(name, shown(&text.to_lossy())));
+        for (name, text) in &self.checks.check_descriptions() {
+            out.add_text(name, shown(&text.to_lossy()));
+        }
         out.end_group_unless_empty("checks");
         write_election_stats(members, handle, &mut out);
         out

@@ -2,8 +2,7 @@
 //! startup fails.
 
 use crate::agent::Endpoints;
-use crate::config::sanitize_message;
-use crate::config::{AgentConfig, KeySource};
+use crate::config::{AgentConfig, KeySource, sanitize_message};
 use crate::telemetry::{Logger, is_journal, journal_prefix};
 use log::Level;
 use std::io::{self, Write};

@@ -11,9 +11,8 @@ use mio::{Events, Poll, Token, Waker};
 use std::io;
 use std::net::SocketAddr;
 
+/// Poll token of the waker. The server uses all higher tokens.
 const WAKER: Token = Token(0);
-/// Poll token of the first socket. The other sockets have higher tokens.
-const FIRST_SOCKET: usize = 1;
 
 /// Starts the thread if it has an address to listen on.
 pub(crate) fn spawn(
@@ -28,37 +27,33 @@ pub(crate) fn spawn(
     if addrs.is_empty() {
         return Ok(None);
     }
-    let (poll, clock) = (Poll::new()?, handle.clock());
+    let poll = Poll::new()?;
     let waker = Waker::new(poll.registry(), WAKER)?;
-    let server = HttpServer::bind(&addrs, &poll, FIRST_SOCKET)?;
+    let server = HttpServer::bind(&addrs, &poll)?;
     let auth_key = config.rpc_auth.clone().unwrap_or_default();
-    exposure_warnings(*metrics_addr, *http_addr, &auth_key)
-        .iter()
-        .for_each(|warning| log::warn!(target: "agent", "{warning}"));
+    warn_about_exposure(*metrics_addr, *http_addr, &auth_key);
     let is_local = http_addr.is_some_and(|addr| addr.ip().is_loopback());
     http_state.set_auth_key(auth_key);
-    let actor = HttpActor { poll, server, router: Router { handle, http_state, is_local, lists, clock } };
+    let actor = HttpActor { poll, server, router: Router { handle, http_state, is_local, lists } };
     // Waking fails only if the poll is closed. In this case the thread has already ended.
     Thread::spawn(move || actor, move || drop(waker.wake())).map(Some)
 }
 
-/// Returns a warning for each HTTP or metrics listener that is exposed to other hosts.
-fn exposure_warnings(metrics: Option<SocketAddr>, http: Option<SocketAddr>, auth_key: &str) -> Vec<String> {
+/// Logs a warning for each HTTP or metrics listener that is exposed to other hosts.
+fn warn_about_exposure(metrics: Option<SocketAddr>, http: Option<SocketAddr>, auth_key: &str) {
     let is_exposed = |addr: &SocketAddr| !addr.ip().is_loopback();
-    let metrics = metrics
-        .filter(is_exposed)
-        .map(|addr| format!("Metrics are served at {addr} to anyone who asks; nothing protects them there"));
-    let http = http.filter(is_exposed).map(|addr| match auth_key {
-        "" => format!(
-            "HTTP is served at {addr}, beyond loopback, without rpc_auth: anyone who reaches it reads all names, \
-             addresses and tags of this cluster"
-        ),
-        _ => format!(
-            "HTTP is served at {addr}, beyond loopback, and not encrypted: anyone on the way reads rpc_auth, which \
-             controls this agent"
-        ),
-    });
-    metrics.into_iter().chain(http).collect()
+    if let Some(addr) = metrics.filter(is_exposed) {
+        log::warn!(target: "agent", "Metrics are served at {addr} to anyone who asks; nothing protects them there");
+    }
+    if let Some(addr) = http.filter(is_exposed) {
+        let risk = match auth_key {
+            "" => {
+                "without rpc_auth: anyone who reaches it reads all names, addresses and tags of this cluster"
+            }
+            _ => "and not encrypted: anyone on the way reads rpc_auth, which controls this agent",
+        };
+        log::warn!(target: "agent", "HTTP is served at {addr}, beyond loopback, {risk}");
+    }
 }
 
 struct HttpActor {
@@ -71,14 +66,12 @@ impl Actor for HttpActor {
     const NAME: &'static str = "serf-http";
 
     fn run(mut self: Box<Self>, stop: &StopFlag) {
-        let (mut events, clock) = (Events::with_capacity(32), self.router.clock);
-        while wait_for_events(
-            Self::NAME,
-            &mut self.poll,
-            &mut events,
-            clock.time_until(self.server.deadline()),
-        ) && !stop.is_raised()
-        {
+        let (mut events, clock) = (Events::with_capacity(32), self.router.handle.clock());
+        loop {
+            let timeout = clock.time_until(self.server.deadline());
+            if !wait_for_events(Self::NAME, &mut self.poll, &mut events, timeout) || stop.is_raised() {
+                return;
+            }
             let now = clock.now();
             events.iter().for_each(|event| self.server.handle_ready_socket(event.token(), now, &self.router));
             self.server.tick(&self.poll, now, &self.router);

@@ -21,7 +21,7 @@ pub(super) struct Response {
 
 impl Response {
     pub(super) fn plain_text(status: &'static str, text: impl Into<String>) -> Response {
-        Response::with_body("text/plain; charset=utf-8", text.into()).with_status(status)
+        Response { status, ..Response::with_body("text/plain; charset=utf-8", text.into()) }
     }
 
     /// Creates a response whose body is already complete, so that its length is known.
@@ -33,11 +33,6 @@ impl Response {
     /// Creates a response whose body is produced piece by piece, without a `Content-Length`.
     pub(super) fn with_stream(content_type: &'static str, pieces: BodyStream) -> Response {
         Response { status: "200 OK", content_type, headers: "".into(), length: None, body: pieces }
-    }
-
-    /// Replaces the status.
-    pub(super) fn with_status(self, status: &'static str) -> Response {
-        Response { status, ..self }
     }
 
     /// Replaces the additional headers. Each header must end with CR LF.

@@ -11,7 +11,6 @@ use crate::model::Text;
 use crate::rpc::record::MembersFilteredCall;
 use crate::rpc::server::filter::MemberFilter;
 use crate::rpc::server::{ListBudget, MemberList};
-use crate::system::clock::Clock;
 use crate::telemetry::{counters, report};
 use std::net::IpAddr;
 use std::sync::LazyLock;
@@ -54,22 +53,18 @@ pub(crate) struct Router {
     pub(crate) is_local: bool,
     /// Memory limit for lists of members.
     pub(crate) lists: ListBudget,
-    pub(crate) clock: Clock,
 }
 
 impl Router {
     /// Returns the response to a request. `scope` determines which paths are served on the listener that received it.
     pub(super) fn respond(&self, scope: Scope, request: &Request) -> Response {
         let path = request.path.as_str();
-        let not_found = match scope {
-            Scope::All if !PATHS.contains(&path) => {
-                Some("This path does not exist. 'serf help monitoring' lists the paths.\n")
-            }
-            Scope::Metrics if path != "/metrics" => Some("This address serves only /metrics.\n"),
-            Scope::All | Scope::Metrics => None,
-        };
-        if let Some(not_found) = not_found {
-            return Response::plain_text("404 Not Found", not_found);
+        if scope == Scope::All && !PATHS.contains(&path) {
+            let why = "This path does not exist. 'serf help monitoring' lists the paths.\n";
+            return Response::plain_text("404 Not Found", why);
+        }
+        if scope == Scope::Metrics && path != "/metrics" {
+            return Response::plain_text("404 Not Found", "This address serves only /metrics.\n");
         }
         let path = match request.method.as_str() {
             "GET" | "HEAD" => path,
@@ -172,7 +167,7 @@ impl Router {
     }
 
     fn serve_status_json(&self) -> Result<Response, String> {
-        let now = self.clock.now();
+        let now = self.handle.now();
         let (me, score) = {
             let members = self.handle.members();
             (members.local_name().to_string(), members.awareness().score())
@@ -196,7 +191,7 @@ impl Router {
     ) -> Result<Response, String> {
         let filter = MemberFilter::compile(filter).map_err(|why| format!("{why}\n"))?;
         let members = self.handle.matching_members(|member| filter.matches(member));
-        Ok(match MemberList::new(members, self.clock.now(), &self.lists) {
+        Ok(match MemberList::new(members, self.handle.now(), &self.lists) {
             Ok(list) => Response::with_stream("application/json", format_list(list)),
             Err(why) => Response::plain_text("503 Service Unavailable", format!("{why}\n")),
         })

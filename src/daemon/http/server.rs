@@ -25,12 +25,12 @@ const MAX_CLIENTS: usize = 8;
 pub(crate) const MAX_BUFFERED_BYTES: usize = MAX_CLIENTS * 24 * 1024;
 /// Maximum time for a client to send its request, and to read each piece of the response.
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// Poll token of the first listener. The other listeners and the clients have higher tokens.
+const FIRST_LISTENER: usize = 1;
 
 pub(crate) struct HttpServer {
     listeners: Vec<(TcpListener, Acceptor, Scope)>,
     clients: BTreeMap<Token, Client>,
-    /// Poll token of the first listener. The other listeners and the clients have higher tokens.
-    first_token: usize,
     next_token: usize,
 }
 
@@ -46,22 +46,18 @@ struct Client {
 }
 
 impl HttpServer {
-    /// Binds the listeners. The server uses `first_token` and all higher mio tokens.
-    pub(crate) fn bind(
-        addrs: &[(SocketAddr, Scope)],
-        poll: &Poll,
-        first_token: usize,
-    ) -> io::Result<HttpServer> {
+    /// Binds the listeners. The server uses [`FIRST_LISTENER`] and all higher mio tokens.
+    pub(crate) fn bind(addrs: &[(SocketAddr, Scope)], poll: &Poll) -> io::Result<HttpServer> {
         let mut listeners = Vec::new();
         for (i, (addr, scope)) in addrs.iter().enumerate() {
             let what = if *scope == Scope::All { "HTTP" } else { "metrics" };
             let mut listener = bind_with_retry(|| listen(*addr))
                 .map_err(|e| io::Error::new(e.kind(), format!("{what} listener on {addr}: {e}")))?;
-            poll.registry().register(&mut listener, Token(first_token + i), Interest::READABLE)?;
+            poll.registry().register(&mut listener, Token(FIRST_LISTENER + i), Interest::READABLE)?;
             listeners.push((listener, Acceptor::new("agent", "an HTTP client"), *scope));
         }
-        let next_token = first_token + listeners.len();
-        Ok(HttpServer { listeners, clients: BTreeMap::new(), first_token, next_token })
+        let next_token = FIRST_LISTENER + listeners.len();
+        Ok(HttpServer { listeners, clients: BTreeMap::new(), next_token })
     }
 
     /// Returns the time at which [`HttpServer::tick`] has to be called.
@@ -72,7 +68,7 @@ impl HttpServer {
 
     pub(crate) fn handle_ready_socket(&mut self, token: Token, now: Moment, router: &Router) {
         if let Some((_, acceptor, _)) =
-            token.0.checked_sub(self.first_token).and_then(|at| self.listeners.get_mut(at))
+            token.0.checked_sub(FIRST_LISTENER).and_then(|at| self.listeners.get_mut(at))
         {
             acceptor.wake();
         }
@@ -86,16 +82,13 @@ impl HttpServer {
     /// Closes connections whose deadline has passed, and accepts new ones.
     pub(crate) fn tick(&mut self, poll: &Poll, now: Moment, router: &Router) {
         self.clients.retain(|_, client| client.deadline > now);
-        let first_client = self.first_token + self.listeners.len();
+        let first_client = FIRST_LISTENER + self.listeners.len();
         for (listener, acceptor, scope) in &mut self.listeners {
             while let Some((mut stream, _)) = acceptor.accept(now, || listener.accept()) {
                 let token = Token(self.next_token);
                 self.next_token = self.next_token.wrapping_add(1).max(first_client);
-                if poll
-                    .registry()
-                    .register(&mut stream, token, Interest::READABLE | Interest::WRITABLE)
-                    .is_err()
-                {
+                let interest = Interest::READABLE | Interest::WRITABLE;
+                if poll.registry().register(&mut stream, token, interest).is_err() {
                     continue;
                 }
                 let (head, outgoing) = Default::default();
@@ -120,8 +113,7 @@ impl HttpServer {
 impl Client {
     /// Reads and writes until the socket would block or the connection ends. Returns whether the connection stays open.
     fn serve_until_blocked(&mut self, now: Moment, router: &Router) -> bool {
-        let driven = self.serve_request(now, router);
-        driven.is_err_and(|e| e.kind() == io::ErrorKind::WouldBlock)
+        self.serve_request(now, router).is_err_and(|e| e.kind() == io::ErrorKind::WouldBlock)
     }
 
     fn serve_request(&mut self, now: Moment, router: &Router) -> io::Result<()> {
