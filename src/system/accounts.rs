@@ -62,12 +62,8 @@ impl Accounts {
         let gid = find_id(&self.groups, group)?;
         let mut members =
             entries(&self.groups).filter(|entry| entry.id == gid).flat_map(|entry| entry.last.split(','));
-        let user = entries(&self.users).find(|entry| entry.id == uid);
-        Some(
-            user.is_some_and(|user| {
-                user.last.parse() == Ok(gid) || members.any(|member| member == user.name)
-            }),
-        )
+        let Some(user) = entries(&self.users).find(|entry| entry.id == uid) else { return Some(false) };
+        Some(user.last.parse() == Ok(gid) || members.any(|member| member == user.name))
     }
 }
 

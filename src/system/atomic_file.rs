@@ -40,8 +40,7 @@ pub(crate) fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
 /// overwrite the file.
 pub(crate) fn is_replaceable(path: &Path) -> bool {
     let path = resolve_symlinks(path);
-    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    [directory, &path].iter().any(|path| rustix::fs::access(*path, Access::WRITE_OK).is_ok())
+    [parent_directory(&path), &path].iter().any(|path| rustix::fs::access(*path, Access::WRITE_OK).is_ok())
 }
 
 /// Replaces a file that other programs read. The file keeps its owner and permissions.
@@ -115,11 +114,9 @@ fn overwrite(path: &Path, content: &[u8]) -> io::Result<File> {
 pub(crate) fn resolve_symlinks(path: &Path) -> PathBuf {
     let mut path = path.to_path_buf();
     for _ in 0..MAX_LINKS {
-        match fs::read_link(&path) {
-            // The target of a link is relative to the directory of the link.
-            Ok(target) => path = path.parent().unwrap_or(Path::new("")).join(target),
-            Err(_) => break,
-        }
+        let Ok(target) = fs::read_link(&path) else { break };
+        // The target of a link is relative to the directory of the link.
+        path = path.parent().unwrap_or(Path::new("")).join(target);
     }
     path
 }
@@ -137,14 +134,14 @@ fn create_with_mode(path: &Path, mode: u32) -> io::Result<File> {
 /// failure. If the file system cannot sync directories, the file is still replaced.
 fn move_into_place(temporary: &Path, path: &Path) -> io::Result<()> {
     fs::rename(temporary, path)?;
-    let directory = match path.parent() {
-        Some(directory) if !directory.as_os_str().is_empty() => directory,
-        _ => Path::new("."),
-    };
-    if let Err(why) = File::open(directory).and_then(|directory| directory.sync_all()) {
+    if let Err(why) = File::open(parent_directory(path)).and_then(|directory| directory.sync_all()) {
         log::debug!(target: "agent", "A power failure may undo the last change of {}: {why}", path.display());
     }
     Ok(())
+}
+
+fn parent_directory(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 pub(crate) fn append_to_file_name(path: &Path, suffix: &str) -> PathBuf {

@@ -135,10 +135,8 @@ impl Netlink {
         push_attribute(&mut request, RTA_DST, &octets(network.first()));
         push_attribute(&mut request, RTA_OIF, &interface.to_ne_bytes());
         push_attribute(&mut request, RTA_PRIORITY, &ROUTE_METRIC.to_ne_bytes());
-        ignore(
-            io::ErrorKind::AlreadyExists,
-            self.request(RTM_NEWROUTE, NLM_F_ACK | NLM_F_CREATE, &request, &mut |_| ()),
-        )
+        let added = self.request(RTM_NEWROUTE, NLM_F_ACK | NLM_F_CREATE, &request, &mut |_| ());
+        ignore(io::ErrorKind::AlreadyExists, added)
     }
 
     /// Sends a request, and passes the body of each reply to `handle`.
@@ -153,10 +151,8 @@ impl Netlink {
         let (length, sequence) =
             (((HEADER_LEN + body.len()) as u32).to_ne_bytes(), self.sequence.to_ne_bytes());
         let flags = (NLM_F_REQUEST | flags).to_ne_bytes();
-        rustix::io::write(
-            &self.socket,
-            &[&length[..], &kind.to_ne_bytes(), &flags, &sequence, &[0; 4], body].concat(),
-        )?;
+        let request = [&length[..], &kind.to_ne_bytes(), &flags, &sequence, &[0; 4], body].concat();
+        rustix::io::write(&self.socket, &request)?;
         let mut buffer = vec![0; MAX_REPLY_LEN];
         loop {
             let received = rustix::io::read(&self.socket, &mut buffer[..])?;

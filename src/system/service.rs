@@ -68,16 +68,9 @@ pub(crate) fn unreadable_file_warnings(files: &[PathBuf]) -> Vec<String> {
 /// Runs `systemctl`, and returns its output. The error contains the command and its message.
 pub(crate) fn systemctl(arguments: &[&str]) -> io::Result<String> {
     let output = Command::new("systemctl").args(arguments).stdin(Stdio::null()).output()?;
-    let why = || {
-        format!(
-            "'systemctl {}' has failed: {}",
-            arguments.join(" "),
-            String::from_utf8_lossy(&output.stderr).trim()
-        )
-    };
-    if output.status.success() {
-        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
-    } else {
-        Err(io::Error::other(why()))
+    if !output.status.success() {
+        let (command, why) = (arguments.join(" "), String::from_utf8_lossy(&output.stderr));
+        return Err(io::Error::other(format!("'systemctl {command}' has failed: {}", why.trim())));
     }
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }

@@ -20,7 +20,6 @@ use crate::telemetry::explain_spawn_error;
 use crossbeam_channel::{Receiver, RecvTimeoutError, bounded};
 use mio::{Events, Poll};
 use std::convert::Infallible;
-use std::fmt;
 use std::io;
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::Arc;
@@ -76,7 +75,6 @@ pub(crate) struct Thread {
 }
 
 /// Running thread, with the sender for its messages.
-#[derive(Debug)]
 pub(crate) struct Service<S> {
     pub(crate) sender: S,
     pub(crate) thread: Thread,
@@ -130,12 +128,6 @@ impl Thread {
 impl Drop for Thread {
     fn drop(&mut self) {
         self.stop();
-    }
-}
-
-impl fmt::Debug for Thread {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Thread").field("name", &self.name).finish_non_exhaustive()
     }
 }
 
