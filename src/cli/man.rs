@@ -1,5 +1,6 @@
 //! `help -man PAGE`: prints a man page. It is generated from the same text that `-h` and `help` print.
 
+use super::SERF_CTL;
 use super::console::{Console, Failure};
 use super::help::Program;
 use super::usage::{flag_with_placeholder, option_description};
@@ -61,8 +62,10 @@ pub(super) fn print_man_page(
 /// Renders a manual page as roff. The page is assembled in Markdown, like the topics, and then converted.
 fn render_page(page: &Page, program: Program) -> String {
     let Page { name, section, about, topics } = page;
+    // `serf` prints the page of `serf-ctl` too, which has fewer commands.
+    let commands = if *name == SERF_CTL.name { SERF_CTL } else { program }.command_specs();
     let (agent, client_commands): (Vec<&CommandSpec>, Vec<&CommandSpec>) =
-        program.command_specs().partition(|command| command.name == "agent");
+        commands.partition(|command| command.name == "agent");
     let mut text = format!("# NAME\n\n{name} - {about}\n\n# SYNOPSIS\n\n");
     match *name {
         "serf.json" => text += "    /etc/serf/*.json\n\n",
@@ -140,8 +143,11 @@ mod tests {
                 let name = line.trim_start_matches('.').split(' ').next().unwrap_or_default();
                 assert!("TH SH SS PP TP B br IP EX EE".split(' ').any(|known| known == name), "{line}");
             }
+            assert_eq!(text.contains(".SS init\n"), page.name == "serf", "{}", page.name);
             let has_options = |is_agent| {
-                let commands = SERF.command_specs().filter(|command| (command.name == "agent") == is_agent);
+                let program = if page.name == "serf-ctl" { SERF_CTL } else { SERF };
+                let commands =
+                    program.command_specs().filter(|command| (command.name == "agent") == is_agent);
                 let mut names = commands.flat_map(|command| command.options).map(OptionSpec::name);
                 names.all(|name| text.contains(&format!("\\-{}", name.replace('-', "\\-"))))
             };
