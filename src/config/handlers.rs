@@ -1,6 +1,6 @@
 //! Parses the configuration of event handlers: `[filter,…=]script`, as in HashiCorp's Serf.
 //!
-//! `messaging/event_filter.rs` applies the filters, and `node/scripts.rs` decides when the scripts run.
+//! `messaging/event_filter.rs` applies the filters, and `scripts.rs` decides when the scripts run.
 
 use crate::messaging::event_filter::{EventFilter, MAX_EVENT_FILTERS};
 use crate::model::{Text, decode_utf8_lossy, split_pair};

@@ -108,8 +108,7 @@ pub struct Connection {
 
 impl Connection {
     /// Creates the state for a client that has connected at the time `now`. `auth_key` is the value of `rpc_auth`, or
-    /// empty if no auth key is required. Later changes of the setting do not affect the connection. `id` must be
-    /// unique.
+    /// empty if no auth key is required. [`Connection::set_access`] applies later changes. `id` must be unique.
     pub fn new(id: u64, auth_key: Arc<str>, now: Moment) -> Connection {
         Connection { id, authenticated: auth_key.is_empty(), auth_key, opened: now, ..Connection::default() }
     }
