@@ -43,7 +43,7 @@ use crate::wire::Dialect;
 use crate::wire::ballot::{Ballot, BallotKind, Turn};
 use crate::wire::message::{Ack, Ping};
 use agreement::{SETTINGS_INTERVAL, own_settings, to_millis};
-use contest::{Election, Release, Stage};
+use contest::{Election, Release};
 pub(crate) use exchange::NO_QUORUM;
 pub use exchange::{
     ADDRESS_EXPIRY_DELAY, Candidacy, ElectionResult, ElectionStatus, HIGHER_PRIORITY, MAX_STOP_TIME,
@@ -55,7 +55,7 @@ use std::cell::Cell;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use step::StepContext;
+use step::{Stage, StepContext};
 use voter::Voter;
 
 /// Maximum duration of a lease, even if failure detection is configured to be very slow. Voters ignore requests to hold
@@ -233,15 +233,10 @@ impl Elections {
                     record.settings = Some((settings, now));
                 }
                 if wants_response {
-                    let kind = BallotKind::Settings {
-                        settings: own_settings(election, self.lease),
-                        wants_response: false,
-                    };
-                    send_ballot(
-                        Ballot { from: members.local_name().clone(), kind, ..ballot },
-                        sender,
-                        effects,
-                    );
+                    let settings = own_settings(election, self.lease);
+                    let kind = BallotKind::Settings { settings, wants_response: false };
+                    let response = Ballot { from: members.local_name().clone(), kind, ..ballot };
+                    send_ballot(response, sender, effects);
                 }
             }
         }
@@ -251,11 +246,8 @@ impl Elections {
     /// voters regularly instead of requesting their votes.
     pub fn handle_ping(&mut self, ping: &Ping, now: Moment) {
         for election in &mut self.elections {
-            if election
-                .group
-                .peer(&ping.source.node)
-                .is_some_and(|peer| !peer.can_vote && peer.role == Role::Active)
-            {
+            let sender = election.group.peer(&ping.source.node);
+            if sender.is_some_and(|peer| !peer.can_vote && peer.role == Role::Active) {
                 election.record_leader(&ping.source.node, now, election.vote_hold_time(self.lease));
                 self.next_step = Moment::ZERO;
             }
@@ -268,13 +260,8 @@ impl Elections {
         if counts {
             for election in &mut self.elections {
                 if election.group.peer(&node).is_some_and(|peer| !peer.can_vote) {
-                    election.group.record_response(
-                        &node,
-                        sent,
-                        sent >= election.round_since,
-                        None,
-                        self.lease,
-                    );
+                    let is_granted = sent >= election.round_since;
+                    election.group.record_response(&node, sent, is_granted, None, self.lease);
                 }
             }
             self.next_step = Moment::ZERO;
@@ -310,12 +297,7 @@ impl Elections {
         let (mut elections, mut has_changed) = (std::mem::take(&mut self.elections), false);
         elections.retain_mut(|election| {
             if must_read {
-                election.group.update_from_table(
-                    &election.candidacy.name,
-                    election.candidacy.rules.voters,
-                    members,
-                    now,
-                );
+                election.group.update_from_table(&election.candidacy, members, now);
             }
             self.advance_election(election, &ctx, rng, effects);
             agreement::update_warnings(election, &ctx);

@@ -3,8 +3,8 @@
 use super::exchange::{Candidacy, ElectionResult, ElectionStatus, HIGHER_PRIORITY, NO_QUORUM, Readiness};
 use super::group::{Group, Peer, STEADY_TIME};
 use super::holds::Holds;
-use super::older_agents::{self, CLAIM_DELAY, Claim};
-use super::step::StepContext;
+use super::older_agents::{self, CLAIM_DELAY};
+use super::step::{Stage, StepContext};
 use super::voter::{Voter, startup_voting_delay};
 use crate::model::{Moment, NodeName, Role, Status};
 use crate::telemetry::metrics;
@@ -30,20 +30,6 @@ const ANOTHER_LEADER: &str = "another member is the leader";
 const JUST_STARTED: &str = "the agent has just started";
 const WAITS_FOR_VOTES: &str = "waits for votes";
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Stage {
-    /// The member requests no votes.
-    Standby,
-    Candidate,
-    /// This member has a majority, but a second leader is possible because some members do not support voting. This
-    /// member publishes the role `changing` in its tag, and waits for the tag to reach the others. The value is the
-    /// time of publication.
-    Claiming(Option<Moment>),
-    Leader,
-    /// The leader's term has ended for the given reason. It keeps renewing its votes until its `stop` script has ended.
-    Resigning(&'static str),
-}
-
 /// Returns whether a member waits for its turn. The tag of a member that has just begun to vote may still be `starting`.
 fn is_waiting(peer: &Peer) -> bool {
     matches!(peer.role, Role::Standby | Role::Starting)
@@ -62,7 +48,7 @@ pub(super) struct Release {
 }
 
 /// State of this member in one election.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Election {
     pub(super) candidacy: Candidacy,
     /// Whether this member no longer takes part. The election is dropped after its votes have been released.
@@ -122,32 +108,8 @@ impl Election {
         Election {
             result: ElectionResult::initial(candidacy.name.clone(), candidacy.is_witness),
             candidacy,
-            is_removed: false,
-            group: Group::default(),
-            stage: Stage::Standby,
             reason: WAITS_FOR_VOTES,
-            round: 0,
-            round_since: Moment::ZERO,
-            term: 0,
-            lease_until: Moment::ZERO,
-            holds: Holds::default(),
-            leader: None,
-            has_claimed: false,
-            release: None,
-            settings_sent: None,
-            warnings: Vec::new(),
-            can_vote: false,
-            contact_since: None,
-            confirmed: None,
-            last_requests: Moment::ZERO,
-            next_try: Moment::ZERO,
-            is_successor: false,
-            lacks_contact: false,
-            next_handover: Moment::ZERO,
-            ready_since: None,
-            vacant_since: None,
-            rival_since: None,
-            logged: None,
+            ..Election::default()
         }
     }
 
@@ -234,11 +196,8 @@ impl Election {
 
     /// Returns the number of voters, including this member, that have responded within the last lease period.
     fn num_responding(&self, lease: Duration, now: Moment) -> usize {
-        1 + self
-            .group
-            .voters()
-            .filter(|peer| peer.record.responded.is_some_and(|sent| now < sent + lease))
-            .count()
+        let responds = |peer: &&Peer| peer.record.responded.is_some_and(|sent| now < sent + lease);
+        1 + self.group.voters().filter(responds).count()
     }
 
     /// Returns whether this member is only testing that it can reach a majority, without asking for votes. Without
@@ -423,13 +382,7 @@ impl Election {
             return Stage::Leader;
         }
         if ctx.is_within_lease(self.group.quorum_time(self.majority_size(), older_agents::counts_for_claim)) {
-            let published = if let Stage::Claiming(published) = self.stage { Some(published) } else { None };
-            return match older_agents::advance_claim(&self.group, published, ctx) {
-                Claim::Lost => Stage::Standby,
-                Claim::Waiting => Stage::Candidate,
-                Claim::Announced(published) => Stage::Claiming(published),
-                Claim::Won => Stage::Leader,
-            };
+            return older_agents::advance_claim(&self.group, self.stage, ctx);
         }
         let has_lost = ctx.has_passed(self.round_since + MIN_CANDIDACY_TIME.max(ctx.lease / 4));
         if has_lost { Stage::Standby } else { self.stage }

@@ -1,5 +1,6 @@
 //! The voters of an election, and their responses to this member.
 
+use super::exchange::Candidacy;
 use crate::membership::{Members, Row};
 use crate::model::{CHECK_RESULTS, Moment, NodeName, Role, Status, Text};
 use crate::wire::ballot::{Offer, SharedSettings};
@@ -69,13 +70,8 @@ pub(super) struct Group {
 
 impl Group {
     /// Updates the list of peers from the membership table.
-    pub(super) fn update_from_table(
-        &mut self,
-        election: &Text,
-        voters: Option<usize>,
-        members: &Members,
-        now: Moment,
-    ) {
+    pub(super) fn update_from_table(&mut self, candidacy: &Candidacy, members: &Members, now: Moment) {
+        let election = &candidacy.name;
         self.published = voter_tag(members.local_row(), election).as_ref().and_then(Role::from_tag);
         let others =
             members.rows().filter(|row| row.name != *members.local_name() && row.status() != Status::Left);
@@ -103,7 +99,7 @@ impl Group {
         self.peers = peers.collect();
         // A replacement can also have a different address. If the configured number of voters is alive, a voter that
         // joined after another one failed is considered its replacement.
-        if voters.is_some_and(|voters| self.num_alive() >= voters) {
+        if candidacy.rules.voters.is_some_and(|voters| self.num_alive() >= voters) {
             let newest = self.voters().filter(|peer| !peer.has_failed).map(|peer| peer.record.since).max();
             for peer in self.peers.iter_mut().filter(|peer| peer.has_failed) {
                 let failed_at = members.row(&peer.name).map_or(Moment::NEVER, |row| row.state_since);

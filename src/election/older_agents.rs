@@ -5,7 +5,7 @@
 //! objections, and waits until the old leader is declared failed.
 
 use super::group::{Group, Peer};
-use super::step::StepContext;
+use super::step::{Stage, StepContext};
 use crate::membership::{Effects, Members, Row, Transmit};
 use crate::model::{Moment, NodeName, Role, Status};
 use crate::wire::message::{Ack, Message, Ping};
@@ -18,16 +18,6 @@ pub(super) const CLAIM_DELAY: Duration = Duration::from_millis(200);
 /// Minimum time between publishing the role `changing` and running the `start` script if a voter has failed. That voter
 /// may be the previous leader, and may still be running its `stop` script.
 const CLAIM_DELAY_AFTER_FAILURE: Duration = Duration::from_secs(1);
-
-/// State of a candidacy that votes alone cannot decide.
-pub(super) enum Claim {
-    Lost,
-    /// Another member may still be the leader.
-    Waiting,
-    /// This member publishes the role `changing`. The value is the time at which its tag changed.
-    Announced(Option<Moment>),
-    Won,
-}
 
 /// Returns whether the group contains an agent that can become the leader without votes.
 pub(super) fn has_candidate(group: &Group) -> bool {
@@ -44,25 +34,26 @@ pub(super) fn counts_for_claim(peer: &Peer) -> bool {
     !peer.has_failed && peer.role != Role::Isolated
 }
 
-/// Advances a claim. `announced` is the value of [`Claim::Announced`] if that is the current state.
-pub(super) fn advance_claim(
-    group: &Group,
-    announced: Option<Option<Moment>>,
-    ctx: &StepContext<'_>,
-) -> Claim {
+/// Returns the next stage of a candidacy that votes alone cannot decide. The member remains a candidate while another
+/// member may still be the leader.
+pub(super) fn advance_claim(group: &Group, stage: Stage, ctx: &StepContext<'_>) -> Stage {
     let precedes = |peer: &Peer| peer.role == Role::Active || peer.name < *ctx.members.local_name();
     // When a partition heals, members are marked alive one by one. A member that responds but is still listed as failed
     // may be the leader.
     let has_returned = |peer: &Peer| peer.has_failed && ctx.is_within_lease(peer.record.responded);
     let is_vacant = group.leadership_claimants().next().is_none();
-    match announced {
-        _ if group.leadership_claimants().any(|peer| !peer.can_vote && precedes(peer)) => Claim::Lost,
-        _ if group.leadership_claimants().any(precedes) || group.voters().any(has_returned) => Claim::Waiting,
-        Some(None) if group.published == Some(Role::Changing) => Claim::Announced(Some(ctx.now)),
-        Some(Some(at)) if ctx.has_passed(at + claim_delay(group, ctx)) && is_vacant => Claim::Won,
-        Some(at) => Claim::Announced(at),
-        None if is_vacant => Claim::Announced(None),
-        None => Claim::Waiting,
+    match stage {
+        _ if group.leadership_claimants().any(|peer| !peer.can_vote && precedes(peer)) => Stage::Standby,
+        _ if group.leadership_claimants().any(precedes) || group.voters().any(has_returned) => {
+            Stage::Candidate
+        }
+        Stage::Claiming(None) if group.published == Some(Role::Changing) => Stage::Claiming(Some(ctx.now)),
+        Stage::Claiming(Some(at)) if ctx.has_passed(at + claim_delay(group, ctx)) && is_vacant => {
+            Stage::Leader
+        }
+        Stage::Claiming(_) => stage,
+        _ if is_vacant => Stage::Claiming(None),
+        _ => Stage::Candidate,
     }
 }
 

@@ -1,10 +1,25 @@
-//! The time and the membership table, as all rules see them in one step of the elections.
+//! The stages of an election, and the time and the membership table as all rules see them in one step.
 
 use super::group::Peer;
 use crate::membership::{Members, Row};
 use crate::model::Moment;
 use std::cell::Cell;
 use std::time::Duration;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Stage {
+    /// The member requests no votes.
+    #[default]
+    Standby,
+    Candidate,
+    /// This member has a majority, but a second leader is possible because some members do not support voting. This
+    /// member publishes the role `changing` in its tag, and waits for the tag to reach the others. The value is the
+    /// time of publication.
+    Claiming(Option<Moment>),
+    Leader,
+    /// The leader's term has ended for the given reason. It keeps renewing its votes until its `stop` script has ended.
+    Resigning(&'static str),
+}
 
 /// Context of one step of the elections.
 pub(super) struct StepContext<'a> {
