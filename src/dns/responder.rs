@@ -149,11 +149,8 @@ impl Responder {
         }
         if !reply.has_answers() {
             let is_requested = relative.is_empty() && matches!(query.record_type, SOA | ANY);
-            self.add_soa(
-                if is_requested { Section::Answer } else { Section::Authority },
-                relative.len(),
-                reply,
-            );
+            let section = if is_requested { Section::Answer } else { Section::Authority };
+            self.add_soa(section, relative.len(), reply);
         }
         if selection.is_some() { Code::NoError } else { Code::NoSuchName }
     }
@@ -165,11 +162,8 @@ impl Responder {
         let is_address = range.start() == range.end();
         let Some(members) = self.zone.members_at_first_address(range) else {
             // After any other error, some clients wait for seconds.
-            self.add_soa(
-                Section::Authority,
-                name.first().map_or(0, |length| 1 + usize::from(*length)),
-                reply,
-            );
+            let parent_offset = name.first().map_or(0, |length| 1 + usize::from(*length));
+            self.add_soa(Section::Authority, parent_offset, reply);
             return if self.awaits_join { Code::ServerFailure } else { Code::NoSuchName };
         };
         if is_address && matches!(record_type, PTR | ANY) {

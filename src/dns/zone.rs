@@ -187,13 +187,8 @@ impl Zone {
         if names * NAME_MEMORY + self.references * REFERENCE_MEMORY >= self.max_memory {
             return counters::DNS_LEFT_OUT.inc();
         }
-        for (check, _) in member
-            .meta
-            .tags()
-            .0
-            .iter()
-            .filter(|(_, value)| CHECK_RESULTS.iter().any(|result| **value == *result))
-        {
+        let is_check_result = |value: &Text| CHECK_RESULTS.iter().any(|result| *value == *result);
+        for (check, _) in member.meta.tags().0.iter().filter(|(_, value)| is_check_result(value)) {
             self.keep_service(check);
         }
         let owned = owned_names(&member, is_unconfirmed);
@@ -224,11 +219,8 @@ impl Zone {
                     let family = if ip.is_ipv4() { ListKind::Ipv4 } else { ListKind::Ipv6 };
                     add_or_remove_host(&mut entry.lists[family as usize], listed(0, is_current), is_added);
                     if *port != 0 && host.target.is_some() {
-                        add_or_remove_host(
-                            &mut entry.lists[ListKind::Srv as usize],
-                            listed(*port, is_current),
-                            is_added,
-                        );
+                        let list = &mut entry.lists[ListKind::Srv as usize];
+                        add_or_remove_host(list, listed(*port, is_current), is_added);
                     }
                 }
                 if entry.references == 0 {
