@@ -52,7 +52,7 @@ impl ChangeFlag {
 #[derive(Debug, Default)]
 pub(super) struct ChangeLog {
     changes: Changes,
-    flag: ChangeFlag,
+    pub(super) flag: ChangeFlag,
     /// Members whose failure is unconfirmed. The value is `None` if the member has been reaped.
     unconfirmed: BTreeMap<NodeName, Option<Member>>,
 }
@@ -80,10 +80,6 @@ pub(super) struct TableState {
 }
 
 impl ChangeLog {
-    pub(super) fn flag(&self) -> ChangeFlag {
-        self.flag.clone()
-    }
-
     pub(super) fn take_changes(&mut self) -> Changes {
         self.flag.set(false);
         Changes { members: std::mem::take(&mut self.changes.members), ..self.changes }
@@ -116,25 +112,23 @@ impl ChangeLog {
             {
                 self.unconfirmed.insert(name.clone(), Some(member.clone()));
             }
-            let after = after.map(|row| (row.member, row.is_suspect));
             self.push_change(name, after, before.is_none() && !was_unconfirmed);
         }
         if !has_doubts {
             for (name, member) in std::mem::take(&mut self.unconfirmed) {
-                self.push_change(&name, member.map(|member| (member, false)), false);
+                self.push_change(&name, member.map(|member| LoggedRow { member, is_suspect: false }), false);
             }
         }
     }
 
-    fn push_change(&mut self, name: &NodeName, after: Option<(Member, bool)>, was_added: bool) {
+    fn push_change(&mut self, name: &NodeName, after: Option<LoggedRow>, was_added: bool) {
         let is_new = self.changes.members.remove(name).map_or(was_added, |earlier| earlier.is_new);
         if after.is_some() || !is_new {
-            let (member, is_suspect) = after.unzip();
-            let (is_suspect, is_unconfirmed) =
-                (is_suspect == Some(true), self.unconfirmed.contains_key(name));
-            self.changes
-                .members
-                .insert(name.clone(), MemberChange { member, is_suspect, is_unconfirmed, is_new });
+            let is_suspect = after.as_ref().is_some_and(|row| row.is_suspect);
+            let is_unconfirmed = self.unconfirmed.contains_key(name);
+            let change =
+                MemberChange { member: after.map(|row| row.member), is_suspect, is_unconfirmed, is_new };
+            self.changes.members.insert(name.clone(), change);
         }
         self.flag.set(true);
     }

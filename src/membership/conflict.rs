@@ -106,10 +106,8 @@ impl Members {
         now: Moment,
         effects: &mut Effects,
     ) {
-        if self
-            .row(node)
-            .is_some_and(|row| row.incarnation > self.config.ceilings.max_accused_incarnation(now))
-        {
+        let ceiling = self.config.ceilings.max_accused_incarnation(now);
+        if self.row(node).is_some_and(|row| row.incarnation > ceiling) {
             self.request_member_state(node, now, effects);
         }
     }

@@ -191,9 +191,7 @@ impl Members {
         }
         let msg = LeaveIntent { ltime: self.clock.time(), node: node.clone(), prune };
         self.clock.increment();
-        if self.apply_leave_intent(&msg, now, effects) {
-            effects.broadcasts.push(Message::from(msg));
-        }
+        self.handle_leave_intent(&msg, now, effects);
         if prune && self.rows.get(node).is_some_and(|row| !row.is_active()) {
             self.prune_member(node, now, effects);
         }

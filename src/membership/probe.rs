@@ -240,12 +240,8 @@ impl Prober {
             State::Suspect(suspicion) => !suspicion.is_confirmed(),
             _ => row.is_alive(),
         };
-        for row in members
-            .ring_successors()
-            .filter(is_open)
-            .take(ROLL_CALL_SIZE)
-            .chain(members.row(cause).filter(is_open))
-        {
+        let successors = members.ring_successors().filter(is_open).take(ROLL_CALL_SIZE);
+        for row in successors.chain(members.row(cause).filter(is_open)) {
             if self.rounds.iter().all(|round| round.node != row.name) {
                 self.probe_member(&row.name, ProbeKind::RollCall, members, now, rng, effects);
             }
@@ -325,11 +321,8 @@ impl Prober {
         let mut messages = vec![ping];
         if let State::Suspect(_) = row.state {
             // Inform a suspect about the suspicion, so that it can refute immediately (Lifeguard's "buddy system").
-            messages.push(Message::from(Suspect {
-                incarnation: row.incarnation,
-                node: row.name.clone(),
-                from: source.node,
-            }));
+            let suspect = Suspect { incarnation: row.incarnation, node: row.name.clone(), from: source.node };
+            messages.push(Message::from(suspect));
         }
         effects.transmits.push(Transmit {
             to: row.target(),
@@ -578,14 +571,12 @@ impl Prober {
         now: Moment,
         effects: &mut Effects,
     ) -> Option<ProbeOutcome> {
-        if self
-            .indirect_pings
-            .get(&msg.seq_no)
-            .is_some_and(|pending| members.is_plausible_sender(&pending.node, from))
-            && let Some(pending) = self.indirect_pings.remove(&msg.seq_no)
+        if let Some(pending) = self.indirect_pings.get(&msg.seq_no)
+            && members.is_plausible_sender(&pending.node, from)
         {
             let ack = Ack { seq_no: pending.seq_no, digest: None, payload: Vec::new() };
             effects.send(pending.requester, Message::from(ack));
+            self.indirect_pings.remove(&msg.seq_no);
             return None;
         }
         let is_acked =

@@ -1,8 +1,7 @@
 //! Push/pull: two members send each other their state. This repairs what gossip has missed (memberlist's anti-entropy,
 //! which is not part of SWIM), and transfers the cluster state to a new member.
 
-use super::effects::Rebroadcast;
-use super::effects::{Effects, StreamRequest};
+use super::effects::{Effects, Rebroadcast, StreamRequest};
 use super::row::{Row, State};
 use super::table::{LocalStatus, Members};
 use crate::model::{LamportTime, MemberEventKind, Moment, NodeName};

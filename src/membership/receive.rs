@@ -25,13 +25,29 @@ pub fn handle_batch(
     let mut outcomes = Vec::new();
     for (from, message) in batch {
         match message {
-            Message::Probe(m) => {
-                if let Some(outcome) = handle_probe_message(m, from, members, prober, now, rng, effects) {
-                    members.update_coordinate(&outcome, rng);
-                    outcomes.push(outcome);
+            Message::Probe(message) => match message {
+                ProbeMessage::Ping(m) => handle_ping(&m, from, members, effects),
+                ProbeMessage::IndirectPing(m) => prober.handle_indirect_ping(&m, members, now, rng, effects),
+                ProbeMessage::Ack(m) => {
+                    if let Some(outcome) = prober.handle_ack(m, from, members, now, effects) {
+                        members.update_coordinate(&outcome, rng);
+                        outcomes.push(outcome);
+                    }
                 }
-            }
-            Message::Membership(m) => handle_membership_message(m, members, now, effects),
+                ProbeMessage::Nack(m) => prober.handle_nack(&m, from, members),
+                // Only some agents of version 1.0.0 send these messages. This agent detects crashes by its own TCP
+                // pings.
+                ProbeMessage::TcpProbeRequest(_) | ProbeMessage::TcpProbeRefused(_) => {}
+                // The leader election has already handled this message.
+                ProbeMessage::Ballot(_) => {}
+            },
+            Message::Membership(message) => match message {
+                MembershipMessage::Alive(m) => members.handle_alive(&m, now, effects),
+                MembershipMessage::Suspect(m) => members.handle_suspect(&m, now, effects),
+                MembershipMessage::Dead(m) => members.handle_dead(&m, now, effects),
+                MembershipMessage::JoinIntent(m) => members.handle_join_intent(&m, now, effects),
+                MembershipMessage::LeaveIntent(m) => members.handle_leave_intent(&m, now, effects),
+            },
             // These messages are not part of the membership protocol, and were handled before this function was called.
             Message::Serf(_) | Message::Dissemination(_) => {}
         }
@@ -50,43 +66,6 @@ fn processing_order(message: &Message) -> u8 {
         Message::Membership(Suspect(_)) => 3,
         Message::Membership(Dead(_)) => 4,
         Message::Serf(_) | Message::Dissemination(_) => 5,
-    }
-}
-
-fn handle_probe_message(
-    message: ProbeMessage,
-    from: SocketAddr,
-    members: &mut Members,
-    prober: &mut Prober,
-    now: Moment,
-    rng: &mut Rng,
-    effects: &mut Effects,
-) -> Option<ProbeOutcome> {
-    match message {
-        ProbeMessage::Ping(m) => handle_ping(&m, from, members, effects),
-        ProbeMessage::IndirectPing(m) => prober.handle_indirect_ping(&m, members, now, rng, effects),
-        ProbeMessage::Ack(m) => return prober.handle_ack(m, from, members, now, effects),
-        ProbeMessage::Nack(m) => prober.handle_nack(&m, from, members),
-        // Only some agents of version 1.0.0 send these messages. This agent detects crashes by its own TCP pings.
-        ProbeMessage::TcpProbeRequest(_) | ProbeMessage::TcpProbeRefused(_) => {}
-        // The leader election has already handled this message.
-        ProbeMessage::Ballot(_) => {}
-    }
-    None
-}
-
-fn handle_membership_message(
-    message: MembershipMessage,
-    members: &mut Members,
-    now: Moment,
-    effects: &mut Effects,
-) {
-    match message {
-        MembershipMessage::Alive(m) => members.handle_alive(&m, now, effects),
-        MembershipMessage::Suspect(m) => members.handle_suspect(&m, now, effects),
-        MembershipMessage::Dead(m) => members.handle_dead(&m, now, effects),
-        MembershipMessage::JoinIntent(m) => members.handle_join_intent(&m, now, effects),
-        MembershipMessage::LeaveIntent(m) => members.handle_leave_intent(&m, now, effects),
     }
 }
 

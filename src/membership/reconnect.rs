@@ -67,18 +67,15 @@ impl ReconnectSchedule {
         let failed = members.failed_rows().filter(|row| !is_replaced(row));
         let (proven, others): (Vec<&Row>, _) = failed.partition(|row| row.probes.has_responded());
         let mut requests = Vec::new();
-        let num_alive = [members.num_responsive_hosts(), members.num_active()];
-        for (gone, num_alive) in [proven, others].into_iter().zip(num_alive) {
-            requests.extend(
-                pick_reconnect_target(gone, num_alive, rng).map(|row| reconnect_request(row, members, rng)),
-            );
-        }
+        let mut attempt = |gone, num_alive, rng: &mut Rng| {
+            let target = pick_reconnect_target(gone, num_alive, rng);
+            requests.extend(target.map(|row| reconnect_request(row, members, rng)));
+        };
+        attempt(proven, members.num_responsive_hosts(), rng);
+        attempt(others, members.num_active(), rng);
         if members.num_active() <= 1 || rng.u32(..LEFT_RETRY_INTERVALS) == 0 {
             let left = members.rows_of_left_members().filter(|row| row.probes.has_responded()).collect();
-            requests.extend(
-                pick_reconnect_target(left, num_alive[0], rng)
-                    .map(|row| reconnect_request(row, members, rng)),
-            );
+            attempt(left, members.num_responsive_hosts(), rng);
         }
         requests
     }

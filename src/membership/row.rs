@@ -166,12 +166,8 @@ impl Row {
     }
 
     pub(super) fn push_pull_request(&self) -> StreamRequest {
-        let supports_delta = self.is_alive() && self.versions.supports_delta_sync();
-        StreamRequest::PushPull {
-            node: self.name.clone(),
-            to: self.target(),
-            supports_delta_sync: supports_delta,
-        }
+        let supports_delta_sync = self.is_alive() && self.versions.supports_delta_sync();
+        StreamRequest::PushPull { node: self.name.clone(), to: self.target(), supports_delta_sync }
     }
 
     /// Returns whether the member responds to TCP pings.

@@ -22,26 +22,25 @@ pub struct Suspicion {
     was_extended: bool,
     /// Time at which this agent next sends a suspect message directly to the suspect. Unless this agent is an accuser,
     /// it first waits for half the minimum timeout, because the refutation usually arrives by then.
-    next_notice_at: Moment,
+    pub(super) next_notice_at: Moment,
     /// Time of the first TCP connection that the suspect's host refused.
     refused_since: Option<Moment>,
     /// Member that has already sent a dead message about the suspect. The message is applied when the suspicion times
     /// out.
-    dead_message_sender: Option<NodeName>,
+    pub(super) dead_message_sender: Option<NodeName>,
 }
 
 impl Suspicion {
     /// Starts a suspicion. `from` names the first accuser. If no confirmations are required, the minimum timeout
     /// applies from the start.
     pub fn new(from: NodeName, required: u32, min: Duration, max: Duration, now: Moment) -> Self {
-        let accusers = vec![from];
         Suspicion {
             start: now,
             min,
             max,
             required_confirmations: required,
             witnesses: u32::MAX,
-            accusers,
+            accusers: vec![from],
             was_extended: false,
             next_notice_at: now + min / 2,
             refused_since: None,
@@ -60,11 +59,6 @@ impl Suspicion {
         self.min = self.min.min(time);
         self.max = self.min;
         self.dead_message_sender.get_or_insert_with(|| by.clone());
-    }
-
-    /// Returns the member that has sent a dead message about the suspect.
-    pub fn dead_message_sender(&self) -> Option<&NodeName> {
-        self.dead_message_sender.as_ref()
     }
 
     /// Adds a member that confirms the suspicion. Returns whether the confirmation counts and has to be broadcast. Each
@@ -115,11 +109,6 @@ impl Suspicion {
     /// Returns the time of the next action: a notice to the suspect, or the end of the suspicion timeout.
     pub fn next_deadline(&self) -> Moment {
         self.deadline().min(self.next_notice_at)
-    }
-
-    /// Sets the time at which this agent next sends a suspect message directly to the suspect.
-    pub fn schedule_suspect_notice(&mut self, at: Moment) {
-        self.next_notice_at = at;
     }
 
     /// Extends the timeout by `by`, the time for which this agent did not run and could not receive a refutation. The

@@ -47,31 +47,29 @@ impl Members {
                 format!("Ignoring an alive message for '{}' ({addr}): {why}", msg.node)
             });
         }
-        match self.rows.get(&msg.node) {
-            None => self.add_member(msg, addr, rebroadcast, now, effects),
-            Some(row) => {
-                if msg.incarnation == row.incarnation && row.addr == addr && row.is_active() {
-                    return self.merge_same_incarnation(msg, rebroadcast, effects);
-                }
-                if msg.incarnation > self.config.ceilings.max_incarnation(now) {
-                    return self.reject_implausible_alive(msg, now, effects);
-                }
-                if row.addr != addr {
-                    // A message with an older incarnation is not a conflict: it may date from a time when the member
-                    // still had the address in the message.
-                    let is_outdated = msg.incarnation < row.incarnation;
-                    if row.is_active() && !is_outdated {
-                        self.report_conflict(msg, addr, now, effects);
-                    }
-                    return self.name_reclaims.add_claim(msg, addr, rebroadcast, is_outdated, now);
-                }
-                if msg.incarnation <= row.incarnation {
-                    self.notify_inactive_member(&msg.node, now, effects);
-                    return self.verify_implausible_incarnation(&msg.node, now, effects);
-                }
-                self.update_member(msg, addr, rebroadcast, now, effects);
-            }
+        let Some(row) = self.rows.get(&msg.node) else {
+            return self.add_member(msg, addr, rebroadcast, now, effects);
+        };
+        if msg.incarnation == row.incarnation && row.addr == addr && row.is_active() {
+            return self.merge_same_incarnation(msg, rebroadcast, effects);
         }
+        if msg.incarnation > self.config.ceilings.max_incarnation(now) {
+            return self.reject_implausible_alive(msg, now, effects);
+        }
+        if row.addr != addr {
+            // A message with an older incarnation is not a conflict: it may date from a time when the member still had
+            // the address in the message.
+            let is_outdated = msg.incarnation < row.incarnation;
+            if row.is_active() && !is_outdated {
+                self.report_conflict(msg, addr, now, effects);
+            }
+            return self.name_reclaims.add_claim(msg, addr, rebroadcast, is_outdated, now);
+        }
+        if msg.incarnation <= row.incarnation {
+            self.notify_inactive_member(&msg.node, now, effects);
+            return self.verify_implausible_incarnation(&msg.node, now, effects);
+        }
+        self.update_member(msg, addr, rebroadcast, now, effects);
     }
 
     /// Returns whether an alive message passes the basic checks: compatible versions, a usable address, and tags within
@@ -154,10 +152,8 @@ impl Members {
         (row.leaving, row.status_ltime) = self.reaped_members.take_recent_intent(&msg.node);
         row.native_only = self.config.native_only;
         row.may_have_taken_name = self.reaped_members.has_evicted_recently(now);
-        let event = MemberEvent { kind: MemberEventKind::Join, member: row.to_member() };
-        self.insert(row);
+        self.insert(row, effects);
         self.rebroadcast(msg, rebroadcast, effects);
-        self.emit_event(event, effects);
     }
 
     pub(super) fn update_member(
@@ -179,11 +175,9 @@ impl Members {
                     "Updating address for left or failed node {} from {} to {addr}",
                     row.name, row.addr
                 );
-            }
-            row.incarnation = msg.incarnation;
-            if moves {
                 row.known_since = now;
             }
+            row.incarnation = msg.incarnation;
             row.addr = addr;
             row.is_mapped = msg.addr != addr;
             row.versions = msg.versions;
@@ -194,11 +188,9 @@ impl Members {
                 row.meta = msg.meta.as_slice().into();
                 warn_malformed_tags(&msg.node, &msg.meta);
             }
-            if !row.is_active() {
-                row.state_since = now;
-            }
             row.state = State::Alive;
             if returns {
+                row.state_since = now;
                 row.leaving = false;
                 // Successful probes prove that the member exists at its address, so their counts are kept unless the
                 // address changes.
@@ -351,7 +343,7 @@ impl Members {
             effects.send(row.target(), Message::from(Suspect { incarnation, node: node.clone(), from }));
             return self.schedule_suspect_notice(node, now);
         }
-        if let Some(by) = suspicion.dead_message_sender() {
+        if let Some(by) = &suspicion.dead_message_sender {
             // Keep the original accuser, so that all members send an identical message and duplicates are dropped.
             let from = by.clone();
             return self.mark_failed_or_left(&Dead { incarnation, node: node.clone(), from }, now, effects);
@@ -379,7 +371,7 @@ impl Members {
         self.change_suspicion(node, |suspicion| {
             // A last notice shortly before the timeout reaches a suspect that has only just returned.
             let last = Moment::from_start(suspicion.deadline().since_start().saturating_sub(margin));
-            suspicion.schedule_suspect_notice(if last > now { next.min(last) } else { next });
+            suspicion.next_notice_at = if last > now { next.min(last) } else { next };
         });
     }
 
@@ -403,7 +395,7 @@ impl Members {
         self.change_suspicion(&msg.node, |suspicion| {
             suspicion.record_dead_message(&msg.from, time);
             // A refutation may have been lost on its way here. A direct suspect message makes the member refute again.
-            suspicion.schedule_suspect_notice(now + time / 2);
+            suspicion.next_notice_at = now + time / 2;
         });
     }
 

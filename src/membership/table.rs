@@ -113,7 +113,6 @@ impl Members {
         let mut row = Row::new(me.name.clone(), addr, &me.tags.encode()?, versions, now);
         row.incarnation = Incarnation::FIRST;
         row.native_only = config.native_only;
-        let event = MemberEvent { kind: MemberEventKind::Join, member: row.to_member() };
         let mut members = Members {
             awareness: Awareness::new(config.awareness_max),
             vivaldi: config.coordinates.then(Box::default),
@@ -136,8 +135,7 @@ impl Members {
             warning_limit: RateLimit::new(1, WARNING_INTERVAL),
             change_log: None,
         };
-        members.insert(row);
-        members.emit_event(event, effects);
+        members.insert(row, effects);
         Ok(members)
     }
 
@@ -180,12 +178,15 @@ impl Members {
         Some(kind)
     }
 
-    pub(super) fn insert(&mut self, row: Row) {
+    /// Adds a member to the table, and emits its join event.
+    pub(super) fn insert(&mut self, row: Row, effects: &mut Effects) {
+        let event = MemberEvent { kind: MemberEventKind::Join, member: row.to_member() };
         let name = row.name.clone();
         self.index.update(&name, None, Some(IndexedRow::from_row(&row)));
         self.rows.insert(row);
         self.has_joined |= self.len() > 1;
         self.log_change(&name, None);
+        self.emit_event(event, effects);
     }
 
     /// Updates the statistics about probes of a member and syncs with it.

@@ -21,15 +21,8 @@ impl<T> Default for TimeIndexedMap<T> {
 impl<T> TimeIndexedMap<T> {
     /// Inserts a value, or replaces the previous value and time of the same name.
     pub(super) fn insert(&mut self, name: NodeName, at: Moment, value: T) {
-        if let Some((before, old)) = self.values.get_mut(&name) {
-            *old = value;
-            if *before == at {
-                return;
-            }
-            self.by_moment.remove(&(*before, name.clone()));
-            *before = at;
-        } else {
-            self.values.insert(name.clone(), (at, value));
+        if let Some((before, _)) = self.values.insert(name.clone(), (at, value)) {
+            self.by_moment.remove(&(before, name.clone()));
         }
         self.by_moment.insert((at, name));
     }

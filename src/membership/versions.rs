@@ -39,8 +39,7 @@ impl Members {
         let mut first = None;
         for row in others {
             let why = check_compatibility(&row.versions, self.config.native_only).err()?;
-            first =
-                first.or_else(|| Some(format!("'{}' ({}) cannot be a member: {why}", row.node, row.addr)));
+            first.get_or_insert_with(|| format!("'{}' ({}) cannot be a member: {why}", row.node, row.addr));
         }
         first
     }

@@ -41,7 +41,7 @@ impl AddressEvidence {
 pub(super) struct Addresses {
     names: [NamesByAddress; 4],
     /// Number of hosts with at least one member that has responded to a ping.
-    num_responsive_hosts: usize,
+    pub(super) num_responsive_hosts: usize,
 }
 
 /// Maximum number of hosts that are skipped when a random host is picked. Skipping makes the choice more uniform.
@@ -84,11 +84,6 @@ impl Addresses {
         let at = address_key(addr);
         let there = move |names| names_starting_at(names, at).take_while(move |(other, _)| *other == at);
         self.names.iter().flat_map(there).map(|(_, name)| name)
-    }
-
-    /// Returns the number of hosts with at least one member that has responded to a ping.
-    pub(super) fn num_responsive_hosts(&self) -> usize {
-        self.num_responsive_hosts
     }
 
     /// Returns the names of all members with the given evidence, starting at a random member of a random host.

@@ -9,7 +9,7 @@ use crate::model::NodeName;
 impl Members {
     /// Starts the change log. Its first batch of changes contains all current members.
     pub fn enable_change_log(&mut self) -> ChangeFlag {
-        let flag = self.change_log.insert(Box::default()).flag();
+        let flag = self.change_log.insert(Box::default()).flag.clone();
         self.members().iter().for_each(|member| self.log_change(&member.name, None));
         flag
     }

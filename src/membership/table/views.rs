@@ -9,8 +9,7 @@ use crate::membership::rings::{Direction, REPAIR_RING, Rings, neighbours, ring_p
 use crate::membership::row::{Row, State};
 use crate::model::{LamportTime, Member, Moment, NodeName, Status, Versions};
 use crate::wire::Dialect;
-use crate::wire::message::PeerRow;
-use crate::wire::message::Source;
+use crate::wire::message::{PeerRow, Source};
 use fastrand::Rng;
 use std::net::SocketAddr;
 use std::ops::Bound::{Excluded, Unbounded};
@@ -298,7 +297,7 @@ impl Members {
     /// Returns the number of hosts with at least one member that has responded to a ping. This is more reliable than
     /// the number of members, because an attacker can forge members or run many of them on one host.
     pub(in crate::membership) fn num_responsive_hosts(&self) -> usize {
-        self.index.addresses.num_responsive_hosts()
+        self.index.addresses.num_responsive_hosts
     }
 
     /// Selects up to `k` different random members for which `is_eligible` returns true. Prefers members on different
