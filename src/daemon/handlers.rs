@@ -40,7 +40,7 @@ use crate::system::clock::Clock;
 use crate::system::shell::REAP_TIMEOUT;
 use crate::system::thread::{Actor, Service, StopFlag, Thread, wait_for_events};
 use crate::telemetry::{RateLimit, counters};
-use execution::{Execution, ExecutionContext, ExecutionProgress};
+use execution::{Execution, ExecutionContext, ExecutionProgress, PIPES};
 use fastrand::Rng;
 pub(crate) use floating::find_misplaced_address;
 use floating::{FloatingAddresses, IsMemberAddress};
@@ -80,9 +80,8 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 /// File in memory that exists while systemd has a shutdown scheduled, as after `shutdown -r +1`.
 const SCHEDULED_SHUTDOWN: &str = "/run/systemd/shutdown/scheduled";
 
-// Token 2 is `execution::PIPES`.
-const WAKER: Token = Token(0);
-const SIGCHLD_TOKEN: Token = Token(1);
+const WAKER: Token = Token(PIPES.0 + 1);
+const SIGCHLD_TOKEN: Token = Token(PIPES.0 + 2);
 /// Key in the rate limiter for warnings that concern all scripts. The numbers of event handlers start at 1.
 const ALL_HANDLERS: usize = 0;
 

@@ -54,7 +54,8 @@ impl StatsSource {
 
     /// Returns the statistics. `may_command` describes the client, and is `None` without `rpc_users`.
     pub(super) fn collect_stats(&mut self, handle: &Handle, may_command: Option<bool>) -> StatsWriter {
-        // Reading the number of threads and the memory use takes longer than collecting all other statistics.
+        // Reading the number of threads and the memory use takes longer than collecting all other statistics, so these
+        // values are cached.
         let now = handle.now();
         if now >= self.gauges_expire_at {
             self.gauges_expire_at = now + PROCESS_GAUGES_LIFETIME;

@@ -48,7 +48,7 @@ pub(super) struct Release {
 }
 
 /// State of this member in one election.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Election {
     pub(super) candidacy: Candidacy,
     /// Whether this member no longer takes part. The election is dropped after its votes have been released.
@@ -108,8 +108,32 @@ impl Election {
         Election {
             result: ElectionResult::initial(candidacy.name.clone(), candidacy.is_witness),
             candidacy,
+            is_removed: false,
+            group: Group::default(),
+            stage: Stage::Standby,
             reason: WAITS_FOR_VOTES,
-            ..Election::default()
+            round: 0,
+            round_since: Moment::ZERO,
+            term: 0,
+            lease_until: Moment::ZERO,
+            holds: Holds::default(),
+            leader: None,
+            has_claimed: false,
+            release: None,
+            settings_sent: None,
+            warnings: Vec::new(),
+            can_vote: false,
+            contact_since: None,
+            confirmed: None,
+            last_requests: Moment::ZERO,
+            next_try: Moment::ZERO,
+            is_successor: false,
+            lacks_contact: false,
+            next_handover: Moment::ZERO,
+            ready_since: None,
+            vacant_since: None,
+            rival_since: None,
+            logged: None,
         }
     }
 

@@ -20,7 +20,7 @@ pub(crate) const MIN_ADDRESS_LIFETIME: Duration = Duration::from_secs(1);
 pub const ADDRESS_EXPIRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Settings of an election that concern the votes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VotingRules {
     /// Expected number of voters. If `None`, only the membership table determines the size of the group.
     pub voters: Option<usize>,
@@ -33,9 +33,8 @@ pub struct VotingRules {
 }
 
 /// Whether a member may become the leader.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Readiness {
-    #[default]
     Ready,
     /// The member has failed as the leader recently, so all other candidates get their turn first.
     LastResort,
@@ -44,7 +43,7 @@ pub enum Readiness {
 }
 
 /// Message from `Scripts` to `Elections`: the state of this member in one election. It replaces the previous message.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidacy {
     pub name: Text,
     pub rules: VotingRules,

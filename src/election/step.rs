@@ -6,10 +6,9 @@ use crate::model::Moment;
 use std::cell::Cell;
 use std::time::Duration;
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
     /// The member requests no votes.
-    #[default]
     Standby,
     Candidate,
     /// This member has a majority, but a second leader is possible because some members do not support voting. This

@@ -12,8 +12,8 @@ pub(super) fn render(markdown: &str) -> String {
     let blocks = parse_blocks(markdown);
     // A blank line separates the blocks, except for the items of one list.
     let groups = blocks.chunk_by(is_same_list).map(|group| group.iter().flat_map(render_block).collect());
-    let lines = groups.collect::<Vec<Vec<String>>>().join(&String::new());
-    lines.join("\n")
+    let blank_line = String::new();
+    groups.collect::<Vec<Vec<String>>>().join(&blank_line).join("\n")
 }
 
 /// Returns whether two blocks are items of the same list.

@@ -53,7 +53,8 @@ fn render_as_columns(rows: &[Vec<String>], widths: &[usize]) -> Vec<String> {
     let first_lines = |row: &Vec<String>| row.first().map_or(0, |cell| wrap_text(cell, widths[0]).len());
     let several = body.iter().any(|lines| lines.len() > 1);
     let apart = several && rows.iter().skip(1).any(|row| first_lines(row) != 1);
-    let body = if apart { body.join(&String::new()) } else { body.concat() };
+    let blank_line = String::new();
+    let body = if apart { body.join(&blank_line) } else { body.concat() };
     [head.clone(), vec![rule], body].concat()
 }
 

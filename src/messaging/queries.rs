@@ -342,8 +342,9 @@ impl Queries {
             self.floor = self.floor.max(time.next());
         }
         match self.take_compiled_filters(filters) {
-            Ok(filters) if filters.matches(members.local_row()) => {}
-            other => return QueryAction { event: None, bad_filter: other.err() },
+            Err(bad) => return QueryAction { event: None, bad_filter: Some(bad) },
+            Ok(compiled) if !compiled.matches(members.local_row()) => return QueryAction::default(),
+            Ok(_) => {}
         }
         let timeout = Duration::from_millis(query.timeout_ms).min(MAX_TIMEOUT);
         let (key, deadline) = (query.key(), now + timeout);

@@ -406,7 +406,14 @@ impl StreamProtocol {
             (purpose, StreamMessage::Error(error)) => {
                 self.handle_stream_failure(purpose, peer, &StreamFailure::RejectedByPeer(error), ctx);
             }
-            (purpose, _) => self.handle_stream_failure(purpose, peer, &StreamFailure::Unexpected, ctx),
+            (
+                purpose,
+                StreamMessage::PushPull(_)
+                | StreamMessage::Ping(_)
+                | StreamMessage::Ack(_)
+                | StreamMessage::Delta(_)
+                | StreamMessage::User(_),
+            ) => self.handle_stream_failure(purpose, peer, &StreamFailure::Unexpected, ctx),
         }
     }
 

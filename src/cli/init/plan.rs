@@ -290,8 +290,8 @@ fn choose_bind(
             config.bind.port(),
         ),
     };
-    let is_reachable = network::is_reachable_address(bind.ip()) || given.is_none() && is_unset(config.bind);
-    if is_reachable && bind.port() != 0 {
+    let is_usable = network::is_reachable_address(bind.ip()) || given.is_none() && is_unset(config.bind);
+    if is_usable && bind.port() != 0 {
         return Ok(bind);
     }
     Err(format!(

@@ -3,8 +3,8 @@
 use super::cluster::Cluster;
 use super::screen::{Screen, Style, TerminalCaps};
 use super::table::{Columns, GAP, format_age, format_megabytes, format_rtt, sparkline, status_style};
-use super::view::{Page, STATUS_ORDER, View};
-use crate::model::Moment;
+use super::view::{Page, View};
+use crate::model::{Moment, Status};
 
 /// Number of rows above the members: the cluster, the agent, the summary of checks and elections, and the headings.
 const HEADER_ROWS: usize = 4;
@@ -119,7 +119,7 @@ impl View {
             count => format!("{count} members"),
         };
         let mut counts = vec![(members, Style::Plain)];
-        for status in STATUS_ORDER {
+        for status in [Status::Failed, Status::Leaving, Status::Alive, Status::Left] {
             let count = cluster.peers.values().filter(|peer| peer.status() == status).count();
             if count > 0 {
                 counts.push((format!("{count} {status}"), status_style(status)));

@@ -6,9 +6,6 @@ use crate::model::{Moment, Status, Tags, Text, compact};
 use std::cmp::Reverse;
 use std::time::Duration;
 
-/// Order of the statuses in the header and in the list of members.
-pub(super) const STATUS_ORDER: [Status; 4] = [Status::Failed, Status::Leaving, Status::Alive, Status::Left];
-
 /// Order of the members.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Order {
@@ -129,8 +126,12 @@ impl View {
         match self.order {
             Order::Name => {}
             Order::Status => compact::sort_by_key(&mut members, |peer| {
-                let status = peer.status();
-                let rank = STATUS_ORDER.iter().position(|known| *known == status);
+                let rank = match peer.status() {
+                    Status::Failed => 0,
+                    Status::Leaving => 1,
+                    Status::Alive => 2,
+                    Status::Left => 3,
+                };
                 (rank, peer.highlights.is_empty(), peer.highlights.first().map(|(highlight, _)| *highlight))
             }),
             Order::Since => compact::sort_by_key(&mut members, |peer| {

@@ -36,7 +36,7 @@ pub(crate) const SLOW_SCRIPT_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// Poll token of all pipes. The thread checks all pipes after each wake-up, because there are few and checking an empty
 /// pipe is cheap.
-const PIPES: Token = Token(2);
+pub(super) const PIPES: Token = Token(0);
 
 /// Maximum number of output bytes to read per call of [`Execution::poll`], so that a script with endless output does
 /// not delay other scripts.

@@ -59,12 +59,15 @@ impl Router {
     /// Returns the response to a request. `scope` determines which paths are served on the listener that received it.
     pub(super) fn respond(&self, scope: Scope, request: &Request) -> Response {
         let path = request.path.as_str();
-        if scope == Scope::All && !PATHS.contains(&path) {
-            let why = "This path does not exist. 'serf help monitoring' lists the paths.\n";
-            return Response::plain_text("404 Not Found", why);
-        }
-        if scope == Scope::Metrics && path != "/metrics" {
-            return Response::plain_text("404 Not Found", "This address serves only /metrics.\n");
+        let not_found = match scope {
+            Scope::All if !PATHS.contains(&path) => {
+                Some("This path does not exist. 'serf help monitoring' lists the paths.\n")
+            }
+            Scope::Metrics if path != "/metrics" => Some("This address serves only /metrics.\n"),
+            Scope::All | Scope::Metrics => None,
+        };
+        if let Some(not_found) = not_found {
+            return Response::plain_text("404 Not Found", not_found);
         }
         let path = match request.method.as_str() {
             "GET" | "HEAD" => path,

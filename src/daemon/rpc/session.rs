@@ -111,7 +111,13 @@ impl Session {
     /// Returns whether the socket call that returned the error has to be repeated. Marks the client as failed if the
     /// connection is broken.
     fn handle_io_error(&mut self, e: &io::Error) -> bool {
-        self.failed |= !matches!(e.kind(), io::ErrorKind::Interrupted | io::ErrorKind::WouldBlock);
-        e.kind() == io::ErrorKind::Interrupted
+        match e.kind() {
+            io::ErrorKind::Interrupted => true,
+            io::ErrorKind::WouldBlock => false,
+            _ => {
+                self.failed = true;
+                false
+            }
+        }
     }
 }

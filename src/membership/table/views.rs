@@ -34,7 +34,7 @@ impl Members {
         self.rows.get(&self.me).expect("it is never removed")
     }
 
-    /// Returns this agent's name and address, to which the receiver of a ping sends its ack.
+    /// Returns this agent's name and address, to which the receivers of its pings and queries respond.
     pub(crate) fn local_source(&self) -> Source {
         let me = self.local_row();
         Source { node: me.name.clone(), addr: me.addr }

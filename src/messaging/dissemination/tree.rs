@@ -20,8 +20,8 @@ pub(super) struct TreeChild<'a> {
     pub(super) end: u64,
 }
 
-/// Returns the member at the position `at` as a leaf of the tree, which forwards nothing. Returns `None` for this agent,
-/// which already has the broadcast.
+/// Returns the member at the position `at` as a leaf of the tree, which forwards nothing. Returns `None` for this
+/// agent, which already has the broadcast.
 fn leaf<'a>(members: &'a Members, at: u64, name: &NodeName) -> Option<TreeChild<'a>> {
     let row = members.row(name).filter(|row| row.name != *members.local_name())?;
     Some(TreeChild { row, end: at.wrapping_add(1) })

@@ -10,7 +10,7 @@ pub const CLAIM_TIME: Duration = Duration::from_secs(10);
 const MAX_CLAIMS: usize = 256;
 
 /// Resources that a run reserves on each of its targets.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(super) struct Needs {
     pub(super) handler: Text,
     /// Check whose tag the run drains. Two rollouts that drain one check would take two batches out of its service.
@@ -24,7 +24,7 @@ impl Needs {
 }
 
 /// Reservation of a handler for one rollout. It stays recorded after its end, so that a late datagram cannot renew it.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Claim {
     run: JobId,
     needs: Needs,
@@ -68,7 +68,15 @@ impl Claims {
                 let Some(oldest) = self.0.iter().position(|claim| claim.until <= now) else { return false };
                 self.0.remove(oldest);
             }
-            self.0.push_back(Claim { run, needs: needs.clone(), caller, ..Claim::default() });
+            let needs = needs.clone();
+            self.0.push_back(Claim {
+                run,
+                needs,
+                caller,
+                until: now,
+                is_released: false,
+                overtaken_by: None,
+            });
         }
         for claim in self.0.iter_mut().filter(|claim| claim.run == run) {
             claim.is_released |= releases;

@@ -48,10 +48,9 @@ pub struct RunContext<'a> {
     pub out: &'a mut RolloutOutput,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     /// The run waits for the turns of the current batch. Before the first batch, there are none.
-    #[default]
     Batch,
     /// The run waits for the answers of all targets, until this time.
     Asking(Moment),
@@ -60,7 +59,7 @@ enum Phase {
     Done,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Rollout {
     params: RunParams,
     id: JobId,
@@ -106,10 +105,17 @@ impl Rollout {
             params,
             ltime: LamportTime(u64::MAX),
             batch_size,
+            phase: Phase::Batch,
             group: if asks { Group::new(&targets) } else { Group::default() },
             waiting: targets.into_iter().collect(),
+            turns: BTreeMap::new(),
+            num_batches: 0,
+            results: BTreeMap::new(),
+            error: None,
+            is_cancelled: false,
             interval: FIRST_INTERVAL,
-            ..Rollout::default()
+            next_poll: Moment::ZERO,
+            next_renewal: Moment::ZERO,
         };
         for name in std::mem::take(&mut rollout.params.finished) {
             rollout.group.set_stage(&name, Stage::Finished(Moment::ZERO), Moment::ZERO);

@@ -49,11 +49,10 @@ pub(super) enum Poll {
     Job(Subject, RunMessage),
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 enum Step {
     /// The member does not support jobs, and gets an ordinary query. The field is how many more times it may be sent.
     Plain(u8),
-    #[default]
     Script,
     /// The script has succeeded. The step ends when a process other than this one responds, or the same one still
     /// responds at this time.
@@ -77,7 +76,7 @@ pub(super) struct TurnContext<'a> {
     pub(super) now: Moment,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Turn {
     step: Step,
     ticket: Option<Ticket>,
@@ -101,8 +100,18 @@ impl Turn {
         let TurnContext { params, row, now } = ctx;
         let is_plain =
             row.is_some_and(|row| !row.versions.supports_jobs()) && !params.reboot && params.check.is_none();
-        let step = if is_plain { Step::Plain(PLAIN_COPIES) } else { Step::Script };
-        Turn { step, began: now, deadline: now + params.timeout, ..Turn::default() }
+        Turn {
+            step: if is_plain { Step::Plain(PLAIN_COPIES) } else { Step::Script },
+            ticket: None,
+            host: None,
+            began: now,
+            deadline: now + params.timeout,
+            has_started: None,
+            running_at: Moment::ZERO,
+            output_due: None,
+            is_withdrawn: false,
+            notes: Vec::new(),
+        }
     }
 
     /// Continues the turn of this member after a restart of its agent. The invalid ticket cannot start the script

@@ -34,8 +34,7 @@ const MAX_CORRECTION_BYTES: usize = 512 * 1024;
 pub(super) struct DeltaSession {
     /// Name of the other member, if this agent has started the sync.
     pub remote_name: Option<NodeName>,
-    /// Determines how the event history of the other member is merged. The code that starts a sync replaces the initial
-    /// value, which is meant for an accepted sync.
+    /// Determines how the event history of the other member is merged.
     pub history_source: HistorySource,
     budget: RebroadcastBudget,
     /// Recent events of this agent. Emptied after they were sent, or if the other member has the same events.
@@ -131,7 +130,11 @@ impl DeltaSession {
         members: &Members,
     ) -> DeltaSession {
         DeltaSession {
-            history_source: HistorySource::Request,
+            history_source: if remote_name.is_some() {
+                HistorySource::Response
+            } else {
+                HistorySource::Request
+            },
             remote_name,
             budget: members.rebroadcast_budget(is_newcomer),
             events_hash: hash_events(&event_history.events),

@@ -216,15 +216,19 @@ fn write_response(m: &QueryResponse) -> Vec<u8> {
 /// Appends the type of a query response and its fields.
 fn append_response(w: &mut Writer, m: &QueryResponse) {
     // HashiCorp's dialect has no equivalent of `AckOnly` and `Declined`, so they are encoded as acks.
-    let is_ack = m.kind != ResponseKind::Payload;
+    let flags = if m.kind == ResponseKind::Payload { 0 } else { FLAG_ACK };
     w.out.push(QUERY_RESPONSE);
     w.write_map_len(5);
-    w.field("Flags").write_uint(if is_ack { FLAG_ACK } else { 0 });
+    w.field("Flags").write_uint(flags);
     w.field("From").write_bytes(m.from.as_bytes());
     w.field("ID").write_uint(m.id);
     w.field("LTime").write_uint(m.ltime.0);
-    w.field("Payload");
-    if is_ack { w.write_bytes_or_nil(&m.payload) } else { w.write_bytes(&m.payload) }
+    match m.kind {
+        ResponseKind::Payload => w.field("Payload").write_bytes(&m.payload),
+        ResponseKind::Ack | ResponseKind::AckOnly | ResponseKind::Declined => {
+            w.field("Payload").write_bytes_or_nil(&m.payload)
+        }
+    };
 }
 
 fn read_response(r: &Record) -> Result<QueryResponse, DecodeError> {

@@ -67,14 +67,19 @@ impl Peers {
         let mut due: Vec<_> = self.known.iter_mut().filter(|(_, at)| **at <= now).collect();
         // Begin with the addresses that have waited longest, because not all may fit into one retry interval.
         compact::sort_by_key(&mut due, |(_, at)| **at);
-        let mut batch = Vec::new();
-        for (addr, at) in due.into_iter().take(MAX_BATCH) {
-            *at = now + JOIN_RETRY_INTERVAL;
+        let batch: Vec<SocketAddr> = due
+            .into_iter()
+            .take(MAX_BATCH)
+            .map(|(addr, at)| {
+                *at = now + JOIN_RETRY_INTERVAL;
+                *addr
+            })
+            .collect();
+        if !batch.is_empty() {
             self.not_before = now + MIN_JOIN_INTERVAL;
-            batch.push(*addr);
         }
         let soonest = self.known.values().copied().min().unwrap_or(Moment::NEVER);
-        self.next = soonest.max(now + MIN_JOIN_INTERVAL);
+        self.next = if soonest == Moment::NEVER { soonest } else { soonest.max(now + MIN_JOIN_INTERVAL) };
         batch
     }
 }

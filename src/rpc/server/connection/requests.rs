@@ -82,12 +82,12 @@ impl Connection {
         } else {
             self.input = Vec::new();
         }
-        let (seq, _) = self.awaiting_reply?;
-        Some((CallId { connection: self.id, seq }, request?))
+        let (seq, request) = request?;
+        Some((CallId { connection: self.id, seq }, request))
     }
 
     /// Processes one complete MessagePack value of the input: a header or a body.
-    fn handle_value(&mut self, value: &[u8], now: Moment) -> Option<Request> {
+    fn handle_value(&mut self, value: &[u8], now: Moment) -> Option<(u64, Request)> {
         match std::mem::replace(&mut self.expected, Expected::Header) {
             // Some clients send an empty body (a map, a list or nil) even with commands that have none.
             Expected::Header if self.handshaken && matches!(value, [0x80 | 0x90 | 0xc0]) => None,
@@ -103,7 +103,7 @@ impl Connection {
         }
     }
 
-    fn handle_header(&mut self, header: &RequestHeader, now: Moment) -> Option<Request> {
+    fn handle_header(&mut self, header: &RequestHeader, now: Moment) -> Option<(u64, Request)> {
         let seq = header.seq;
         if let Some(error) = self.rejection.take() {
             self.output.push(seq, &error, None);
@@ -141,11 +141,17 @@ impl Connection {
     }
 
     /// Executes a command, or returns the request for the agent. `body` is the encoded body of the command.
-    fn handle_body(&mut self, seq: u64, command: Command, body: &[u8], now: Moment) -> Option<Request> {
+    fn handle_body(
+        &mut self,
+        seq: u64,
+        command: Command,
+        body: &[u8],
+        now: Moment,
+    ) -> Option<(u64, Request)> {
         match self.handle_call(seq, command, body, now) {
             Ok(Ok(Some(request))) => {
                 self.awaiting_reply = Some((seq, command));
-                return Some(request);
+                return Some((seq, request));
             }
             Ok(Ok(None)) => self.output.push(seq, "", None),
             Ok(Err(error)) => self.push_error_reply(seq, command, &error),

@@ -108,7 +108,8 @@ pub struct Connection {
 
 impl Connection {
     /// Creates the state for a client that has connected at the time `now`. `auth_key` is the value of `rpc_auth`, or
-    /// empty if no auth key is required. [`Connection::set_access`] applies later changes. `id` must be unique.
+    /// empty if no auth key is required. Later changes affect the connection only if `rpc_users` is set. `id` must be
+    /// unique.
     pub fn new(id: u64, auth_key: Arc<str>, now: Moment) -> Connection {
         Connection { id, authenticated: auth_key.is_empty(), auth_key, opened: now, ..Connection::default() }
     }
