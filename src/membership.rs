@@ -73,8 +73,7 @@ pub use receive::{handle_batch, handle_ping};
 pub use reconnect::ReconnectSchedule;
 pub use retry_join::RetryJoin;
 pub use rings::{
-    Direction, REPAIR_RING, Ring, TREE_RING, first_member_in_range, members_between, neighbours,
-    ring_position,
+    Direction, REPAIR_RING, TREE_RING, first_member_in_range, members_between, neighbours, ring_position,
 };
 pub use row::{ProbeRecord, Row, State};
 pub use seeds::{SeedOrigin, Seeds};

@@ -42,7 +42,7 @@ impl RingMembership {
 }
 
 /// Names of the members on a ring, ordered by position.
-pub type Ring = BTreeMap<u64, NodeName>;
+pub(crate) type Ring = BTreeMap<u64, NodeName>;
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Rings {
