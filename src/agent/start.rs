@@ -180,10 +180,10 @@ impl<'a> PreparedMember<'a> {
             rng: rng.fork(),
         };
         let gossip = spawn_actor(&channels.gossip, on_end, actor)?;
-        let has_seeds = !(config.start_join.is_empty() && config.retry_join.is_empty());
         let actor = SyncActor::new(SyncParts {
             // A member that rejoins has missed events while it was not running, so it must not ignore old events.
-            ignores_old_events: has_seeds && !config.replay_on_join && rejoin.is_none(),
+            ignores_old_events: !config.replay_on_join && rejoin.is_none(),
+            has_seeds: !(config.start_join.is_empty() && config.retry_join.is_empty()),
             poll: sync_poll,
             listener: tcp,
             shared: Arc::clone(&shared),

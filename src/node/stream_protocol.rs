@@ -65,7 +65,7 @@ pub struct StreamProtocol {
     pub keyring: Option<SharedKeyring>,
     joins: BTreeMap<JoinId, Join>,
     next_join: u64,
-    /// Whether the agent was started with a join without replay, see [`StreamProtocol::ignore_old_events`].
+    /// Whether the agent joins its first cluster without replay, see [`StreamProtocol::ignore_old_events`].
     ignores_old_events: bool,
     /// Whether an address of a join has responded, or all addresses of a join have failed.
     has_tried_join: bool,

@@ -4,8 +4,8 @@ use crate::harness::notes::note;
 use crate::harness::peers::hashicorp_serf;
 use crate::harness::rpc::{Listener, client, counter};
 use crate::harness::{
-    Agent, AgentSpec, Network, Scratch, check_exact_members, check_throughout, poll_until, soon, wait_until,
-    within,
+    Agent, AgentSpec, Network, Scratch, Signal, check_exact_members, check_throughout, poll_until, soon,
+    wait_until, within,
 };
 use std::collections::BTreeMap;
 use std::fs;
@@ -217,6 +217,35 @@ fn join_with_replay_delivers_past_events_in_order() {
     for name in ["aloof", "indifferent"] {
         assert_eq!(records.events(name), ["now p"], "{name} did not request past events");
     }
+}
+
+#[test]
+fn seed_that_a_reload_adds_delivers_past_events_only_with_replay() {
+    let net = Network::claim();
+    let records = EventRecords::new();
+    let seed = net.agent("seed", 1).start();
+    let listener = Listener::new(&seed, "user");
+    client(&seed).event("past", b"p", false).expect("the agent accepts the event");
+    listener.wait_for(1, soon());
+    let file = records.0.path().join("serf.json");
+    fs::write(&file, r#"{"reconnect_interval": "1s"}"#).unwrap();
+    let mut joined = [("aloof", 2, false), ("curious", 3, true)].map(|(name, host, replay)| {
+        let spec = records.configure(net.agent(name, host)).flag(format!("-replay={replay}"));
+        spec.flag(format!("-config-file={}", file.display())).start()
+    });
+
+    fs::write(&file, format!(r#"{{"reconnect_interval": "1s", "retry_join": ["{}"]}}"#, seed.gossip()))
+        .unwrap();
+    // One after the other, so that each agent's first sync is the one with the seed.
+    let all = [("seed", "alive"), ("aloof", "alive"), ("curious", "alive")];
+    for (agent, known) in joined.iter_mut().zip([&all[..2], &all]) {
+        agent.signal(Signal::Hangup);
+        wait_until(soon(), "the agent has joined", || check_exact_members(&[&seed, agent], known));
+    }
+    wait_until(soon(), "the past event is replayed", || records.check_last_event(&joined[1..], "past p"));
+    client(&seed).event("now", b"p", false).expect("the agent accepts the event");
+    wait_until(soon(), "both receive the new event", || records.check_last_event(&joined, "now p"));
+    assert_eq!(records.events("aloof"), ["now p"]);
 }
 
 /// Other members may already know a restarted agent and start a push/pull before the agent's own join

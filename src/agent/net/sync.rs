@@ -70,6 +70,8 @@ impl StreamState {
 
 pub(crate) struct SyncActor {
     stream_protocol: StreamProtocol,
+    /// See [`SyncParts::ignores_old_events`].
+    ignores_old_events: bool,
     poll: Poll,
     listener: TcpListener,
     shared: Arc<SharedState>,
@@ -96,8 +98,11 @@ pub(crate) struct SyncParts {
     pub shared: Arc<SharedState>,
     pub messages: Receiver<ToSync>,
     pub options: StreamOptions,
-    /// Whether the agent ignores events from before its first join. See [`StreamProtocol::ignore_old_events`].
+    /// Whether the agent ignores events from before it finds the cluster through its seeds. See
+    /// [`StreamProtocol::ignore_old_events`].
     pub ignores_old_events: bool,
+    /// Whether the agent has seeds at its start.
+    pub has_seeds: bool,
     pub rng: Rng,
 }
 
@@ -148,11 +153,12 @@ impl SyncActor {
         let now = parts.shared.now();
         let mut protocol = StreamProtocol::new(&parts.shared.table.read().members, now, &mut parts.rng);
         protocol.keyring = parts.options.envelope.keyring.clone();
-        if parts.ignores_old_events {
+        if parts.ignores_old_events && parts.has_seeds {
             protocol.ignore_old_events();
         }
         SyncActor {
             stream_protocol: protocol,
+            ignores_old_events: parts.ignores_old_events,
             poll: parts.poll,
             listener: parts.listener,
             shared: parts.shared,
@@ -177,7 +183,12 @@ impl SyncActor {
         match message {
             ToSync::Join(request) => self.handle_join_request(request),
             ToSync::JoinAddressesResolved(request, addrs, errors) => self.start_join(request, addrs, errors),
-            ToSync::AddSeeds(seeds, origin) => self.stream_protocol.seeds.add(seeds, origin),
+            ToSync::AddSeeds(seeds, origin) => {
+                if self.ignores_old_events && !seeds.is_empty() {
+                    self.stream_protocol.ignore_old_events_of_new_seeds();
+                }
+                self.stream_protocol.seeds.add(seeds, origin);
+            }
             ToSync::SeedResolved(seed, addrs) => self.handle_seed_resolved(&seed, addrs),
             ToSync::OpenStream(request) => self
                 .run_protocol_read_only(|protocol, _, _, effects| protocol.start_request(request, effects)),

@@ -59,6 +59,15 @@ impl StreamProtocol {
         self.ignores_old_events = true;
     }
 
+    /// Prevents past user events from being delivered by the first sync with a seed that is added after the start. Has
+    /// no effect if the agent already belongs to a cluster, because it then has to deliver the events that it has missed.
+    pub fn ignore_old_events_of_new_seeds(&mut self) {
+        if !self.has_synced && !self.ignores_old_events {
+            // These seeds are contacted without a join, so there is no join to wait for.
+            (self.ignores_old_events, self.has_tried_join) = (true, true);
+        }
+    }
+
     /// Returns [`HistorySource::JoinWithoutReplay`] while past user events are being ignored, and `normal_source`
     /// otherwise.
     pub(super) fn history_source(&self, normal_source: HistorySource) -> HistorySource {
