@@ -438,7 +438,14 @@ impl StreamProtocol {
                 }
             }
             StreamPurpose::Join(id) => {
-                log::debug!(target: "memberlist", "Failed to join {peer}: {error}");
+                // The join succeeds if any address responds, even this agent's own. That must not hide a wrong key.
+                if error.is_rejection()
+                    && let Some(permit) = self.allow_warning(peer, "join", now)
+                {
+                    log::warn!(target: "memberlist", "Failed to join {peer}: {error}{permit}");
+                } else {
+                    log::debug!(target: "memberlist", "Failed to join {peer}: {error}");
+                }
                 self.handle_address_failed(id, format!("Failed to join {peer}: {error}"), ctx.effects);
             }
             StreamPurpose::PushPull(node) => self.handle_push_pull_failure(&node, peer, error, ctx),

@@ -70,6 +70,14 @@ fn retry_interval_below_the_minimum_is_raised() {
 /// Combines `-join` with `-retry-join`. The agent only starts if the first succeeds, and retries the second in the
 /// background.
 #[test]
+fn agent_that_is_its_own_seed_warns_if_another_seed_refuses_it() {
+    let net = Network::claim();
+    let seed = net.agent("seed", 1).flag("-label=blue").start();
+    let stranger = net.agent("stranger", 2).join(net.gossip(2)).join(seed.gossip()).start();
+    stranger.wait_logged(1, &format!("[WARN] memberlist: Failed to join {}: ", seed.gossip()));
+}
+
+#[test]
 fn join_and_retry_join_can_be_combined() {
     let net = Network::claim();
     let n1 = net.agent("n1", 1).start();
