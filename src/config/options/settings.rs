@@ -171,7 +171,7 @@ const FLAGS: &[OptionSpec] = &[
     option(
         Switch,
         "--wait-for-address",
-        "Wait until this host has the addresses and the network interface that the settings name, for \
+        "Wait until this host has the addresses and network interface at which the agent listens, for \
          example while the host boots. Without this flag, the agent exits with an error if one of them does \
          not exist.",
     )
@@ -222,7 +222,7 @@ const FLAGS: &[OptionSpec] = &[
     option(
         Switch,
         "--replay",
-        "Also process recent user events that were sent before this agent joined the cluster. Without this \
+        "Also process recent user events from before the join of -join, -retry-join or -discover. Without this \
          flag, the agent ignores them.",
     )
     .with_key("replay_on_join"),

@@ -90,7 +90,8 @@ fn the_program_writes_the_log_lines_of_the_manual() {
             rows.skip(2).filter_map(|row| row.split('`').nth(1)).collect::<Vec<_>>()
         });
     for line in tables.iter().flatten() {
-        let plain = line.replace("db-2", "\n").replace("'x'", "\n").replace("'agent.json', line 2", "\n");
+        let plain =
+            line.replace("db-2", "\n").replace("'x'", "\n").replace("'/etc/serf/agent.json', line 2", "\n");
         let missing = plain.split('\n').find(|piece| !code.contains(piece.trim()));
         assert_eq!(missing, None, "{line}");
     }

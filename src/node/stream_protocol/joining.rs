@@ -60,7 +60,8 @@ impl StreamProtocol {
     }
 
     /// Prevents past user events from being delivered by the first sync with a seed that is added after the start. Has
-    /// no effect if the agent already belongs to a cluster, because it then has to deliver the events that it has missed.
+    /// no effect if the agent already belongs to a cluster, because it then has to deliver the events that it has
+    /// missed.
     pub fn ignore_old_events_of_new_seeds(&mut self) {
         if !self.has_synced && !self.ignores_old_events {
             // These seeds are contacted without a join, so there is no join to wait for.
