@@ -1,6 +1,5 @@
 //! `help -man PAGE`: prints a man page. It is generated from the same text that `-h` and `help` print.
 
-use super::SERF_CTL;
 use super::console::{Console, Failure};
 use super::help::Program;
 use super::usage::{flag_with_placeholder, option_description};
@@ -63,9 +62,9 @@ pub(super) fn print_man_page(
 fn render_page(page: &Page, program: Program) -> String {
     let Page { name, section, about, topics } = page;
     // `serf` prints the page of `serf-ctl` too, which has fewer commands.
-    let commands = if *name == SERF_CTL.name { SERF_CTL } else { program }.command_specs();
+    let program = if *name == "serf-ctl" { Program { host_commands: &[], ..program } } else { program };
     let (agent, client_commands): (Vec<&CommandSpec>, Vec<&CommandSpec>) =
-        commands.partition(|command| command.name == "agent");
+        program.command_specs().partition(|command| command.name == "agent");
     let mut text = format!("# NAME\n\n{name} - {about}\n\n# SYNOPSIS\n\n");
     match *name {
         "serf.json" => text += "    /etc/serf/*.json\n\n",
@@ -122,7 +121,7 @@ fn format_option_table(options: &[OptionSpec]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::SERF;
+    use super::super::{SERF, SERF_CTL};
     use super::*;
 
     #[test]

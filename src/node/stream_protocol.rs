@@ -7,6 +7,7 @@ mod call_back;
 mod delta_dispatch;
 mod delta_session;
 mod effects;
+mod join_state;
 mod joining;
 mod large_responses;
 mod merge;
@@ -18,9 +19,10 @@ pub use call_back::CALL_BACK;
 #[cfg(feature = "internals")]
 pub use effects::MAX_SESSION_BYTES;
 pub use effects::{
-    DeltaSessionId, JoinError, JoinId, OutboundSessionId, PendingSync, StreamContext, StreamEffect,
-    StreamFailure, StreamId, StreamPurpose,
+    DeltaSessionId, OutboundSessionId, PendingSync, StreamContext, StreamEffect, StreamFailure, StreamId,
+    StreamPurpose,
 };
+pub use join_state::{JoinError, JoinId};
 #[cfg(test)]
 pub(crate) use large_responses::MAX_WAITING_BYTES;
 pub use large_responses::response_ack;
@@ -41,7 +43,7 @@ use crate::wire::seal::SharedKeyring;
 use crate::wire::stream::StreamMessage;
 use delta_session::DeltaSession;
 use fastrand::Rng;
-use joining::Join;
+use join_state::Join;
 use large_responses::LargeResponses;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};

@@ -1,5 +1,6 @@
 //! Input and output types of `StreamProtocol`.
 
+use super::join_state::{JoinError, JoinId};
 use crate::membership::Target;
 use crate::model::{Moment, NodeName};
 pub use crate::node::inputs::StreamId;
@@ -26,10 +27,6 @@ pub struct StreamContext<'a> {
     /// Actions on streams. Execute them in order, after the output has been delivered.
     pub effects: &'a mut Vec<StreamEffect>,
 }
-
-/// Id of a join. Ids are never reused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct JoinId(pub u64);
 
 /// Id of a delta sync that this agent has started. Ids are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -156,33 +153,6 @@ pub enum StreamEffect {
     /// Resolve the host name of a seed, and call
     /// [`StreamProtocol::handle_seed_lookup`](super::StreamProtocol::handle_seed_lookup) with its addresses.
     LookUp(String),
-}
-
-/// Reason for which a join has failed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum JoinError {
-    /// No address was given.
-    #[error("no address to join was given")]
-    NoAddress,
-    /// All addresses have failed, with one error message for each.
-    #[error("{}", .0.join("; "))]
-    All(Vec<String>),
-    /// The maximum number of parallel joins is reached.
-    #[error("too many joins at once; try again")]
-    TooMany,
-    /// The agent is leaving, or has stopped before the end of the join.
-    #[error("the join was cancelled because the agent is stopping")]
-    Cancelled,
-}
-
-impl JoinError {
-    /// Returns the errors as a list in HashiCorp's format, for RPC clients.
-    pub fn format_as_list(&self) -> String {
-        let JoinError::All(errors) = self else { return self.to_string() };
-        let noun = if errors.len() == 1 { "error" } else { "errors" };
-        let items: String = errors.iter().map(|error| format!("\n\t* {error}")).collect();
-        format!("{} {noun} occurred:{items}\n\n", errors.len())
-    }
 }
 
 /// Reason for which a stream has failed.

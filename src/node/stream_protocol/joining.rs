@@ -1,52 +1,11 @@
 //! Joins of this agent.
 
 use super::StreamProtocol;
-use super::effects::{JoinError, JoinId, PendingSync, StreamContext, StreamEffect, StreamPurpose};
+use super::effects::{PendingSync, StreamContext, StreamEffect, StreamPurpose};
+use super::join_state::{Join, JoinError, JoinId};
 use super::table_changes::change_table;
-use crate::membership::Members;
-use crate::model::Moment;
 use crate::node::inputs::HistorySource;
-use crate::wire::message::PushPull;
 use std::net::SocketAddr;
-
-/// State of a join: how many addresses are still pending, and the results so far.
-#[derive(Debug)]
-pub(super) struct Join {
-    pub began: Moment,
-    pending: usize,
-    joined: usize,
-    errors: Vec<String>,
-    /// Whether to deliver user events that were sent before the join.
-    replay: bool,
-    /// Whether this agent already belonged to a cluster when the join began.
-    was_member: bool,
-}
-
-impl Join {
-    /// Returns how the events in a response to this join are treated. A member that joins its own cluster again, for
-    /// example after a partition, delivers the events that it has missed.
-    pub(super) fn history_source(
-        &self,
-        peer: SocketAddr,
-        response: &PushPull,
-        members: &Members,
-    ) -> HistorySource {
-        match (self.was_member, self.replay) {
-            (false, true) => HistorySource::JoinWithReplay,
-            (false, false) => HistorySource::JoinWithoutReplay,
-            (true, false) if !members.is_own_cluster(peer, &response.rows) => HistorySource::OtherCluster,
-            (true, _) => HistorySource::Response,
-        }
-    }
-
-    fn into_result(self) -> Result<usize, JoinError> {
-        match self.joined {
-            0 if self.errors.is_empty() => Err(JoinError::NoAddress),
-            0 => Err(JoinError::All(self.errors)),
-            n => Ok(n),
-        }
-    }
-}
 
 impl StreamProtocol {
     /// Prevents past user events from being delivered. Call this function if the agent joins without replay at startup.
@@ -105,9 +64,7 @@ impl StreamProtocol {
         }
         let now = ctx.now;
         change_table(ctx, |members, _, effects| members.set_alive(now, effects));
-        let was_member = self.has_joined_cluster();
-        self.joins
-            .insert(id, Join { began: now, pending: addrs.len(), joined: 0, errors, replay, was_member });
+        self.joins.insert(id, Join::new(addrs.len(), errors, replay, self.has_joined_cluster(), now));
         for addr in addrs {
             // Do not use the dialect of an earlier member at this address, because a different kind of agent may be
             // running there now.
@@ -126,9 +83,7 @@ impl StreamProtocol {
         }
         self.has_tried_join = true;
         let Some(join) = self.joins.get_mut(&id) else { return };
-        join.pending -= 1;
-        join.joined += 1;
-        if join.joined == 1 && !ctx.table.members.is_leaving_for_good() {
+        if join.record_success() && !ctx.table.members.is_leaving_for_good() {
             change_table(ctx, |members, _, effects| members.announce_join(now, effects));
             self.push_pull_schedule.schedule_after_join(now, ctx.rng);
         }
@@ -143,15 +98,14 @@ impl StreamProtocol {
         effects: &mut Vec<StreamEffect>,
     ) {
         if let Some(join) = self.joins.get_mut(&id) {
-            join.pending -= 1;
-            join.errors.push(error);
+            join.record_failure(error);
             self.finish_join_if_complete(id, effects);
         }
     }
 
     /// Ends a join if there is a result for each address.
     fn finish_join_if_complete(&mut self, id: JoinId, effects: &mut Vec<StreamEffect>) {
-        if self.joins.get(&id).is_some_and(|join| join.pending == 0)
+        if self.joins.get(&id).is_some_and(Join::is_complete)
             && let Some(join) = self.joins.remove(&id)
         {
             self.has_tried_join = true;

@@ -1,0 +1,106 @@
+//! State and result of a join.
+
+use crate::membership::Members;
+use crate::model::Moment;
+use crate::node::inputs::HistorySource;
+use crate::wire::message::PushPull;
+use std::net::SocketAddr;
+
+/// Id of a join. Ids are never reused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct JoinId(pub u64);
+
+/// Reason for which a join has failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum JoinError {
+    /// No address was given.
+    #[error("no address to join was given")]
+    NoAddress,
+    /// All addresses have failed, with one error message for each.
+    #[error("{}", .0.join("; "))]
+    All(Vec<String>),
+    /// The maximum number of parallel joins is reached.
+    #[error("too many joins at once; try again")]
+    TooMany,
+    /// The agent is leaving, or has stopped before the end of the join.
+    #[error("the join was cancelled because the agent is stopping")]
+    Cancelled,
+}
+
+impl JoinError {
+    /// Returns the errors as a list in HashiCorp's format, for RPC clients.
+    pub fn format_as_list(&self) -> String {
+        let JoinError::All(errors) = self else { return self.to_string() };
+        let noun = if errors.len() == 1 { "error" } else { "errors" };
+        let items: String = errors.iter().map(|error| format!("\n\t* {error}")).collect();
+        format!("{} {noun} occurred:{items}\n\n", errors.len())
+    }
+}
+
+/// State of a join: how many addresses are still pending, and the results so far.
+#[derive(Debug)]
+pub(super) struct Join {
+    pub began: Moment,
+    pending: usize,
+    joined: usize,
+    errors: Vec<String>,
+    /// Whether to deliver user events that were sent before the join.
+    replay: bool,
+    /// Whether this agent already belonged to a cluster when the join began.
+    was_member: bool,
+}
+
+impl Join {
+    /// Creates the state of a join. `addrs` is the number of addresses to contact. `errors` contains one message for
+    /// each host name that could not be resolved.
+    pub(crate) fn new(
+        addrs: usize,
+        errors: Vec<String>,
+        replay: bool,
+        was_member: bool,
+        began: Moment,
+    ) -> Join {
+        Join { began, pending: addrs, joined: 0, errors, replay, was_member }
+    }
+
+    /// Returns how the events in a response to this join are treated. A member that joins its own cluster again, for
+    /// example after a partition, delivers the events that it has missed.
+    pub(super) fn history_source(
+        &self,
+        peer: SocketAddr,
+        response: &PushPull,
+        members: &Members,
+    ) -> HistorySource {
+        match (self.was_member, self.replay) {
+            (false, true) => HistorySource::JoinWithReplay,
+            (false, false) => HistorySource::JoinWithoutReplay,
+            (true, false) if !members.is_own_cluster(peer, &response.rows) => HistorySource::OtherCluster,
+            (true, _) => HistorySource::Response,
+        }
+    }
+
+    /// Records that an address was joined. Returns whether this is the first joined address.
+    pub(crate) fn record_success(&mut self) -> bool {
+        self.pending -= 1;
+        self.joined += 1;
+        self.joined == 1
+    }
+
+    pub(crate) fn record_failure(&mut self, error: String) {
+        self.pending -= 1;
+        self.errors.push(error);
+    }
+
+    /// Returns whether there is a result for each address.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.pending == 0
+    }
+
+    pub(crate) fn into_result(self) -> Result<usize, JoinError> {
+        match self.joined {
+            0 if self.errors.is_empty() => Err(JoinError::NoAddress),
+            0 => Err(JoinError::All(self.errors)),
+            n => Ok(n),
+        }
+    }
+}
