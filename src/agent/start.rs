@@ -144,8 +144,8 @@ impl<'a> PreparedMember<'a> {
         self.rejoin.is_some()
     }
 
-    /// Starts the threads, beginning with those that consume the output of others. If an error occurs, the threads that
-    /// are already running stop.
+    /// Starts the threads, each consumer before its producers. If an error occurs, the threads that are already running
+    /// stop.
     pub(crate) fn start(self, hooks: Hooks) -> io::Result<RunningMember> {
         let PreparedMember { config, handle: Handle(shared), sockets, ends, keys, rejoin, mut rng, .. } =
             self;

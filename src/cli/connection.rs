@@ -46,8 +46,8 @@ pub(super) fn connect(flags: &Flags) -> Result<Client, Failure> {
     connect_to(&client_config(flags))
 }
 
-/// Connects for a command that changes only the agent's own member. Such a command ignores its arguments, so one that
-/// names another member would hit the wrong host.
+/// Connects for a command that changes only the agent's own member. Such a command ignores its arguments, so a call
+/// that names another member would change the wrong host.
 pub(super) fn connect_to_own_member(flags: &Flags) -> Result<Client, Failure> {
     let mut client = connect(flags)?;
     if !flags.rest.is_empty() {

@@ -236,7 +236,7 @@ fn seed_that_a_reload_adds_delivers_past_events_only_with_replay() {
 
     fs::write(&file, format!(r#"{{"reconnect_interval": "1s", "retry_join": ["{}"]}}"#, seed.gossip()))
         .unwrap();
-    // One after the other, so that each agent's first sync is the one with the seed.
+    // The agents reload in turn, so that each agent first syncs with the seed.
     let all = [("seed", "alive"), ("aloof", "alive"), ("curious", "alive")];
     for (agent, known) in joined.iter_mut().zip([&all[..2], &all]) {
         agent.signal(Signal::Hangup);
