@@ -59,11 +59,17 @@ fn start(program: &Program, _: usize) -> Outcome<Vec<Figure>> {
     Ok(vec![("agent start: RPC replies after (ms)", median(times))])
 }
 
+/// A single time varies tenfold, depending on whether a member misses a broadcast and has to wait for gossip or a
+/// sync. The median lies in the gap between these cases, and a few slow starts dominate the arithmetic mean. The result
+/// is therefore the geometric mean of many starts.
 fn join(program: &Program, members: usize) -> Outcome<Vec<Figure>> {
-    Ok(vec![(
-        "all agents start together: every member lists all others after (ms)",
-        ms(Cluster::start(program, members)?.joined),
-    )])
+    const MEASURED: Duration = Duration::from_secs(30);
+    let (start, mut logarithms) = (Instant::now(), Vec::new());
+    while start.elapsed() < MEASURED {
+        logarithms.push(ms(Cluster::start(program, members)?.joined).ln());
+    }
+    let mean = (logarithms.iter().sum::<f64>() / logarithms.len() as f64).exp();
+    Ok(vec![("all agents start together: every member lists all others after (ms)", mean)])
 }
 
 fn idle(program: &Program, members: usize) -> Outcome<Vec<Figure>> {
