@@ -151,7 +151,7 @@ fn agents_with_another_key_or_label_are_rejected_with_a_reason() {
         (
             &[key(KEY), "-label=green".into()],
             &sealed,
-            "refused by the other side: its label 'green' is not the label of this cluster",
+            "the other side refused the request: its label 'green' is not the label of this cluster",
             "its label 'green' is not the label of this cluster",
             "refused_label",
         ),
@@ -172,7 +172,7 @@ fn agents_with_another_key_or_label_are_rejected_with_a_reason() {
         (
             &["-label=green".into()],
             &plain,
-            "refused by the other side: its label 'green' is not the label of this cluster",
+            "the other side refused the request: its label 'green' is not the label of this cluster",
             "its label 'green' is not the label of this cluster",
             "refused_label",
         ),

@@ -171,7 +171,7 @@ pub enum StreamFailure {
     #[error("{0}{hint}", hint = .0.operator_hint())]
     Unreadable(WireError),
     /// The other process has rejected the request, with this error message.
-    #[error("refused by the other side: {0}")]
+    #[error("the other side refused the request: {0}")]
     RejectedByPeer(String),
     /// This agent has rejected the response.
     #[error("{0}")]
