@@ -539,7 +539,7 @@ impl Prober {
             return;
         };
         if self.indirect_pings.len() >= MAX_INDIRECT_PINGS {
-            counters::REFUSED_UNKNOWN_SENDER.inc();
+            counters::MESSAGES_DROPPED.inc();
             return;
         }
         let seq_no = self.random_seq_no(rng);
