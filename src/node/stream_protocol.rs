@@ -44,6 +44,7 @@ use crate::wire::stream::StreamMessage;
 use delta_session::DeltaSession;
 use fastrand::Rng;
 use join_state::Join;
+use joining::OldEvents;
 use large_responses::LargeResponses;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -67,8 +68,7 @@ pub struct StreamProtocol {
     pub keyring: Option<SharedKeyring>,
     joins: BTreeMap<JoinId, Join>,
     next_join: u64,
-    /// Whether the agent joins its first cluster without replay, see [`StreamProtocol::ignore_old_events`].
-    ignores_old_events: bool,
+    old_events: OldEvents,
     /// Whether an address of a join has responded, or all addresses of a join have failed.
     has_tried_join: bool,
     /// Whether this process has received the state of another member.
@@ -88,7 +88,7 @@ impl StreamProtocol {
             keyring: None,
             joins: BTreeMap::new(),
             next_join: 0,
-            ignores_old_events: false,
+            old_events: OldEvents::Delivered,
             has_tried_join: false,
             has_synced: false,
             sessions: BTreeMap::new(),

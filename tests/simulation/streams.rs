@@ -54,7 +54,7 @@ impl World {
     /// join.
     pub(crate) fn join_at_start(&mut self, pid: Pid) {
         if !self.processes[pid].replay && !self.pick(|p| p.joined && p.is_active()).is_empty() {
-            self.with_node(pid, |node, _, _| node.stream_protocol.ignore_old_events());
+            self.with_node(pid, |node, _, _| node.stream_protocol.ignore_old_events(true));
         }
         self.join_somewhere(pid);
     }

@@ -70,8 +70,6 @@ impl StreamState {
 
 pub(crate) struct SyncActor {
     stream_protocol: StreamProtocol,
-    /// See [`SyncParts::ignores_old_events`].
-    ignores_old_events: bool,
     poll: Poll,
     listener: TcpListener,
     shared: Arc<SharedState>,
@@ -153,12 +151,11 @@ impl SyncActor {
         let now = parts.shared.now();
         let mut protocol = StreamProtocol::new(&parts.shared.table.read().members, now, &mut parts.rng);
         protocol.keyring = parts.options.envelope.keyring.clone();
-        if parts.ignores_old_events && parts.has_seeds {
-            protocol.ignore_old_events();
+        if parts.ignores_old_events {
+            protocol.ignore_old_events(parts.has_seeds);
         }
         SyncActor {
             stream_protocol: protocol,
-            ignores_old_events: parts.ignores_old_events,
             poll: parts.poll,
             listener: parts.listener,
             shared: parts.shared,
@@ -183,12 +180,7 @@ impl SyncActor {
         match message {
             ToSync::Join(request) => self.handle_join_request(request),
             ToSync::JoinAddressesResolved(request, addrs, errors) => self.start_join(request, addrs, errors),
-            ToSync::AddSeeds(seeds, origin) => {
-                if self.ignores_old_events && !seeds.is_empty() {
-                    self.stream_protocol.ignore_old_events_of_new_seeds();
-                }
-                self.stream_protocol.seeds.add(seeds, origin);
-            }
+            ToSync::AddSeeds(seeds, origin) => self.stream_protocol.add_seeds(seeds, origin),
             ToSync::SeedResolved(seed, addrs) => self.handle_seed_resolved(&seed, addrs),
             ToSync::OpenStream(request) => self
                 .run_protocol_read_only(|protocol, _, _, effects| protocol.start_request(request, effects)),

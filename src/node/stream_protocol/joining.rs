@@ -4,34 +4,44 @@ use super::StreamProtocol;
 use super::effects::{PendingSync, StreamContext, StreamEffect, StreamPurpose};
 use super::join_state::{Join, JoinError, JoinId};
 use super::table_changes::change_table;
+use crate::membership::SeedOrigin;
 use crate::node::inputs::HistorySource;
 use std::net::SocketAddr;
 
+/// Treatment of past user events in the syncs by which this agent finds its first cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum OldEvents {
+    Delivered,
+    /// The agent has no seeds yet. Past events are ignored as soon as it gets some, for example by a reload.
+    IgnoredWithSeeds,
+    Ignored,
+}
+
 impl StreamProtocol {
-    /// Prevents past user events from being delivered. Call this function if the agent joins without replay at startup.
-    /// It stays in effect until the join gets its first response or, if the join fails, until the first sync with any
-    /// member.
+    /// Prevents past user events from being delivered when the agent finds its first cluster through its seeds.
     ///
-    /// After a quick restart, other members still list this agent as alive, and may start a push/pull with it before
-    /// the join gets a response. Without this function, that push/pull would replay the old events.
-    pub fn ignore_old_events(&mut self) {
-        self.ignores_old_events = true;
+    /// If the agent joins at its start, this stays in effect until the join gets its first response or, if the join
+    /// fails, until the first sync with any member. After a quick restart, other members still list this agent as
+    /// alive, and may start a push/pull with it before the join gets a response. That push/pull would otherwise replay
+    /// the old events.
+    pub fn ignore_old_events(&mut self, joins_at_start: bool) {
+        self.old_events = if joins_at_start { OldEvents::Ignored } else { OldEvents::IgnoredWithSeeds };
     }
 
-    /// Prevents past user events from being delivered by the first sync with a seed that is added after the start. Has
-    /// no effect if the agent already belongs to a cluster, because it then has to deliver the events that it has
-    /// missed.
-    pub fn ignore_old_events_of_new_seeds(&mut self) {
-        if !self.has_synced && !self.ignores_old_events {
+    /// Adds seeds, given as host names or addresses.
+    pub fn add_seeds(&mut self, seeds: Vec<String>, origin: SeedOrigin) {
+        // An agent that already belongs to a cluster has to deliver the events that it has missed.
+        if self.old_events == OldEvents::IgnoredWithSeeds && !seeds.is_empty() && !self.has_synced {
             // These seeds are contacted without a join, so there is no join to wait for.
-            (self.ignores_old_events, self.has_tried_join) = (true, true);
+            (self.old_events, self.has_tried_join) = (OldEvents::Ignored, true);
         }
+        self.seeds.add(seeds, origin);
     }
 
     /// Returns [`HistorySource::JoinWithoutReplay`] while past user events are being ignored, and `normal_source`
     /// otherwise.
     pub(super) fn history_source(&self, normal_source: HistorySource) -> HistorySource {
-        if self.ignores_old_events && !self.has_joined_cluster() {
+        if self.old_events == OldEvents::Ignored && !self.has_joined_cluster() {
             HistorySource::JoinWithoutReplay
         } else {
             normal_source
@@ -40,7 +50,7 @@ impl StreamProtocol {
 
     /// Returns whether this agent has become part of a cluster. From then on, it has to deliver all events.
     fn has_joined_cluster(&self) -> bool {
-        self.has_synced && (self.has_tried_join || !self.ignores_old_events)
+        self.has_synced && (self.has_tried_join || self.old_events != OldEvents::Ignored)
     }
 
     pub fn next_join_id(&mut self) -> JoinId {

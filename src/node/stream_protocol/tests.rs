@@ -5,7 +5,7 @@ mod delta_sync;
 use super::table_changes::MERGE_CHUNK_ENTRIES;
 use super::*;
 use crate::membership::tests::{TestMember, addr, name, peer_row, push_pull};
-use crate::membership::{LocalStatus, Target};
+use crate::membership::{LocalStatus, SeedOrigin, Target};
 use crate::node::inputs::EventInput;
 use crate::node::output::StreamOutput;
 use crate::node::table::{Table, YieldingTable};
@@ -158,7 +158,7 @@ fn old_events_are_ignored_until_a_join_without_replay_gets_a_response() {
         peer.history_source()
     };
     assert_eq!(history_source(&mut peer), Some(HistorySource::Request), "no join has started");
-    peer.protocol.ignore_old_events();
+    peer.protocol.ignore_old_events(true);
     let id = peer.protocol.next_join_id();
     peer.run(|e, ctx| e.join(id, vec![a, b], Vec::new(), false, ctx));
     for _ in 0..2 {
@@ -175,7 +175,7 @@ fn old_events_are_ignored_until_a_join_without_replay_gets_a_response() {
         "though one address has not responded"
     );
 
-    peer.protocol.ignore_old_events();
+    peer.protocol.ignore_old_events(true);
     let error = StreamFailure::Broken("timed out".into());
     peer.run(|e, ctx| e.handle_stream_failure(StreamPurpose::Join(id), b, &error, ctx));
     assert_eq!(
@@ -183,6 +183,29 @@ fn old_events_are_ignored_until_a_join_without_replay_gets_a_response() {
         Some(HistorySource::Request),
         "all addresses of the join have failed"
     );
+}
+
+#[test]
+fn old_events_are_ignored_in_the_first_sync_after_seeds_were_added() {
+    let sync = |peer: &mut Peer| {
+        let state = StreamMessage::PushPull(push_pull(vec![peer_row("a", 1, PeerState::Alive)]));
+        peer.run(|e, ctx| e.handle_request(StreamId(1), addr("a"), state, ctx));
+        peer.history_source()
+    };
+    let (ignored, delivered) = (Some(HistorySource::JoinWithoutReplay), Some(HistorySource::Request));
+    let seed = vec![addr("a").to_string()];
+    for (replays, seeds, first) in
+        [(false, &seed[..], ignored), (false, &[], delivered), (true, &seed, delivered)]
+    {
+        let mut peer = Peer::with(&[]);
+        if !replays {
+            peer.protocol.ignore_old_events(false);
+        }
+        peer.protocol.add_seeds(seeds.to_vec(), SeedOrigin::Configured);
+        assert_eq!(sync(&mut peer), first, "replay: {replays}, seeds: {seeds:?}");
+        peer.protocol.add_seeds(seed.clone(), SeedOrigin::Configured);
+        assert_eq!(sync(&mut peer), delivered, "the agent belongs to a cluster");
+    }
 }
 
 #[test]
