@@ -89,6 +89,7 @@ impl LifecycleActor {
             ToLifecycle::StartRetryJoin => self.start_retry_join(),
             ToLifecycle::SetRetryJoin(addrs) => {
                 self.shared.channels.add_seeds(addrs.clone(), SeedOrigin::Configured);
+                self.retry_join.take_if(|_| addrs.is_empty());
                 self.config.retry_join = addrs;
             }
             ToLifecycle::RetryJoinFinished(result) => self.handle_retry_join_result(result),

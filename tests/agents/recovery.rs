@@ -61,6 +61,21 @@ fn agent_exits_after_the_maximum_number_of_retries() {
 }
 
 #[test]
+fn reload_without_retry_join_ends_the_retries() {
+    let (net, folder) = (Network::claim(), Scratch::new("retries"));
+    let file = folder.file("serf.json", &format!(r#"{{"retry_join": ["{}"]}}"#, net.gossip(9)));
+    let mut agent =
+        net.agent("n1", 1).flag(format!("-config-file={file}")).flag("-retry-interval=1s").start();
+    agent.wait_logged(1, ", retrying in 1s");
+    folder.file("serf.json", "{}");
+    agent.signal(Signal::Hangup);
+    agent.wait_logged(1, "Reloading configuration");
+    check_throughout(Duration::from_secs(3), "the agent makes no attempt without an address", || {
+        agent.logged("no address to join").map_or(Ok(()), |()| Err(agent.log()))
+    });
+}
+
+#[test]
 fn retry_interval_below_the_minimum_is_raised() {
     let net = Network::claim();
     let agent = net.agent("n1", 1).flag("-retry-interval=1ms").start();
