@@ -30,9 +30,16 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     if flags.rest.is_empty() {
         return Err(Failure::Misuse("At least one address to join must be specified.".into()));
     }
-    let contacted = connect(flags)?
+    let mut client = connect(flags)?;
+    let contacted = client
         .join(&flags.rest, flags.is_enabled(&REPLAY))
         .map_err(|e| Failure::with_context("Error joining the cluster", e))?;
+    // This is no error, because the same command has to work on the first host of a cluster.
+    if client.stats().is_ok_and(|stats| {
+        stats.get("serf").and_then(|it| it.get(&b"members"[..])).is_some_and(|it| *it == "1")
+    }) {
+        console.warn(b"the agent has reached only itself; if other addresses have failed, its log says why");
+    }
     console.print_json(&json!({ "contacted": contacted }))?;
     console.print_line(format!("Successfully joined cluster by contacting {contacted} nodes."))
 }

@@ -68,7 +68,7 @@ impl WireError {
     pub fn operator_hint(&self) -> &'static str {
         match self {
             WireError::Undecryptable => {
-                " (if a member sent it, the cluster's key was changed while this agent was away)"
+                " (one of the two agents has a wrong key, or has missed a change of keys)"
             }
             _ => "",
         }

@@ -299,7 +299,7 @@ fn no_event_is_lost_during_a_key_rotation() {
 
     // An agent with the old key cannot join any more, and its error message explains the reason.
     let reason = "no installed keys could decrypt the message \
-                  (if a member sent it, the cluster's key was changed while this agent was away)";
+                  (one of the two agents has a wrong key, or has missed a change of keys)";
     let rejected = spec.clone().join(net.gossip(1)).run();
     assert!(rejected.expect_failure().contains(reason), "{rejected}");
     wait_until(soon(), "the other members log the reason", || {

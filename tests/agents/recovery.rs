@@ -93,6 +93,22 @@ fn agent_that_is_its_own_seed_warns_if_another_seed_refuses_it() {
 }
 
 #[test]
+fn join_that_reaches_only_the_agent_itself_warns() {
+    let net = Network::claim();
+    let agent = net.agent("n1", 1).start();
+    let join = || agent.ctl(&["join".into(), net.gossip(1).to_string(), net.gossip(2).to_string()]);
+    let alone = join();
+    alone.expect_success();
+    assert!(alone.to_string().contains("the agent has reached only itself"), "{alone}");
+    agent.wait_logged(1, &format!("reached only this agent itself: Failed to join {}: ", net.gossip(2)));
+
+    let _other = net.agent("n2", 2).start();
+    let joined = join();
+    assert!(joined.expect_success().contains("contacting 2 nodes"), "{joined}");
+    assert!(!joined.to_string().contains("only itself"), "{joined}");
+}
+
+#[test]
 fn join_and_retry_join_can_be_combined() {
     let net = Network::claim();
     let n1 = net.agent("n1", 1).start();

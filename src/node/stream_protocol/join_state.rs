@@ -96,6 +96,11 @@ impl Join {
         self.pending == 0
     }
 
+    /// Returns the error messages if some addresses were joined and others have failed.
+    pub(super) fn errors_despite_success(&self) -> Option<String> {
+        (self.joined > 0 && !self.errors.is_empty()).then(|| self.errors.join("; "))
+    }
+
     pub(crate) fn into_result(self) -> Result<usize, JoinError> {
         match self.joined {
             0 if self.errors.is_empty() => Err(JoinError::NoAddress),

@@ -119,6 +119,10 @@ impl StreamProtocol {
             && let Some(join) = self.joins.remove(&id)
         {
             self.has_tried_join = true;
+            // The result counts this agent's own address as a success, and then contains no errors.
+            if let Some(errors) = join.errors_despite_success().filter(|_| !self.has_synced) {
+                log::warn!(target: "serf", "The join has reached only this agent itself: {errors}");
+            }
             effects.push(StreamEffect::Joined(id, join.into_result()));
         }
     }
