@@ -31,6 +31,7 @@ use crate::model::{Ceilings, Moment, Tags};
 use crate::node::datagram_protocol::DatagramProtocol;
 use crate::node::event_protocol::EventSettings;
 use crate::node::inputs::RequestId;
+use crate::node::stream_protocol::OldEvents;
 use crate::node::{EventProtocol, Rejoin};
 use crate::system::clock::Clock;
 use crate::system::thread::{Actor, StopFlag, Thread};
@@ -181,9 +182,7 @@ impl<'a> PreparedMember<'a> {
         };
         let gossip = spawn_actor(&channels.gossip, on_end, actor)?;
         let actor = SyncActor::new(SyncParts {
-            // A member that rejoins has missed events while it was not running, so it must not ignore old events.
-            ignores_old_events: !config.replay_on_join && rejoin.is_none(),
-            has_seeds: !(config.start_join.is_empty() && config.retry_join.is_empty()),
+            old_events: choose_old_events(config, rejoin.as_ref()),
             poll: sync_poll,
             listener: tcp,
             shared: Arc::clone(&shared),
@@ -227,6 +226,16 @@ impl<'a> PreparedMember<'a> {
         };
         let lifecycle = spawn_actor(&channels.lifecycle, on_end, actor)?;
         Ok(RunningMember { shared, rng, lifecycle, probe, sync, gossip, events, snapshot })
+    }
+}
+
+fn choose_old_events(config: &AgentConfig, rejoin: Option<&Rejoin>) -> OldEvents {
+    match rejoin {
+        Some(rejoin) => OldEvents::MissedFrom(rejoin.remaining_members().cloned().collect()),
+        None if config.replay_on_join => OldEvents::Delivered,
+        None if !config.start_join.is_empty() || !config.retry_join.is_empty() => OldEvents::IgnoredUntilJoin,
+        None if config.discover.is_some() => OldEvents::IgnoredInFirstSync,
+        None => OldEvents::IgnoredWithSeeds,
     }
 }
 

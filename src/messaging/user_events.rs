@@ -202,12 +202,15 @@ impl UserEvents {
     }
 
     /// Stops the delivery of events before `time`. Used when the agent joins a cluster without replaying past events.
-    pub fn set_min_time(&self, time: LamportTime, now: Moment) {
+    /// Returns whether this excludes more events than before.
+    pub fn raise_min_time(&self, time: LamportTime, now: Moment) -> bool {
         let mut state = self.lock();
         // The clock of a member is one ahead of its last event.
-        if state.clock.is_within_ceiling(time.previous(), now) {
-            state.min_time = state.min_time.max(time);
+        let is_higher = time > state.min_time && state.clock.is_within_ceiling(time.previous(), now);
+        if is_higher {
+            state.min_time = time;
         }
+        is_higher
     }
 
     /// Restores the Lamport clock after a restart. Events up to the time `last` are not delivered again.
@@ -408,13 +411,13 @@ mod tests {
     #[test]
     fn join_without_replay_delivers_only_new_events() {
         let e = UserEvents::new(512, Ceilings::default());
-        e.set_min_time(LamportTime(10), NOW);
+        e.raise_min_time(LamportTime(10), NOW);
         assert!(!is_delivered(&e, &event(9, "old", ""), NOW));
         assert!(is_delivered(&e, &event(10, "new", ""), NOW));
         assert_eq!(stored(&e), 2, "undelivered events must be stored for other members");
         // The highest clock that a member can have.
         let latest = Ceilings::default().max_lamport_time(NOW);
-        e.set_min_time(latest.next(), NOW);
+        e.raise_min_time(latest.next(), NOW);
         assert!(!is_delivered(&e, &event(11, "old", ""), NOW));
     }
 

@@ -335,8 +335,11 @@ impl EventProtocol {
         if source != HistorySource::Request {
             self.handle_clocks_received(ctx);
         }
-        if source == HistorySource::JoinWithoutReplay {
-            self.events.set_min_time(theirs.event_ltime, ctx.now);
+        if source == HistorySource::JoinWithoutReplay
+            && self.events.raise_min_time(theirs.event_ltime, ctx.now)
+        {
+            // Otherwise a rejoin from the snapshot would deliver these events.
+            ctx.output.snapshot_lines.push(Line::Clock(ClockKind::Event, theirs.event_ltime.previous()));
         }
         // Deliver the events in the order of their Lamport times, even if the other member has sent them in another
         // order.

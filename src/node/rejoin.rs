@@ -54,6 +54,11 @@ impl Rejoin {
         Some(Rejoin { untried: previous, trying, tried: Vec::new() })
     }
 
+    /// Returns the members that have not failed to respond yet.
+    pub fn remaining_members(&self) -> impl Iterator<Item = &(NodeName, SocketAddr)> {
+        self.untried.iter().chain(&self.trying)
+    }
+
     /// Returns the addresses to join now. Join them with replay, so that this agent delivers the user events that were
     /// sent while it was down. Older events are not delivered again, because the clocks in the snapshot exclude them.
     pub fn addresses_to_join(&self) -> Vec<SocketAddr> {

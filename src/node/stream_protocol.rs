@@ -23,6 +23,7 @@ pub use effects::{
     StreamPurpose,
 };
 pub use join_state::{JoinError, JoinId};
+pub use joining::OldEvents;
 #[cfg(test)]
 pub(crate) use large_responses::MAX_WAITING_BYTES;
 pub use large_responses::response_ack;
@@ -44,7 +45,6 @@ use crate::wire::stream::StreamMessage;
 use delta_session::DeltaSession;
 use fastrand::Rng;
 use join_state::Join;
-use joining::OldEvents;
 use large_responses::LargeResponses;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -68,7 +68,7 @@ pub struct StreamProtocol {
     pub keyring: Option<SharedKeyring>,
     joins: BTreeMap<JoinId, Join>,
     next_join: u64,
-    old_events: OldEvents,
+    pub old_events: OldEvents,
     /// Whether an address of a join has responded, or all addresses of a join have failed.
     has_tried_join: bool,
     /// Whether this process has received the state of another member.
@@ -357,9 +357,7 @@ impl StreamProtocol {
         match (purpose, message) {
             (StreamPurpose::Join(id), StreamMessage::PushPull(remote_state)) => {
                 let join = self.joins.get(&id);
-                let source = join.map_or(HistorySource::Response, |join| {
-                    join.history_source(peer, &remote_state, &ctx.table.members)
-                });
+                let source = self.join_history_source(id, peer, &remote_state, ctx);
                 let was_slow = join.is_some_and(|join| ctx.now.since(join.began) >= SLOW_JOIN_THRESHOLD);
                 let (was_alone, num_rows) = (ctx.table.members.num_active() <= 1, remote_state.rows.len());
                 self.merge_push_pull(remote_state, source, ctx);

@@ -1,5 +1,6 @@
 //! User events in clusters of agents: delivery to all members, duplicates and order.
 
+use crate::harness::netns::Hosts;
 use crate::harness::notes::note;
 use crate::harness::peers::hashicorp_serf;
 use crate::harness::rpc::{Listener, client, counter};
@@ -266,6 +267,50 @@ fn member_that_others_contact_before_its_join_gets_no_past_events() {
     wait_until(soon(), "the new member receives the new event", || {
         records.check_last_event(&newcomers, "now p")
     });
+    assert_eq!(records.events("newcomer"), ["now p"]);
+}
+
+/// The only member in the snapshot is gone, so the agent finds its cluster by the join without replay.
+#[test]
+fn restart_with_snapshot_and_seed_delivers_exactly_the_missed_events() {
+    let net = Network::claim();
+    let records = EventRecords::new();
+    let mut first = net.agent("first", 1).start();
+    client(&first).event("before", b"p", false).expect("the agent accepts the event");
+    wait_until_spread(&[&first]);
+    let snapshot = records.0.path().join("snapshot");
+    let spec = records.configure(net.agent("crashing", 2)).flag(format!("-snapshot={}", snapshot.display()));
+    let mut crashing = spec.clone().join(first.gossip()).start();
+    wait_until(soon(), "the snapshot is written", || {
+        match fs::read_to_string(&snapshot).unwrap_or_default() {
+            text if text.contains("alive: first") && text.contains("event-clock: 1") => Ok(()),
+            text => Err(text),
+        }
+    });
+    crashing.kill();
+
+    let successor = net.agent("successor", 3).join(first.gossip()).start();
+    let listener = Listener::new(&successor, "user");
+    client(&successor).event("missed", b"p", false).expect("the agent accepts the event");
+    listener.wait_for(1, soon());
+    first.kill();
+    let restarted = [spec.join(successor.gossip()).start()];
+    client(&successor).event("now", b"p", false).expect("the agent accepts the event");
+    wait_until(soon(), "the new event is delivered", || records.check_last_event(&restarted, "now p"));
+    assert_eq!(records.events("crashing"), ["missed p", "now p"]);
+}
+
+/// An agent and its cluster discover each other at the same time, so the cluster may be the first to join.
+#[test]
+fn discovering_agent_that_the_cluster_contacts_gets_no_past_events() {
+    let Some(lan) = Hosts::claim(2) else { return };
+    let records = EventRecords::new();
+    let first = lan.agent("first", 1).start();
+    first.ctl(&["event", "-coalesce=false", "old", "p"]).expect_success();
+    let newcomers = [records.configure(lan.agent("newcomer", 2)).flag("-discover=home").start()];
+    first.ctl(&["join", &newcomers[0].gossip().to_string()]).expect_success();
+    first.ctl(&["event", "-coalesce=false", "now", "p"]).expect_success();
+    wait_until(soon(), "the new event is delivered", || records.check_last_event(&newcomers, "now p"));
     assert_eq!(records.events("newcomer"), ["now p"]);
 }
 

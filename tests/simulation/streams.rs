@@ -4,7 +4,7 @@ use crate::insiders::InterceptedPacket;
 use crate::process::Pid;
 use crate::world::{Event, Via, World};
 use serf::model::Moment;
-use serf::node::stream_protocol::{DeltaSessionId, StreamFailure, StreamId, StreamPurpose};
+use serf::node::stream_protocol::{DeltaSessionId, OldEvents, StreamFailure, StreamId, StreamPurpose};
 use serf::wire::Dialect;
 use serf::wire::delta::DeltaMessage;
 use serf::wire::stream::{self, StreamMessage};
@@ -54,7 +54,9 @@ impl World {
     /// join.
     pub(crate) fn join_at_start(&mut self, pid: Pid) {
         if !self.processes[pid].replay && !self.pick(|p| p.joined && p.is_active()).is_empty() {
-            self.with_node(pid, |node, _, _| node.stream_protocol.ignore_old_events(true));
+            self.with_node(pid, |node, _, _| {
+                node.stream_protocol.old_events = OldEvents::IgnoredUntilJoin;
+            });
         }
         self.join_somewhere(pid);
     }

@@ -15,8 +15,8 @@ use crate::model::Moment;
 use crate::node::inputs::EventInput;
 use crate::node::output::StreamOutput;
 use crate::node::stream_protocol::{
-    DeltaSessionId, JoinId, OutboundSessionId, PendingSync, StreamContext, StreamEffect, StreamFailure,
-    StreamId, StreamProtocol, StreamPurpose, response_ack,
+    DeltaSessionId, JoinId, OldEvents, OutboundSessionId, PendingSync, StreamContext, StreamEffect,
+    StreamFailure, StreamId, StreamProtocol, StreamPurpose, response_ack,
 };
 use crate::system::acceptor::Acceptor;
 use crate::system::sockets::check_is_reachable_from;
@@ -96,11 +96,7 @@ pub(crate) struct SyncParts {
     pub shared: Arc<SharedState>,
     pub messages: Receiver<ToSync>,
     pub options: StreamOptions,
-    /// Whether the agent ignores events from before it finds the cluster through its seeds. See
-    /// [`StreamProtocol::ignore_old_events`].
-    pub ignores_old_events: bool,
-    /// Whether the agent has seeds at its start.
-    pub has_seeds: bool,
+    pub old_events: OldEvents,
     pub rng: Rng,
 }
 
@@ -151,9 +147,7 @@ impl SyncActor {
         let now = parts.shared.now();
         let mut protocol = StreamProtocol::new(&parts.shared.table.read().members, now, &mut parts.rng);
         protocol.keyring = parts.options.envelope.keyring.clone();
-        if parts.ignores_old_events {
-            protocol.ignore_old_events(parts.has_seeds);
-        }
+        protocol.old_events = parts.old_events;
         SyncActor {
             stream_protocol: protocol,
             poll: parts.poll,

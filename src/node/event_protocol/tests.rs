@@ -175,7 +175,7 @@ fn merged_events_are_delivered_in_order_and_not_broadcast() {
     let mut agent = TestEventProtocol::with(&["a"], None);
     let theirs = state(vec![event(4, "early")]);
     let merged = agent.run(|c, ctx| c.merge_event_history(theirs, HistorySource::JoinWithoutReplay, ctx));
-    assert!(describe(&merged).is_empty());
+    assert_eq!(describe(&merged), ["keep event-clock: 9"], "the snapshot excludes them from a rejoin");
     assert!(agent.protocol.lamport_times().0 >= LamportTime(10));
 }
 

@@ -5,6 +5,11 @@ use crate::model::Moment;
 use crate::node::inputs::HistorySource;
 use crate::wire::message::PushPull;
 use std::net::SocketAddr;
+use std::time::Duration;
+
+/// Time after the first response to a join from which a further response can contain new events. Earlier responses may
+/// correct the first one, whose sender may have been joining itself.
+const LATE_RESPONSE: Duration = Duration::from_millis(100);
 
 /// Id of a join. Ids are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,6 +48,8 @@ pub(super) struct Join {
     pub began: Moment,
     pending: usize,
     joined: usize,
+    /// Time of the first response.
+    joined_at: Option<Moment>,
     errors: Vec<String>,
     /// Whether to deliver user events that were sent before the join.
     replay: bool,
@@ -60,7 +67,7 @@ impl Join {
         was_member: bool,
         began: Moment,
     ) -> Join {
-        Join { began, pending: addrs, joined: 0, errors, replay, was_member }
+        Join { began, pending: addrs, joined: 0, joined_at: None, errors, replay, was_member }
     }
 
     /// Returns how the events in a response to this join are treated. A member that joins its own cluster again, for
@@ -70,8 +77,15 @@ impl Join {
         peer: SocketAddr,
         response: &PushPull,
         members: &Members,
+        now: Moment,
     ) -> HistorySource {
-        match (self.was_member, self.replay) {
+        // If the first response has listed the peer, it has also contained the clock of the peer's cluster. Later events
+        // are therefore new.
+        let is_late = self.joined_at.is_some_and(|at| {
+            now.since(at) >= LATE_RESPONSE
+                && members.active_row_at(peer).is_some_and(|row| row.state_since <= at)
+        });
+        match (self.was_member || is_late, self.replay) {
             (false, true) => HistorySource::JoinWithReplay,
             (false, false) => HistorySource::JoinWithoutReplay,
             (true, false) if !members.is_own_cluster(peer, &response.rows) => HistorySource::OtherCluster,
@@ -80,7 +94,8 @@ impl Join {
     }
 
     /// Records that an address was joined. Returns whether this is the first joined address.
-    pub(crate) fn record_success(&mut self) -> bool {
+    pub(crate) fn record_success(&mut self, now: Moment) -> bool {
+        self.joined_at.get_or_insert(now);
         self.pending -= 1;
         self.joined += 1;
         self.joined == 1

@@ -5,43 +5,74 @@ use super::effects::{PendingSync, StreamContext, StreamEffect, StreamPurpose};
 use super::join_state::{Join, JoinError, JoinId};
 use super::table_changes::change_table;
 use crate::membership::SeedOrigin;
+use crate::model::NodeName;
 use crate::node::inputs::HistorySource;
+use crate::wire::message::{PeerRow, PushPull};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 /// Treatment of past user events in the syncs by which this agent finds its first cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum OldEvents {
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum OldEvents {
+    /// Only a join without replay ignores them.
     Delivered,
+    /// The agent rejoins these members from its snapshot. It has missed their events while it was not running, so even
+    /// a join without replay delivers them. That join may get its response before the rejoin.
+    MissedFrom(BTreeSet<(NodeName, SocketAddr)>),
     /// The agent has no seeds yet. Past events are ignored as soon as it gets some, for example by a reload.
     IgnoredWithSeeds,
-    Ignored,
+    /// The agent looks for its cluster, but may find it without a join.
+    IgnoredInFirstSync,
+    /// The agent joins at its start. Past events are ignored until that join gets its first response or, if the join
+    /// fails, until the first sync. One sync is not enough, because it may be with another new agent, whose clock
+    /// excludes nothing. An event that arrives only by a sync in the meantime counts as past. That is the smaller harm,
+    /// compared with running an old one.
+    IgnoredUntilJoin,
+}
+
+impl OldEvents {
+    /// Returns whether the first sync with any member ignores past events.
+    fn are_ignored(&self) -> bool {
+        matches!(self, OldEvents::IgnoredInFirstSync | OldEvents::IgnoredUntilJoin)
+    }
+
+    /// Returns whether the rows contain a member whose events this agent has missed.
+    fn are_missed_from(&self, rows: &[PeerRow]) -> bool {
+        let OldEvents::MissedFrom(former) = self else { return false };
+        rows.iter().any(|row| former.contains(&(row.node.clone(), row.addr)))
+    }
 }
 
 impl StreamProtocol {
-    /// Prevents past user events from being delivered when the agent finds its first cluster through its seeds.
-    ///
-    /// If the agent joins at its start, this stays in effect until the join gets its first response or, if the join
-    /// fails, until the first sync with any member. After a quick restart, other members still list this agent as
-    /// alive, and may start a push/pull with it before the join gets a response. That push/pull would otherwise replay
-    /// the old events.
-    pub fn ignore_old_events(&mut self, joins_at_start: bool) {
-        self.old_events = if joins_at_start { OldEvents::Ignored } else { OldEvents::IgnoredWithSeeds };
-    }
-
     /// Adds seeds, given as host names or addresses.
     pub fn add_seeds(&mut self, seeds: Vec<String>, origin: SeedOrigin) {
-        // An agent that already belongs to a cluster has to deliver the events that it has missed.
-        if self.old_events == OldEvents::IgnoredWithSeeds && !seeds.is_empty() && !self.has_synced {
-            // These seeds are contacted without a join, so there is no join to wait for.
-            (self.old_events, self.has_tried_join) = (OldEvents::Ignored, true);
+        if self.old_events == OldEvents::IgnoredWithSeeds && !seeds.is_empty() {
+            self.old_events = OldEvents::IgnoredInFirstSync;
         }
         self.seeds.add(seeds, origin);
+    }
+
+    /// Returns how the events in a response to a join are treated.
+    pub(super) fn join_history_source(
+        &self,
+        id: JoinId,
+        peer: SocketAddr,
+        response: &PushPull,
+        ctx: &StreamContext,
+    ) -> HistorySource {
+        match self.joins.get(&id).map(|join| join.history_source(peer, response, &ctx.table.members, ctx.now))
+        {
+            Some(HistorySource::JoinWithoutReplay) if self.old_events.are_missed_from(&response.rows) => {
+                HistorySource::JoinWithReplay
+            }
+            source => source.unwrap_or(HistorySource::Response),
+        }
     }
 
     /// Returns [`HistorySource::JoinWithoutReplay`] while past user events are being ignored, and `normal_source`
     /// otherwise.
     pub(super) fn history_source(&self, normal_source: HistorySource) -> HistorySource {
-        if self.old_events == OldEvents::Ignored && !self.has_joined_cluster() {
+        if self.old_events.are_ignored() && !self.has_joined_cluster() {
             HistorySource::JoinWithoutReplay
         } else {
             normal_source
@@ -50,7 +81,7 @@ impl StreamProtocol {
 
     /// Returns whether this agent has become part of a cluster. From then on, it has to deliver all events.
     fn has_joined_cluster(&self) -> bool {
-        self.has_synced && (self.has_tried_join || self.old_events != OldEvents::Ignored)
+        self.has_synced && (self.has_tried_join || self.old_events != OldEvents::IgnoredUntilJoin)
     }
 
     pub fn next_join_id(&mut self) -> JoinId {
@@ -93,7 +124,7 @@ impl StreamProtocol {
         }
         self.has_tried_join = true;
         let Some(join) = self.joins.get_mut(&id) else { return };
-        if join.record_success() && !ctx.table.members.is_leaving_for_good() {
+        if join.record_success(now) && !ctx.table.members.is_leaving_for_good() {
             change_table(ctx, |members, _, effects| members.announce_join(now, effects));
             self.push_pull_schedule.schedule_after_join(now, ctx.rng);
         }
@@ -119,6 +150,10 @@ impl StreamProtocol {
             && let Some(join) = self.joins.remove(&id)
         {
             self.has_tried_join = true;
+            if self.has_synced && self.joins.is_empty() {
+                // Frees the list of former members.
+                self.old_events = OldEvents::Delivered;
+            }
             // The result counts this agent's own address as a success, and then contains no errors.
             if let Some(errors) = join.errors_despite_success().filter(|_| !self.has_synced) {
                 log::warn!(target: "serf", "The join has reached only this agent itself: {errors}");

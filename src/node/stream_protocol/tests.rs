@@ -158,7 +158,7 @@ fn old_events_are_ignored_until_a_join_without_replay_gets_a_response() {
         peer.history_source()
     };
     assert_eq!(history_source(&mut peer), Some(HistorySource::Request), "no join has started");
-    peer.protocol.ignore_old_events(true);
+    peer.protocol.old_events = OldEvents::IgnoredUntilJoin;
     let id = peer.protocol.next_join_id();
     peer.run(|e, ctx| e.join(id, vec![a, b], Vec::new(), false, ctx));
     for _ in 0..2 {
@@ -175,7 +175,7 @@ fn old_events_are_ignored_until_a_join_without_replay_gets_a_response() {
         "though one address has not responded"
     );
 
-    peer.protocol.ignore_old_events(true);
+    peer.protocol.old_events = OldEvents::IgnoredUntilJoin;
     let error = StreamFailure::Broken("timed out".into());
     peer.run(|e, ctx| e.handle_stream_failure(StreamPurpose::Join(id), b, &error, ctx));
     assert_eq!(
@@ -199,12 +199,54 @@ fn old_events_are_ignored_in_the_first_sync_after_seeds_were_added() {
     {
         let mut peer = Peer::with(&[]);
         if !replays {
-            peer.protocol.ignore_old_events(false);
+            peer.protocol.old_events = OldEvents::IgnoredWithSeeds;
         }
         peer.protocol.add_seeds(seeds.to_vec(), SeedOrigin::Configured);
         assert_eq!(sync(&mut peer), first, "replay: {replays}, seeds: {seeds:?}");
         peer.protocol.add_seeds(seed.clone(), SeedOrigin::Configured);
         assert_eq!(sync(&mut peer), delivered, "the agent belongs to a cluster");
+    }
+}
+
+/// Passes a member's response to a join, and returns how its events are treated.
+fn respond_to_join(peer: &mut Peer, id: JoinId, from: &str, rows: &[&str]) -> Option<HistorySource> {
+    let state = push_pull(rows.iter().map(|name| peer_row(name, 1, PeerState::Alive)).collect());
+    peer.run(|e, ctx| {
+        e.handle_response(StreamPurpose::Join(id), addr(from), StreamMessage::PushPull(state), ctx)
+    });
+    peer.history_source()
+}
+
+#[test]
+fn join_without_replay_delivers_missed_events_only_from_the_cluster_of_the_snapshot() {
+    for (rows, expected) in
+        [(["a", "former"], HistorySource::JoinWithReplay), (["a", "b"], HistorySource::JoinWithoutReplay)]
+    {
+        let mut peer = Peer::with(&[]);
+        peer.protocol.old_events = OldEvents::MissedFrom([(name("former"), addr("former"))].into());
+        let id = peer.protocol.next_join_id();
+        peer.run(|e, ctx| e.join(id, vec![addr("a")], Vec::new(), false, ctx));
+        assert_eq!(respond_to_join(&mut peer, id, "a", &rows), Some(expected), "{rows:?}");
+    }
+}
+
+#[test]
+fn late_response_to_a_join_delivers_new_events_only_from_the_joined_cluster() {
+    for (first_rows, delay_ms, expected) in [
+        (&["a", "b"][..], 1000, HistorySource::Response),
+        (&["a", "b"], 1, HistorySource::JoinWithoutReplay),
+        (&["a"], 1000, HistorySource::JoinWithoutReplay),
+    ] {
+        let mut peer = Peer::with(&[]);
+        let id = peer.protocol.next_join_id();
+        peer.run(|e, ctx| e.join(id, vec![addr("a"), addr("b")], Vec::new(), false, ctx));
+        assert_eq!(respond_to_join(&mut peer, id, "a", first_rows), Some(HistorySource::JoinWithoutReplay));
+        peer.now += Duration::from_millis(delay_ms);
+        assert_eq!(
+            respond_to_join(&mut peer, id, "b", &["b"]),
+            Some(expected),
+            "{first_rows:?}, {delay_ms} ms"
+        );
     }
 }
 
