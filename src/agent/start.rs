@@ -231,8 +231,8 @@ impl<'a> PreparedMember<'a> {
 
 fn choose_old_events(config: &AgentConfig, rejoin: Option<&Rejoin>) -> OldEvents {
     match rejoin {
-        Some(rejoin) => OldEvents::MissedFrom(rejoin.remaining_members().cloned().collect()),
-        None if config.replay_on_join => OldEvents::Delivered,
+        _ if config.replay_on_join => OldEvents::Delivered,
+        Some(rejoin) => rejoin.old_events(),
         None if !config.start_join.is_empty() || !config.retry_join.is_empty() => OldEvents::IgnoredUntilJoin,
         None if config.discover.is_some() => OldEvents::IgnoredInFirstSync,
         None => OldEvents::IgnoredWithSeeds,

@@ -4,6 +4,7 @@
 //! most of the stored members no longer exist. If no member responds, some addresses are kept as seeds, to which the
 //! agent reconnects periodically while it is alone.
 
+use super::stream_protocol::OldEvents;
 use crate::model::NodeName;
 use fastrand::Rng;
 use std::collections::BTreeSet;
@@ -54,13 +55,13 @@ impl Rejoin {
         Some(Rejoin { untried: previous, trying, tried: Vec::new() })
     }
 
-    /// Returns the members that have not failed to respond yet.
-    pub fn remaining_members(&self) -> impl Iterator<Item = &(NodeName, SocketAddr)> {
-        self.untried.iter().chain(&self.trying)
+    /// Returns the rule by which the agent delivers the user events that were sent while it was down. Older events are
+    /// not delivered again, because the clocks in the snapshot exclude them. Call this before the first attempt ends.
+    pub fn old_events(&self) -> OldEvents {
+        OldEvents::MissedFrom(self.untried.iter().chain(&self.trying).cloned().collect())
     }
 
-    /// Returns the addresses to join now. Join them with replay, so that this agent delivers the user events that were
-    /// sent while it was down. Older events are not delivered again, because the clocks in the snapshot exclude them.
+    /// Returns the addresses to join now.
     pub fn addresses_to_join(&self) -> Vec<SocketAddr> {
         for (name, addr) in &self.trying {
             log::info!(target: "serf", "Attempting re-join to previously known node: {name}: {addr}");

@@ -357,7 +357,9 @@ impl StreamProtocol {
         match (purpose, message) {
             (StreamPurpose::Join(id), StreamMessage::PushPull(remote_state)) => {
                 let join = self.joins.get(&id);
-                let source = self.join_history_source(id, peer, &remote_state, ctx);
+                let source = join.map_or(HistorySource::Response, |join| {
+                    join.history_source(peer, &remote_state, &ctx.table.members, ctx.now)
+                });
                 let was_slow = join.is_some_and(|join| ctx.now.since(join.began) >= SLOW_JOIN_THRESHOLD);
                 let (was_alone, num_rows) = (ctx.table.members.num_active() <= 1, remote_state.rows.len());
                 self.merge_push_pull(remote_state, source, ctx);

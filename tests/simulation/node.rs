@@ -159,6 +159,7 @@ impl Node {
         let outgoing = node.table.queue_effects(effects, None);
         node.execute_outgoing(outgoing, now, out);
         if let Some(rejoin) = rejoin {
+            node.stream_protocol.old_events = rejoin.old_events();
             node.start_rejoin(rejoin, now, out);
         }
         Ok(node)

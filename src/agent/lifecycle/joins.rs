@@ -19,9 +19,8 @@ impl LifecycleActor {
     /// Starts the next attempt of `retry_join` if it is due.
     pub(super) fn advance_retry_join(&mut self) {
         if self.retry_join.as_mut().is_some_and(|join| join.tick(self.shared.now())) {
-            let replay = self.config.replay_on_join;
-            log::info!(target: "agent", "Joining cluster...(replay: {replay})");
-            self.start_join(self.config.retry_join.clone(), replay, ToLifecycle::RetryJoinFinished);
+            log::info!(target: "agent", "Joining cluster...(replay: {})", self.config.replay_on_join);
+            self.start_join(self.config.retry_join.clone(), ToLifecycle::RetryJoinFinished);
         }
     }
 
@@ -45,7 +44,7 @@ impl LifecycleActor {
     pub(super) fn continue_rejoin(&self) {
         if let Some(rejoin) = &self.rejoin {
             let addrs = rejoin.addresses_to_join().iter().map(SocketAddr::to_string).collect();
-            self.start_join(addrs, true, ToLifecycle::RejoinFinished);
+            self.start_join(addrs, ToLifecycle::RejoinFinished);
         }
     }
 
@@ -63,9 +62,9 @@ impl LifecycleActor {
     }
 
     /// Starts a join. The `report` function converts the result into the message that is sent back to this thread.
-    fn start_join(&self, addrs: Vec<String>, replay: bool, report: fn(JoinResult) -> ToLifecycle) {
+    fn start_join(&self, addrs: Vec<String>, report: fn(JoinResult) -> ToLifecycle) {
         let mailbox = self.shared.channels.lifecycle.clone();
         let reply = Box::new(move |result| mailbox.force_send(report(result)));
-        self.shared.channels.send_join(addrs, replay, reply);
+        self.shared.channels.send_join(addrs, self.config.replay_on_join, reply);
     }
 }

@@ -7,7 +7,7 @@ use super::table_changes::change_table;
 use crate::membership::SeedOrigin;
 use crate::model::NodeName;
 use crate::node::inputs::HistorySource;
-use crate::wire::message::{PeerRow, PushPull};
+use crate::wire::message::PushPull;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
@@ -16,8 +16,8 @@ use std::net::SocketAddr;
 pub enum OldEvents {
     /// Only a join without replay ignores them.
     Delivered,
-    /// The agent rejoins these members from its snapshot. It has missed their events while it was not running, so even
-    /// a join without replay delivers them. That join may get its response before the rejoin.
+    /// The agent rejoins these members from its snapshot. It has missed their events while it was not running, so any
+    /// sync with their cluster delivers them.
     MissedFrom(BTreeSet<(NodeName, SocketAddr)>),
     /// The agent has no seeds yet. Past events are ignored as soon as it gets some, for example by a reload.
     IgnoredWithSeeds,
@@ -36,10 +36,25 @@ impl OldEvents {
         matches!(self, OldEvents::IgnoredInFirstSync | OldEvents::IgnoredUntilJoin)
     }
 
-    /// Returns whether the rows contain a member whose events this agent has missed.
-    fn are_missed_from(&self, rows: &[PeerRow]) -> bool {
-        let OldEvents::MissedFrom(former) = self else { return false };
-        rows.iter().any(|row| former.contains(&(row.node.clone(), row.addr)))
+    /// Corrects the source of a push/pull while the agent rejoins. Only the events of its former cluster were missed.
+    /// Those of another cluster are past events, if this is the first sync (`is_first`) or a join without replay.
+    pub(super) fn correct_source(
+        &self,
+        source: HistorySource,
+        theirs: &PushPull,
+        is_first: bool,
+    ) -> HistorySource {
+        let OldEvents::MissedFrom(former) = self else { return source };
+        // A sender without events has just started. Its clock may be ahead, and must not exclude the missed events.
+        let is_harmless = theirs.event_history.events.is_empty()
+            || theirs.rows.iter().any(|row| former.contains(&(row.node.clone(), row.addr)));
+        match source {
+            HistorySource::JoinWithoutReplay if is_harmless => HistorySource::JoinWithReplay,
+            HistorySource::Request | HistorySource::Response if is_first && !is_harmless => {
+                HistorySource::JoinWithoutReplay
+            }
+            _ => source,
+        }
     }
 }
 
@@ -50,23 +65,6 @@ impl StreamProtocol {
             self.old_events = OldEvents::IgnoredInFirstSync;
         }
         self.seeds.add(seeds, origin);
-    }
-
-    /// Returns how the events in a response to a join are treated.
-    pub(super) fn join_history_source(
-        &self,
-        id: JoinId,
-        peer: SocketAddr,
-        response: &PushPull,
-        ctx: &StreamContext,
-    ) -> HistorySource {
-        match self.joins.get(&id).map(|join| join.history_source(peer, response, &ctx.table.members, ctx.now))
-        {
-            Some(HistorySource::JoinWithoutReplay) if self.old_events.are_missed_from(&response.rows) => {
-                HistorySource::JoinWithReplay
-            }
-            source => source.unwrap_or(HistorySource::Response),
-        }
     }
 
     /// Returns [`HistorySource::JoinWithoutReplay`] while past user events are being ignored, and `normal_source`

@@ -14,6 +14,7 @@ impl StreamProtocol {
         ctx: &mut StreamContext,
     ) {
         let now = ctx.now;
+        let source = self.old_events.correct_source(source, &remote_state, !self.has_synced);
         let PushPull { ltime, rows, intents, event_history, .. } = remote_state;
         ctx.table.members.witness_time(ltime, now);
         let mut budget = ctx.table.members.rebroadcast_budget(false);

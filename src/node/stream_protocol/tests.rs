@@ -6,6 +6,7 @@ use super::table_changes::MERGE_CHUNK_ENTRIES;
 use super::*;
 use crate::membership::tests::{TestMember, addr, name, peer_row, push_pull};
 use crate::membership::{LocalStatus, SeedOrigin, Target};
+use crate::model::{LamportTime, UserEvent};
 use crate::node::inputs::EventInput;
 use crate::node::output::StreamOutput;
 use crate::node::table::{Table, YieldingTable};
@@ -218,15 +219,28 @@ fn respond_to_join(peer: &mut Peer, id: JoinId, from: &str, rows: &[&str]) -> Op
 }
 
 #[test]
-fn join_without_replay_delivers_missed_events_only_from_the_cluster_of_the_snapshot() {
-    for (rows, expected) in
-        [(["a", "former"], HistorySource::JoinWithReplay), (["a", "b"], HistorySource::JoinWithoutReplay)]
-    {
-        let mut peer = Peer::with(&[]);
-        peer.protocol.old_events = OldEvents::MissedFrom([(name("former"), addr("former"))].into());
-        let id = peer.protocol.next_join_id();
-        peer.run(|e, ctx| e.join(id, vec![addr("a")], Vec::new(), false, ctx));
-        assert_eq!(respond_to_join(&mut peer, id, "a", &rows), Some(expected), "{rows:?}");
+fn rejoining_agent_delivers_only_the_events_of_its_former_cluster() {
+    use HistorySource::{JoinWithReplay, JoinWithoutReplay, Request};
+    let event = UserEvent { ltime: LamportTime(1), name: "e".into(), payload: Vec::new(), coalesce: false };
+    for (member, has_events, expected) in [
+        ("former", true, [JoinWithReplay, Request]),
+        ("stranger", true, [JoinWithoutReplay, JoinWithoutReplay]),
+        ("stranger", false, [JoinWithReplay, Request]),
+    ] {
+        let mut state = push_pull(["a", member].map(|name| peer_row(name, 1, PeerState::Alive)).into());
+        state.event_history.events.extend(has_events.then(|| event.clone().into()));
+        let sources = [true, false].map(|is_join| {
+            let (mut peer, message) = (Peer::with(&[]), StreamMessage::PushPull(state.clone()));
+            peer.protocol.old_events = OldEvents::MissedFrom([(name("former"), addr("former"))].into());
+            let id = peer.protocol.next_join_id();
+            peer.run(|e, ctx| e.join(id, vec![addr("a")], Vec::new(), false, ctx));
+            peer.run(|e, ctx| match is_join {
+                true => e.handle_response(StreamPurpose::Join(id), addr("a"), message, ctx),
+                false => e.handle_request(StreamId(1), addr("a"), message, ctx),
+            });
+            peer.history_source()
+        });
+        assert_eq!(sources, expected.map(Some), "{member}, events: {has_events}");
     }
 }
 
