@@ -5,6 +5,7 @@ use super::console::{Console, Failure};
 use super::format::FORMAT;
 use crate::config::Flags;
 use crate::config::options::{CommandSpec, Flag, Operands, SettingKind, option};
+use crate::rpc::record::Stats;
 use serde_json::json;
 
 pub(super) const COMMAND: CommandSpec = CommandSpec {
@@ -22,7 +23,7 @@ const REPLAY: Flag<bool> = option(
     SettingKind::Switch,
     "--replay",
     "Also process user events that were sent before the agent joined the cluster. Without this flag, \
-     the agent ignores them.",
+     the agent ignores them, and a later join cannot bring them back.",
 )
 .into_flag();
 
@@ -35,11 +36,15 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
         .join(&flags.rest, flags.is_enabled(&REPLAY))
         .map_err(|e| Failure::with_context("Error joining the cluster", e))?;
     // This is no error, because the same command has to work on the first host of a cluster.
-    if client.stats().is_ok_and(|stats| {
-        stats.get("serf").and_then(|it| it.get(&b"members"[..])).is_some_and(|it| *it == "1")
-    }) {
+    if client.stats().ok().and_then(|stats| num_running(&stats)) == Some(1) {
         console.warn(b"the agent has reached only itself; if other addresses have failed, its log says why");
     }
     console.print_json(&json!({ "contacted": contacted }))?;
     console.print_line(format!("Successfully joined cluster by contacting {contacted} nodes."))
+}
+
+/// Returns the number of members that have neither failed nor left, including the agent.
+fn num_running(stats: &Stats) -> Option<u64> {
+    let count = |key: &str| stats.get("serf")?.get(key.as_bytes())?.to_lossy().parse::<u64>().ok();
+    count("members")?.checked_sub(count("failed")?)?.checked_sub(count("left")?)
 }

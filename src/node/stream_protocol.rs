@@ -448,7 +448,7 @@ impl StreamProtocol {
                 } else {
                     log::debug!(target: "memberlist", "Failed to join {peer}: {error}");
                 }
-                self.handle_address_failed(id, format!("Failed to join {peer}: {error}"), ctx.effects);
+                self.handle_address_failed(id, format!("Failed to join {peer}: {error}"), ctx);
             }
             StreamPurpose::PushPull(node) => self.handle_push_pull_failure(&node, peer, error, ctx),
             StreamPurpose::JoinAddress(display_name) if error.is_rejection() => {

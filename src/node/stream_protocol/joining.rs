@@ -110,7 +110,7 @@ impl StreamProtocol {
             let (to, purpose) = (ctx.table.members.target_for_unknown_peer(addr), StreamPurpose::Join(id));
             ctx.effects.push(StreamEffect::StartSync(PendingSync::OpenPushPull { to, purpose }));
         }
-        self.finish_join_if_complete(id, ctx.effects);
+        self.finish_join_if_complete(id, ctx);
     }
 
     /// Records that one address of a join has responded. The first such response makes this agent announce its join.
@@ -126,24 +126,19 @@ impl StreamProtocol {
             change_table(ctx, |members, _, effects| members.announce_join(now, effects));
             self.push_pull_schedule.schedule_after_join(now, ctx.rng);
         }
-        self.finish_join_if_complete(id, ctx.effects);
+        self.finish_join_if_complete(id, ctx);
     }
 
     /// Records that one address of a join has failed, and ends the join if no other address is pending.
-    pub(super) fn handle_address_failed(
-        &mut self,
-        id: JoinId,
-        error: String,
-        effects: &mut Vec<StreamEffect>,
-    ) {
+    pub(super) fn handle_address_failed(&mut self, id: JoinId, error: String, ctx: &mut StreamContext) {
         if let Some(join) = self.joins.get_mut(&id) {
             join.record_failure(error);
-            self.finish_join_if_complete(id, effects);
+            self.finish_join_if_complete(id, ctx);
         }
     }
 
     /// Ends a join if there is a result for each address.
-    fn finish_join_if_complete(&mut self, id: JoinId, effects: &mut Vec<StreamEffect>) {
+    fn finish_join_if_complete(&mut self, id: JoinId, ctx: &mut StreamContext) {
         if self.joins.get(&id).is_some_and(Join::is_complete)
             && let Some(join) = self.joins.remove(&id)
         {
@@ -153,10 +148,12 @@ impl StreamProtocol {
                 self.old_events = OldEvents::Delivered;
             }
             // The result counts this agent's own address as a success, and then contains no errors.
-            if let Some(errors) = join.errors_despite_success().filter(|_| !self.has_synced) {
+            if let Some(errors) =
+                join.errors_despite_success().filter(|_| ctx.table.members.num_active() <= 1)
+            {
                 log::warn!(target: "serf", "The join has reached only this agent itself: {errors}");
             }
-            effects.push(StreamEffect::Joined(id, join.into_result()));
+            ctx.effects.push(StreamEffect::Joined(id, join.into_result()));
         }
     }
 }
