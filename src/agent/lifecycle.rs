@@ -12,7 +12,7 @@ use super::shared_state::SharedState;
 use super::snapshot::SnapshotSender;
 use crate::channel::Receiver;
 use crate::config::AgentConfig;
-use crate::membership::{RetryJoin, SeedOrigin};
+use crate::membership::RetryJoin;
 use crate::messaging::keys::{KeyChange, NOTHING_TO_MODIFY};
 use crate::model::{Moment, QueryKey};
 use crate::node::inputs::EventInput;
@@ -87,11 +87,7 @@ impl LifecycleActor {
     fn handle_message(&mut self, message: ToLifecycle) {
         match message {
             ToLifecycle::StartRetryJoin => self.start_retry_join(),
-            ToLifecycle::SetRetryJoin(addrs) => {
-                self.shared.channels.add_seeds(addrs.clone(), SeedOrigin::Configured);
-                self.retry_join.take_if(|_| addrs.is_empty());
-                self.config.retry_join = addrs;
-            }
+            ToLifecycle::SetRetryJoin(addrs) => self.set_retry_join(addrs),
             ToLifecycle::RetryJoinFinished(result) => self.handle_retry_join_result(result),
             ToLifecycle::RejoinFinished(result) => self.handle_rejoin_result(result),
             ToLifecycle::Leave { broadcast_timeout } => self.begin_leave(broadcast_timeout),

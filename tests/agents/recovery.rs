@@ -61,7 +61,7 @@ fn agent_exits_after_the_maximum_number_of_retries() {
 }
 
 #[test]
-fn reload_without_retry_join_ends_the_retries() {
+fn reloads_end_and_start_the_retries() {
     let (net, folder) = (Network::claim(), Scratch::new("retries"));
     let file = folder.file("serf.json", &format!(r#"{{"retry_join": ["{}"]}}"#, net.gossip(9)));
     let mut agent =
@@ -73,6 +73,9 @@ fn reload_without_retry_join_ends_the_retries() {
     check_throughout(Duration::from_secs(3), "the agent makes no attempt without an address", || {
         agent.logged("no address to join").map_or(Ok(()), |()| Err(agent.log()))
     });
+    folder.file("serf.json", &format!(r#"{{"retry_join": ["{}"]}}"#, net.gossip(8)));
+    agent.signal(Signal::Hangup);
+    agent.wait_logged(1, &format!("[WARN] agent: Join failed: Failed to join {}: ", net.gossip(8)));
 }
 
 #[test]

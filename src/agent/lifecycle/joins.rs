@@ -16,6 +16,19 @@ impl LifecycleActor {
         self.retry_join = is_wanted.then(|| RetryJoin::new(interval, max, self.shared.now()));
     }
 
+    /// Applies the addresses of a reload. An agent that is alone joins new ones at once, and logs why that fails.
+    pub(super) fn set_retry_join(&mut self, addrs: Vec<String>) {
+        self.shared.channels.add_seeds(addrs.clone(), SeedOrigin::Configured);
+        let is_alone = self.shared.table.read().members.num_active() <= 1;
+        if addrs.is_empty() {
+            self.retry_join = None;
+        } else if is_alone && addrs != self.config.retry_join && self.leave.is_none() {
+            // These attempts have no limit, because a reload must not end the agent.
+            self.retry_join.get_or_insert(RetryJoin::new(self.config.retry_interval, 0, self.shared.now()));
+        }
+        self.config.retry_join = addrs;
+    }
+
     /// Starts the next attempt of `retry_join` if it is due.
     pub(super) fn advance_retry_join(&mut self) {
         if self.retry_join.as_mut().is_some_and(|join| join.tick(self.shared.now())) {
