@@ -11,6 +11,7 @@ mod join_state;
 mod joining;
 mod large_responses;
 mod merge;
+mod old_events;
 mod table_changes;
 #[cfg(test)]
 mod tests;
@@ -23,10 +24,10 @@ pub use effects::{
     StreamPurpose,
 };
 pub use join_state::{JoinError, JoinId};
-pub use joining::OldEvents;
 #[cfg(test)]
 pub(crate) use large_responses::MAX_WAITING_BYTES;
 pub use large_responses::response_ack;
+pub use old_events::OldEvents;
 
 use crate::membership::{
     LocalStatus, Members, PARTIAL_PUSH_PULL_ROWS, ProbeRecord, PushPullSchedule, ReconnectSchedule, Row,

@@ -16,13 +16,13 @@ impl LifecycleActor {
         self.retry_join = is_wanted.then(|| RetryJoin::new(interval, max, self.shared.now()));
     }
 
-    /// Applies the addresses of a reload. An agent that is alone joins new ones at once, and logs why that fails.
+    /// Applies the addresses that a reload has changed. An agent that is alone joins them at once, and logs why that fails.
     pub(super) fn set_retry_join(&mut self, addrs: Vec<String>) {
         self.shared.channels.add_seeds(addrs.clone(), SeedOrigin::Configured);
         let is_alone = self.shared.table.read().members.num_active() <= 1;
         if addrs.is_empty() {
             self.retry_join = None;
-        } else if is_alone && addrs != self.config.retry_join && self.leave.is_none() {
+        } else if is_alone && self.leave.is_none() {
             // These attempts have no limit, because a reload must not end the agent.
             self.retry_join.get_or_insert(RetryJoin::new(self.config.retry_interval, 0, self.shared.now()));
         }

@@ -3,60 +3,11 @@
 use super::StreamProtocol;
 use super::effects::{PendingSync, StreamContext, StreamEffect, StreamPurpose};
 use super::join_state::{Join, JoinError, JoinId};
+use super::old_events::OldEvents;
 use super::table_changes::change_table;
 use crate::membership::SeedOrigin;
-use crate::model::NodeName;
 use crate::node::inputs::HistorySource;
-use crate::wire::message::PushPull;
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
-
-/// Treatment of past user events in the syncs by which this agent finds its first cluster.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum OldEvents {
-    /// Only a join without replay ignores them.
-    Delivered,
-    /// The agent rejoins these members from its snapshot. It has missed their events while it was not running, so any
-    /// sync with their cluster delivers them.
-    MissedFrom(BTreeSet<(NodeName, SocketAddr)>),
-    /// The agent has no seeds yet. Past events are ignored as soon as it gets some, for example by a reload.
-    IgnoredWithSeeds,
-    /// The agent looks for its cluster, but may find it without a join.
-    IgnoredInFirstSync,
-    /// The agent joins at its start. Past events are ignored until that join gets its first response or, if the join
-    /// fails, until the first sync. One sync is not enough, because it may be with another new agent, whose clock
-    /// excludes nothing. An event that arrives only by a sync in the meantime counts as past. That is the smaller harm,
-    /// compared with running an old one.
-    IgnoredUntilJoin,
-}
-
-impl OldEvents {
-    /// Returns whether the first sync with any member ignores past events.
-    fn are_ignored(&self) -> bool {
-        matches!(self, OldEvents::IgnoredInFirstSync | OldEvents::IgnoredUntilJoin)
-    }
-
-    /// Corrects the source of a push/pull while the agent rejoins. Only the events of its former cluster were missed.
-    /// Those of another cluster are past events, if this is the first sync (`is_first`) or a join without replay.
-    pub(super) fn correct_source(
-        &self,
-        source: HistorySource,
-        theirs: &PushPull,
-        is_first: bool,
-    ) -> HistorySource {
-        let OldEvents::MissedFrom(former) = self else { return source };
-        // A sender without events has just started. Its clock may be ahead, and must not exclude the missed events.
-        let is_harmless = theirs.event_history.events.is_empty()
-            || theirs.rows.iter().any(|row| former.contains(&(row.node.clone(), row.addr)));
-        match source {
-            HistorySource::JoinWithoutReplay if is_harmless => HistorySource::JoinWithReplay,
-            HistorySource::Request | HistorySource::Response if is_first && !is_harmless => {
-                HistorySource::JoinWithoutReplay
-            }
-            _ => source,
-        }
-    }
-}
 
 impl StreamProtocol {
     /// Adds seeds, given as host names or addresses.
