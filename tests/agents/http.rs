@@ -280,6 +280,8 @@ fn status_page_highlights_failing_checks_and_leaders() {
     let (n1, addr) = start_with_http(&net, "n1", 1);
     n1.ctl(&["tags", "-set=web=passing", "-set=primary=active", "-set=state=active", "-set=y=1", "-set=z=2"])
         .expect_success();
+    // If this update were combined with one of n2, the page would show only the names of the tags.
+    n1.wait_logged(1, "Received event: member-update");
     let n2 = net.agent("n2", 2).flag("-check=web=exit 2").tag("primary", "witness").tag("state", "active");
     let _n2 = n2.join(net.gossip(1)).start();
     wait_until(within(60), "the headline shows the check", || {
