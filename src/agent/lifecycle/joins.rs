@@ -23,7 +23,7 @@ impl LifecycleActor {
         if addrs.is_empty() {
             self.retry_join = None;
         } else if is_alone && self.leave.is_none() {
-            // These attempts have no limit, because a reload must not end the agent.
+            // The attempts have no limit, because a reload must not end the agent.
             self.retry_join.get_or_insert(RetryJoin::new(self.config.retry_interval, 0, self.shared.now()));
         }
         self.config.retry_join = addrs;

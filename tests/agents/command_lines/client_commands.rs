@@ -29,6 +29,7 @@ const IGNORED: &str = "names the ignored arguments";
 const VARIABLE: &str = "names the environment variable that contains the wrong value";
 const LATE: &str = "rejects flags after the first argument instead of treating them as arguments";
 const UNKNOWN: &str = "warns that the member is unknown";
+const ALONE: &str = "warns that the agent has reached only itself";
 const JOIN_ERRORS: &str = "explains in its own words why the address cannot be joined";
 
 pub(super) const ROWS: &[Row] = &[
@@ -267,7 +268,7 @@ pub(super) const ROWS: &[Row] = &[
     meant(Agent, "serf join $NOBODY $NOBODY", JOIN_ERRORS),
     same(Agent, "serf join $GOSSIP"),
     same(Agent, "serf join -replay $GOSSIP"),
-    same(Agent, "serf join $GOSSIP $NOBODY"),
+    meant(Agent, "serf join $GOSSIP $NOBODY", ALONE),
     meant(Agent, "serf join ''", JOIN_ERRORS),
     meant(Agent, "serf join 127.0.0.1:http", JOIN_ERRORS),
     same(Agent, "serf join n1/$GOSSIP"),
