@@ -387,7 +387,8 @@ impl StreamProtocol {
             (StreamPurpose::JoinAddress(display_name), StreamMessage::PushPull(remote_state)) => {
                 log::info!(target: "serf", "{display_name} ({peer}) responds");
                 let (was_alone, num_rows) = (ctx.table.members.num_active() <= 1, remote_state.rows.len());
-                self.merge_push_pull(remote_state, self.history_source(HistorySource::Response), ctx);
+                let source = self.seed_history_source(peer, &remote_state.rows, &ctx.table.members);
+                self.merge_push_pull(remote_state, source, ctx);
                 self.continue_with_delta_sync(peer, was_alone, num_rows, ctx);
                 self.push_pull_schedule.schedule_after_join(ctx.now, ctx.rng);
             }

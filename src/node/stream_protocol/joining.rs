@@ -5,8 +5,9 @@ use super::effects::{PendingSync, StreamContext, StreamEffect, StreamPurpose};
 use super::join_state::{Join, JoinError, JoinId};
 use super::old_events::OldEvents;
 use super::table_changes::change_table;
-use crate::membership::SeedOrigin;
+use crate::membership::{Members, SeedOrigin};
 use crate::node::inputs::HistorySource;
+use crate::wire::message::PeerRow;
 use std::net::SocketAddr;
 
 impl StreamProtocol {
@@ -26,6 +27,19 @@ impl StreamProtocol {
         } else {
             normal_source
         }
+    }
+
+    /// Returns how the events in the response of a seed are treated. An agent that has lost all its peers joins
+    /// another cluster through the seed, unless the seed belongs to its own.
+    pub(super) fn seed_history_source(
+        &self,
+        peer: SocketAddr,
+        rows: &[PeerRow],
+        members: &Members,
+    ) -> HistorySource {
+        let is_joining = self.has_synced && members.num_active() <= 1 && !members.is_own_cluster(peer, rows);
+        let skips_events = is_joining && self.old_events != OldEvents::Delivered;
+        self.history_source(if skips_events { HistorySource::OtherCluster } else { HistorySource::Response })
     }
 
     /// Returns whether this agent has become part of a cluster. From then on, it has to deliver all events.
@@ -94,9 +108,10 @@ impl StreamProtocol {
             && let Some(join) = self.joins.remove(&id)
         {
             self.has_tried_join = true;
-            if self.has_synced && self.joins.is_empty() {
-                // Frees the list of former members.
-                self.old_events = OldEvents::Delivered;
+            if self.has_synced && self.joins.is_empty() && matches!(self.old_events, OldEvents::MissedFrom(_))
+            {
+                // Frees the list of former members. The first sync is over, so nothing more is ignored.
+                self.old_events = OldEvents::IgnoredInFirstSync;
             }
             // The result counts this agent's own address as a success, and then contains no errors.
             if let Some(errors) =

@@ -245,6 +245,25 @@ fn rejoining_agent_delivers_only_the_events_of_its_former_cluster() {
 }
 
 #[test]
+fn agent_that_has_lost_its_peers_skips_the_events_of_a_seed_in_another_cluster() {
+    for (old_events, member, expected) in [
+        (OldEvents::IgnoredInFirstSync, "stranger", HistorySource::OtherCluster),
+        (OldEvents::IgnoredInFirstSync, "former", HistorySource::Response),
+        (OldEvents::Delivered, "stranger", HistorySource::Response),
+    ] {
+        let mut peer = Peer::with(&["former"]);
+        peer.protocol.old_events = old_events;
+        let state = StreamMessage::PushPull(push_pull(vec![peer_row("former", 1, PeerState::Left)]));
+        peer.run(|e, ctx| e.handle_request(StreamId(1), addr("former"), state, ctx));
+        assert_eq!(peer.table.members.num_active(), 1);
+        let state = push_pull(["seed", member].map(|name| peer_row(name, 1, PeerState::Alive)).into());
+        let purpose = StreamPurpose::JoinAddress("seed".into());
+        peer.run(|e, ctx| e.handle_response(purpose, addr("seed"), StreamMessage::PushPull(state), ctx));
+        assert_eq!(peer.history_source(), Some(expected), "{member}");
+    }
+}
+
+#[test]
 fn late_response_to_a_join_delivers_new_events_only_from_the_joined_cluster() {
     for (first_rows, delay_ms, expected) in [
         (&["a", "b"][..], 1000, HistorySource::Response),
