@@ -37,7 +37,7 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
         .map_err(|e| Failure::with_context("Error joining the cluster", e))?;
     // This is no error, because the same command has to work on the first host of a cluster.
     if contacted < flags.rest.len() && client.stats().ok().and_then(|stats| num_running(&stats)) == Some(1) {
-        console.warn(b"the agent has reached only itself; its log says why the other addresses have failed");
+        console.warn(b"the agent is still alone; its log says why some addresses have failed");
     }
     console.print_json(&json!({ "contacted": contacted }))?;
     console.print_line(format!("Successfully joined cluster by contacting {contacted} nodes."))

@@ -102,20 +102,20 @@ fn join_that_reaches_only_the_agent_itself_warns() {
     let join = || agent.ctl(&["join".into(), net.gossip(1).to_string(), net.gossip(2).to_string()]);
     let alone = join();
     alone.expect_success();
-    assert!(alone.to_string().contains("the agent has reached only itself"), "{alone}");
-    agent.wait_logged(1, &format!("reached only this agent itself: Failed to join {}: ", net.gossip(2)));
+    assert!(alone.to_string().contains("the agent is still alone"), "{alone}");
+    agent.wait_logged(1, &format!("still alone after its join: Failed to join {}: ", net.gossip(2)));
 
     let mut other = net.agent("n2", 2).start();
     let joined = join();
     assert!(joined.expect_success().contains("contacting 2 nodes"), "{joined}");
-    assert!(!joined.to_string().contains("only itself"), "{joined}");
+    assert!(!joined.to_string().contains("still alone"), "{joined}");
 
     other.ctl(&["leave"]).expect_success();
     other.wait_exit(soon());
     wait_until(soon(), "the other member has left", || check_statuses(&[&agent], &[("n2", "left")]));
     let alone = join();
-    assert!(alone.to_string().contains("the agent has reached only itself"), "{alone}");
-    agent.wait_logged(2, "reached only this agent itself");
+    assert!(alone.to_string().contains("the agent is still alone"), "{alone}");
+    agent.wait_logged(2, "still alone after its join");
 }
 
 #[test]

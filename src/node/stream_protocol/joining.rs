@@ -117,7 +117,7 @@ impl StreamProtocol {
             if let Some(errors) =
                 join.errors_despite_success().filter(|_| ctx.table.members.num_active() <= 1)
             {
-                log::warn!(target: "serf", "The join has reached only this agent itself: {errors}");
+                log::warn!(target: "serf", "This agent is still alone after its join: {errors}");
             }
             ctx.effects.push(StreamEffect::Joined(id, join.into_result()));
         }

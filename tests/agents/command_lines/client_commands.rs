@@ -29,7 +29,7 @@ const IGNORED: &str = "names the ignored arguments";
 const VARIABLE: &str = "names the environment variable that contains the wrong value";
 const LATE: &str = "rejects flags after the first argument instead of treating them as arguments";
 const UNKNOWN: &str = "warns that the member is unknown";
-const ALONE: &str = "warns that the agent has reached only itself";
+const ALONE: &str = "warns that the agent is still alone";
 const JOIN_ERRORS: &str = "explains in its own words why the address cannot be joined";
 
 pub(super) const ROWS: &[Row] = &[
