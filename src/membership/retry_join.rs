@@ -20,7 +20,7 @@ pub struct RetryJoin {
     /// Start of the last attempt.
     began_at: Moment,
     /// Maximum number of retries after the first attempt, not counting early retries. 0 means unlimited.
-    max: u64,
+    pub max: u64,
     failed: u64,
     next: Moment,
 }

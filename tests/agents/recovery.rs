@@ -6,6 +6,7 @@ use crate::harness::{
     Agent, AgentSpec, Network, Relay, Scratch, Signal, check_exact_members, check_statuses, check_throughout,
     soon, wait_until, within,
 };
+use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
 /// The seed starts after the agent, which joins without further action.
@@ -76,6 +77,26 @@ fn reloads_end_and_start_the_retries() {
     folder.file("serf.json", &format!(r#"{{"retry_join": ["{}"]}}"#, net.gossip(8)));
     agent.signal(Signal::Hangup);
     agent.wait_logged(1, &format!("[WARN] agent: Join failed: Failed to join {}: ", net.gossip(8)));
+}
+
+/// The first attempt waits for a silent seed, and then succeeds through the agent's own address.
+#[test]
+fn corrected_retry_join_address_is_joined_at_once() {
+    let (net, folder) = (Network::claim(), Scratch::new("retries"));
+    let (seed, _silent) = (net.agent("seed", 1).start(), TcpListener::bind(net.gossip(9)).unwrap());
+    let write = |host| {
+        let seeds = [net.gossip(2), net.gossip(host)];
+        folder.file(
+            "serf.json",
+            &serde_json::json!({ "retry_join": seeds, "reconnect_interval": "1h" }).to_string(),
+        )
+    };
+    let mut agent = net.agent("n2", 2).flag(format!("-config-file={}", write(9))).start();
+    agent.wait_logged(1, "Joining cluster...");
+    write(1);
+    agent.signal(Signal::Hangup);
+    let both = [("seed", "alive"), ("n2", "alive")];
+    wait_until(soon(), "the agent has joined", || check_exact_members(&[&seed, &agent], &both));
 }
 
 #[test]

@@ -23,8 +23,9 @@ impl LifecycleActor {
         if addrs.is_empty() {
             self.retry_join = None;
         } else if is_alone && self.leave.is_none() {
-            // The attempts have no limit, because a reload must not end the agent.
-            self.retry_join.get_or_insert(RetryJoin::new(self.config.retry_interval, 0, self.shared.now()));
+            // The limit of attempts applies only to the join at the start. Otherwise a reload could end the agent.
+            let max = self.retry_join.as_ref().map_or(0, |join| join.max);
+            self.retry_join = Some(RetryJoin::new(self.config.retry_interval, max, self.shared.now()));
         }
         self.config.retry_join = addrs;
     }
