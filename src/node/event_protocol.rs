@@ -349,8 +349,12 @@ impl EventProtocol {
         for event in events {
             if let Some(event) = self.events.store_received(Cow::Borrowed(&event), ctx.now)
                 && self.events.is_deliverable(&event)
-                && source != HistorySource::OtherCluster
             {
+                if source == HistorySource::OtherCluster {
+                    // The snapshot also has to exclude this event from a rejoin.
+                    ctx.output.snapshot_lines.push(Line::Clock(ClockKind::Event, event.ltime));
+                    continue;
+                }
                 new_events.push(Message::from(UserEvent::clone(&event)));
                 self.deliver_user_event(Arc::unwrap_or_clone(event), ctx);
             }

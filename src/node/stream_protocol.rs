@@ -110,6 +110,9 @@ impl StreamProtocol {
     /// Starts the syncs, reconnects and retries that are due.
     pub fn tick(&mut self, members: &Members, now: Moment, rng: &mut Rng, effects: &mut Vec<StreamEffect>) {
         let push_pull = self.push_pull_schedule.tick(members, now, rng);
+        if push_pull.is_some() && self.has_synced && self.joins.is_empty() {
+            self.old_events.forget_found_members(members);
+        }
         let failed = self.reconnect.tick(members, now, rng);
         let seed = self.seeds.tick(members, now, rng);
         for request in push_pull.into_iter().chain(failed) {

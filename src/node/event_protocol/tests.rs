@@ -177,6 +177,9 @@ fn merged_events_are_delivered_in_order_and_not_broadcast() {
     let merged = agent.run(|c, ctx| c.merge_event_history(theirs, HistorySource::JoinWithoutReplay, ctx));
     assert_eq!(describe(&merged), ["keep event-clock: 9"], "the snapshot excludes them from a rejoin");
     assert!(agent.protocol.lamport_times().0 >= LamportTime(10));
+    let theirs = state(vec![event(12, "foreign")]);
+    let merged = agent.run(|c, ctx| c.merge_event_history(theirs, HistorySource::OtherCluster, ctx));
+    assert_eq!(describe(&merged), ["keep event-clock: 12"]);
 }
 
 #[test]

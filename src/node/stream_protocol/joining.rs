@@ -108,11 +108,6 @@ impl StreamProtocol {
             && let Some(join) = self.joins.remove(&id)
         {
             self.has_tried_join = true;
-            if self.has_synced && self.joins.is_empty() && matches!(self.old_events, OldEvents::MissedFrom(_))
-            {
-                // Frees the list of former members. The first sync is over, so nothing more is ignored.
-                self.old_events = OldEvents::IgnoredInFirstSync;
-            }
             // The result counts this agent's own address as a success, and then contains no errors.
             if let Some(errors) =
                 join.errors_despite_success().filter(|_| ctx.table.members.num_active() <= 1)

@@ -1,5 +1,6 @@
 //! Rules for the user events that were sent before this agent has found its cluster.
 
+use crate::membership::Members;
 use crate::model::NodeName;
 use crate::node::inputs::HistorySource;
 use crate::wire::message::PushPull;
@@ -31,6 +32,13 @@ impl OldEvents {
         matches!(self, OldEvents::IgnoredInFirstSync | OldEvents::IgnoredUntilJoin)
     }
 
+    /// Frees the memory for the former members that the agent has found again.
+    pub(super) fn forget_found_members(&mut self, members: &Members) {
+        if let OldEvents::MissedFrom(former) = self {
+            former.retain(|(name, _)| members.row(name).is_none());
+        }
+    }
+
     /// Corrects the source of a push/pull while the agent rejoins. Only the events of its former cluster were missed.
     /// Those of another cluster are past events, if this is the first sync (`is_first`) or a join without replay.
     pub(super) fn correct_source(
@@ -45,6 +53,7 @@ impl OldEvents {
             || theirs.rows.iter().any(|row| former.contains(&(row.node.clone(), row.addr)));
         match source {
             HistorySource::JoinWithoutReplay if is_harmless => HistorySource::JoinWithReplay,
+            HistorySource::OtherCluster if is_harmless => HistorySource::Response,
             HistorySource::Request | HistorySource::Response if is_first && !is_harmless => {
                 HistorySource::JoinWithoutReplay
             }

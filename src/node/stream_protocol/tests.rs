@@ -245,6 +245,19 @@ fn rejoining_agent_delivers_only_the_events_of_its_former_cluster() {
 }
 
 #[test]
+fn missed_events_are_delivered_if_two_restarted_agents_find_each_other_first() {
+    let mut peer = Peer::with(&[]);
+    peer.protocol.old_events = OldEvents::MissedFrom(["a", "b"].map(|it| (name(it), addr(it))).into());
+    for (member, expected) in [("a", HistorySource::JoinWithReplay), ("b", HistorySource::Response)] {
+        let id = peer.protocol.next_join_id();
+        peer.run(|e, ctx| e.join(id, vec![addr(member)], Vec::new(), false, ctx));
+        assert_eq!(respond_to_join(&mut peer, id, member, &[member]), Some(expected), "{member}");
+        peer.protocol.old_events.forget_found_members(&peer.table.members);
+    }
+    assert_eq!(peer.protocol.old_events, OldEvents::MissedFrom([].into()));
+}
+
+#[test]
 fn agent_that_has_lost_its_peers_skips_the_events_of_a_seed_in_another_cluster() {
     for (old_events, member, expected) in [
         (OldEvents::IgnoredInFirstSync, "stranger", HistorySource::OtherCluster),
