@@ -445,14 +445,7 @@ impl StreamProtocol {
                 }
             }
             StreamPurpose::Join(id) => {
-                // The join succeeds if any address responds, even this agent's own. That must not hide a wrong key.
-                if error.is_rejection()
-                    && let Some(permit) = self.allow_warning(peer, "join", now)
-                {
-                    log::warn!(target: "memberlist", "Failed to join {peer}: {error}{permit}");
-                } else {
-                    log::debug!(target: "memberlist", "Failed to join {peer}: {error}");
-                }
+                log::debug!(target: "memberlist", "Failed to join {peer}: {error}");
                 self.handle_address_failed(id, format!("Failed to join {peer}: {error}"), ctx);
             }
             StreamPurpose::PushPull(node) => self.handle_push_pull_failure(&node, peer, error, ctx),

@@ -113,7 +113,7 @@ fn agent_that_is_its_own_seed_warns_if_another_seed_refuses_it() {
     let net = Network::claim();
     let seed = net.agent("seed", 1).flag("-label=blue").start();
     let stranger = net.agent("stranger", 2).join(net.gossip(2)).join(seed.gossip()).start();
-    stranger.wait_logged(1, &format!("[WARN] memberlist: Failed to join {}: ", seed.gossip()));
+    stranger.wait_logged(1, &format!("still alone after its join: Failed to join {}: ", seed.gossip()));
 }
 
 #[test]
