@@ -151,7 +151,8 @@ pub(crate) enum ToLifecycle {
     StartRetryJoin,
     SetRetryJoin(Vec<String>),
     /// An attempt of `retry_join` has ended.
-    RetryJoinFinished(JoinResult),
+    /// Addresses and result of an attempt.
+    RetryJoinFinished(Vec<String>, JoinResult),
     /// An attempt to join a member from the snapshot has ended.
     RejoinFinished(JoinResult),
     Leave {

@@ -88,7 +88,7 @@ impl LifecycleActor {
         match message {
             ToLifecycle::StartRetryJoin => self.start_retry_join(),
             ToLifecycle::SetRetryJoin(addrs) => self.set_retry_join(addrs),
-            ToLifecycle::RetryJoinFinished(result) => self.handle_retry_join_result(result),
+            ToLifecycle::RetryJoinFinished(addrs, result) => self.handle_retry_join_result(&addrs, result),
             ToLifecycle::RejoinFinished(result) => self.handle_rejoin_result(result),
             ToLifecycle::Leave { broadcast_timeout } => self.begin_leave(broadcast_timeout),
             ToLifecycle::BroadcastFinished(notify_id) => {

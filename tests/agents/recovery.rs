@@ -6,7 +6,7 @@ use crate::harness::{
     Agent, AgentSpec, Network, Relay, Scratch, Signal, check_exact_members, check_statuses, check_throughout,
     soon, wait_until, within,
 };
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 use std::time::{Duration, Instant};
 
 /// The seed starts after the agent, which joins without further action.
@@ -79,22 +79,25 @@ fn reloads_end_and_start_the_retries() {
     agent.wait_logged(1, &format!("[WARN] agent: Join failed: Failed to join {}: ", net.gossip(8)));
 }
 
-/// The first attempt waits for a silent seed, and then succeeds through the agent's own address.
+/// The first attempt waits for a silent seed, and succeeds through the agent's own address only after the reload.
 #[test]
-fn corrected_retry_join_address_is_joined_at_once() {
+fn attempt_from_before_a_reload_does_not_end_the_retries() {
     let (net, folder) = (Network::claim(), Scratch::new("retries"));
-    let (seed, _silent) = (net.agent("seed", 1).start(), TcpListener::bind(net.gossip(9)).unwrap());
-    let write = |host| {
-        let seeds = [net.gossip(2), net.gossip(host)];
-        folder.file(
-            "serf.json",
-            &serde_json::json!({ "retry_join": seeds, "reconnect_interval": "1h" }).to_string(),
-        )
+    let silent = TcpListener::bind(net.gossip(9)).unwrap();
+    let write = |seeds: &[SocketAddr]| {
+        let settings = serde_json::json!({ "retry_join": seeds, "reconnect_interval": "1h" });
+        folder.file("serf.json", &settings.to_string())
     };
-    let mut agent = net.agent("n2", 2).flag(format!("-config-file={}", write(9))).start();
+    let file = write(&[net.gossip(2), net.gossip(9)]);
+    let mut agent =
+        net.agent("n2", 2).flag(format!("-config-file={file}")).flag("-retry-interval=1s").start();
     agent.wait_logged(1, "Joining cluster...");
-    write(1);
+    write(&[net.gossip(1)]);
     agent.signal(Signal::Hangup);
+    agent.wait_logged(1, &format!("Join failed: Failed to join {}: ", net.gossip(1)));
+    drop(silent);
+    agent.wait_logged(1, "still alone after its join");
+    let seed = net.agent("seed", 1).start();
     let both = [("seed", "alive"), ("n2", "alive")];
     wait_until(soon(), "the agent has joined", || check_exact_members(&[&seed, &agent], &both));
 }

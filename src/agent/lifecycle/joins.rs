@@ -22,7 +22,7 @@ impl LifecycleActor {
         let is_alone = self.shared.table.read().members.num_active() <= 1;
         if addrs.is_empty() {
             self.retry_join = None;
-        } else if is_alone && self.leave.is_none() {
+        } else if (is_alone || self.retry_join.is_some()) && self.leave.is_none() {
             // The limit of attempts applies only to the join at the start. Otherwise a reload could end the agent.
             let max = self.retry_join.as_ref().map_or(0, |join| join.max);
             self.retry_join = Some(RetryJoin::new(self.config.retry_interval, max, self.shared.now()));
@@ -34,12 +34,14 @@ impl LifecycleActor {
     pub(super) fn advance_retry_join(&mut self) {
         if self.retry_join.as_mut().is_some_and(|join| join.tick(self.shared.now())) {
             log::info!(target: "agent", "Joining cluster...(replay: {})", self.config.replay_on_join);
-            self.start_join(self.config.retry_join.clone(), ToLifecycle::RetryJoinFinished);
+            let addrs = self.config.retry_join.clone();
+            self.start_join(addrs.clone(), |result| ToLifecycle::RetryJoinFinished(addrs, result));
         }
     }
 
-    pub(super) fn handle_retry_join_result(&mut self, result: JoinResult) {
-        let Some(mut join) = self.retry_join.take() else { return };
+    pub(super) fn handle_retry_join_result(&mut self, addrs: &[String], result: JoinResult) {
+        // A reload may have replaced the addresses during the attempt.
+        let Some(mut join) = self.retry_join.take_if(|_| addrs == self.config.retry_join) else { return };
         let why = match result {
             Ok(n) => return log::info!(target: "agent", "Join completed. Synced with {n} initial agents"),
             Err(why) => why,
@@ -76,7 +78,11 @@ impl LifecycleActor {
     }
 
     /// Starts a join. The `report` function converts the result into the message that is sent back to this thread.
-    fn start_join(&self, addrs: Vec<String>, report: fn(JoinResult) -> ToLifecycle) {
+    fn start_join(
+        &self,
+        addrs: Vec<String>,
+        report: impl FnOnce(JoinResult) -> ToLifecycle + Send + 'static,
+    ) {
         let mailbox = self.shared.channels.lifecycle.clone();
         let reply = Box::new(move |result| mailbox.force_send(report(result)));
         self.shared.channels.send_join(addrs, self.config.replay_on_join, reply);
