@@ -163,8 +163,8 @@ pub enum HistorySource {
     /// This agent joins its first cluster without replay. Events older than the other member's Lamport clock are not
     /// delivered.
     JoinWithoutReplay,
-    /// This agent already belongs to a cluster, and joins a second one without replay. The second cluster's past events
-    /// are not delivered. Events that the agent has missed in its own cluster are still delivered.
+    /// This agent belongs to a cluster or rejoins one, and meets a second one without replay. The second cluster's past
+    /// events are not delivered. Events that the agent has missed in its own cluster are still delivered.
     OtherCluster,
     /// The Lamport clocks come from a ping or an ack, which carries no events.
     Ping,

@@ -58,7 +58,7 @@ impl Rejoin {
     /// Returns the rule by which the agent delivers the user events that were sent while it was down. Older events are
     /// not delivered again, because the clocks in the snapshot exclude them. Call this before the first attempt ends.
     pub fn old_events(&self) -> OldEvents {
-        OldEvents::MissedFrom(self.untried.iter().chain(&self.trying).cloned().collect())
+        OldEvents::MissedFrom(self.untried.iter().chain(&self.trying).map(|(name, _)| name.clone()).collect())
     }
 
     /// Returns the addresses to join now.

@@ -43,17 +43,27 @@ pub(crate) enum StreamEvent {
 impl World {
     /// Starts a join through an address.
     pub(crate) fn join(&mut self, pid: Pid, to: SocketAddr) {
+        let rejoins = self.has_former_members(pid);
         let process = &mut self.processes[pid];
-        process.record.joins_as_newcomer = process.record.first_query_clock.is_none();
+        process.record.joins_as_newcomer = process.record.first_query_clock.is_none() && !rejoins;
         let replay = process.replay;
         let id = self.with_node(pid, |node, now, out| node.join(vec![to], replay, now, out));
         self.processes[pid].joining = id;
     }
 
+    /// Returns whether the process has started with a snapshot that lists other members.
+    fn has_former_members(&self, pid: Pid) -> bool {
+        let node = self.processes[pid].node.as_ref();
+        node.is_some_and(|node| matches!(node.stream_protocol.old_events, OldEvents::MissedFrom(_)))
+    }
+
     /// Joins as an agent does that is started with `-join`. Without replay, it ignores user events from before the
     /// join.
     pub(crate) fn join_at_start(&mut self, pid: Pid) {
-        if !self.processes[pid].replay && !self.pick(|p| p.joined && p.is_active()).is_empty() {
+        if !self.processes[pid].replay
+            && !self.has_former_members(pid)
+            && !self.pick(|p| p.joined && p.is_active()).is_empty()
+        {
             self.with_node(pid, |node, _, _| {
                 node.stream_protocol.old_events = OldEvents::IgnoredUntilJoin;
             });

@@ -5,7 +5,6 @@ use crate::model::NodeName;
 use crate::node::inputs::HistorySource;
 use crate::wire::message::PushPull;
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
 
 /// Treatment of past user events in the syncs by which this agent finds its first cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,7 +13,7 @@ pub enum OldEvents {
     Delivered,
     /// The agent rejoins these members from its snapshot. It has missed their events while it was not running, so any
     /// sync with their cluster delivers them.
-    MissedFrom(BTreeSet<(NodeName, SocketAddr)>),
+    MissedFrom(BTreeSet<NodeName>),
     /// The agent has no seeds yet. Past events are ignored as soon as it gets some, for example by a reload.
     IgnoredWithSeeds,
     /// The agent looks for its cluster, but may find it without a join.
@@ -35,7 +34,7 @@ impl OldEvents {
     /// Frees the memory for the former members that the agent has found again.
     pub(super) fn forget_found_members(&mut self, members: &Members) {
         if let OldEvents::MissedFrom(former) = self {
-            former.retain(|(name, _)| members.row(name).is_none());
+            former.retain(|name| members.row(name).is_none());
         }
     }
 
@@ -48,14 +47,16 @@ impl OldEvents {
         is_first: bool,
     ) -> HistorySource {
         let OldEvents::MissedFrom(former) = self else { return source };
-        // A sender without events has just started. Its clock may be ahead, and must not exclude the missed events.
+        // A sender without events has just started, and has nothing to skip.
         let is_harmless = theirs.event_history.events.is_empty()
-            || theirs.rows.iter().any(|row| former.contains(&(row.node.clone(), row.addr)));
-        match source {
-            HistorySource::JoinWithoutReplay if is_harmless => HistorySource::JoinWithReplay,
-            HistorySource::OtherCluster if is_harmless => HistorySource::Response,
-            HistorySource::Request | HistorySource::Response if is_first && !is_harmless => {
-                HistorySource::JoinWithoutReplay
+            || theirs.rows.iter().any(|row| former.contains(&row.node));
+        // `JoinWithoutReplay` would exclude all events before the sender's clock, including the missed ones.
+        match (source, is_harmless) {
+            (HistorySource::JoinWithoutReplay, true) => HistorySource::JoinWithReplay,
+            (HistorySource::JoinWithoutReplay, false) => HistorySource::OtherCluster,
+            (HistorySource::OtherCluster, true) => HistorySource::Response,
+            (HistorySource::Request | HistorySource::Response, false) if is_first => {
+                HistorySource::OtherCluster
             }
             _ => source,
         }

@@ -220,18 +220,18 @@ fn respond_to_join(peer: &mut Peer, id: JoinId, from: &str, rows: &[&str]) -> Op
 
 #[test]
 fn rejoining_agent_delivers_only_the_events_of_its_former_cluster() {
-    use HistorySource::{JoinWithReplay, JoinWithoutReplay, Request};
+    use HistorySource::{JoinWithReplay, OtherCluster, Request};
     let event = UserEvent { ltime: LamportTime(1), name: "e".into(), payload: Vec::new(), coalesce: false };
     for (member, has_events, expected) in [
         ("former", true, [JoinWithReplay, Request]),
-        ("stranger", true, [JoinWithoutReplay, JoinWithoutReplay]),
+        ("stranger", true, [OtherCluster, OtherCluster]),
         ("stranger", false, [JoinWithReplay, Request]),
     ] {
         let mut state = push_pull(["a", member].map(|name| peer_row(name, 1, PeerState::Alive)).into());
         state.event_history.events.extend(has_events.then(|| event.clone().into()));
         let sources = [true, false].map(|is_join| {
             let (mut peer, message) = (Peer::with(&[]), StreamMessage::PushPull(state.clone()));
-            peer.protocol.old_events = OldEvents::MissedFrom([(name("former"), addr("former"))].into());
+            peer.protocol.old_events = OldEvents::MissedFrom([name("former")].into());
             let id = peer.protocol.next_join_id();
             peer.run(|e, ctx| e.join(id, vec![addr("a")], Vec::new(), false, ctx));
             peer.run(|e, ctx| match is_join {
@@ -247,7 +247,7 @@ fn rejoining_agent_delivers_only_the_events_of_its_former_cluster() {
 #[test]
 fn missed_events_are_delivered_if_two_restarted_agents_find_each_other_first() {
     let mut peer = Peer::with(&[]);
-    peer.protocol.old_events = OldEvents::MissedFrom(["a", "b"].map(|it| (name(it), addr(it))).into());
+    peer.protocol.old_events = OldEvents::MissedFrom(["a", "b"].map(name).into());
     for (member, expected) in [("a", HistorySource::JoinWithReplay), ("b", HistorySource::Response)] {
         let id = peer.protocol.next_join_id();
         peer.run(|e, ctx| e.join(id, vec![addr(member)], Vec::new(), false, ctx));
