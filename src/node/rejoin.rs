@@ -61,7 +61,8 @@ impl Rejoin {
         OldEvents::MissedFrom(self.untried.iter().chain(&self.trying).map(|(name, _)| name.clone()).collect())
     }
 
-    /// Returns the addresses to join now.
+    /// Returns the addresses to join now. Join them with replay, because the cluster may have replaced all former
+    /// members with new ones at the same addresses.
     pub fn addresses_to_join(&self) -> Vec<SocketAddr> {
         for (name, addr) in &self.trying {
             log::info!(target: "serf", "Attempting re-join to previously known node: {name}: {addr}");

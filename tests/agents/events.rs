@@ -300,6 +300,17 @@ fn restart_with_snapshot_and_seed_delivers_exactly_the_missed_events() {
     assert_eq!(records.events("crashing"), ["missed p", "now p"]);
 }
 
+#[test]
+fn rejoin_delivers_missed_events_if_a_new_member_has_the_stored_address() {
+    let net = Network::claim();
+    let records = EventRecords::new();
+    let successor = net.agent("successor", 1).start();
+    client(&successor).event("missed", b"p", false).expect("the agent accepts the event");
+    let snapshot = records.0.file("snapshot", &format!("alive: former {}\n", successor.gossip()));
+    let restarted = [records.configure(net.agent("n2", 2)).flag(format!("-snapshot={snapshot}")).start()];
+    wait_until(soon(), "the event is delivered", || records.check_last_event(&restarted, "missed p"));
+}
+
 /// An agent and its cluster discover each other at the same time, so the cluster may be the first to join.
 #[test]
 fn discovering_agent_that_the_cluster_contacts_gets_no_past_events() {

@@ -247,7 +247,7 @@ impl Node {
     pub(super) fn start_rejoin(&mut self, rejoin: Rejoin, now: Moment, out: &mut Outbox) {
         let (id, addrs) = (self.stream_protocol.next_join_id(), rejoin.addresses_to_join());
         self.rejoin = Some((id, rejoin));
-        self.run_stream_protocol(now, out, |protocol, ctx| protocol.join(id, addrs, Vec::new(), false, ctx));
+        self.run_stream_protocol(now, out, |protocol, ctx| protocol.join(id, addrs, Vec::new(), true, ctx));
     }
 
     fn handle_join_result(

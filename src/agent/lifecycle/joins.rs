@@ -33,9 +33,9 @@ impl LifecycleActor {
     /// Starts the next attempt of `retry_join` if it is due.
     pub(super) fn advance_retry_join(&mut self) {
         if self.retry_join.as_mut().is_some_and(|join| join.tick(self.shared.now())) {
-            log::info!(target: "agent", "Joining cluster...(replay: {})", self.config.replay_on_join);
-            let addrs = self.config.retry_join.clone();
-            self.start_join(addrs.clone(), |result| ToLifecycle::RetryJoinFinished(addrs, result));
+            let (addrs, replay) = (self.config.retry_join.clone(), self.config.replay_on_join);
+            log::info!(target: "agent", "Joining cluster...(replay: {replay})");
+            self.start_join(addrs.clone(), replay, |result| ToLifecycle::RetryJoinFinished(addrs, result));
         }
     }
 
@@ -60,7 +60,7 @@ impl LifecycleActor {
     pub(super) fn continue_rejoin(&self) {
         if let Some(rejoin) = &self.rejoin {
             let addrs = rejoin.addresses_to_join().iter().map(SocketAddr::to_string).collect();
-            self.start_join(addrs, ToLifecycle::RejoinFinished);
+            self.start_join(addrs, true, ToLifecycle::RejoinFinished);
         }
     }
 
@@ -81,10 +81,11 @@ impl LifecycleActor {
     fn start_join(
         &self,
         addrs: Vec<String>,
+        replay: bool,
         report: impl FnOnce(JoinResult) -> ToLifecycle + Send + 'static,
     ) {
         let mailbox = self.shared.channels.lifecycle.clone();
         let reply = Box::new(move |result| mailbox.force_send(report(result)));
-        self.shared.channels.send_join(addrs, self.config.replay_on_join, reply);
+        self.shared.channels.send_join(addrs, replay, reply);
     }
 }
