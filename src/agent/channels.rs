@@ -150,8 +150,7 @@ impl ToEvents {
 pub(crate) enum ToLifecycle {
     StartRetryJoin,
     SetRetryJoin(Vec<String>),
-    /// An attempt of `retry_join` has ended.
-    /// Addresses and result of an attempt.
+    /// An attempt of `retry_join` with these addresses has ended.
     RetryJoinFinished(Vec<String>, JoinResult),
     /// An attempt to join a member from the snapshot has ended.
     RejoinFinished(JoinResult),

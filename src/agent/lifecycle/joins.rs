@@ -16,7 +16,7 @@ impl LifecycleActor {
         self.retry_join = is_wanted.then(|| RetryJoin::new(interval, max, self.shared.now()));
     }
 
-    /// Applies the addresses that a reload has changed. An agent that is alone joins them at once, and logs why that fails.
+    /// Applies the addresses that a reload has changed. An agent that is alone or still retrying joins them at once.
     pub(super) fn set_retry_join(&mut self, addrs: Vec<String>) {
         self.shared.channels.add_seeds(addrs.clone(), SeedOrigin::Configured);
         let is_alone = self.shared.table.read().members.num_active() <= 1;

@@ -79,8 +79,8 @@ impl Join {
         members: &Members,
         now: Moment,
     ) -> HistorySource {
-        // If the first response has listed the peer, it has also contained the clock of the peer's cluster. Later events
-        // are therefore new.
+        // If the first response has listed the peer, it has also contained the clock of the peer's cluster. Later
+        // events are therefore new.
         let is_late = self.joined_at.is_some_and(|at| {
             now.since(at) >= LATE_RESPONSE
                 && members.active_row_at(peer).is_some_and(|row| row.state_since <= at)
