@@ -202,7 +202,7 @@ impl UserEvents {
     }
 
     /// Stops the delivery of events before `time`. Used when the agent joins a cluster without replaying past events.
-    /// Returns whether this excludes more events than before.
+    /// Returns whether the minimum time has risen.
     pub fn raise_min_time(&self, time: LamportTime, now: Moment) -> bool {
         let mut state = self.lock();
         // The clock of a member is one ahead of its last event.

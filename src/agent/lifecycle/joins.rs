@@ -23,7 +23,7 @@ impl LifecycleActor {
         if addrs.is_empty() {
             self.retry_join = None;
         } else if (is_alone || self.retry_join.is_some()) && self.leave.is_none() {
-            // The limit of attempts applies only to the join at the start. Otherwise a reload could end the agent.
+            // Running retries keep their limit. New ones have none, so that a reload cannot end a running agent.
             let max = self.retry_join.as_ref().map_or(0, |join| join.max);
             self.retry_join = Some(RetryJoin::new(self.config.retry_interval, max, self.shared.now()));
         }

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 /// Treatment of past user events in the syncs by which this agent finds its first cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OldEvents {
-    /// Only a join without replay ignores them.
+    /// Past events are delivered, except by a join without replay.
     Delivered,
     /// The agent rejoins these members from its snapshot. It has missed their events while it was not running, so any
     /// sync with their cluster delivers them.
@@ -31,7 +31,7 @@ impl OldEvents {
         matches!(self, OldEvents::IgnoredInFirstSync | OldEvents::IgnoredUntilJoin)
     }
 
-    /// Frees the memory for the former members that the agent has found again.
+    /// Removes former members from the set once the membership table lists them, to free memory.
     pub(super) fn forget_found_members(&mut self, members: &Members) {
         if let OldEvents::MissedFrom(former) = self {
             former.retain(|name| members.row(name).is_none());
