@@ -32,7 +32,7 @@ pub mod raw;
 mod reading;
 pub(crate) mod text_file;
 
-pub use crate::scripts::EventScript;
+pub use crate::tasks::EventScript;
 pub use addresses::RpcAddress;
 pub(crate) use addresses::{parse_listen_address, resolve_host};
 pub use agent::AgentConfig;

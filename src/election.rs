@@ -26,7 +26,7 @@
 //! | `exchange`, `step` | types for the callers, and for all rules |
 //!
 //! This state machine runs no scripts and sets no tags. It receives a [`Candidacy`] for each election from
-//! [`Scripts`](crate::scripts::Scripts), and returns an [`ElectionResult`].
+//! [`Scripts`](crate::tasks::Scripts), and returns an [`ElectionResult`].
 
 mod agreement;
 mod contest;

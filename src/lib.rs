@@ -126,10 +126,10 @@ mod node;
 #[doc(hidden)]
 pub mod node;
 #[cfg(not(feature = "internals"))]
-mod scripts;
+mod tasks;
 #[cfg(feature = "internals")]
 #[doc(hidden)]
-pub mod scripts;
+pub mod tasks;
 #[cfg(not(feature = "internals"))]
 mod telemetry;
 #[cfg(feature = "internals")]

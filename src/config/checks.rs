@@ -1,13 +1,13 @@
 //! Configuration of checks. A check is a script that runs at an interval and publishes its result as a tag of this
 //! member.
 //!
-//! `scripts/checks.rs` decides when the scripts run.
+//! `tasks/checks.rs` decides when the scripts run.
 
 use super::cross_checks::tags_error;
 use super::json::{NUMBER, TEXT, parse_whole_number, shorten_for_message};
 use super::raw::{RawConfig, Value};
 use crate::model::{Tags, Text, parse_duration, split_pair};
-use crate::scripts::{Check, CheckState};
+use crate::tasks::{Check, CheckState};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,10 +1,10 @@
 //! Parses the configuration of event handlers: `[filter,…=]script`, as in HashiCorp's Serf.
 //!
-//! `messaging/event_filter.rs` applies the filters, and `scripts.rs` decides when the scripts run.
+//! `messaging/event_filter.rs` applies the filters, and `tasks.rs` decides when the scripts run.
 
 use crate::messaging::event_filter::{EventFilter, MAX_EVENT_FILTERS};
 use crate::model::{Text, decode_utf8_lossy, split_pair};
-pub(super) use crate::scripts::EventScript;
+pub(super) use crate::tasks::EventScript;
 
 impl EventScript {
     /// Parses `script`, `event=script` or `event,event=script`. The text before the first `=` is the filter; an empty

@@ -1,7 +1,7 @@
 //! Configuration of elections. The members that configure the same election choose a leader, which runs the election's
 //! `start` script.
 //!
-//! `election.rs` elects the leader, and `scripts/elections.rs` decides when the scripts run.
+//! `election.rs` elects the leader, and `tasks/elections.rs` decides when the scripts run.
 
 use super::checks::{ObjectValues, parse_json_string};
 use super::cross_checks::tags_error;
@@ -10,7 +10,7 @@ use super::raw::{RawConfig, Value};
 use crate::election::{MAX_STOP_TIME, VotingRules};
 use crate::model::compact::CollectMap;
 use crate::model::{Network, Role, Tags, Text, is_unicast};
-use crate::scripts::{AddressConfig, Check, CheckState, ElectionConfig};
+use crate::tasks::{AddressConfig, Check, CheckState, ElectionConfig};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;

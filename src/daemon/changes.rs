@@ -12,7 +12,7 @@ use crate::config::AgentConfig;
 use crate::model::Text;
 use crate::rpc::record::TagsCall;
 use crate::rpc::server::{CallId, RpcReply};
-use crate::scripts::{ScriptConfig, ScriptInput};
+use crate::tasks::{ScriptConfig, ScriptInput};
 use std::path::PathBuf;
 use std::time::Duration;
 

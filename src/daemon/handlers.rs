@@ -33,12 +33,12 @@ use crate::channel::{Mailbox, Receiver, bounded_with_byte_limit};
 use crate::election::SharedElections;
 use crate::messaging::event_filter::any_matches;
 use crate::model::{Event, Footprint, HostFacts, JobEvent, JobResult, JobUpdate, Member, Moment, QueryKey};
-use crate::scripts::{
-    Action, ExecutionEnd, Launch, MAX_QUEUED_EVENTS, ScriptConfig, ScriptId, ScriptInput, Scripts,
-};
 use crate::system::clock::Clock;
 use crate::system::shell::REAP_TIMEOUT;
 use crate::system::thread::{Actor, Service, StopFlag, Thread, wait_for_events};
+use crate::tasks::{
+    Action, ExecutionEnd, Launch, MAX_QUEUED_EVENTS, ScriptConfig, ScriptId, ScriptInput, Scripts,
+};
 use crate::telemetry::{RateLimit, counters};
 use execution::{Execution, ExecutionContext, ExecutionProgress, PIPES};
 use fastrand::Rng;

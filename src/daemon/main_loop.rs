@@ -11,7 +11,7 @@ use crate::channel::{Mailbox, Receiver};
 use crate::config::{AgentConfig, Flags};
 use crate::membership::LocalStatus;
 use crate::rpc::server::CallId;
-use crate::scripts::{DrainMap, OwnTags};
+use crate::tasks::{DrainMap, OwnTags};
 use crate::telemetry::Logger;
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::process::ExitCode;

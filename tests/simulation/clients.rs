@@ -10,7 +10,7 @@ use serf::model::{Event, QueryKey};
 use serf::node::event_protocol::EventReply;
 use serf::node::inputs::RequestId;
 use serf::node::inputs::{EventInput, EventRequest};
-use serf::scripts::{EventScript, ScriptInput};
+use serf::tasks::{EventScript, ScriptInput};
 use std::sync::Arc;
 
 impl World {

@@ -7,7 +7,7 @@ use crate::process::Pid;
 use crate::world::{Event, Start, World};
 use serf::model::{HostFacts, JobEvent, JobId, JobResult, JobUpdate, Moment, Role, Tags, Text};
 use serf::node::inputs::EventInput;
-use serf::scripts::{
+use serf::tasks::{
     Action, DrainMap, ElectionScript, ExecutionEnd, OwnTags, ScriptConfig, ScriptId, ScriptInput, Scripts,
     initial_tags,
 };

@@ -8,7 +8,7 @@ use crate::world::{Event, World};
 use serf::election::ADDRESS_EXPIRY_DELAY;
 use serf::membership::Config;
 use serf::model::{self, JobId, JobOutcome, JobRecord, JobResult, Moment, NodeName, Tags};
-use serf::scripts::{
+use serf::tasks::{
     AddressResult, AddressStep, Check, DrainMap, ElectionConfig, ElectionScript, EventScript, Launch,
     ScriptId, address_lifetime,
 };

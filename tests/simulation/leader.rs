@@ -9,7 +9,7 @@ use crate::setup::{lan, percentiles};
 use contest::{Contest, MS, S, add_address, election};
 use serf::membership::Config;
 use serf::model::{Moment, NodeName, Role, Versions};
-use serf::scripts::{ElectionConfig, ScriptId};
+use serf::tasks::{ElectionConfig, ScriptId};
 use std::time::Duration;
 
 /// Something that happens to a cluster.

@@ -12,7 +12,7 @@ use serf::model::{Moment, NodeName};
 use serf::node::inputs::RequestId;
 use serf::node::snapshot::{SnapshotReader, SnapshotState};
 use serf::node::stream_protocol::JoinId;
-use serf::scripts::ScriptInput;
+use serf::tasks::ScriptInput;
 use serf::wire::seal::SharedKeyring;
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -22,7 +22,7 @@ use serf::messaging::user_events::UserEvents;
 use serf::model::{Ceilings, Incarnation, MemberEventKind, Moment, NodeName, Tags};
 use serf::node::event_protocol::EventSettings;
 use serf::node::snapshot::{Clocks, SnapshotState};
-use serf::scripts::ScriptInput;
+use serf::tasks::ScriptInput;
 use serf::wire::seal::{Keyring, SharedKeyring};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

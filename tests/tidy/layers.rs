@@ -12,7 +12,7 @@ const LAYERS: &[&str] = &[
     "messaging",
     "election",
     "node",
-    "scripts",
+    "tasks",
     "dns",
     // Above the protocol rules, which must not communicate with other threads.
     "channel",

@@ -1,11 +1,11 @@
-//! Executes the steps for the floating addresses of elections (`scripts/addresses.rs`) on this host's interfaces.
+//! Executes the steps for the floating addresses of elections (`tasks/addresses.rs`) on this host's interfaces.
 
 use super::announcer::Announcer;
 use crate::model::{Network, Text};
-use crate::scripts::{AddressConfig, AddressResult, AddressStep, AddressTask, address_lifetime};
 use crate::system::clock::Clock;
 use crate::system::netlink::{InterfaceAddress, Netlink};
 use crate::system::with_context;
+use crate::tasks::{AddressConfig, AddressResult, AddressStep, AddressTask, address_lifetime};
 use crate::telemetry::RateLimit;
 use std::io;
 use std::net::IpAddr;

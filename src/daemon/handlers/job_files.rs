@@ -10,8 +10,8 @@
 
 use crate::config::AgentConfig;
 use crate::model::{JobId, JobOutcome, JobRecord, JobResult, Moment, compact};
-use crate::scripts::{DrainMap, Launch, ScriptId};
 use crate::system::atomic_file::{self, append_to_file_name};
+use crate::tasks::{DrainMap, Launch, ScriptId};
 use crate::wire::payload::job::JobState;
 use rustix::fs::{FlockOperation, flock};
 use std::collections::BTreeMap;

@@ -2,7 +2,7 @@
 //! results. The main thread announces the results as tags. They are also shown by `serf info` and the status page.
 
 use crate::model::Text;
-use crate::scripts::{DrainMap, ScriptConfig};
+use crate::tasks::{DrainMap, ScriptConfig};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

@@ -7,7 +7,7 @@ use crate::world::World;
 use serf::election::{ElectionStatus, VotingRules};
 use serf::membership::Config;
 use serf::model::Network;
-use serf::scripts::{AddressConfig, ElectionConfig};
+use serf::tasks::{AddressConfig, ElectionConfig};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -16,7 +16,7 @@ use crate::tally::Tally;
 use fastrand::Rng;
 use serf::election::HIGHER_PRIORITY;
 use serf::model::{Moment, Role, Status};
-use serf::scripts::ElectionConfig;
+use serf::tasks::ElectionConfig;
 use std::time::Duration;
 
 const MAX_VACANCY: Duration = Duration::from_secs(6);

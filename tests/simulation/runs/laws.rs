@@ -17,7 +17,7 @@ use crate::process::Pid;
 use crate::releases::Release;
 use serf::messaging::runs::{BatchSize, RunProgress};
 use serf::model::{DRAINED, JobId, JobOutcome, JobResult, Moment, NodeName, Tags};
-use serf::scripts::ScriptId;
+use serf::tasks::ScriptId;
 use std::collections::BTreeSet;
 
 /// Actual effects of a run on one host.

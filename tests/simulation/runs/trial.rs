@@ -14,7 +14,7 @@ use serf::messaging::event_filter::EventFilter;
 use serf::messaging::runs::{RunParams, RunProgress};
 use serf::model::{JobId, JobOutcome, JobResult, Moment, NodeName};
 use serf::node::inputs::{EventInput, EventRequest, RequestId};
-use serf::scripts::EventScript;
+use serf::tasks::EventScript;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
