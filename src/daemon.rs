@@ -8,7 +8,8 @@
 //! | `changes`, `tags`, `leader` | main | reload of the configuration, changes of tags, the tags file, the end of elections |
 //! | `signals`, `limits` | | signals; warnings about resource limits |
 //! | `dump`, `notify`, `terminal` | | metrics on standard error, notifications to the service manager, messages to the terminal |
-//! | `handlers/` | `serf-handlers` | runs event handlers, jobs, checks and the scripts of elections; reaps orphans |
+//! | `executor/` | `serf-handlers` | runs event handlers, jobs, checks and the scripts of elections; reaps orphans |
+//! | `floating/` | `serf-handlers` | adds, announces and removes the floating addresses of elections |
 //! | `rpc/`, `requests`, `stats` | `serf-rpc` | RPC connections, and the requests that clients can send |
 //! | `metrics/`, `gauges` | `serf-metrics` | statsd and statsite |
 //! | `http/` | `serf-http` | the HTTP server |
@@ -18,8 +19,9 @@
 mod changes;
 mod dns;
 mod dump;
+mod executor;
+mod floating;
 mod gauges;
-mod handlers;
 mod http;
 mod leader;
 mod limits;
@@ -39,7 +41,7 @@ mod terminal;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use handlers::{KEEPER_FLAG, run_keeper};
+pub(crate) use executor::{KEEPER_FLAG, run_keeper};
 pub(crate) use process::run;
 pub(crate) use start::check_config;
 pub(crate) use terminal::message_start;

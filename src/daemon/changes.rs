@@ -1,7 +1,8 @@
 //! Reloads the configuration and changes this member's tags. Both operations run on the main thread, because they read
 //! or write files, which can be slow.
 
-use super::handlers::{JobFiles, find_misplaced_address};
+use super::executor::JobFiles;
+use super::floating::find_misplaced_address;
 use super::main_loop::Daemon;
 use super::rpc::RpcMessage;
 use super::start::log_warning;
@@ -71,7 +72,7 @@ impl Daemon {
         let is_drained =
             |name: &Text| self.published_drains.as_ref().is_some_and(|drains| drains.contains_key(name));
         for check in call.delete_tags.into_iter().filter(|name| announced.is_ok() && is_drained(name)) {
-            self.services.handlers.sender.send_input(ScriptInput::EndDrain(check));
+            self.services.executor.sender.send_input(ScriptInput::EndDrain(check));
         }
         let store = |path: &PathBuf| write_tags_file(path, &self.tags.tags_to_store());
         let result = announced.and_then(|()| self.config.tags_file.as_ref().map_or(Ok(()), store));
@@ -83,7 +84,7 @@ impl Daemon {
 
     /// Announces the results of health checks and the roles in elections if they have changed, and stores the drains.
     pub(super) fn announce_result_tags(&mut self) {
-        let Some(results) = self.services.handlers.sender.status().results() else { return };
+        let Some(results) = self.services.executor.sender.status().results() else { return };
         if self.tags.update_results(results.tags)
             && let Err(why) = self.handle.set_tags(self.tags.effective_tags())
         {
@@ -91,7 +92,7 @@ impl Daemon {
         }
         if self.published_drains.as_ref() != Some(&results.drains) {
             JobFiles::beside_snapshot(&self.config).inspect(|files| files.write_drains(&results.drains));
-            self.services.handlers.sender.send_input(ScriptInput::DrainsPublished(results.drains.clone()));
+            self.services.executor.sender.send_input(ScriptInput::DrainsPublished(results.drains.clone()));
             self.published_drains = Some(results.drains);
         }
     }
@@ -103,7 +104,7 @@ impl Daemon {
         let timeouts = leader.iter().map(|election| election.rules.timeout);
         self.election_timeout = timeouts.fold(self.election_timeout, Duration::max);
         let names = self.config.check_and_election_tags();
-        self.services.handlers.sender.configure(ScriptConfig {
+        self.services.executor.sender.configure(ScriptConfig {
             handlers: event_handlers.clone(),
             checks: checks.clone(),
             elections: leader.clone(),

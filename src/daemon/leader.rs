@@ -15,7 +15,7 @@ impl Daemon {
     /// Otherwise a new leader could start the service while it is still running here. Jobs that have not started end
     /// too.
     pub(super) fn withdraw_from_elections(&mut self) {
-        let status = self.services.handlers.sender.status().clone();
+        let status = self.services.executor.sender.status().clone();
         let have_ended = || status.results().is_some_and(|results| !results.has_elections);
         let clock = self.handle.clock();
         let timeout = self.election_timeout;

@@ -92,7 +92,7 @@ impl Daemon {
             // that other members do not mark it as failed if the agent is only restarting.
             self.services.set_serving(false);
             self.running.stop_event_delivery();
-            self.services.handlers.thread.stop();
+            self.services.executor.thread.stop();
             self.running.announce_shutdown();
         }
         if self.handle.members().local_status() != LocalStatus::Left {

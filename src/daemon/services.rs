@@ -1,7 +1,7 @@
 //! Starts and stops the daemon's service threads (RPC, event handlers, metrics and DNS) in the right order.
 
 use super::dns;
-use super::handlers::{self, HandlerSender, HandlerSettings, JobFiles, ScriptStatus};
+use super::executor::{self, ExecutorSender, ExecutorSettings, JobFiles, ScriptStatus};
 use super::http::HttpState;
 use super::messages::ToMain;
 use super::metrics;
@@ -30,7 +30,7 @@ pub(super) struct Services {
     /// State for HTTP clients. `None` if the HTTP server is disabled.
     http: Option<HttpState>,
     pub(super) rpc: Service<RpcSender>,
-    pub(super) handlers: Service<HandlerSender>,
+    pub(super) executor: Service<ExecutorSender>,
 }
 
 impl Services {
@@ -72,14 +72,14 @@ impl Services {
         let rpc = server
             .spawn(Box::new(executor), handle.clock())
             .map_err(with_context("Error starting RPC listener"))?;
-        let handlers = start_handlers(config, handle, scripts, main.clone())?;
-        Ok(Services { optional: [metrics, http_thread, dns], http, rpc, handlers })
+        let executor = start_executor(config, handle, scripts, main.clone())?;
+        Ok(Services { optional: [metrics, http_thread, dns], http, rpc, executor })
     }
 
     /// Returns a callback that passes each event to the status page, the event handlers and the RPC event streams.
     pub(super) fn event_dispatcher(&self, handle: Handle) -> impl FnMut(&Arc<Event>) + Send + use<> {
         let (http, handlers, rpc) =
-            (self.http.clone(), self.handlers.sender.clone(), self.rpc.sender.clone());
+            (self.http.clone(), self.executor.sender.clone(), self.rpc.sender.clone());
         move |event| {
             if let Some(http) = &http {
                 http.record_event(event);
@@ -120,7 +120,7 @@ impl Services {
         }
         self.rpc.thread.stop();
         // Stop the event handlers last, because a handler may itself be an RPC client that is waiting for a reply.
-        self.handlers.thread.stop();
+        self.executor.thread.stop();
     }
 }
 
@@ -130,17 +130,17 @@ fn read_boot_id() -> Option<u64> {
     Some(fnv1a(FNV_START, &id))
 }
 
-fn start_handlers(
+fn start_executor(
     config: &AgentConfig,
     handle: &Handle,
     status: ScriptStatus,
     main: Mailbox<ToMain>,
-) -> io::Result<Service<HandlerSender>> {
+) -> io::Result<Service<ExecutorSender>> {
     let [for_elections, for_member, for_queries, for_jobs, for_addresses] = [(); 5].map(|()| handle.clone());
     // The main thread adds the elections when the agent has started.
     let (handlers, checks) = (config.event_handlers.clone(), config.checks.clone());
     let scripts = ScriptConfig { handlers, checks, ..ScriptConfig::default() };
-    let settings = HandlerSettings {
+    let settings = ExecutorSettings {
         status,
         on_results: Box::new(move || main.wake()),
         elections: handle.elections().clone(),
@@ -157,5 +157,5 @@ fn start_handlers(
         on_response: Box::new(move |query, response| for_queries.finish_query(query, response)),
     };
     handle.set_handler_filters(config.handler_filters());
-    handlers::spawn(scripts, settings, handle.clock())
+    executor::spawn(scripts, settings, handle.clock())
 }

@@ -1,7 +1,7 @@
 //! Collects the statistics for the reply to the RPC command `stats`.
 
+use super::executor::ScriptStatus;
 use super::gauges;
-use super::handlers::ScriptStatus;
 use crate::agent::Handle;
 use crate::config::{AgentConfig, EventScript, KeySource};
 use crate::election::ElectionStatus;

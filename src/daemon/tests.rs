@@ -1,7 +1,7 @@
 //! Limits of the memory that the agent uses for messages and clients, besides the membership table. Their sum must not
 //! exceed the value in `manual/limits.md`. The definition of each limit explains what happens when it is reached.
 
-use super::{handlers, http, rpc};
+use super::{executor, http, rpc};
 use crate::rpc::server::member_list;
 use crate::{agent, messaging, model, node, telemetry, wire};
 
@@ -26,7 +26,7 @@ const BUDGETS: &[(&str, usize)] = &[
     ("broadcasts that are gossiped", messaging::queue::MAX_BYTES),
     ("broadcasts on their way from the table", node::table::MAX_BROADCAST_BYTES),
     ("member events on their way from the table", MEMBER_EVENTS),
-    ("events for handlers", handlers::MAX_EVENT_BYTES + crate::tasks::MAX_QUEUED_BYTES),
+    ("events for handlers", executor::MAX_EVENT_BYTES + crate::tasks::MAX_QUEUED_BYTES),
     ("requests and unread output of RPC clients", rpc::actor::MAX_BUFFERED_BYTES),
     ("lists of members that RPC and HTTP clients read", member_list::MAX_LIST_BYTES),
     ("requests and responses of HTTP clients", http::MAX_BUFFERED_BYTES),

@@ -18,11 +18,11 @@
 //! | `rollout` | the caller's order of batches, and when it stops |
 //! | `group` | the caller's questions to all targets, and what follows from the answers |
 //! | `turn` | the caller's steps for one target: script, reboot and check |
-//! | `jobs`, `claims` | the target's jobs, and the reservations of its handlers |
+//! | `known_jobs`, `claims` | the target's jobs, and the reservations of its handlers |
 
 mod claims;
 mod group;
-mod jobs;
+mod known_jobs;
 mod params;
 mod rollout;
 #[cfg(test)]
@@ -31,6 +31,6 @@ mod turn;
 
 #[cfg(feature = "internals")]
 pub use claims::CLAIM_TIME;
-pub use jobs::{JobOutput, JobResponse, Jobs};
+pub use known_jobs::{JobOutput, JobResponse, Jobs};
 pub use params::{BatchSize, MAX_TIMEOUT, RUN_QUERY, RunParams, RunProgress};
 pub use rollout::{Rollout, RolloutOutput, RunContext};

@@ -172,7 +172,8 @@ impl ElectionSchedule {
             let before = self.phase;
             self.condition = self.current_condition(check, in_maintenance, now);
             self.advance_phase(now);
-            let action = self.next_address_task(now).map(Action::Address).or_else(|| self.next_run(now));
+            let action =
+                self.next_address_task(now).map(Action::Address).or_else(|| self.next_execution(now));
             if action.is_some() || self.phase == before {
                 return action;
             }
@@ -249,7 +250,7 @@ impl ElectionSchedule {
     }
 
     /// Returns the script to start or to interrupt, if any.
-    fn next_run(&mut self, now: Moment) -> Option<Action> {
+    fn next_execution(&mut self, now: Moment) -> Option<Action> {
         let must_stop = matches!(self.phase, Phase::Stopping(_)) || self.old_stop.is_some();
         let may_start = !must_stop && self.may_start(now);
         let (script, command, warn_after) = match self.execution {
@@ -271,7 +272,7 @@ impl ElectionSchedule {
         };
         if command.is_empty() {
             self.record_end(script, true, now);
-            return self.next_run(now);
+            return self.next_execution(now);
         }
         self.overdue = warn_after.map(|time| (now + time, script));
         let id = ScriptId::Election(self.config.name.clone(), script);

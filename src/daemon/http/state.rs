@@ -1,7 +1,7 @@
 //! State that other threads publish for HTTP clients: whether the agent is ready, the auth key, and recent events. It
 //! exists only if `http_addr` is set.
 
-use crate::daemon::handlers::ScriptStatus;
+use crate::daemon::executor::ScriptStatus;
 use crate::model::{Event, MemberEventKind, MemberEvents, Meta, NodeName, Text, decode_utf8_lossy};
 use serde::Serialize;
 use std::collections::{BTreeMap, VecDeque};

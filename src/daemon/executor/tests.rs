@@ -21,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Running thread, with a directory for the files of its scripts. `$DIR` in a script stands for this directory.
 struct Bench {
-    sender: HandlerSender,
+    sender: ExecutorSender,
     thread: Thread,
     responses: mpsc::Receiver<(QueryKey, Option<Vec<u8>>)>,
     clock: Clock,
@@ -41,7 +41,7 @@ impl Bench {
         let clock = Clock::start();
         let (sender, responses) = mpsc::channel();
         let scripts = ScriptConfig { handlers: parse(&dir, scripts), ..ScriptConfig::default() };
-        let settings = HandlerSettings {
+        let settings = ExecutorSettings {
             timeout,
             response_limit: 1024,
             status: ScriptStatus::default(),

@@ -1,12 +1,14 @@
 //! Executes the steps for the floating addresses of elections (`tasks/addresses.rs`) on this host's interfaces.
 
-use super::announcer::Announcer;
+mod announcer;
+
 use crate::model::{Network, Text};
 use crate::system::clock::Clock;
 use crate::system::netlink::{InterfaceAddress, Netlink};
 use crate::system::with_context;
 use crate::tasks::{AddressConfig, AddressResult, AddressStep, AddressTask, address_lifetime};
 use crate::telemetry::RateLimit;
+use announcer::Announcer;
 use std::io;
 use std::net::IpAddr;
 use std::time::Duration;

@@ -11,16 +11,14 @@
 //!
 //! Architecture invariant: the thread waits only for its poll, and never for a script or a disk.
 //!
-//! [`HandlerSender`] sends an event to the thread, whose state is [`HandlerActor`]. [`Scripts`] decides when each
+//! [`ExecutorSender`] sends an event to the thread, whose state is [`ExecutorActor`]. [`Scripts`] decides when each
 //! script runs, and `execution` manages the process of a script. `orphans` handles processes that scripts leave behind.
 //! If the agent has a snapshot, each script of `serf run` has a `keeper` process, which records its outcome in
-//! `job_files`. `floating` and `announcer` add and announce the floating addresses of elections.
+//! `job_files`. The thread also holds the floating addresses of elections, through `daemon/floating.rs`.
 
-mod announcer;
 mod environment;
 mod execution;
 mod exit_code;
-mod floating;
 mod job_files;
 mod keeper;
 mod orphans;
@@ -29,6 +27,7 @@ mod status;
 #[cfg(test)]
 mod tests;
 
+use super::floating::{FloatingAddresses, IsMemberAddress};
 use crate::channel::{Mailbox, Receiver, bounded_with_byte_limit};
 use crate::election::SharedElections;
 use crate::messaging::event_filter::any_matches;
@@ -42,8 +41,6 @@ use crate::tasks::{
 use crate::telemetry::{RateLimit, counters};
 use execution::{Execution, ExecutionContext, ExecutionProgress, PIPES};
 use fastrand::Rng;
-pub(crate) use floating::find_misplaced_address;
-use floating::{FloatingAddresses, IsMemberAddress};
 pub(crate) use job_files::{JobFiles, KEEPER_FLAG};
 pub(crate) use keeper::run_keeper;
 use mio::{Events, Poll, Token, Waker};
@@ -85,7 +82,7 @@ const SIGCHLD_TOKEN: Token = Token(PIPES.0 + 2);
 /// Key in the rate limiter for warnings that concern all scripts. The numbers of event handlers start at 1.
 const ALL_HANDLERS: usize = 0;
 
-pub(crate) struct HandlerSettings {
+pub(crate) struct ExecutorSettings {
     /// Maximum run time of an event handler. After that, its process group is terminated. If this is `None` or zero,
     /// handlers of queries may run until the deadline of the query, and others have no limit.
     pub(crate) timeout: Option<Duration>,
@@ -107,7 +104,7 @@ pub(crate) struct HandlerSettings {
     pub(crate) job_files: Option<JobFiles>,
     /// Returns the current state of this member. The function is called on `serf-handlers` and must not block for long.
     pub(crate) local_member: Box<dyn Fn() -> Member + Send>,
-    /// Called for each query that [`HandlerSender::send`] has accepted.
+    /// Called for each query that [`ExecutorSender::send`] has accepted.
     pub(crate) on_response: ResponseFn,
 }
 
@@ -119,16 +116,16 @@ pub(crate) type ResponseFn = Box<dyn Fn(QueryKey, Option<Vec<u8>>) + Send>;
 /// finish, drops the remaining events, and then ends the running scripts or leaves them running.
 pub(crate) fn spawn(
     scripts: ScriptConfig,
-    settings: HandlerSettings,
+    settings: ExecutorSettings,
     clock: Clock,
-) -> io::Result<Service<HandlerSender>> {
+) -> io::Result<Service<ExecutorSender>> {
     let poll = Poll::new()?;
     let (sender, events) = channel(Waker::new(poll.registry(), WAKER)?, settings.status.clone());
     sender.configure(scripts);
     let adopts_orphans = orphans::process_adopts_orphans();
     let sigchld = adopts_orphans.then(|| register_sigchld(poll.registry(), SIGCHLD_TOKEN)).transpose()?;
     let keeps_jobs = settings.job_files.as_ref().is_some_and(JobFiles::can_keep_jobs);
-    let mut actor = HandlerActor {
+    let mut actor = ExecutorActor {
         poll,
         sigchld,
         sender: sender.clone(),
@@ -161,7 +158,7 @@ pub(crate) fn spawn(
 
 /// Sends events to the thread. Clones are cheap, and no method blocks.
 #[derive(Clone, Debug)]
-pub(crate) struct HandlerSender {
+pub(crate) struct ExecutorSender {
     events: Mailbox<ScriptInput>,
     shared: Arc<SharedState>,
 }
@@ -176,15 +173,15 @@ struct SharedState {
 }
 
 /// Creates the channel to the thread, which polls with `waker`.
-fn channel(waker: Waker, status: ScriptStatus) -> (HandlerSender, Receiver<ScriptInput>) {
+fn channel(waker: Waker, status: ScriptStatus) -> (ExecutorSender, Receiver<ScriptInput>) {
     let weigh =
         |input: &ScriptInput| if let ScriptInput::Event(event) = input { event.memory_size() } else { 0 };
     let (events, receiver) =
         Mailbox::with_poll_waker(bounded_with_byte_limit(EVENTS_CAPACITY, MAX_EVENT_BYTES, weigh), waker);
-    (HandlerSender { events, shared: Arc::new(SharedState { status, ..SharedState::default() }) }, receiver)
+    (ExecutorSender { events, shared: Arc::new(SharedState { status, ..SharedState::default() }) }, receiver)
 }
 
-impl HandlerSender {
+impl ExecutorSender {
     /// Queues an event for all scripts whose filter matches. Returns `false` if no filter matches or the channel is
     /// full; the thread then does not respond to the event if it is a query. Events that do not fit into the channel
     /// are counted.
@@ -239,12 +236,12 @@ impl HandlerSender {
 }
 
 /// State of the thread `serf-handlers`.
-pub(crate) struct HandlerActor {
+pub(crate) struct ExecutorActor {
     poll: Poll,
     /// Receiver of SIGCHLD. Unless this process adopts orphans, it is registered only when the first script starts,
     /// because an agent without scripts does not need the file descriptors.
     sigchld: Option<SigchldSignals>,
-    sender: HandlerSender,
+    sender: ExecutorSender,
     events: Receiver<ScriptInput>,
     /// Configuration that was last applied to `scripts`.
     config: Arc<ScriptConfig>,
@@ -257,7 +254,7 @@ pub(crate) struct HandlerActor {
     addresses: FloatingAddresses,
     /// Whether `scripts` or `settings.elections` had an election after the last step.
     has_elections: bool,
-    settings: HandlerSettings,
+    settings: ExecutorSettings,
     /// Limits warnings per event handler.
     warning_limit: RateLimit<usize>,
     clock: Clock,
@@ -266,7 +263,7 @@ pub(crate) struct HandlerActor {
     adopts_orphans: bool,
 }
 
-impl Actor for HandlerActor {
+impl Actor for ExecutorActor {
     const NAME: &'static str = "serf-handlers";
     /// Maximum time for the thread to stop. It is slightly longer than the time needed to end all scripts.
     const END_TIMEOUT: Duration = STOP_TIMEOUT
@@ -286,14 +283,14 @@ impl Actor for HandlerActor {
                 self.wait_for_scripts(&mut polled);
                 return self.shut_down(&mut polled);
             }
-            busy = self.poll_runs();
+            busy = self.poll_executions();
             busy |= self.advance_scripts();
             self.publish_results();
         }
     }
 }
 
-impl HandlerActor {
+impl ExecutorActor {
     /// Waits until a pipe, a signal or the waker is ready, or until the next deadline, but not longer than `limit`.
     fn wait_for_work(&mut self, polled: &mut Events, busy: bool, limit: Moment) -> bool {
         let limit = limit.min(self.scripts.next_deadline());
@@ -361,7 +358,7 @@ impl HandlerActor {
 
     /// Polls all running scripts and removes the finished ones. Returns whether a script has more work to do
     /// immediately.
-    fn poll_runs(&mut self) -> bool {
+    fn poll_executions(&mut self) -> bool {
         let children = self.sigchld.as_mut().is_some_and(|children| children.pending().count() > 0);
         let now = self.clock.now();
         let mut busy = false;
@@ -407,7 +404,7 @@ impl HandlerActor {
         let is_busy = !actions.is_empty();
         for action in actions {
             match action {
-                Action::Start(launch) => self.start_run(launch),
+                Action::Start(launch) => self.start_execution(launch),
                 Action::Respond(query, response) => (self.settings.on_response)(query, response),
                 Action::Report(update) => {
                     if matches!(update, JobUpdate::Host(_) | JobUpdate::Ended(..)) {
@@ -439,9 +436,9 @@ impl HandlerActor {
     }
 
     /// Starts a script. If this is impossible, the execution ends at once.
-    fn start_run(&mut self, launch: Launch) {
+    fn start_execution(&mut self, launch: Launch) {
         let (id, script, now) = (launch.id.clone(), launch.command.clone(), self.clock.now());
-        let Err(e) = self.try_start_run(launch, now) else { return };
+        let Err(e) = self.try_start_execution(launch, now) else { return };
         if let ScriptId::Handler(number) | ScriptId::Job(_, number) = id {
             counters::HANDLERS_FAILED.inc();
             // The limit applies per script, because a script that fails to start usually fails for all events.
@@ -452,7 +449,7 @@ impl HandlerActor {
         self.scripts.finish_execution(&id, ExecutionEnd::not_started(e.to_string()), now);
     }
 
-    fn try_start_run(&mut self, launch: Launch, now: Moment) -> io::Result<()> {
+    fn try_start_execution(&mut self, launch: Launch, now: Moment) -> io::Result<()> {
         // Do not start a script whose previous execution still hangs, because hanging processes would accumulate.
         if self.hanging.iter_mut().any(|run| run.is_same_script(&launch) && run.is_hanging()) {
             return Err(io::Error::other("its last run hangs and cannot be ended"));
@@ -481,7 +478,7 @@ impl HandlerActor {
             && self.clock.now() < give_up
             && self.wait_for_work(polled, busy, give_up)
         {
-            busy = self.poll_runs();
+            busy = self.poll_executions();
             busy |= self.advance_scripts();
         }
     }
@@ -499,7 +496,7 @@ impl HandlerActor {
             if self.clock.now() >= give_up || !self.wait_for_work(polled, busy, give_up) {
                 return log::error!(target: "agent", "Scripts could not be ended; leaving them behind");
             }
-            busy = self.poll_runs();
+            busy = self.poll_executions();
         }
     }
 
@@ -510,7 +507,7 @@ impl HandlerActor {
     }
 }
 
-impl Drop for HandlerActor {
+impl Drop for ExecutorActor {
     /// Counts the events that were not delivered, and reports for each remaining query that there is no response.
     fn drop(&mut self) {
         self.scripts.configure(&self.config, self.clock.now());
