@@ -40,7 +40,7 @@ mod voter;
 use crate::membership::{Effects, Members, Row, Target, Transmit};
 use crate::model::{Moment, Role};
 use crate::wire::Dialect;
-use crate::wire::ballot::{Ballot, BallotKind, Turn};
+use crate::wire::ballot::{Ballot, BallotKind, Precedence};
 use crate::wire::message::{Ack, Ping};
 use agreement::{SETTINGS_INTERVAL, own_settings, to_millis};
 use contest::{Election, Release};
@@ -55,7 +55,7 @@ use std::cell::Cell;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use step::{Stage, StepContext};
+use step::{ContestStage, StepContext};
 use voter::Voter;
 
 /// Maximum duration of a lease, even if failure detection is configured to be very slow. Voters ignore requests to hold
@@ -184,12 +184,12 @@ impl Elections {
                 // Withdraw in favour of a leader, or of a candidate whose name sorts first. Otherwise the votes would
                 // be split.
                 if let Some(election) =
-                    election.as_mut().filter(|election| election.stage == Stage::Candidate)
+                    election.as_mut().filter(|election| election.stage == ContestStage::Candidate)
                     && (confirmed_ms.is_some() || hold_ms > 0 && ballot.from < *members.local_name())
                 {
                     begin_release(election, now);
                     send_release(election, self.process, &mut self.voter, members, now, effects);
-                    election.stage = Stage::Standby;
+                    election.stage = ContestStage::Standby;
                 }
                 let own_hold =
                     election.as_ref().map_or(Duration::ZERO, |election| election.vote_hold_time(self.lease));
@@ -217,8 +217,8 @@ impl Elections {
                     election.group.record_response(&ballot.from, sent, is_granted, offer, self.lease);
                 }
             }
-            BallotKind::Release(turn) => {
-                self.voter.release_vote(&ballot, turn, now);
+            BallotKind::Release(precedence) => {
+                self.voter.release_vote(&ballot, precedence, now);
                 let is_free = self
                     .voter
                     .latest_vote(&ballot.election)
@@ -304,7 +304,7 @@ impl Elections {
             let is_releasing =
                 |release: &Release| release.ends_term && !ctx.has_passed(release.since + LAST_RELEASE_TIME);
             let is_kept = !election.is_removed
-                || election.stage != Stage::Standby
+                || election.stage != ContestStage::Standby
                 || election.release.as_ref().is_some_and(is_releasing);
             has_changed |= election.update_result(self.lease, now) || !is_kept;
             is_kept
@@ -321,13 +321,13 @@ impl Elections {
         effects: &mut Effects,
     ) {
         let (before, next) = (election.stage, election.next_stage(ctx, &self.voter, rng));
-        if before == Stage::Standby && next != before {
+        if before == ContestStage::Standby && next != before {
             self.rounds = self.rounds.saturating_add(1);
             (election.round, election.round_since, election.last_requests) =
                 (self.rounds, ctx.now, Moment::ZERO);
             election.release = None;
             election.group.begin_round();
-        } else if next == Stage::Standby && next != before {
+        } else if next == ContestStage::Standby && next != before {
             begin_release(election, ctx.now);
         }
         election.stage = next;
@@ -345,8 +345,8 @@ impl Elections {
             send_release(election, self.process, &mut self.voter, ctx.members, ctx.now, effects);
         }
         let due = match next {
-            Stage::Standby if election.monitors_contact() => election.last_requests + self.lease / 3,
-            Stage::Standby => return,
+            ContestStage::Standby if election.monitors_contact() => election.last_requests + self.lease / 3,
+            ContestStage::Standby => return,
             // The voters name the leader, so they have to learn of a change at once.
             _ if election.has_claimed != election.is_active(ctx.now) => Moment::ZERO,
             // Renew the votes after a quarter of the lease. Until a quorum has granted them, retry at shorter intervals.
@@ -435,8 +435,8 @@ fn send_ballot(ballot: Ballot, to: &Row, effects: &mut Effects) {
 
 /// Ends the current round, and chooses the voter that should be the next candidate.
 fn begin_release(election: &mut Election, now: Moment) {
-    let ends_term = matches!(election.stage, Stage::Leader | Stage::Resigning(_));
-    let has_yielded = election.stage == Stage::Resigning(HIGHER_PRIORITY);
+    let ends_term = matches!(election.stage, ContestStage::Leader | ContestStage::Resigning(_));
+    let has_yielded = election.stage == ContestStage::Resigning(HIGHER_PRIORITY);
     // The responses to the latest requests may still be on their way.
     let since =
         Moment::from_start(election.last_requests.since_start().saturating_sub(election.result.lease / 3));
@@ -461,11 +461,13 @@ fn send_release(
     let (is_first, best) = (release.next == release.since, release.successor.clone());
     release.next = now + now.since(release.since).max(RELEASE_INTERVAL);
     let Some(process) = process else { return };
-    let turn = |name| {
-        best.as_ref().map_or(Turn::ByName, |best| if best == name { Turn::First } else { Turn::Later })
+    let precedence = |name| {
+        best.as_ref().map_or(Precedence::ByName, |best| {
+            if best == name { Precedence::First } else { Precedence::Later }
+        })
     };
-    let release = |name| build_ballot(election, process, BallotKind::Release(turn(name)), members);
-    voter.release_vote(&release(members.local_name()), turn(members.local_name()), now);
+    let release = |name| build_ballot(election, process, BallotKind::Release(precedence(name)), members);
+    voter.release_vote(&release(members.local_name()), precedence(members.local_name()), now);
     let round = Some(election.round_since);
     let asked = election.group.voters().filter(|peer| {
         peer.can_vote

@@ -18,7 +18,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Phase {
+pub(super) enum DaemonPhase {
     /// The agent joins the members given on the command line, and exits if none of them responds. During this phase,
     /// log lines are held back and requests to leave or reload are postponed.
     Joining {
@@ -53,7 +53,7 @@ pub(super) struct Daemon {
     pub(super) signals: Signals,
     pub(super) mailbox: Mailbox<ToMain>,
     pub(super) messages: Receiver<ToMain>,
-    pub(super) phase: Phase,
+    pub(super) phase: DaemonPhase,
     /// RPC `leave` requests that have not received their reply yet.
     pub(super) leave_calls: Vec<CallId>,
     /// Whether a signal has already started a graceful leave. A second signal forces the exit.
@@ -134,7 +134,7 @@ impl Daemon {
     fn handle_member_stopped(&self, ending: EndReason) -> ControlFlow<Exit> {
         match ending {
             EndReason::Left => return Break(Exit::Left),
-            EndReason::JoinAttemptsExhausted if self.phase == Phase::Leaving => return Continue(()),
+            EndReason::JoinAttemptsExhausted if self.phase == DaemonPhase::Leaving => return Continue(()),
             EndReason::JoinAttemptsExhausted => {
                 log::error!(target: "agent", "maximum retry join attempts made, exiting")
             }
@@ -164,12 +164,12 @@ impl Daemon {
         print_line(&self.logger, "Log data will now stream in as it occurs:\n");
         self.logger.release_held_lines();
         self.notifier.notify_ready();
-        let before = std::mem::replace(&mut self.phase, Phase::Serving);
+        let before = std::mem::replace(&mut self.phase, DaemonPhase::Serving);
         // Handle the requests that were postponed while the agent was joining.
         if !self.leave_calls.is_empty() {
             self.begin_leave();
         }
-        if let Phase::Joining { reload: true } = before {
+        if let DaemonPhase::Joining { reload: true } = before {
             self.reload_and_notify();
         }
         self.handle.start_retry_join();
@@ -180,7 +180,7 @@ impl Daemon {
             self.dump.write_metrics(&self.handle);
             return Continue(());
         }
-        if let Phase::Joining { reload } = &mut self.phase {
+        if let DaemonPhase::Joining { reload } = &mut self.phase {
             *reload = true;
             return if signal == Signal::Hangup { Continue(()) } else { Break(Exit::Error) };
         }
@@ -206,7 +206,7 @@ impl Daemon {
     /// Starts a graceful leave that an RPC client has requested.
     fn handle_leave_request(&mut self, call_id: CallId) {
         self.leave_calls.push(call_id);
-        if let Phase::Joining { .. } = self.phase {
+        if let DaemonPhase::Joining { .. } = self.phase {
             return;
         }
         log::info!(target: "agent.ipc", "Graceful leave triggered");
@@ -214,7 +214,7 @@ impl Daemon {
     }
 
     fn begin_leave(&mut self) {
-        if std::mem::replace(&mut self.phase, Phase::Leaving) != Phase::Leaving {
+        if std::mem::replace(&mut self.phase, DaemonPhase::Leaving) != DaemonPhase::Leaving {
             self.notifier.send("STATUS=Leaving the cluster");
             self.withdraw_from_elections();
             self.handle.leave(self.config.broadcast_timeout);

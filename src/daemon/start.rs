@@ -2,7 +2,7 @@
 
 use super::dump::MetricsDump;
 use super::limits;
-use super::main_loop::{Daemon, Phase};
+use super::main_loop::{Daemon, DaemonPhase};
 use super::messages::ToMain;
 use super::notify::{self, Notifier};
 use super::services::Services;
@@ -83,7 +83,7 @@ pub(super) fn start(config: AgentConfig, flags: Flags, logger: &Logger) -> io::R
         signals,
         mailbox,
         messages,
-        phase: Phase::Joining { reload: false },
+        phase: DaemonPhase::Joining { reload: false },
         leave_calls: Vec::new(),
         interrupted: false,
         is_stopping: false,

@@ -1,14 +1,14 @@
 //! Rules for one election: when this member becomes the leader, stays the leader and steps down.
 
 use super::exchange::{Candidacy, ElectionResult, ElectionStatus, HIGHER_PRIORITY, NO_QUORUM, Readiness};
-use super::group::{Group, Peer, STEADY_TIME};
+use super::group::{Electorate, Peer, STEADY_TIME};
 use super::holds::Holds;
 use super::older_agents::{self, CLAIM_DELAY};
-use super::step::{Stage, StepContext};
+use super::step::{ContestStage, StepContext};
 use super::voter::{Voter, startup_voting_delay};
 use crate::model::{Moment, NodeName, Role, Status};
 use crate::telemetry::metrics;
-use crate::wire::ballot::{Offer, Turn};
+use crate::wire::ballot::{Offer, Precedence};
 use fastrand::Rng;
 use std::time::Duration;
 
@@ -53,8 +53,8 @@ pub(super) struct Election {
     pub(super) candidacy: Candidacy,
     /// Whether this member no longer takes part. The election is dropped after its votes have been released.
     pub(super) is_removed: bool,
-    pub(super) group: Group,
-    pub(super) stage: Stage,
+    pub(super) group: Electorate,
+    pub(super) stage: ContestStage,
     /// Reason why this member is not the leader.
     reason: &'static str,
     /// Number of the latest voting round in which this member was a candidate.
@@ -109,8 +109,8 @@ impl Election {
             result: ElectionResult::initial(candidacy.name.clone(), candidacy.is_witness),
             candidacy,
             is_removed: false,
-            group: Group::default(),
-            stage: Stage::Standby,
+            group: Electorate::default(),
+            stage: ContestStage::Standby,
             reason: WAITS_FOR_VOTES,
             round: 0,
             round_since: Moment::ZERO,
@@ -143,7 +143,7 @@ impl Election {
             name: std::mem::take(&mut self.result.name),
             term: self.term,
             lease,
-            lease_until: if self.stage == Stage::Leader { self.lease_until } else { Moment::ZERO },
+            lease_until: if self.stage == ContestStage::Leader { self.lease_until } else { Moment::ZERO },
             held_until: self.holds.until,
             reunions: self.group.reunions,
             role: self.role_and_reason(now).0,
@@ -159,7 +159,7 @@ impl Election {
 
     /// Returns whether this member holds the lease and the election's `start` script has succeeded.
     pub(super) fn is_active(&self, now: Moment) -> bool {
-        self.stage == Stage::Leader && self.candidacy.role == Role::Active && now < self.lease_until
+        self.stage == ContestStage::Leader && self.candidacy.role == Role::Active && now < self.lease_until
     }
 
     /// Returns the time for which voters have to hold their votes for this member.
@@ -178,7 +178,7 @@ impl Election {
     /// Returns whether this member has to test regularly that it reaches a majority, because a leader may step down for
     /// it. The membership table does not tell, since other members can pass on pings but not votes.
     pub(super) fn monitors_contact(&self) -> bool {
-        self.stage == Stage::Standby && self.candidacy.rules.priority > 0 && self.ready_since.is_some()
+        self.stage == ContestStage::Standby && self.candidacy.rules.priority > 0 && self.ready_since.is_some()
     }
 
     /// Records that a member is the leader, had a quorum at the time `confirmed`, and holds it for the time `hold`.
@@ -193,7 +193,7 @@ impl Election {
         }
         self.confirmed = self.confirmed.max(Some(confirmed));
         self.leader = self.confirmed.map(|at| (name.clone(), at + hold));
-        if self.stage != Stage::Leader {
+        if self.stage != ContestStage::Leader {
             (self.next_handover, self.lacks_contact) = (Moment::ZERO, false);
         }
     }
@@ -227,8 +227,8 @@ impl Election {
     /// Returns whether this member is only testing that it can reach a majority, without asking for votes. Without
     /// this test, a member that can send but not receive would keep tying up votes that other candidates need.
     pub(super) fn is_testing_connectivity(&self, ctx: &StepContext<'_>) -> bool {
-        self.stage == Stage::Standby
-            || self.stage == Stage::Candidate
+        self.stage == ContestStage::Standby
+            || self.stage == ContestStage::Candidate
                 && self.lacks_contact
                 && self.num_responding(ctx.lease, ctx.now) < self.majority_size()
     }
@@ -239,7 +239,7 @@ impl Election {
     /// during the term cannot vote right away. Until it can, it is left out of the group size, provided that it
     /// responds to requests.
     pub(super) fn latest_quorum_time(&self, ctx: &StepContext<'_>) -> Option<Moment> {
-        if matches!(self.stage, Stage::Candidate | Stage::Claiming(_)) {
+        if matches!(self.stage, ContestStage::Candidate | ContestStage::Claiming(_)) {
             return self.group.quorum_time(self.majority_size(), |_| true);
         }
         let startup_voting_delay = startup_voting_delay(self.vote_hold_time(ctx.lease));
@@ -266,7 +266,7 @@ impl Election {
     // ---- stages ----
 
     /// Returns the next stage, which can be the current one.
-    pub(super) fn next_stage(&mut self, ctx: &StepContext<'_>, voter: &Voter, rng: &mut Rng) -> Stage {
+    pub(super) fn next_stage(&mut self, ctx: &StepContext<'_>, voter: &Voter, rng: &mut Rng) -> ContestStage {
         let is_ready = self.candidacy.readiness == Readiness::Ready;
         self.ready_since = is_ready.then(|| self.ready_since.unwrap_or(ctx.now));
         self.can_vote = ctx.has_passed(voter.startup_delay_end(self.vote_hold_time(ctx.lease)));
@@ -274,13 +274,13 @@ impl Election {
         self.contact_since = has_contact.then(|| self.contact_since.unwrap_or(ctx.now));
         let stage = self.stage;
         match stage {
-            Stage::Standby if self.may_start_candidacy(ctx, voter) => Stage::Candidate,
-            Stage::Standby => Stage::Standby,
-            Stage::Candidate | Stage::Claiming(_) => {
+            ContestStage::Standby if self.may_start_candidacy(ctx, voter) => ContestStage::Candidate,
+            ContestStage::Standby => ContestStage::Standby,
+            ContestStage::Candidate | ContestStage::Claiming(_) => {
                 let next = self.advance_candidacy(ctx, voter);
-                if next == Stage::Standby {
+                if next == ContestStage::Standby {
                     return self.back_off(ctx, rng);
-                } else if next == Stage::Leader {
+                } else if next == ContestStage::Leader {
                     let quorum_at = self.latest_quorum_time(ctx);
                     (self.term, self.rival_since) = (self.round, None);
                     self.lease_until = quorum_at.map_or(Moment::ZERO, |at| at + ctx.lease);
@@ -290,8 +290,8 @@ impl Election {
                 next
             }
             _ if self.is_removed || self.candidacy.finished_term >= self.term => self.back_off(ctx, rng),
-            Stage::Leader => self.renew_lease(ctx),
-            Stage::Resigning(_) => {
+            ContestStage::Leader => self.renew_lease(ctx),
+            ContestStage::Resigning(_) => {
                 self.holds.record_quorum(self.latest_quorum_time(ctx), ctx.now);
                 self.stage
             }
@@ -299,11 +299,11 @@ impl Election {
     }
 
     /// Ends the voting round, and delays this member's next candidacy so that other candidates can try first.
-    fn back_off(&mut self, ctx: &StepContext<'_>, rng: &mut Rng) -> Stage {
+    fn back_off(&mut self, ctx: &StepContext<'_>, rng: &mut Rng) -> ContestStage {
         self.lacks_contact = self.num_responding(ctx.lease, ctx.now) < self.majority_size();
         self.next_try =
             ctx.now + TURN_DELAY * (self.candidate_rank(ctx, None) + 2) + TURN_DELAY * rng.u32(..500) / 100;
-        Stage::Standby
+        ContestStage::Standby
     }
 
     /// Returns the reason why this member must not be a candidate, if there is one.
@@ -325,7 +325,7 @@ impl Election {
             Some("no other member is known")
         } else {
             let blocks = |peer: &Peer| older_agents::may_lead(peer) || is_restarted(peer);
-            (self.stage == Stage::Standby && self.group.leadership_claimants().any(blocks))
+            (self.stage == ContestStage::Standby && self.group.leadership_claimants().any(blocks))
                 .then_some(ANOTHER_LEADER)
         }
     }
@@ -364,12 +364,12 @@ impl Election {
         } else {
             WAITS_FOR_VOTES
         };
-        self.is_successor = vote.is_some_and(|vote| vote.released == Some(Turn::First));
+        self.is_successor = vote.is_some_and(|vote| vote.released == Some(Precedence::First));
         let rank = self.candidate_rank(ctx, vote.map(|vote| &vote.holder));
         let delay = match vote.and_then(|vote| vote.released) {
-            Some(Turn::First) => return ctx.has_passed(free_at + TURN_MARGIN),
-            Some(Turn::Later) => TURN_DELAY * (rank + 1),
-            Some(Turn::ByName) | None => TURN_DELAY * rank,
+            Some(Precedence::First) => return ctx.has_passed(free_at + TURN_MARGIN),
+            Some(Precedence::Later) => TURN_DELAY * (rank + 1),
+            Some(Precedence::ByName) | None => TURN_DELAY * rank,
         };
         ctx.has_passed(self.next_try.max(free_at.max(vacant_since) + delay + TURN_MARGIN))
     }
@@ -386,9 +386,9 @@ impl Election {
         yields_to_higher_priority
     }
 
-    fn advance_candidacy(&mut self, ctx: &StepContext<'_>, voter: &Voter) -> Stage {
+    fn advance_candidacy(&mut self, ctx: &StepContext<'_>, voter: &Voter) -> ContestStage {
         if self.ineligibility_reason(ctx, voter).is_some() {
-            return Stage::Standby;
+            return ContestStage::Standby;
         }
         // Wait briefly for the remaining standby members, because one of them may have a higher priority.
         let may_respond = |peer: &Peer| {
@@ -400,27 +400,27 @@ impl Election {
         }
         // A leader that has stepped down for this member has already passed over those that are not steady.
         if self.yields_to_higher_priority(ctx, self.is_successor) {
-            return Stage::Standby;
+            return ContestStage::Standby;
         }
         if self.has_majority_of_votes(ctx) {
-            return Stage::Leader;
+            return ContestStage::Leader;
         }
         if ctx.is_within_lease(self.group.quorum_time(self.majority_size(), older_agents::counts_for_claim)) {
             return older_agents::advance_claim(&self.group, self.stage, ctx);
         }
         let has_lost = ctx.has_passed(self.round_since + MIN_CANDIDACY_TIME.max(ctx.lease / 4));
-        if has_lost { Stage::Standby } else { self.stage }
+        if has_lost { ContestStage::Standby } else { self.stage }
     }
 
     /// Extends the leader's lease based on the votes received so far, and returns the next stage.
-    fn renew_lease(&mut self, ctx: &StepContext<'_>) -> Stage {
+    fn renew_lease(&mut self, ctx: &StepContext<'_>) -> ContestStage {
         // Votes that arrive after the end of the lease do not renew the lease: another term may have begun in between.
         let quorum_at = self.latest_quorum_time(ctx).filter(|_| ctx.now < self.lease_until);
         // The lease never shrinks: the vote of a member that has just left remains valid.
         self.lease_until = self.lease_until.max(quorum_at.map_or(Moment::ZERO, |at| at + ctx.lease));
         self.holds.record_quorum(quorum_at, ctx.now);
         if ctx.has_passed(self.lease_until) {
-            return Stage::Resigning(NO_QUORUM);
+            return ContestStage::Resigning(NO_QUORUM);
         }
         if let Some(at) = quorum_at.filter(|_| self.is_active(ctx.now)) {
             self.record_leader(ctx.members.local_name(), at, ctx.lease);
@@ -431,11 +431,11 @@ impl Election {
         let has_rival = self.group.leadership_claimants().any(is_rival) && !self.has_majority_of_votes(ctx);
         self.rival_since = has_rival.then(|| self.rival_since.unwrap_or(ctx.now));
         if self.rival_since.is_some_and(|since| ctx.has_passed(since + CLAIM_DELAY)) {
-            Stage::Resigning(ANOTHER_LEADER)
+            ContestStage::Resigning(ANOTHER_LEADER)
         } else if self.is_active(ctx.now) && self.yields_to_higher_priority(ctx, true) {
-            Stage::Resigning(HIGHER_PRIORITY)
+            ContestStage::Resigning(HIGHER_PRIORITY)
         } else {
-            Stage::Leader
+            ContestStage::Leader
         }
     }
 
@@ -449,9 +449,11 @@ impl Election {
         };
         match (self.stage, self.candidacy.role) {
             _ if self.is_active(now) => (Role::Active, ""),
-            (Stage::Resigning(reason), _) => (Role::Changing, reason),
-            (Stage::Leader, _) if now >= self.lease_until => (Role::Changing, NO_QUORUM),
-            (Stage::Claiming(_) | Stage::Leader, _) => (Role::Changing, own_reason.unwrap_or("takes over")),
+            (ContestStage::Resigning(reason), _) => (Role::Changing, reason),
+            (ContestStage::Leader, _) if now >= self.lease_until => (Role::Changing, NO_QUORUM),
+            (ContestStage::Claiming(_) | ContestStage::Leader, _) => {
+                (Role::Changing, own_reason.unwrap_or("takes over"))
+            }
             (_, Role::Active) => (Role::Changing, NO_QUORUM),
             (_, Role::Standby | Role::Witness) if !self.can_vote => (Role::Starting, JUST_STARTED),
             (_, Role::Standby) if self.reason == NO_QUORUM => (Role::Isolated, NO_QUORUM),
@@ -461,7 +463,7 @@ impl Election {
 
     pub(super) fn status(&self, lease: Duration, now: Moment) -> ElectionStatus {
         // A standby member sends no vote requests, so count the voters that the membership table lists as alive.
-        let reachable = match self.stage != Stage::Standby || now < self.last_requests + lease {
+        let reachable = match self.stage != ContestStage::Standby || now < self.last_requests + lease {
             true => self.num_responding(lease, now),
             false => self.group.num_alive(),
         };

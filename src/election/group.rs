@@ -57,7 +57,7 @@ pub(super) struct PeerRecord {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Group {
+pub(super) struct Electorate {
     /// Other members that take part and have not left, ordered by name.
     peers: Vec<Peer>,
     /// Role of this member according to its tag in the membership table.
@@ -68,7 +68,7 @@ pub(super) struct Group {
     pub(super) reunions: u32,
 }
 
-impl Group {
+impl Electorate {
     /// Updates the list of peers from the membership table.
     pub(super) fn update_from_table(&mut self, candidacy: &Candidacy, members: &Members, now: Moment) {
         let election = &candidacy.name;

@@ -4,8 +4,8 @@
 //! competes with such agents, therefore does what those agents do: it publishes the role `changing`, waits for
 //! objections, and waits until the old leader is declared failed.
 
-use super::group::{Group, Peer};
-use super::step::{Stage, StepContext};
+use super::group::{Electorate, Peer};
+use super::step::{ContestStage, StepContext};
 use crate::membership::{Effects, Members, Row, Transmit};
 use crate::model::{Moment, NodeName, Role, Status};
 use crate::wire::message::{Ack, Message, Ping};
@@ -20,7 +20,7 @@ pub(super) const CLAIM_DELAY: Duration = Duration::from_millis(200);
 const CLAIM_DELAY_AFTER_FAILURE: Duration = Duration::from_secs(1);
 
 /// Returns whether the group contains an agent that can become the leader without votes.
-pub(super) fn has_candidate(group: &Group) -> bool {
+pub(super) fn has_candidate(group: &Electorate) -> bool {
     group.voters().any(|peer| !peer.can_vote && peer.role != Role::Witness)
 }
 
@@ -36,24 +36,28 @@ pub(super) fn counts_for_claim(peer: &Peer) -> bool {
 
 /// Returns the next stage of a candidacy that votes alone cannot decide. The member remains a candidate while another
 /// member may still be the leader.
-pub(super) fn advance_claim(group: &Group, stage: Stage, ctx: &StepContext<'_>) -> Stage {
+pub(super) fn advance_claim(group: &Electorate, stage: ContestStage, ctx: &StepContext<'_>) -> ContestStage {
     let precedes = |peer: &Peer| peer.role == Role::Active || peer.name < *ctx.members.local_name();
     // When a partition heals, members are marked alive one by one. A member that responds but is still listed as failed
     // may be the leader.
     let has_returned = |peer: &Peer| peer.has_failed && ctx.is_within_lease(peer.record.responded);
     let is_vacant = group.leadership_claimants().next().is_none();
     match stage {
-        _ if group.leadership_claimants().any(|peer| !peer.can_vote && precedes(peer)) => Stage::Standby,
+        _ if group.leadership_claimants().any(|peer| !peer.can_vote && precedes(peer)) => {
+            ContestStage::Standby
+        }
         _ if group.leadership_claimants().any(precedes) || group.voters().any(has_returned) => {
-            Stage::Candidate
+            ContestStage::Candidate
         }
-        Stage::Claiming(None) if group.published == Some(Role::Changing) => Stage::Claiming(Some(ctx.now)),
-        Stage::Claiming(Some(at)) if ctx.has_passed(at + claim_delay(group, ctx)) && is_vacant => {
-            Stage::Leader
+        ContestStage::Claiming(None) if group.published == Some(Role::Changing) => {
+            ContestStage::Claiming(Some(ctx.now))
         }
-        Stage::Claiming(_) => stage,
-        _ if is_vacant => Stage::Claiming(None),
-        _ => Stage::Candidate,
+        ContestStage::Claiming(Some(at)) if ctx.has_passed(at + claim_delay(group, ctx)) && is_vacant => {
+            ContestStage::Leader
+        }
+        ContestStage::Claiming(_) => stage,
+        _ if is_vacant => ContestStage::Claiming(None),
+        _ => ContestStage::Candidate,
     }
 }
 
@@ -63,7 +67,7 @@ pub(super) fn advance_claim(group: &Group, stage: Stage, ctx: &StepContext<'_>) 
 /// If a voter has failed, the delay is longer. A leader that refuses all connections is declared failed after
 /// `crash_patience`, but may keep leading until its lease ends. In earlier releases, the lease is three probe
 /// intervals.
-fn claim_delay(group: &Group, ctx: &StepContext<'_>) -> Duration {
+fn claim_delay(group: &Electorate, ctx: &StepContext<'_>) -> Duration {
     let config = ctx.members.config();
     let delay = CLAIM_DELAY + config.probe_interval / 4;
     if group.voters().all(|peer| !peer.has_failed) {

@@ -7,7 +7,7 @@ use std::cell::Cell;
 use std::time::Duration;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Stage {
+pub(super) enum ContestStage {
     /// The member requests no votes.
     Standby,
     Candidate,

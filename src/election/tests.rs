@@ -157,14 +157,14 @@ fn voter_supports_one_process_at_a_time() {
         "a vote is never shortened, and allows for drift"
     );
     assert_eq!(me.request(50, "b", 5, 3000), Some(true));
-    me.receive("a", 9, BallotKind::Release(Turn::ByName));
-    me.receive("b", 4, BallotKind::Release(Turn::ByName));
+    me.receive("a", 9, BallotKind::Release(Precedence::ByName));
+    me.receive("b", 4, BallotKind::Release(Precedence::ByName));
     assert_eq!(
         me.request(0, "a", 3, 3000),
         Some(false),
         "releases of other processes and rounds are ignored"
     );
-    me.receive("b", 5, BallotKind::Release(Turn::ByName));
+    me.receive("b", 5, BallotKind::Release(Precedence::ByName));
     assert_eq!(me.request(0, "b", 5, 3000), Some(false), "a delayed request does not undo the release");
     assert_eq!((me.request(1_000_000, "a", 3, 151_000), me.request(0, "stranger", 1, 3000)), (None, None));
     assert_eq!(me.request(0, "a", 3, 3000), Some(true));

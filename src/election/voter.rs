@@ -2,7 +2,7 @@
 
 use super::exchange::MAX_STOP_TIME;
 use crate::model::{Moment, NodeName, Text};
-use crate::wire::ballot::{Ballot, BallotKind, Turn};
+use crate::wire::ballot::{Ballot, BallotKind, Precedence};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ pub(super) struct Vote {
     /// Whether the candidate may count the vote. If false, the vote is only reserved, so no other candidate can get it.
     is_granted: bool,
     /// Set once the candidate has released the vote. The value determines how soon this member may become a candidate.
-    pub(super) released: Option<Turn>,
+    pub(super) released: Option<Precedence>,
     /// Value of `until` when a reload removed the election.
     retired: Option<Moment>,
 }
@@ -118,12 +118,12 @@ impl Voter {
     }
 
     /// Frees this member's vote at the request of the candidate that holds it. Ignores a release from an earlier round.
-    pub(super) fn release_vote(&mut self, release: &Ballot, turn: Turn, now: Moment) {
+    pub(super) fn release_vote(&mut self, release: &Ballot, precedence: Precedence, now: Moment) {
         if let Some(vote) = self.votes.get_mut(&release.election)
             && vote.process == release.process
             && vote.round <= release.round
         {
-            (vote.round, vote.until, vote.released) = (release.round, vote.until.min(now), Some(turn));
+            (vote.round, vote.until, vote.released) = (release.round, vote.until.min(now), Some(precedence));
         }
     }
 }

@@ -23,7 +23,7 @@ pub(crate) mod stats_writer;
 
 pub use call_id::CallId;
 pub use connection::Connection;
-pub(crate) use connection::{ClientUser, Phase};
+pub(crate) use connection::{ClientUser, ConnectionPhase};
 pub(crate) use exchange::RpcReply;
 pub use exchange::{AgentRequest, Request};
 pub(crate) use member_list::{ListBudget, MemberList};

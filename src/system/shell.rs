@@ -31,11 +31,11 @@ pub(crate) fn shell_command(script: &Text) -> Command {
 pub(crate) struct ShellProcess {
     child: Child,
     has_own_group: bool,
-    stage: Stage,
+    stage: ProcessStage,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum ProcessStage {
     Running {
         until: Moment,
     },
@@ -74,7 +74,7 @@ impl ShellProcess {
         }
         let explain = |e: io::Error| io::Error::new(e.kind(), format!("{SHELL}: {}", explain_spawn_error(e)));
         let child = command.spawn().map_err(explain)?;
-        Ok(ShellProcess { child, has_own_group, stage: Stage::Running { until: deadline } })
+        Ok(ShellProcess { child, has_own_group, stage: ProcessStage::Running { until: deadline } })
     }
 
     pub(crate) fn pid(&self) -> Pid {
@@ -84,10 +84,10 @@ impl ShellProcess {
     /// Returns the time at which [`ShellProcess::poll`] has to be called even if the process has not ended.
     pub(crate) fn deadline(&self) -> Moment {
         match self.stage {
-            Stage::Running { until: at }
-            | Stage::Ending { kill_at: at }
-            | Stage::Killed { give_up_at: at } => at,
-            Stage::Reaped(_) => Moment::ZERO,
+            ProcessStage::Running { until: at }
+            | ProcessStage::Ending { kill_at: at }
+            | ProcessStage::Killed { give_up_at: at } => at,
+            ProcessStage::Reaped(_) => Moment::ZERO,
         }
     }
 
@@ -95,25 +95,25 @@ impl ShellProcess {
     /// waits for the full grace period even if the shell has exited, because other processes of the group may still be
     /// writing.
     pub(crate) fn poll(&mut self, now: Moment, is_output_open: bool) -> Progress {
-        if let Stage::Ending { kill_at } = self.stage {
+        if let ProcessStage::Ending { kill_at } = self.stage {
             if now < kill_at && (is_output_open || !self.has_exited()) {
                 return Progress::Running;
             }
             // Send SIGKILL even if the group seems to be empty. This is the last safe moment, because the group id can
             // be reused once the shell has been reaped.
             self.send_signal(Signal::KILL);
-            self.stage = Stage::Killed { give_up_at: now + REAP_TIMEOUT };
+            self.stage = ProcessStage::Killed { give_up_at: now + REAP_TIMEOUT };
         }
         if self.try_reap() {
             return Progress::Ended;
         }
         match self.stage {
-            Stage::Running { until } if now >= until => {
+            ProcessStage::Running { until } if now >= until => {
                 self.terminate(now, TERM_GRACE);
                 Progress::TimedOut
             }
-            Stage::Killed { give_up_at } if now >= give_up_at => {
-                self.stage = Stage::Killed { give_up_at: Moment::NEVER };
+            ProcessStage::Killed { give_up_at } if now >= give_up_at => {
+                self.stage = ProcessStage::Killed { give_up_at: Moment::NEVER };
                 Progress::Hanging
             }
             _ => Progress::Running,
@@ -123,11 +123,11 @@ impl ShellProcess {
     /// Sends SIGTERM unless it was already sent, and schedules SIGKILL for no later than `grace` from now. Returns
     /// whether this call sent SIGTERM.
     pub(crate) fn terminate(&mut self, now: Moment, grace: Duration) -> bool {
-        let is_running = matches!(self.stage, Stage::Running { .. });
+        let is_running = matches!(self.stage, ProcessStage::Running { .. });
         if is_running {
             self.send_signal(Signal::TERM);
-            self.stage = Stage::Ending { kill_at: now + grace };
-        } else if let Stage::Ending { kill_at } = &mut self.stage {
+            self.stage = ProcessStage::Ending { kill_at: now + grace };
+        } else if let ProcessStage::Ending { kill_at } = &mut self.stage {
             *kill_at = (now + grace).min(*kill_at);
         }
         is_running
@@ -135,33 +135,33 @@ impl ShellProcess {
 
     /// Reaps the process if it has ended, except between SIGTERM and SIGKILL. Returns whether it has been reaped.
     pub(crate) fn try_reap(&mut self) -> bool {
-        if let Stage::Running { .. } | Stage::Killed { .. } = self.stage {
+        if let ProcessStage::Running { .. } | ProcessStage::Killed { .. } = self.stage {
             match self.child.try_wait() {
                 Ok(None) => {}
-                ended => self.stage = Stage::Reaped(ended.ok().flatten()),
+                ended => self.stage = ProcessStage::Reaped(ended.ok().flatten()),
             }
         }
-        matches!(self.stage, Stage::Reaped(_))
+        matches!(self.stage, ProcessStage::Reaped(_))
     }
 
     /// Returns the exit status, once the process has been reaped.
     pub(crate) fn exit_status(&self) -> Option<ExitStatus> {
-        if let Stage::Reaped(status) = self.stage { status } else { None }
+        if let ProcessStage::Reaped(status) = self.stage { status } else { None }
     }
 
     pub(crate) fn has_no_time_limit(&self) -> bool {
-        self.stage == Stage::Running { until: Moment::NEVER }
+        self.stage == ProcessStage::Running { until: Moment::NEVER }
     }
 
     /// Returns whether the process has received SIGTERM but not yet SIGKILL. It must not be reaped in this state,
     /// because its group id could be reused before SIGKILL is sent.
     pub(crate) fn is_terminating(&self) -> bool {
-        matches!(self.stage, Stage::Ending { .. })
+        matches!(self.stage, ProcessStage::Ending { .. })
     }
 
     /// Records that the caller has reaped the process.
     pub(crate) fn record_exit(&mut self, status: ExitStatus) {
-        self.stage = Stage::Reaped(Some(status));
+        self.stage = ProcessStage::Reaped(Some(status));
     }
 
     fn has_exited(&self) -> bool {

@@ -43,7 +43,7 @@ pub struct ElectionConfig {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Phase {
+enum TermPhase {
     /// The `start` script has not run, or the `stop` script has undone its effects.
     Idle,
     /// This member has won the election, but the `start` script has not succeeded yet.
@@ -60,7 +60,7 @@ pub(super) struct ElectionSchedule {
     config: ElectionConfig,
     /// Whether the election was removed from the configuration. It is dropped once its `stop` script has ended.
     is_removed: bool,
-    phase: Phase,
+    phase: TermPhase,
     execution: ExecutionState,
     address: AddressSchedule,
     /// Time at which the `start` script runs next.
@@ -99,7 +99,11 @@ impl ElectionSchedule {
         ElectionSchedule {
             // Begin by running the `stop` script, because the previous process may have been killed while it was the
             // leader.
-            phase: if config.is_witness { Phase::Idle } else { Phase::Stopping("the agent has started") },
+            phase: if config.is_witness {
+                TermPhase::Idle
+            } else {
+                TermPhase::Stopping("the agent has started")
+            },
             address: AddressSchedule::new(config.address.clone()),
             election_result: ElectionResult::initial(config.name.clone(), config.is_witness),
             config,
@@ -128,11 +132,12 @@ impl ElectionSchedule {
         self.has_start_failed &= old == *new;
         // If both scripts have changed, the new `stop` is unlikely to undo the old `start`.
         let is_other_task = new.is_witness || new.start != old.start && new.stop != old.stop;
-        if !matches!(self.phase, Phase::Idle | Phase::Clearing(_)) && is_other_task && !old.is_witness {
+        if !matches!(self.phase, TermPhase::Idle | TermPhase::Clearing(_)) && is_other_task && !old.is_witness
+        {
             self.old_stop.get_or_insert((old.stop, old.rules));
         }
-        if self.phase == Phase::Idle && old.is_witness && !new.is_witness {
-            self.phase = Phase::Stopping("the configuration has changed");
+        if self.phase == TermPhase::Idle && old.is_witness && !new.is_witness {
+            self.phase = TermPhase::Stopping("the configuration has changed");
         }
         self.due = if new.start == old.start { self.due.min(now + new.interval) } else { now };
     }
@@ -197,7 +202,7 @@ impl ElectionSchedule {
             }
             // Wait for the first result of the health check only if this member is not the leader. That way, a reload
             // that adds a check does not make the leader step down.
-            (Some(None), ..) if self.phase == Phase::Idle => {
+            (Some(None), ..) if self.phase == TermPhase::Idle => {
                 (Role::Standby, Readiness::Excluded("waits for the check"))
             }
             (.., Some((at, reason))) if now < at + RETRY_DELAY => (Role::Failed, Readiness::Excluded(reason)),
@@ -213,14 +218,16 @@ impl ElectionSchedule {
             _ => (now >= votes.lease_until).then_some(NO_QUORUM),
         };
         match (self.phase, reason_to_stop) {
-            (Phase::Idle, Some(_)) => self.finished_term = votes.term,
-            (Phase::Idle, None) if votes.term > self.finished_term => {
-                (self.phase, self.due, self.postponed_since) = (Phase::Starting, now, None);
+            (TermPhase::Idle, Some(_)) => self.finished_term = votes.term,
+            (TermPhase::Idle, None) if votes.term > self.finished_term => {
+                (self.phase, self.due, self.postponed_since) = (TermPhase::Starting, now, None);
                 self.accepts_late_votes = self.failure.is_some_and(|(_, reason)| reason == LATE_VOTES);
                 self.has_warned_of_start = false;
             }
-            (Phase::Starting | Phase::Active, Some(reason)) => self.phase = Phase::Stopping(reason),
-            (Phase::Starting | Phase::Active, None)
+            (TermPhase::Starting | TermPhase::Active, Some(reason)) => {
+                self.phase = TermPhase::Stopping(reason)
+            }
+            (TermPhase::Starting | TermPhase::Active, None)
                 if self.postponed_since.is_some_and(|at| now >= at + votes.lease) =>
             {
                 log::warn!(
@@ -228,30 +235,30 @@ impl ElectionSchedule {
                     "Election '{}': stepping down, because {LATE_VOTES}; check this host's network, or raise detection_time",
                     self.config.name
                 );
-                (self.phase, self.failure) = (Phase::Stopping(LATE_VOTES), Some((now, LATE_VOTES)));
+                (self.phase, self.failure) = (TermPhase::Stopping(LATE_VOTES), Some((now, LATE_VOTES)));
             }
-            (Phase::Clearing(_), _) if self.address.is_clear() => {
-                (self.phase, self.finished_term) = (Phase::Idle, votes.term);
+            (TermPhase::Clearing(_), _) if self.address.is_clear() => {
+                (self.phase, self.finished_term) = (TermPhase::Idle, votes.term);
             }
             _ => {}
         }
     }
 
     fn next_address_task(&mut self, now: Moment) -> Option<AddressTask> {
-        let must_stop = matches!(self.phase, Phase::Stopping(_)) || self.old_stop.is_some();
+        let must_stop = matches!(self.phase, TermPhase::Stopping(_)) || self.old_stop.is_some();
         let (config, is_wanted) = match self.phase {
             // The addresses stay while `stop` runs, even if a reload has removed them.
             _ if must_stop && self.address.expires.is_some() => (self.address.present.clone(), true),
             // The old `start` script may have added the very address that a reload has configured.
             _ if self.old_stop.is_some() => (None, false),
-            phase => (self.config.address.clone(), matches!(phase, Phase::Starting | Phase::Active)),
+            phase => (self.config.address.clone(), matches!(phase, TermPhase::Starting | TermPhase::Active)),
         };
         self.address.tick(config.as_ref(), is_wanted, &self.election_result, now)
     }
 
     /// Returns the script to start or to interrupt, if any.
     fn next_execution(&mut self, now: Moment) -> Option<Action> {
-        let must_stop = matches!(self.phase, Phase::Stopping(_)) || self.old_stop.is_some();
+        let must_stop = matches!(self.phase, TermPhase::Stopping(_)) || self.old_stop.is_some();
         let may_start = !must_stop && self.may_start(now);
         let (script, command, warn_after) = match self.execution {
             // Interrupt `start`, because `stop` has to run soon, and the two scripts must not run at the same time.
@@ -264,7 +271,7 @@ impl ElectionSchedule {
             }
             _ if may_start => {
                 self.due = now + self.config.interval;
-                let is_repeated = self.phase == Phase::Active && !self.has_warned_of_start;
+                let is_repeated = self.phase == TermPhase::Active && !self.has_warned_of_start;
                 let warn_after = is_repeated.then(|| self.config.interval * 3 / 2);
                 (ElectionScript::Start, self.config.start.clone(), warn_after)
             }
@@ -284,7 +291,7 @@ impl ElectionSchedule {
     /// for more recent votes.
     fn may_start(&mut self, now: Moment) -> bool {
         let votes = &self.election_result;
-        let leads = matches!(self.phase, Phase::Starting | Phase::Active);
+        let leads = matches!(self.phase, TermPhase::Starting | TermPhase::Active);
         let is_due = leads && self.execution == ExecutionState::None && now >= self.due;
         // If the agent is killed, the effects of the script must have this much time to expire before the next leader
         // begins.
@@ -339,12 +346,12 @@ impl ElectionSchedule {
             // The other members wait until `stop` has ended, whether it succeeds or not.
             (ElectionScript::Stop, phase) => {
                 (self.old_stop, self.stop_retry, self.due) = (None, None, now);
-                if let Phase::Stopping(reason) = phase {
-                    self.phase = Phase::Clearing(reason);
+                if let TermPhase::Stopping(reason) = phase {
+                    self.phase = TermPhase::Clearing(reason);
                 }
             }
-            (ElectionScript::Start, Phase::Starting | Phase::Active) if has_succeeded => {
-                (self.phase, self.failure, self.has_start_failed) = (Phase::Active, None, false)
+            (ElectionScript::Start, TermPhase::Starting | TermPhase::Active) if has_succeeded => {
+                (self.phase, self.failure, self.has_start_failed) = (TermPhase::Active, None, false)
             }
             (ElectionScript::Start, _) => self.fail(START_FAILED, now),
         }
@@ -352,9 +359,9 @@ impl ElectionSchedule {
 
     /// Ends the term, because this member could not take up the leader's task.
     fn fail(&mut self, reason: &'static str, now: Moment) {
-        if matches!(self.phase, Phase::Starting | Phase::Active) {
+        if matches!(self.phase, TermPhase::Starting | TermPhase::Active) {
             (self.phase, self.failure, self.has_start_failed) =
-                (Phase::Stopping(reason), Some((now, reason)), true);
+                (TermPhase::Stopping(reason), Some((now, reason)), true);
         }
     }
 
@@ -368,7 +375,7 @@ impl ElectionSchedule {
     pub(super) fn next_deadline(&self) -> Moment {
         let is_idle = self.execution == ExecutionState::None;
         let by_phase = match (self.phase, self.failure) {
-            (Phase::Starting | Phase::Active, _) => {
+            (TermPhase::Starting | TermPhase::Active, _) => {
                 let next = match self.postponed_since {
                     _ if self.old_stop.is_some() => Moment::NEVER,
                     Some(_) => self.poll_at,
@@ -377,11 +384,11 @@ impl ElectionSchedule {
                 };
                 next.min(self.election_result.lease_until)
             }
-            (Phase::Idle, Some((at, reason))) if self.condition.1 == Readiness::Excluded(reason) => {
+            (TermPhase::Idle, Some((at, reason))) if self.condition.1 == Readiness::Excluded(reason) => {
                 at + RETRY_DELAY
             }
-            (Phase::Idle, Some((at, _))) => at + FAILURE_PENALTY_TIME,
-            (Phase::Idle | Phase::Stopping(_) | Phase::Clearing(_), _) => Moment::NEVER,
+            (TermPhase::Idle, Some((at, _))) => at + FAILURE_PENALTY_TIME,
+            (TermPhase::Idle | TermPhase::Stopping(_) | TermPhase::Clearing(_), _) => Moment::NEVER,
         };
         let others = [self.stop_retry.filter(|_| is_idle), self.overdue.map(|(at, _)| at)];
         others.into_iter().flatten().fold(by_phase.min(self.address.deadline), Moment::min)
@@ -389,15 +396,15 @@ impl ElectionSchedule {
 
     /// Returns whether the election was removed, and its `stop` script has ended.
     pub(super) fn has_ended(&self) -> bool {
-        self.is_removed && self.phase == Phase::Idle
+        self.is_removed && self.phase == TermPhase::Idle
     }
 
     pub(super) fn candidacy(&self) -> Candidacy {
         let (role, readiness) = match self.phase {
-            Phase::Idle => self.condition,
-            Phase::Starting => (Role::Changing, self.condition.1),
-            Phase::Active => (Role::Active, self.condition.1),
-            Phase::Stopping(reason) | Phase::Clearing(reason) => {
+            TermPhase::Idle => self.condition,
+            TermPhase::Starting => (Role::Changing, self.condition.1),
+            TermPhase::Active => (Role::Active, self.condition.1),
+            TermPhase::Stopping(reason) | TermPhase::Clearing(reason) => {
                 (Role::Changing, Readiness::Excluded(reason))
             }
         };

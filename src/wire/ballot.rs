@@ -38,7 +38,7 @@ pub enum BallotKind {
         offer: Option<Offer>,
     },
     /// Releases the receiver's vote before it expires, so that the receiver can vote for another candidate.
-    Release(Turn),
+    Release(Precedence),
     /// Tells a voter the sender's settings, so that it can warn about a difference.
     Settings {
         settings: SharedSettings,
@@ -69,7 +69,7 @@ pub struct Offer {
 
 /// Tells a voter whose vote is released how soon it may become a candidate itself, relative to the other voters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Turn {
+pub enum Precedence {
     /// The sender has not chosen a successor, so the names of the candidates determine the order.
     ByName,
     /// The sender has chosen the receiver as its successor, so the receiver may become a candidate first.

@@ -11,7 +11,7 @@ use serf::model::{
     Ceilings, Coordinate, Incarnation, LamportTime, MAX_ERROR, MAX_EXTENT, Member, Moment, NodeName,
     QueryKey, Status, Tags, Text, UserEvent, Versions,
 };
-use serf::wire::ballot::{Ballot, BallotKind, Offer, SharedSettings, Turn};
+use serf::wire::ballot::{Ballot, BallotKind, Offer, Precedence, SharedSettings};
 use serf::wire::coordinate;
 use serf::wire::delta::{Compare, DeltaMessage, Hello, Ids, Rows};
 use serf::wire::message::{
@@ -288,7 +288,7 @@ impl<C: Choices> Liar<'_, C> {
                 };
                 BallotKind::Settings { settings, wants_response: self.coin() }
             }
-            _ => BallotKind::Release(self.pick(&[Turn::ByName, Turn::First, Turn::Later])),
+            _ => BallotKind::Release(self.pick(&[Precedence::ByName, Precedence::First, Precedence::Later])),
         };
         let election = self.pick(&[ELECTION, ELECTION, ELECTION, "version", ""]).into();
         Ballot { election, from: self.name(), process, round, kind }

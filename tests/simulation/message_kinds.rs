@@ -5,7 +5,7 @@ use crate::hostile::{Liar, Scene};
 use fastrand::Rng;
 use serf::messaging::runs::RUN_QUERY;
 use serf::model::{JobOutcome, JobResult};
-use serf::wire::ballot::{BallotKind, Turn};
+use serf::wire::ballot::{BallotKind, Precedence};
 use serf::wire::coordinate;
 use serf::wire::delta::{Compare, DeltaMessage, Ids, Rows};
 use serf::wire::message::{
@@ -80,7 +80,7 @@ impl Coverage {
             BallotKind::Request { confirmed_ms: None, .. },
             BallotKind::Response { offer: Some(_), .. },
             BallotKind::Response { offer: None, .. },
-            BallotKind::Release(turn) => cover!(self, turn, Turn::ByName, Turn::First, Turn::Later),
+            BallotKind::Release(precedence) => cover!(self, precedence, Precedence::ByName, Precedence::First, Precedence::Later),
             BallotKind::Settings { wants_response: true, .. },
             BallotKind::Settings { wants_response: false, .. },
         }

@@ -14,7 +14,7 @@ use crate::agent::shared_state::SharedState;
 use crate::config::AgentConfig;
 use crate::model::Moment;
 use crate::system::thread::{Actor, OnPanic, StopFlag, Thread, wait_for_events};
-use group::Group;
+use group::MulticastGroup;
 use message::{Instance, MAX_LABEL, MAX_SERVICE};
 use mio::{Events, Poll, Token, Waker};
 use peers::Peers;
@@ -70,7 +70,7 @@ pub(crate) fn start_discovery(
     let poll = Poll::new()?;
     let waker = Waker::new(poll.registry(), WAKER)?;
     let actor = MdnsActor {
-        groups: Group::open(&config.mdns, poll.registry())?,
+        groups: MulticastGroup::open(&config.mdns, poll.registry())?,
         poll,
         instance: Instance::new(cluster, &config.node_name.to_string(), addr),
         peers: Peers::new(addr),
@@ -88,7 +88,7 @@ pub(crate) fn start_discovery(
 
 struct MdnsActor {
     poll: Poll,
-    groups: Vec<Group>,
+    groups: Vec<MulticastGroup>,
     instance: Instance,
     peers: Peers,
     next_query: Moment,
@@ -164,7 +164,7 @@ impl MdnsActor {
     fn receive_messages(&mut self) -> bool {
         let mut buffer = [0; MAX_MESSAGE_BYTES];
         for _ in 0..MAX_MESSAGES_PER_READ {
-            let mut receive = |group| Some((group, Group::receive(group, &mut buffer)?));
+            let mut receive = |group| Some((group, MulticastGroup::receive(group, &mut buffer)?));
             let received = self.groups.iter().find_map(&mut receive);
             let Some((group, (len, sender))) = received else { return false };
             let Ok(message) = Packet::parse(buffer.get(..len).unwrap_or_default()) else { continue };

@@ -10,7 +10,7 @@ use crate::membership::tests::{TestMember, name};
 use crate::model::{Incarnation, LamportTime, Text, UserEvent, Versions};
 use crate::node::snapshot::line::Clocks;
 use crate::node::snapshot::reader::SnapshotReader;
-use crate::wire::ballot::{Ballot, BallotKind, Offer, Turn};
+use crate::wire::ballot::{Ballot, BallotKind, Offer, Precedence};
 use crate::wire::datagram::Packer;
 use crate::wire::delta::{Compare, DeltaMessage, Hello, Ids, Rows};
 use crate::wire::message::*;
@@ -98,7 +98,7 @@ fn sample_messages() -> Vec<(&'static str, Message)> {
             "vote-response",
             ballot(BallotKind::Response { sent: 1 << 36, is_granted: true, offer: Some(offer) }),
         ),
-        ("vote-release", ballot(BallotKind::Release(Turn::First))),
+        ("vote-release", ballot(BallotKind::Release(Precedence::First))),
         ("suspect", Suspect { incarnation: Incarnation(8), node: name("db"), from: name("web") }.into()),
         (
             "alive",

@@ -9,7 +9,7 @@ use crate::config::RpcAddress;
 use crate::messaging::event_filter::EventFilter;
 use crate::messaging::runs::RunProgress;
 use crate::model::{JobId, Moment};
-use crate::rpc::server::{AgentRequest, CallId, Connection, Phase, Request, RpcReply};
+use crate::rpc::server::{AgentRequest, CallId, Connection, ConnectionPhase, Request, RpcReply};
 use crate::system::acceptor::Acceptor;
 use crate::system::clock::Clock;
 use crate::system::sockets::bind_with_retry;
@@ -445,7 +445,7 @@ impl RpcActor {
         self.enforce_memory_limit(now);
         let before = self.clients.len();
         self.clients.retain(|id, client| {
-            let is_open = client.connection.phase != Phase::Closed;
+            let is_open = client.connection.phase != ConnectionPhase::Closed;
             if !is_open {
                 self.sender.release_response_bytes(*id, usize::MAX);
             }

@@ -11,7 +11,7 @@ use crate::wire::payload::job::{Answer, Purpose};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Stage {
+pub(super) enum TargetStage {
     #[default]
     Waiting,
     /// The target is in the current batch, or its result is a failure.
@@ -22,7 +22,7 @@ pub(super) enum Stage {
 
 #[derive(Debug, Default)]
 struct Target {
-    stage: Stage,
+    stage: TargetStage,
     /// Send time of the latest question that the target has answered without an objection.
     confirmed: Option<Moment>,
     /// Whether the target's check does not pass, or the target is out of service for another reason.
@@ -41,7 +41,7 @@ pub(super) enum Objection {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Group {
+pub(super) struct Targets {
     targets: BTreeMap<NodeName, Target>,
     /// Targets whose answers are missing in the current round of questions.
     missing: BTreeSet<NodeName>,
@@ -49,11 +49,11 @@ pub(super) struct Group {
     round_from: Moment,
 }
 
-impl Group {
-    pub(super) fn new(names: &[NodeName]) -> Group {
-        Group {
+impl Targets {
+    pub(super) fn new(names: &[NodeName]) -> Targets {
+        Targets {
             targets: names.iter().map(|name| (name.clone(), Target::default())).collect_map(),
-            ..Group::default()
+            ..Targets::default()
         }
     }
 
@@ -85,7 +85,7 @@ impl Group {
     pub(super) fn questions(&self, asks_all: bool, is_dry: bool) -> Vec<(NodeName, Purpose)> {
         let purpose = |name: &NodeName| match self.targets.get(name).map(|target| target.stage) {
             _ if is_dry => Purpose::Look,
-            Some(Stage::Finished(_)) => Purpose::Watch,
+            Some(TargetStage::Finished(_)) => Purpose::Watch,
             _ => Purpose::Claim,
         };
         let names: Vec<&NodeName> =
@@ -93,7 +93,7 @@ impl Group {
         names.into_iter().map(|name| (name.clone(), purpose(name))).collect()
     }
 
-    pub(super) fn set_stage(&mut self, name: &NodeName, stage: Stage, returns_by: Moment) {
+    pub(super) fn set_stage(&mut self, name: &NodeName, stage: TargetStage, returns_by: Moment) {
         if let Some(target) = self.targets.get_mut(name) {
             *target = Target { stage, returns_by, ..Target::default() };
         }
@@ -123,23 +123,23 @@ impl Group {
         let (check, facts) = (params.check.clone().unwrap_or_default(), answer.check.unwrap_or_default());
         match target.stage {
             // A client that has only lost its connection resumes a run that the agent has cancelled meanwhile.
-            Stage::Waiting if answer.is_released => {
+            TargetStage::Waiting if answer.is_released => {
                 return Some(Objection::Stop("the connection to the local agent was interrupted".into()));
             }
-            Stage::Waiting if !answer.has_handler => {
+            TargetStage::Waiting if !answer.has_handler => {
                 return Some(Objection::Result(JobResult::NoHandler.with_message("")));
             }
-            Stage::Waiting if params.check.is_some() && answer.check.is_none() => {
+            TargetStage::Waiting if params.check.is_some() && answer.check.is_none() => {
                 let why = format!("there is no check '{check}'; the script has not run");
                 return Some(Objection::Result(JobResult::Failed.with_message(why)));
             }
-            Stage::Finished(at) if answer.sent < at => return None,
-            Stage::Finished(_) if params.check.is_some() && facts.is_passing != Some(true) => {
+            TargetStage::Finished(at) if answer.sent < at => return None,
+            TargetStage::Finished(_) if params.check.is_some() && facts.is_passing != Some(true) => {
                 // Tags can be outdated, and a check has no result just after a restart. The round waits for both.
                 let is_certain = !is_from_tags && (answer.check.is_none() || facts.is_passing.is_some());
                 return is_certain.then(|| Objection::Stop(describe_sick(name, params)));
             }
-            Stage::Waiting | Stage::Other | Stage::Finished(_) => {}
+            TargetStage::Waiting | TargetStage::Other | TargetStage::Finished(_) => {}
         }
         // A member that has restarted can answer before the table lists it as alive.
         if row.status() == Status::Alive && target.confirmed <= Some(answer.sent) {
@@ -167,22 +167,22 @@ impl Group {
                 (members.row(name).map(Row::status), is_over && self.missing.contains(name));
             let is_down = status != Some(Status::Alive) && (is_over || now >= target.returns_by);
             let objection = match target.stage {
-                Stage::Waiting if is_down => Objection::Result(JobResult::Down.with_message("")),
-                Stage::Waiting if is_silent => {
+                TargetStage::Waiting if is_down => Objection::Result(JobResult::Down.with_message("")),
+                TargetStage::Waiting if is_silent => {
                     Objection::Result(JobResult::Lost.with_message("the agent does not respond"))
                 }
                 // A deployment that crashes hosts or shuts them down after a delay must not spread to all hosts.
-                Stage::Finished(_) if is_down => {
+                TargetStage::Finished(_) if is_down => {
                     let what = if status == Some(Status::Failed) { "failed" } else { "left" };
                     Objection::Stop(format!("'{name}' has {what} after its turn"))
                 }
-                Stage::Finished(_) if is_silent && params.check.is_some() => {
+                TargetStage::Finished(_) if is_silent && params.check.is_some() => {
                     Objection::Stop(describe_sick(name, params))
                 }
-                Stage::Finished(_) if is_silent => {
+                TargetStage::Finished(_) if is_silent => {
                     Objection::Stop(format!("'{name}' does not respond after its turn"))
                 }
-                Stage::Waiting | Stage::Other | Stage::Finished(_) => return None,
+                TargetStage::Waiting | TargetStage::Other | TargetStage::Finished(_) => return None,
             };
             Some((name.clone(), objection))
         };

@@ -25,7 +25,7 @@ const MAX_SILENCE: Duration = Duration::from_secs(3);
 const REBOOT_CLAIM_TIME: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
-enum Stage {
+enum JobStage {
     #[default]
     Waiting,
     Started,
@@ -49,7 +49,7 @@ struct KnownJob {
     deadline: Moment,
     /// Time until which the job keeps other rollouts of its handler from starting.
     claims_until: Moment,
-    stage: Stage,
+    stage: JobStage,
 }
 
 impl KnownJob {
@@ -59,7 +59,7 @@ impl KnownJob {
     }
 
     fn has_ended(&self) -> bool {
-        matches!(self.stage, Stage::Ended { .. })
+        matches!(self.stage, JobStage::Ended { .. })
     }
 
     /// Sends the state to the caller. A large output is sent once, over TCP, and is then forgotten.
@@ -67,16 +67,16 @@ impl KnownJob {
         let Some((key, to)) = self.request.clone() else { return };
         let (time_left, successor) = (self.deadline.since(now), process.filter(|_| self.is_recovered));
         let state = match &self.stage {
-            Stage::Ended { outcome, output_follows } => JobState::Ended {
+            JobStage::Ended { outcome, output_follows } => JobState::Ended {
                 outcome: outcome.clone(),
                 output_follows: *output_follows,
                 time_left,
                 successor,
             },
-            stage => JobState::Running { has_started: Some(matches!(stage, Stage::Started)), time_left },
+            stage => JobState::Running { has_started: Some(matches!(stage, JobStage::Started)), time_left },
         };
         let (payload, mut stream_deadline) = (state.encode(), None);
-        if let Stage::Ended { outcome, output_follows } = &mut self.stage
+        if let JobStage::Ended { outcome, output_follows } = &mut self.stage
             && payload.len() > MAX_DATAGRAM_STATE
         {
             (outcome.output, *output_follows) = (Vec::new(), true);
@@ -202,7 +202,7 @@ impl Jobs {
         let sender = Some((query.key(), query.source.clone()));
         if let Some(job) = self.jobs.iter_mut().find(|job| job.record.id == id) {
             // Release 1.1.0 takes `Restarted` as the end of a reboot. If it waits for none, it needs the outcome first.
-            let outcome = if let Stage::Ended { outcome, .. } = &job.stage { Some(outcome) } else { None };
+            let outcome = if let JobStage::Ended { outcome, .. } = &job.stage { Some(outcome) } else { None };
             let outcome = outcome.filter(|_| request.is_legacy && job.is_recovered);
             if outcome.is_some_and(JobOutcome::may_be_cut_off_by_shutdown)
                 && self.host.has_booted_since(job.record.boot)
@@ -299,7 +299,7 @@ impl Jobs {
             JobUpdate::Checks(checks) => return self.checks = checks,
             JobUpdate::Recovered(record) => {
                 let claims_until = if record.is_rollout { Moment::NEVER } else { Moment::ZERO };
-                let (is_recovered, stage) = (true, Stage::Started);
+                let (is_recovered, stage) = (true, JobStage::Started);
                 return self.jobs.push_back(KnownJob {
                     record,
                     is_recovered,
@@ -308,16 +308,16 @@ impl Jobs {
                     ..KnownJob::default()
                 });
             }
-            JobUpdate::Draining(id, deadline) => (id, Stage::Waiting, deadline),
-            JobUpdate::Started(id, deadline) => (id, Stage::Started, deadline),
+            JobUpdate::Draining(id, deadline) => (id, JobStage::Waiting, deadline),
+            JobUpdate::Started(id, deadline) => (id, JobStage::Started, deadline),
             JobUpdate::Ended(id, outcome) => {
-                (id, Stage::Ended { outcome, output_follows: false }, Moment::ZERO)
+                (id, JobStage::Ended { outcome, output_follows: false }, Moment::ZERO)
             }
         };
         let Some(job) = self.jobs.iter_mut().find(|job| job.record.id == id && !job.has_ended()) else {
             return;
         };
-        if let Stage::Ended { outcome, .. } = &stage {
+        if let JobStage::Ended { outcome, .. } = &stage {
             // Each start of the agent recovers the same finished jobs again, and nobody asks for most of them.
             let level = match outcome.result {
                 _ if job.request.is_none() => log::Level::Debug,
@@ -330,7 +330,7 @@ impl Jobs {
                 if will_reboot { job.deadline.min(now + REBOOT_CLAIM_TIME) } else { Moment::ZERO };
             job.claims_until = job.claims_until.min(claim_end);
         }
-        job.abandoned_at = job.abandoned_at.filter(|_| matches!(stage, Stage::Waiting));
+        job.abandoned_at = job.abandoned_at.filter(|_| matches!(stage, JobStage::Waiting));
         (job.stage, job.deadline) = (stage, job.deadline.max(deadline));
         job.respond(self.process, now, out);
     }

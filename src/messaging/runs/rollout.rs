@@ -1,7 +1,7 @@
 //! Coordination of `serf run` in the calling agent: divides the targets into batches, and decides when to stop.
 
 use super::claims::CLAIM_TIME;
-use super::group::{Group, Objection, Stage};
+use super::group::{Objection, TargetStage, Targets};
 use super::params::{BatchSize, RUN_QUERY, RunParams, RunProgress};
 use super::turn::{NO_STATUS, Poll, Subject, Turn, TurnContext};
 use crate::membership::{Members, Row};
@@ -49,7 +49,7 @@ pub struct RunContext<'a> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Phase {
+enum RolloutPhase {
     /// The run waits for the turns of the current batch. Before the first batch, there are none.
     Batch,
     /// The run waits for the answers of all targets, until this time.
@@ -66,11 +66,11 @@ pub struct Rollout {
     /// Lamport time of the queries of the current batch.
     ltime: LamportTime,
     batch_size: usize,
-    phase: Phase,
+    phase: RolloutPhase,
     waiting: BTreeSet<NodeName>,
     turns: BTreeMap<NodeName, Turn>,
     /// All targets, if the run asks them. Otherwise empty.
-    group: Group,
+    group: Targets,
     num_batches: usize,
     /// Number of targets with each result.
     results: BTreeMap<JobResult, usize>,
@@ -105,8 +105,8 @@ impl Rollout {
             params,
             ltime: LamportTime(u64::MAX),
             batch_size,
-            phase: Phase::Batch,
-            group: if asks { Group::new(&targets) } else { Group::default() },
+            phase: RolloutPhase::Batch,
+            group: if asks { Targets::new(&targets) } else { Targets::default() },
             waiting: targets.into_iter().collect(),
             turns: BTreeMap::new(),
             num_batches: 0,
@@ -118,7 +118,7 @@ impl Rollout {
             next_renewal: Moment::ZERO,
         };
         for name in std::mem::take(&mut rollout.params.finished) {
-            rollout.group.set_stage(&name, Stage::Finished(Moment::ZERO), Moment::ZERO);
+            rollout.group.set_stage(&name, TargetStage::Finished(Moment::ZERO), Moment::ZERO);
             rollout.waiting.remove(&name);
         }
         rollout.check_size(size_limit, members)?;
@@ -160,7 +160,7 @@ impl Rollout {
     }
 
     pub fn is_done(&self) -> bool {
-        self.phase == Phase::Done
+        self.phase == RolloutPhase::Done
     }
 
     /// Returns whether a response with this key may belong to this run.
@@ -171,7 +171,7 @@ impl Rollout {
     /// Returns when [`Rollout::tick`] has to be called next.
     pub fn next_deadline(&self) -> Moment {
         let is_complete =
-            self.turns.is_empty() && (self.phase == Phase::Batch || self.group.missing().is_empty());
+            self.turns.is_empty() && (self.phase == RolloutPhase::Batch || self.group.missing().is_empty());
         if is_complete { Moment::ZERO } else { self.next_poll }
     }
 
@@ -183,16 +183,16 @@ impl Rollout {
         if self.num_batches == 0 {
             self.ltime = ctx.ltime;
         }
-        if self.params.resume.take().is_some() && self.phase == Phase::Batch {
+        if self.params.resume.take().is_some() && self.phase == RolloutPhase::Batch {
             let local = ctx.members.local_name();
             self.turns.insert(local.clone(), Turn::resumed(turn_context(&self.params, local, ctx)));
-            self.group.set_stage(local, Stage::Other, Moment::ZERO);
+            self.group.set_stage(local, TargetStage::Other, Moment::ZERO);
             self.waiting.remove(local);
         }
-        if self.phase == Phase::Batch && self.turns.is_empty() {
+        if self.phase == RolloutPhase::Batch && self.turns.is_empty() {
             self.end_batch(ctx);
         }
-        if let Phase::Asking(until) = self.phase {
+        if let RolloutPhase::Asking(until) = self.phase {
             self.check_answers(until, ctx);
         }
         for name in self.turns.keys().cloned().collect::<Vec<_>>() {
@@ -200,7 +200,7 @@ impl Rollout {
         }
         self.ask_targets(ctx);
         let is_closed = |until| ctx.now >= until || self.group.missing().is_empty();
-        if matches!(self.phase, Phase::Closing(until) if is_closed(until)) && self.turns.is_empty() {
+        if matches!(self.phase, RolloutPhase::Closing(until) if is_closed(until)) && self.turns.is_empty() {
             return self.finish(ctx);
         }
         let next_poll =
@@ -230,7 +230,7 @@ impl Rollout {
             let age = added_interval(self.group.len()).min(ctx.now.since_start());
             self.group.begin_round(Moment::from_start(ctx.now.since_start() - age));
             (self.phase, self.interval) =
-                (Phase::Asking(ctx.now + self.params.timeout.min(MAX_ROUND_TIME)), FIRST_INTERVAL);
+                (RolloutPhase::Asking(ctx.now + self.params.timeout.min(MAX_ROUND_TIME)), FIRST_INTERVAL);
         }
     }
 
@@ -275,7 +275,7 @@ impl Rollout {
     fn handle_objection(&mut self, name: &NodeName, objection: Objection, ctx: &mut RunContext) {
         match objection {
             Objection::Result(outcome) => {
-                self.group.set_stage(name, Stage::Other, Moment::ZERO);
+                self.group.set_stage(name, TargetStage::Other, Moment::ZERO);
                 self.group.excuse(name);
                 self.report_result(vec![name.clone()], outcome, ctx);
             }
@@ -316,10 +316,10 @@ impl Rollout {
 
     fn start_batch(&mut self, ctx: &mut RunContext) {
         let batch = self.take_batch(ctx.members);
-        (self.phase, self.ltime, self.interval) = (Phase::Batch, ctx.ltime, FIRST_INTERVAL);
+        (self.phase, self.ltime, self.interval) = (RolloutPhase::Batch, ctx.ltime, FIRST_INTERVAL);
         self.num_batches += 1;
         for name in &batch {
-            self.group.set_stage(name, Stage::Other, Moment::ZERO);
+            self.group.set_stage(name, TargetStage::Other, Moment::ZERO);
             self.turns.insert(name.clone(), Turn::new(turn_context(&self.params, name, ctx)));
         }
         if !batch.is_empty() {
@@ -344,7 +344,8 @@ impl Rollout {
         if self.params.resume.is_some() {
             self.tick(ctx);
         }
-        if !std::mem::replace(&mut self.is_cancelled, true) && !matches!(self.phase, Phase::Closing(_)) {
+        if !std::mem::replace(&mut self.is_cancelled, true) && !matches!(self.phase, RolloutPhase::Closing(_))
+        {
             self.turns.values_mut().for_each(Turn::withdraw);
             // With `-check`, the last round of questions is part of the result.
             if self.unfinished_targets().next().is_none() && self.params.check.is_some() {
@@ -361,11 +362,11 @@ impl Rollout {
         let outcome = JobResult::Skipped.with_message(self.error.clone().unwrap_or_default());
         self.report_result(skipped, outcome, ctx);
         if self.params.is_dry {
-            self.group = Group::default();
+            self.group = Targets::default();
         }
         self.group.begin_round(Moment::NEVER);
         (self.phase, self.interval, self.next_poll) =
-            (Phase::Closing(ctx.now + CLOSING_TIME), FIRST_INTERVAL, ctx.now);
+            (RolloutPhase::Closing(ctx.now + CLOSING_TIME), FIRST_INTERVAL, ctx.now);
     }
 
     fn finish(&mut self, ctx: &mut RunContext) {
@@ -375,7 +376,7 @@ impl Rollout {
             if self.has_failure() && !self.params.is_dry { log::Level::Warn } else { log::Level::Info };
         log::log!(target: "agent", level, "{} has ended: {}", self.label(), counts.chain(reason).collect::<Vec<_>>().join(", "));
         ctx.out.progress.push(RunProgress::Done(self.error.take()));
-        self.phase = Phase::Done;
+        self.phase = RolloutPhase::Done;
     }
 
     fn report_result(&mut self, names: Vec<NodeName>, outcome: JobOutcome, ctx: &mut RunContext) {
@@ -388,7 +389,7 @@ impl Rollout {
 
     /// Sends the questions that are due.
     fn ask_targets(&mut self, ctx: &mut RunContext) {
-        let is_closing = matches!(self.phase, Phase::Closing(_));
+        let is_closing = matches!(self.phase, RolloutPhase::Closing(_));
         let asks_all = !is_closing && ctx.now >= self.next_renewal;
         if asks_all {
             self.next_renewal = ctx.now + RENEWAL_INTERVAL + added_interval(self.group.len());
@@ -428,7 +429,7 @@ impl Rollout {
             JobState::Restarted => None,
             _ => return,
         };
-        if matches!(self.phase, Phase::Closing(_)) {
+        if matches!(self.phase, RolloutPhase::Closing(_)) {
             if answer.is_none_or(|answer| answer.is_released) {
                 self.group.excuse(name);
             }
@@ -443,13 +444,13 @@ impl Rollout {
     fn poll_turn(&mut self, name: &NodeName, sends: bool, ctx: &mut RunContext) {
         let Some(turn) = self.turns.get_mut(name) else { return };
         let poll = if sends { turn.poll(turn_context(&self.params, name, ctx)) } else { None };
-        if let Phase::Closing(until) = self.phase {
+        if let RolloutPhase::Closing(until) = self.phase {
             turn.abandon(ctx.now >= until);
         }
         if let Some(outcome) = turn.result() {
             if outcome.result == JobResult::Ok {
                 let returns_by = if turn.keeps_jobs() { ctx.now + RESTART_TIME } else { Moment::ZERO };
-                self.group.set_stage(name, Stage::Finished(ctx.now), returns_by);
+                self.group.set_stage(name, TargetStage::Finished(ctx.now), returns_by);
             }
             self.turns.remove(name);
             self.report_result(vec![name.clone()], outcome, ctx);

@@ -27,7 +27,7 @@ mod state;
 mod streams;
 
 pub use state::Connection;
-pub(crate) use state::{ClientUser, Phase};
+pub(crate) use state::{ClientUser, ConnectionPhase};
 
 #[cfg(test)]
 mod tests;

@@ -34,7 +34,7 @@ pub(super) struct Interface {
 
 /// Multicast group of one address family, with its sockets.
 #[derive(Debug)]
-pub(super) struct Group {
+pub(super) struct MulticastGroup {
     socket: UdpSocket,
     /// Socket on an ephemeral port, from which each query is sent a second time. HashiCorp's agents reply by unicast to
     /// the query's source port. A reply to port 5353 could go to another program that shares that port.
@@ -44,10 +44,10 @@ pub(super) struct Group {
     joined: Vec<Interface>,
 }
 
-impl Group {
+impl MulticastGroup {
     /// Opens the sockets of the enabled address families. Fails only if none of them can be opened, because a host may
     /// support only one family.
-    pub(super) fn open(protocols: &MdnsConfig, registry: &Registry) -> io::Result<Vec<Group>> {
+    pub(super) fn open(protocols: &MdnsConfig, registry: &Registry) -> io::Result<Vec<MulticastGroup>> {
         let enabled = [
             (!protocols.disable_ipv4, IpAddr::from(GROUP_V4)),
             (!protocols.disable_ipv6, IpAddr::from(GROUP_V6)),
@@ -59,7 +59,7 @@ impl Group {
             match open(PORT, 0).and_then(|socket| Ok((socket, open(0, 1)?))) {
                 Ok((socket, ephemeral_socket)) => {
                     let addr = SocketAddr::new(ip, PORT);
-                    groups.push(Group { socket, ephemeral_socket, addr, joined: Vec::new() });
+                    groups.push(MulticastGroup { socket, ephemeral_socket, addr, joined: Vec::new() });
                 }
                 Err(why) => error = Some(why),
             }

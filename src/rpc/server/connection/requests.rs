@@ -2,7 +2,7 @@
 //! caller.
 
 use super::limits::*;
-use super::state::{Connection, Expected, Phase};
+use super::state::{Connection, ConnectionPhase, Expected};
 use crate::messaging::QueryParams;
 use crate::messaging::event_filter::{EventFilter, MAX_EVENT_FILTERS};
 use crate::messaging::keys::{KeyCommand, KeyOperation};
@@ -27,15 +27,15 @@ impl Connection {
     pub(crate) fn wants_input(&self) -> bool {
         !self.peer_closed
             && match self.phase {
-                Phase::Open => !self.is_paused() || self.input.len() < MAX_PIPELINE,
-                Phase::Draining(_) | Phase::Lingering(_) => true,
-                Phase::Closed => false,
+                ConnectionPhase::Open => !self.is_paused() || self.input.len() < MAX_PIPELINE,
+                ConnectionPhase::Draining(_) | ConnectionPhase::Lingering(_) => true,
+                ConnectionPhase::Closed => false,
             }
     }
 
     /// Adds received bytes to the input. Call [`Connection::next_request`] afterwards.
     pub fn receive(&mut self, bytes: &[u8]) {
-        if self.phase == Phase::Open {
+        if self.phase == ConnectionPhase::Open {
             if self.input.capacity() - self.input.len() < bytes.len() {
                 // Grow the buffer by only an eighth. By default, `Vec` doubles its capacity, which would waste memory
                 // on large requests.
@@ -50,7 +50,7 @@ impl Connection {
     pub fn next_request(&mut self, now: Moment) -> Option<(CallId, Request)> {
         let mut consumed = 0;
         let mut request = None;
-        while request.is_none() && self.phase == Phase::Open && !self.is_paused() {
+        while request.is_none() && self.phase == ConnectionPhase::Open && !self.is_paused() {
             let rest = self.input.get(consumed..).unwrap_or_default();
             let is_known = self.handshaken && self.may_command();
             let limit = if is_known { MAX_FRAME } else { MAX_FRAME_BEFORE_AUTH };
@@ -74,7 +74,7 @@ impl Connection {
                 Err(e) => self.fail_current_request(&format!("Invalid request: {e}"), now),
             }
         }
-        if self.phase == Phase::Open {
+        if self.phase == ConnectionPhase::Open {
             self.input.drain(..consumed);
             if self.input.is_empty() {
                 self.input.shrink_to(MAX_FRAME_BEFORE_AUTH);

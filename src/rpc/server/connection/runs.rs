@@ -1,6 +1,6 @@
 //! Handles a client's `run` requests (`serf run`), and streams their progress to the client.
 
-use super::state::{Connection, Phase};
+use super::state::{Connection, ConnectionPhase};
 use crate::messaging::runs::RunProgress;
 use crate::rpc::codec::encode;
 use crate::rpc::record::{RunCall, RunRecord, RunReply};
@@ -20,7 +20,7 @@ impl Connection {
 
     /// Returns whether the client still waits for this run, and has not cancelled it.
     pub(crate) fn wants_run(&self, seq: u64) -> bool {
-        self.phase == Phase::Open && self.runs.get(&seq) == Some(&true)
+        self.phase == ConnectionPhase::Open && self.runs.get(&seq) == Some(&true)
     }
 
     /// Sends a progress record for a `run` request. These records never have to be dropped: the agent accepts large

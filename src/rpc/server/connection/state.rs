@@ -15,7 +15,7 @@ use std::time::Duration;
 
 /// Phase in the life of a connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Phase {
+pub(crate) enum ConnectionPhase {
     #[default]
     Open,
     /// No more requests are read. The remaining output is sent until it is complete or the given deadline passes.
@@ -59,7 +59,7 @@ pub struct Connection {
     pub(super) id: u64,
     pub(super) auth_key: Arc<str>,
     pub(super) opened: Moment,
-    pub(crate) phase: Phase,
+    pub(crate) phase: ConnectionPhase,
     pub(super) peer_closed: bool,
 
     pub(super) input: Vec<u8>,
@@ -117,8 +117,8 @@ impl Connection {
     /// Records that the client has closed its sending side. Earlier requests still get their replies.
     pub fn handle_peer_closed(&mut self) {
         self.peer_closed = true;
-        if matches!(self.phase, Phase::Lingering(_)) {
-            self.phase = Phase::Closed;
+        if matches!(self.phase, ConnectionPhase::Lingering(_)) {
+            self.phase = ConnectionPhase::Closed;
         }
     }
 
@@ -192,19 +192,22 @@ impl Connection {
             Some(since) if count == 0 => Some(since),
             Some(_) | None => Some(now),
         };
-        if matches!(self.phase, Phase::Draining(_)) && self.output.unsent_bytes().is_empty() {
-            self.phase =
-                if self.peer_closed { Phase::Closed } else { Phase::Lingering(now + LINGER_TIMEOUT) };
+        if matches!(self.phase, ConnectionPhase::Draining(_)) && self.output.unsent_bytes().is_empty() {
+            self.phase = if self.peer_closed {
+                ConnectionPhase::Closed
+            } else {
+                ConnectionPhase::Lingering(now + LINGER_TIMEOUT)
+            };
         }
     }
 
     /// Closes the connection: queued replies are still sent, but no more requests are processed.
     pub(crate) fn close(&mut self, now: Moment) {
-        if self.phase == Phase::Open {
+        if self.phase == ConnectionPhase::Open {
             // Queries that have already ended get their final record now, without the usual delay. Running queries get
             // none.
             self.deliver_query_ends(Moment::NEVER);
-            self.phase = Phase::Draining(now + DRAIN_TIMEOUT);
+            self.phase = ConnectionPhase::Draining(now + DRAIN_TIMEOUT);
             self.streams.clear();
             self.monitor = None;
             self.queries.clear();
@@ -218,7 +221,7 @@ impl Connection {
 
     /// Closes the connection at once, because the socket has failed or its memory is needed for other clients.
     pub(crate) fn abort(&mut self) {
-        self.phase = Phase::Closed;
+        self.phase = ConnectionPhase::Closed;
         self.input = Vec::new();
         self.output = Output::default();
     }
@@ -236,7 +239,7 @@ impl Connection {
 
     /// Returns whether the connection is open and the client has not been rejected.
     pub(crate) fn is_open_and_accepted(&self) -> bool {
-        self.phase == Phase::Open && self.rejection.is_none()
+        self.phase == ConnectionPhase::Open && self.rejection.is_none()
     }
 
     /// Returns whether request processing is paused, because the previous request has no reply yet or too much output
@@ -250,9 +253,9 @@ impl Connection {
     /// Returns when [`Connection::handle_deadlines`] has to be called next.
     pub(crate) fn deadline(&self) -> Moment {
         match self.phase {
-            Phase::Draining(until) | Phase::Lingering(until) => until,
-            Phase::Closed => Moment::NEVER,
-            Phase::Open => {
+            ConnectionPhase::Draining(until) | ConnectionPhase::Lingering(until) => until,
+            ConnectionPhase::Closed => Moment::NEVER,
+            ConnectionPhase::Open => {
                 let timeouts = [self.handshake_deadline(), self.request_deadline(), self.stall_deadline()];
                 timeouts.into_iter().flatten().chain(self.query_end_deadline()).min().unwrap_or(Moment::NEVER)
             }
@@ -264,21 +267,26 @@ impl Connection {
         self.deliver_query_ends(now);
         let passed = |deadline: Option<Moment>| deadline.is_some_and(|d| d <= now);
         match self.phase {
-            Phase::Open if passed(self.handshake_deadline()) => {
+            ConnectionPhase::Open if passed(self.handshake_deadline()) => {
                 let missing = if self.handshaken { "authentication" } else { "handshake" };
                 let seconds = HANDSHAKE_TIMEOUT.as_secs();
                 self.fail_current_request(&format!("No {missing} within {seconds} seconds"), now);
             }
-            Phase::Open if passed(self.request_deadline()) => {
+            ConnectionPhase::Open if passed(self.request_deadline()) => {
                 let seconds = REQUEST_TIMEOUT.as_secs();
                 self.fail_current_request(&format!("Request was not complete within {seconds} seconds"), now);
             }
-            Phase::Open if passed(self.stall_deadline()) => {
+            ConnectionPhase::Open if passed(self.stall_deadline()) => {
                 self.warning = Some("client does not read its replies".into());
-                self.phase = Phase::Closed;
+                self.phase = ConnectionPhase::Closed;
             }
-            Phase::Draining(until) | Phase::Lingering(until) if until <= now => self.phase = Phase::Closed,
-            Phase::Open | Phase::Draining(_) | Phase::Lingering(_) | Phase::Closed => {}
+            ConnectionPhase::Draining(until) | ConnectionPhase::Lingering(until) if until <= now => {
+                self.phase = ConnectionPhase::Closed
+            }
+            ConnectionPhase::Open
+            | ConnectionPhase::Draining(_)
+            | ConnectionPhase::Lingering(_)
+            | ConnectionPhase::Closed => {}
         }
     }
 

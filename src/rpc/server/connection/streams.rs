@@ -5,7 +5,7 @@
 //! counted, and so are later responses to a query that was ended this way.
 
 use super::limits::{MAX_REPLY, MAX_STREAM_BACKLOG, OUTPUT_PAUSE};
-use super::state::{Connection, Monitor, Phase};
+use super::state::{Connection, ConnectionPhase, Monitor};
 use crate::messaging::QueryProgress;
 use crate::messaging::event_filter::{EventFilter, any_matches};
 use crate::model::{Event, Moment};
@@ -94,7 +94,9 @@ impl Connection {
     /// Sends the final record of each ended query once its delay has passed. These records are sent even if the output
     /// limit is reached, because they are small and there is only one per query.
     pub(super) fn deliver_query_ends(&mut self, now: Moment) {
-        if self.phase == Phase::Open && self.query_end_deadline().is_some_and(|deadline| deadline <= now) {
+        if self.phase == ConnectionPhase::Open
+            && self.query_end_deadline().is_some_and(|deadline| deadline <= now)
+        {
             self.queries.retain(|seq, end_at| {
                 let due = end_at.is_some_and(|at| at <= now);
                 if due {

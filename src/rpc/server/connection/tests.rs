@@ -104,7 +104,7 @@ impl TestClient {
     }
 
     fn is_open(&self) -> bool {
-        self.connection.phase == Phase::Open
+        self.connection.phase == ConnectionPhase::Open
     }
 }
 
@@ -145,7 +145,7 @@ fn handshake_must_be_first_and_have_supported_version() {
         let mut t = connect("");
         assert!(t.bare(command, 9).is_none());
         assert_eq!(t.header(), (9, "Handshake required".into()));
-        assert!(matches!(t.connection.phase, Phase::Lingering(_)), "{command}");
+        assert!(matches!(t.connection.phase, ConnectionPhase::Lingering(_)), "{command}");
     }
 }
 
@@ -183,13 +183,13 @@ fn third_wrong_key_closes_connection_after_error_is_read() {
             t.header();
         }
     }
-    assert_eq!(t.connection.phase, Phase::Draining(START + DRAIN_TIMEOUT));
+    assert_eq!(t.connection.phase, ConnectionPhase::Draining(START + DRAIN_TIMEOUT));
     assert!(t.feed(&call(5, &AuthCall { auth_key: "secret".into() })).is_none());
     assert_eq!(t.header(), (4, "Invalid authentication token".into()));
     assert!(t.is_quiet());
-    assert_eq!(t.connection.phase, Phase::Lingering(START + LINGER_TIMEOUT));
+    assert_eq!(t.connection.phase, ConnectionPhase::Lingering(START + LINGER_TIMEOUT));
     t.connection.handle_peer_closed();
-    assert_eq!(t.connection.phase, Phase::Closed);
+    assert_eq!(t.connection.phase, ConnectionPhase::Closed);
     assert!(t.connection.warning.take().is_some());
     assert!(t.connection.warning.take().is_none());
 }
@@ -334,7 +334,7 @@ fn timeouts_close_connection() {
     t.connection.handle_sent(0, t.now);
     assert_eq!(t.connection.deadline(), START + STALL_TIMEOUT);
     t.connection.handle_deadlines(START + STALL_TIMEOUT);
-    assert_eq!(t.connection.phase, Phase::Closed);
+    assert_eq!(t.connection.phase, ConnectionPhase::Closed);
     // The client has closed its sending side and does not read either.
     let mut t = open();
     let (call_id, _) = t.bare("members", 1).unwrap();
@@ -343,12 +343,12 @@ fn timeouts_close_connection() {
     assert_eq!(t.connection.deadline(), Moment::NEVER);
     t.connection.handle_peer_closed();
     t.connection.handle_deadlines(START + STALL_TIMEOUT);
-    assert_eq!(t.connection.phase, Phase::Closed);
+    assert_eq!(t.connection.phase, ConnectionPhase::Closed);
     // The client does not read the last reply.
     let mut t = connect("");
     t.bare("members", 1);
     t.connection.handle_deadlines(START + DRAIN_TIMEOUT);
-    assert_eq!(t.connection.phase, Phase::Closed);
+    assert_eq!(t.connection.phase, ConnectionPhase::Closed);
 }
 
 /// HashiCorp's clients only display errors that belong to a request.
@@ -402,7 +402,7 @@ fn requests_get_replies_after_client_closes_sending_side() {
     t.connection.reply(call_id, &RpcReply::default());
     assert!(t.connection.next_request(START).is_none());
     assert_eq!(t.header(), (1, String::new()));
-    assert_eq!(t.connection.phase, Phase::Closed);
+    assert_eq!(t.connection.phase, ConnectionPhase::Closed);
 }
 
 #[test]
