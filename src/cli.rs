@@ -164,7 +164,8 @@ pub fn run_program(program: Program) -> ExitCode {
     {
         return run_keeper(&std::env::args_os().skip(2).collect::<Vec<_>>());
     }
-    let (mut out, mut err) = (std::io::stdout(), std::io::stderr());
+    let mut out = std::io::stdout();
+    let mut err = std::io::stderr();
     let mut console = Console::for_std_streams(&mut out, &mut err);
     dispatch_command(program, std::env::args_os().skip(1).collect(), &mut console)
 }

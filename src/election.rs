@@ -142,7 +142,9 @@ impl Elections {
             has_changed = true;
         }
         if has_changed {
-            (self.next_step, self.next_read, self.table_version) = (Moment::ZERO, Moment::ZERO, None);
+            self.next_step = Moment::ZERO;
+            self.next_read = Moment::ZERO;
+            self.table_version = None;
         }
         has_changed
     }
@@ -294,7 +296,8 @@ impl Elections {
             self.next_read = now + Duration::from_micros(members.len() as u64);
         }
         let ctx = StepContext { members, lease: self.lease, now, next: Cell::new(Moment::NEVER) };
-        let (mut elections, mut has_changed) = (std::mem::take(&mut self.elections), false);
+        let mut elections = std::mem::take(&mut self.elections);
+        let mut has_changed = false;
         elections.retain_mut(|election| {
             if must_read {
                 election.group.update_from_table(&election.candidacy, members, now);
@@ -309,7 +312,8 @@ impl Elections {
             has_changed |= election.update_result(self.lease, now) || !is_kept;
             is_kept
         });
-        (self.elections, self.next_step) = (elections, ctx.next.get());
+        self.elections = elections;
+        self.next_step = ctx.next.get();
         has_changed
     }
 
@@ -320,11 +324,13 @@ impl Elections {
         rng: &mut Rng,
         effects: &mut Effects,
     ) {
-        let (before, next) = (election.stage, election.next_stage(ctx, &self.voter, rng));
+        let before = election.stage;
+        let next = election.next_stage(ctx, &self.voter, rng);
         if before == ContestStage::Standby && next != before {
             self.rounds = self.rounds.saturating_add(1);
-            (election.round, election.round_since, election.last_requests) =
-                (self.rounds, ctx.now, Moment::ZERO);
+            election.round = self.rounds;
+            election.round_since = ctx.now;
+            election.last_requests = Moment::ZERO;
             election.release = None;
             election.group.begin_round();
         } else if next == ContestStage::Standby && next != before {
@@ -369,7 +375,8 @@ impl Elections {
         rng: &mut Rng,
         effects: &mut Effects,
     ) {
-        let (members, now) = (ctx.members, ctx.now);
+        let members = ctx.members;
+        let now = ctx.now;
         let usual = election.vote_hold_time(self.lease);
         let hold = if election.is_testing_connectivity(ctx) {
             Duration::ZERO
@@ -422,7 +429,8 @@ fn table_version(members: &Members) -> TableVersion {
 }
 
 fn build_ballot(election: &Election, process: u64, kind: BallotKind, members: &Members) -> Ballot {
-    let (name, from) = (election.candidacy.name.clone(), members.local_name().clone());
+    let name = election.candidacy.name.clone();
+    let from = members.local_name().clone();
     Ballot { election: name, from, process, round: election.round, kind }
 }
 
@@ -458,7 +466,8 @@ fn send_release(
     effects: &mut Effects,
 ) {
     let Some(release) = &mut election.release else { return };
-    let (is_first, best) = (release.next == release.since, release.successor.clone());
+    let is_first = release.next == release.since;
+    let best = release.successor.clone();
     release.next = now + now.since(release.since).max(RELEASE_INTERVAL);
     let Some(process) = process else { return };
     let precedence = |name| {

@@ -93,7 +93,8 @@ impl Scripts {
     /// is `None`, a query handler may run until the query's deadline, and other handlers have no limit.
     pub fn new(handler_timeout: Option<Duration>, host: HostFacts) -> Scripts {
         let (checks, elections, maintenance, reported_checks) = Default::default();
-        let (handlers, jobs) = (HandlerQueues::new(handler_timeout), ScriptJobs::new(handler_timeout, host));
+        let handlers = HandlerQueues::new(handler_timeout);
+        let jobs = ScriptJobs::new(handler_timeout, host);
         let actions = vec![Action::Report(JobUpdate::Host(host))];
         Scripts { handlers, jobs, checks, elections, maintenance, reported_checks, actions }
     }

@@ -67,7 +67,8 @@ fn members_leave_nothing_behind_even_after_a_panic() {
     for i in 0..1000 {
         let config = config(&format!("member-{i}"));
         let agent = Agent::start(if i % 100 == 0 { config.snapshot(&snapshot) } else { config }).unwrap();
-        let (addr, events) = (agent.local_addr(), agent.subscribe());
+        let addr = agent.local_addr();
+        let events = agent.subscribe();
         if i % 100 == 50 {
             agent.join([seed.local_addr()]).unwrap();
         }

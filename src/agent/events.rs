@@ -148,8 +148,10 @@ impl EventActor {
     fn run_protocol(&mut self, step: impl FnOnce(&mut EventProtocol, &mut EventContext)) {
         let mut output = EventOutput::default();
         {
-            let (table, now) = (self.shared.table.read(), self.shared.now());
-            let (members, rng) = (&table.members, &mut self.rng);
+            let table = self.shared.table.read();
+            let now = self.shared.now();
+            let members = &table.members;
+            let rng = &mut self.rng;
             step(&mut self.event_protocol, &mut EventContext { members, now, rng, output: &mut output });
         }
         self.execute_output(output);

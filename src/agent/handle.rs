@@ -160,8 +160,8 @@ impl Handle {
     /// the CPU time during a burst of events. It is not allowed if local handlers or clients receive user events: going
     /// through `serf-events` slows the sender down, which keeps their queues from overflowing.
     fn can_send_event_directly(&self) -> bool {
-        let (now, mut burst_end) =
-            (self.now(), self.0.event_burst_end.lock().unwrap_or_else(PoisonError::into_inner));
+        let now = self.now();
+        let mut burst_end = self.0.event_burst_end.lock().unwrap_or_else(PoisonError::into_inner);
         let is_in_burst = now < std::mem::replace(&mut burst_end, now + BURST_GAP);
         drop(burst_end);
         is_in_burst

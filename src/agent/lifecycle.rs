@@ -104,7 +104,8 @@ impl LifecycleActor {
         if self.leave.is_some() {
             return;
         }
-        (self.rejoin, self.retry_join) = (None, None);
+        self.rejoin = None;
+        self.retry_join = None;
         log::info!(target: "agent", "requesting graceful leave from Serf");
         let (leave, outgoing) =
             GracefulLeave::begin(broadcast_timeout, &mut self.shared.table.write(), self.shared.now());

@@ -76,7 +76,8 @@ impl<'a> PreparedMember<'a> {
         keys: Option<KeyringStore>,
         mut sockets: Sockets,
     ) -> io::Result<PreparedMember<'a>> {
-        let (clock, envelope) = (Clock::start(), build_envelope(config, keys.as_ref()));
+        let clock = Clock::start();
+        let envelope = build_envelope(config, keys.as_ref());
         let mut rng = Rng::with_seed(getrandom::u64().map_err(with_context("Failed to read random data"))?);
         let (wakers, polls) =
             create_polls(&mut sockets).map_err(with_context("Failed to poll the sockets"))?;
@@ -87,7 +88,9 @@ impl<'a> PreparedMember<'a> {
         let me = SelfDescription { name: config.node_name.clone(), addr: sockets.endpoints.advertise, tags };
         let rejoin = Rejoin::begin(previous, (&me.name, me.addr), &mut rng);
 
-        let (rules, now, mut effects) = (protocol_config(config, &envelope), clock.now(), Effects::default());
+        let rules = protocol_config(config, &envelope);
+        let now = clock.now();
+        let mut effects = Effects::default();
         let user_events = UserEvents::new(config.user_event_size_limit, rules.ceilings);
         let mut members = Members::new(rules.clone(), me, now, &mut effects).map_err(io::Error::other)?;
         members.restore_lamport_clock(restored_clocks.member, now);
@@ -150,11 +153,13 @@ impl<'a> PreparedMember<'a> {
     pub(crate) fn start(self, hooks: Hooks) -> io::Result<RunningMember> {
         let PreparedMember { config, handle: Handle(shared), sockets, ends, keys, rejoin, mut rng, .. } =
             self;
-        let (Sockets { endpoints, tcp, udp }, [probe_poll, sync_poll, lifecycle_poll]) =
-            (sockets, self.polls);
-        let (on_end, channels, udp) = (&hooks.on_end, &shared.channels, Arc::new(udp));
-        let (envelope, required_dialect) =
-            (build_envelope(config, keys.as_ref()), config.native_only.then_some(Dialect::Native));
+        let Sockets { endpoints, tcp, udp } = sockets;
+        let [probe_poll, sync_poll, lifecycle_poll] = self.polls;
+        let on_end = &hooks.on_end;
+        let channels = &shared.channels;
+        let udp = Arc::new(udp);
+        let envelope = build_envelope(config, keys.as_ref());
+        let required_dialect = config.native_only.then_some(Dialect::Native);
         shared.sender.replace_socket(Some(Arc::clone(&udp)));
 
         let (snapshot_sender, snapshot) = start_snapshot(self.snapshot, &shared, on_end)?;
@@ -260,7 +265,9 @@ fn spawn_actor<M: Send + 'static>(
 }
 
 fn create_polls(sockets: &mut Sockets) -> io::Result<(Wakers, [Poll; 3])> {
-    let (probe, sync, lifecycle) = (Poll::new()?, Poll::new()?, Poll::new()?);
+    let probe = Poll::new()?;
+    let sync = Poll::new()?;
+    let lifecycle = Poll::new()?;
     let wakers = Wakers {
         probe: Waker::new(probe.registry(), probe::WAKER)?,
         sync: Waker::new(sync.registry(), sync::WAKER)?,

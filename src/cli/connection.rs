@@ -52,7 +52,8 @@ pub(super) fn connect_to_own_member(flags: &Flags) -> Result<Client, Failure> {
     let mut client = connect(flags)?;
     if !flags.rest.is_empty() {
         let failed = |why| Failure::with_context("Error querying agent", why);
-        let (stats, members) = (client.stats().map_err(failed)?, client.members().map_err(failed)?);
+        let stats = client.stats().map_err(failed)?;
+        let members = client.members().map_err(failed)?;
         let own = stats.get("agent").and_then(|group| group.get(b"name".as_slice()));
         let is_named =
             |member: &&MemberInfo| flags.rest.iter().any(|word| names_host(&word.to_lossy(), member));

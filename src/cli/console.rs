@@ -62,7 +62,8 @@ pub(super) struct Console<'a> {
 impl<'a> Console<'a> {
     /// Creates a console that writes to these streams as if they were pipes: without colours and without escaping.
     pub(super) fn new(out: &'a mut dyn Write, err: &'a mut dyn Write) -> Console<'a> {
-        let (reader, format) = (OutputReader::Program, OutputFormat::Text);
+        let reader = OutputReader::Program;
+        let format = OutputFormat::Text;
         Console {
             out,
             err,
@@ -81,7 +82,8 @@ impl<'a> Console<'a> {
         let dumb = std::env::var_os("TERM").is_some_and(|v| v == "dumb");
         let has_colour = out.is_terminal() && !dumb && !set("NO_COLOR");
         let reader_for = |is_terminal| if is_terminal { OutputReader::Person } else { OutputReader::Program };
-        let (reader, error_reader) = (reader_for(out.is_terminal()), reader_for(err.is_terminal()));
+        let reader = reader_for(out.is_terminal());
+        let error_reader = reader_for(err.is_terminal());
         Console { reader, error_reader, has_colour, ..Console::new(out, err) }
     }
 

@@ -88,7 +88,9 @@ pub(super) fn print_help(
     words: &[String],
     console: &mut Console<'_>,
 ) -> Result<(), Failure> {
-    let (commands, topics, program) = (|| program.command_specs(), program.topics, program.name);
+    let commands = || program.command_specs();
+    let topics = program.topics;
+    let program = program.name;
     if let [word] = words {
         if let Some(command) = commands().find(|command| command.name == word) {
             return console.print_line(usage::command_help(program, command));

@@ -184,7 +184,8 @@ fn wait_for_agent(
     plan: &Plan,
     is_interrupted: &AtomicBool,
 ) -> Result<RunningAgent, String> {
-    let (start, expected) = (Instant::now(), announced_address(config));
+    let start = Instant::now();
+    let expected = announced_address(config);
     let has_address =
         |agent: &RunningAgent| agent.members.first().is_some_and(|own| own.gossip_addr() == expected);
     loop {
@@ -222,7 +223,8 @@ fn print_next_steps(
     console: &mut Console<'_>,
 ) -> Result<(), Failure> {
     let name = agent.members.first().map(|own| own.name.clone()).unwrap_or_default();
-    let (addr, count) = (announced_address(config), agent.members.len());
+    let addr = announced_address(config);
+    let count = agent.members.len();
     let ports: BTreeSet<String> =
         agent.members.iter().map(|it| it.gossip_addr().port().to_string()).collect();
     console.print_line(format!(

@@ -61,7 +61,8 @@ AmbientCapabilities=CAP_NET_ADMIN CAP_NET_RAW
 const BOUNDING_SET: &str = "CapabilityBoundingSet=CAP_NET_ADMIN CAP_NET_RAW\n";
 
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
-    let (is_self, wait) = (flags.is_enabled(&IS_SELF), flags.duration_value(&WAIT).unwrap_or_default());
+    let is_self = flags.is_enabled(&IS_SELF);
+    let wait = flags.duration_value(&WAIT).unwrap_or_default();
     let election = match (flags.rest.as_slice(), flags.is_enabled(&ALLOW_ADDRESSES)) {
         ([], true) if flags.num_given() == 1 => return allow_addresses(console),
         (_, true) => return Err(Failure::Misuse("-allow-addresses takes no other arguments".into())),

@@ -84,7 +84,8 @@ fn render_page(page: &Page, program: Program) -> String {
                 text += "## agent\n\nRuns an agent; see serf-agent(8).\n\n";
             }
             for command in client_commands {
-                let (word, arguments) = (command.name, command.arguments);
+                let word = command.name;
+                let arguments = command.arguments;
                 text += &format!("## {word}\n\n    {name} {word} {arguments}\n\n{}\n\n", command.about);
                 text += &format!("{}\n", format_option_table(command.options));
             }
@@ -105,7 +106,8 @@ fn render_page(page: &Page, program: Program) -> String {
     let others = PAGES.iter().filter(|other| other.name != *name);
     let others: Vec<String> = others.map(|other| format!("{}({})", other.name, other.section)).collect();
     text += &format!("# SEE ALSO\n\n{}\n\n'serf help' lists all topics of the manual.", others.join(", "));
-    let (title, version) = (name.to_uppercase(), env!("CARGO_PKG_VERSION"));
+    let title = name.to_uppercase();
+    let version = env!("CARGO_PKG_VERSION");
     format!(".TH {title} {section} {DATE} \"Serf {version}\" \"Serf\"\n{}", roff::render_sections(&text))
 }
 

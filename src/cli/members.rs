@@ -153,7 +153,8 @@ fn format_members(members: &[MemberInfo], detailed: bool, reader: OutputReader, 
     let row = |member: &MemberInfo| {
         let [name, addr, status, tags] = cells(member);
         let version = format!("Protocol Version: {}", member.delegate_cur);
-        let (min, max) = (member.delegate_min, member.delegate_max);
+        let min = member.delegate_min;
+        let max = member.delegate_max;
         let range = format!("Available Protocol Range: [{min}, {max}]");
         let dialect = format!("Dialect: {}", member.dialect());
         let [version, range, dialect] = [version, range, dialect].map(String::into_bytes);

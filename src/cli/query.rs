@@ -194,7 +194,8 @@ fn print_responses(
     request: &QueryCall,
     console: &mut Console<'_>,
 ) -> Result<BTreeSet<Text>, Failure> {
-    let (mut collected, mut responses) = (Collected::default(), 0);
+    let mut collected = Collected::default();
+    let mut responses = 0;
     let reader = console.reader;
     console.print_line([b"Query '", &*reader.escape(&request.name), b"' dispatched"].concat())?;
     for record in records {
@@ -249,14 +250,16 @@ mod tests {
     }
 
     fn text(records: Vec<Result<QueryAnswer, Failure>>, request: &QueryCall) -> (String, BTreeSet<Text>) {
-        let (mut out, mut err) = (Vec::new(), Vec::new());
+        let mut out = Vec::new();
+        let mut err = Vec::new();
         let acked =
             print_responses(records.into_iter(), request, &mut Console::new(&mut out, &mut err)).unwrap();
         (String::from_utf8_lossy(&out).into_owned(), acked)
     }
 
     fn json(records: Vec<Result<QueryAnswer, Failure>>) -> String {
-        let (mut out, mut err) = (Vec::new(), Vec::new());
+        let mut out = Vec::new();
+        let mut err = Vec::new();
         let mut console = Console::new(&mut out, &mut err);
         console.format = OutputFormat::Json;
         print_responses(records.into_iter(), &query(true), &mut console).unwrap();
@@ -285,11 +288,13 @@ mod tests {
             text(vec![response("h1", b"up")], &query(false)).0,
             "Query 'load' dispatched\nResponse from 'h1': up\nTotal Responses: 1\n"
         );
-        let (mut out, mut err) = (Vec::new(), Vec::new());
+        let mut out = Vec::new();
+        let mut err = Vec::new();
         let raw = vec![response("h", b"\xff")];
         print_responses(raw.into_iter(), &query(false), &mut Console::new(&mut out, &mut err)).unwrap();
         assert!(out.windows(4).any(|w| w == b" \xff\nT"), "invalid UTF-8 is printed unchanged");
-        let (mut out, mut err) = (Vec::new(), Vec::new());
+        let mut out = Vec::new();
+        let mut err = Vec::new();
         let odd = QueryCall { name: b"q\xfe".as_slice().into(), ..query(true) };
         let records = [Ok(QueryAnswer::Ack { from: b"h\xff".as_slice().into() })];
         print_responses(records.into_iter(), &odd, &mut Console::new(&mut out, &mut err)).unwrap();
@@ -311,7 +316,8 @@ mod tests {
 
     #[test]
     fn connection_error_ends_the_output() {
-        let (mut out, mut err) = (Vec::new(), Vec::new());
+        let mut out = Vec::new();
+        let mut err = Vec::new();
         let records = [ack("h1"), Err(Failure::with_context("x", ClientError::Closed)), ack("h2")];
         let ended = print_responses(records.into_iter(), &query(true), &mut Console::new(&mut out, &mut err));
         assert!(matches!(ended, Err(Failure::Message(_))));

@@ -84,7 +84,8 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
         }
     }
     if flags.is_enabled(&VERBOSE) {
-        let (total, last_ack) = (start.elapsed().as_secs_f64(), (last - start).as_secs_f64());
+        let total = start.elapsed().as_secs_f64();
+        let last_ack = (last - start).as_secs_f64();
         console
             .print_line(format!("Query time: {total:.2} sec, time to last response: {last_ack:.2} sec"))?;
     }
@@ -149,7 +150,8 @@ mod tests {
     use super::*;
 
     fn run_test(alive: &[&str], acks: &[&str], verbose: bool) -> (bool, String) {
-        let (mut out, mut err) = (Vec::new(), Vec::new());
+        let mut out = Vec::new();
+        let mut err = Vec::new();
         let mut console = Console::new(&mut out, &mut err);
         let mut findings = Findings::default();
         for ack in acks {

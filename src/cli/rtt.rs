@@ -35,8 +35,10 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     // Rounded to microseconds, like the text output.
     let rtt_ms = (ms * 1000.0).round() / 1000.0;
     console.print_json(&json!({ "from": first, "to": second, "rtt_ms": rtt_ms }))?;
-    let (reader, tail) = (console.reader, format!(" rtt: {ms:.3} ms"));
-    let (first, second) = (reader.escape(first), reader.escape(&second));
+    let reader = console.reader;
+    let tail = format!(" rtt: {ms:.3} ms");
+    let first = reader.escape(first);
+    let second = reader.escape(&second);
     console.print_line([b"Estimated ", &*first, b" <-> ", &second, tail.as_bytes()].concat())
 }
 

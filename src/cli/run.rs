@@ -158,7 +158,8 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     let signals =
         catch_interrupts(&interrupted).map_err(|e| Failure::with_context("Error starting the run", e))?;
     let run = client.run(&call).map_err(starting)?;
-    let (mut report, id) = (Report::new(run.members(), call.dry_run), run.reply().id);
+    let mut report = Report::new(run.members(), call.dry_run);
+    let id = run.reply().id;
     let timeout = flags.duration_value(&TIMEOUT).filter(|time| !time.is_zero()).unwrap_or(DEFAULT_TIMEOUT);
     let max_silence = 2 * timeout + flags.duration_value(&DRAIN).unwrap_or_default() + EXTRA_TIMEOUT;
     let follow = |run, report: &mut Report, console: &mut Console<'_>| {
@@ -196,7 +197,8 @@ fn resume_run(
     timeout: Duration,
     interrupted: &AtomicBool,
 ) -> Option<Result<Run, ClientError>> {
-    let (give_up, mut reply) = (Instant::now() + timeout, None);
+    let give_up = Instant::now() + timeout;
+    let mut reply = None;
     while Instant::now() < give_up && !interrupted.load(Ordering::Relaxed) && !matches!(reply, Some(Ok(_))) {
         std::thread::sleep(RECONNECT_INTERVAL);
         reply = connect(flags).ok().map(|client| client.run(call));
@@ -222,7 +224,8 @@ fn parse_run_call(flags: &Flags) -> Result<RunCall, Failure> {
     if let Some(message) = describe_flag_like_operand(flags) {
         return Err(Failure::Misuse(message));
     }
-    let (drain, expect) = (flags.duration_value(&DRAIN), flags.number_value(&EXPECT));
+    let drain = flags.duration_value(&DRAIN);
+    let expect = flags.number_value(&EXPECT);
     if drain.is_some_and(|time| time.is_zero()) || expect.is_some_and(|count| count < 1) {
         return Err(Failure::Misuse("-drain and -expect have to be greater than 0.".into()));
     }
@@ -273,7 +276,8 @@ fn cancel_on_signal<T>(
 ) -> Result<T, ClientError> {
     let (mut signals, cancel) =
         Signals::new(signals).and_then(|signals| Ok((signals, run.canceller()?))).map_err(ClientError::Io)?;
-    let (stop_waiting, is_late) = (signals.handle(), interrupted.load(Ordering::Relaxed));
+    let stop_waiting = signals.handle();
+    let is_late = interrupted.load(Ordering::Relaxed);
     let wait = move || drop((is_late || signals.forever().next().is_some()).then(cancel));
     let canceller = thread::spawn_named("serf-interrupt", wait).map_err(ClientError::Io)?;
     let ending = follow(run);
@@ -291,10 +295,14 @@ fn follow_run(
     report: &mut Report,
     console: &mut Console<'_>,
 ) -> Result<(), ClientError> {
-    let (mut received_at, mut shown_at, mut is_stopping) = (Instant::now(), Instant::now(), false);
+    let mut received_at = Instant::now();
+    let mut shown_at = Instant::now();
+    let mut is_stopping = false;
     while !report.has_ended {
         if interrupted.load(Ordering::Relaxed) && !is_stopping {
-            (received_at, max_silence, is_stopping) = (Instant::now(), STOP_TIMEOUT, true);
+            received_at = Instant::now();
+            max_silence = STOP_TIMEOUT;
+            is_stopping = true;
         }
         match run.next_timeout(REFRESH) {
             Ok(record) => {

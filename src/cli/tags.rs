@@ -40,7 +40,8 @@ const DELETE: Flag<Vec<Text>> = option(
 .into_flag();
 
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
-    let (set, delete) = (flags.text_values(&SET), flags.text_values(&DELETE));
+    let set = flags.text_values(&SET);
+    let delete = flags.text_values(&DELETE);
     if set.is_empty() && delete.is_empty() {
         return Err(Failure::Misuse("At least one tag to set or to delete must be specified.".into()));
     }

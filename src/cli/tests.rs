@@ -16,7 +16,8 @@ pub(crate) struct CommandOutput {
 }
 
 fn ran(program: Program, arguments: &[&str]) -> CommandOutput {
-    let (mut out, mut err) = (Vec::new(), Vec::new());
+    let mut out = Vec::new();
+    let mut err = Vec::new();
     let arguments = arguments.iter().map(OsString::from).collect();
     let code = dispatch_command(program, arguments, &mut Console::new(&mut out, &mut err));
     CommandOutput { code, out: String::from_utf8(out).unwrap(), err: String::from_utf8(err).unwrap() }
@@ -49,7 +50,8 @@ fn closed_pipe_is_success_and_full_disk_is_an_error() {
         (std::io::ErrorKind::StorageFull, ExitCode::FAILURE, "Error writing output: no storage space\n"),
     ] {
         for command in [&["version"][..], &["-v"], &["keygen"], &["help", "limits"], &["help", "members"]] {
-            let (mut out, mut err) = (FailingOutput(kind), Vec::new());
+            let mut out = FailingOutput(kind);
+            let mut err = Vec::new();
             let words = command.iter().map(OsString::from).collect();
             let ran = dispatch_command(SERF, words, &mut Console::new(&mut out, &mut err));
             assert_eq!((ran, String::from_utf8(err).unwrap().as_str()), (code, expected), "{command:?}");
@@ -328,7 +330,8 @@ fn ignored_arguments_cause_only_a_warning() {
 
 #[test]
 fn endless_command_prints_its_json_warning_at_once() {
-    let (mut out, mut err) = (Vec::new(), Vec::new());
+    let mut out = Vec::new();
+    let mut err = Vec::new();
     let mut console = Console::new(&mut out, &mut err);
     console.format = OutputFormat::Json;
     console.warn(b"odd");

@@ -94,7 +94,8 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     let start = |name: &str, run: Box<dyn FnOnce() + Send>| {
         std::thread::Builder::new().name(name.into()).spawn(run).map(drop)
     };
-    let (to_signals, to_keys) = (sender.clone(), sender.clone());
+    let to_signals = sender.clone();
+    let to_keys = sender.clone();
     let signals = Signals::new([SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP, SIGWINCH])?;
     start("serf-signals", Box::new(move || forward_signals(signals, &to_signals)))?;
     let terminal = Terminal::open()?;
@@ -134,7 +135,9 @@ fn forward_signals(mut signals: Signals, to_loop: &Sender<Input>) {
 }
 
 fn forward_keys(to_loop: &Sender<Input>) {
-    let (stdin, mut chunk, mut typed) = (std::io::stdin(), [0; 256], Vec::new());
+    let stdin = std::io::stdin();
+    let mut chunk = [0; 256];
+    let mut typed = Vec::new();
     loop {
         match rustix::io::read(&stdin, &mut chunk) {
             Ok(len @ 1..) => typed.extend_from_slice(chunk.get(..len).unwrap_or_default()),

@@ -70,7 +70,8 @@ pub(super) fn flag_with_placeholder(option: &OptionSpec) -> String {
 }
 
 fn write_option(out: &mut String, option: &OptionSpec) {
-    let (mut head, text) = (flag_with_placeholder(option), option_description(option));
+    let mut head = flag_with_placeholder(option);
+    let text = option_description(option);
     if head.len() + 4 > TEXT_COLUMN {
         let _ = writeln!(out, "  {head}");
         head.clear();
@@ -83,7 +84,8 @@ fn write_option(out: &mut String, option: &OptionSpec) {
 
 /// Returns the description of an option, with notes on its default and on whether it can be repeated.
 pub(super) fn option_description(option: &OptionSpec) -> String {
-    let (mut text, default) = (option.help(), option.default_text());
+    let mut text = option.help();
+    let default = option.default_text();
     if option.repeatable {
         text.push_str(" You can repeat this flag.");
     }

@@ -209,7 +209,8 @@ impl AgentConfig {
     /// For a reload, pass the same flags and set `is_reload`.
     pub(crate) fn load(flags: &Flags, is_reload: bool) -> Result<(AgentConfig, Vec<String>), String> {
         let mut raw = RawConfig::default();
-        (raw.is_reload, raw.key_variable) = (is_reload, key_from_environment());
+        raw.is_reload = is_reload;
+        raw.key_variable = key_from_environment();
         files::read_config_paths(&flags.all_values(&["config-file", "config-dir"]), &mut raw)?;
         raw.push_flags(flags);
         let config = AgentConfig::from_raw(&mut raw)?;
@@ -258,7 +259,8 @@ impl AgentConfig {
 
     /// Returns warnings if other users or hosts can read the key or run the handlers.
     fn access_warnings(&self) -> Vec<String> {
-        let (has_key, has_handlers) = (self.keys != KeySource::None, !self.event_handlers.is_empty());
+        let has_key = self.keys != KeySource::None;
+        let has_handlers = !self.event_handlers.is_empty();
         let is_open = self.rpc_users.is_none()
             && self.rpc_auth.is_none()
             && !matches!(self.rpc_addr, RpcAddress::Unix { mode, .. } if mode & 0o002 == 0);

@@ -95,7 +95,8 @@ fn build_check(name: &Text, script: Text, values: &ObjectValues<'_>) -> Result<C
 /// Returns the checks from files and flags. If two checks have the same name, the last one wins. Each check publishes
 /// its result as a tag, so this fails if those tags and the configured tags together exceed the size limit.
 pub(super) fn read_checks(raw: &RawConfig, tags: &Tags) -> Result<Vec<Check>, String> {
-    let (mut checks, mut all) = (BTreeMap::new(), tags.clone());
+    let mut checks = BTreeMap::new();
+    let mut all = tags.clone();
     for Value { name, text, source } in raw.all_values("checks") {
         let (name, read) = match name {
             // The JSON reader has already checked the syntax of the object.

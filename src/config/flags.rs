@@ -141,7 +141,8 @@ pub(crate) fn parse_arguments(command: &CommandSpec, arguments: Vec<OsString>) -
         };
         let body = body.strip_prefix(b"-").unwrap_or(body);
         let mut halves = body.splitn(2, |byte| *byte == b'=');
-        let (name, inline) = (decode_utf8_lossy(halves.next().unwrap_or_default()), halves.next());
+        let name = decode_utf8_lossy(halves.next().unwrap_or_default());
+        let inline = halves.next();
         let Some(option) = command.find_option(&name).filter(|_| !name.is_empty()) else {
             match &*name {
                 "h" | "help" => return Ok(Parsed::Help),

@@ -26,7 +26,8 @@ impl EventScript {
         }
         let parse_item = |item: &[u8]| {
             EventFilter::parse_item(item).ok_or_else(|| {
-                let (event, known) = (decode_utf8_lossy(item), EventFilter::describe_valid_filters());
+                let event = decode_utf8_lossy(item);
+                let known = EventFilter::describe_valid_filters();
                 format!(
                     "Invalid event script: Event '{event}' invoking '{script}': '{event}' is no event (expected \
                      {known}; before a script that contains '=' write '*=')"

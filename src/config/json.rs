@@ -116,7 +116,8 @@ impl<'a> JsonReader<'a, '_> {
     fn read_object(&mut self, group: &str, text: &'a str) -> Result<(), FileProblem> {
         let mut seen: BTreeMap<String, usize> = BTreeMap::new();
         for (key, value) in self.object_entries(group, text)? {
-            let (line, full) = (self.line_number(value.get()), qualified_key(group, &key));
+            let line = self.line_number(value.get());
+            let full = qualified_key(group, &key);
             if let Some(first) = seen.insert(full.to_ascii_lowercase(), line) {
                 let what = format!("key '{}' is already set on line {first}", shorten_for_message(&full));
                 return Err(FileProblem::on_line(line, what));
@@ -152,7 +153,8 @@ impl<'a> JsonReader<'a, '_> {
     }
 
     fn read_setting(&mut self, option: &OptionSpec, value: &'a RawValue) -> Result<(), FileProblem> {
-        let (key, json) = (option.key(), value.get());
+        let key = option.key();
+        let json = value.get();
         let (read, expected) = match (option.kind.syntax(), option.repeatable) {
             (Syntax::Switch, _) => (matches!(json, "true" | "false").then(|| json.to_string()), BOOLEAN),
             (Syntax::Number, _) => (parse_whole_number(json).map(|number| number.to_string()), NUMBER),
@@ -231,7 +233,8 @@ impl<'a> JsonReader<'a, '_> {
     }
 
     fn push_value(&mut self, option: &OptionSpec, written: &RawValue, name: Option<Text>, text: String) {
-        let (path, line) = (self.path.display(), self.line_number(written.get()));
+        let path = self.path.display();
+        let line = self.line_number(written.get());
         let source = ValueSource::File(format!("'{path}', line {line}, key '{}'", option.key()));
         self.raw.push_value(option, Value { name, text: text.into(), source });
     }

@@ -113,7 +113,9 @@ fn parse_election(name: &Text, json: &[u8], checks: &[Check]) -> Result<Election
             "check: there is no check '{check}' (expected the name of an entry of `checks`)"
         ));
     }
-    let (name, start, stop) = (name.clone(), script("start")?, script("stop")?);
+    let name = name.clone();
+    let start = script("start")?;
+    let stop = script("stop")?;
     let interval = values.duration_or_default("interval", second * 5, second)?;
     Ok(ElectionConfig { name, start, stop, interval, address, check, is_witness, rules })
 }
@@ -175,7 +177,9 @@ mod tests {
         let file = ValueSource::File("'a.json', line 3, key 'leader'".into());
         let value = Value { name: Some(name.into()), text: json.into(), source: file };
         raw.push_value(const { setting_spec("leader") }, value);
-        let (name, script, interval) = ("web".into(), "true".into(), Duration::from_secs(1));
+        let name = "web".into();
+        let script = "true".into();
+        let interval = Duration::from_secs(1);
         let check = Check { name, script, interval, timeout: interval, failures: 1, successes: 1 };
         Ok((read_elections(&mut raw, &Tags::from_pairs(["role=web"]).unwrap(), &[check])?, raw.warnings))
     }

@@ -52,7 +52,8 @@ impl RawConfig {
         }
         // As in HashiCorp's Serf, `-disable-compression` alone decides whether compression is on. Even without the
         // flag, `enable_compression` in a configuration file is overridden.
-        let (flag, row) = ("disable-compression", const { setting_spec("enable_compression") });
+        let flag = "disable-compression";
+        let row = const { setting_spec("enable_compression") };
         let text = if flags.is_set_to_true(flag) { "false" } else { "true" };
         self.push_value(row, Value { name: None, text: text.into(), source: ValueSource::Flag(flag) });
     }

@@ -68,7 +68,8 @@ impl Setting for Duration {
         let duration = Option::read(raw, row)?.unwrap_or_default();
         match row.limits {
             Limits::AtLeast(least) if duration < least => {
-                let (name, least_text) = (serf_setting_name(row.key()), format_duration(least));
+                let name = serf_setting_name(row.key());
+                let least_text = format_duration(least);
                 raw.warnings.push(format!("Warning: '{name}' is too low. Setting to {least_text}"));
                 Ok(least)
             }

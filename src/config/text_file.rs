@@ -168,7 +168,8 @@ pub(super) fn locate_syntax_error(
 ) -> FileProblem {
     // The parser counts lines and columns from the start of the slice.
     let at = e.line().saturating_sub(1);
-    let (line, column) = (line + at, if at == 0 { indent + e.column() } else { e.column() });
+    let line = line + at;
+    let column = if at == 0 { indent + e.column() } else { e.column() };
     let rest = text.split(|byte| *byte == b'\n').nth(at).unwrap_or_default();
     let rest = rest.strip_suffix(b"\r").unwrap_or(rest);
     let byte = e.column().saturating_sub(1);

@@ -28,7 +28,8 @@ fn rows_of_the_table_are_consistent() {
 }
 
 fn assert_option_is_consistent(row: &OptionSpec, at: &str) {
-    let (form, shown) = (row.kind.syntax(), row.placeholder());
+    let form = row.kind.syntax();
+    let shown = row.placeholder();
     assert_eq!(form == Syntax::Switch, shown.is_empty(), "{at}");
     assert!(row.help().ends_with('.') || row.flag_name().is_none(), "{at}");
     // Only options with a text or key-value syntax can be repeated.

@@ -200,7 +200,8 @@ fn every_topic_is_listed_and_printed() {
 fn find_layout_problems(topic: &str, plain: &str) -> Vec<String> {
     let mut complaints = Vec::new();
     let mut lines = plain.lines();
-    let (title, rule) = (lines.next().unwrap_or_default(), lines.next().unwrap_or_default());
+    let title = lines.next().unwrap_or_default();
+    let rule = lines.next().unwrap_or_default();
     if !title.starts_with(&format!("{topic}: ")) || rule != "=".repeat(title.chars().count()) {
         complaints.push(format!("{topic}: no heading, but '{title}'"));
     }

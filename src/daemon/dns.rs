@@ -62,7 +62,8 @@ pub(crate) fn spawn(config: &AgentConfig, has_seeds: bool, handle: Handle) -> io
     let services = config.checks.iter().map(|check| check.name.clone()).collect();
     let zone =
         ZoneConfig { domain: config.dns_domain.clone(), ttl: config.dns_ttl, own_name, has_seeds, services };
-    let (clock, rng) = (handle.clock(), Rng::with_seed(getrandom::u64().unwrap_or_default()));
+    let clock = handle.clock();
+    let rng = Rng::with_seed(getrandom::u64().unwrap_or_default());
     let build = move || DnsActor {
         poll,
         socket,

@@ -303,7 +303,8 @@ impl ExecutorActor {
     /// waits for its outcome.
     fn recover_jobs(&mut self) {
         let Some(files) = &self.settings.job_files else { return };
-        let (jobs, now) = (files.read_jobs(), self.clock.now());
+        let jobs = files.read_jobs();
+        let now = self.clock.now();
         self.scripts.recover(files.read_drains(), jobs.iter().map(|(record, _)| record.clone()).collect());
         for (record, parts) in jobs {
             for (part, outcome) in parts.into_iter().enumerate() {
@@ -311,7 +312,8 @@ impl ExecutorActor {
                 let outcome = outcome.or_else(|| {
                     let command = files.waiting_command(record.id, part);
                     let run = ensure_sigchld(&mut self.sigchld, &self.poll).and_then(|()| {
-                        let (script, registry) = (record.name.clone(), self.poll.registry());
+                        let script = record.name.clone();
+                        let registry = self.poll.registry();
                         let input = Vec::new();
                         Execution::spawn(id.clone(), script, command, input, Moment::NEVER, registry, now)
                     });
@@ -428,7 +430,8 @@ impl ExecutorActor {
     }
 
     fn publish_results(&self) {
-        let (tags, drains) = (self.scripts.tags(), self.scripts.drains().clone());
+        let tags = self.scripts.tags();
+        let drains = self.scripts.drains().clone();
         let results = ScriptResults { tags, drains, has_elections: self.has_elections };
         if self.sender.status().publish_results(&self.config, results, self.scripts.check_descriptions()) {
             (self.settings.on_results)();
@@ -437,7 +440,9 @@ impl ExecutorActor {
 
     /// Starts a script. If this is impossible, the execution ends at once.
     fn start_execution(&mut self, launch: Launch) {
-        let (id, script, now) = (launch.id.clone(), launch.command.clone(), self.clock.now());
+        let id = launch.id.clone();
+        let script = launch.command.clone();
+        let now = self.clock.now();
         let Err(e) = self.try_start_execution(launch, now) else { return };
         if let ScriptId::Handler(number) | ScriptId::Job(_, number) = id {
             counters::HANDLERS_FAILED.inc();
@@ -455,7 +460,8 @@ impl ExecutorActor {
             return Err(io::Error::other("its last run hangs and cannot be ended"));
         }
         ensure_sigchld(&mut self.sigchld, &self.poll)?;
-        let (registry, me) = (self.poll.registry(), &(self.settings.local_member)());
+        let registry = self.poll.registry();
+        let me = &(self.settings.local_member)();
         let job_files = self.settings.job_files.as_ref().filter(|files| files.can_keep_jobs());
         let output_limit = self.settings.response_limit.max(MAX_OUTPUT);
         let context = ExecutionContext { registry, me, output_limit, job_files, now };

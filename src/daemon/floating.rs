@@ -134,7 +134,8 @@ impl FloatingAddresses {
             announcer.prepare(*interface)?;
         }
         let AddressStep::Hold { held_until, announces } = *step else { return Ok(AddressResult::Done) };
-        let (mut lifetime, mut was_missing) = (Duration::ZERO, false);
+        let mut lifetime = Duration::ZERO;
+        let mut was_missing = false;
         for Placement { address, interface, has_route } in &placements {
             // Read the clock as late as possible, because the lifetime counts from the request.
             lifetime = address_lifetime(held_until, self.clock.now());

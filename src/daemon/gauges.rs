@@ -22,7 +22,9 @@ pub(super) fn update_gauges(handle: &Handle) {
 }
 
 fn update_election_gauges(handle: &Handle) {
-    let (mut roles, mut voters, mut reachable) = (Vec::new(), Vec::new(), Vec::new());
+    let mut roles = Vec::new();
+    let mut voters = Vec::new();
+    let mut reachable = Vec::new();
     let statuses = handle.elections().lock().statuses(handle.now());
     for status in statuses {
         let name = status.name.to_lossy().into_owned();

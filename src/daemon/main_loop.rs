@@ -151,7 +151,8 @@ impl Daemon {
 
     /// Starts the initial join, using the addresses in `start_join`.
     fn join_at_start(&self) {
-        let (main, replay) = (self.mailbox.clone(), self.config.replay_on_join);
+        let main = self.mailbox.clone();
+        let replay = self.config.replay_on_join;
         print_line(&self.logger, &format!("Joining cluster...(replay: {replay})"));
         self.notifier.send("STATUS=Joining the cluster");
         let report = move |result| main.force_send(ToMain::StartJoinFinished(result));

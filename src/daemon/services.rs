@@ -42,7 +42,9 @@ impl Services {
         main: &Mailbox<ToMain>,
         logger: &Logger,
     ) -> io::Result<Services> {
-        let (handle, scripts, lists) = (member.handle(), ScriptStatus::default(), ListBudget::default());
+        let handle = member.handle();
+        let scripts = ScriptStatus::default();
+        let lists = ListBudget::default();
         // HTTP and DNS start before the RPC listener, because users' scripts take an open RPC port as the sign that all
         // servers are ready.
         let http = config.http_addr.map(|_| HttpState::new(scripts.clone()));
@@ -78,8 +80,9 @@ impl Services {
 
     /// Returns a callback that passes each event to the status page, the event handlers and the RPC event streams.
     pub(super) fn event_dispatcher(&self, handle: Handle) -> impl FnMut(&Arc<Event>) + Send + use<> {
-        let (http, handlers, rpc) =
-            (self.http.clone(), self.executor.sender.clone(), self.rpc.sender.clone());
+        let http = self.http.clone();
+        let handlers = self.executor.sender.clone();
+        let rpc = self.rpc.sender.clone();
         move |event| {
             if let Some(http) = &http {
                 http.record_event(event);
@@ -138,7 +141,8 @@ fn start_executor(
 ) -> io::Result<Service<ExecutorSender>> {
     let [for_elections, for_member, for_queries, for_jobs, for_addresses] = [(); 5].map(|()| handle.clone());
     // The main thread adds the elections when the agent has started.
-    let (handlers, checks) = (config.event_handlers.clone(), config.checks.clone());
+    let handlers = config.event_handlers.clone();
+    let checks = config.checks.clone();
     let scripts = ScriptConfig { handlers, checks, ..ScriptConfig::default() };
     let settings = ExecutorSettings {
         status,

@@ -60,7 +60,8 @@ pub(super) fn start(config: AgentConfig, flags: Flags, logger: &Logger) -> io::R
     let prepared = PreparedMember::new(&config, tags.effective_tags(), keys, sockets)?;
     let handle = prepared.handle().clone();
     let services = Services::start(&config, &prepared, &mailbox, logger)?;
-    let (main, [handlers, for_jobs]) = (mailbox.clone(), [(); 2].map(|()| services.executor.sender.clone()));
+    let main = mailbox.clone();
+    let [handlers, for_jobs] = [(); 2].map(|()| services.executor.sender.clone());
     let running = prepared.start(Hooks {
         on_election_results: Box::new(move || handlers.notify_standings_changed()),
         on_job_event: Box::new(move |event| for_jobs.send_input(ScriptInput::Job(event))),

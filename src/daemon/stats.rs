@@ -63,7 +63,8 @@ impl StatsSource {
         }
         let hides_scripts = may_command == Some(false);
         let shown = |text: &str| if hides_scripts { "(hidden; see rpc_users)" } else { text }.to_string();
-        let (members, mut out) = (&*handle.members(), StatsWriter::default());
+        let members = &*handle.members();
+        let mut out = StatsWriter::default();
         out.add_text("name", members.local_name().as_bytes());
         out.end_group("agent");
         self.write_runtime_stats(&mut out);
@@ -109,7 +110,8 @@ impl StatsSource {
         has_rpc_users: bool,
         out: &mut StatsWriter,
     ) {
-        let ([event_time, query_time], gauges) = (handle.lamport_times(), handle.gauges());
+        let [event_time, query_time] = handle.lamport_times();
+        let gauges = handle.gauges();
         out.add_formatted("members", members.len());
         out.add_formatted("failed", members.num_failed());
         out.add_formatted("left", members.num_left());

@@ -65,7 +65,8 @@ impl<'a> Reader<'a> {
             let start = self.0;
             let is_compressed = self.skip_name()?;
             let name = &start[..start.len() - self.0.len() - 1];
-            let (record_type, class) = (self.read_u16()?, self.read_u16()?);
+            let record_type = self.read_u16()?;
+            let class = self.read_u16()?;
             let section = &start[..start.len() - self.0.len()];
             // The first name cannot be compressed, because there is no earlier name to point to.
             let is_valid = names == 1 && !is_compressed && name.len() <= MAX_NAME_LEN;

@@ -102,8 +102,10 @@ impl<'a> Reply<'a> {
             self.is_truncated |= section == Section::Answer;
             return None;
         }
-        let ([t0, t1], [c0, c1]) = (record_type.to_be_bytes(), CLASS_IN.to_be_bytes());
-        let ([s0, s1, s2, s3], [l0, l1]) = (self.ttl.to_be_bytes(), (data_len as u16).to_be_bytes());
+        let [t0, t1] = record_type.to_be_bytes();
+        let [c0, c1] = CLASS_IN.to_be_bytes();
+        let [s0, s1, s2, s3] = self.ttl.to_be_bytes();
+        let [l0, l1] = (data_len as u16).to_be_bytes();
         self.bytes.extend_from_slice(owner);
         self.bytes.extend_from_slice(&[t0, t1, c0, c1, s0, s1, s2, s3, l0, l1]);
         data.iter().for_each(|part| self.bytes.extend_from_slice(part));

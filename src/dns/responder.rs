@@ -278,7 +278,8 @@ fn add_address_records(
 /// Adds SRV records in the order of the members' names. If all of them fit, adds as many of their addresses as
 /// possible.
 fn add_srv_records(members: &mut dyn Iterator<Item = &ListedHost>, reply: &mut Reply<'_>) {
-    let (mut added, mut last) = (Vec::new(), None);
+    let mut added = Vec::new();
+    let mut last = None;
     for ListedHost { host, ip, port, .. } in members {
         let Some(target) = host.target.as_deref() else { continue };
         // Members whose names differ only in case share a record (RFC 2181 §5).

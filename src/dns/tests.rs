@@ -534,7 +534,12 @@ fn silent_members_stay_only_in_replies_that_would_be_empty() {
 #[test]
 fn voter_names_the_leader_that_its_votes_confirm() {
     let mut agent = Agent::with(&["a 10.0.0.1 Job=active", "b 10.0.0.2 Job=changing port=2"]);
-    let (role, reason, reachable, voters, confirmed, warnings) = (Role::Standby, "", 3, 3, None, Vec::new());
+    let role = Role::Standby;
+    let reason = "";
+    let reachable = 3;
+    let voters = 3;
+    let confirmed = None;
+    let warnings = Vec::new();
     agent.elections = vec![ElectionStatus {
         name: "Job".into(),
         leader: None,

@@ -205,7 +205,8 @@ impl Zone {
 
     /// Adds or removes the names and the address of a member.
     fn add_or_remove_names(&mut self, host: &Rc<Host>, owned: &[OwnedName], is_added: bool) {
-        let (ip, step) = (host.member.addr.ip(), if is_added { 1 } else { -1 });
+        let ip = host.member.addr.ip();
+        let step = if is_added { 1 } else { -1 };
         let listed = |port, is_current| ListedHost { host: Rc::clone(host), ip, port, is_current };
         for OwnedName { kind, name, listing, port } in owned {
             let names = &mut self.names[*kind as usize];

@@ -32,7 +32,9 @@ pub(super) fn own_settings(election: &Election, lease: Duration) -> SharedSettin
 
 /// Updates the warnings of an election, and logs the new ones. Each kind of warning names only one member.
 pub(super) fn update_warnings(election: &mut Election, ctx: &StepContext<'_>) {
-    let (group, own, mut warnings) = (&election.group, own_settings(election, ctx.lease), Vec::new());
+    let group = &election.group;
+    let own = own_settings(election, ctx.lease);
+    let mut warnings = Vec::new();
     let size = election.group_size(|_| true);
     if own.voters > 0 && size > own.voters as usize {
         warnings.push(format!(

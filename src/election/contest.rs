@@ -194,7 +194,8 @@ impl Election {
         self.confirmed = self.confirmed.max(Some(confirmed));
         self.leader = self.confirmed.map(|at| (name.clone(), at + hold));
         if self.stage != ContestStage::Leader {
-            (self.next_handover, self.lacks_contact) = (Moment::ZERO, false);
+            self.next_handover = Moment::ZERO;
+            self.lacks_contact = false;
         }
     }
 
@@ -282,7 +283,8 @@ impl Election {
                     return self.back_off(ctx, rng);
                 } else if next == ContestStage::Leader {
                     let quorum_at = self.latest_quorum_time(ctx);
-                    (self.term, self.rival_since) = (self.round, None);
+                    self.term = self.round;
+                    self.rival_since = None;
                     self.lease_until = quorum_at.map_or(Moment::ZERO, |at| at + ctx.lease);
                     self.holds.begin_term(quorum_at, ctx.now);
                     return self.renew_lease(ctx);
@@ -347,11 +349,13 @@ impl Election {
     /// leader.
     fn may_start_candidacy(&mut self, ctx: &StepContext<'_>, voter: &Voter) -> bool {
         if let Some(reason) = self.ineligibility_reason(ctx, voter) {
-            (self.reason, self.vacant_since) = (reason, None);
+            self.reason = reason;
+            self.vacant_since = None;
             return false;
         }
         let vacant_since = *self.vacant_since.get_or_insert(ctx.now);
-        let (vote, hold) = (voter.latest_vote(&self.candidacy.name), self.vote_hold_time(ctx.lease));
+        let vote = voter.latest_vote(&self.candidacy.name);
+        let hold = self.vote_hold_time(ctx.lease);
         let free_at = voter.next_vote_time(&self.candidacy.name, hold);
         let is_bound =
             vote.is_some_and(|vote| vote.holder != *ctx.members.local_name() && ctx.now < vote.until);

@@ -162,7 +162,8 @@ impl Electorate {
         }
         record.granted = record.granted.max(is_granted.then_some(sent));
         if record.responded <= Some(sent) {
-            (record.responded, record.offer) = (Some(sent), offer);
+            record.responded = Some(sent);
+            record.offer = offer;
         }
         self.reunions = self.reunions.wrapping_add(has_returned.into());
     }

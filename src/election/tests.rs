@@ -26,7 +26,8 @@ impl Candidate {
         let member = TestMember::alone();
         let elections = Elections::new(S(1), member.now);
         let rules = VotingRules { voters, priority: 0, stop_time: S(1), timeout: S(5) };
-        let (role, readiness) = (Role::Standby, Readiness::Ready);
+        let role = Role::Standby;
+        let readiness = Readiness::Ready;
         let candidacy = Candidacy {
             name: "vip".into(),
             rules,
@@ -57,7 +58,8 @@ impl Candidate {
 
     /// Advances the time in steps of 5 ms. Returns the number of datagrams sent.
     fn run(&mut self, by: Duration) -> usize {
-        let (end, mut sent) = (self.member.now + by, 0);
+        let end = self.member.now + by;
+        let mut sent = 0;
         while self.member.now < end {
             self.member.now += MS(5);
             let TestMember { members, now, rng, .. } = &mut self.member;

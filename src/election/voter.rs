@@ -123,7 +123,9 @@ impl Voter {
             && vote.process == release.process
             && vote.round <= release.round
         {
-            (vote.round, vote.until, vote.released) = (release.round, vote.until.min(now), Some(precedence));
+            vote.round = release.round;
+            vote.until = vote.until.min(now);
+            vote.released = Some(precedence);
         }
     }
 }

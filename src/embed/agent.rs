@@ -74,7 +74,8 @@ impl Agent {
         let subscription = subscribe(&subscriptions);
         let state =
             Arc::new(State { threads: Mutex::default(), stop_reason: OnceLock::new(), subscriptions });
-        let (for_events, for_end) = (Arc::clone(&state), Arc::clone(&state));
+        let for_events = Arc::clone(&state);
+        let for_end = Arc::clone(&state);
         let hooks = Hooks::new(
             move |event| for_events.subscriptions.deliver(event),
             move |ending| for_end.handle_member_stop(ending),

@@ -133,8 +133,11 @@ struct ReceivedQuery {
 
 impl Query {
     pub(super) fn new(event: &QueryEvent, handle: Handle) -> Query {
-        let (name, payload) = (event.name.to_lossy().into(), event.payload.clone());
-        let (sender, key, deadline) = (event.sender.to_lossy().into(), event.key, event.deadline);
+        let name = event.name.to_lossy().into();
+        let payload = event.payload.clone();
+        let sender = event.sender.to_lossy().into();
+        let key = event.key;
+        let deadline = event.deadline;
         Query(Arc::new(ReceivedQuery { sender, name, payload, key, deadline, handle }))
     }
 

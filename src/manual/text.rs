@@ -26,7 +26,8 @@ pub(super) fn strip_markup(text: &str, quote: bool) -> String {
     // After splitting at backticks, every second part is inline code, unless its closing backtick is missing.
     let parts: Vec<&str> = text.split('`').collect();
     for (i, part) in parts.iter().enumerate() {
-        let (is_code, closed) = (i % 2 == 1, i + 1 < parts.len());
+        let is_code = i % 2 == 1;
+        let closed = i + 1 < parts.len();
         match (is_code, closed) {
             (false, _) => out.push_str(&strip_emphasis(part)),
             (true, false) => out.extend(["`", part]),

@@ -145,7 +145,8 @@ impl Members {
         let Some(row) = self.rows.get(node).filter(|row| row.addr == from && alive.node == *node) else {
             return;
         };
-        let (stored, reported) = (row.incarnation, alive.incarnation);
+        let stored = row.incarnation;
+        let reported = alive.incarnation;
         // Keep a stored state that is newer than the response, unless its incarnation is implausible. The member may
         // have raised its incarnation, or left, after it sent the response.
         let is_possible = stored <= self.config.ceilings.max_accused_incarnation(now);

@@ -77,7 +77,8 @@ impl Members {
 
     /// Pops names from `names` until a chunk is full, and returns the rows of those members.
     pub(crate) fn take_row_chunk(&self, names: &mut Vec<NodeName>) -> Vec<PeerRow> {
-        let (mut rows, mut bytes) = (Vec::new(), 0);
+        let mut rows = Vec::new();
+        let mut bytes = 0;
         while rows.len() < CHUNK_ROWS && bytes < CHUNK_BYTES {
             let Some(name) = names.pop() else { break };
             if let Some(row) = self.row(&name) {

@@ -39,7 +39,8 @@ impl Members {
         let is_native = row.versions.supports_native_dialect();
         let why =
             if is_native { "has a longer one or none" } else { "is a HashiCorp agent, or has just stopped" };
-        let (name, current) = (row.name.clone(), self.config.probe_interval * 5);
+        let name = row.name.clone();
+        let current = self.config.probe_interval * 5;
         self.warn_rate_limited(&name, "detection time", now, |_| {
             let current = format_duration(current);
             format!("The detection time is {current} instead of {wanted}, because '{name}' {why}")

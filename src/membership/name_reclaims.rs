@@ -63,7 +63,8 @@ impl NameReclaims {
         let key = (alive.node.clone(), addr);
         if let Some(claim) = self.names.get_mut(&key).filter(|claim| claim.due < Moment::NEVER) {
             if alive.incarnation > claim.alive.incarnation {
-                (claim.alive, claim.rebroadcast) = (alive.clone(), rebroadcast);
+                claim.alive = alive.clone();
+                claim.rebroadcast = rebroadcast;
             }
             return;
         }
@@ -114,7 +115,8 @@ impl NameReclaims {
         suspicion_window: Duration,
         now: Moment,
     ) -> (Vec<NodeName>, Vec<(Alive, Rebroadcast)>) {
-        let (mut holders_to_notify, mut granted) = (Vec::new(), Vec::new());
+        let mut holders_to_notify = Vec::new();
+        let mut granted = Vec::new();
         for ((name, addr), claim) in self.names.iter_mut().filter(|(_, claim)| claim.due <= now) {
             claim.due = Moment::NEVER;
             let Some(row) = rows.get(name).filter(|row| row.addr != *addr) else { continue };

@@ -303,7 +303,8 @@ impl Prober {
     ) {
         let Some(row) = members.row(node) else { return };
         let config = members.config();
-        let (interval, timeout) = (config.probe_interval, config.probe_timeout);
+        let interval = config.probe_interval;
+        let timeout = config.probe_timeout;
         let length = members.awareness().scale_timeout(interval);
         let length = match kind {
             ProbeKind::Regular => length,
@@ -368,7 +369,8 @@ impl Prober {
         let Some(row) = members.row(&round.node) else { return };
         log::debug!(target: "memberlist", "Failed UDP ping: {} (timeout reached)", round.node);
         let source = members.local_source();
-        let (k, is_roll_call) = (members.config().indirect_checks, round.kind == ProbeKind::RollCall);
+        let k = members.config().indirect_checks;
+        let is_roll_call = round.kind == ProbeKind::RollCall;
         let is_eligible = |row: &Row| {
             row.is_alive() && row.name != round.node && !(is_roll_call && probed.contains(&row.name))
         };
@@ -382,12 +384,14 @@ impl Prober {
                 nack,
                 source: source.clone(),
             };
-            let (name, addr) = (peer.name.clone(), peer.addr);
+            let name = peer.name.clone();
+            let addr = peer.addr;
             round.indirect_peers.push(IndirectPeer { name, addr, nacks: nack, has_nacked: false });
             effects.send(peer.target(), Message::from(ask));
         }
         members.update_probe_record(&round.node, |r| {
-            (r.last_ping_acked, r.has_pinged) = (false, false);
+            r.last_ping_acked = false;
+            r.has_pinged = false;
             r.udp_failed = r.udp_failed.saturating_add(1);
         });
     }
@@ -426,7 +430,8 @@ impl Prober {
         let expected = round.indirect_peers.iter().filter(|peer| peer.nacks).count();
         let nacked: Vec<&IndirectPeer> = round.indirect_peers.iter().filter(|peer| peer.has_nacked).collect();
         let missing = if expected > 0 { expected.saturating_sub(2 * nacked.len()) as i32 } else { 1 };
-        let (was_healthy, is_roll_call) = (members.awareness.score() == 0, round.kind == ProbeKind::RollCall);
+        let was_healthy = members.awareness.score() == 0;
+        let is_roll_call = round.kind == ProbeKind::RollCall;
         members.awareness.apply_delta(if refused || is_roll_call { 0 } else { missing });
         let Some(row) = members.row(&round.node) else { return };
         // If nobody responds to a roll call, this agent is probably cut off itself.
@@ -589,7 +594,8 @@ impl Prober {
         // ping also have the sequence number, and could forge an ack.
         if !round.indirect_pings_sent && members.is_plausible_sender(&round.node, from) {
             members.update_probe_record(&round.node, |r| {
-                (r.last_ping_acked, r.is_tcp_blocked) = (true, r.tcp_failed > r.udp_failed);
+                r.last_ping_acked = true;
+                r.is_tcp_blocked = r.tcp_failed > r.udp_failed;
                 r.udp_ok = r.udp_ok.saturating_add(1);
             });
         }

@@ -115,7 +115,8 @@ impl Members {
     /// Applies join and leave intents from a push/pull about members that are not in the sender's own table.
     pub fn merge_intents(&mut self, intents: &[PeerIntent], now: Moment, effects: &mut Effects) {
         for PeerIntent { node, ltime, left } in intents {
-            let (ltime, node) = (*ltime, node.clone());
+            let ltime = *ltime;
+            let node = node.clone();
             if *left {
                 self.apply_leave_intent(&LeaveIntent { ltime, node, prune: false }, now, effects);
             } else {
@@ -163,7 +164,8 @@ impl Members {
         if row.node != self.me && !self.is_compatible(&row.node, row.addr, &row.versions, now) {
             return;
         }
-        let (incarnation, node) = (row.incarnation, row.node.clone());
+        let incarnation = row.incarnation;
+        let node = row.node.clone();
         let is_newer = || self.row(&node).is_none_or(|mine| mine.incarnation < incarnation);
         if row.state == PeerState::Alive || row.state == PeerState::Suspect && is_newer() {
             self.apply_alive(&row.alive_message(), rebroadcast, now, effects);
@@ -186,7 +188,8 @@ impl Members {
     /// first received it has already done so.
     fn merge_intent(&mut self, row: &PeerRow, now: Moment, effects: &mut Effects) {
         let Some(mine) = self.rows.get(&row.node) else { return };
-        let (ltime, node) = (row.status_ltime, row.node.clone());
+        let ltime = row.status_ltime;
+        let node = row.node.clone();
         let leave = LeaveIntent { ltime, node: node.clone(), prune: false };
         let join = JoinIntent { ltime, node };
         if row.node == self.me {
@@ -210,7 +213,8 @@ impl Members {
                     self.change_row_and_emit(&row.node, effects, |mine| {
                         mine.status_ltime = mine.status_ltime.max(row.status_ltime);
                         if forced {
-                            (mine.state, mine.state_since) = (State::Left, now);
+                            mine.state = State::Left;
+                            mine.state_since = now;
                         }
                         forced.then_some(MemberEventKind::Leave)
                     });
@@ -310,7 +314,8 @@ impl PushPullSchedule {
     /// Schedules additional push/pulls after a HashiCorp agent has joined. The native members share this work, so this
     /// agent picks only some of the HashiCorp agents.
     pub fn schedule_hashicorp_syncs(&mut self, members: &Members, now: Moment, rng: &mut Rng) {
-        let (all, hashicorp) = (members.num_active(), members.rings().num_hashicorp_members());
+        let all = members.num_active();
+        let hashicorp = members.rings().num_hashicorp_members();
         if all > MAX_HASHICORP_SYNC_MEMBERS {
             return;
         }
@@ -335,7 +340,8 @@ impl PushPullSchedule {
         if now >= self.periodic {
             // The cost of a delta sync depends only on the differences, so the interval does not have to grow with the
             // cluster.
-            let (config, is_native) = (members.config(), members.rings().num_hashicorp_members() == 0);
+            let config = members.config();
+            let is_native = members.rings().num_hashicorp_members() == 0;
             let growing = config.scaled_push_pull_interval(members.num_active());
             self.periodic = now + if is_native { config.push_pull_interval } else { growing };
         }

@@ -100,7 +100,8 @@ fn pick_reconnect_target<'a>(mut gone: Vec<&'a Row>, num_alive: usize, rng: &mut
 /// Returns the request to reconnect to a failed or left member. The request first verifies the member's name with a TCP
 /// ping, if the member supports TCP pings.
 fn reconnect_request(row: &Row, members: &Members, rng: &mut Rng) -> StreamRequest {
-    let (node, has_left) = (row.name.clone(), matches!(row.state, State::Left));
+    let node = row.name.clone();
+    let has_left = matches!(row.state, State::Left);
     if !has_left && !row.supports_tcp_ping() {
         return StreamRequest::JoinAddress { display_name: node.to_string(), to: row.target() };
     }

@@ -41,7 +41,8 @@ impl RetryJoin {
     pub fn tick(&mut self, now: Moment) -> bool {
         let due = now >= self.next;
         if due {
-            (self.next, self.began_at) = (Moment::NEVER, now);
+            self.next = Moment::NEVER;
+            self.began_at = now;
         }
         due
     }
@@ -72,7 +73,8 @@ mod tests {
     /// Returns the start times of all attempts, if each of them fails after `takes`.
     fn attempts(interval: Duration, max: u64, takes: Duration, limit: usize) -> Vec<Duration> {
         let start = Moment::ZERO + S(5);
-        let (mut now, mut begun) = (start, Vec::new());
+        let mut now = start;
+        let mut begun = Vec::new();
         let mut retry = RetryJoin::new(interval, max, now);
         while begun.len() < limit {
             now = now.max(retry.next_deadline());

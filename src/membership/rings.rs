@@ -142,7 +142,8 @@ pub fn neighbours(
     at: u64,
     direction: Direction,
 ) -> Box<dyn Iterator<Item = (&u64, &NodeName)> + '_> {
-    let (before, after) = (ring.range(..at), ring.range((Excluded(at), Unbounded)));
+    let before = ring.range(..at);
+    let after = ring.range((Excluded(at), Unbounded));
     match direction {
         Direction::Forward => Box::new(after.chain(before)),
         Direction::Backward => Box::new(before.rev().chain(after.rev())),

@@ -113,7 +113,8 @@ impl Members {
         now: Moment,
         effects: &mut Effects,
     ) {
-        let (pause, from) = (self.config.probe_interval, self.me.clone());
+        let pause = self.config.probe_interval;
+        let from = self.me.clone();
         let Some(row) = self.rows.get_mut(node).filter(|row| now >= row.next_notice_at) else { return };
         row.next_notice_at = now + pause;
         let message = Message::from(Suspect { incarnation, node: node.clone(), from });
@@ -165,7 +166,8 @@ impl Members {
         effects: &mut Effects,
     ) {
         let event = self.change_row_and_emit(&msg.node, effects, |row| {
-            let (returns, moves) = (!row.is_active(), row.addr != addr);
+            let returns = !row.is_active();
+            let moves = row.addr != addr;
             if matches!(row.state, State::Failed) && now.since(row.state_since) < FLAP_TIMEOUT {
                 counters::MEMBERS_FLAPPED.inc();
             }
@@ -227,7 +229,8 @@ impl Members {
         }
         self.change_row_and_emit(&msg.node, effects, |row| {
             let differs = row.meta.as_bytes() != msg.meta;
-            (row.versions, row.is_mapped) = (msg.versions, is_mapped);
+            row.versions = msg.versions;
+            row.is_mapped = is_mapped;
             row.meta = msg.meta.as_slice().into();
             warn_malformed_tags(&msg.node, &msg.meta);
             differs.then_some(MemberEventKind::Update)
@@ -289,7 +292,8 @@ impl Members {
     pub fn handle_suspect(&mut self, msg: &Suspect, now: Moment, effects: &mut Effects) {
         let accused = self.handle_accusation("suspect", &msg.node, msg.incarnation, &msg.from, now, effects);
         let Some(incarnation) = accused else { return };
-        let (active, witnesses) = (self.num_active(), self.witnesses);
+        let active = self.num_active();
+        let witnesses = self.witnesses;
         let (min, max) = self.suspicion_timeouts();
         // As in memberlist, `suspicion_mult - 2` confirmations reduce the timeout to its minimum. No confirmations are
         // required if the cluster has too few members besides this agent and the suspect.
@@ -338,7 +342,8 @@ impl Members {
     pub(super) fn handle_suspicion_timer(&mut self, node: &NodeName, now: Moment, effects: &mut Effects) {
         let Some(row) = self.rows.get(node) else { return };
         let State::Suspect(suspicion) = &row.state else { return };
-        let (incarnation, from) = (row.incarnation, self.me.clone());
+        let incarnation = row.incarnation;
+        let from = self.me.clone();
         if suspicion.deadline() > now {
             effects.send(row.target(), Message::from(Suspect { incarnation, node: node.clone(), from }));
             return self.schedule_suspect_notice(node, now);
@@ -367,7 +372,8 @@ impl Members {
     }
 
     fn schedule_suspect_notice(&mut self, node: &NodeName, now: Moment) {
-        let (next, margin) = (now + self.config.probe_interval, self.config.probe_timeout / 5);
+        let next = now + self.config.probe_interval;
+        let margin = self.config.probe_timeout / 5;
         self.change_suspicion(node, |suspicion| {
             // A last notice shortly before the timeout reaches a suspect that has only just returned.
             let last = Moment::from_start(suspicion.deadline().since_start().saturating_sub(margin));
@@ -480,12 +486,14 @@ impl Members {
         if self.local_status != LocalStatus::Alive || *accuser == self.me {
             return;
         }
-        let (pause, from) = (self.config.probe_timeout, self.me.clone());
+        let pause = self.config.probe_timeout;
+        let from = self.me.clone();
         let mut messages = vec![Message::from(self.local_row().alive_message())];
         let Some(row) = self.rows.get_mut(accuser).filter(|row| now >= row.next_notice_at) else { return };
         row.next_notice_at = now + pause;
         if !row.is_active() {
-            let (incarnation, node) = (row.incarnation, accuser.clone());
+            let incarnation = row.incarnation;
+            let node = accuser.clone();
             messages.push(Message::from(Suspect { incarnation, node, from }));
         }
         effects.transmits.push(Transmit::new(row.target(), messages));

@@ -153,7 +153,9 @@ impl TestMember {
 
     /// Creates a member with another name than `me`.
     pub(crate) fn named(who: &str, config: Config) -> TestMember {
-        let (now, mut rng, mut effects) = (Moment::ZERO + S(1000), Rng::with_seed(7), Effects::default());
+        let now = Moment::ZERO + S(1000);
+        let mut rng = Rng::with_seed(7);
+        let mut effects = Effects::default();
         let me = SelfDescription { name: name(who), addr: addr(who), tags: Tags::default() };
         let members = Members::new(config, me, now, &mut effects).unwrap();
         let prober = Prober::new(&members, now, &mut rng);
@@ -296,7 +298,8 @@ impl TestMember {
     /// Advances the time of the table and the failure detector, without any acks. Returns the number of ticks.
     pub(crate) fn run(&mut self, by: Duration) -> usize {
         let end = self.now + by;
-        let (mut wakes, mut in_a_row) = (0, 0);
+        let mut wakes = 0;
+        let mut in_a_row = 0;
         loop {
             let next = self.prober.schedule_tick(&self.members, self.now);
             if next > end {

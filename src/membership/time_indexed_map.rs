@@ -97,7 +97,8 @@ mod tests {
 
     #[test]
     fn replaced_value_keeps_only_its_last_time() {
-        let (mut map, at) = (TimeIndexedMap::default(), |s| Moment::ZERO + S(s));
+        let mut map = TimeIndexedMap::default();
+        let at = |s| Moment::ZERO + S(s);
         map.insert(name("a"), at(5), 1);
         map.insert(name("b"), at(3), 2);
         map.insert(name("a"), at(2), 3);

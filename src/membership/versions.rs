@@ -55,7 +55,8 @@ const NATIVE_ONLY_REASON: &str = "it does not speak the native dialect and nativ
 /// broadcast the member's alive message, and the HashiCorp agents that add the member could no longer sync with each
 /// other.
 pub(super) fn check_compatibility(theirs: &Versions, native_only: bool) -> Result<(), String> {
-    let (ours, v) = (Versions::OURS, theirs);
+    let ours = Versions::OURS;
+    let v = theirs;
     let memberlist = [v.protocol_cur, v.protocol_min, v.protocol_max];
     let serf = [v.delegate_cur, v.delegate_min, v.delegate_max];
     let is_in_range = |[version, min, max]: [u8; 3]| (min..=max).contains(&version);
@@ -68,7 +69,8 @@ pub(super) fn check_compatibility(theirs: &Versions, native_only: bool) -> Resul
     let our_memberlist = [ours.protocol_cur, ours.protocol_min, Versions::MEMBERLIST_MAX];
     let our_serf = [ours.delegate_cur, ours.delegate_min, ours.delegate_max];
     for (protocol, theirs, ours) in [("memberlist", memberlist, our_memberlist), ("Serf", serf, our_serf)] {
-        let ([version, min, max], [our_version, our_min, our_max]) = (theirs, ours);
+        let [version, min, max] = theirs;
+        let [our_version, our_min, our_max] = ours;
         if !is_in_range([version, our_min, our_max]) || !is_in_range([our_version, min, max]) {
             return Err(format!(
                 "it speaks {protocol} protocol {version} (of {min} to {max}), this agent speaks {our_version} (of {our_min} \

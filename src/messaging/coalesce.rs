@@ -179,7 +179,8 @@ impl UserCoalescer {
 
     /// Returns all pending events in the order of their Lamport times.
     pub fn flush(&mut self) -> Vec<UserEvent> {
-        (self.burst, self.bytes) = (Burst::default(), 0);
+        self.burst = Burst::default();
+        self.bytes = 0;
         let mut events: Vec<UserEvent> = std::mem::take(&mut self.pending).into_values().flatten().collect();
         events.sort_by(|a, b| (a.ltime, &a.name).cmp(&(b.ltime, &b.name)));
         events
@@ -317,7 +318,8 @@ mod tests {
             payload: i.to_le_bytes().into(),
             coalesce: true,
         };
-        let (mut delivered, mut max_bytes) = (0, 0);
+        let mut delivered = 0;
+        let mut max_bytes = 0;
         for i in 0..20_000 {
             delivered += c.coalesce(event(i), at(0)).len();
             max_bytes = max_bytes.max(c.bytes);

@@ -257,7 +257,8 @@ impl Disseminator {
         range_end: Option<u64>,
         ctx: &mut DisseminationContext,
     ) -> bool {
-        let (message, now) = (broadcast.message(), ctx.now);
+        let message = broadcast.message();
+        let now = ctx.now;
         let has_lamport_time = store::lamport_time_of(message).is_some();
         if let Some(item) = self.store.get(id) {
             // The table handles a repeated membership message again after a while, because the member's state may have
@@ -344,7 +345,8 @@ impl Disseminator {
                 self.finished.extend(notify_id);
                 continue;
             };
-            let (needs_confirmation, accepted) = (notify_id.is_some(), item.accepted);
+            let needs_confirmation = notify_id.is_some();
+            let accepted = item.accepted;
             if let Some(notify_id) = notify_id {
                 self.finished.extend(item.notify_id.replace(notify_id));
             }
@@ -366,8 +368,10 @@ impl Disseminator {
     fn accept_broadcast(&mut self, id: BroadcastId, ctx: &mut DisseminationContext) -> Option<u64> {
         let item = self.store.get_mut(id)?;
         item.accepted = true;
-        let (received_via, range_end, broadcast, age) =
-            (item.received_via, item.range_end.take(), item.message.clone(), item.age);
+        let received_via = item.received_via;
+        let range_end = item.range_end.take();
+        let broadcast = item.message.clone();
+        let age = item.age;
         self.finished.extend(self.store.remove_superseded(id));
         if !uses_tree_broadcast(ctx.members) {
             // Membership messages are added to the gossip queue in `broadcast`.
@@ -396,7 +400,8 @@ impl Disseminator {
     /// Schedules the announcement of a broadcast to the neighbours on the repair ring.
     fn schedule_repair(&mut self, id: BroadcastId, ctx: &mut DisseminationContext) {
         let Some(item) = self.store.get(id) else { return };
-        let (received_via, is_membership) = (item.received_via, item.is_membership());
+        let received_via = item.received_via;
+        let is_membership = item.is_membership();
         let can_wait = is_membership && self.has_heavy_membership_load(ctx);
         self.repair_schedule.schedule_announcement(id, received_via, can_wait, ctx.now, ctx.rng);
     }
@@ -421,7 +426,8 @@ impl Disseminator {
 
     /// Marks broadcasts as forwarded. Returns the broadcasts that were not marked yet and still have to be sent.
     fn take_unforwarded(&mut self, ids: &[BroadcastId], ctx: &DisseminationContext) -> Vec<Transmission> {
-        let (now, busy) = (ctx.now, self.has_heavy_membership_load(ctx));
+        let now = ctx.now;
+        let busy = self.has_heavy_membership_load(ctx);
         let mut broadcasts = Vec::new();
         for id in ids {
             if let Some(item) = self.store.get_mut(*id)
@@ -507,7 +513,8 @@ fn send_broadcasts(
     broadcasts: &[Transmission],
     ctx: &mut DisseminationContext,
 ) {
-    let (to, config) = (row.target(), ctx.members.config());
+    let to = row.target();
+    let config = ctx.members.config();
     let header = header.map(|header| encode(Dialect::Native, header));
     let new_packer = || {
         let mut packer = Packer::new(config.datagram_budget);

@@ -200,7 +200,8 @@ impl Gossip {
         if self.queue.is_empty() {
             return None;
         }
-        let (dialect, limit) = (members.least_compact_dialect(), retransmit_limit(members));
+        let dialect = members.least_compact_dialect();
+        let limit = retransmit_limit(members);
         // Queries that can expire are never piggybacked. If this process is paused, the ping that carries them could be
         // sent long after their timeout.
         Some(self.queue.select_broadcasts(

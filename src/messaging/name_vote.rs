@@ -120,7 +120,8 @@ impl NameVote {
     /// Logs that another process claims the name of this agent, and schedules a vote.
     pub fn handle_conflict(&mut self, claimant: SocketAddr, members: &Members, now: Moment) {
         let wait = members.conflict_grace_period();
-        let (name, ours) = (members.local_name(), members.local_row().addr);
+        let name = members.local_name();
+        let ours = members.local_row().addr;
         let what_follows = match (self.enabled, &self.stage) {
             (false, _) => "Resolution enabled: false; both stay".to_string(),
             (true, VoteStage::Scheduled { at, .. }) if *at <= now + wait => ON_ITS_WAY.to_string(),
@@ -205,9 +206,11 @@ impl NameVote {
         if asked.remove(&over).is_none() || !asked.is_empty() {
             return None;
         }
-        let (claimant, tally) = (*claimant, std::mem::take(tally));
+        let claimant = *claimant;
+        let tally = std::mem::take(tally);
         self.stage = VoteStage::Idle;
-        let (name, ours) = (members.local_name(), members.local_row().addr);
+        let name = members.local_name();
+        let ours = members.local_row().addr;
         let (matching, responses) = tally.count_votes(ours);
         let is_lost = responses > 0 && tally.is_lost_by(ours);
         let has_won = matching * 2 > tally.voters
@@ -231,7 +234,8 @@ impl NameVote {
 }
 
 fn log_undecided(members: &Members, claimant: SocketAddr) {
-    let (name, ours) = (members.local_name(), members.local_row().addr);
+    let name = members.local_name();
+    let ours = members.local_row().addr;
     log::warn!(
         target: "serf",
         "The vote on the name '{name}' decided nothing: too few members know an alive holder. This agent at \

@@ -347,7 +347,8 @@ impl Queries {
             Ok(_) => {}
         }
         let timeout = Duration::from_millis(query.timeout_ms).min(MAX_TIMEOUT);
-        let (key, deadline) = (query.key(), now + timeout);
+        let key = query.key();
+        let deadline = now + timeout;
         let source = query.source.clone();
         let mut relay_factor = query.relay_factor.min(MAX_RELAY_FACTOR);
         let is_member = members.member_versions(&source).is_some();
@@ -357,11 +358,13 @@ impl Queries {
         let for_claimant = query.name == CONFLICT_QUERY
             && members.claimant_versions(&source).is_some()
             && self.claimants.allow(source.addr, "conflict", now).is_some();
-        let (responded, declined) = (false, false);
+        let responded = false;
+        let declined = false;
         let inbound_query =
             InboundQuery { source, deadline, relay_factor, responded, declined, for_claimant };
         self.inbound.insert(key, inbound_query);
-        let (name, payload) = (name.clone(), payload.clone());
+        let name = name.clone();
+        let payload = payload.clone();
         let event = QueryEvent { key, sender: query.source.node.clone(), name, payload, deadline };
         QueryAction { event: Some(event), bad_filter: None }
     }

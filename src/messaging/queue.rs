@@ -197,7 +197,9 @@ impl BroadcastQueue {
         /// Maximum number of broadcasts that are skipped in the search for broadcasts that fit.
         const MAX_MISSES: usize = 8;
         // The caller has already subtracted the overhead of the first part from `room`.
-        let (mut room, mut misses, mut chosen) = (room + PART_OVERHEAD, 0, Vec::new());
+        let mut room = room + PART_OVERHEAD;
+        let mut misses = 0;
+        let mut chosen = Vec::new();
         for (rank, broadcast) in &self.entries {
             if rank.0 >= sent_below || misses >= MAX_MISSES || chosen.len() == parts {
                 break;
@@ -262,7 +264,8 @@ mod tests {
     }
 
     fn dead(node: &str, incarnation: u32) -> Message {
-        let (node, from) = (name(node), name("x"));
+        let node = name(node);
+        let from = name("x");
         Message::from(Dead { incarnation: Incarnation(incarnation), node, from })
     }
 

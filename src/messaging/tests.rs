@@ -43,7 +43,8 @@ fn query_is_not_gossiped_after_its_timeout_unless_it_changes_keys() {
     for (name, pause, is_sent) in
         [("deploy", MS(900), true), ("deploy", S(5), false), ("_serf_use-key", S(5), true)]
     {
-        let (mut b, mut g) = (TestMember::without_tree_broadcast(20), Gossip::default());
+        let mut b = TestMember::without_tree_broadcast(20);
+        let mut g = Gossip::default();
         let query = Query {
             ltime: Default::default(),
             id: 1,
@@ -65,7 +66,8 @@ fn query_is_not_gossiped_after_its_timeout_unless_it_changes_keys() {
 
 #[test]
 fn broadcast_is_sent_at_once_then_on_ticks_up_to_the_retransmit_limit() {
-    let (mut b, mut g) = (TestMember::without_tree_broadcast(20), Gossip::default());
+    let mut b = TestMember::without_tree_broadcast(20);
+    let mut g = Gossip::default();
     push(&mut g, &b, Message::from(dead("m0", 1, "me")));
     let start = b.now;
     let sent = run(&mut g, &mut b);
@@ -79,7 +81,8 @@ fn broadcast_is_sent_at_once_then_on_ticks_up_to_the_retransmit_limit() {
 #[test]
 fn transmissions_of_a_broadcast_go_to_different_members() {
     for n in [3, 9, 12, 40] {
-        let (mut b, mut g) = (TestMember::without_tree_broadcast(n), Gossip::default());
+        let mut b = TestMember::without_tree_broadcast(n);
+        let mut g = Gossip::default();
         let limit = b.members.config().retransmit_limit(n + 1) as usize;
         for round in 0..20 {
             push(&mut g, &b, Message::from(alive("m0", 100 + round)));
@@ -91,7 +94,8 @@ fn transmissions_of_a_broadcast_go_to_different_members() {
 
 #[test]
 fn broadcasts_in_quick_succession_share_datagrams() {
-    let (mut b, mut g) = (TestMember::without_tree_broadcast(20), Gossip::default());
+    let mut b = TestMember::without_tree_broadcast(20);
+    let mut g = Gossip::default();
     push(&mut g, &b, Message::from(dead("m0", 1, "me")));
     assert_eq!(g.tick(&b.members, b.now, &mut b.rng).len(), 3);
     for i in 1..10 {
@@ -105,7 +109,8 @@ fn broadcasts_in_quick_succession_share_datagrams() {
 
 #[test]
 fn broadcast_is_dropped_without_timer_if_there_are_no_other_members() {
-    let (mut b, mut g) = (TestMember::alone(), Gossip::default());
+    let mut b = TestMember::alone();
+    let mut g = Gossip::default();
     assert_eq!(g.next_deadline(), Moment::NEVER);
     g.push(EncodedMessage::new(Message::from(join("me", 1))), Some(7), &b.members, b.now);
     assert_eq!(run(&mut g, &mut b), []);
@@ -114,7 +119,8 @@ fn broadcast_is_dropped_without_timer_if_there_are_no_other_members() {
 
 #[test]
 fn gossip_reaches_recently_failed_members_but_not_members_that_left() {
-    let (mut b, mut g) = (TestMember::with(&["failed", "left"]), Gossip::default());
+    let mut b = TestMember::with(&["failed", "left"]);
+    let mut g = Gossip::default();
     b.dead("failed", 1, "x");
     b.dead("left", 1, "left");
     push(&mut g, &b, Message::from(dead("failed", 1, "x")));
@@ -129,7 +135,8 @@ fn gossip_reaches_recently_failed_members_but_not_members_that_left() {
 fn broadcasts_larger_than_a_datagram_leave_no_timer() {
     let mut config = crate::membership::Config::for_profile(Default::default());
     config.datagram_budget = 100;
-    let (mut b, mut g) = (TestMember::configured(config), Gossip::default());
+    let mut b = TestMember::configured(config);
+    let mut g = Gossip::default();
     b.alive("a", 1);
     for i in 0..20 {
         push(&mut g, &b, Message::from(dead(&format!("{}{i}", "x".repeat(200)), 1, "me")));
@@ -139,9 +146,11 @@ fn broadcasts_larger_than_a_datagram_leave_no_timer() {
 
 #[test]
 fn events_larger_than_a_datagram_do_not_block_smaller_ones() {
-    let (mut b, mut g) = (TestMember::without_tree_broadcast(5), Gossip::default());
+    let mut b = TestMember::without_tree_broadcast(5);
+    let mut g = Gossip::default();
     let event = |name: &str, len: usize| {
-        let (ltime, name) = (crate::model::LamportTime(1), name.to_string());
+        let ltime = crate::model::LamportTime(1);
+        let name = name.to_string();
         UserEvent { ltime, name: name.into(), payload: vec![0; len], coalesce: false }
     };
     push(&mut g, &b, Message::from(event("small", 10)));
@@ -157,7 +166,8 @@ fn events_larger_than_a_datagram_do_not_block_smaller_ones() {
 
 #[test]
 fn each_of_many_broadcasts_reaches_the_retransmit_limit() {
-    let (mut b, mut g) = (TestMember::without_tree_broadcast(30), Gossip::default());
+    let mut b = TestMember::without_tree_broadcast(30);
+    let mut g = Gossip::default();
     for i in 0..3000 {
         push(&mut g, &b, Message::from(dead(&format!("member-{i}"), 1, "me")));
     }
@@ -173,7 +183,8 @@ fn each_of_many_broadcasts_reaches_the_retransmit_limit() {
 
 #[test]
 fn piggybacked_broadcasts_count_as_transmissions() {
-    let (mut b, mut g) = (TestMember::without_tree_broadcast(1), Gossip::default());
+    let mut b = TestMember::without_tree_broadcast(1);
+    let mut g = Gossip::default();
     push(&mut g, &b, Message::from(dead("x", 1, "me")));
     for _ in 0..12 {
         assert_eq!(g.select_piggyback_broadcasts(&b.members).map(|messages| messages.len()), Some(1));
@@ -204,7 +215,8 @@ proptest! {
     ) {
         let mut config = crate::membership::Config::for_profile(Default::default());
         config.datagram_budget = budget;
-        let (mut b, mut g) = (TestMember::configured(config), Gossip::default());
+        let mut b = TestMember::configured(config);
+        let mut g = Gossip::default();
         for i in 0..members {
             b.alive(&format!("m{i}"), 1);
         }
@@ -223,7 +235,8 @@ proptest! {
         steps in proptest::collection::vec((any_broadcast(), any::<bool>(), 20usize..1500, 1u32..5, 1u32..9), 1..80),
     ) {
         let mut queue = BroadcastQueue::default();
-        let (mut next_id, mut finished) = (0, Vec::new());
+        let mut next_id = 0;
+        let mut finished = Vec::new();
         for (message, fill, budget, sent_below, limit) in steps {
             if fill {
                 let mut packer = Packer::new(budget);

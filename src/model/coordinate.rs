@@ -114,7 +114,8 @@ mod tests {
 
     #[test]
     fn distance_includes_heights_and_adjustments() {
-        let (a, b) = (at(-0.5, 0.0, 0.1), at(1.2, 0.0, 0.2));
+        let a = at(-0.5, 0.0, 0.1);
+        let b = at(1.2, 0.0, 0.2);
         assert_eq!(a.distance_to(&b), Duration::from_millis(2000));
         assert_eq!(b.distance_to(&a), a.distance_to(&b));
         assert_eq!(a.distance_to(&a), Duration::from_millis(200));
@@ -167,7 +168,8 @@ mod tests {
     proptest! {
         #[test]
         fn any_two_valid_coordinates_have_a_finite_distance(a in valid_components(), b in valid_components()) {
-            let (a, b) = (from_components(&a).unwrap(), from_components(&b).unwrap());
+            let a = from_components(&a).unwrap();
+            let b = from_components(&b).unwrap();
             // The diagonal of the space, two heights and two adjustments.
             let longest = MAX_EXTENT * (2.0 * (DIMENSIONS as f64).sqrt() + 4.0);
             prop_assert!(a.distance_to(&b).as_secs_f64() <= longest + 1e-6);

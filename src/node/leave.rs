@@ -91,7 +91,8 @@ impl GracefulLeave {
             LeaveStep::BroadcastingLeave => {
                 let is_confirmed = self.confirmed && table.members.rings().num_without_tree_broadcast() == 0;
                 let delay = if is_confirmed { CONFIRMED_PROPAGATE_DELAY } else { LEAVE_PROPAGATE_DELAY };
-                (self.step, self.deadline) = (LeaveStep::Propagating, now + delay);
+                self.step = LeaveStep::Propagating;
+                self.deadline = now + delay;
             }
             LeaveStep::Propagating => (self.step, self.deadline) = (LeaveStep::Finished, Moment::NEVER),
             LeaveStep::Finished => {}

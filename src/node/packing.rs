@@ -12,7 +12,8 @@ pub fn pack_datagram(
     broadcasts: &[EncodedMessage],
     config: &Config,
 ) -> Result<Vec<u8>, String> {
-    let (to, budget) = (transmit.to, config.datagram_budget);
+    let to = transmit.to;
+    let budget = config.datagram_budget;
     let mut packer = Packer::new(budget);
     for message in &transmit.messages {
         let bytes = wire::encode(to.dialect, message);

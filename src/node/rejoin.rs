@@ -102,10 +102,12 @@ mod tests {
 
     #[test]
     fn each_member_is_contacted_once_and_then_kept_as_a_seed() {
-        let (me, mut rng) = (member(1), Rng::with_seed(1));
+        let me = member(1);
+        let mut rng = Rng::with_seed(1);
         let previous: Vec<_> = (1..=40).map(member).collect();
         let mut rejoin = Rejoin::begin(previous, (&me.0, me.1), &mut rng).unwrap();
-        let (mut tried, mut attempt_sizes) = (BTreeSet::new(), Vec::new());
+        let mut tried = BTreeSet::new();
+        let mut attempt_sizes = Vec::new();
         let seeds = loop {
             let addrs = rejoin.addresses_to_join();
             attempt_sizes.push(addrs.len());
@@ -123,7 +125,8 @@ mod tests {
 
     #[test]
     fn several_names_at_one_address_cause_one_attempt() {
-        let (me, mut rng) = (member(1), Rng::with_seed(1));
+        let me = member(1);
+        let mut rng = Rng::with_seed(1);
         let invented = |n| (NodeName::new(format!("invented-{n}")).unwrap(), member(9).1);
         let previous = (0..1000).map(invented).chain([member(2)]).collect();
         let rejoin = Rejoin::begin(previous, (&me.0, me.1), &mut rng).unwrap();
@@ -132,7 +135,8 @@ mod tests {
 
     #[test]
     fn one_response_completes_rejoin_and_snapshot_without_others_causes_none() {
-        let (me, mut rng) = (member(1), Rng::with_seed(1));
+        let me = member(1);
+        let mut rng = Rng::with_seed(1);
         let rejoin = Rejoin::begin(vec![member(1), member(2), member(3)], (&me.0, me.1), &mut rng).unwrap();
         assert!(matches!(rejoin.handle_join_result(Ok::<(), &str>(())), NextAttempt::Rejoined));
         assert!(Rejoin::begin(vec![member(1)], (&me.0, me.1), &mut rng).is_none());

@@ -331,7 +331,8 @@ impl StreamProtocol {
         else {
             return;
         };
-        let (node, to) = (row.name.clone(), row.target());
+        let node = row.name.clone();
+        let to = row.target();
         let sync = if row.versions.supports_delta_sync() {
             PendingSync::DeltaSync { node, to, is_newcomer: was_alone }
         } else if was_alone {
@@ -365,7 +366,8 @@ impl StreamProtocol {
                     join.history_source(peer, &remote_state, &ctx.table.members, ctx.now)
                 });
                 let was_slow = join.is_some_and(|join| ctx.now.since(join.began) >= SLOW_JOIN_THRESHOLD);
-                let (was_alone, num_rows) = (ctx.table.members.num_active() <= 1, remote_state.rows.len());
+                let was_alone = ctx.table.members.num_active() <= 1;
+                let num_rows = remote_state.rows.len();
                 self.merge_push_pull(remote_state, source, ctx);
                 self.handle_address_joined(id, peer, ctx);
                 let other_addr = if was_slow && was_alone { pick_other_member_addr(peer, ctx) } else { None };
@@ -389,7 +391,8 @@ impl StreamProtocol {
             }
             (StreamPurpose::JoinAddress(display_name), StreamMessage::PushPull(remote_state)) => {
                 log::info!(target: "serf", "{display_name} ({peer}) responds");
-                let (was_alone, num_rows) = (ctx.table.members.num_active() <= 1, remote_state.rows.len());
+                let was_alone = ctx.table.members.num_active() <= 1;
+                let num_rows = remote_state.rows.len();
                 let source = self.seed_history_source(peer, &remote_state.rows, &ctx.table.members);
                 self.merge_push_pull(remote_state, source, ctx);
                 self.continue_with_delta_sync(peer, was_alone, num_rows, ctx);
@@ -587,7 +590,8 @@ fn tcp_ping_response(Ping { node, seq_no, source }: &Ping, members: &Members) ->
 
 /// Returns the address of a random member other than `peer` that supports delta sync.
 fn pick_other_member_addr(peer: SocketAddr, ctx: &mut StreamContext) -> Option<SocketAddr> {
-    let (members, rng) = (&ctx.table.members, &mut *ctx.rng);
+    let members = &ctx.table.members;
+    let rng = &mut *ctx.rng;
     let is_other = |row: &Row| row.name != *members.local_name() && row.addr != peer;
     let is_candidate = |row: &Row| row.is_alive() && row.versions.supports_delta_sync() && is_other(row);
     members.random_rows(1, rng, is_candidate).first().map(|row| row.addr)

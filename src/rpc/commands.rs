@@ -194,13 +194,15 @@ impl Command {
 #[cfg(test)]
 pub(crate) fn markdown_table() -> Vec<String> {
     let line = |command: &Command| {
-        let (row, (help, request, reply)) = (command.properties(), command.documentation());
+        let row = command.properties();
+        let (help, request, reply) = command.documentation();
         let fields = |present: bool, fields: &[&str]| match fields {
             _ if !present => String::new(),
             [] => "groups of texts by key".to_string(),
             fields => fields.iter().map(|field| format!("`{field}`")).collect::<Vec<_>>().join(", "),
         };
-        let (request, reply) = (fields(row.has_request_body, request), fields(row.has_reply_body, reply));
+        let request = fields(row.has_request_body, request);
+        let reply = fields(row.has_reply_body, reply);
         format!("| `{}` | {request} | {reply} | {} |", row.word, help.trim()).replace("  ", " ")
     };
     let mut rows: Vec<String> = Command::ALL.iter().map(line).collect();

@@ -73,7 +73,8 @@ mod tests {
 
     #[test]
     fn flood_is_accepted_in_turns_and_errors_delay_the_next_turn() {
-        let (mut acceptor, now) = (Acceptor::new("agent", "a client"), Moment::ZERO);
+        let mut acceptor = Acceptor::new("agent", "a client");
+        let now = Moment::ZERO;
         assert_eq!(acceptor.accept(now, || Ok(())), None);
         acceptor.wake();
         for _ in 0..2 {

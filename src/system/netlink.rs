@@ -71,8 +71,8 @@ impl Netlink {
     #[cfg(target_os = "linux")]
     pub(super) fn open_protocol(protocol: u32) -> io::Result<Netlink> {
         use rustix::net::{AddressFamily, Protocol, SocketFlags, SocketType, socket_with};
-        let (flags, protocol) =
-            (SocketFlags::CLOEXEC | SocketFlags::NONBLOCK, std::num::NonZero::new(protocol));
+        let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+        let protocol = std::num::NonZero::new(protocol);
         let socket =
             socket_with(AddressFamily::NETLINK, SocketType::RAW, flags, protocol.map(Protocol::from_raw))?;
         Ok(Netlink { socket, sequence: 0 })
@@ -96,7 +96,8 @@ impl Netlink {
 
     /// Returns whether an interface is up and has a link.
     pub(crate) fn has_link(&mut self, interface: u32) -> io::Result<bool> {
-        let (mut flags, request) = (0, [0, interface, 0, 0].map(u32::to_ne_bytes));
+        let mut flags = 0;
+        let request = [0, interface, 0, 0].map(u32::to_ne_bytes);
         let mut read_flags = |body: &[u8]| flags = read_at(body, 8).map_or(0, u32::from_ne_bytes);
         self.get(RTM_GETLINK, request.as_flattened(), &mut read_flags)?;
         Ok(flags & IFF_LOWER_UP != 0)
@@ -129,7 +130,10 @@ impl Netlink {
 
     /// Adds a route to a network on the link of an interface, unless it exists. Returns whether the route is new.
     pub(crate) fn add_route(&mut self, interface: u32, network: Network) -> io::Result<bool> {
-        let (main_table, static_protocol, link_scope, unicast) = (254, 4, 253, 1);
+        let main_table = 254;
+        let static_protocol = 4;
+        let link_scope = 253;
+        let unicast = 1;
         let kind = [main_table, static_protocol, link_scope, unicast];
         let mut request = [[family(network.ip), network.prefix_len, 0, 0], kind, [0; 4]].concat();
         push_attribute(&mut request, RTA_DST, &octets(network.first()));
@@ -148,8 +152,8 @@ impl Netlink {
         handle: &mut dyn FnMut(&[u8]),
     ) -> io::Result<()> {
         self.sequence = self.sequence.wrapping_add(1);
-        let (length, sequence) =
-            (((HEADER_LEN + body.len()) as u32).to_ne_bytes(), self.sequence.to_ne_bytes());
+        let length = ((HEADER_LEN + body.len()) as u32).to_ne_bytes();
+        let sequence = self.sequence.to_ne_bytes();
         let flags = (NLM_F_REQUEST | flags).to_ne_bytes();
         let request = [&length[..], &kind.to_ne_bytes(), &flags, &sequence, &[0; 4], body].concat();
         rustix::io::write(&self.socket, &request)?;
@@ -212,10 +216,12 @@ fn address_request(interface: u32, Network { ip, prefix_len }: Network) -> Vec<u
 }
 
 fn parse_address(body: &[u8]) -> Option<InterfaceAddress> {
-    let ([_, prefix_len, flags, _], mut ip) = (read_at(body, 0)?, None);
+    let [_, prefix_len, flags, _] = read_at(body, 0)?;
+    let mut ip = None;
     let mut rest = body.get(8..)?;
     while let Some(length) = read_at(rest, 0).map(|length| usize::from(u16::from_ne_bytes(length))) {
-        let (kind, value) = (u16::from_ne_bytes(read_at(rest, 2)?), rest.get(4..length)?);
+        let kind = u16::from_ne_bytes(read_at(rest, 2)?);
+        let value = rest.get(4..length)?;
         // If both attributes exist, IFA_ADDRESS can be the other end of a tunnel.
         if kind == IFA_LOCAL || kind == IFA_ADDRESS && ip.is_none() {
             ip = read_at::<16>(value, 0).map(IpAddr::from).or(read_at::<4>(value, 0).map(IpAddr::from));

@@ -69,7 +69,8 @@ pub(crate) fn unreadable_file_warnings(files: &[PathBuf]) -> Vec<String> {
 pub(crate) fn systemctl(arguments: &[&str]) -> io::Result<String> {
     let output = Command::new("systemctl").args(arguments).stdin(Stdio::null()).output()?;
     if !output.status.success() {
-        let (command, why) = (arguments.join(" "), String::from_utf8_lossy(&output.stderr));
+        let command = arguments.join(" ");
+        let why = String::from_utf8_lossy(&output.stderr);
         return Err(io::Error::other(format!("'systemctl {command}' has failed: {}", why.trim())));
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())

@@ -142,7 +142,8 @@ mod tests {
     #[test]
     fn binding_succeeds_when_port_becomes_free_shortly_after() {
         let holder = TcpListener::bind("127.0.0.1:0").unwrap();
-        let (addr, tries) = (holder.local_addr().unwrap(), std::cell::Cell::new(0));
+        let addr = holder.local_addr().unwrap();
+        let tries = std::cell::Cell::new(0);
         let holder = std::cell::Cell::new(Some(holder));
         let bound = bind_with_retry(|| {
             tries.set(tries.get() + 1);

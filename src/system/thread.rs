@@ -96,7 +96,8 @@ impl Thread {
         wake: impl Fn() + Send + Sync + 'static,
         on_panic: OnPanic,
     ) -> io::Result<Thread> {
-        let (stop, (alive, ended)) = (StopFlag::default(), bounded(0));
+        let stop = StopFlag::default();
+        let (alive, ended) = bounded(0);
         let inside = stop.clone();
         let thread = spawn_named(A::NAME, move || {
             if panic::catch_unwind(AssertUnwindSafe(|| Box::new(build()).run(&inside))).is_err() {
@@ -104,7 +105,8 @@ impl Thread {
             }
             drop(alive);
         })?;
-        let (wake, thread) = (Box::new(wake), Some(thread));
+        let wake = Box::new(wake);
+        let thread = Some(thread);
         Ok(Thread { name: A::NAME, end_timeout: A::END_TIMEOUT, stop, wake, ended, thread })
     }
 
@@ -285,7 +287,9 @@ mod tests {
 
     #[test]
     fn wait_does_not_end_before_deadline() {
-        let (mut poll, mut events, clock) = (Poll::new().unwrap(), Events::with_capacity(1), Clock::start());
+        let mut poll = Poll::new().unwrap();
+        let mut events = Events::with_capacity(1);
+        let clock = Clock::start();
         let deadline = clock.now() + Duration::from_micros(1300);
         assert!(wait_for_events("test", &mut poll, &mut events, clock.time_until(deadline)));
         assert!(clock.now() >= deadline);

@@ -152,7 +152,8 @@ impl AddressSchedule {
             return task(&unwanted, AddressStep::Remove).filter(|_| now >= self.removal_due);
         }
         let Some(config) = config else {
-            (self.deadline, self.problem) = (Moment::NEVER, None);
+            self.deadline = Moment::NEVER;
+            self.problem = None;
             return None;
         };
         if std::mem::replace(&mut self.reunions, votes.reunions) != votes.reunions {
@@ -165,7 +166,8 @@ impl AddressSchedule {
             if announces {
                 *next = now + now.since(*since).min(MAX_ANNOUNCEMENT_INTERVAL);
             }
-            (self.present, self.gone_at) = (Some(Arc::clone(config)), votes.held_until);
+            self.present = Some(Arc::clone(config));
+            self.gone_at = votes.held_until;
             self.due = now + RENEWAL_INTERVAL;
             return task(config, AddressStep::Hold { held_until: votes.held_until, announces });
         } else if self.present.is_none() && now >= self.due {
@@ -179,8 +181,8 @@ impl AddressSchedule {
     pub(super) fn finish_step(&mut self, task: &AddressTask, result: AddressResult, now: Moment) {
         match (task.step, result) {
             (AddressStep::Remove, _) if result == AddressResult::Done || now >= self.gone_at => {
-                (self.present, self.due) =
-                    (self.present.take().and_then(|all| all.without(&task.config)), now);
+                self.present = self.present.take().and_then(|all| all.without(&task.config));
+                self.due = now;
                 self.expires = self.expires.filter(|_| self.present.is_some());
             }
             (AddressStep::Remove, _) => self.removal_due = now + RENEWAL_INTERVAL,
@@ -191,7 +193,8 @@ impl AddressSchedule {
                 if was_missing {
                     self.announcements = (now, now);
                 }
-                (self.expires, self.problem) = (Some(now + lifetime), None);
+                self.expires = Some(now + lifetime);
+                self.problem = None;
             }
             (_, AddressResult::Unfit(problem)) => {
                 if self.problem.replace(problem) != Some(problem) {

@@ -65,7 +65,9 @@ impl CheckSchedule {
     pub(super) fn configure(&mut self, config: Option<&Check>) {
         if self.config.as_ref() != config {
             self.state = self.state.filter(|_| config.is_some());
-            (self.config, self.due, self.streak) = (config.cloned(), None, 0);
+            self.config = config.cloned();
+            self.due = None;
+            self.streak = 0;
         }
     }
 
@@ -77,7 +79,8 @@ impl CheckSchedule {
         }
         let check = self.config.as_ref().filter(|_| self.due <= Some(now))?;
         let part = if self.due.is_none() { rng.f64() } else { 1.0 };
-        (self.due, self.timeout_at) = (Some(now + check.interval.mul_f64(part)), now + check.timeout);
+        self.due = Some(now + check.interval.mul_f64(part));
+        self.timeout_at = now + check.timeout;
         self.started = now;
         if now < self.watched_until {
             self.due = self.due.min(Some(now + MAX_INTERVAL_DURING_JOB));
@@ -97,7 +100,8 @@ impl CheckSchedule {
         }
         let is_good = state == CheckState::Passing;
         self.streak = if is_good == self.is_good { self.streak.saturating_add(1) } else { 1 };
-        (self.is_good, self.output) = (is_good, end.summary);
+        self.is_good = is_good;
+        self.output = end.summary;
         self.last_result = Some((self.started, now));
         let needed = if is_good { check.successes } else { check.failures };
         if self.streak >= needed && self.state.replace(state) != Some(state) {

@@ -144,7 +144,8 @@ impl ElectionSchedule {
 
     /// Returns the rules that apply now. A `stop` script from before a reload keeps its times.
     fn rules(&self) -> VotingRules {
-        let (new, old) = (self.config.rules, self.old_stop.as_ref().map(|(_, rules)| rules));
+        let new = self.config.rules;
+        let old = self.old_stop.as_ref().map(|(_, rules)| rules);
         VotingRules {
             priority: if self.has_start_failed { 0 } else { new.priority },
             stop_time: old.map_or(new.stop_time, |old| old.stop_time.max(new.stop_time)),
@@ -220,7 +221,9 @@ impl ElectionSchedule {
         match (self.phase, reason_to_stop) {
             (TermPhase::Idle, Some(_)) => self.finished_term = votes.term,
             (TermPhase::Idle, None) if votes.term > self.finished_term => {
-                (self.phase, self.due, self.postponed_since) = (TermPhase::Starting, now, None);
+                self.phase = TermPhase::Starting;
+                self.due = now;
+                self.postponed_since = None;
                 self.accepts_late_votes = self.failure.is_some_and(|(_, reason)| reason == LATE_VOTES);
                 self.has_warned_of_start = false;
             }
@@ -235,10 +238,12 @@ impl ElectionSchedule {
                     "Election '{}': stepping down, because {LATE_VOTES}; check this host's network, or raise detection_time",
                     self.config.name
                 );
-                (self.phase, self.failure) = (TermPhase::Stopping(LATE_VOTES), Some((now, LATE_VOTES)));
+                self.phase = TermPhase::Stopping(LATE_VOTES);
+                self.failure = Some((now, LATE_VOTES));
             }
             (TermPhase::Clearing(_), _) if self.address.is_clear() => {
-                (self.phase, self.finished_term) = (TermPhase::Idle, votes.term);
+                self.phase = TermPhase::Idle;
+                self.finished_term = votes.term;
             }
             _ => {}
         }
@@ -345,7 +350,9 @@ impl ElectionSchedule {
         match (script, self.phase) {
             // The other members wait until `stop` has ended, whether it succeeds or not.
             (ElectionScript::Stop, phase) => {
-                (self.old_stop, self.stop_retry, self.due) = (None, None, now);
+                self.old_stop = None;
+                self.stop_retry = None;
+                self.due = now;
                 if let TermPhase::Stopping(reason) = phase {
                     self.phase = TermPhase::Clearing(reason);
                 }
@@ -360,8 +367,9 @@ impl ElectionSchedule {
     /// Ends the term, because this member could not take up the leader's task.
     fn fail(&mut self, reason: &'static str, now: Moment) {
         if matches!(self.phase, TermPhase::Starting | TermPhase::Active) {
-            (self.phase, self.failure, self.has_start_failed) =
-                (TermPhase::Stopping(reason), Some((now, reason)), true);
+            self.phase = TermPhase::Stopping(reason);
+            self.failure = Some((now, reason));
+            self.has_start_failed = true;
         }
     }
 

@@ -57,7 +57,8 @@ impl Queue {
     /// missed that event, they would keep using members that have left. Likewise, the oldest query is the least likely
     /// to get a response before its deadline.
     fn push(&mut self, position: u64, event: Arc<Event>) -> Vec<u64> {
-        let (size, mut dropped) = (event.memory_size(), Vec::new());
+        let size = event.memory_size();
+        let mut dropped = Vec::new();
         while (self.waiting.len() >= MAX_QUEUED_EVENTS || self.bytes + size > MAX_QUEUED_BYTES)
             && let Some((oldest, _)) = self.pop_before(u64::MAX)
         {
@@ -96,7 +97,8 @@ pub(super) struct HandlerQueues {
 
 impl HandlerQueues {
     pub(super) fn new(timeout: Option<Duration>) -> HandlerQueues {
-        let (warning_limit, responses) = (RateLimit::new(1, WARNING_INTERVAL), Responses::default());
+        let warning_limit = RateLimit::new(1, WARNING_INTERVAL);
+        let responses = Responses::default();
         HandlerQueues {
             queues: Vec::new(),
             responses,
@@ -116,7 +118,8 @@ impl HandlerQueues {
             let known = before.iter().position(|queue| queue.script == *script).map(|at| before.remove(at));
             let queue = known.unwrap_or_else(|| {
                 self.last_id = self.last_id.wrapping_add(1);
-                let (id, script) = (self.last_id, script.clone());
+                let id = self.last_id;
+                let script = script.clone();
                 Queue { id, script, waiting: VecDeque::new(), bytes: 0, running: None, is_removed: false }
             });
             self.queues.push(Queue { is_removed: false, ..queue });
@@ -138,7 +141,8 @@ impl HandlerQueues {
 
     /// Queues an event for each handler whose filter matches.
     pub(super) fn enqueue_event(&mut self, event: &Arc<Event>, now: Moment, actions: &mut Vec<Action>) {
-        let (position, is_valid) = (self.next_position(), self.check_name(event, now));
+        let position = self.next_position();
+        let is_valid = self.check_name(event, now);
         let matches =
             |queue: &Queue| is_valid && !queue.is_removed && any_matches(&queue.script.filters, event);
         if let Event::Query(query) = &**event {

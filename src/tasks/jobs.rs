@@ -214,7 +214,8 @@ impl ScriptJobs {
         log::info!(target: "agent", "Check '{check}' is drained for the run of '{:.128}'", job.query.name);
         let drain = Drain { handler: job.query.name.clone(), job: *id, awaits: Awaits::Job };
         let previous = self.drains.insert(check, drain);
-        (*draining, job.query.deadline) = (Some(Draining { until: None, previous }), now + job.time);
+        *draining = Some(Draining { until: None, previous });
+        job.query.deadline = now + job.time;
         actions.push(Action::Report(JobUpdate::Draining(*id, now + job.options.drain + job.time)));
     }
 
@@ -226,10 +227,13 @@ impl ScriptJobs {
                 && let Some(drain) = self.drains.get_mut(&check)
                 && (drain.handler == query.name || options.check == Some(check))
             {
-                (drain.job, drain.awaits) = (id, Awaits::Job);
+                drain.job = id;
+                drain.awaits = Awaits::Job;
             }
         }
-        let (name, parts, boot) = (query.name.clone(), commands.len(), self.host.boot);
+        let name = query.name.clone();
+        let parts = commands.len();
+        let boot = self.host.boot;
         let record = JobRecord {
             id,
             name,
@@ -239,10 +243,12 @@ impl ScriptJobs {
             is_rollout: options.is_rollout,
             boot,
         };
-        let (event, deadline) =
-            (Arc::new(Event::Query(query)), now + time.min(self.handler_timeout.unwrap_or(time)));
+        let event = Arc::new(Event::Query(query));
+        let deadline = now + time.min(self.handler_timeout.unwrap_or(time));
         for (part, command) in commands.into_iter().enumerate() {
-            let (id, event, job) = (ScriptId::Job(id, part), Some(Arc::clone(&event)), Some(record.clone()));
+            let id = ScriptId::Job(id, part);
+            let event = Some(Arc::clone(&event));
+            let job = Some(record.clone());
             actions.push(Action::Start(Launch { id, command, deadline, event, job, held_until: None }));
         }
         self.running.push(RunningJob { record, deadline: now + time, outcomes: vec![None; parts] });

@@ -35,7 +35,9 @@ impl Bench {
     /// Creates a leader whose `start` has succeeded, and whose lease ends after a minute.
     fn leader() -> Bench {
         let rules = VotingRules { voters: None, priority: 0, stop_time: S(1), timeout: S(5) };
-        let (name, start, stop) = ("vip".into(), "start".into(), "stop".into());
+        let name = "vip".into();
+        let start = "start".into();
+        let stop = "stop".into();
         let election = ElectionConfig {
             name,
             start,
@@ -49,8 +51,10 @@ impl Bench {
         let mut bench = Bench::new(|config| config.elections.push(election));
         assert_eq!((bench.tick(), bench.tags()), ("stop".into(), "vip=changing".into()));
         assert_eq!((bench.finish(Passing), bench.tags()), (String::new(), "vip=standby".into()));
-        (bench.election_result.term, bench.election_result.lease_until) = (1, bench.now + S(60));
-        (bench.election_result.lease, bench.election_result.held_until) = (S(2), bench.now + S(61));
+        bench.election_result.term = 1;
+        bench.election_result.lease_until = bench.now + S(60);
+        bench.election_result.lease = S(2);
+        bench.election_result.held_until = bench.now + S(61);
         assert_eq!(bench.tick(), "start");
         assert_eq!((bench.finish(Passing), bench.tags()), (String::new(), "vip=active".into()));
         bench
@@ -129,7 +133,8 @@ fn add_handler(config: &mut ScriptConfig) {
 }
 
 fn add_check(config: &mut ScriptConfig) {
-    let (name, script) = ("web".into(), "check".into());
+    let name = "web".into();
+    let script = "check".into();
     config.checks.push(Check { name, script, interval: S(2), timeout: S(1), failures: 2, successes: 2 });
 }
 
@@ -268,8 +273,8 @@ fn leader_with_late_votes_steps_down_once_and_then_starts_anyway() {
     // Lets a tenth of a second pass, while the latest votes are always 0.7 s old.
     let step = |bench: &mut Bench| {
         bench.now += MS(100);
-        (bench.election_result.lease_until, bench.election_result.held_until) =
-            (bench.now + MS(1300), bench.now + MS(2300));
+        bench.election_result.lease_until = bench.now + MS(1300);
+        bench.election_result.held_until = bench.now + MS(2300);
         Some(bench.tick()).filter(|actions| !actions.is_empty())
     };
     assert_eq!((0..100).find_map(|_| step(&mut bench)).unwrap(), "stop");

@@ -93,7 +93,8 @@ impl LogBuffer {
 
     /// Stores a line and passes it to the `serf monitor` callback. Returns the line if the terminal should show it.
     pub(super) fn store_line(&self, record: &Record<'_>, at: SystemTime) -> Option<Arc<LogLine>> {
-        let (level, message) = (record.level(), escape_control_chars(&record.args().to_string()));
+        let level = record.level();
+        let message = escape_control_chars(&record.args().to_string());
         // Use only the name of the crate if the target is a module path, because users do not know the modules.
         let component = record.target().split("::").next().unwrap_or_default();
         let unix = at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();

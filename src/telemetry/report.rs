@@ -266,7 +266,8 @@ mod tests {
         assert!(lines.is_empty());
         for count in (1..1000_u64).chain([99_999, 7_654_321]) {
             // All measurements except one are small.
-            let (min, max) = (0.25, if count == 1 { 0.25 } else { 8.0 });
+            let min = 0.25;
+            let max = if count == 1 { 0.25 } else { 8.0 };
             let sum = min + max * f64::from(count > 1) + 0.5 * count.saturating_sub(2) as f64;
             let mut lines = Vec::new();
             push_sample_lines(

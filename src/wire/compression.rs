@@ -33,7 +33,8 @@ pub fn compress(plain: Vec<u8>) -> Vec<u8> {
 
 /// Reads the algorithm and the compressed data from the record.
 fn read_record<'a>(r: &mut Reader<'a>) -> Result<(u64, &'a [u8]), DecodeError> {
-    let (mut algorithm, mut compressed) = (LZW, &[][..]);
+    let mut algorithm = LZW;
+    let mut compressed = &[][..];
     for _ in 0..r.read_map_len()? {
         match r.read_bytes()? {
             b"Algo" => algorithm = r.read_int()?,

@@ -155,7 +155,8 @@ fn native_frame_len(buffer: &[u8]) -> Result<Option<usize>, WireError> {
 
 fn decode_native(frame: &[u8]) -> Result<StreamMessage, WireError> {
     let (header, body) = frame.split_at_checked(HEADER).ok_or(WireError::Truncated)?;
-    let (tag, crc) = (header[0], u32::from_le_bytes([header[5], header[6], header[7], header[8]]));
+    let tag = header[0];
+    let crc = u32::from_le_bytes([header[5], header[6], header[7], header[8]]);
     if checksum(tag, body) != crc {
         return Err(WireError::Checksum);
     }

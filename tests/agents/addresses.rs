@@ -177,7 +177,8 @@ fn restarted_agent_causes_no_address_conflict_among_hashicorps_agents() {
             .join(hosts.gossip(1))
             .start()
     };
-    let (h2, mut h3) = (peer("h2", 2), peer("h3", 3));
+    let h2 = peer("h2", 2);
+    let mut h3 = peer("h3", 3);
     let all = [("n1", "alive"), ("h2", "alive"), ("h3", "alive")];
     wait_until(soon(), "all agents agree", || check_exact_members(&[&n1, &h2, &h3], &all));
     // The restarted agent has an additional tag, which shows whether its alive message has arrived.

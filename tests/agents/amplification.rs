@@ -28,7 +28,8 @@ fn compression_bombs_are_rejected_before_decompression() {
     let n2 = net.agent("n2", 2).join(net.gossip(1)).start();
     let both = [("n1", "alive"), ("n2", "alive")];
     wait_until(soon(), "both agents agree", || check_exact_members(&[&n1, &n2], &both));
-    let (before, bomb) = (n1.rss_kib(), bomb());
+    let before = n1.rss_kib();
+    let bomb = bomb();
     let socket = UdpSocket::bind((net.ip(9), 0)).unwrap();
     // Small batches fit the kernel's receive buffer. Larger ones would mostly be dropped.
     while counter(&n1, "refused_oversize") < BOMBS as u64 {

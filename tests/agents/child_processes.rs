@@ -58,7 +58,8 @@ fn has_default_environment(file: &str) -> Result<(), String> {
 /// A process in which SIGPIPE is blocked or ignored does not end when nobody reads its output.
 #[test]
 fn handlers_checks_and_commands_start_with_the_default_environment() {
-    let (net, scratch) = (Network::claim(), Scratch::new("children"));
+    let net = Network::claim();
+    let scratch = Scratch::new("children");
     let [handler, check, command, list] =
         ["handler", "check", "command", "list"].map(|name| format!("{}/{name}", scratch.path().display()));
     let agent = net

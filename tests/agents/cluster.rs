@@ -57,7 +57,8 @@ fn five_agents_agree_after_crash_restart_leave_and_termination() {
         }
     }
 
-    let (before, after) = (incarnation_before.unwrap(), incarnation_after.unwrap());
+    let before = incarnation_before.unwrap();
+    let after = incarnation_after.unwrap();
     assert!(after > before, "n5 came back with incarnation {after}, which must exceed {before}");
 }
 
@@ -179,7 +180,8 @@ fn join_merges_clusters_and_names_unreachable_addresses() {
 #[test]
 fn agents_form_a_cluster_over_ipv6() {
     let _lease = MachineLease::shared();
-    let ((gossip1, rpc1), (gossip2, rpc2)) = (free_ipv6_addresses(), free_ipv6_addresses());
+    let (gossip1, rpc1) = free_ipv6_addresses();
+    let (gossip2, rpc2) = free_ipv6_addresses();
     let six1 = AgentSpec::new("six1", gossip1, rpc1).start();
     let mut six2 = AgentSpec::new("six2", gossip2, rpc2).join(gossip1).start();
     let all_alive = [("six1", "alive"), ("six2", "alive")];

@@ -71,7 +71,8 @@ impl Candidate {
                 At::Start => 3,
             };
         let nobody = format!("{}:1", net.ip(host));
-        let (gossip, rpc) = (net.gossip(host).to_string(), net.rpc(host).to_string());
+        let gossip = net.gossip(host).to_string();
+        let rpc = net.rpc(host).to_string();
         let scratch = Scratch::new("line");
         let directory = scratch.path().to_str().expect("the path is UTF-8");
         let mut shell = command(Path::new("sh"));
@@ -85,7 +86,8 @@ impl Candidate {
             let text = text.replace(directory, "DIR").replace(&gossip, "GOSSIP").replace(&ip, "IP");
             text.split('\n').map(without_variable_parts).collect::<Vec<_>>().join("\n")
         };
-        let (out, stderr) = (plain(&result.stdout), plain(&result.stderr));
+        let out = plain(&result.stdout);
+        let stderr = plain(&result.stderr);
         let code = result.code();
         if row.at == At::Start {
             Outcome::from_agent_start(code, &out, &stderr)
@@ -109,7 +111,8 @@ struct Outcome {
 
 impl Outcome {
     fn from_command(code: Option<i32>, out: &str, stderr: &str) -> Outcome {
-        let ([out_usage, out], [err_usage, stderr]) = (split_usage(out), split_usage(stderr));
+        let [out_usage, out] = split_usage(out);
+        let [err_usage, stderr] = split_usage(stderr);
         if code == Some(0) {
             return Outcome {
                 code,
@@ -196,7 +199,8 @@ fn both_programs_behave_alike_except_for_declared_differences() {
             version.expect_success()
         ));
     }
-    let (net, scratch) = (Network::claim(), Scratch::new("lines"));
+    let net = Network::claim();
+    let scratch = Scratch::new("lines");
     let candidates =
         [Candidate::start(&net, &hashicorp, 1, &scratch), Candidate::start(&net, &serf(), 5, &scratch)];
     let rows: Vec<&Row> = client_commands::ROWS.iter().chain(starts::STARTS).collect();
@@ -207,7 +211,8 @@ fn both_programs_behave_alike_except_for_declared_differences() {
         (0..rows.len()).partition(|&i| matches!(rows[i].at, At::Agent | At::Encrypted | At::Guarded));
     let [hashicorp, rust] = thread::scope(|scope| {
         let threads = candidates.each_ref().map(|candidate| {
-            let (net, rows) = (&net, &rows);
+            let net = &net;
+            let rows = &rows;
             [&about_agents, &others].map(|lines| scope.spawn(move || candidate.run_all(net, rows, lines)))
         });
         threads.map(|both| {
@@ -226,7 +231,9 @@ fn both_programs_behave_alike_except_for_declared_differences() {
 fn comparison_detects_unexpected_differences() {
     let outcome = |code, out: &str, stderr: &str| Outcome::from_command(Some(code), out, stderr);
     let row = |expected| Row { at: At::Nobody, line: "x", expected };
-    let (fine, other, failed) = (outcome(0, "a\n", ""), outcome(0, "b\n", ""), outcome(1, "", "no\n"));
+    let fine = outcome(0, "a\n", "");
+    let other = outcome(0, "b\n", "");
+    let failed = outcome(1, "", "no\n");
     let matches =
         |expected, hashicorp: &Outcome, rust: &Outcome| compare(&row(expected), hashicorp, rust).is_none();
     assert!(matches(Same, &fine, &fine) && !matches(Same, &fine, &other) && !matches(Same, &fine, &failed));

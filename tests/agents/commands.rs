@@ -76,7 +76,8 @@ fn start_zoe_and_adam(net: &Network) -> [Agent; 2] {
 fn members_prints_serfs_columns() {
     let net = Network::claim();
     let [zoe, _adam] = start_zoe_and_adam(&net);
-    let (address1, address2) = (net.gossip(1).to_string(), net.gossip(2).to_string());
+    let address1 = net.gossip(1).to_string();
+    let address2 = net.gossip(2).to_string();
     for program in [serf(), serf_ctl()] {
         let text = zoe.ctl_with(&program, &["members"]);
         let mut lines: Vec<&str> = text.expect_success().lines().collect();

@@ -33,7 +33,8 @@ fn children(parent: u32) -> Vec<(u32, char)> {
         // The line has the format `42 (name) S 1 …`.
         let (before, after) = stat.rsplit_once(") ")?;
         let mut fields = after.split(' ');
-        let (state, parent_id) = (fields.next()?.chars().next()?, fields.next()?.parse::<u32>().ok()?);
+        let state = fields.next()?.chars().next()?;
+        let parent_id = fields.next()?.parse::<u32>().ok()?;
         (parent_id == parent).then_some((before.split(' ').next()?.parse().ok()?, state))
     };
     stats.filter_map(child).collect()

@@ -84,7 +84,8 @@ fn our_rtt_prints_the_same_as_hashicorps() {
     wait_for_estimate(&h1, &serf_ctl(), "h2", "h1");
     // Coordinates change with each probe, so both commands have to run between two probes to print the same value.
     wait_until(soon(), "both programs print the same", || {
-        let (ours, expected) = (h1.ctl(&["rtt", "h2"]), h1.ctl_with(&hashicorp, &["rtt", "h2"]));
+        let ours = h1.ctl(&["rtt", "h2"]);
+        let expected = h1.ctl_with(&hashicorp, &["rtt", "h2"]);
         if ours.expect_success() == expected.expect_success() {
             Ok(())
         } else {

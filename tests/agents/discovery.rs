@@ -81,7 +81,8 @@ fn rust_and_hashicorp_agents_discover_each_other() {
         let ours = lan.agent("ours", 1).flag("-discover=mixed");
         let other = lan.agent("theirs", 2).program(&hashicorp).flag("-discover=mixed");
         let (first, second) = if ours_first { (ours, other) } else { (other, ours) };
-        let (first, second) = (first.start(), second.start());
+        let first = first.start();
+        let second = second.start();
         wait_until(within(120), "the agents discover each other", || {
             check_exact_members(&[&first, &second], &both)
         });

@@ -85,7 +85,8 @@ fn expect(found: String, expected: &str) -> Result<(), String> {
 #[track_caller]
 fn wait_for(server: SocketAddr, name: &str, expected: &str) {
     wait_until(soon(), &format!("{name} is '{expected}'"), || {
-        let (socket, mut reply) = (udp_client(server), [0; 512]);
+        let socket = udp_client(server);
+        let mut reply = [0; 512];
         let length = socket.send(&query(1, name)).and_then(|_| socket.recv(&mut reply));
         expect(summary(&reply[..length.map_err(|e| e.to_string())?]), expected)
     });
@@ -93,8 +94,10 @@ fn wait_for(server: SocketAddr, name: &str, expected: &str) {
 
 #[test]
 fn names_follow_checks_tags_leaders_crashes_and_leaves() {
-    let (net, scratch) = (Network::claim(), Scratch::new("dns"));
-    let (dns, health) = (dns_addr(&net, 1), scratch.file("health", ""));
+    let net = Network::claim();
+    let scratch = Scratch::new("dns");
+    let dns = dns_addr(&net, 1);
+    let health = scratch.file("health", "");
     let settings = format!(
         r#"{{"checks": {{"web": {{"script": "test -e {health}", "interval": "1s", "failures": 1}}}},
             "leader": {{"primary": {{"start": "", "stop": ""}}}}}}"#
@@ -127,8 +130,10 @@ fn names_follow_checks_tags_leaders_crashes_and_leaves() {
 
 #[test]
 fn agent_denies_no_name_until_it_has_found_its_seeds_or_the_members_of_its_snapshot() {
-    let (net, scratch) = (Network::claim(), Scratch::new("dns-join"));
-    let (dns, snapshot) = (dns_addr(&net, 1), scratch.path().join("snapshot"));
+    let net = Network::claim();
+    let scratch = Scratch::new("dns-join");
+    let dns = dns_addr(&net, 1);
+    let snapshot = scratch.path().join("snapshot");
     let spec = with_dns(&net, "a", 1).flag(format!("-snapshot={}", snapshot.display()));
     let mut a =
         spec.clone().flag(format!("-retry-join={}", net.gossip(2))).flag("-retry-interval=1s").start();
@@ -173,7 +178,8 @@ fn invalid_settings_and_a_port_in_use_stop_the_start() {
 fn refusals_are_counted_but_not_logged_and_replies_get_no_reply() {
     let net = Network::claim();
     let a = with_dns(&net, "a", 1).flag("-log-level=trace").flag("-dns-domain=cluster.test").start();
-    let (socket, mut reply) = (udp_client(dns_addr(&net, 1)), [0; 512]);
+    let socket = udp_client(dns_addr(&net, 1));
+    let mut reply = [0; 512];
     socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     for (id, name, expected) in
         [(1, "example.com", "Refused"), (2, "a.node.serf", "Refused"), (3, "a.node.cluster.test", "1")]
@@ -195,7 +201,8 @@ fn refusals_are_counted_but_not_logged_and_replies_get_no_reply() {
 #[test]
 fn tcp_takes_several_queries_and_has_limits_and_deadlines() {
     let net = Network::claim();
-    let (a, dns) = (with_dns(&net, "a", 1).start(), dns_addr(&net, 1));
+    let a = with_dns(&net, "a", 1).start();
+    let dns = dns_addr(&net, 1);
     let mut client = tcp_client(dns);
     client.set_nodelay(true).unwrap();
     framed(&query(7, "a.node.serf")).iter().for_each(|byte| client.write_all(&[*byte]).unwrap());

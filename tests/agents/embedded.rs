@@ -95,7 +95,8 @@ fn member_exchanges_events_and_queries_with_daemons_of_both_programs() {
 fn slow_reader_is_told_how_many_events_it_has_missed() {
     let net = Network::claim();
     let agent = Agent::start(Config::new("a").bind(net.gossip(1))).unwrap();
-    let (slow, mut fast) = (agent.subscribe(), agent.subscribe());
+    let slow = agent.subscribe();
+    let mut fast = agent.subscribe();
     for batch in (0..5000).step_by(50).map(|first| first..first + 50) {
         batch.clone().for_each(|i| agent.user_event(i.to_string(), "").unwrap());
         batch.for_each(|i| assert_eq!(next_user_event(&mut fast), i.to_string()));
@@ -139,7 +140,8 @@ fn dropped_query_does_not_make_its_sender_wait() {
 
 #[test]
 fn member_finds_a_late_seed_and_rejoins_from_its_snapshot() {
-    let (net, scratch) = (Network::claim(), Scratch::new("embedded"));
+    let net = Network::claim();
+    let scratch = Scratch::new("embedded");
     let config = |name, host| Config::new(name).bind(net.gossip(host)).label("shop").profile(Profile::Local);
     let with_snapshot = || config("a", 1).snapshot(scratch.path().join("snapshot"));
     let (a, mut events) = Agent::start_and_subscribe(with_snapshot().seeds([net.gossip(2)])).unwrap();
@@ -158,10 +160,12 @@ fn member_finds_a_late_seed_and_rejoins_from_its_snapshot() {
 
 #[test]
 fn member_with_a_keyring_file_returns_after_the_key_was_replaced() {
-    let (net, scratch) = (Network::claim(), Scratch::new("embedded-keys"));
+    let net = Network::claim();
+    let scratch = Scratch::new("embedded-keys");
     let config = |name, host| Config::new(name).bind(net.gossip(host)).encryption_keys([KEY]);
     let with_file = || config("a", 1).keyring_file(scratch.path().join("keyring"));
-    let (a, b) = (Agent::start(with_file()).unwrap(), Agent::start(config("b", 2)).unwrap());
+    let a = Agent::start(with_file()).unwrap();
+    let b = Agent::start(config("b", 2)).unwrap();
     b.join([a.local_addr()]).unwrap();
     let refused = b.manage_keys(KeyAction::Use, OTHER_KEY).unwrap_err();
     assert!(matches!(&refused, Error::Keys(why) if why.contains("; a: ")), "{refused}");

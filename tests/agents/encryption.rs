@@ -68,7 +68,8 @@ fn encrypted_cluster_works_like_an_unencrypted_one() {
 
 #[test]
 fn key_can_come_from_flag_environment_or_files() {
-    let (net, scratch) = (Network::claim(), Scratch::new("keys"));
+    let net = Network::claim();
+    let scratch = Scratch::new("keys");
     let key_file = scratch.file("key", &format!("{KEY}\n"));
     let ring = scratch.file("ring", &format!("[\"{OTHER_KEY}\", \"{KEY}\"]"));
     let both = scratch.file("both", &format!("[\"{KEY}\", \"{OTHER_KEY}\"]"));
@@ -311,7 +312,8 @@ fn encrypted_traffic_is_not_readable() {
 #[test]
 fn encryption_can_be_enabled_in_a_running_cluster() {
     const TEN: u8 = 10;
-    let (net, scratch) = (Network::claim(), Scratch::new("migration"));
+    let net = Network::claim();
+    let scratch = Scratch::new("migration");
     let key = format!("\"encrypt_key\": \"{KEY}\"");
     let steps = [
         format!("{{{key}, \"encrypt_verify_incoming\": false, \"encrypt_verify_outgoing\": false}}"),

@@ -121,11 +121,13 @@ fn burst_of_events_reaches_all_members_without_duplicates() {
     }
     let sent = start.elapsed();
     // Waits as long as events still arrive. Lost events are counted afterwards.
-    let (mut received, mut last_arrival) = (0, Instant::now());
+    let mut received = 0;
+    let mut last_arrival = Instant::now();
     poll_until(Duration::from_secs(60), || {
         let now: usize = listeners.iter().map(Listener::count).sum();
         if now > received {
-            (received, last_arrival) = (now, Instant::now());
+            received = now;
+            last_arrival = Instant::now();
         }
         now == BURST * agents.len() || last_arrival.elapsed() > Duration::from_secs(10)
     });

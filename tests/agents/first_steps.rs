@@ -43,7 +43,8 @@ fn first_command_of_the_readme_starts_a_cluster() {
         serf members | diff before -
         [ "$(grep -c EventMember own.log)" -eq 1 ] || { cat own.log; exit 1; }
         ! serf members -rpc-addr=127.46.0.1:17373 2> /dev/null"#;
-    let (scratch, set_root) = (Scratch::new("try"), format!("ROOT='{}'\n", root.display()));
+    let scratch = Scratch::new("try");
+    let set_root = format!("ROOT='{}'\n", root.display());
     let output = run_script(&hosts, scratch.path(), &(set_root + "set -e\n" + text));
     for line in shown.into_iter().chain(["2 of 2 members succeeded"]) {
         assert!(output.expect_success().contains(line.trim()), "{output}");
@@ -195,7 +196,8 @@ fn receive_mail(mut client: TcpStream) -> String {
 /// Accepts one HTTP request, and returns its body.
 fn receive_post(mut client: TcpStream) -> String {
     let mut reader = BufReader::new(client.try_clone().unwrap());
-    let (mut line, mut length) = (String::new(), 0);
+    let mut line = String::new();
+    let mut length = 0;
     while reader.read_line(&mut line).unwrap() > 2 {
         if let Some(value) = line.to_lowercase().strip_prefix("content-length:") {
             length = value.trim().parse().unwrap();
@@ -234,7 +236,8 @@ fn notifications_arrive_by_mail_and_in_a_chat() {
 #[test]
 fn installation_from_source_contains_all_files() {
     let scratch = Scratch::new("install");
-    let (root, programs) = (scratch.path().display(), serf().parent().unwrap().display().to_string());
+    let root = scratch.path().display();
+    let programs = serf().parent().unwrap().display().to_string();
     let install = Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts/install");
     let root_flag = format!("--root={root}");
     let flags = [&root_flag, "--services=systemd", "--from", &programs];

@@ -109,13 +109,15 @@ impl Memory {
     #[track_caller]
     fn check(&mut self, agent: &Agent) {
         self.peak_kib = self.peak_kib.max(agent.rss_kib());
-        let (before, peak) = (self.before_kib, self.peak_kib);
+        let before = self.before_kib;
+        let peak = self.peak_kib;
         assert!(peak <= self.limit_kib, "memory grew from {before} KiB to {peak} KiB");
     }
 
     /// Prints the memory usage, even if the test passes.
     fn print(&self, attack: &str) {
-        let (before, peak) = (self.before_kib, self.peak_kib);
+        let before = self.before_kib;
+        let peak = self.peak_kib;
         note(&format!("{attack}: memory {before} KiB before, {peak} KiB at most"));
     }
 }

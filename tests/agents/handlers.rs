@@ -230,7 +230,8 @@ fn handlers_receive_the_same_data_as_from_hashicorps_agent() {
     let Some(program) = hashicorp_serf() else { return };
     // The two runs use the same names and addresses, so they cannot take place at the same time.
     let net = Network::claim();
-    let (hashicorp, rust) = (Recorder::new("theirs"), Recorder::new("ours"));
+    let hashicorp = Recorder::new("theirs");
+    let rust = Recorder::new("ours");
     run_steps(&net, &program, &hashicorp);
     run_steps(&net, &serf(), &rust);
     for Step { kind, lines, .. } in STEPS {
@@ -293,7 +294,8 @@ fn invalid_handlers_are_rejected_with_the_same_error() {
 fn leaving_agent_waits_for_its_handlers() {
     let net = Network::claim();
     let scratch = Scratch::new("leaving");
-    let (go, done) = (scratch.path().join("go"), scratch.path().join("done"));
+    let go = scratch.path().join("go");
+    let done = scratch.path().join("done");
     let wait = format!("while [ ! -e {} ]; do sleep 0.1; done", go.display());
     let script = format!("member-leave={wait}; echo $SERF_EVENT > {}", done.display());
     let mut agent = net.agent("n", 1).flag("-event-handler").flag(script).start();

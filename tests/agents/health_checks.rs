@@ -14,9 +14,11 @@ fn has_tags(agent: &Agent, expected: &str) -> Result<(), String> {
 
 #[test]
 fn a_check_that_hangs_in_the_kernel_is_critical_and_not_started_again() {
-    let (net, directory) = (Network::claim(), Scratch::new("hanging-check"));
+    let net = Network::claim();
+    let directory = Scratch::new("hanging-check");
     let Some(disk) = HangingDisk::mount(directory.path().join("disk")) else { return };
-    let (at, starts) = (disk.path().display(), directory.path().join("starts"));
+    let at = disk.path().display();
+    let starts = directory.path().join("starts");
     // The shell itself hangs in one of them, and a program that it has started in the other.
     let check = |script: &str| {
         let script = format!("echo >> {}; {script}", starts.display());
@@ -41,7 +43,8 @@ fn a_check_that_hangs_in_the_kernel_is_critical_and_not_started_again() {
 
 #[test]
 fn a_check_can_be_in_maintenance() {
-    let (net, directory) = (Network::claim(), Scratch::new("maintenance"));
+    let net = Network::claim();
+    let directory = Scratch::new("maintenance");
     let file = directory.file("tags", r#"{"db": "passing", "rack": "7"}"#);
     // The check `db` never fails often enough to get a result.
     let spec = net
@@ -70,7 +73,8 @@ fn a_check_can_be_in_maintenance() {
 
 #[test]
 fn a_plugin_of_nagios_is_shown_by_its_summary() {
-    let (net, directory) = (Network::claim(), Scratch::new("plugin"));
+    let net = Network::claim();
+    let directory = Scratch::new("plugin");
     let output = "DISK OK - free: / 3326 MB (56%); | /=2643MB;5948;5958;0;5968\n/ 15272 MB (77%);\n/boot 68 MB (69%); | \
                   /boot=68MB;88;93;0;98\n";
     let output = directory.file("output", output);

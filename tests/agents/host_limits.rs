@@ -235,7 +235,8 @@ fn process_limit_is_reported_and_agent_continues() {
         assert!(said.contains(warning), "with {max_processes}: {said}");
     }
     let mut n1 = with_max_processes(100).start();
-    let (pid, prefix) = (n1.pid(), as_user(user));
+    let pid = n1.pid();
+    let prefix = as_user(user);
     let set_limit = |max_processes: u32| {
         let limit = [format!("--pid={pid}"), format!("--nproc={max_processes}:100")];
         let set = Command::new(&prefix[0]).args(&prefix[1..]).arg("prlimit").args(limit).status();

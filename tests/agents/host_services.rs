@@ -109,7 +109,8 @@ fn every_line_of_a_json_log_is_json() {
     for line in log.lines() {
         let line: Value = serde_json::from_str(line).unwrap_or_else(|e| panic!("{e}: '{line}'"));
         let text = |key: &str| line[key].as_str().unwrap_or_else(|| panic!("no {key}: {line}")).to_string();
-        let (time, level) = (text("time"), text("level"));
+        let time = text("time");
+        let level = text("level");
         assert!(time.len() == "2026-11-22T15:41:34.250Z".len() && time.ends_with('Z'), "{time}");
         assert!(["TRACE", "DEBUG", "INFO", "WARN", "ERR"].contains(&level.as_str()), "{level}");
         messages.push((text("target"), text("message")));

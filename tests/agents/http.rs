@@ -88,7 +88,8 @@ fn members_are_served_as_json() {
 
 #[test]
 fn isolation_outlasts_reaping_and_a_refusing_seed_until_the_user_gives_the_members_up() {
-    let (net, scratch) = (Network::claim(), Scratch::new("reaped"));
+    let net = Network::claim();
+    let scratch = Scratch::new("reaped");
     let settings = format!(
         r#"{{"http_addr": "{}", "reconnect_interval": "1s", "reconnect_timeout": "2s", "retry_interval": "1s",
             "retry_join": ["{}", "{}"]}}"#,
@@ -118,7 +119,8 @@ fn isolation_outlasts_reaping_and_a_refusing_seed_until_the_user_gives_the_membe
 
 #[test]
 fn survivor_whose_last_peer_refuses_connections_is_not_isolated() {
-    let (net, scratch) = (Network::claim(), Scratch::new("survivor"));
+    let net = Network::claim();
+    let scratch = Scratch::new("survivor");
     let (n1, addr) = start_with_http(&net, "n1", 1);
     let mut others = [2, 3].map(|host| net.agent(&format!("n{host}"), host).join(net.gossip(1)).start());
     let file = scratch.file("members", "old");
@@ -135,7 +137,8 @@ fn survivor_whose_last_peer_refuses_connections_is_not_isolated() {
 
 #[test]
 fn survivor_of_a_pair_is_healthy_and_a_refused_reconnect_ends_its_doubts() {
-    let (net, scratch) = (Network::claim(), Scratch::new("pair"));
+    let net = Network::claim();
+    let scratch = Scratch::new("pair");
     let settings = format!(r#"{{"http_addr": "{}", "reconnect_interval": "1s"}}"#, net.ip(1));
     let n1 = net.agent("n1", 1).settings(&scratch, &settings).start();
     let mut n2 = net.agent("n2", 2).join(net.gossip(1)).start();
@@ -225,7 +228,8 @@ fn configured_key_is_required() {
 
 #[test]
 fn reload_adds_replaces_and_removes_the_auth_key() {
-    let (net, scratch) = (Network::claim(), Scratch::new("http-reload"));
+    let net = Network::claim();
+    let scratch = Scratch::new("http-reload");
     let mut n1 =
         net.agent("n1", 1).flag(format!("-http-addr={}", net.ip(1))).settings(&scratch, "{}").start();
     let addr = SocketAddr::new(net.ip(1).into(), PORT);
@@ -346,7 +350,8 @@ fn page_shows_the_number_of_failed_members_and_the_last_response_of_its_agent() 
         (0, "<title>This agent does not respond – Serf", "stroke"),
     ] {
         let listener = TcpListener::bind((net.ip(2), 0)).unwrap();
-        let (page, status) = (send(addr, "GET / HTTP/1.0\r\n\r\n"), status.to_string());
+        let page = send(addr, "GET / HTTP/1.0\r\n\r\n");
+        let status = status.to_string();
         let fake_agent = listener.local_addr().unwrap();
         std::thread::spawn(move || {
             let mut responses = 0;

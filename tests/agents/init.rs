@@ -201,7 +201,8 @@ fn token_from_before_any_step_of_a_key_change_is_refused() {
     let Some(hosts) = Hosts::claim(3) else { return };
     let [first, second, third] = &install(&hosts);
     first.run("serf init");
-    let (old, new) = (first.run("tr -d '[]\" \\n' < /var/lib/serf/keyring"), first.run("serf keygen"));
+    let old = first.run("tr -d '[]\" \\n' < /var/lib/serf/keyring");
+    let new = first.run("serf keygen");
     let before = third.run(LIST_FILES);
     for step in [format!("-install={new}"), format!("-use={new}"), format!("-remove={old}")] {
         let old_token = first.run("serf init -token");
@@ -234,7 +235,8 @@ fn refused_host_names_the_cause_and_changes_nothing() {
     );
     assert!(first.try_run("serf init -token").unwrap_err().contains("has no key"));
     first.run("serf init -bind=10.99.0.1");
-    let (token, before) = (first.run("serf init -token"), second.run(LIST_FILES));
+    let token = first.run("serf init -token");
+    let before = second.run(LIST_FILES);
     let refuse = |token: &str, expected: &str| {
         let why = join(second, token).unwrap_err();
         assert!(why.contains(expected), "{why}");
@@ -297,7 +299,8 @@ fn existing_agent_is_neither_cut_off_nor_left_down() {
     let Some(hosts) = Hosts::claim(1) else { return };
     let [machine] = &install(&hosts);
     let refuse = |expected: &str| {
-        let (before, why) = (machine.run(LIST_FILES), machine.try_run("serf init").unwrap_err());
+        let before = machine.run(LIST_FILES);
+        let why = machine.try_run("serf init").unwrap_err();
         assert!(why.contains(expected), "{why}");
         assert_eq!(machine.run(LIST_FILES), before);
     };

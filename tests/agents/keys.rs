@@ -58,7 +58,8 @@ fn list_keys(agent: &Agent) -> Vec<String> {
 
 #[test]
 fn keys_can_be_rotated_and_survive_a_restart() {
-    let (net, scratch) = (Network::claim(), Scratch::new("rotation"));
+    let net = Network::claim();
+    let scratch = Scratch::new("rotation");
     let agents = start_with_keyrings(&net, &scratch, 5);
     wait_for_all(&agents);
     let check_keyrings = |expected: &[&str]| {
@@ -138,7 +139,8 @@ fn keys_can_be_rotated_and_survive_a_restart() {
 
 #[test]
 fn key_change_fails_if_the_keyring_cannot_be_written() {
-    let (net, scratch) = (Network::claim(), Scratch::new("unwritable"));
+    let net = Network::claim();
+    let scratch = Scratch::new("unwritable");
     let agents = start_with_keyrings(&net, &scratch, 1);
     let directory = scratch.path().join("gone");
     fs::create_dir(&directory).unwrap();
@@ -174,7 +176,8 @@ fn key_commands_fail_without_encryption() {
 
 #[test]
 fn truncated_key_list_is_reported() {
-    let (net, scratch) = (Network::claim(), Scratch::new("truncated"));
+    let net = Network::claim();
+    let scratch = Scratch::new("truncated");
     let config = scratch.file("small.json", "{\"query_response_size_limit\": 256}");
     let n1 =
         net.agent("n1", 1).flag(format!("-encrypt={OLD}")).flag(format!("-config-file={config}")).start();
@@ -199,7 +202,8 @@ fn truncated_key_list_is_reported() {
 #[test]
 fn hashicorps_command_can_rotate_keys() {
     let Some(hashicorp) = hashicorp_serf() else { return };
-    let (net, scratch) = (Network::claim(), Scratch::new("theirs"));
+    let net = Network::claim();
+    let scratch = Scratch::new("theirs");
     let agents = start_with_keyrings(&net, &scratch, 3);
     wait_for_all(&agents);
     let keys = |flag: &str| agents[0].ctl_with(&hashicorp, &["keys", flag]);
@@ -232,7 +236,8 @@ fn send_events_during<T>(sender: &Agent, action: impl FnOnce() -> T) -> (T, usiz
     thread::scope(|scope| {
         let events = scope.spawn(|| {
             let mut client = client(sender);
-            let (start, mut sent) = (Instant::now(), 0);
+            let start = Instant::now();
+            let mut sent = 0;
             while !over.load(Ordering::Relaxed) || sent < 250 {
                 // A busy agent may refuse an event. The next attempt uses the same name.
                 if client.event(format!("event{sent}"), b"payload", false).is_ok() {
@@ -251,7 +256,8 @@ fn send_events_during<T>(sender: &Agent, action: impl FnOnce() -> T) -> (T, usiz
 #[test]
 fn no_event_is_lost_during_a_key_rotation() {
     const TWENTY: u8 = 20;
-    let (net, scratch) = (Network::claim(), Scratch::new("twenty"));
+    let net = Network::claim();
+    let scratch = Scratch::new("twenty");
     let mut agents = start_with_keyrings(&net, &scratch, TWENTY);
     // This agent is not running during the rotation.
     let ring = scratch.file("ring-away", &format!("[\"{OLD}\"]"));
@@ -323,7 +329,8 @@ fn no_event_is_lost_during_a_key_rotation() {
 /// Follows the steps of `serf help security` that exclude a member.
 #[test]
 fn member_is_excluded_by_new_keyring_files() {
-    let (net, scratch) = (Network::claim(), Scratch::new("exclusion"));
+    let net = Network::claim();
+    let scratch = Scratch::new("exclusion");
     let mut agents = start_with_keyrings(&net, &scratch, 3);
     wait_for_all(&agents);
     let excluded = agents.pop().unwrap();

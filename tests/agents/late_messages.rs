@@ -51,7 +51,8 @@ fn wait_until_ignored(agent: &Agent) {
 
 #[test]
 fn ended_query_does_not_run_on_restarted_and_new_members() {
-    let (net, runs) = (Network::claim(), Runs::new());
+    let net = Network::claim();
+    let runs = Runs::new();
     let [n1, mut n2] = net.cluster_with(["n1", "n2"], |spec| runs.configure(spec));
     wait_until_alive(&[&n1, &n2]);
     n1.ctl(&["query", "-timeout=30s", "reboot"]).expect_success();
@@ -69,7 +70,8 @@ fn ended_query_does_not_run_on_restarted_and_new_members() {
 
 #[test]
 fn query_that_ends_while_a_member_is_stopped_does_not_run_there() {
-    let (net, runs) = (Network::claim(), Runs::new());
+    let net = Network::claim();
+    let runs = Runs::new();
     let [n1, mut n2] = net.cluster_with(["n1", "n2"], |spec| runs.configure(spec));
     wait_until_alive(&[&n1, &n2]);
     n2.signal(Signal::Stop);
@@ -82,7 +84,8 @@ fn query_that_ends_while_a_member_is_stopped_does_not_run_there() {
 
 #[test]
 fn repeated_datagram_does_not_run_a_query_after_a_restart() {
-    let (net, runs) = (Network::claim(), Runs::new());
+    let net = Network::claim();
+    let runs = Runs::new();
     let [n1, mut n2] = net.cluster_with(["n1", "n2"], |spec| runs.configure(spec));
     wait_until_alive(&[&n1, &n2]);
     let sender = FakeMember::start("sender", net.gossip(3), Versions::OURS.to_bytes());
@@ -119,7 +122,8 @@ fn repeated_datagram_does_not_run_a_query_after_a_restart() {
 
 #[test]
 fn query_that_ends_in_the_queue_of_a_handler_does_not_start_it() {
-    let (net, scratch) = (Network::claim(), Scratch::new("queue"));
+    let net = Network::claim();
+    let scratch = Scratch::new("queue");
     let directory = scratch.path().display();
     let script =
         format!("touch {directory}/$SERF_QUERY_NAME; until [ -e {directory}/go ]; do sleep 0.1; done");
@@ -140,10 +144,12 @@ fn query_that_ends_in_the_queue_of_a_handler_does_not_start_it() {
 #[test]
 fn member_that_joins_again_delivers_the_events_that_it_has_missed() {
     let Some(hosts) = Hosts::claim(2) else { return };
-    let (runs, scratch) = (Runs::new(), Scratch::new("cut-off"));
+    let runs = Runs::new();
+    let scratch = Scratch::new("cut-off");
     // Only the join may end the partition.
     let spec = |name, host| hosts.agent(name, host).settings(&scratch, r#"{"reconnect_interval": "10h"}"#);
-    let (n1, n2) = (runs.configure(spec("n1", 1)).start(), spec("n2", 2).start());
+    let n1 = runs.configure(spec("n1", 1)).start();
+    let n2 = spec("n2", 2).start();
     n2.ctl(&["join", &hosts.gossip(1).to_string()]).expect_success();
     wait_until_alive(&[&n1, &n2]);
     hosts.disconnect_switches();
@@ -161,7 +167,8 @@ fn member_that_joins_again_delivers_the_events_that_it_has_missed() {
 
 #[test]
 fn member_that_joins_another_cluster_does_not_deliver_its_old_events() {
-    let (net, runs) = (Network::claim(), Runs::new());
+    let net = Network::claim();
+    let runs = Runs::new();
     let [n1, n2] = net.cluster_with(["n1", "n2"], |spec| runs.configure(spec));
     wait_until_alive(&[&n1, &n2]);
     let other = net.agent("other", 3).start();
@@ -183,13 +190,15 @@ fn member_that_joins_another_cluster_does_not_deliver_its_old_events() {
 #[test]
 fn events_in_quick_succession_are_in_the_snapshot_when_their_handlers_run() {
     const EVENTS: usize = 30;
-    let (net, scratch) = (Network::claim(), Scratch::new("written"));
+    let net = Network::claim();
+    let scratch = Scratch::new("written");
     let directory = scratch.path().display();
     let script =
         format!("grep -cx \"event-clock: $SERF_USER_LTIME\" {directory}/snapshot >> {directory}/found; :");
     let spec = net.agent("n1", 1).flag(format!("-snapshot={directory}/snapshot"));
     let n1 = spec.flag(format!("-event-handler=user={script}")).start();
-    let (mut client, mut found) = (client(&n1), String::new());
+    let mut client = client(&n1);
+    let mut found = String::new();
     for sent in 1..=EVENTS {
         client.event("deploy", b"", false).unwrap();
         wait_until(soon(), "the handler runs", || {

@@ -48,7 +48,8 @@ fn wait_for_state(agent: &Agent, expected: &str) {
 
 #[test]
 fn task_moves_when_the_leader_stops_or_is_excluded() {
-    let (net, directory) = (Network::claim(), Scratch::new("election"));
+    let net = Network::claim();
+    let directory = Scratch::new("election");
     let config = directory.file("election.json", &election(&directory));
     let spec = |name, host| net.agent(name, host).flag(format!("-config-file={config}"));
     let mut n1 = spec("n1", 1).start();
@@ -95,7 +96,8 @@ fn task_moves_when_the_leader_stops_or_is_excluded() {
 
 #[test]
 fn reload_adds_changes_and_removes_elections() {
-    let (net, directory) = (Network::claim(), Scratch::new("election-reload"));
+    let net = Network::claim();
+    let directory = Scratch::new("election-reload");
     let config = directory.file("election.json", "{}");
     let _other = net.agent("n2", 2).start();
     let spec = net.agent("n1", 1).flag(format!("-config-file={config}"));
@@ -121,7 +123,8 @@ fn reload_adds_changes_and_removes_elections() {
 
 #[test]
 fn task_moves_if_a_script_fails_or_hangs() {
-    let (net, directory) = (Network::claim(), Scratch::new("election-failure"));
+    let net = Network::claim();
+    let directory = Scratch::new("election-failure");
     let good = directory.file("good.json", &election(&directory));
     let hanging = r#"{"leader": {"job": {"start": "sleep 100", "stop": "", "timeout": "500ms"}}}"#;
     let hanging = directory.file("hanging.json", hanging);
@@ -142,7 +145,8 @@ fn task_moves_if_a_script_fails_or_hangs() {
 
 #[test]
 fn stop_undoes_a_start_that_is_still_running() {
-    let (net, directory) = (Network::claim(), Scratch::new("election-order"));
+    let net = Network::claim();
+    let directory = Scratch::new("election-order");
     let file = directory.path().join("file");
     // This script ignores SIGTERM, and would otherwise continue after `stop`.
     let start = format!("trap '' TERM; touch {0}; sleep 2; touch {0}", file.display());
@@ -182,7 +186,8 @@ fn wait_for_leader(directory: &Scratch, agents: &[&Agent]) -> usize {
 
 #[test]
 fn healthy_member_with_the_highest_priority_leads() {
-    let (net, directory) = (Network::claim(), Scratch::new("election-check"));
+    let net = Network::claim();
+    let directory = Scratch::new("election-check");
     let at = directory.path().display().to_string();
     let agents = start_group(&net, &directory, |host| {
         let check =
@@ -204,7 +209,8 @@ fn healthy_member_with_the_highest_priority_leads() {
 
 #[test]
 fn leader_stays_during_reloads_and_its_successor_waits_for_a_slow_stop() {
-    let (net, directory) = (Network::claim(), Scratch::new("election-in-place"));
+    let net = Network::claim();
+    let directory = Scratch::new("election-in-place");
     let stops = directory.path().join("stops.log");
     let slow = format!(
         "[ ! -e {0}/$SERF_SELF_NAME ] || {{ echo >> {1}; sleep 4; }}; rm -f",
@@ -236,7 +242,8 @@ fn leader_stays_during_reloads_and_its_successor_waits_for_a_slow_stop() {
 
 #[test]
 fn job_that_is_due_during_a_takeover_runs_once() {
-    let (net, directory) = (Network::claim(), Scratch::new("election-cron"));
+    let net = Network::claim();
+    let directory = Scratch::new("election-cron");
     let mut agents = Vec::from(start_group(&net, &directory, |_| group_of_three(&directory, "")));
     let statuses = |agents: &[Agent]| {
         let ask = |agent: &Agent| agent.ctl(&["leader", "-self", "-wait=20s", "job"]);
@@ -259,7 +266,8 @@ fn job_that_is_due_during_a_takeover_runs_once() {
 
 #[test]
 fn job_waits_for_an_agent_that_is_still_setting_up_its_election() {
-    let (net, directory) = (Network::claim(), Scratch::new("election-startup"));
+    let net = Network::claim();
+    let directory = Scratch::new("election-startup");
     // This configuration keeps the agent in the state in which it starts: it has the tag, but no election yet.
     let config = directory.file("election.json", r#"{"tags": {"job": "changing"}}"#);
     let agent = net.agent("n1", 1).flag(format!("-config-file={config}")).start();
@@ -272,7 +280,8 @@ fn job_waits_for_an_agent_that_is_still_setting_up_its_election() {
 #[test]
 fn agent_of_hashicorp_is_a_witness() {
     let Some(theirs) = hashicorp_serf() else { return };
-    let (net, directory) = (Network::claim(), Scratch::new("election-hashicorp"));
+    let net = Network::claim();
+    let directory = Scratch::new("election-hashicorp");
     let config = format!("-config-file={}", directory.file("election.json", &group_of_three(&directory, "")));
     let _witness = net.agent("w", 3).program(&theirs).tag("job", "witness").start();
     let mut agents = Vec::from(
@@ -298,7 +307,8 @@ fn configuration_without_voters_causes_a_warning() {
 
 #[test]
 fn failure_of_the_leader_causes_one_notification() {
-    let (net, directory) = (Network::claim(), Scratch::new("election-notification"));
+    let net = Network::claim();
+    let directory = Scratch::new("election-notification");
     let mails = directory.file("mails.log", "");
     let agents = start_group(&net, &directory, |host| {
         let is_leader =
@@ -334,7 +344,8 @@ fn wait_for_file(directory: &Scratch, name: &str, exists: bool) {
 
 #[test]
 fn stop_that_cannot_be_launched_is_repeated() {
-    let (net, directory) = (Network::claim(), Scratch::new("election-files"));
+    let net = Network::claim();
+    let directory = Scratch::new("election-files");
     let agent = start_alone(
         &net,
         &directory,
@@ -342,7 +353,8 @@ fn stop_that_cannot_be_launched_is_repeated() {
         "",
     );
     wait_for_state(&agent, "active");
-    let (pid, usual) = (Pid::from_raw(agent.pid() as i32), getrlimit(Resource::Nofile));
+    let pid = Pid::from_raw(agent.pid() as i32);
+    let usual = getrlimit(Resource::Nofile);
     prlimit(pid, Resource::Nofile, Rlimit { current: Some(8), ..usual }).unwrap();
     wait_until(soon(), "`start` and `stop` fail", || agent.logged("the script 'stop' cannot start"));
     // If `start` ran again, it would not tell whether `stop` has run.
@@ -358,7 +370,8 @@ fn stop_that_cannot_be_launched_is_repeated() {
 
 #[test]
 fn start_ends_with_its_agent_but_a_server_that_it_has_started_does_not() {
-    let (net, directory) = (Network::claim(), Scratch::new("election-orphan"));
+    let net = Network::claim();
+    let directory = Scratch::new("election-orphan");
     let start = "(until test -e DIR/go; do sleep 0.1; done; touch DIR/$$) > /dev/null 2>&1 & \
                  if test -e DIR/first; then echo $$ > DIR/pid; mv DIR/pid DIR/second; wait; else echo $$ > DIR/first; fi";
     let keys = format!(r#""start": "{start}", "stop": "", "interval": "1s", "timeout": "10m""#);
@@ -385,7 +398,8 @@ fn file_that_hangs_does_not_delay_stop() {
     if crate::harness::peers::tool("python3").is_none() {
         return;
     }
-    let (net, directory) = (Network::claim(), Scratch::new("election-disk"));
+    let net = Network::claim();
+    let directory = Scratch::new("election-disk");
     let handler = r#""event_handlers": ["user:go=touch DIR/handled; exit 127; DIR/blocked.sh"],"#;
     let agent = start_alone(&net, &directory, r#""start": "touch DIR/on", "stop": "rm -f DIR/on""#, handler);
     wait_for_state(&agent, "active");
@@ -410,14 +424,16 @@ fn file_that_hangs_does_not_delay_stop() {
 
 #[test]
 fn slow_start_causes_a_warning() {
-    let (net, directory) = (Network::claim(), Scratch::new("election-slow"));
+    let net = Network::claim();
+    let directory = Scratch::new("election-slow");
     let agent = start_alone(&net, &directory, r#""start": "sleep 1.7", "stop": "", "interval": "1s""#, "");
     wait_until(soon(), "the agent warns", || agent.logged("'start' takes longer than interval (1s)"));
 }
 
 #[test]
 fn leaders_are_listed_and_mistakes_are_reported() {
-    let (net, directory) = (Network::claim(), Scratch::new("election-list"));
+    let net = Network::claim();
+    let directory = Scratch::new("election-list");
     // The tag of this member sorts first among the active ones, but has no votes behind it.
     let foreign = net.agent("a", 4).tag("job", "active").start();
     let agents = start_group(&net, &directory, |host| {

@@ -64,7 +64,8 @@ impl WatchedFile {
 
 #[test]
 fn file_is_only_replaced_when_its_content_changes() {
-    let (net, directory) = (Network::claim(), Scratch::new("output"));
+    let net = Network::claim();
+    let directory = Scratch::new("output");
     let n1 = net.agent("n1", 1).start();
     let hostile = net.agent("n2 6.6.6.6:80\nserver evil", 2).tag("port", "81").join(net.gossip(1)).start();
     wait_until(soon(), "n1 lists both", || match n1.members()?.len() {
@@ -76,7 +77,8 @@ fn file_is_only_replaced_when_its_content_changes() {
     assert!(only("[0-9]+").all_output().starts_with("left out: n1, n2"));
     let file = directory.file("servers", "old");
     fs::set_permissions(&file, Permissions::from_mode(0o604)).unwrap();
-    let (head, tail) = (directory.file("head", "upstream {"), directory.file("tail", "}\n"));
+    let head = directory.file("head", "upstream {");
+    let tail = directory.file("tail", "}\n");
     let runs = directory.path().join("runs");
     let update = |run: &str| {
         let around = [format!("-head={head}"), format!("-tail={tail}"), format!("-output={file}")];
@@ -110,7 +112,8 @@ fn file_is_only_replaced_when_its_content_changes() {
 
 #[test]
 fn file_is_not_changed_while_the_agent_has_no_other_members() {
-    let (net, directory) = (Network::claim(), Scratch::new("kept"));
+    let net = Network::claim();
+    let directory = Scratch::new("kept");
     let n1 = net.agent("n1", 1).start();
     let second = net.agent("n2", 2).flag(format!("-retry-join={}", net.gossip(1)));
     let n2 = second.start();
@@ -136,7 +139,8 @@ fn file_is_not_changed_while_the_agent_has_no_other_members() {
 
 #[test]
 fn ten_hosts_reload_once_after_a_failure() {
-    let (net, directory) = (Network::claim(), Scratch::new("ten"));
+    let net = Network::claim();
+    let directory = Scratch::new("ten");
     let names = ["n0", "n1", "n2", "n3", "n4", "n5", "n6", "n7", "n8", "n9", "victim"];
     let mut agents = net.cluster(names);
     agents.iter_mut().for_each(Agent::wait_ready);
@@ -172,7 +176,8 @@ fn ten_hosts_reload_once_after_a_failure() {
 
 #[test]
 fn hundred_changes_in_a_second_cause_at_most_two_reloads() {
-    let (net, directory) = (Network::claim(), Scratch::new("hundred"));
+    let net = Network::claim();
+    let directory = Scratch::new("hundred");
     let [n1, mut n2] = net.cluster(["n1", "n2"]);
     n2.wait_ready();
     let watched = WatchedFile::start(&n1, &directory, &["-line={name} {tag:port|0}"]);
@@ -186,7 +191,8 @@ fn hundred_changes_in_a_second_cause_at_most_two_reloads() {
     };
     let before = settled_runs();
     start_stall_detector();
-    let (mut client, start) = (rpc::client(&n2), Instant::now());
+    let mut client = rpc::client(&n2);
+    let start = Instant::now();
     for port in 1..=100_u32 {
         client.tags([("port", port.to_string())], [""; 0]).unwrap();
         poll_until((Duration::from_millis(10) * port).saturating_sub(start.elapsed()), || false);
@@ -237,7 +243,8 @@ fn check_results_are_visible_to_hashicorps_agents() {
 
 #[test]
 fn event_handler_can_update_a_file() {
-    let (net, directory) = (Network::claim(), Scratch::new("handler"));
+    let net = Network::claim();
+    let directory = Scratch::new("handler");
     let file = directory.path().join("names");
     let update = format!(
         "-event-handler=member-join,member-leave,member-failed={} members -rpc-addr={} -status=alive -format=names \
@@ -261,7 +268,8 @@ fn event_handler_can_update_a_file() {
 
 #[test]
 fn check_results_are_shown_and_checks_can_be_reloaded() {
-    let (net, directory) = (Network::claim(), Scratch::new("checks"));
+    let net = Network::claim();
+    let directory = Scratch::new("checks");
     let config = |checks: &str| directory.file("serf.json", &format!(r#"{{"checks": {{{checks}}}}}"#));
     let pids = directory.path().join("pids");
     let slow = format!(
@@ -307,7 +315,8 @@ fn check_results_are_shown_and_checks_can_be_reloaded() {
 
 #[test]
 fn a_command_that_fails_is_run_again_until_it_succeeds() {
-    let (net, directory) = (Network::claim(), Scratch::new("retried"));
+    let net = Network::claim();
+    let directory = Scratch::new("retried");
     let n1 = net.agent("n1", 1).start();
     let path = |name: &str| directory.path().join(name).display().to_string();
     let output = format!("-output={}", path("names"));
@@ -342,9 +351,11 @@ fn a_command_that_fails_is_run_again_until_it_succeeds() {
 
 #[test]
 fn a_command_that_hangs_is_ended() {
-    let (net, directory) = (Network::claim(), Scratch::new("hanging-command"));
+    let net = Network::claim();
+    let directory = Scratch::new("hanging-command");
     let n1 = net.agent("n1", 1).start();
-    let (pids, list) = (directory.path().join("pids"), directory.path().join("list"));
+    let pids = directory.path().join("pids");
+    let list = directory.path().join("list");
     let text = |path: &PathBuf| fs::read_to_string(path).unwrap_or_default();
     let start = |timeout: &str| {
         let mut command = crate::harness::command(&serf_ctl());
@@ -397,7 +408,8 @@ fn a_command_that_hangs_is_ended() {
 
 #[test]
 fn an_isolated_agent_changes_no_file() {
-    let (net, directory) = (Network::claim(), Scratch::new("isolated"));
+    let net = Network::claim();
+    let directory = Scratch::new("isolated");
     let balancer = net.agent("lb", 1).start();
     let mut servers = [2, 3, 4]
         .map(|host| net.agent(&format!("n{host}"), host).tag("role", "web").join(net.gossip(1)).start());
@@ -426,7 +438,8 @@ fn an_isolated_agent_changes_no_file() {
 
 #[test]
 fn an_agent_that_has_not_found_its_seeds_changes_no_file() {
-    let (net, directory) = (Network::claim(), Scratch::new("unjoined"));
+    let net = Network::claim();
+    let directory = Scratch::new("unjoined");
     let agent = net.agent("lb", 1).flag(format!("-retry-join={}", net.gossip(2))).start();
     let output = format!("-output={}", directory.file("servers", "n2\n"));
     for filter in ["-name=n2", "-status=alive"] {
@@ -437,7 +450,8 @@ fn an_agent_that_has_not_found_its_seeds_changes_no_file() {
 
 #[test]
 fn an_agent_that_has_not_found_the_members_of_its_snapshot_changes_no_file() {
-    let (net, directory) = (Network::claim(), Scratch::new("unjoined-snapshot"));
+    let net = Network::claim();
+    let directory = Scratch::new("unjoined-snapshot");
     let snapshot = directory.file("snapshot", &format!("alive: n2 {}\n", net.gossip(2)));
     let agent = net.agent("lb", 1).flag(format!("-snapshot={snapshot}")).start();
     let output = format!("-output={}", directory.file("servers", "n2\n"));
@@ -447,7 +461,8 @@ fn an_agent_that_has_not_found_the_members_of_its_snapshot_changes_no_file() {
 
 #[test]
 fn a_kept_file_waits_for_its_agent() {
-    let (net, directory) = (Network::claim(), Scratch::new("boot"));
+    let net = Network::claim();
+    let directory = Scratch::new("boot");
     let spec = net.agent("n1", 1);
     let file = directory.path().join("names");
     let command = format!(
@@ -467,7 +482,8 @@ fn a_kept_file_waits_for_its_agent() {
 
 #[test]
 fn lines_can_go_to_a_stream() {
-    let (net, directory) = (Network::claim(), Scratch::new("stream"));
+    let net = Network::claim();
+    let directory = Scratch::new("stream");
     let n1 = net.agent("n1", 1).start();
     let print = |path: &str| n1.ctl(&["members", "-format=names", &format!("-output={path}")]);
     for stream in ["/dev/stdout", "/proc/self/fd/1"] {

@@ -23,7 +23,8 @@ fn majority_keeps_the_existing_agent_and_the_new_one_quits() {
     let all = [("n1", "alive"), ("n2", "alive"), ("n3", "alive"), ("twin", "alive")];
     wait_until(soon(), "four agents agree", || check_exact_members(&[&n1, &n2, &n3, &first], &all));
 
-    let (first_addr, second_addr) = (net.gossip(4).to_string(), net.gossip(9).to_string());
+    let first_addr = net.gossip(4).to_string();
+    let second_addr = net.gossip(9).to_string();
     let mut second = local(net.agent("twin", 9)).join(net.gossip(2)).start();
     let status = second.wait_exit(within(60));
     assert_eq!(status.code(), Some(1), "exit code of the agent in the minority");
@@ -66,7 +67,8 @@ fn both_agents_continue_if_no_other_member_can_vote() {
     let mut second = local(net.agent("twin", 2)).join(net.gossip(1)).start();
     for agent in [&first, &second] {
         wait_until(within(60), "the vote has ended", || agent.logged("decided nothing"));
-        let (a, b) = (net.gossip(1).to_string(), net.gossip(2).to_string());
+        let a = net.gossip(1).to_string();
+        let b = net.gossip(2).to_string();
         assert_eq!(count_lines(agent, &["Node name conflicts", &a, &b]), 1, "{}", agent.log());
     }
     assert!(first.is_running() && second.is_running());
@@ -82,7 +84,8 @@ fn both_agents_continue_if_conflict_resolution_is_disabled() {
     let all = [("n1", "alive"), ("n2", "alive"), ("twin", "alive")];
     wait_until(soon(), "three agents agree", || check_exact_members(&[&n1, &n2, &first], &all));
 
-    let (first_addr, second_addr) = (net.gossip(3).to_string(), net.gossip(9).to_string());
+    let first_addr = net.gossip(3).to_string();
+    let second_addr = net.gossip(9).to_string();
     let mut second = disabled(net.agent("twin", 9)).join(net.gossip(1)).start();
     for agent in [&first, &second] {
         wait_until(soon(), "both agents log the conflict", || {

@@ -77,7 +77,8 @@ fn query(name: &str) -> QueryCall {
 
 /// Sends a query. Returns the members that acknowledged it, and the responses.
 fn send_query(client: &mut Client, query: &QueryCall) -> (BTreeSet<String>, BTreeSet<(String, String)>) {
-    let (mut acks, mut responses) = (BTreeSet::new(), BTreeSet::new());
+    let mut acks = BTreeSet::new();
+    let mut responses = BTreeSet::new();
     for result in client.ask(query, Some(2 * QUERY_TIMEOUT)).expect("the agent accepts the query") {
         let new = match result.expect("the query continues") {
             QueryAnswer::Ack { from } => acks.insert(from.to_string()),
@@ -188,7 +189,8 @@ fn invalid_filters_are_rejected() {
 fn large_responses_reach_a_slow_client_completely() {
     const SIZE: usize = 1_000_000;
     const NAMES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
-    let (net, directory) = (Network::claim(), Scratch::new("large-responses"));
+    let net = Network::claim();
+    let directory = Scratch::new("large-responses");
     let settings = directory.file("serf.json", r#"{"query_response_size_limit": 1048576}"#);
     let agents = net.cluster_with(NAMES, |spec| {
         let handler = format!("-event-handler=query:large=head -c {SIZE} /dev/zero | tr '\\0' x");

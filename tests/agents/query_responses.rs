@@ -204,7 +204,8 @@ fn query_without_responses_causes_no_warning() {
 /// Finds the largest size, starting at 400, that is accepted. Also returns the errors for the next larger size and
 /// for 1100.
 fn find_largest(mut refused: impl FnMut(usize) -> Option<String>) -> (usize, Vec<String>) {
-    let (mut fits, mut too_large) = (400, 1100);
+    let mut fits = 400;
+    let mut too_large = 1100;
     while too_large - fits > 1 {
         let middle = usize::midpoint(fits, too_large);
         if refused(middle).is_some() { too_large = middle } else { fits = middle }

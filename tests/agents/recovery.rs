@@ -63,7 +63,8 @@ fn agent_exits_after_the_maximum_number_of_retries() {
 
 #[test]
 fn reloads_end_and_start_the_retries() {
-    let (net, folder) = (Network::claim(), Scratch::new("retries"));
+    let net = Network::claim();
+    let folder = Scratch::new("retries");
     let file = folder.file("serf.json", &format!(r#"{{"retry_join": ["{}"]}}"#, net.gossip(9)));
     let mut agent =
         net.agent("n1", 1).flag(format!("-config-file={file}")).flag("-retry-interval=1s").start();
@@ -82,7 +83,8 @@ fn reloads_end_and_start_the_retries() {
 /// The first attempt waits for a silent seed, and succeeds through the agent's own address only after the reload.
 #[test]
 fn attempt_from_before_a_reload_does_not_end_the_retries() {
-    let (net, folder) = (Network::claim(), Scratch::new("retries"));
+    let net = Network::claim();
+    let folder = Scratch::new("retries");
     let silent = TcpListener::bind(net.gossip(9)).unwrap();
     let write = |seeds: &[SocketAddr]| {
         let settings = serde_json::json!({ "retry_join": seeds, "reconnect_interval": "1h" });
@@ -236,7 +238,8 @@ fn a_split_fails_nobody_within_a_half() {
         check_statuses(&agents.iter().collect::<Vec<_>>(), &expected)
     };
     wait_until(within(60), "all members are alive", || see(&agents, &names, "alive"));
-    let ((left, right), (left_names, right_names)) = (agents.split_at(4), names.split_at(4));
+    let (left, right) = agents.split_at(4);
+    let (left_names, right_names) = names.split_at(4);
 
     hosts.disconnect_switches();
     // The network recovers while both sides still broadcast who has failed.

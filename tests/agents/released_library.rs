@@ -105,7 +105,8 @@ const _: fn() = || {
 fn every_public_function_is_pinned() {
     let mut found = Vec::new();
     for file in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/src/embed")).unwrap() {
-        let (source, mut owner) = (std::fs::read_to_string(file.unwrap().path()).unwrap(), "");
+        let source = std::fs::read_to_string(file.unwrap().path()).unwrap();
+        let mut owner = "";
         for line in source.lines() {
             owner = line.strip_prefix("impl ").map_or(owner, |rest| rest.trim_end_matches(" {"));
             let name = line.strip_prefix("    pub fn ").and_then(|rest| rest.split(['(', '<']).next());

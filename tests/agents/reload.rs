@@ -55,7 +55,8 @@ fn reload_applies_changes_and_names_those_that_need_a_restart() {
     let net = Network::claim();
     let scratch = Scratch::new("reload");
     let file = File(scratch.path().join("serf.json"));
-    let (first, second) = (scratch.path().join("first"), scratch.path().join("second"));
+    let first = scratch.path().join("first");
+    let second = scratch.path().join("second");
     let handler = |path: &Path| format!("user=echo $SERF_USER_EVENT >> {}", path.display());
     file.write(&json!({ "tags": {"role": "web"}, "event_handlers": [handler(&first)] }));
     let mut one = net.agent("one", 1).flag(format!("-config-file={}", file.0.display())).start();

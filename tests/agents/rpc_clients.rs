@@ -192,7 +192,8 @@ fn our_event_and_query_commands_print_the_same_as_hashicorps() {
         };
         // HashiCorp's agent occasionally returns a response without a sender when a query ends.
         wait_until(soon(), &format!("both programs print the same for {args:?}"), || {
-            let (ours, expected) = (h1.ctl(args), h1.ctl_with(&hashicorp, args));
+            let ours = h1.ctl(args);
+            let expected = h1.ctl_with(&hashicorp, args);
             // The exit code of `reachability` shows whether all members responded, so it is compared as well.
             let seen = |result: &CommandOutput| (result.code(), lines(&result.stdout));
             let same = ours.stderr.is_empty() && ours.code() == Some(0) && seen(&ours) == seen(&expected);

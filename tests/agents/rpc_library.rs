@@ -17,7 +17,8 @@ fn all_calls_of_the_rpc_client_work() {
         let spec = net.agent(name, host).flag(format!("-encrypt={key}"));
         (spec.settings(&scratch, r#"{"rpc_auth": "secret"}"#).start(), scratch)
     };
-    let ((one, _one), (mut two, _two)) = (start_secured("one", 1), start_secured("two", 2));
+    let (one, _one) = start_secured("one", 1);
+    let (mut two, _two) = start_secured("two", 2);
     let config = |agent: &Agent| {
         let mut config = ClientConfig::new(agent.rpc().to_string());
         config.auth_key = "secret".into();

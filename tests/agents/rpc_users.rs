@@ -58,7 +58,8 @@ fn other_users_may_send_only_the_commands_that_read() {
     if !is_root() {
         return;
     }
-    let (net, scratch) = (Network::claim(), Scratch::new("rpc-users"));
+    let net = Network::claim();
+    let scratch = Scratch::new("rpc-users");
     let settings = r#"{"rpc_users": ["64991"], "event_handlers": ["query:go=true hunter2"], "checks": {"web": {"script": "echo hunter2"}}}"#;
     let agent = net.agent("n1", 1).settings(&scratch, settings).start();
     let target = net.agent("n2", 2).flag("-event-handler=query:go=true").join(agent.gossip()).start();
@@ -111,7 +112,8 @@ fn client_that_has_closed_its_socket_is_not_root_and_a_reload_ends_old_rights() 
     if !is_root() {
         return;
     }
-    let (net, scratch) = (Network::claim(), Scratch::new("rpc-users-reload"));
+    let net = Network::claim();
+    let scratch = Scratch::new("rpc-users-reload");
     let file = scratch.file("users.json", r#"{"rpc_users": ["64991"]}"#);
     let mut agent = net.agent("n1", 1).flag(format!("-config-file={file}")).start();
     let rpc = agent.rpc();
@@ -125,7 +127,8 @@ fn client_that_has_closed_its_socket_is_not_root_and_a_reload_ends_old_rights() 
     agent.wait_logged(1, "Command 'event' from the user '64991'");
     assert_eq!(agent.log_count("Command 'event'"), 1);
 
-    let (mut named, mut other) = (connect(&agent, NAMED), connect(&agent, OTHER));
+    let mut named = connect(&agent, NAMED);
+    let mut other = connect(&agent, OTHER);
     std::fs::write(&file, r#"{"rpc_users": ["64990"]}"#).unwrap();
     agent.signal(Signal::Hangup);
     agent.wait_logged(1, "rpc_users no longer allows it");
@@ -144,7 +147,8 @@ fn named_users_need_no_auth_key_also_on_a_unix_socket() {
     if !is_root() {
         return;
     }
-    let (net, scratch) = (Network::claim(), Scratch::new("rpc-users-socket"));
+    let net = Network::claim();
+    let scratch = Scratch::new("rpc-users-socket");
     let path = std::env::temp_dir().join(format!("serf-users-{}", std::process::id()));
     let settings = r#"{"rpc_users": ["64991"], "rpc_auth": "secret", "rpc_socket_mode": "0666"}"#;
     // The clients are outside the agent's PID namespace.
@@ -170,8 +174,10 @@ fn named_users_need_no_auth_key_also_on_a_unix_socket() {
 #[test]
 fn open_agents_and_unknown_names_cause_warnings() {
     let scratch = Scratch::new("open");
-    let (users, hosts) = ("every user of this host", "every host that reaches");
-    let (handlers, key) = (r#""event_handlers": ["true"]"#, r#""encrypt_key": "enjTwAFRe4IE71bOFhirzQ==""#);
+    let users = "every user of this host";
+    let hosts = "every host that reaches";
+    let handlers = r#""event_handlers": ["true"]"#;
+    let key = r#""encrypt_key": "enjTwAFRe4IE71bOFhirzQ==""#;
     for (settings, expected) in [
         (String::new(), vec![]),
         (handlers.into(), vec![users, hosts]),

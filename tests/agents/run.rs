@@ -88,7 +88,8 @@ fn each_member_gets_its_own_result_and_failures_come_last() {
 
 #[test]
 fn tags_match_as_a_whole_and_mistakes_run_nothing() {
-    let (net, directory) = (Network::claim(), Scratch::new("targets"));
+    let net = Network::claim();
+    let directory = Scratch::new("targets");
     let ran = directory.file("ran", "");
     let handler = format!("query:note=echo $SERF_SELF_NAME >> {ran}");
     let mut agents =
@@ -275,7 +276,10 @@ fn library_client_runs_a_handler() {
     let mut client = Client::connect(&ClientConfig::new(agents[0].rpc().to_string())).unwrap();
     client.monitor("debug").unwrap();
     let mut call = RunCall::default();
-    (call.name, call.payload, call.batch, call.expect) = ("echo".into(), b"hi".into(), "1".into(), 2);
+    call.name = "echo".into();
+    call.payload = b"hi".into();
+    call.batch = "1".into();
+    call.expect = 2;
     let run = client.run(&call).unwrap();
     assert_eq!(run.members(), ["a", "b"]);
     let describe = |record: RunRecord| {
@@ -292,7 +296,8 @@ fn library_client_runs_a_handler() {
 
 #[test]
 fn payload_for_other_members_has_to_fit_into_a_datagram() {
-    let (net, scratch) = (Network::claim(), Scratch::new("run-size"));
+    let net = Network::claim();
+    let scratch = Scratch::new("run-size");
     let settings = r#"{"query_size_limit": 5000, "event_handlers": ["query:count=wc -c"]}"#;
     let a = net.agent("a", 1).settings(&scratch, settings).start();
     let _b = net.agent("b", 2).join(net.gossip(1)).start();

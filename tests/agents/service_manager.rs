@@ -7,7 +7,8 @@ use std::process::Command;
 
 #[test]
 fn scripts_do_not_inherit_the_variables_of_the_service_manager() {
-    let (net, scratch) = (Network::claim(), Scratch::new("variables"));
+    let net = Network::claim();
+    let scratch = Scratch::new("variables");
     let directory = scratch.path().display();
     let report = |file| format!("env > {directory}/{file}.new; mv {directory}/{file}.new {directory}/{file}");
     let _agent = net
@@ -29,8 +30,10 @@ fn scripts_do_not_inherit_the_variables_of_the_service_manager() {
 fn reload_command_of_the_unit_reports_the_result_and_needs_no_kill_program() {
     let unit = include_str!("../../scripts/packaging/serf.service");
     let line = unit.lines().find_map(|line| line.strip_prefix("ExecReload=/bin/sh -ec ")).unwrap();
-    let (net, scratch) = (Network::claim(), Scratch::new("unit-reload"));
-    let (config, result) = (scratch.file("agent.json", "{}"), scratch.file("result", ""));
+    let net = Network::claim();
+    let scratch = Scratch::new("unit-reload");
+    let config = scratch.file("agent.json", "{}");
+    let result = scratch.file("result", "");
     std::os::unix::fs::symlink("/bin/sleep", scratch.path().join("sleep")).unwrap();
     let agent =
         net.agent("n1", 1).flag(format!("-config-file={config}")).env("SERF_RELOAD_FILE", &result).start();
@@ -46,7 +49,8 @@ fn reload_command_of_the_unit_reports_the_result_and_needs_no_kill_program() {
 
 #[test]
 fn agent_requests_time_for_the_stop_script_of_an_election() {
-    let (net, scratch) = (Network::claim(), Scratch::new("stopping"));
+    let net = Network::claim();
+    let scratch = Scratch::new("stopping");
     let path = scratch.path().join("notify");
     let manager = UnixDatagram::bind(&path).unwrap();
     manager.set_nonblocking(true).unwrap();
@@ -65,7 +69,8 @@ fn agent_requests_time_for_the_stop_script_of_an_election() {
 
 #[test]
 fn agent_without_elections_does_not_wait_for_them() {
-    let (net, scratch) = (Network::claim(), Scratch::new("no-elections"));
+    let net = Network::claim();
+    let scratch = Scratch::new("no-elections");
     let path = scratch.path().join("notify");
     let manager = UnixDatagram::bind(&path).unwrap();
     manager.set_nonblocking(true).unwrap();
@@ -80,9 +85,10 @@ fn agent_without_elections_does_not_wait_for_them() {
 
 #[test]
 fn stop_script_can_change_tags_while_the_agent_ends() {
-    let (net, scratch) = (Network::claim(), Scratch::new("tags-at-stop"));
-    let (done, tags) =
-        (scratch.path().join("done"), format!("{} tags -rpc-addr={}", serf().display(), net.rpc(1)));
+    let net = Network::claim();
+    let scratch = Scratch::new("tags-at-stop");
+    let done = scratch.path().join("done");
+    let tags = format!("{} tags -rpc-addr={}", serf().display(), net.rpc(1));
     let stop = format!("{tags} -set x=y && touch {}", done.display());
     let election = format!(
         r#"{{"leader": {{"job": {{"start": "true", "stop": "{stop}", "voters": 1, "timeout": "30s"}}}}}}"#

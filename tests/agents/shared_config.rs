@@ -124,7 +124,8 @@ fn both_programs_behave_alike_with_the_same_settings() {
 }
 
 fn observe_all_settings(program: &Path, net: &Network) -> Observations {
-    let (scratch, out) = (Scratch::new("everything"), Scratch::new("out"));
+    let scratch = Scratch::new("everything");
+    let out = Scratch::new("out");
     let [first, second] = all_settings(net, out.path());
     file(&scratch, "10-first.json", first);
     file(&scratch, "20-second.json", second);
@@ -235,7 +236,8 @@ fn both_programs_support_the_alternative_settings() {
     let on_loopback = |addr: SocketAddr| SocketAddr::from((Ipv4Addr::LOCALHOST, addr.port()));
     let _lease = MachineLease::shared();
     let (bind, rpc) = free_ipv6_addresses();
-    let (bind, rpc) = (on_loopback(bind), on_loopback(rpc));
+    let bind = on_loopback(bind);
+    let rpc = on_loopback(rpc);
     let [expected, observed] = [hashicorp, serf()].map(|program| observe_alternatives(&program, bind, rpc));
     assert_eq!(expected["name"], observed["name"]);
     assert_eq!(expected["bind"], observed["bind"]);
@@ -247,7 +249,8 @@ fn both_programs_support_the_alternative_settings() {
 }
 
 fn observe_alternatives(program: &Path, bind: SocketAddr, rpc: SocketAddr) -> Observations {
-    let (scratch, out) = (Scratch::new("alternatives"), Scratch::new("out"));
+    let scratch = Scratch::new("alternatives");
+    let out = Scratch::new("out");
     out.file("keyring", &json!([KEY]).to_string());
     out.file("tags", &json!({"kept": "yes"}).to_string());
     file(&scratch, "all.json", alternatives(bind, rpc, out.path()));

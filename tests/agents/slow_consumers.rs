@@ -42,7 +42,8 @@ fn lines(path: &Path) -> Vec<String> {
 /// Reads all records that were waiting for a client, grouped by stream. Also returns how many streams ended with an
 /// error.
 fn read_waiting_records(client: &mut Client) -> (BTreeMap<u64, Vec<Vec<u8>>>, usize) {
-    let (mut read, mut ended) = (BTreeMap::<u64, Vec<Vec<u8>>>::new(), 0);
+    let mut read = BTreeMap::<u64, Vec<Vec<u8>>>::new();
+    let mut ended = 0;
     loop {
         match client.next_record(Some(Duration::from_secs(2))) {
             Ok(Some((stream, Record::User(event)))) => read.entry(stream).or_default().push(event.payload),
@@ -80,7 +81,8 @@ fn stuck_consumers_do_not_affect_others() {
         .flag(format!("user:tick=echo $SERF_USER_LTIME >> {}", good.display()))
         .start();
     let other = |name, host| net.agent(name, host).flag("-profile=local").join(net.gossip(1)).start();
-    let (n2, n3) = (other("n2", 2), other("n3", 3));
+    let n2 = other("n2", 2);
+    let n3 = other("n3", 3);
     let mut agents = [n1, n2, n3];
     let all_alive = [("n1", "alive"), ("n2", "alive"), ("n3", "alive")];
     wait_until(soon(), "the three agents agree", || check_exact_members(&agents.each_ref(), &all_alive));

@@ -139,7 +139,8 @@ fn commands_can_use_a_unix_socket() {
 
 #[test]
 fn member_that_returns_with_other_tags_during_other_events_causes_an_event() {
-    let (net, scratch) = (Network::claim(), Scratch::new("returning"));
+    let net = Network::claim();
+    let scratch = Scratch::new("returning");
     let seen = scratch.path().join("seen");
     let handler = format!("-event-handler=member-join,member-update=cat >> {}", seen.display());
     let n1 = net.agent("n1", 1).flag(handler).start();

@@ -154,7 +154,8 @@ fn user_who_may_only_read_sees_the_members() {
         return skip("changing the user needs root").unwrap_or_default();
     }
     let Some(terminal) = Terminal::open() else { return };
-    let (net, scratch) = (Network::claim(), Scratch::new("top-reader"));
+    let net = Network::claim();
+    let scratch = Scratch::new("top-reader");
     let n1 = net.agent("n1", 1).settings(&scratch, r#"{"rpc_users": []}"#).start();
     // With this capability, the user can start the program in a private folder of root.
     let user = "setpriv --reuid=64990 --inh-caps=+dac_read_search --ambient-caps=+dac_read_search";

@@ -47,7 +47,8 @@ struct BadLinks {
 
 impl BadLinks {
     fn start(net: &Network, seed: u64) -> BadLinks {
-        let (stop, counts) = (Arc::<AtomicBool>::default(), Arc::<Counts>::default());
+        let stop = Arc::<AtomicBool>::default();
+        let counts = Arc::<Counts>::default();
         let bind = |host| UdpSocket::bind(net.gossip(host)).expect("no other test uses the address");
         let advertised: Arc<Vec<UdpSocket>> = Arc::new((1..=AGENTS).map(bind).collect());
         let agents: Arc<Vec<SocketAddr>> =
@@ -56,8 +57,10 @@ impl BadLinks {
             socket.set_read_timeout(Some(READ_TIMEOUT)).expect("a timeout can be set");
         }
         for at in 0..advertised.len() {
-            let (advertised, agents) = (Arc::clone(&advertised), Arc::clone(&agents));
-            let (stop, counts) = (Arc::clone(&stop), Arc::clone(&counts));
+            let advertised = Arc::clone(&advertised);
+            let agents = Arc::clone(&agents);
+            let stop = Arc::clone(&stop);
+            let counts = Arc::clone(&counts);
             let rng = Rng::with_seed(seed + at as u64);
             thread::spawn(move || relay_with_faults(at, &advertised, &agents, rng, &counts, &stop));
         }

@@ -26,7 +26,8 @@ const MESSAGES: usize = 250;
 const REFUSED: u32 = 2_000;
 
 fn suspicion(number: u32) -> Message {
-    let (node, from) = (name(&invented_name(number)), name("insider"));
+    let node = name(&invented_name(number));
+    let from = name("insider");
     Suspect { incarnation: Incarnation(1), node, from }.into()
 }
 
@@ -46,7 +47,8 @@ const SILENT: u16 = 100;
 #[test]
 fn queries_reach_all_agents_although_most_members_do_not_forward_them() {
     let mut cluster = Cluster::start(Network::claim_exclusive(), 4);
-    let (insider, host) = (cluster.insider(), cluster.insider_addr().ip());
+    let insider = cluster.insider();
+    let host = cluster.insider_addr().ip();
     let silent_members: Vec<FakeMember> = (0..SILENT)
         .map(|number| {
             let addr = SocketAddr::new(host, 10_000 + number);

@@ -20,7 +20,8 @@ fn ceilings_in(time: Duration) -> Ceilings {
 #[test]
 fn agents_derive_their_ceilings_from_the_wall_clock() {
     let mut cluster = Cluster::start(Network::claim(), 3);
-    let (insider, agent) = (cluster.insider(), &cluster.agents[0]);
+    let insider = cluster.insider();
+    let agent = &cluster.agents[0];
     let ceilings = [Duration::ZERO, Duration::from_secs(24 * 3600)].map(ceilings_in);
 
     let [highest, too_high] = ceilings.map(|ceilings| ceilings.max_accused_incarnation(Moment::ZERO));

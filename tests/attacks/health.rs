@@ -165,7 +165,8 @@ pub(super) fn check_query(agent: &Agent, names: &BTreeSet<String>) -> Result<(),
         relay_factor: 3,
         ..QueryCall::default()
     };
-    let (mut acks, mut responses) = (BTreeSet::new(), BTreeSet::new());
+    let mut acks = BTreeSet::new();
+    let mut responses = BTreeSet::new();
     let mut client = client(agent);
     for result in client.ask(&call, Some(2 * QUERY_TIMEOUT)).map_err(|e| e.to_string())? {
         match result.map_err(|e| e.to_string())? {

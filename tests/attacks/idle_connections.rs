@@ -39,7 +39,10 @@ fn idle_rpc_connections_without_the_auth_key_do_not_block_other_clients() {
 
     let watch = Watch::start("140 idle RPC connections", &cluster, 1);
     let insider = cluster.insider();
-    let (start, mut idle, mut requests, mut failures) = (Instant::now(), Vec::new(), 0, Vec::new());
+    let start = Instant::now();
+    let mut idle = Vec::new();
+    let mut requests = 0;
+    let mut failures = Vec::new();
     while start.elapsed() < attack_time() {
         // Replaces the connections that the agent has closed.
         idle.retain(|stream: &TcpStream| !is_closed(stream));
@@ -80,11 +83,15 @@ fn idle_gossip_streams_do_not_prevent_a_push_pull() {
     let mut cluster =
         Cluster::with(Network::claim(), 3, |spec, _| spec.settings(&scratch, ACCEPT_UNENCRYPTED));
     let agent = cluster.agents[0].gossip();
-    let (insider, request) = (cluster.insider(), PushPull::default());
+    let insider = cluster.insider();
+    let request = PushPull::default();
     let state = StreamMessage::PushPull(request.clone());
     let slow_requests = [insider.request(Dialect::Native, &state), stream::encode(Dialect::Native, &state)];
     let watch = Watch::start("300 idle streams", &cluster, 1);
-    let (start, mut idle, mut requests, mut longest) = (Instant::now(), Vec::new(), 0, Duration::ZERO);
+    let start = Instant::now();
+    let mut idle = Vec::new();
+    let mut requests = 0;
+    let mut longest = Duration::ZERO;
     while start.elapsed() < attack_time() {
         idle.retain(|(stream, _): &(TcpStream, usize)| !is_closed(stream));
         while idle.len() < 300 {
@@ -100,7 +107,8 @@ fn idle_gossip_streams_do_not_prevent_a_push_pull() {
         let request_start = Instant::now();
         let result = insider.push_pull(agent, Dialect::Native, request.clone());
         assert!(matches!(result, Ok(StreamMessage::PushPull(_))), "{requests}: {result:?}");
-        (requests, longest) = (requests + 1, longest.max(request_start.elapsed()));
+        requests = requests + 1;
+        longest = longest.max(request_start.elapsed());
     }
     watch.end();
     note(&format!("{requests} push/pulls succeeded, the slowest after {longest:.1?}"));
@@ -127,7 +135,8 @@ fn endless_delta_syncs_do_not_prevent_a_push_pull() {
         failed_hashes: vec![],
     }));
     let empty_rows = delta_message(DeltaMessage::Rows(Rows::default()));
-    let (stop, honest_ip) = (AtomicBool::new(false), cluster.pinger_ip());
+    let stop = AtomicBool::new(false);
+    let honest_ip = cluster.pinger_ip();
     thread::scope(|scope| {
         scope.spawn(|| {
             let mut open: Vec<TcpStream> = Vec::new();
@@ -141,8 +150,10 @@ fn endless_delta_syncs_do_not_prevent_a_push_pull() {
                 thread::sleep(Duration::from_millis(300));
             }
         });
-        let (start, honest_peer) = (Instant::now(), Insider::at(honest_ip));
-        let (mut requests, mut longest) = (0, Duration::ZERO);
+        let start = Instant::now();
+        let honest_peer = Insider::at(honest_ip);
+        let mut requests = 0;
+        let mut longest = Duration::ZERO;
         let mut failure = None;
         while start.elapsed() < attack_time().max(Duration::from_secs(10)) && failure.is_none() {
             let request_start = Instant::now();
@@ -150,7 +161,8 @@ fn endless_delta_syncs_do_not_prevent_a_push_pull() {
             if !matches!(result, Ok(StreamMessage::PushPull(_))) {
                 failure = Some(result);
             }
-            (requests, longest) = (requests + 1, longest.max(request_start.elapsed()));
+            requests = requests + 1;
+            longest = longest.max(request_start.elapsed());
         }
         stop.store(true, Ordering::Relaxed);
         note(&format!("{requests} push/pulls succeeded, the slowest after {longest:.1?}"));

@@ -220,7 +220,8 @@ pub(super) fn invented_rows(count: u32, tag_bytes: usize) -> Vec<PeerRow> {
 
 /// Packs messages into datagrams of the size that agents use.
 pub(super) fn pack_datagrams(dialect: Dialect, messages: impl IntoIterator<Item = Message>) -> Vec<Vec<u8>> {
-    let (mut datagrams, mut packer) = (Vec::new(), Packer::new(MAX_DATAGRAM_BYTES));
+    let mut datagrams = Vec::new();
+    let mut packer = Packer::new(MAX_DATAGRAM_BYTES);
     for message in messages {
         let bytes = encode(dialect, &message);
         if !packer.push(&bytes) {

@@ -23,7 +23,8 @@ fn start_with_invented_members(count: u32) -> (Cluster, Insider) {
 
 fn start_with_rows(rows: Vec<PeerRow>) -> (Cluster, Insider) {
     let cluster = Cluster::start(Network::claim_isolated_exclusive(), 3);
-    let (insider, count) = (cluster.insider(), rows.len() as u32);
+    let insider = cluster.insider();
+    let count = rows.len() as u32;
     for agent in &cluster.agents {
         insider.push_rows(agent.gossip(), &rows);
     }
@@ -91,7 +92,8 @@ fn agents_respond_to_pings_during_intents_about_50_000_leaving_members() {
     let (mut cluster, insider) = start_with_rows(rows);
     let attack = "1,500 intents a second about 50,000 leaving members";
     flood(attack, &cluster, &insider, |number| {
-        let (ltime, node) = (LamportTime(u64::from(10 + number)), name(&invented_name(number * 7 % COUNT)));
+        let ltime = LamportTime(u64::from(10 + number));
+        let node = name(&invented_name(number * 7 % COUNT));
         LeaveIntent { ltime, node, prune: false }.into()
     });
     health::check_with_invented_members(&mut cluster);

@@ -193,7 +193,9 @@ impl Pinger {
     fn start(ip: Ipv4Addr, agent: &Agent, envelope: Envelope) -> Pinger {
         let socket = UdpSocket::bind((ip, 0)).expect("there are free ports");
         socket.set_read_timeout(Some(Duration::from_millis(2))).expect("a timeout can be set");
-        let (stop, to, agent) = (Arc::<AtomicBool>::default(), agent.gossip(), name(agent.name()));
+        let stop = Arc::<AtomicBool>::default();
+        let to = agent.gossip();
+        let agent = name(agent.name());
         let stopped = Arc::clone(&stop);
         let source = Source { node: name("pinger"), addr: socket.local_addr().expect("it is bound") };
         let ping = move |seq_no| Ping { seq_no, node: agent.clone(), source: source.clone() };
@@ -213,8 +215,11 @@ fn ping_until(
     envelope: &Envelope,
     ping: impl Fn(u32) -> Ping,
 ) -> Pings {
-    let (mut sent_at, mut round_trips) = (BTreeMap::new(), Vec::new());
-    let (mut sent, mut next, mut ended) = (0, Instant::now(), None);
+    let mut sent_at = BTreeMap::new();
+    let mut round_trips = Vec::new();
+    let mut sent = 0;
+    let mut next = Instant::now();
+    let mut ended = None;
     let mut buffer = vec![0; 65_536];
     loop {
         let now = Instant::now();
@@ -229,7 +234,8 @@ fn ping_until(
                 // An error counts like a lost datagram.
                 let _ = socket.send_to(&datagram, to);
                 sent_at.insert(sent, now);
-                (sent, next) = (sent + 1, now + PING_INTERVAL);
+                sent = sent + 1;
+                next = now + PING_INTERVAL;
             }
             Some(at) if sent_at.is_empty() || at.elapsed() > ACK_TIMEOUT => break,
             _ => {}

@@ -30,7 +30,8 @@ const MAX_RESPONSE_TIME: Duration = Duration::from_secs(30);
 
 /// Returns an event without payload, whose short name contains its number.
 fn tiny_event(number: u32, ltime: u32) -> UserEvent {
-    let (name, ltime) = (format!("{number:x}").into(), LamportTime(u64::from(ltime)));
+    let name = format!("{number:x}").into();
+    let ltime = LamportTime(u64::from(ltime));
     UserEvent { ltime, name, payload: vec![], coalesce: false }
 }
 
@@ -59,9 +60,11 @@ fn push_pulls_of_tiny_events_use_limited_memory() {
     let scratch = Scratch::new("plain");
     let mut cluster =
         Cluster::with(Network::claim_exclusive(), 3, |spec, _| spec.settings(&scratch, ACCEPT_UNENCRYPTED));
-    let (insider, victim) = (cluster.insider(), cluster.agents[0].gossip());
+    let insider = cluster.insider();
+    let victim = cluster.agents[0].gossip();
     let watch = Watch::start("20 push/pulls of tiny events", &cluster, 1);
-    let (mut bytes, mut slowest) = (0, Duration::ZERO);
+    let mut bytes = 0;
+    let mut slowest = Duration::ZERO;
     for round in 0..PUSH_PULLS {
         let frame = push_pull_of_tiny_events(&insider, DIALECTS[round as usize % 2], round);
         bytes += frame.len();
@@ -84,7 +87,8 @@ fn datagrams_of_tiny_events_use_limited_memory() {
     /// Events in each datagram.
     const EVENTS: u32 = 250;
     let mut cluster = Cluster::start(Network::claim_exclusive(), 3);
-    let (insider, victim) = (cluster.insider(), cluster.agents[0].gossip());
+    let insider = cluster.insider();
+    let victim = cluster.agents[0].gossip();
     let watch = Watch::start("datagrams of tiny events", &cluster, 1);
     let mut number = 0;
     insider.send_at_rate(&[victim], RATE, attack_time().max(Duration::from_secs(10)), |_| {
@@ -121,7 +125,9 @@ fn request_without_reading(
     request: &[u8],
     mut meanwhile: impl FnMut(),
 ) -> usize {
-    let (start, mut open, mut opened) = (Instant::now(), Vec::new(), 0);
+    let start = Instant::now();
+    let mut open = Vec::new();
+    let mut opened = 0;
     while start.elapsed() < attack_time().max(Duration::from_secs(10)) {
         open.retain(|stream| !is_broken(stream));
         while open.len() < STREAMS {
@@ -196,7 +202,8 @@ fn unread_rpc_replies_use_limited_memory() {
         client.write_all(&request).expect("the agent reads the request");
         clients.push(client);
     }
-    let (start, mut slowest) = (Instant::now(), Duration::ZERO);
+    let start = Instant::now();
+    let mut slowest = Duration::ZERO;
     while start.elapsed() < attack_time() {
         assert_members_command_works(&cluster.agents[0], &mut slowest);
     }
@@ -217,9 +224,11 @@ fn incomplete_encrypted_messages_use_limited_memory() {
     let sealed = envelope(ANOTHER_KEY).wrap_request(frame).expect("the kernel has random bytes");
     let incomplete = &sealed[..sealed.len() - 1];
 
-    let (insider, victim) = (cluster.insider(), cluster.agents[0].gossip());
+    let insider = cluster.insider();
+    let victim = cluster.agents[0].gossip();
     let watch = Watch::start("incomplete encrypted messages", &cluster, 1);
-    let (start, mut written) = (Instant::now(), 0);
+    let start = Instant::now();
+    let mut written = 0;
     let mut open: Vec<(TcpStream, usize)> = Vec::new();
     while start.elapsed() < attack_time().max(Duration::from_secs(10)) {
         while open.len() < STREAMS {

@@ -32,7 +32,8 @@ const INTERVAL: Duration = Duration::from_millis(8);
 #[test]
 fn halves_reunite_while_silent_members_delay_the_verification_of_leaves() {
     let mut cluster = Cluster::start(Network::claim(), 6);
-    let (insider, addr) = (cluster.insider(), cluster.insider_addr());
+    let insider = cluster.insider();
+    let addr = cluster.insider_addr();
     let _silent = TcpListener::bind(addr).expect("the address is free");
     for number in 0..SILENT {
         let node = name(&invented_name(number));
@@ -55,7 +56,8 @@ fn split_cluster(cluster: &Cluster) {
     let names = cluster.names();
     let forged_leave = |name_of_member: &String| {
         let row = insider.row_of(name_of_member, cluster.agents[0].gossip());
-        let (node, incarnation) = (name(name_of_member), Incarnation(row.incarnation.0 + 1));
+        let node = name(name_of_member);
+        let incarnation = Incarnation(row.incarnation.0 + 1);
         let versions = Versions { protocol_max: 2, protocol_cur: 2, ..Versions::OURS };
         let pruned = LeaveIntent { ltime: LamportTime(1 << 40), node: node.clone(), prune: true };
         [
@@ -76,7 +78,8 @@ fn split_cluster(cluster: &Cluster) {
         );
         packer.finish()
     });
-    let (start, before) = (Instant::now(), counter(&cluster.agents[0], "members_left"));
+    let start = Instant::now();
+    let before = counter(&cluster.agents[0], "members_left");
     for (at, agent) in cluster.agents.iter().enumerate() {
         insider.send(agent.gossip(), &forged_messages[at / 3]);
     }

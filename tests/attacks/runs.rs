@@ -44,10 +44,12 @@ fn send_until_acknowledged(to: SocketAddr, response: QueryResponse) {
 
 /// Returns the handler of a member whose jobs end at once.
 fn run_jobs(name: NodeName) -> MessageHandler {
-    let (mut jobs, mut rng) = (Jobs::default(), fastrand::Rng::with_seed(1));
+    let mut jobs = Jobs::default();
+    let mut rng = fastrand::Rng::with_seed(1);
     Box::new(move |_, message| {
         let Message::Serf(SerfMessage::Query(query)) = message else { return Vec::new() };
-        let (handlers, mut out) = ([EventFilter::Query(Some("long".into()))], JobOutput::default());
+        let handlers = [EventFilter::Query(Some("long".into()))];
+        let mut out = JobOutput::default();
         jobs.handle_request(query, &handlers, false, Moment::ZERO, &mut rng, &mut out);
         if !out.events.is_empty() {
             let outcome = JobOutcome { output: output_of(&name.to_lossy()).into(), ..JobOutcome::default() };
@@ -55,7 +57,8 @@ fn run_jobs(name: NodeName) -> MessageHandler {
         }
         let mut datagrams = Vec::new();
         for JobResponse { key, to, payload, stream_deadline } in out.responses {
-            let (from, kind) = (name.clone(), ResponseKind::Payload);
+            let from = name.clone();
+            let kind = ResponseKind::Payload;
             let response =
                 QueryResponse { ltime: key.ltime, id: key.id, from, kind, payload, is_relayed: false };
             match stream_deadline {
@@ -77,7 +80,8 @@ fn largest_outputs_of_500_members_are_all_reported() {
         Cluster::with(Network::claim_exclusive(), 1, |spec, _| spec.settings(&directory, ACCEPT_UNENCRYPTED));
     let agent = &cluster.agents[0];
     let start = |number: u16| {
-        let (name, addr) = (format!("m{number:03}"), SocketAddr::from((cluster.net.ip(2), 10_000 + number)));
+        let name = format!("m{number:03}");
+        let addr = SocketAddr::from((cluster.net.ip(2), 10_000 + number));
         let member = FakeMember::start_with(envelope(KEY), &name, addr, Versions::OURS.to_bytes());
         member.set_handler(run_jobs(NodeName::new(name).unwrap()));
         member

@@ -115,7 +115,9 @@ fn new_key() -> String {
 
 impl Soak {
     fn start(seed: u64, time: Duration) -> Soak {
-        let (net, scratch, key) = (Network::claim(), Scratch::new("soak"), new_key());
+        let net = Network::claim();
+        let scratch = Scratch::new("soak");
+        let key = new_key();
         let seeds: Vec<String> =
             (1..=MAX_ABSENT as u8 + 1).map(|host| net.gossip(host).to_string()).collect();
         let start = |host: u8| {
@@ -343,7 +345,8 @@ impl Soak {
 
     /// Checks that the agent and all running members list each other.
     fn check_listed(&self, at: usize) -> Result<(), String> {
-        let (running, agent) = (self.running_agents(), &self.cluster.agents[at]);
+        let running = self.running_agents();
+        let agent = &self.cluster.agents[at];
         check_statuses(&running, &[(agent.name(), "alive")])?;
         let others: Vec<_> = running.iter().map(|agent| (agent.name(), "alive")).collect();
         check_statuses(&[agent], &others)
@@ -362,7 +365,8 @@ impl Soak {
                 let repeated = all > 1 && !runs.iter().any(|run| run.may_repeat(*sent));
                 if missed || repeated || counts().any(|count| count > 1) {
                     let at = sent.duration_since(self.start).as_secs_f64();
-                    let (name, by) = (agent.name(), by + 1);
+                    let name = agent.name();
+                    let by = by + 1;
                     let number = self.first + number;
                     errors.push(format!(
                         "{name} delivered event {number} of n{by}, sent at {at:.2}, {all} times"
@@ -421,9 +425,11 @@ fn config(number: usize) -> String {
 
 #[test]
 fn events_are_delivered_exactly_once_despite_crashes_pauses_and_leaves() {
-    let (seed, time) = (seed(fastrand::u64(..)), attack_time().max(MIN_DURATION));
+    let seed = seed(fastrand::u64(..));
+    let time = attack_time().max(MIN_DURATION);
     let mut soak = Soak::start(seed, time);
-    let (start, mut memory) = (Instant::now(), Vec::new());
+    let start = Instant::now();
+    let mut memory = Vec::new();
     while start.elapsed() < time {
         soak.round(ROUND.min(time));
         memory.push(soak.memory_kib());

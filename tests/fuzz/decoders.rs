@@ -242,7 +242,8 @@ pub(crate) fn snapshot(bytes: &[u8]) {
         pieces.iter().for_each(|piece| reader.push(piece));
         reader.finish()
     };
-    let (whole, pieces) = (read(&[bytes]), read(&[first, second]));
+    let whole = read(&[bytes]);
+    let pieces = read(&[first, second]);
     assert_eq!((whole.length, whole.skipped), (pieces.length, pieces.skipped));
     assert!(whole.state.alive_members().eq(pieces.state.alive_members()));
 }
@@ -273,7 +274,8 @@ pub(crate) fn conflict_response(bytes: &[u8]) {
 pub(crate) fn dns_query(bytes: &[u8]) {
     thread_local!(static RESPONDER: Responder = dns_responder());
     RESPONDER.with(|responder| {
-        let (mut rng, mut buffer) = (fastrand::Rng::with_seed(1), Vec::new());
+        let mut rng = fastrand::Rng::with_seed(1);
+        let mut buffer = Vec::new();
         for transport in [Transport::Udp, Transport::Tcp] {
             let Some(reply) = responder.handle_query(bytes, transport, &Vec::new, &mut rng, &mut buffer)
             else {
@@ -291,7 +293,8 @@ fn dns_responder() -> Responder {
     let tags = Tags::from_pairs(["web=passing", "port=80", "role=db", "v=1.2", "primary=active"]).unwrap();
     let me =
         SelfDescription { name: NodeName::new("me").unwrap(), addr: "[fd00::1]:7946".parse().unwrap(), tags };
-    let (now, effects) = (Moment::ZERO, &mut Effects::default());
+    let now = Moment::ZERO;
+    let effects = &mut Effects::default();
     let mut members = Members::new(Config::for_profile(Profile::Lan), me, now, effects).unwrap();
     for number in 1..50 {
         let mut alive = members.local_row().alive_message();

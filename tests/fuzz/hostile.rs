@@ -101,11 +101,15 @@ impl<C: Choices> Liar<'_, C> {
         match self.choices.below(30) {
             0..5 => self.alive().into(),
             5 | 6 => {
-                let (incarnation, node, from) = (self.incarnation(), self.name(), self.name());
+                let incarnation = self.incarnation();
+                let node = self.name();
+                let from = self.name();
                 Suspect { incarnation, node, from }.into()
             }
             7 | 8 => {
-                let (incarnation, node, from) = (self.incarnation(), self.name(), self.name());
+                let incarnation = self.incarnation();
+                let node = self.name();
+                let from = self.name();
                 let from = if self.coin() { node.clone() } else { from };
                 Dead { incarnation, node, from }.into()
             }
@@ -117,13 +121,18 @@ impl<C: Choices> Liar<'_, C> {
             17 => Relay { to: self.source(), response: self.response() }.into(),
             18 => Ping { seq_no: self.number(), node: self.name(), source: self.source() }.into(),
             19 => {
-                let (seq_no, target, node) = (self.number(), self.any_addr(), self.name());
-                let (nack, source) = (self.coin(), self.source());
+                let seq_no = self.number();
+                let target = self.any_addr();
+                let node = self.name();
+                let nack = self.coin();
+                let source = self.source();
                 IndirectPing { seq_no, target, node, nack, source }.into()
             }
             20 => {
-                let (seq_no, target, node, source) =
-                    (self.number(), self.any_addr(), self.name(), self.source());
+                let seq_no = self.number();
+                let target = self.any_addr();
+                let node = self.name();
+                let source = self.source();
                 TcpProbeRequest { seq_no, target, node, source }.into()
             }
             21 => self.ping_response(),
@@ -165,19 +174,24 @@ impl<C: Choices> Liar<'_, C> {
 
     fn coordinate(&mut self) -> Coordinate {
         let extents = [0.0, 0.001, MAX_EXTENT, -MAX_EXTENT];
-        let (position, error) = (self.pick(&extents), self.pick(&[0.0, MAX_ERROR]));
-        let (adjustment, height) = (self.pick(&extents), self.pick(&extents).abs());
+        let position = self.pick(&extents);
+        let error = self.pick(&[0.0, MAX_ERROR]);
+        let adjustment = self.pick(&extents);
+        let height = self.pick(&extents).abs();
         Coordinate::new(std::array::from_fn(|_| position), error, adjustment, height)
             .expect("all values are within the limits")
     }
 
     fn alive(&mut self) -> Alive {
-        let (incarnation, node, addr) = (self.incarnation(), self.name(), self.addr());
+        let incarnation = self.incarnation();
+        let node = self.name();
+        let addr = self.addr();
         Alive { incarnation, node, addr, meta: self.meta(), versions: self.versions() }
     }
 
     fn event(&mut self) -> UserEvent {
-        let (ltime, name) = (self.time(), ["deploy", "restart", "", "\0"][self.choices.below(4)].into());
+        let ltime = self.time();
+        let name = ["deploy", "restart", "", "\0"][self.choices.below(4)].into();
         UserEvent { ltime, name, payload: self.bytes(40), coalesce: self.coin() }
     }
 
@@ -193,7 +207,9 @@ impl<C: Choices> Liar<'_, C> {
             "_serf_remove-key",
             "_serf_?",
         ];
-        let (ltime, id, source) = (self.time(), self.number(), self.source());
+        let ltime = self.time();
+        let id = self.number();
+        let source = self.source();
         let filters = match self.choices.below(6) {
             0 => vec![QueryFilter::Nodes(vec![self.name(), self.name()])],
             1 => vec![QueryFilter::Tag { tag: "version".into(), expression: "(".into() }],
@@ -207,7 +223,9 @@ impl<C: Choices> Liar<'_, C> {
             2 => write_key_request(&vec![self.choices.below(4) as u8; self.pick(&[0, 16, 17, 32])]),
             _ => self.bytes(40),
         };
-        let (ack, no_broadcast, relay_factor) = (self.coin(), self.coin(), self.choices.below(256) as u8);
+        let ack = self.coin();
+        let no_broadcast = self.coin();
+        let relay_factor = self.choices.below(256) as u8;
         Query { ltime, id, source, filters, ack, no_broadcast, relay_factor, timeout_ms, name, payload }
     }
 
@@ -270,7 +288,8 @@ impl<C: Choices> Liar<'_, C> {
         };
         let kind = match self.choices.below(6) {
             0 | 1 => {
-                let (hold_ms, confirmed_ms) = (self.millis(), self.coin().then(|| self.millis()));
+                let hold_ms = self.millis();
+                let confirmed_ms = self.coin().then(|| self.millis());
                 BallotKind::Request { sent, hold_ms, confirmed_ms }
             }
             2 | 3 => {
@@ -315,7 +334,8 @@ impl<C: Choices> Liar<'_, C> {
 
     /// Returns a push/pull with random rows and events.
     pub(crate) fn push_pull(&mut self) -> PushPull {
-        let (join, ltime) = (self.coin(), self.time());
+        let join = self.coin();
+        let ltime = self.time();
         PushPull {
             join,
             ltime,
@@ -335,8 +355,10 @@ impl<C: Choices> Liar<'_, C> {
             1 => {
                 let sums =
                     (0..[0, 1, 2, 3, 256][self.choices.below(5)]).map(|_| self.word() as u32).collect();
-                let (hello, salt) = (self.hello(), [self.word() as u8; 16]);
-                let (rows, event_history) = (self.rows(), self.coin().then(|| self.event_history()));
+                let hello = self.hello();
+                let salt = [self.word() as u8; 16];
+                let rows = self.rows();
+                let event_history = self.coin().then(|| self.event_history());
                 DeltaMessage::Compare(Compare { hello, salt, sums, rows, event_history })
             }
             2 => {
@@ -344,12 +366,14 @@ impl<C: Choices> Liar<'_, C> {
                 let buckets =
                     (0..self.choices.below(4)).map(|_| (self.word() as u8, vec![id(self), id(self)]));
                 let buckets = buckets.collect();
-                let (rows, event_history) = (self.rows(), self.coin().then(|| self.event_history()));
+                let rows = self.rows();
+                let event_history = self.coin().then(|| self.event_history());
                 DeltaMessage::Ids(Ids { buckets, rows, event_history })
             }
             3 => {
                 let requested = (0..self.choices.below(4)).map(|_| [self.word() as u8; 5]).collect();
-                let (rows, event_history) = (self.rows(), self.coin().then(|| self.event_history()));
+                let rows = self.rows();
+                let event_history = self.coin().then(|| self.event_history());
                 DeltaMessage::Rows(Rows { rows, requested, event_history, last: self.coin() })
             }
             _ => DeltaMessage::Done,
@@ -378,7 +402,8 @@ impl<C: Choices> Liar<'_, C> {
         let Alive { incarnation, node, addr, meta, versions } = self.alive();
         let state =
             [PeerState::Alive, PeerState::Suspect, PeerState::Dead, PeerState::Left][self.choices.below(4)];
-        let (leaving, status_ltime) = (self.coin(), self.time());
+        let leaving = self.coin();
+        let status_ltime = self.time();
         PeerRow { node, addr, meta, incarnation, state, leaving, status_ltime, versions }
     }
 

@@ -40,7 +40,8 @@ impl<C: Choices> Liar<'_, C> {
         let now = self.scene.now;
         let (issued, deadline) =
             if self.coin() { (now, Moment::NEVER) } else { (self.moment(), self.moment()) };
-        let (check, drain) = (self.coin().then(|| self.text()), self.duration());
+        let check = self.coin().then(|| self.text());
+        let drain = self.duration();
         JobRequest {
             user: self.coin().then(|| "root\n".into()),
             ticket: Ticket { process: self.process(), issued, deadline },

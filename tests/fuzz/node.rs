@@ -96,7 +96,8 @@ impl Environment {
             broadcast_timeout: Duration::from_secs(5),
             snapshot: None,
         };
-        let (now, mut out) = (Moment::ZERO, Outbox::default());
+        let now = Moment::ZERO;
+        let mut out = Outbox::default();
         let mut node = Node::new(settings, me, now, fastrand::Rng::with_seed(1), &mut out).expect("no tags");
         node.event_protocol.set_handler_filters(vec![EventFilter::Query(Some("deploy".into()))]);
         let checks = [("web".into(), CheckFacts { is_passing: Some(true), is_out: false })].into();
@@ -183,7 +184,8 @@ impl Environment {
 
     /// Runs a command of an operator.
     fn run_command(&mut self, script: &mut Script, out: &mut Outbox) {
-        let (now, request_id) = (self.now, RequestId(1));
+        let now = self.now;
+        let request_id = RequestId(1);
         match script.below(10) {
             0 => self.node.send_user_event("deploy", b"x", script.below(2) == 0, request_id, now, out),
             1 => {
@@ -227,14 +229,17 @@ impl Environment {
 
     /// Makes the member a candidate of the election that most ballots name.
     fn join_election(&mut self, script: &mut Script, out: &mut Outbox) {
-        let (stop_time, timeout) = (Duration::from_secs(1), Duration::from_secs(5));
+        let stop_time = Duration::from_secs(1);
+        let timeout = Duration::from_secs(5);
         let rules = VotingRules {
             voters: [None, Some(2), Some(3)][script.below(3)],
             priority: 0,
             stop_time,
             timeout,
         };
-        let (name, readiness, role) = (ELECTION.into(), Readiness::Ready, Role::Standby);
+        let name = ELECTION.into();
+        let readiness = Readiness::Ready;
+        let role = Role::Standby;
         let candidacy = Candidacy {
             name,
             rules,
@@ -344,7 +349,8 @@ impl Environment {
 
     fn fail_oldest_stream(&mut self) {
         let (purpose, to) = self.opened.remove(0);
-        let (why, mut out) = (StreamFailure::Broken("timed out".into()), Outbox::default());
+        let why = StreamFailure::Broken("timed out".into());
+        let mut out = Outbox::default();
         self.node.handle_stream_failure(purpose, to, &why, self.now, &mut out);
         self.process_output(out);
     }
@@ -403,12 +409,14 @@ fn remember<T>(values: &mut Vec<T>, new: T) {
 fn random_inputs_reach_votes_and_jobs() {
     use serf::wire::ballot::BallotKind;
     let is_long = std::env::var_os("SERF_TEST_LONG").is_some_and(|value| value == "1");
-    let (mut has_voted, mut has_started_job) = (false, false);
+    let mut has_voted = false;
+    let mut has_started_job = false;
     for seed in 0..if is_long { 1000 } else { 40 } {
         println!("seed {seed}");
         let mut bytes = vec![0; 20_000];
         fastrand::Rng::with_seed(seed).fill(&mut bytes);
-        let (mut script, mut environment) = (Script(&bytes), Environment::new());
+        let mut script = Script(&bytes);
+        let mut environment = Environment::new();
         while !script.0.is_empty() && !environment.has_ended {
             environment.step(&mut script);
             let mut kinds = environment.scene.ballots.iter().map(|ballot| ballot.kind);

@@ -35,7 +35,8 @@ pub(crate) fn run(
     scenario: impl Fn(u64) -> (Tally, Duration),
 ) {
     let asked_for = std::env::var("SERF_SIM_SEED").ok().map(|s| s.parse().expect("a seed is a number"));
-    let (mut tally, mut settled) = (Tally::default(), Vec::new());
+    let mut tally = Tally::default();
+    let mut settled = Vec::new();
     for seed in asked_for.map_or_else(|| seeds.collect(), |seed| vec![seed]) {
         let _replay = Replay(test, seed);
         let (one, took) = scenario(seed);

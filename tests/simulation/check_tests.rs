@@ -31,7 +31,9 @@ fn addr(n: u8) -> SocketAddr {
 }
 
 fn event(kind: MemberEventKind, status: Status) -> MemberEvent {
-    let (name, addr, meta) = (name("a"), addr(1), Meta::from(&b"\xff\x80"[..]));
+    let name = name("a");
+    let addr = addr(1);
+    let meta = Meta::from(&b"\xff\x80"[..]);
     let member = Member { name, addr, meta, status, versions: Versions::OURS, incarnation: Incarnation(1) };
     MemberEvent { kind, member }
 }
@@ -196,7 +198,8 @@ fn single_member() -> Members {
 
 #[test]
 fn local_member_that_is_not_alive_is_detected() {
-    let (mut members, mut effects) = (single_member(), Effects::default());
+    let mut members = single_member();
+    let mut effects = Effects::default();
     let accusation = LeaveIntent { ltime: LamportTime(5), node: name("me"), prune: false };
     members.handle_leave_intent(&accusation, Moment::ZERO, &mut effects);
     assert_eq!(check_local_member(members.local_row()), Ok(()));

@@ -34,13 +34,16 @@ fn table_size_is_limited_with_100_000_short_lived_members() {
     let mut queue = BroadcastQueue::default();
     let meta = Tags::from_pairs(["role=batch", "zone=a"]).and_then(|t| t.encode()).expect("small tags");
     let name = |i: u32| NodeName::new(format!("batch-{i:06}")).expect("a short name");
-    let (mut most_rows, mut most_bytes, mut events) = (0, 0, 0);
+    let mut most_rows = 0;
+    let mut most_bytes = 0;
+    let mut events = 0;
     for i in 0..NAMES {
         now += Duration::from_millis(100);
         let mut effects = Effects::default();
         let [a, b, c] = [(i >> 16) as u8, (i >> 8) as u8, i as u8];
         let addr = std::net::SocketAddr::from(([10, a, b, c], 7946));
-        let (incarnation, versions) = (Incarnation(1), Versions::OURS);
+        let incarnation = Incarnation(1);
+        let versions = Versions::OURS;
         let alive = Alive { incarnation, node: name(i), addr, meta: meta.clone(), versions };
         let ltime = LamportTime(u64::from(2 * i + 10));
         members.handle_alive(&alive, now, &mut effects);
@@ -85,22 +88,26 @@ fn table_size_is_limited_with_100_000_short_lived_members() {
 fn memory_and_push_pull_size_stay_constant_when_tombstones_expire() {
     let timeout = Duration::from_secs(100);
     let config = Config { reconnect_timeout: timeout, tombstone_timeout: timeout * 2, ..lan() };
-    let (mut rng, mut now) = (Rng::with_seed(2), Moment::ZERO + Duration::from_secs(1));
+    let mut rng = Rng::with_seed(2);
+    let mut now = Moment::ZERO + Duration::from_secs(1);
     let mut members = member(config.clone(), now);
     let bytes = |members: &Members| {
         let state = StreamMessage::PushPull(members.build_push_pull(false, Default::default()));
         stream::encode(Dialect::Native, &state).len()
     };
-    let (entries, size) = (members.num_stored_entries(), bytes(&members));
+    let entries = members.num_stored_entries();
+    let size = bytes(&members);
     let meta = Tags::from_pairs(["role=batch", "zone=a"]).and_then(|t| t.encode()).expect("small tags");
     let name = |i: u32| NodeName::new(format!("batch-{i:06}")).expect("a short name");
-    let (mut figures, mut effects) = (Vec::new(), Effects::default());
+    let mut figures = Vec::new();
+    let mut effects = Effects::default();
     for i in 0..NAMES {
         now += Duration::from_millis(100);
         effects = Effects::default();
         let [a, b, c] = [(i >> 16) as u8, (i >> 8) as u8, i as u8];
         let addr = std::net::SocketAddr::from(([10, a, b, c], 7946));
-        let (incarnation, versions) = (Incarnation(1), Versions::OURS);
+        let incarnation = Incarnation(1);
+        let versions = Versions::OURS;
         let ltime = LamportTime(u64::from(2 * i + 10));
         // A join intent can arrive before the alive message of the member, and some intents name members that never
         // join.
@@ -139,14 +146,17 @@ fn memory_and_push_pull_size_stay_constant_when_tombstones_expire() {
         }
     }
     println!("{NAMES} names, forgotten after {timeout:?}: (entries, push/pull bytes) {figures:?}");
-    let (least, most) = (figures.iter().min().expect("figures"), figures.iter().max().expect("figures"));
+    let least = figures.iter().min().expect("figures");
+    let most = figures.iter().max().expect("figures");
     assert!(most.0 < least.0 + least.0 / 10, "entries grow: {figures:?}");
-    let (least, most) = (figures.iter().map(|f| f.1).min(), figures.iter().map(|f| f.1).max());
+    let least = figures.iter().map(|f| f.1).min();
+    let most = figures.iter().map(|f| f.1).max();
     assert!(most < least.map(|least| least + least / 10), "push/pull grows: {figures:?}");
 
     // After the last members have failed and expired, no entries remain.
     for gone in NAMES - 20..NAMES {
-        let (incarnation, node) = (Incarnation(1), name(gone));
+        let incarnation = Incarnation(1);
+        let node = name(gone);
         members.mark_failed_or_left(&Dead { incarnation, from: node.clone(), node }, now, &mut effects);
     }
     now += timeout * 2;

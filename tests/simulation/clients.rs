@@ -70,7 +70,8 @@ impl World {
         self.reload(at, |host| {
             let filters = vec![EventFilter::Query(None)];
             host.handler = takes.map(|_| EventScript { filters, script: "respond".into() });
-            (host.handler_takes, host.handler_outcome.output) = (takes.unwrap_or_default(), output);
+            host.handler_takes = takes.unwrap_or_default();
+            host.handler_outcome.output = output;
         });
     }
 

@@ -22,7 +22,8 @@ fn crash_is_detected_after_the_incarnation_was_raised_to_its_ceiling() {
     for seed in SEEDS {
         println!("seed {seed}");
         let mut world = cluster(N, seed, lan());
-        let (node, from) = (world.processes[TARGET].name.clone(), world.processes[2].name.clone());
+        let node = world.processes[TARGET].name.clone();
+        let from = world.processes[2].name.clone();
         world.mark_unreliable(std::slice::from_ref(&node), &[]);
         let accuse = |world: &mut World, incarnation| {
             let suspect = Suspect { incarnation, node: node.clone(), from: from.clone() };

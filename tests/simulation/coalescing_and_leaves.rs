@@ -48,8 +48,8 @@ fn simultaneous_joins_are_coalesced() {
         world.join_somewhere(pid);
     }
     world.run_for(COALESCE_PERIOD + QUIESCENT_PERIOD + S(5));
-    let (joins, deliveries) =
-        (world.tally.get("member-join"), world.tally.get("deliveries of member events"));
+    let joins = world.tally.get("member-join");
+    let deliveries = world.tally.get("deliveries of member events");
     println!("{joins} joins of {N} members in {deliveries} deliveries");
     assert_eq!(joins, (N * N) as u64);
     // The first join is delivered immediately, the others once per coalesce period.
@@ -128,7 +128,8 @@ fn join_during_a_leave_does_not_undo_it() {
     // The join begins just before the leave, or during it.
     for (seed, delay) in [None, Some(0), Some(100), Some(400)].into_iter().enumerate() {
         let mut world = cluster(5, seed as u64, lan());
-        let (name, seed_addr) = (world.processes[1].name.clone(), world.processes[0].addr);
+        let name = world.processes[1].name.clone();
+        let seed_addr = world.processes[0].addr;
         if delay.is_none() {
             world.join(1, seed_addr);
         }

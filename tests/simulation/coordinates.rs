@@ -100,7 +100,9 @@ fn replace_ack_payloads(bytes: Vec<u8>, payload: impl Fn() -> Vec<u8>) -> Vec<u8
 /// bytes.
 fn send_invalid_coordinates(bytes: Vec<u8>, rng: &mut Rng) -> Vec<u8> {
     let wild = [f64::NAN, f64::INFINITY, f64::NEG_INFINITY, 1e300, -1e6, 11.0];
-    let (kind, wild, noise) = (rng.u32(0..3), wild[rng.usize(0..wild.len())], rng.u64(..));
+    let kind = rng.u32(0..3);
+    let wild = wild[rng.usize(0..wild.len())];
+    let noise = rng.u64(..);
     replace_ack_payloads(bytes, || match kind {
         0 => noise.to_be_bytes().repeat(20),
         1 => vec![1, 0x84],

@@ -56,7 +56,9 @@ impl World {
         let snapshot = last.map(|process| process.snapshot.clone()).unwrap_or_default();
         let mut tags = configure_tags(&OwnTags::default(), host);
         tags.update_results(initial_tags(host.election.as_slice()));
-        let (name, addr, drift) = (host.name.clone(), host.addr, host.drift);
+        let name = host.name.clone();
+        let addr = host.addr;
+        let drift = host.drift;
         let usual = std::mem::replace(&mut self.config, host.settings.clone());
         let start = Start { snapshot, tags: tags.effective_tags(), ..Start::default() };
         let pid = self.start_with(&name, addr, start);
@@ -69,7 +71,8 @@ impl World {
 
     /// Returns the host of a process. A process that has started without scripts gets one.
     pub(crate) fn ensure_host(&mut self, pid: Pid) -> HostId {
-        let (process, at) = (&self.processes[pid], self.hosts.len());
+        let process = &self.processes[pid];
+        let at = self.hosts.len();
         if process.host.is_none() {
             self.hosts.push(Host::new(process.name.clone(), process.addr, self.config.clone()));
             self.start_daemon(at, pid, OwnTags::default());
@@ -80,7 +83,8 @@ impl World {
     /// Creates the state of the scripts, and takes over the drains and the jobs of earlier agents.
     fn start_daemon(&mut self, at: HostId, pid: Pid, tags: OwnTags) {
         let host = &mut self.hosts[at];
-        (host.pid, self.processes[pid].host) = (pid, Some(at));
+        host.pid = pid;
+        self.processes[pid].host = Some(at);
         let facts = HostFacts { boot: Some(host.boot), keeps_jobs: host.keeps_jobs() };
         let mut scripts = Scripts::new(None, facts);
         if host.keeps_jobs() {
@@ -106,7 +110,8 @@ impl World {
     pub(crate) fn reload(&mut self, at: HostId, change: impl FnOnce(&mut Host)) {
         change(&mut self.hosts[at]);
         let Some(mut daemon) = self.hosts[at].daemon.take() else { return };
-        let (host, before) = (&self.hosts[at], daemon.tags.effective_tags());
+        let host = &self.hosts[at];
+        let before = daemon.tags.effective_tags();
         let config = ScriptConfig {
             handlers: host.handler.iter().cloned().collect(),
             checks: host.check.iter().cloned().collect(),
@@ -184,7 +189,8 @@ impl World {
 
     /// Passes all inputs to the scripts, and executes their actions. Returns whether there may be more to do.
     fn step_scripts(&mut self, at: HostId, daemon: &mut Daemon) -> bool {
-        let (pid, scripts) = (self.hosts[at].pid, &mut daemon.scripts);
+        let pid = self.hosts[at].pid;
+        let scripts = &mut daemon.scripts;
         let now = self.processes[pid].clock.local(self.now);
         for input in std::mem::take(&mut self.processes[pid].script_inputs) {
             match &input {
@@ -217,8 +223,10 @@ impl World {
         }
         if let Some(votes) = results.first().filter(|_| self.hosts[at].has_stuck_stop()) {
             // Nobody can stop such a host. The guarantee covers only the time for which it holds its votes.
-            let (limit, host) = (self.processes[pid].clock.global(votes.held_until), &mut self.hosts[at]);
-            (host.effect_limit, host.is_unattended) = (host.effect_limit.max(limit), true);
+            let limit = self.processes[pid].clock.global(votes.held_until);
+            let host = &mut self.hosts[at];
+            host.effect_limit = host.effect_limit.max(limit);
+            host.is_unattended = true;
         }
         if elections.lock().set_candidacies(scripts.candidacies()) {
             is_busy = true;
@@ -231,7 +239,8 @@ impl World {
     }
 
     fn execute_action(&mut self, at: HostId, action: Action, scripts: &mut Scripts) {
-        let (pid, clock) = (self.hosts[at].pid, self.processes[self.hosts[at].pid].clock);
+        let pid = self.hosts[at].pid;
+        let clock = self.processes[self.hosts[at].pid].clock;
         if !matches!(&action, Action::Start(launch) if matches!(launch.id, ScriptId::Check(_))) {
             self.trace(|| format!("{}: {:.300}", self.hosts[at].name, format!("{action:?}")));
         }
@@ -282,13 +291,15 @@ impl World {
 
     /// Announces the tags of checks and elections, and stores the drains. Returns whether anything has changed.
     fn publish_results(&mut self, at: HostId, daemon: &mut Daemon) -> bool {
-        let (results, drains) = (daemon.scripts.tags(), daemon.scripts.drains());
+        let results = daemon.scripts.tags();
+        let drains = daemon.scripts.drains();
         let has_new_tags = daemon.tags.update_results(results);
         if has_new_tags {
             self.announce_tags(at, &daemon.tags);
         }
         if daemon.published_drains.as_ref() != Some(drains) {
-            (self.hosts[at].drains, daemon.published_drains) = (drains.clone(), Some(drains.clone()));
+            self.hosts[at].drains = drains.clone();
+            daemon.published_drains = Some(drains.clone());
             let input = ScriptInput::DrainsPublished(drains.clone());
             self.processes[self.hosts[at].pid].script_inputs.push(input);
         }

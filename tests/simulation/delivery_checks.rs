@@ -153,7 +153,8 @@ impl DeliveryChecker {
     /// Sets the minimum Lamport time of the events that may still be delivered.
     pub(crate) fn set_min_time(&mut self, time: LamportTime, now: Moment) {
         if time > self.floor {
-            (self.floor, self.raised) = (time, now);
+            self.floor = time;
+            self.raised = now;
         }
     }
 
@@ -229,7 +230,9 @@ impl DeliveryChecker {
         self.clocks = clocks;
         let clock = clocks[0];
         if let Some((ltime, name, payload)) = self.delivered.last().filter(|(ltime, ..)| *ltime >= clock) {
-            let (ltime, name, payload) = (*ltime, name.clone(), payload.clone());
+            let ltime = *ltime;
+            let name = name.clone();
+            let payload = payload.clone();
             return Err(DeliveryViolation::AheadOfClock {
                 event: UserEvent { ltime, name, payload, coalesce: false },
                 clock,
@@ -251,7 +254,9 @@ impl DeliveryChecker {
 pub(crate) fn check_event_history<'a>(
     events: impl Iterator<Item = &'a UserEvent>,
 ) -> Result<(), DeliveryViolation> {
-    let (mut times, mut bytes, mut last) = (0, 0, None);
+    let mut times = 0;
+    let mut bytes = 0;
+    let mut last = None;
     for event in events {
         // The events are sorted by Lamport time.
         times += usize::from(last.replace(event.ltime) != Some(event.ltime));
@@ -350,7 +355,8 @@ mod tests {
     }
 
     fn event(ltime: u64, payload: &str) -> DeliveredEvent {
-        let (name, payload) = ("deploy".into(), payload.into());
+        let name = "deploy".into();
+        let payload = payload.into();
         DeliveredEvent::Event(
             UserEvent { ltime: LamportTime(ltime), name, payload, coalesce: false },
             Via::Gossip,
@@ -479,7 +485,8 @@ mod tests {
     #[test]
     fn oversized_event_history_is_detected() {
         let remembered = |times: usize, per_time: usize, len: usize| {
-            let (name, payload) = (Text::default(), vec![0; len]);
+            let name = Text::default();
+            let payload = vec![0; len];
             let one = UserEvent { ltime: LamportTime(0), name, payload, coalesce: false };
             let events: Vec<UserEvent> = (0..times * per_time)
                 .map(|i| UserEvent { ltime: LamportTime((i / per_time) as u64), ..one.clone() })

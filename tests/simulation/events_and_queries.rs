@@ -40,7 +40,8 @@ fn delivery_bound(config: &Config, n: usize) -> Duration {
 fn events_are_delivered_once_to_all_members_without_faults() {
     const EVENTS: usize = 20;
     for n in [3, 10, 30, 100] {
-        let (mut took, mut by_push_pull) = (Vec::new(), 0);
+        let mut took = Vec::new();
+        let mut by_push_pull = 0;
         for seed in 0..by_effort(1, 4) {
             let mut world = start_recorded_cluster(n, seed, lan());
             for number in 0..EVENTS {
@@ -72,7 +73,8 @@ fn events_missed_by_gossip_arrive_by_push_pull() {
     const N: usize = 20;
     const EVENTS: usize = 20;
     for (what, cut_off) in [("as it is", false), ("with one member cut off", true)] {
-        let (mut took, mut by_push_pull) = (Vec::new(), 0);
+        let mut took = Vec::new();
+        let mut by_push_pull = 0;
         for seed in 0..by_effort(2, 5) {
             let mut world = start_recorded_cluster(N, seed, lan());
             let bound = delivery_bound(&lan(), N);
@@ -112,7 +114,8 @@ fn burst_of_2000_events_is_delivered_completely() {
     let before = world.tally.get("bytes sent in datagrams");
     world.send_user_events(7, "burst", (0..EVENTS).map(|number| number.to_be_bytes()));
     world.run_for(S(15));
-    let (gossip, sent) = (deliveries(&world), world.tally.get("bytes sent in datagrams") - before);
+    let gossip = deliveries(&world);
+    let sent = world.tally.get("bytes sent in datagrams") - before;
     let delivered: usize = gossip.values().map(Vec::len).sum();
     println!(
         "burst of {EVENTS} to {N}: delivered to all after (ms) {}; {} lost, {sent} bytes, {} by push/pull",
@@ -274,8 +277,8 @@ fn query_results_are_exact_with_packet_loss_and_relays_help() {
         let sum = |f: fn(&QueryResult) -> usize| results.values().map(f).sum::<usize>();
         let early = results.values().filter(|a| a.done < Some(a.deadline)).count();
         let share = |n: usize, of: usize| 100.0 * n as f64 / (queries * of) as f64;
-        let (acks, responses) =
-            (share(sum(|a| a.acks.len()), N), share(sum(|a| a.responses.len()), N.div_ceil(3)));
+        let acks = share(sum(|a| a.acks.len()), N);
+        let responses = share(sum(|a| a.responses.len()), N.div_ceil(3));
         println!(
             "20 % loss, relay factor {relay_factor}: {acks:.1} % acks, {responses:.1} % responses, {early} of \
              {queries} end early"

@@ -43,7 +43,8 @@ fn detection_times(n: usize, seeds: u64, end: impl Fn(&mut World, Pid)) -> (Vec<
     for seed in 0..seeds {
         let mut world = cluster(n, seed, lan());
         let pid = world.rng.usize(0..n);
-        let (name, ended) = (world.processes[pid].name.clone(), world.now);
+        let name = world.processes[pid].name.clone();
+        let ended = world.now;
         end(&mut world, pid);
         world.settle_within(S(10) + lan().suspicion_timeouts(n).1);
         let reports = logged_events(&world, Failed);
@@ -101,7 +102,8 @@ fn disconnected_host_is_detected_quickly_by_all_members() {
 /// no failure is reported.
 #[test]
 fn quick_restart_causes_no_failure() {
-    let (mut suspicions, mut refusals) = (0, 0);
+    let mut suspicions = 0;
+    let mut refusals = 0;
     for (n, seeds) in by_effort([(3, 5), (5, 5), (20, 2), (50, 1)], [(3, 5), (5, 5), (20, 5), (50, 5)]) {
         for seed in 0..seeds {
             let mut world = cluster(n, seed, lan());
@@ -133,7 +135,8 @@ fn packet_loss_causes_no_failure() {
         let loss = percent as f64 / 100.0;
         world.inject_faults(NetworkFaults { loss, ..NetworkFaults::default() }, S(60 * minutes));
         world.run_for(S(60 * minutes));
-        let (failed, suspicions) = (logged_events(&world, Failed).len(), suspected(&world));
+        let failed = logged_events(&world, Failed).len();
+        let suspicions = suspected(&world);
         println!(
             "50 members, {percent} % loss, {minutes} min: {suspicions} suspicions seen, {failed} failures"
         );
@@ -154,7 +157,8 @@ fn badly_connected_members_rarely_cause_failures_of_others() {
     const FIRST_SEED: u64 = 80;
     const FIRST: u64 = 20;
     const ALL: u64 = 400;
-    let (mut runs, mut falsely) = (0, 0);
+    let mut runs = 0;
+    let mut falsely = 0;
     let needed_runs = |falsely: usize| match falsely {
         0..=1 => by_effort(FIRST / 4, FIRST),
         2..=4 => FIRST,

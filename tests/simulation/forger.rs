@@ -56,7 +56,8 @@ pub(crate) fn deliver(
     messages: impl IntoIterator<Item = Message>,
 ) {
     let budget = world.config.datagram_budget;
-    let (mut datagrams, mut packer) = (Vec::new(), Packer::new(budget));
+    let mut datagrams = Vec::new();
+    let mut packer = Packer::new(budget);
     for message in messages {
         let bytes = encode(Dialect::Native, &message);
         if !packer.push(&bytes) {
@@ -77,7 +78,8 @@ pub(crate) fn push_state(world: &mut World, pid: Pid, state: PushPull) {
     world.mark_unreliable(&names, &addrs);
     world.next_id += 1;
     let bytes = stream::encode(Dialect::Native, &StreamMessage::PushPull(state));
-    let (id, at) = (world.next_id, world.processes[pid].addr);
+    let id = world.next_id;
+    let at = world.processes[pid].addr;
     world.stream(StreamEvent::Request { id, at, from: forger_addr(1), bytes });
 }
 
@@ -136,7 +138,8 @@ impl FakeMembers {
     }
 
     fn handle_datagram(&self, world: &mut World, from: SocketAddr, to: SocketAddr, bytes: &[u8]) {
-        let (me, mut responses) = (&self.rows[&to].node, Vec::new());
+        let me = &self.rows[&to].node;
+        let mut responses = Vec::new();
         let decoded = decode_datagram(bytes, None, |message, _| match message {
             Message::Probe(ProbeMessage::Ping(ping)) if ping.node == *me => {
                 responses.push(ack(ping.seq_no).into())

@@ -50,8 +50,10 @@ fn random_process(world: &World, rng: &mut Rng) -> (NodeName, SocketAddr) {
 
 /// Returns a ping whose ack would be sent to a third party.
 fn forged_ping(world: &World, outsider: SocketAddr, rng: &mut Rng) -> Message {
-    let ((node, target), (origin, _)) = (random_process(world, rng), random_process(world, rng));
-    let (seq_no, source) = (rng.u32(..), Source { node: origin, addr: outsider });
+    let (node, target) = random_process(world, rng);
+    let (origin, _) = random_process(world, rng);
+    let seq_no = rng.u32(..);
+    let source = Source { node: origin, addr: outsider };
     match rng.u32(0..3) {
         0 => Message::from(Ping { seq_no, node, source }),
         1 => Message::from(IndirectPing { seq_no, target, node, nack: true, source }),
@@ -74,7 +76,8 @@ fn unexpected_ack_or_nack(rng: &mut Rng) -> Message {
 
 /// Returns a suspect or dead message with the current incarnation of a member, so that other members accept it.
 fn forged_accusation(world: &World, rng: &mut Rng) -> Message {
-    let ((node, _), (from, _)) = (random_process(world, rng), random_process(world, rng));
+    let (node, _) = random_process(world, rng);
+    let (from, _) = random_process(world, rng);
     let current = world.truth().get(&node).map_or(Incarnation::FIRST, |fact| fact.incarnation);
     match rng.u32(0..3) {
         0 => Message::from(Suspect { incarnation: current, node, from }),

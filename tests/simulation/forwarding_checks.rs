@@ -41,7 +41,8 @@ impl ForwardingLog {
         to: SocketAddr,
         members: impl Fn() -> usize,
     ) -> Result<(), ForwardingViolation> {
-        let (mut on, mut said) = (None, Vec::new());
+        let mut on = None;
+        let mut said = Vec::new();
         // Encrypted datagrams cannot be decoded. Encryption comes after this check.
         let _ = decode_datagram(datagram, None, |message, bytes| match message {
             Message::Dissemination(DisseminationMessage::Forward(forward)) => on = Some(forward.ring),

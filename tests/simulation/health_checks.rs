@@ -44,7 +44,8 @@ fn check_events_and_queries(world: &mut World) {
     }
     for &pid in &living {
         world.send_user_event(pid, "health", format!("{pid} at {}", world.now).as_bytes(), false);
-        let (name, params) = ("health".into(), QueryParams::default());
+        let name = "health".into();
+        let params = QueryParams::default();
         let timeout = Some(BROADCAST_TIME);
         world.start_query(pid, QueryParams { name, request_ack: true, timeout, ..params });
         world.run_for(Duration::from_millis(20));

@@ -176,8 +176,8 @@ impl Host {
             _ if !self.has_link => return AddressResult::Unfit("no link"),
             AddressStep::Inspect => {}
             AddressStep::Hold { held_until, announces } => {
-                let (lifetime, was_missing) =
-                    (address_lifetime(held_until, clock.local(now)), self.address_until <= now);
+                let lifetime = address_lifetime(held_until, clock.local(now));
+                let was_missing = self.address_until <= now;
                 assert!(!lifetime.is_zero(), "the kernel refuses an address without a lifetime");
                 self.address_until = clock.global(clock.local(now) + lifetime + ADDRESS_EXPIRY_DELAY);
                 self.announcements += u32::from(announces || was_missing);
@@ -189,7 +189,8 @@ impl Host {
 
     /// Records the end of the agent. Only the scripts of jobs and the `stop` script go on.
     pub(crate) fn end_agent(&mut self) {
-        (self.daemon, self.is_unattended) = (None, true);
+        self.daemon = None;
+        self.is_unattended = true;
         let goes_on =
             |run: &Execution| run.is_job() || matches!(run.id, ScriptId::Election(_, ElectionScript::Stop));
         self.runs.retain(|run| run.record.is_some() || goes_on(run) && !run.has_ended);
@@ -199,7 +200,9 @@ impl Host {
 
 /// Returns the check of the service, which one result is enough to change.
 pub(crate) fn service_check(interval: Duration) -> Check {
-    let (name, script, timeout) = (CHECK.into(), "check".into(), Duration::from_secs(1));
+    let name = CHECK.into();
+    let script = "check".into();
+    let timeout = Duration::from_secs(1);
     Check { name, script, interval, timeout, failures: 1, successes: 1 }
 }
 
@@ -240,13 +243,15 @@ impl World {
         self.signal(at, Signal::Kill);
         self.cut_off_jobs(at, JobResult::Lost.with_message(""));
         self.hosts[at].runs.retain(Execution::is_job);
-        (self.hosts[at].has_effect, self.hosts[at].address_until) = (false, Moment::ZERO);
+        self.hosts[at].has_effect = false;
+        self.hosts[at].address_until = Moment::ZERO;
         self.hosts[at].boot += 1;
     }
 
     fn cut_off_jobs(&mut self, at: HostId, outcome: JobOutcome) {
         for run in self.hosts[at].runs.iter_mut().filter(|run| run.is_job() && !run.has_ended) {
-            (run.ends, run.outcome) = (self.now, outcome.clone());
+            run.ends = self.now;
+            run.outcome = outcome.clone();
         }
         self.tick_host(at);
     }
@@ -260,14 +265,16 @@ impl World {
 
     /// Starts the process of a script.
     pub(crate) fn start_script(&mut self, at: HostId, launch: Launch) {
-        let (now, host) = (self.now, &mut self.hosts[at]);
+        let now = self.now;
+        let host = &mut self.hosts[at];
         let (takes, outcome) = match launch.id {
             ScriptId::Handler(_) | ScriptId::Job(..) => (host.handler_takes, host.handler_outcome.clone()),
             ScriptId::Check(_) => (CHECK_TIME, exit_with(host.is_service_down.into())),
             ScriptId::Election(_, ElectionScript::Stop) => (host.stop_takes, exit_with(0)),
             ScriptId::Election(_, ElectionScript::Start) => {
                 self.tally.add("terms", u64::from(!host.has_effect));
-                (host.has_effect, host.is_unattended) = (true, false);
+                host.has_effect = true;
+                host.is_unattended = false;
                 (host.start_takes, exit_with(host.start_fails.into()))
             }
         };
@@ -301,7 +308,8 @@ impl World {
 
     /// Ends the scripts whose time is over, and lets the agent do what is due.
     pub(crate) fn tick_host(&mut self, at: HostId) {
-        let (now, host) = (self.now, &mut self.hosts[at]);
+        let now = self.now;
+        let host = &mut self.hosts[at];
         for run in host.runs.iter_mut().filter(|run| !run.has_ended && run.ends <= now) {
             run.has_ended = true;
             host.has_effect &= !matches!(run.id, ScriptId::Election(_, ElectionScript::Stop));

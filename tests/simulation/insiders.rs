@@ -96,7 +96,9 @@ impl Insiders {
         let invented = (0..8).map(|n| NodeName::new(format!("x{n}")).expect("a short name")).collect();
         let rng = Rng::with_seed(seed ^ 0x1457_1de5);
         let reaction = world.config.probe_interval / PACE;
-        let (streams, scene, kept) = (Vec::new(), Scene::default(), Vec::new());
+        let streams = Vec::new();
+        let scene = Scene::default();
+        let kept = Vec::new();
         Insiders { rng, reaction, addrs, invented, streams, scene, kept }
     }
 
@@ -185,7 +187,8 @@ impl Insiders {
 
     fn attack(&mut self, world: &mut World) {
         let Some(pid) = self.rng.choice(world.pick(|p| p.node.is_some())) else { return };
-        let (to, from) = (world.processes[pid].addr, self.addrs[self.rng.usize(0..self.addrs.len())]);
+        let to = world.processes[pid].addr;
+        let from = self.addrs[self.rng.usize(0..self.addrs.len())];
         match self.rng.u32(0..10) {
             0 => {
                 world.tally.count("streams of insiders");

@@ -31,7 +31,8 @@ fn check_queries(world: &mut World, invented: usize) {
     (0..N).for_each(|pid| world.set_query_behaviour(pid, QueryBehaviour::Responds(Duration::ZERO)));
     world.delivery_log = Some(DeliveryLog::default());
     for pid in 0..N {
-        let (name, timeout) = ("health".into(), Some(QUERY_TIMEOUT));
+        let name = "health".into();
+        let timeout = Some(QUERY_TIMEOUT);
         world.start_query(
             pid,
             QueryParams { name, request_ack: true, relay_factor: 3, timeout, ..QueryParams::default() },

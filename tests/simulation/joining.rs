@@ -81,7 +81,8 @@ fn hundred_members_can_join_through_one_member_at_once() {
 fn two_clusters_merge_when_a_member_joins_the_other_one() {
     const EVENTS: u16 = 300;
     const JOINING: usize = 2;
-    let (first, second) = (0..6, 6..9);
+    let first = 0..6;
+    let second = 6..9;
     for seed in 0..2 {
         println!("seed {seed}");
         let mut world = start_unjoined(second.end, seed, lan());

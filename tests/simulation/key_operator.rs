@@ -49,7 +49,8 @@ impl KeyOperator {
     /// Plans two rotations in a row.
     pub(crate) fn rotate_twice(&mut self) {
         for _ in 0..2 {
-            let (old, new) = (self.latest, self.latest.wrapping_add(1));
+            let old = self.latest;
+            let new = self.latest.wrapping_add(1);
             let steps = [(KeyOperation::Install, new), (KeyOperation::Use, new), (KeyOperation::Remove, old)];
             self.commands
                 .extend(steps.map(|(step, number)| KeyCommand::Change(step, key(number).to_base64())));
@@ -75,7 +76,8 @@ impl KeyOperator {
 
     /// Returns the keyring after the current command.
     fn next_keyring(&self) -> Keyring {
-        let (mut ring, params) = (self.keyring.clone(), self.commands[0].query_params().expect("base64"));
+        let mut ring = self.keyring.clone();
+        let params = self.commands[0].query_params().expect("base64");
         let change = KeyChange::parse(&params.name.to_lossy(), &params.payload).expect("a change");
         change.expect("a valid change").apply(&mut ring).expect("the commands are in order");
         ring
@@ -104,7 +106,8 @@ impl KeyOperator {
     /// Sends the current command from a member that lists all running members as active, if there is one.
     fn send_command(&mut self, world: &mut World, running: &[Pid]) {
         let is_suitable = |pid: &&Pid| {
-            let (process, members) = (&world.processes[**pid], world.node(**pid).members());
+            let process = &world.processes[**pid];
+            let members = world.node(**pid).members();
             let is_listed =
                 |other: &Pid| members.row(&world.processes[*other].name).is_some_and(|row| row.is_active());
             process.is_active()
@@ -113,8 +116,8 @@ impl KeyOperator {
                 && running.iter().all(is_listed)
         };
         let Some(&origin) = running.iter().find(is_suitable) else { return };
-        let (reports, processes) =
-            (world.processes[origin].listener.key_reports.len(), world.processes.len());
+        let reports = world.processes[origin].listener.key_reports.len();
+        let processes = world.processes.len();
         self.attempt = Some(Attempt { origin, reports, processes });
         world.record.keyrings = vec![self.keyring.clone(), self.next_keyring()];
         world.trace(|| format!("process {origin} sends the key command {:?}", self.commands[0]));

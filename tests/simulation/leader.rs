@@ -134,10 +134,10 @@ const OPERATIONS: &[Scenario] = &[
         for round in 0..20 {
             for at in contest.all_but(&[]) {
                 contest.reload(at, |host| {
-                    (config(host).start, config(host).interval) =
-                        (format!("start {}", round / 2).into(), S(1 + round % 3));
-                    (config(host).rules.timeout, config(host).rules.stop_time) =
-                        (S(5 + round), S(1 + round % 2));
+                    config(host).start = format!("start {}", round / 2).into();
+                    config(host).interval = S(1 + round % 3);
+                    config(host).rules.timeout = S(5 + round);
+                    config(host).rules.stop_time = S(1 + round % 2);
                 });
             }
             contest.run_for(MS(round * 30));
@@ -381,7 +381,8 @@ fn stopped_voter_does_not_slow_down_the_next_election() {
             false => contest.shut_down(stopped, false),
         }
         contest.run_for(S(1));
-        let (world, hosts) = (&contest.world, &contest.world.hosts);
+        let world = &contest.world;
+        let hosts = &contest.world.hosts;
         let row = world.node(hosts[leader].pid).members().row(&hosts[stopped].name);
         assert_eq!(row.map(|row| row.versions), Some(Versions::STOPPED));
         contest.run_for(S(10));
@@ -452,7 +453,8 @@ fn address_expires_before_the_next_leader_adds_it() {
 #[test]
 fn address_is_announced_after_a_takeover_and_a_partition_and_moves_with_the_link() {
     let mut contest = with_address(0, lan());
-    let (leader, other) = (contest.leader(), contest.all_but(&[contest.leader()])[0]);
+    let leader = contest.leader();
+    let other = contest.all_but(&[contest.leader()])[0];
     assert!(contest.world.hosts[leader].announcements >= 4);
     contest.split(&[other], S(70));
     contest.run_for(S(69));
@@ -488,7 +490,8 @@ fn address_does_not_outlast_a_lowered_stop_time() {
 #[test]
 fn members_with_different_addresses_warn() {
     let mut contest = with_address(0, lan());
-    let (leader, other) = (contest.leader(), contest.all_but(&[contest.leader()])[0]);
+    let leader = contest.leader();
+    let other = contest.all_but(&[contest.leader()])[0];
     assert_eq!(contest.status(leader).unwrap().warnings, [""; 0]);
     contest.reload(other, |host| config(host).address = None);
     contest.run_for(S(6));

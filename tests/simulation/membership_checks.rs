@@ -126,7 +126,9 @@ impl Observer {
     /// and only failed or left ones are removed.
     pub(crate) fn event(&mut self, event: &MemberEvent) -> Result<(), MembershipViolation> {
         use MemberEventKind::{Failed, Join, Leave, Reap, Update};
-        let (subject, kind, status) = (event.member.name.clone(), event.kind, event.member.status);
+        let subject = event.member.name.clone();
+        let kind = event.kind;
+        let status = event.member.status;
         let before = self.known.get(&subject).map(|k| k.reported);
         let follows = match kind {
             Join => matches!(before, None | Some(Leave | Failed)),
@@ -209,18 +211,22 @@ impl Observer {
                 (now, known) => {
                     let subject = now.as_ref().map(|n| &n.name).or(known.as_ref().map(|k| k.0)).cloned();
                     let subject = subject.expect("one of the two is there");
-                    let (reported, phase) = (known.map(|k| k.1.reported), now.map(|n| n.phase));
+                    let reported = known.map(|k| k.1.reported);
+                    let phase = now.map(|n| n.phase);
                     return Err(MembershipViolation::EventsContradictTable { subject, reported, phase });
                 }
             };
             if !agree(known.reported, now.phase) {
-                let (subject, reported, phase) = (name.clone(), Some(known.reported), Some(now.phase));
+                let subject = name.clone();
+                let reported = Some(known.reported);
+                let phase = Some(now.phase);
                 return Err(MembershipViolation::EventsContradictTable { subject, reported, phase });
             }
             if known.observed_row.as_ref().is_none_or(|before| before.incarnation != now.incarnation) {
                 let most = own_incarnations.get(name).copied().unwrap_or_default();
                 if now.incarnation > most {
-                    let (subject, known) = (name.clone(), now.incarnation);
+                    let subject = name.clone();
+                    let known = now.incarnation;
                     return Err(MembershipViolation::UnknownIncarnation { subject, known, highest: most });
                 }
             }
@@ -253,14 +259,16 @@ fn agree(reported: MemberEventKind, phase: Phase) -> bool {
 
 fn progress(before: &ObservedRow, now: &ObservedRow, seen: &mut Seen) -> Result<(), MembershipViolation> {
     if now.incarnation < before.incarnation {
-        let (from, to) = (before.incarnation, now.incarnation);
+        let from = before.incarnation;
+        let to = now.incarnation;
         return Err(MembershipViolation::IncarnationDecreased { subject: now.name.clone(), from, to });
     }
     match (before.phase, now.phase) {
         (Phase::Failed | Phase::Left, phase) if phase.is_present() => {
             seen.returns += 1;
             if now.incarnation == before.incarnation {
-                let (subject, incarnation) = (now.name.clone(), now.incarnation);
+                let subject = now.name.clone();
+                let incarnation = now.incarnation;
                 return Err(MembershipViolation::ReturnedWithoutRefutation { subject, incarnation });
             }
         }

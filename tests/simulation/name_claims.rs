@@ -41,7 +41,8 @@ fn vote(query: &Query, from: NodeName) -> Message {
         versions: Versions::OURS,
         incarnation: Incarnation(100),
     };
-    let (kind, payload) = (ResponseKind::Payload, write_conflict_response(Some(&holder)));
+    let kind = ResponseKind::Payload;
+    let payload = write_conflict_response(Some(&holder));
     QueryResponse { ltime: query.ltime, id: query.id, from, kind, payload, is_relayed: false }.into()
 }
 
@@ -97,7 +98,8 @@ fn forged_votes_do_not_decide_a_name_conflict() {
         // Only members that have responded to a probe are asked to vote.
         fakes.run_for(&mut world, Duration::from_secs(20));
 
-        let (owner, addr) = (world.processes[TARGET].name.clone(), world.processes[TARGET].addr);
+        let owner = world.processes[TARGET].name.clone();
+        let addr = world.processes[TARGET].addr;
         deliver(&mut world, TARGET, CLAIMED, [claim(&owner, 100)]);
         fakes.run_for(&mut world, VOTE_TIME);
         assert_eq!(responders_naming(&world, TARGET, CLAIMED), voters().collect(), "forged votes");
@@ -148,7 +150,8 @@ fn new_member_keeps_its_name_although_invented_members_evict_its_tombstone() {
     const OTHERS: usize = 3;
     let mut world = start_recorded_cluster(OTHERS, 0, lan());
     let owner = start_newcomer(&mut world);
-    let (node, mut fakes) = (world.processes[owner].name.clone(), FakeMembers::default());
+    let node = world.processes[owner].name.clone();
+    let mut fakes = FakeMembers::default();
     world.run_for(Duration::from_millis(20));
     fakes.start(&mut world, node.clone(), CLAIMED);
 
@@ -188,7 +191,8 @@ fn name_cannot_be_taken_over_by_a_forged_leave_and_a_claim() {
     for seed in 0..2 {
         println!("seed {seed}");
         let mut world = start_recorded_cluster(5, seed, lan());
-        let (node, addr) = (world.processes[TARGET].name.clone(), world.processes[TARGET].addr);
+        let node = world.processes[TARGET].name.clone();
+        let addr = world.processes[TARGET].addr;
         let mut fakes = FakeMembers::default();
         fakes.start(&mut world, node.clone(), CLAIMED);
         let listed = |world: &World, pid| {

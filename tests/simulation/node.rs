@@ -133,7 +133,8 @@ impl Node {
         let known = settings.snapshot.unwrap_or_else(|| SnapshotState::new(false));
         let previous: Vec<(NodeName, SocketAddr)> =
             known.alive_members().map(|(name, addr)| (name.clone(), addr)).collect();
-        let (name, addr) = (me.name.clone(), me.addr);
+        let name = me.name.clone();
+        let addr = me.addr;
         let mut effects = Effects::default();
         let mut members = Members::new(settings.rules, me, now, &mut effects)?;
         members.restore_lamport_clock(known.clocks().member, now);
@@ -318,7 +319,8 @@ impl Node {
         out: &mut Outbox,
     ) {
         let mut effects = Vec::new();
-        let (members, rng) = (&self.table.members, &mut self.rngs.streams);
+        let members = &self.table.members;
+        let rng = &mut self.rngs.streams;
         self.stream_protocol.handle_seed_lookup(seed, addrs, members, rng, &mut effects);
         self.execute_stream_effects(effects, now, out);
     }

@@ -55,7 +55,8 @@ impl Node {
         step: impl FnOnce(&mut EventProtocol, &mut EventContext),
     ) {
         let mut output = EventOutput::default();
-        let (members, rng) = (&self.table.members, &mut self.rngs.events);
+        let members = &self.table.members;
+        let rng = &mut self.rngs.events;
         step(&mut self.event_protocol, &mut EventContext { members, now, rng, output: &mut output });
         self.deliver_event_output(output, now, out);
     }
@@ -66,8 +67,10 @@ impl Node {
         out: &mut Outbox,
         step: impl FnOnce(&mut StreamProtocol, &mut StreamContext),
     ) {
-        let (mut output, mut effects) = (StreamOutput::default(), Vec::new());
-        let (mut table, rng) = (&mut self.table, &mut self.rngs.streams);
+        let mut output = StreamOutput::default();
+        let mut effects = Vec::new();
+        let mut table = &mut self.table;
+        let rng = &mut self.rngs.streams;
         let mut context =
             StreamContext { table: &mut table, now, rng, output: &mut output, effects: &mut effects };
         step(&mut self.stream_protocol, &mut context);
@@ -116,7 +119,8 @@ impl Node {
         out.snapshot.extend(self.snapshot_buffer.take_lines());
         datagram_inputs.into_iter().for_each(|input| self.process_batch(Vec::new(), vec![input], now, out));
         if hashicorp_joined {
-            let (members, rng) = (&self.table.members, &mut self.rngs.streams);
+            let members = &self.table.members;
+            let rng = &mut self.rngs.streams;
             self.stream_protocol.push_pull_schedule.schedule_hashicorp_syncs(members, now, rng);
         }
         self.send_outgoing(outgoing, now, out);
@@ -190,7 +194,8 @@ impl Node {
                     protocol.broadcast_outbox(table, context, output)
                 });
             }
-            let (events, claimant) = (std::mem::take(&mut self.table.events), self.table.claimant.take());
+            let events = std::mem::take(&mut self.table.events);
+            let claimant = self.table.claimant.take();
             if !events.is_empty() || claimant.is_some() {
                 out.member_events.extend(events.iter().cloned());
                 self.run_event_protocol(now, out, |protocol, ctx| {
@@ -209,8 +214,10 @@ impl Node {
         for effect in effects {
             match effect {
                 StreamEffect::StartSync(sync) => {
-                    let (mut effects, history) = (Vec::new(), self.event_history());
-                    let (members, rng) = (&self.table.members, &mut self.rngs.streams);
+                    let mut effects = Vec::new();
+                    let history = self.event_history();
+                    let members = &self.table.members;
+                    let rng = &mut self.rngs.streams;
                     self.stream_protocol.start_sync(sync, history, members, rng, &mut effects);
                     self.execute_stream_effects(effects, now, out);
                 }
@@ -245,7 +252,8 @@ impl Node {
     // ---- rejoining ---------------------------------------------------------------------
 
     pub(super) fn start_rejoin(&mut self, rejoin: Rejoin, now: Moment, out: &mut Outbox) {
-        let (id, addrs) = (self.stream_protocol.next_join_id(), rejoin.addresses_to_join());
+        let id = self.stream_protocol.next_join_id();
+        let addrs = rejoin.addresses_to_join();
         self.rejoin = Some((id, rejoin));
         self.run_stream_protocol(now, out, |protocol, ctx| protocol.join(id, addrs, Vec::new(), true, ctx));
     }

@@ -61,7 +61,8 @@ fn partition_that_ends_during_suspicion_heals_automatically() {
 /// longer.)
 #[test]
 fn long_partition_heals_after_single_join() {
-    let (mut contacts, mut took) = (Vec::new(), Vec::new());
+    let mut contacts = Vec::new();
+    let mut took = Vec::new();
     for seed in 0..by_effort(3, 10) {
         let mut world = start_partitioned_cluster(seed, S(120));
         let split = |world: &World| world.node(0).members().num_active() == N / 2;

@@ -130,7 +130,8 @@ fn killed_member_is_reported_once_by_all_others() {
 /// refused, the member treats TCP as blocked and ignores the refusal of its next probe.
 #[test]
 fn refused_connections_reveal_a_crash_before_an_ordinary_suspicion_ends() {
-    let (mut runs, mut faster) = (0, 0);
+    let mut runs = 0;
+    let mut faster = 0;
     assert_within(S(10), &[3, 5, 7], |n, seed, config| {
         let kill = |config| {
             let (mut world, pid) = cluster_and_process(n, seed, config);
@@ -204,7 +205,8 @@ fn restarted_member_is_alive_everywhere() {
         if seed % 2 == 0 {
             restart(&mut world, pid);
         } else {
-            let (name, addr) = (world.processes[pid].name.clone(), world.processes[pid].addr);
+            let name = world.processes[pid].name.clone();
+            let addr = world.processes[pid].addr;
             let again = world.start(&name, addr, Tags::default());
             world.join_somewhere(again);
         }

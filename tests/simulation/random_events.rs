@@ -31,12 +31,14 @@ pub(crate) fn send_random_messages(world: &mut World, rng: &mut Rng) {
         }
         1 => {
             let timeout = rng.bool().then(|| Duration::from_millis(rng.u64(1..30_000)));
-            let (request_ack, relay_factor) = (rng.bool(), rng.u8(0..4));
+            let request_ack = rng.bool();
+            let relay_factor = rng.u8(0..4);
             let nodes = match rng.u32(0..4) {
                 0 => rng.choice(&world.processes).map(|p| vec![p.name.clone()]),
                 _ => None,
             };
-            let (name, params) = ("load".into(), QueryParams::default());
+            let name = "load".into();
+            let params = QueryParams::default();
             let params = QueryParams { name, request_ack, relay_factor, timeout, nodes, ..params };
             world.start_query(pid, params);
         }

@@ -69,7 +69,8 @@ fn queries_sent_during_partition_reach_all_members_after_it() {
         let addrs: Vec<SocketAddr> = world.processes.iter().map(|process| process.addr).collect();
         let (left, right) = addrs.split_at(N / 2);
         for (from, to) in [(left, right), (right, left)] {
-            let (from, to) = (from.iter().copied().collect(), to.iter().copied().collect());
+            let from = from.iter().copied().collect();
+            let to = to.iter().copied().collect();
             world.cut(LinkFault { from, to, loss: 1.0 }, LENGTH);
         }
         world.run_for(LENGTH / 2);
@@ -155,7 +156,8 @@ impl Splits {
 
     /// Separates some members from the others, in one or both directions, until the partition ends.
     fn split(&mut self) {
-        let (world, rng) = (&mut self.world, &mut self.rng);
+        let world = &mut self.world;
+        let rng = &mut self.rng;
         let mut everyone: Vec<SocketAddr> = world
             .processes
             .iter()
@@ -217,7 +219,8 @@ impl Splits {
         self.world.tally.count("crashes");
         self.world.crash(pid);
         self.world.run_for(self.config.probe_interval.mul_f64(8.0 * self.rng.f64()));
-        let (name, addr) = (self.world.processes[pid].name.clone(), self.world.processes[pid].addr);
+        let name = self.world.processes[pid].name.clone();
+        let addr = self.world.processes[pid].addr;
         match self.rng.u32(0..4) {
             0 => {
                 self.world.tally.count("restarts at another address");

@@ -64,7 +64,8 @@ fn wait_for_status(world: &mut World, subject: Pid, status: Status) {
 
 /// Starts a process again without a snapshot, and waits until all tables agree.
 fn restart_and_join(world: &mut World, pid: Pid) -> Pid {
-    let (name, addr) = (world.processes[pid].name.clone(), world.processes[pid].addr);
+    let name = world.processes[pid].name.clone();
+    let addr = world.processes[pid].addr;
     let again = world.start(&name, addr, Tags::default());
     world.join_at_start(again);
     world.settle_within(RECOVERY_TIME);

@@ -45,7 +45,8 @@ impl World {
         if !self.has_other_releases() {
             return bytes;
         }
-        let (mut packer, mut has_changed) = (Packer::new(2 * self.config.datagram_budget), false);
+        let mut packer = Packer::new(2 * self.config.datagram_budget);
+        let mut has_changed = false;
         let decoded = decode_datagram(&bytes, None, |original, part| {
             let mut message = original.clone();
             self.translate_message(pid, &mut message);

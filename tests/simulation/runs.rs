@@ -98,7 +98,8 @@ fn every_result_arrives_despite_lost_repeated_and_late_datagrams() {
             ..NetworkFaults::default()
         };
         trial.world.inject_faults(faults, LONG);
-        let (mut params, began) = (with_options(&trial, &options), trial.world.now);
+        let mut params = with_options(&trial, &options);
+        let began = trial.world.now;
         params.targets.retain(|name| !reboot || *name != trial.world.hosts[CALLER].name);
         trial.start_run(CALLER, params);
         let run = trial.finish(0);
@@ -116,7 +117,8 @@ fn disturb(trial: &mut Trial, rng: &mut Rng) {
     if !trial.world.is_running(at) {
         return;
     }
-    let (length, pid) = (MS(rng.u64(100..30_000)), trial.world.hosts[at].pid);
+    let length = MS(rng.u64(100..30_000));
+    let pid = trial.world.hosts[at].pid;
     let faults =
         ["signal", "signal", "reboot", "pause", "split", "reload", "reload", "query", "maintenance", "tag"];
     let fault = pick(rng, &faults);
@@ -143,7 +145,8 @@ fn disturb(trial: &mut Trial, rng: &mut Rng) {
 /// Runs the handler of a host for an ordinary query, so that a job has to wait.
 fn keep_handler_busy(trial: &mut Trial, at: usize) {
     let host = &trial.world.hosts[at];
-    let (name, nodes) = (HANDLER.into(), Some(vec![host.name.clone()]));
+    let name = HANDLER.into();
+    let nodes = Some(vec![host.name.clone()]);
     trial
         .world
         .start_query(host.pid, QueryParams { name, nodes, timeout: Some(S(15)), ..QueryParams::default() });
@@ -151,7 +154,8 @@ fn keep_handler_busy(trial: &mut Trial, at: usize) {
 
 fn run_with_faults(seed: u64) -> (Tally, Duration) {
     let mut rng = Rng::with_seed(seed);
-    let (mut options, is_mixed) = (random_options(&mut rng), rng.u8(..4) == 0);
+    let mut options = random_options(&mut rng);
+    let is_mixed = rng.u8(..4) == 0;
     let n = pick(&mut rng, &[4, 4, 4, N]);
     let failure_rate = pick(&mut rng, &[0.0, 0.15, 0.5]);
     let restart_rate = if options.reboot { 0.95 } else { pick(&mut rng, &[0.0, 0.3]) };
@@ -172,17 +176,21 @@ fn run_with_faults(seed: u64) -> (Tally, Duration) {
     let mut trial =
         Trial::new(n, seed, prepare, move |rng, host| random_script(rng, host, failure_rate, restart_rate));
     trial.max_downtime = S(pick(&mut rng, &[1, 8]));
-    let (loss, delay) = (pick(&mut rng, &[0.1, 0.5]) * rng.f64(), MS(pick(&mut rng, &[300, 5000])));
+    let loss = pick(&mut rng, &[0.1, 0.5]) * rng.f64();
+    let delay = MS(pick(&mut rng, &[300, 5000]));
     let faults = NetworkFaults { loss, duplicate: 0.3, late: 0.2, delay, damage: 0.01, refusal: 0.01 };
     trial.world.inject_faults(faults, LONG);
     (0..n).filter(|_| rng.u8(..4) == 0).for_each(|at| keep_handler_busy(&mut trial, at));
 
     // Number of the step at which the second run starts.
     let second = rng.usize(..600) / pick(&mut rng, &[1, 10, 60]);
-    let (has_second, is_cancelled) = (rng.bool(), rng.u8(..3) == 0);
-    let (steps_per_fault, began) = (pick(&mut rng, &[40, 150, 1000]), trial.world.now);
+    let has_second = rng.bool();
+    let is_cancelled = rng.u8(..3) == 0;
+    let steps_per_fault = pick(&mut rng, &[40, 150, 1000]);
+    let began = trial.world.now;
     let start = |trial: &mut Trial, caller: usize| {
-        let (mut params, release) = (with_options(trial, &options), trial.world.hosts[caller].release);
+        let mut params = with_options(trial, &options);
+        let release = trial.world.hosts[caller].release;
         params.drain *= u32::from(release == Release::Current);
         if trial.world.is_running(caller) && !release.is_plain() {
             trial.start_run(caller, params);

@@ -87,9 +87,11 @@ fn measure(members: usize, loss: f64) -> Figures {
     let counts = |world: &World| {
         ["datagrams sent", "bytes sent in datagrams", "push/pulls done"].map(|what| world.tally.get(what))
     };
-    let (before, start) = (counts(&world), Instant::now());
+    let before = counts(&world);
+    let start = Instant::now();
     world.run_for(QUIET);
-    let (after, spent) = (counts(&world), start.elapsed());
+    let after = counts(&world);
+    let spent = start.elapsed();
     let each = |at: usize| (after[at] - before[at]) as f64 / members as f64;
 
     world.send_user_event(members / 2, "deploy", b"x", false);

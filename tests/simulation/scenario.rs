@@ -168,7 +168,8 @@ impl Scenario {
     }
 
     fn start(&mut self, world: &mut World, name: &NodeName, addr: SocketAddr, snapshot: Vec<u8>) {
-        let (tags, keyring) = (self.tags(), Some(self.key_operator.keyring.clone()));
+        let tags = self.tags();
+        let keyring = Some(self.key_operator.keyring.clone());
         let pid = world.start_with(name, addr, Start { tags, snapshot, keyring });
         random_events::set_random_behaviour(world, pid, &mut self.event_rng);
         world.join_at_start(pid);
@@ -281,7 +282,8 @@ impl Scenario {
             Kind::Mild => self.config.suspicion_timeouts(1).0.mul_f64(0.6),
             Kind::Wild => self.config.suspicion_timeouts(self.size).0 * 5,
         };
-        let (length, which) = (self.random_duration(longest), self.rng.u32(0..3));
+        let length = self.random_duration(longest);
+        let which = self.rng.u32(0..3);
         let loss = if self.rng.bool() { 1.0 } else { 0.3 + 0.7 * self.rng.f64() };
         if which != 0 {
             world.cut(LinkFault { from: some.clone(), to: others.clone(), loss }, length);
@@ -322,10 +324,12 @@ pub(crate) fn bridge(world: &mut World) {
 /// either lists the other. This is enough, because a probe also tells its receiver that the tables differ.
 fn connected_members(world: &World, anchor: Pid, live: &[Pid]) -> BTreeSet<Pid> {
     let knows = |a: Pid, b: Pid| {
-        let (name, addr) = (&world.processes[b].name, world.processes[b].addr);
+        let name = &world.processes[b].name;
+        let addr = world.processes[b].addr;
         world.node(a).members().row(name).is_some_and(|r| r.is_active() && r.addr == addr)
     };
-    let (mut found, mut frontier) = (BTreeSet::from([anchor]), vec![anchor]);
+    let mut found = BTreeSet::from([anchor]);
+    let mut frontier = vec![anchor];
     while let Some(a) = frontier.pop() {
         for &b in live {
             if !found.contains(&b) && (knows(a, b) || knows(b, a)) {

@@ -117,7 +117,8 @@ impl World {
     /// Checks law 1 for the delivery of a query.
     pub(crate) fn check_query_delivery(&mut self, pid: Pid, key: QueryKey) {
         self.trace(|| format!("process {pid} delivers {key:?}"));
-        let (name, process) = (&self.processes[pid].name, &self.processes[pid].record);
+        let name = &self.processes[pid].name;
+        let process = &self.processes[pid].record;
         let Some(query) = self.record.queries.get_mut(&key) else { return };
         let is_first = query.receivers.insert(name.clone());
         let SentQuery { sent, deadline, .. } = *query;
@@ -222,7 +223,8 @@ impl World {
         {
             return;
         }
-        let (members, list) = (self.node(pid).members(), &process.record.list);
+        let members = self.node(pid).members();
+        let list = &process.record.list;
         self.assert_law(pid, members.len() == list.len(), || {
             "law 4: the number of members differs".to_string()
         });

@@ -111,7 +111,8 @@ impl World {
             self.tally.count("reconnect attempts");
         }
         self.next_id += 1;
-        let (id, from) = (self.next_id, self.processes[opener].addr);
+        let id = self.next_id;
+        let from = self.processes[opener].addr;
         let bytes = stream::encode(Dialect::Native, request);
         self.trace(|| {
             format!("process {opener} opens stream {id} to {to}: {purpose:?}, {} bytes", bytes.len())
@@ -176,7 +177,8 @@ impl World {
 
     /// Passes a request to the process that received it.
     fn deliver_request(&mut self, id: u64, pid: Pid, from: SocketAddr, bytes: &[u8]) {
-        let (stream, mut message) = (StreamId(id as usize), decode(bytes));
+        let stream = StreamId(id as usize);
+        let mut message = decode(bytes);
         self.translate_stream_message(pid, &mut message);
         self.record_stream_message(pid, &message);
         self.via = Via::PushPull;
@@ -191,7 +193,8 @@ impl World {
     pub(crate) fn reply(&mut self, StreamId(id): StreamId, message: &StreamMessage) {
         let id = id as u64;
         let Some(Stream { to, from, .. }) = self.streams.get(&id) else { return };
-        let (to, from) = (*to, *from);
+        let to = *to;
+        let from = *from;
         let bytes = stream::encode(Dialect::Native, message);
         if let Some(arrival) = self.travel(to, from, bytes.len(), 1) {
             self.calendar.enter(arrival, Event::Stream(StreamEvent::Reply { id, bytes }));
@@ -211,7 +214,10 @@ impl World {
         let bytes = stream::encode(Dialect::Native, &StreamMessage::Delta(message));
         let Some(stream) = self.streams.get_mut(&id) else { return };
         stream.messages += 1;
-        let (opener, to, from, messages) = (stream.opener, stream.to, stream.from, stream.messages);
+        let opener = stream.opener;
+        let to = stream.to;
+        let from = stream.from;
+        let messages = stream.messages;
         let (here, there) = if opener == sender { (from, to) } else { (to, from) };
         self.tally.add("bytes in delta syncs", bytes.len() as u64);
         if last {
@@ -279,7 +285,9 @@ impl World {
             && let StreamMessage::Delta(_) = message
         {
             stream.messages += 1;
-            let (opener, to, purpose) = (stream.opener, stream.to, stream.purpose.clone());
+            let opener = stream.opener;
+            let to = stream.to;
+            let purpose = stream.purpose.clone();
             self.via = Via::PushPull;
             self.with_node(opener, |node, now, out| {
                 node.handle_stream_reply(purpose, to, message, now, out);

@@ -71,7 +71,8 @@ fn addresses(world: &World, who: impl IntoIterator<Item = Pid>) -> BTreeSet<Sock
 #[test]
 fn events_reach_all_members_within_milliseconds_with_few_datagrams() {
     for n in [2, 3, 5, 16, 17, 18, 50, 100].into_iter().chain(by_effort(None, Some(300))) {
-        let (mut took, mut cost) = (Vec::new(), Vec::new());
+        let mut took = Vec::new();
+        let mut cost = Vec::new();
         for seed in 0..if n >= 100 { 1 } else { by_effort(2, 4) } {
             let mut world = start_recorded_cluster(n, seed, lan());
             let who = everyone(&world);
@@ -144,7 +145,8 @@ fn events_reach_all_members_despite_blocked_links() {
         for a in 0..N {
             for b in 0..N {
                 if a != b && (a.min(b) * 7 + a.max(b) * 13 + seed as usize).is_multiple_of(10) {
-                    let (from, to) = (addresses(&world, [a]), addresses(&world, [b]));
+                    let from = addresses(&world, [a]);
+                    let to = addresses(&world, [b]);
                     world.cut(LinkFault { from, to, loss: 1.0 }, S(5));
                 }
             }
@@ -163,7 +165,8 @@ fn repair_delivers_events_that_members_do_not_forward() {
     for seed in 0..by_effort(2, 4) {
         let mut world = start_recorded_cluster(N, seed, lan());
         let (droppers, honest): (Vec<Pid>, Vec<Pid>) = (0..N).partition(|pid| pid % 5 == 0);
-        let (from, to) = (addresses(&world, droppers), addresses(&world, 0..N));
+        let from = addresses(&world, droppers);
+        let to = addresses(&world, 0..N);
         // Short enough that the silent members are not declared failed.
         world.cut(LinkFault { from, to, loss: 1.0 }, S(2));
         let took = send_events_and_wait(&mut world, 5, MS(150), S(1), &honest);
@@ -244,7 +247,8 @@ fn forged_or_repeated_broadcast_is_forwarded_once() {
     let cost = |copies: usize, ring: u8| {
         let mut world = start_recorded_cluster(N, 5, lan());
         let bytes = forged(&world, 9, ring, 1);
-        let (from, to) = (world.processes[3].addr, world.processes[9].addr);
+        let from = world.processes[3].addr;
+        let to = world.processes[9].addr;
         for _ in 0..copies {
             world.send(from, to, bytes.clone());
             world.run_for(MS(2));
@@ -255,8 +259,9 @@ fn forged_or_repeated_broadcast_is_forwarded_once() {
     };
     // Version 1.0.0 uses ring 1 for a second copy. Ring 2 does not exist.
     for ring in [0, 1, 2] {
-        let ((none, _), (one, delivered), (hundred, delivered_once)) =
-            (cost(0, ring), cost(1, ring), cost(100, ring));
+        let (none, _) = cost(0, ring);
+        let (one, delivered) = cost(1, ring);
+        let (hundred, delivered_once) = cost(100, ring);
         println!("ring {ring}: {none} datagrams without, {one} with one forged, {hundred} after a hundred");
         assert_eq!((delivered, delivered_once), (N, N), "it is an event like another");
         assert!(one < none + 7 * N as u64, "{one} against {none}");

@@ -249,7 +249,9 @@ impl World {
         if let Some(at) = process.host {
             self.hosts[at].end_agent();
         }
-        let (name, addr, seen) = (process.name.clone(), process.addr, process.observer.seen);
+        let name = process.name.clone();
+        let addr = process.addr;
+        let seen = process.observer.seen;
         self.listeners.remove(&addr);
         self.tally.add_seen(&seen);
         self.trace(|| format!("{name} (process {pid}) ends"));

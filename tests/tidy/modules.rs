@@ -178,7 +178,8 @@ impl Visit<'_> for Visitor {
 
     /// Finds paths in the arguments of macros, which `syn` does not parse.
     fn visit_token_stream(&mut self, tokens: &TokenStream) {
-        let (mut segments, mut colons) = (Segments::new(), 0);
+        let mut segments = Segments::new();
+        let mut colons = 0;
         for token in tokens.clone() {
             if matches!(&token, TokenTree::Punct(punct) if punct.as_char() == ':') {
                 colons += 1;

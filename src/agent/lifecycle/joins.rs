@@ -11,7 +11,8 @@ use std::time::Duration;
 
 impl LifecycleActor {
     pub(super) fn start_retry_join(&mut self) {
-        let (interval, max) = (self.config.retry_interval, self.config.retry_max_attempts);
+        let interval = self.config.retry_interval;
+        let max = self.config.retry_max_attempts;
         let is_wanted = !self.config.retry_join.is_empty() && self.leave.is_none();
         self.retry_join = is_wanted.then(|| RetryJoin::new(interval, max, self.shared.now()));
     }
@@ -33,7 +34,8 @@ impl LifecycleActor {
     /// Starts the next attempt of `retry_join` if it is due.
     pub(super) fn advance_retry_join(&mut self) {
         if self.retry_join.as_mut().is_some_and(|join| join.tick(self.shared.now())) {
-            let (addrs, replay) = (self.config.retry_join.clone(), self.config.replay_on_join);
+            let addrs = self.config.retry_join.clone();
+            let replay = self.config.replay_on_join;
             log::info!(target: "agent", "Joining cluster...(replay: {replay})");
             self.start_join(addrs.clone(), replay, |result| ToLifecycle::RetryJoinFinished(addrs, result));
         }

@@ -57,7 +57,8 @@ impl LifecycleActor {
                 log::error!(target: "agent", "The threads did not take the sockets of the new address");
             }
         }
-        let (from, to) = (before.advertise, endpoints.advertise);
+        let from = before.advertise;
+        let to = endpoints.advertise;
         log::info!(target: "agent", "This host has another address: bound to {}, advertising {to}", endpoints.bind);
         watch.set_endpoints(endpoints, shared.now());
         if to == from {

@@ -71,7 +71,8 @@ impl AddressWatch {
 
     /// Replaces the watched addresses after the agent has switched to a new address.
     pub(crate) fn set_endpoints(&mut self, endpoints: Endpoints, now: Moment) {
-        (self.endpoints, self.is_missing) = (endpoints, false);
+        self.endpoints = endpoints;
+        self.is_missing = false;
         self.schedule_check(now);
     }
 

@@ -66,7 +66,8 @@ impl Backlog {
         };
         let next = self.last.and_then(after).or_else(|| self.by_address.first_key_value());
         let (ip, queue) = next?;
-        let (ip, newest_first) = (*ip, queue.bytes > NEWEST_FIRST_THRESHOLD);
+        let ip = *ip;
+        let newest_first = queue.bytes > NEWEST_FIRST_THRESHOLD;
         self.last = Some(ip);
         self.pop_from_address(ip, if newest_first { VecDeque::pop_back } else { VecDeque::pop_front })
     }

@@ -192,7 +192,8 @@ fn require_unicast(flag: &str, addr: SocketAddr) -> io::Result<SocketAddr> {
 
 /// Returns a warning if other members probably cannot reach the chosen addresses.
 fn advertise_warning(chosen: &Endpoints) -> Option<String> {
-    let (bind, advertise) = (chosen.bind, chosen.advertise);
+    let bind = chosen.bind;
+    let advertise = chosen.advertise;
     if advertise.ip().is_loopback() && !bind.ip().is_loopback() {
         Some(format!("Advertising the loopback address {}: no other host can reach it", advertise.ip()))
     } else if bind.ip().is_loopback() && !advertise.ip().is_loopback() {
@@ -203,7 +204,8 @@ fn advertise_warning(chosen: &Endpoints) -> Option<String> {
             advertise.ip()
         ))
     } else if advertise.port() != bind.port() && bind.port() != 0 {
-        let (advertised, bound) = (advertise.port(), bind.port());
+        let advertised = advertise.port();
+        let bound = bind.port();
         Some(format!("Advertising port {advertised} while port {bound} is bound: something must forward it"))
     } else {
         None

@@ -69,7 +69,8 @@ mod tests {
     #[test]
     fn buffer_returns_all_added_bytes_in_steps_of_any_size() {
         for step in [1_000, 16 * 1024, 100_000, 1_000_000] {
-            let (mut buffer, mut all) = (Buffer::default(), Vec::new());
+            let mut buffer = Buffer::default();
+            let mut all = Vec::new();
             while all.len() < 2_000_000 {
                 let more: Vec<u8> = (0..step).map(|i| ((all.len() + i) % 251) as u8).collect();
                 buffer.extend(&more).unwrap();

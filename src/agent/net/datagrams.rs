@@ -140,7 +140,8 @@ impl DatagramReceiver {
         required_dialect: Option<Dialect>,
         clock: Clock,
     ) -> Self {
-        let (warning_limit, buffer) = (rejected_packets::new_warning_limit(), vec![0; MAX_DATAGRAM]);
+        let warning_limit = rejected_packets::new_warning_limit();
+        let buffer = vec![0; MAX_DATAGRAM];
         DatagramReceiver { socket, envelope, required_dialect, warning_limit, clock, buffer }
     }
 

@@ -35,7 +35,8 @@ impl Actor for GossipActor {
             let batch = if stopping { self.messages.len() } else { MAX_BATCH_MESSAGES };
             for _ in 0..batch {
                 let Some(broadcasts) = self.messages.next() else { break };
-                let (table, now) = (self.shared.table.read(), self.shared.now());
+                let table = self.shared.table.read();
+                let now = self.shared.now();
                 for (broadcast, notify_id) in broadcasts {
                     self.gossip.push(broadcast, notify_id, &table.members, now);
                 }

@@ -139,8 +139,8 @@ impl MdnsActor {
     /// Sends a query for other agents and announces this agent. Before that, joins the multicast group on any new
     /// interfaces.
     fn send_query(&mut self) {
-        let (interfaces, query) =
-            (group::multicast_interfaces(self.ip, self.interface.as_deref()), self.instance.encode_query());
+        let interfaces = group::multicast_interfaces(self.ip, self.interface.as_deref());
+        let query = self.instance.encode_query();
         for group in &mut self.groups {
             group.join_on_interfaces(&interfaces);
             group.send_query(&query);

@@ -138,14 +138,16 @@ impl ProbeActor {
     /// Receives datagrams and returns whether more may be available. Once the batch is full, only probe messages are
     /// added to it, and all other messages wait in the backlog.
     fn receive_datagrams(&mut self, packets: &mut Vec<(SocketAddr, ReceivedPacket)>) -> bool {
-        let (mut probes, mut bytes) = (0, 0);
+        let mut probes = 0;
+        let mut bytes = 0;
         for _ in 0..MAX_DATAGRAMS_PER_READ {
             if probes >= MAX_BATCH_MESSAGES {
                 return true;
             }
             let is_limited = is_batch_full(packets, bytes) || !self.backlog.is_empty();
             let selection = if is_limited { MessageSelection::Probes } else { MessageSelection::Whole };
-            let (backlog, disseminator) = (&mut self.backlog, &self.datagram_protocol.disseminator);
+            let backlog = &mut self.backlog;
+            let disseminator = &self.datagram_protocol.disseminator;
             let may_be_more =
                 self.receiver.receive(selection, disseminator, |from, packet, content, has_more| {
                     if is_limited {
@@ -166,7 +168,8 @@ impl ProbeActor {
 
     /// Takes datagrams from the backlog and decodes them, until the batch is full.
     fn next_backlog_batch(&mut self) -> Vec<(SocketAddr, ReceivedPacket)> {
-        let (mut packets, mut bytes) = (Vec::new(), 0);
+        let mut packets = Vec::new();
+        let mut bytes = 0;
         while !is_batch_full(&packets, bytes)
             && let Some((from, content)) = self.backlog.pop()
         {

@@ -52,8 +52,11 @@ impl ResolvConf {
         // By default, the domain of this host is searched.
         let mut search: Vec<String> =
             host.split_once('.').map(|(_, domain)| domain.into()).into_iter().collect();
-        let (mut servers, mut use_tcp) = (Vec::new(), false);
-        let (mut ndots, mut timeout, mut attempts) = (1, 5, 2);
+        let mut servers = Vec::new();
+        let mut use_tcp = false;
+        let mut ndots = 1;
+        let mut timeout = 5;
+        let mut attempts = 2;
         // Lines with leading spaces are ignored, because a keyword has to be at the start of its line.
         for (keyword, values) in text.lines().filter_map(|line| line.split_once([' ', '\t'])) {
             let mut words = values.split_whitespace().peekable();

@@ -22,7 +22,8 @@ pub(crate) fn resolve_join(request: JoinRequest, default_port: u16, sync: Mailbo
     // The caller of the join always gets a result. If the channel to `serf-sync` is full, the join fails with an error.
     // If the agent stops, the request is dropped, which reports the join as cancelled.
     spawn_resolver(move || {
-        let (mut resolved, mut errors) = (Vec::new(), Vec::new());
+        let mut resolved = Vec::new();
+        let mut errors = Vec::new();
         for text in &request.addrs {
             match resolve_addr(text, default_port) {
                 Ok(addrs) => resolved.extend(addrs),

@@ -254,7 +254,8 @@ impl Query {
 
 /// Creates a message that requests the records of a name.
 pub(super) fn new_query(id: u16, name: Name<'_>, kind: TYPE) -> Packet<'_> {
-    let (kind, class) = (QTYPE::TYPE(kind), QCLASS::CLASS(CLASS::IN));
+    let kind = QTYPE::TYPE(kind);
+    let class = QCLASS::CLASS(CLASS::IN);
     let mut packet = Packet::new_query(id);
     packet.questions.push(simple_dns::Question::new(name, kind, class, false));
     packet

@@ -138,7 +138,9 @@ impl Stream {
         drop(message);
         let bytes = self.options.envelope.wrap_response(frame).map_err(io::Error::other)?;
         if self.is_outbox_empty() {
-            (self.outbox, self.sent, self.sent_at) = (bytes, 0, now);
+            self.outbox = bytes;
+            self.sent = 0;
+            self.sent_at = now;
         } else {
             self.outbox.extend(bytes);
         }
@@ -234,7 +236,8 @@ impl Stream {
             }
         }
         // Releases the memory of the sent data.
-        (self.outbox, self.sent) = (Vec::new(), 0);
+        self.outbox = Vec::new();
+        self.sent = 0;
         Ok(())
     }
 

@@ -194,10 +194,14 @@ impl SyncActor {
     /// table has been unlocked.
     #[deny(unused_variables)]
     fn run_protocol(&mut self, input: impl FnOnce(&mut StreamProtocol, &mut StreamContext)) {
-        let (mut output, mut effects) = (StreamOutput::default(), Vec::new());
+        let mut output = StreamOutput::default();
+        let mut effects = Vec::new();
         {
             let mut table = self.shared.table.write_yielding();
-            let (now, rng, output, effects) = (self.shared.now(), &mut self.rng, &mut output, &mut effects);
+            let now = self.shared.now();
+            let rng = &mut self.rng;
+            let output = &mut output;
+            let effects = &mut effects;
             let mut context = StreamContext { table: &mut table, now, rng, output, effects };
             input(&mut self.stream_protocol, &mut context);
         }
@@ -274,7 +278,8 @@ impl SyncActor {
     /// Processes a request that has been received on an inbound stream.
     fn handle_request(&mut self, token: Token, message: StreamMessage) {
         let Some((stream, _)) = self.streams.get(&token) else { return };
-        let (id, peer) = (StreamId(token.0), stream.peer);
+        let id = StreamId(token.0);
+        let peer = stream.peer;
         self.run_protocol(|protocol, ctx| protocol.handle_request(id, peer, message, ctx));
     }
 
@@ -326,7 +331,8 @@ impl SyncActor {
     }
 
     fn open_stream(&mut self, to: Target, message: StreamMessage, purpose: StreamPurpose) {
-        let (addr, state) = (to.addr, StreamState::Outbound(purpose));
+        let addr = to.addr;
+        let state = StreamState::Outbound(purpose);
         if !self.can_open_stream(addr, &state) {
             let why = StreamFailure::Broken("too many outbound streams at once".into());
             return self.report_stream_failure(state, addr, &why);
@@ -350,7 +356,8 @@ impl SyncActor {
 
     /// Returns whether another stream to this address may be opened.
     fn can_open_stream(&self, addr: SocketAddr, state: &StreamState) -> bool {
-        let (mut all, mut same_host) = (0, 0);
+        let mut all = 0;
+        let mut same_host = 0;
         for (stream, _) in self.streams.values().filter(|(_, state)| !state.is_inbound()) {
             all += 1;
             same_host += usize::from(stream.peer.ip() == addr.ip());
@@ -368,7 +375,8 @@ impl SyncActor {
         if let Some((stream, StreamState::Outbound(StreamPurpose::DeltaSync(id)))) = self.streams.get(&token)
             && let StreamMessage::Delta(_) = message
         {
-            let (purpose, peer) = (StreamPurpose::DeltaSync(*id), stream.peer);
+            let purpose = StreamPurpose::DeltaSync(*id);
+            let peer = stream.peer;
             return self.run_protocol(|protocol, ctx| protocol.handle_response(purpose, peer, message, ctx));
         }
         let Some((stream, state)) = self.remove_stream(token) else { return };
@@ -424,7 +432,8 @@ impl SyncActor {
     fn start_join(&mut self, request: JoinRequest, mut addrs: Vec<SocketAddr>, mut errors: Vec<String>) {
         let me = self.shared.table.read().members.local_row().addr;
         addrs.retain(|addr| check_is_reachable_from(me, *addr).map_err(|why| errors.push(why)).is_ok());
-        let (id, replay) = (self.stream_protocol.next_join_id(), request.replay);
+        let id = self.stream_protocol.next_join_id();
+        let replay = request.replay;
         self.joins.insert(id, request);
         self.run_protocol(|protocol, ctx| protocol.join(id, addrs, errors, replay, ctx));
     }
@@ -488,7 +497,8 @@ impl SyncActor {
                 if let Some(permit) =
                     self.warning_limit.allow(stream.peer.ip(), rejected_packets::cause_name(e), now)
                 {
-                    let (peer, hint) = (stream.peer, e.operator_hint());
+                    let peer = stream.peer;
+                    let hint = e.operator_hint();
                     log::warn!(target: "memberlist", "Ignoring a stream from {peer}: {e}{hint}{permit}");
                 }
                 stream.send_error(e, now);

@@ -142,7 +142,9 @@ impl SnapshotFile {
         let file = open(&self.path)?;
         file.set_len(0)?;
         file.sync_all()?;
-        (self.file, self.size, self.compacted_size) = (Some(file), 0, 0);
+        self.file = Some(file);
+        self.size = 0;
+        self.compacted_size = 0;
         Ok(())
     }
 

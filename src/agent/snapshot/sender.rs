@@ -36,7 +36,8 @@ impl SnapshotSender {
     /// Records a change. `serf-snapshot` writes it at once, or within [`UPDATE_DELAY`] if it has just written other
     /// changes.
     pub(crate) fn record_line(&self, line: &Line) {
-        let (time, now) = (self.table.read().members.lamport_time(), self.clock.now());
+        let time = self.table.read().members.lamport_time();
+        let now = self.clock.now();
         self.lock().record_change(line, time, now);
         self.thread.ensure_awake_by(now + UPDATE_DELAY);
     }
@@ -44,7 +45,8 @@ impl SnapshotSender {
     /// Adds the current membership Lamport time to the buffer, then takes all buffered lines. Also returns whether
     /// earlier lines were dropped because the buffer was full.
     pub(super) fn take_lines(&self) -> (Vec<u8>, bool) {
-        let (time, now) = (self.table.read().members.lamport_time(), self.clock.now());
+        let time = self.table.read().members.lamport_time();
+        let now = self.clock.now();
         let mut buffer = self.lock();
         buffer.update_clock(time, now);
         (buffer.take_lines(), buffer.take_overflow_flag())

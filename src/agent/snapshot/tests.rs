@@ -44,7 +44,9 @@ fn addr(host: u8) -> SocketAddr {
 }
 
 fn event(kind: MemberEventKind, who: &str, host: u8) -> MemberEvent {
-    let (name, addr, meta) = (name(who), addr(host), Tags::default().encode().unwrap().into());
+    let name = name(who);
+    let addr = addr(host);
+    let meta = Tags::default().encode().unwrap().into();
     let member = crate::model::Member {
         name,
         addr,

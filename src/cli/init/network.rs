@@ -108,7 +108,8 @@ impl Newcomer {
         seeds: &[SocketAddr],
         enough: usize,
     ) -> Result<Result<(SocketAddr, Vec<SocketAddr>), String>, String> {
-        let (mut accepted, mut problems) = (Vec::new(), Vec::new());
+        let mut accepted = Vec::new();
+        let mut problems = Vec::new();
         for seed in seeds.iter().filter(|seed| **seed != self.source.addr) {
             let other_keys = format!("{seed} has other keys{OTHER_KEYS_ADVICE}");
             match self.request_call(*seed) {
@@ -171,7 +172,9 @@ impl Newcomer {
         let ping = StreamMessage::Ping(Ping { seq_no: 1, node, source: self.source.clone() });
         let request = self.envelope.wrap_request(stream::encode(Dialect::Native, &ping));
         stream.write_all(&request.map_err(|why| io::Error::other(why.to_string()))?)?;
-        let (mut reader, mut received, mut chunk) = (StreamReader::new(None), Vec::new(), [0; 4096]);
+        let mut reader = StreamReader::new(None);
+        let mut received = Vec::new();
+        let mut chunk = [0; 4096];
         loop {
             let length = stream.read(&mut chunk)?;
             received.extend_from_slice(&chunk[..length]);
@@ -188,7 +191,8 @@ impl Newcomer {
     /// datagram of the member pass as a response.
     fn check_both_directions(&self, seed: SocketAddr, udp: &UdpSocket, tcp: &TcpListener) -> io::Result<()> {
         tcp.set_nonblocking(true).and(udp.set_read_timeout(Some(POLL_INTERVAL)))?;
-        let (mut has_connection, mut caller) = (false, None);
+        let mut has_connection = false;
+        let mut caller = None;
         retry(&|| drop(self.request_call(seed)), &mut || {
             has_connection |= tcp.accept().is_ok();
             if let Some(ProbeMessage::Ping(ping)) = self.receive(udp) {
@@ -228,7 +232,8 @@ impl Newcomer {
 
     /// Waits briefly for a ping or an ack.
     fn receive(&self, udp: &UdpSocket) -> Option<ProbeMessage> {
-        let (mut datagram, mut found) = (vec![0; 65_536], None);
+        let mut datagram = vec![0; 65_536];
+        let mut found = None;
         let length = udp.recv(&mut datagram).ok()?;
         let content = self.envelope.unwrap_datagram(&mut datagram[..length]).ok()?;
         let keep_probe = |message, _: &[u8]| {

@@ -317,7 +317,8 @@ fn create_folders() -> io::Result<()> {
 
 /// Replaces [`OWN_FILE`]. A new file is readable for all, whatever the umask is, because it contains no secret.
 fn write_own_file(content: &[u8]) -> io::Result<()> {
-    let (path, is_new) = (Path::new(OWN_FILE), !Path::new(OWN_FILE).exists());
+    let path = Path::new(OWN_FILE);
+    let is_new = !Path::new(OWN_FILE).exists();
     atomic_file::replace_keeping_permissions(path, content)
         .and_then(|()| if is_new { fs::set_permissions(path, Permissions::from_mode(0o644)) } else { Ok(()) })
         .map_err(with_context(&format!("Error writing {OWN_FILE}")))

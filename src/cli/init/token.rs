@@ -46,7 +46,8 @@ impl Token {
             let mut lines = str::from_utf8(lines).ok()?.splitn(3, '\n');
             let keys: Option<Vec<Key>> =
                 lines.next()?.split(' ').map(|key| Key::from_base64(key).ok()).collect();
-            let (keys, seeds) = (Keyring::from_keys(keys?).ok()?, parse_addresses(lines.next()?)?);
+            let keys = Keyring::from_keys(keys?).ok()?;
+            let seeds = parse_addresses(lines.next()?)?;
             Some(Token { keys, seeds, label: Label::new(lines.next()?)? })
         };
         parse().ok_or("The token is incomplete or damaged. Copy it again, as one line.")

@@ -85,7 +85,9 @@ impl<'a> RunCommand<'a> {
     /// Marks the command as pending. Call this function before you change the file, so that the command is not lost if
     /// this process crashes in between.
     pub(super) fn mark_pending(&mut self) {
-        (self.is_pending, self.retry, self.retry_at) = (true, RETRY, Instant::now());
+        self.is_pending = true;
+        self.retry = RETRY;
+        self.retry_at = Instant::now();
         self.write_marker_file();
     }
 
@@ -161,7 +163,8 @@ impl SharedProcess {
 
 /// Polls a process until it has exited or cannot be killed. Returns whether the process timed out.
 fn wait_for_exit(mut poll: impl FnMut() -> Progress) -> bool {
-    let (mut pause, mut has_timed_out) = (Duration::from_millis(1), false);
+    let mut pause = Duration::from_millis(1);
+    let mut has_timed_out = false;
     loop {
         match poll() {
             Progress::Ended | Progress::Hanging => return has_timed_out,

@@ -41,7 +41,8 @@ pub(super) struct LineTemplate {
 
 impl LineTemplate {
     pub(super) fn parse(text: &Text, only: Option<&Text>) -> Result<LineTemplate, String> {
-        let (mut pieces, mut rest) = (Vec::new(), text.as_bytes());
+        let mut pieces = Vec::new();
+        let mut rest = text.as_bytes();
         while let Some(at) = rest.iter().position(|byte| *byte == b'{') {
             let (before, field) = rest.split_at(at);
             pieces.push(Piece::Text(before.to_vec()));

@@ -267,7 +267,9 @@ fn reason_to_distrust_list(
     let stats = client.stats().map_err(|e| Failure::with_context("Error querying agent", e))?;
     let entry = |key: &str| stats.get("serf")?.get(key.as_bytes());
     let count = |key| entry(key).and_then(|count| count.to_lossy().parse().ok()).unwrap_or(0_usize);
-    let (members, failed, left) = (count("members"), count("failed"), count("left"));
+    let members = count("members");
+    let failed = count("failed");
+    let left = count("left");
     let has_peers = members.saturating_sub(failed + left) > 1;
     let contact =
         Contact::ALL.into_iter().find(|known| entry("contact").is_some_and(|it| *it == known.as_str()));

@@ -112,7 +112,8 @@ mod tests {
     }
 
     fn printed(format: OutputFormat, before: &[MemberInfo], now: &[MemberInfo]) -> String {
-        let (mut out, mut err) = (Vec::new(), Vec::new());
+        let mut out = Vec::new();
+        let mut err = Vec::new();
         let mut console = Console::new(&mut out, &mut err);
         console.format = format;
         print_changes(&diff_members(before, now, "T"), &mut console).unwrap();

@@ -49,7 +49,8 @@ struct MemberResult<'a> {
 impl<'a> MemberResult<'a> {
     fn new((name, outcome): (&'a Text, &'a JobOutcome)) -> MemberResult<'a> {
         let JobOutcome { result, exit_status, signal, ref message, ref output, is_truncated } = *outcome;
-        let (result, output) = (result.as_str(), decode_utf8_lossy(output));
+        let result = result.as_str();
+        let output = decode_utf8_lossy(output);
         MemberResult { name, result, exit_status, signal, message, output, truncated: is_truncated }
     }
 }
@@ -100,7 +101,8 @@ impl Report {
                 }
                 RunRecord::RESULT => {
                     let result = JobResult::from_name(record.result.as_bytes()).unwrap_or(JobResult::Failed);
-                    let (exit_status, signal) = (record.exit_status, record.signal);
+                    let exit_status = record.exit_status;
+                    let signal = record.signal;
                     let outcome =
                         JobOutcome { exit_status, signal, ..result.with_message(record.message.clone()) };
                     self.add_result(name, outcome, console);
@@ -121,7 +123,8 @@ impl Report {
     }
 
     pub(super) fn progress_line(&self) -> String {
-        let (done, running) = (self.results.len(), self.running.keys().collect::<Vec<_>>());
+        let done = self.results.len();
+        let running = self.running.keys().collect::<Vec<_>>();
         let all = done + running.len() + self.waiting.len();
         format!(
             "{done} of {all} done; running: {}",

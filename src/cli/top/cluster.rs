@@ -140,7 +140,8 @@ impl Cluster {
                 }
             }
             AgentUpdate::Stats(stats) => {
-                let (is_first, before) = (self.stats.is_empty(), self.dropped_message_count());
+                let is_first = self.stats.is_empty();
+                let before = self.dropped_message_count();
                 self.stats = stats;
                 if !is_first && self.dropped_message_count() > before {
                     self.dropped_at = Some(now);
@@ -191,7 +192,9 @@ impl Cluster {
 /// reports neither an event nor a problem.
 fn parse_log_line(line: &str) -> Option<ClusterEvent> {
     let mut parts = line.splitn(4, ' ').skip(1);
-    let (clock, level, text) = (parts.next()?, parts.next()?, parts.next()?);
+    let clock = parts.next()?;
+    let level = parts.next()?;
+    let text = parts.next()?;
     let (what, style, text) = match level {
         "[WARN]" => ("warning", Style::Notice, text),
         "[ERR]" => ("error", Style::Bad, text),

@@ -135,7 +135,8 @@ mod tests {
         ] {
             let member = |(index, word): (usize, &str)| {
                 let (value, status) = word.split_once(':').unwrap_or((word, "alive"));
-                let (name, tags) = (format!("m{index}").into(), [("x".into(), value.into())].into());
+                let name = format!("m{index}").into();
+                let tags = [("x".into(), value.into())].into();
                 MemberInfo { name, status: status.into(), tags, ..MemberInfo::default() }
             };
             let members: Vec<_> = values.split(' ').enumerate().map(member).collect();

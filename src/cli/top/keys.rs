@@ -28,7 +28,8 @@ pub(super) fn is_incomplete_key(typed: &[u8]) -> bool {
 /// escape character without such a sequence is the Escape key.
 pub(super) fn parse_keys(typed: &[u8]) -> Vec<Key> {
     let typed = String::from_utf8_lossy(typed);
-    let (mut rest, mut keys) = (&*typed, Vec::new());
+    let mut rest = &*typed;
+    let mut keys = Vec::new();
     while let Some(c) = rest.chars().next() {
         if let Some(sequence) = rest.strip_prefix("\x1b[").or(rest.strip_prefix("\x1bO")) {
             let end = sequence.find(|c| ('@'..='~').contains(&c)).map_or(sequence.len(), |at| at + 1);

@@ -60,7 +60,8 @@ impl View {
 
     fn draw_members(&mut self, screen: &mut Screen, now: Moment) {
         self.draw_header(screen, now);
-        let (cluster, members) = (self.displayed_cluster(), self.filtered_members());
+        let cluster = self.displayed_cluster();
+        let members = self.filtered_members();
         // Events get a quarter of the screen, plus any rows that the member list does not need.
         let room = screen.height().saturating_sub(HEADER_ROWS + screen.height() / 4 + 2);
         let is_cut = members.len() > room;
@@ -95,7 +96,9 @@ impl View {
             }
         }
         if is_cut {
-            let (first, last, all) = (above + 1, above + rows, members.len());
+            let first = above + 1;
+            let last = above + rows;
+            let all = members.len();
             let text = format!("Members {first} to {last} of {all}. PageDown and PageUp scroll.");
             screen.draw_text(HEADER_ROWS + rows, 0, usize::MAX, &text, Style::Notice);
         }
@@ -108,12 +111,14 @@ impl View {
             screen.draw_text(row, at, usize::MAX, event.what, event.style);
             screen.draw_text(row, at + EVENT_WIDTH + GAP, usize::MAX, &event.text, Style::Plain);
         }
-        (self.scroll_offset, self.rows) = (above, rows);
+        self.scroll_offset = above;
+        self.rows = rows;
     }
 
     /// Draws a row with the number of members, and a row about the agent.
     fn draw_header(&self, screen: &mut Screen, now: Moment) {
-        let (cluster, end) = (self.displayed_cluster(), screen.width);
+        let cluster = self.displayed_cluster();
+        let end = screen.width;
         let members = match cluster.peers.len() {
             1 => "1 member".to_string(),
             count => format!("{count} members"),
@@ -151,7 +156,8 @@ impl View {
             screen.draw_text(3, 0, usize::MAX, "This member is no longer in the list.", Style::Quiet);
             return;
         };
-        let (info, status) = (&peer.info, peer.status());
+        let info = &peer.info;
+        let status = peer.status();
         // The name is truncated to leave room for the longest status text, "leaving for 36525d".
         let at =
             screen.draw_text(3, 0, screen.width.saturating_sub(21), &info.name.to_lossy(), Style::Strong);

@@ -135,7 +135,8 @@ impl AgentPoller<'_> {
     /// Estimates the round-trip times of as many members as possible within the time limit. The next call continues
     /// with the other members.
     fn poll_round_trips(&mut self) -> Result<bool, ClientError> {
-        let (me, started) = (self.me.clone(), Instant::now());
+        let me = self.me.clone();
+        let started = Instant::now();
         self.trips_due = started + RTT_INTERVAL;
         let Some(here) = self.fetch_coordinate(&me)? else { return Ok(true) };
         let mut trips = Vec::new();

@@ -80,10 +80,12 @@ impl Screen {
         text: &str,
         style: Style,
     ) -> usize {
-        let (end, caps) = (end.min(self.width), self.terminal_caps);
+        let end = end.min(self.width);
+        let caps = self.terminal_caps;
         let Some(row) = self.rows.get_mut(row).filter(|_| column < end) else { return column };
         let is_cut = column + display_width(text, caps) > end;
-        let (mut shown, mut at) = (String::new(), column);
+        let mut shown = String::new();
+        let mut at = column;
         for (symbol, width) in text.chars().filter_map(|c| displayed_char(c, caps)) {
             if at + width + usize::from(is_cut) > end {
                 break;

@@ -102,7 +102,8 @@ impl Columns {
             screen.draw_text(row, self.agent, self.address.saturating_sub(GAP), "HashiCorp", text);
         }
         screen.draw_text(row, self.address, self.tags, &peer.info.addr.0.to_string(), text);
-        let (mut at, tags) = (self.tags, peer.styled_tags());
+        let mut at = self.tags;
+        let tags = peer.styled_tags();
         for (index, (tag, style)) in tags.iter().enumerate() {
             let separator = if index + 1 < tags.len() { "," } else { "" };
             at = screen.draw_text(row, at, usize::MAX, &format!("{tag}{separator}"), style.unwrap_or(text));

@@ -278,7 +278,8 @@ fn all_screen_sizes_and_hostile_texts_can_be_drawn() {
     let mut session = Session::new();
     let odd = Text::from(&b"\x1b]0;x\x07\xff\xe6\x9d\xb1"[..]);
     let mut named = member("", "nonsense", "\x1b[2J");
-    (named.name, named.status_age) = (odd.clone(), Some(u64::MAX));
+    named.name = odd.clone();
+    named.status_age = Some(u64::MAX);
     session.receive_member(named.clone());
     session.receive(AgentUpdate::Members(vec![named]));
     session.receive(AgentUpdate::RoundTrips(vec![(odd, Duration::MAX), ("unknown".into(), Duration::ZERO)]));

@@ -101,7 +101,8 @@ impl View {
 
     fn move_selection(&mut self, key: Key) {
         let members = self.filtered_members();
-        let (at, page) = (self.selected_index(&members), self.rows.max(2) - 1);
+        let at = self.selected_index(&members);
+        let page = self.rows.max(2) - 1;
         let to = match key {
             Key::Up | Key::Char('k') => at.map_or(0, |at| at.saturating_sub(1)),
             Key::Down | Key::Char('j') => at.map_or(0, |at| at + 1),
@@ -156,7 +157,8 @@ fn matches_filter(peer: &Peer, words: &[String]) -> bool {
     if words.is_empty() {
         return true;
     }
-    let (info, tags) = (&peer.info, Tags(peer.info.tags.clone()));
+    let info = &peer.info;
+    let tags = Tags(peer.info.tags.clone());
     let shown = format!("{} {} {tags} {} {}", info.name, info.status, info.addr.0, info.dialect());
     let shown = shown.to_lowercase();
     words.iter().all(|word| shown.contains(word))

@@ -39,7 +39,8 @@ fn description_from_manual(option: &OptionSpec, manual: &str) -> String {
     let start = format!("| | `{}` |", option.key());
     let row = manual.lines().find(|line| line.starts_with(&start)).unwrap_or_default();
     let meaning = row.trim_end_matches(" |").rsplit(" | ").next().unwrap_or_default().to_string();
-    let (key, limits) = (option.key(), option.help());
+    let key = option.key();
+    let limits = option.help();
     assert!(meaning.ends_with('.'), "describe {key} in the table of src/manual/settings.md: '{start} ... |'");
     assert!(meaning.ends_with(limits.trim()), "{key}: the manual does not name the limits:{limits}");
     meaning

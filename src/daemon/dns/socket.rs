@@ -73,10 +73,13 @@ mod wildcard {
         buffer: &mut [u8],
         build_reply: impl FnOnce(&[u8]) -> Option<&'a [u8]>,
     ) -> io::Result<()> {
-        let (fd, flags, mut control) = (udp.as_raw_fd(), MsgFlags::empty(), ControlBuffer([0; 64]));
+        let fd = udp.as_raw_fd();
+        let flags = MsgFlags::empty();
+        let mut control = ControlBuffer([0; 64]);
         let mut buffers = [IoSliceMut::new(buffer)];
         let received = recvmsg::<SockaddrStorage>(fd, &mut buffers, Some(&mut control.0), flags)?;
-        let (length, client) = (received.bytes, received.address);
+        let length = received.bytes;
+        let client = received.address;
         let mut destination = received.cmsgs().ok().and_then(|mut messages| messages.next());
         // Clear the interface index, so that the routing table selects the outgoing interface as usual.
         let source = match &mut destination {

@@ -118,7 +118,8 @@ pub(crate) enum ExecutionProgress {
 impl Execution {
     /// Starts a script. If an error is returned, no process is running.
     pub(super) fn start(launch: Launch, context: &ExecutionContext<'_>) -> io::Result<Execution> {
-        let (event, now) = (launch.event.as_deref(), context.now);
+        let event = launch.event.as_deref();
+        let now = context.now;
         let keeper = context.job_files.and_then(|files| files.keeper_command(&launch, now));
         let is_keeper = keeper.is_some();
         let needs_guard = matches!(launch.id, ScriptId::Election(_, ElectionScript::Start));
@@ -369,7 +370,8 @@ impl Execution {
     }
 
     fn log_end(&self, outcome: &JobOutcome) {
-        let (script, kind) = (&self.script, self.kind);
+        let script = &self.script;
+        let kind = self.kind;
         if self.tail.is_truncated() {
             log::warn!(
                 target: "agent", "Script '{script}' generated {} bytes of output, truncated to {}",

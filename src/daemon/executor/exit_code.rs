@@ -45,7 +45,8 @@ impl Diagnosis {
         {
             return None;
         }
-        let (script, (sender, result)) = (script.clone(), crossbeam_channel::bounded(1));
+        let script = script.clone();
+        let (sender, result) = crossbeam_channel::bounded(1);
         let search = move || {
             THREADS.fetch_add(1, Ordering::Relaxed);
             // Sending fails if the wait has ended.

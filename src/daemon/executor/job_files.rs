@@ -66,7 +66,8 @@ impl JobFiles {
     /// Returns the command that runs a script with a keeper. Returns `None` if the script is not a job.
     pub(super) fn keeper_command(&self, launch: &Launch, now: Moment) -> Option<Command> {
         let (ScriptId::Job(job, part), Some(record)) = (&launch.id, &launch.job) else { return None };
-        let (mut command, time) = (self.waiting_command(*job, *part), launch.deadline.since(now));
+        let mut command = self.waiting_command(*job, *part);
+        let time = launch.deadline.since(now);
         command
             .arg(serde_json::to_string(record).ok()?)
             .arg(time.as_millis().to_string())
@@ -91,7 +92,8 @@ impl JobFiles {
         let mut jobs = BTreeMap::new();
         for path in list_job_files(&self.folder) {
             let Ok((Some(record), rest, is_running)) = read_job_file(&path, false) else { continue };
-            let (parts, missing) = (record.parts.min(MAX_PARTS), Some(JobFiles::decode_outcome(&[])));
+            let parts = record.parts.min(MAX_PARTS);
+            let missing = Some(JobFiles::decode_outcome(&[]));
             let is_this_file = |part: &usize| path.ends_with(file_name(record.id, *part));
             let Some(part) = (0..parts).find(is_this_file) else { continue };
             let (_, outcomes) = jobs
@@ -151,7 +153,8 @@ fn list_job_files(folder: &Path) -> Vec<PathBuf> {
 /// Reads the file of a handler. Returns its record, the bytes from the end of the record's line on, and whether the
 /// handler is still running. If `waits` is set, first waits until the handler has ended.
 pub(super) fn read_job_file(path: &Path, waits: bool) -> io::Result<(Option<JobRecord>, Vec<u8>, bool)> {
-    let (file, mut bytes) = (File::open(path)?, Vec::new());
+    let file = File::open(path)?;
+    let mut bytes = Vec::new();
     let is_running =
         flock(&file, if waits { FlockOperation::LockShared } else { FlockOperation::NonBlockingLockShared })
             == Err(rustix::io::Errno::WOULDBLOCK);

@@ -78,14 +78,17 @@ fn keep_job(path: PathBuf, record: Vec<u8>, time: Duration, script: Text) -> Vec
 }
 
 fn run_script(script: Text, time: Duration, agent: u32) -> io::Result<JobOutcome> {
-    let (clock, mut poll, mut input) = (Clock::start(), Poll::new()?, Vec::new());
+    let clock = Clock::start();
+    let mut poll = Poll::new()?;
+    let mut input = Vec::new();
     io::stdin().read_to_end(&mut input)?;
     let mut sigchld = register_sigchld(poll.registry(), Token(0))?;
     // Scripts send signals to `$PPID` to reload or stop the agent. `command` keeps a shell going that refuses the
     // change.
     let prefix = format!("command eval PPID={agent} 2>/dev/null; ");
     let command = shell_command(&[prefix.as_bytes(), script.as_bytes()].concat().into());
-    let (id, now) = (ScriptId::Job(JobId::default(), 0), clock.now());
+    let id = ScriptId::Job(JobId::default(), 0);
+    let now = clock.now();
     let mut run = Execution::spawn(id, script, command, input, now + time, poll.registry(), now)?;
     print(JobFiles::STARTED);
     let mut events = Events::with_capacity(4);

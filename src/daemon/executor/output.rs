@@ -115,7 +115,8 @@ mod tests {
     proptest! {
         #[test]
         fn tail_does_not_depend_on_chunk_sizes(chunks in proptest::collection::vec(0usize..3 * MAX_OUTPUT, 0..12)) {
-            let (mut tail, mut all) = (OutputTail::with_limit(MAX_OUTPUT), Vec::new());
+            let mut tail = OutputTail::with_limit(MAX_OUTPUT);
+            let mut all = Vec::new();
             for (i, len) in chunks.into_iter().enumerate() {
                 let chunk: Vec<u8> = (0..len).map(|n| (n * 31 + i) as u8).collect();
                 tail.push(&chunk);

@@ -51,7 +51,8 @@ impl ScriptStatus {
         let mut inner = self.lock();
         let has_changed = *inner.config != config;
         if has_changed {
-            (inner.config, inner.results) = (Arc::new(config), None);
+            inner.config = Arc::new(config);
+            inner.results = None;
         }
         has_changed
     }

@@ -302,7 +302,8 @@ fn script_is_terminated_with_its_children_after_timeout() {
         Some(Duration::from_millis(500)),
     );
     bench.ask("x");
-    let (child, shell) = (bench.pid("child"), bench.pid("shell"));
+    let child = bench.pid("child");
+    let shell = bench.pid("shell");
     assert_eq!(bench.next_response(), None, "the output of a terminated script is not a response");
     wait("both are gone", || !runs(child) && !runs(shell));
     wait("scripts are asked to end before they are killed", || bench.file("asked").exists());
@@ -316,7 +317,8 @@ fn script_that_ignores_sigterm_is_killed_with_its_children() {
     let bench = Bench::start(&[script]);
     // Without a configured timeout, the script is ended at the deadline of the query.
     bench.send(query("x", bench.clock.now() + Duration::from_millis(500)));
-    let (child, shell) = (bench.pid("child"), bench.pid("shell"));
+    let child = bench.pid("child");
+    let shell = bench.pid("shell");
     assert_eq!(bench.next_response(), None);
     wait("both are gone", || !runs(child) && !runs(shell));
     bench.send(query("x", Moment::ZERO));

@@ -66,7 +66,8 @@ impl Actor for HttpActor {
     const NAME: &'static str = "serf-http";
 
     fn run(mut self: Box<Self>, stop: &StopFlag) {
-        let (mut events, clock) = (Events::with_capacity(32), self.router.handle.clock());
+        let mut events = Events::with_capacity(32);
+        let clock = self.router.handle.clock();
         loop {
             let timeout = clock.time_until(self.server.deadline());
             if !wait_for_events(Self::NAME, &mut self.poll, &mut events, timeout) || stop.is_raised() {

@@ -44,7 +44,8 @@ fn stream_members(
     mut list: MemberList,
     row: impl Fn(&Member, Moment) -> String + Send + 'static,
 ) -> BodyStream {
-    let (mut next, mut line_end) = (Some(before), "\n");
+    let mut next = Some(before);
+    let mut line_end = "\n";
     Box::new(std::iter::from_fn(move || {
         let mut piece = next.take()?;
         while piece.len() < PIECE {

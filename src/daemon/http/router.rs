@@ -175,8 +175,9 @@ impl Router {
             let members = self.handle.members();
             (members.local_name().to_string(), members.awareness().score())
         };
-        let (version, trouble, events) =
-            (env!("CARGO_PKG_VERSION"), self.health_problem(), self.http_state.recent_events());
+        let version = env!("CARGO_PKG_VERSION");
+        let trouble = self.health_problem();
+        let events = self.http_state.recent_events();
         let checks = self.http_state.check_descriptions();
         let overview = Overview { me, version, trouble, score, checks, events };
         let handle = self.handle.clone();

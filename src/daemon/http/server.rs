@@ -152,7 +152,8 @@ impl Client {
                 *sent += self.stream.write(&piece.as_bytes()[*sent..])?;
             }
             let Some(next) = more.next() else { break };
-            (*piece, *sent) = (next, 0);
+            *piece = next;
+            *sent = 0;
             self.deadline = now + TIMEOUT;
         }
         // The client may already have closed the connection.

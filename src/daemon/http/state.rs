@@ -102,15 +102,16 @@ impl HttpState {
     /// Stores the tags of the members. Returns those that an update has changed, with the new value if the event has
     /// only one member.
     fn update_tags(&self, events: &MemberEvents) -> Vec<String> {
-        let (mut known, mut changes) =
-            (self.0.tags.lock().unwrap_or_else(PoisonError::into_inner), Vec::new());
+        let mut known = self.0.tags.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut changes = Vec::new();
         for member in &events.members {
             let old = match events.kind {
                 MemberEventKind::Reap => known.remove(&member.name),
                 _ => known.insert(member.name.clone(), member.meta.clone()),
             };
             let Some(old) = old.filter(|_| events.kind == MemberEventKind::Update) else { continue };
-            let (old, new) = (old.tags().0, member.meta.tags().0);
+            let old = old.tags().0;
+            let new = member.meta.tags().0;
             for key in new.keys().chain(old.keys()).filter(|key| old.get(*key) != new.get(*key)) {
                 let name = shortened(key.as_bytes());
                 let change = match new.get(key) {

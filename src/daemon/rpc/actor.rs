@@ -290,7 +290,8 @@ impl RpcActor {
                 self.send_to_streams(now, |connection| connection.deliver_log_line(&line))
             }
             RpcMessage::Access { auth_key, users } => {
-                (self.auth_key, self.users.allowed) = (auth_key.into(), users);
+                self.auth_key = auth_key.into();
+                self.users.allowed = users;
                 for client in self.clients.values_mut() {
                     if !client.connection.set_access(self.users.identify(&*client.socket), &self.auth_key) {
                         log::warn!(target: "agent.ipc", "Closing client {}: rpc_users no longer allows it", client.peer);

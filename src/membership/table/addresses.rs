@@ -52,7 +52,8 @@ const MEMBER_BITS: u32 = 32;
 /// Returns the sort key of an address. The addresses of a host are adjacent. Different addresses can have the same key,
 /// so callers have to compare the addresses as well.
 fn address_key(addr: SocketAddr) -> u64 {
-    let (bytes, hasher) = (address_bytes(addr), SipHasher24::new());
+    let bytes = address_bytes(addr);
+    let hasher = SipHasher24::new();
     let (ip, port) = bytes.split_at(16);
     hasher.hash(ip) >> MEMBER_BITS << MEMBER_BITS | hasher.hash(port) >> MEMBER_BITS
 }
@@ -107,7 +108,8 @@ impl Addresses {
 
 /// Returns all names in the order of their address keys, beginning at the key `at` and wrapping around at the end.
 fn names_starting_at(names: &NamesByAddress, at: u64) -> impl Iterator<Item = (u64, &NodeName)> {
-    let (after, before) = (names.range((at, None)..), names.range(..(at, None)));
+    let after = names.range((at, None)..);
+    let before = names.range(..(at, None));
     after.chain(before).filter_map(|(at, name)| Some((*at, name.as_ref()?)))
 }
 
@@ -118,7 +120,8 @@ mod tests {
 
     #[test]
     fn hosts_are_selected_equally_often_regardless_of_their_members() {
-        let (mut addresses, mut rng) = (Addresses::default(), Rng::with_seed(1));
+        let mut addresses = Addresses::default();
+        let mut rng = Rng::with_seed(1);
         let alone = (1..8).map(|host| ([10, 0, 0, host], 7946));
         for (ip, port) in alone.chain((0..100).map(|port| ([10, 0, 0, 9], 1000 + port))) {
             let addr = SocketAddr::from((ip, port));

@@ -26,7 +26,8 @@ impl Members {
 
     /// Records that a row was added, changed or removed.
     pub(super) fn log_change(&mut self, name: &NodeName, before: Option<LoggedRow>) {
-        let (contact, is_unhealthy) = (self.contact(), self.awareness.score() >= Awareness::UNHEALTHY);
+        let contact = self.contact();
+        let is_unhealthy = self.awareness.score() >= Awareness::UNHEALTHY;
         // After an isolation, the local health score takes some seconds to recover. That gives members that were
         // wrongly declared failed time to refute.
         let has_doubts = match self.num_active() {

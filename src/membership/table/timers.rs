@@ -95,8 +95,8 @@ impl Members {
         for _ in 0..MAX_PER_TICK {
             let due = |set, timeout| self.oldest_peer_entry(set).filter(|(since, _)| *since + timeout <= now);
             let failed = due(&self.index.failed, self.config.reconnect_timeout);
-            let (is_failed, due) =
-                (failed.is_some(), failed.or_else(|| due(&self.index.left, self.config.tombstone_timeout)));
+            let is_failed = failed.is_some();
+            let due = failed.or_else(|| due(&self.index.left, self.config.tombstone_timeout));
             let Some((since, name)) = due.cloned() else { break };
             if is_failed {
                 self.record_reaped_failure(&name, since);
@@ -105,8 +105,8 @@ impl Members {
                 self.reaped_members.insert_reaped(row);
             }
         }
-        let (reaped, others) =
-            (self.config.reaped_retention(self.num_active()), self.config.recent_intent_timeout);
+        let reaped = self.config.reaped_retention(self.num_active());
+        let others = self.config.recent_intent_timeout;
         self.reaped_members.remove_expired(reaped, others, MAX_PER_TICK, now);
         self.enforce_tombstone_limit(now, effects);
     }

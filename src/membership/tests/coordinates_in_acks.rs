@@ -80,7 +80,8 @@ fn direct_ack_updates_both_coordinates() {
 fn invalid_coordinates_are_counted_and_ignored() {
     let mut b = TestMember::with(&["a"]);
     b.run_acked_probe(MS(20), coordinate::encode(&at(0.1)));
-    let (own, good) = (b.own(), coordinate::encode(&at(0.2)));
+    let own = b.own();
+    let good = coordinate::encode(&at(0.2));
     let infinite = {
         let mut bytes = good.clone();
         let last = bytes.len() - 8;

@@ -19,7 +19,8 @@ impl TestMember {
 #[test]
 fn newer_intent_wins_in_any_order() {
     for (first_join, expected) in [(5, "leaving"), (7, "alive")] {
-        let (mut b, mut c) = (TestMember::with(&["a"]), TestMember::with(&["a"]));
+        let mut b = TestMember::with(&["a"]);
+        let mut c = TestMember::with(&["a"]);
         b.join("a", first_join);
         b.leave("a", 6);
         c.leave("a", 6);
@@ -30,7 +31,8 @@ fn newer_intent_wins_in_any_order() {
 
 #[test]
 fn join_wins_over_leave_with_equal_time_in_any_order() {
-    let (mut b, mut c) = (TestMember::with(&["a"]), TestMember::with(&["a"]));
+    let mut b = TestMember::with(&["a"]);
+    let mut c = TestMember::with(&["a"]);
     b.join("a", 6);
     b.leave("a", 6);
     c.leave("a", 6);
@@ -74,7 +76,8 @@ fn repeated_intent_has_no_effect() {
 
 #[test]
 fn two_members_do_not_rebroadcast_intents_forever() {
-    let (mut a, mut b) = (TestMember::with(&["x", "y"]), TestMember::with(&["x", "y"]));
+    let mut a = TestMember::with(&["x", "y"]);
+    let mut b = TestMember::with(&["x", "y"]);
     let mut under_way = vec![
         Message::from(leave("x", 5)),
         Message::from(join("x", 5)),
@@ -247,8 +250,8 @@ fn cancelled_leave_is_broadcast_without_an_event() {
 /// The contacted member may be unable to broadcast the alive message.
 #[test]
 fn joining_member_broadcasts_its_own_alive_message() {
-    let (mut b, mut other) =
-        (TestMember::with(&["a"]), TestMember::named("other", Config::for_profile(Profile::Lan)));
+    let mut b = TestMember::with(&["a"]);
+    let mut other = TestMember::named("other", Config::for_profile(Profile::Lan));
     b.apply_rule(|m, now, effects| m.announce_join(now, effects));
     let said: Vec<Message> = b.effects.broadcasts.drain(..).collect();
     for _ in 0..2 {
@@ -264,7 +267,8 @@ fn forged_leave_intent_is_refuted_with_a_newer_join_intent() {
     assert_eq!((b.take_broadcasts(), b.status("me")), (vec!["join me 10".into()], "alive"));
     b.leave("me", 9);
     b.assert_no_effects();
-    let (mine, theirs) = (TestMember::with(&["a"]), peer_row("me", 1, PeerState::Alive));
+    let mine = TestMember::with(&["a"]);
+    let theirs = peer_row("me", 1, PeerState::Alive);
     let mut b = mine;
     b.merge(vec![PeerRow { leaving: true, status_ltime: LamportTime(20), ..theirs }]);
     assert_eq!(b.take_broadcasts(), ["join me 21"]);

@@ -33,7 +33,8 @@ impl TestMember {
 fn acks_go_to_known_members_or_to_the_source_of_the_ping() {
     let mut b = TestMember::with(&["a"]);
     let ping = |node: &str, source| Message::from(Ping { seq_no: 9, node: name(node), source });
-    let (victim, origin) = (addr("victim"), addr("origin"));
+    let victim = addr("victim");
+    let origin = addr("origin");
     b.receive_from(origin, vec![ping("me", source("a"))]);
     b.receive_from(origin, vec![ping("me", Source { node: name("a"), addr: victim })]);
     b.receive_from(origin, vec![ping("me", Source { node: name("unknown"), addr: victim })]);

@@ -334,7 +334,8 @@ fn stall_restarts_the_probe_and_extends_suspicions() {
     b.run(MS(600));
     b.suspect("m0", 1, "m1");
     b.clear_effects();
-    let (suspicion_time, planned) = (b.suspicion_time("m0"), b.prober.schedule_tick(&b.members, b.now));
+    let suspicion_time = b.suspicion_time("m0");
+    let planned = b.prober.schedule_tick(&b.members, b.now);
     let lateness = S(40);
     let start = b.now;
     b.wake_at(planned + lateness);
@@ -422,7 +423,8 @@ fn old_stall_does_not_require_a_second_probe() {
     let mut b = TestMember::with(&["a"]);
     let planned = b.prober.schedule_tick(&b.members, b.now);
     b.wake_at(planned + S(3));
-    let (start, seq_no) = (b.now, b.last_ping());
+    let start = b.now;
+    let seq_no = b.last_ping();
     b.ack("a", seq_no);
     while b.now.since(start) < S(30) {
         let (_, seq_no) = b.next_round();
@@ -472,7 +474,8 @@ fn short_delay_is_not_a_stall_but_extends_the_time_for_indirect_pings() {
 fn each_round_probes_all_members_once_despite_changes() {
     for seed in 0..40 {
         let mut b = TestMember::alone();
-        (b.rng, b.now) = (Rng::with_seed(seed), b.now + S(1));
+        b.rng = Rng::with_seed(seed);
+        b.now = b.now + S(1);
         let mut unprobed: Vec<String> = (0..12).map(|i| format!("m{i}")).collect();
         unprobed.iter().for_each(|who| b.alive(who, 1));
         let mut probed = Vec::new();

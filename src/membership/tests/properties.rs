@@ -248,7 +248,8 @@ proptest! {
         let rows: Vec<_> = rows.into_values()
             .map(|r| PeerRow { addr: at(&r.node.to_lossy()), status_ltime: near(&r), ..r }).collect();
         b.merge(rows.clone());
-        let (digest, table) = (b.members.digest(), format!("{:?}", b.members.members()));
+        let digest = b.members.digest();
+        let table = format!("{:?}", b.members.members());
         b.clear_effects();
         b.merge(rows);
         b.assert_no_effects();
@@ -358,11 +359,13 @@ proptest! {
         yours in vec(honest(), 0..15),
     ) {
         let config = Config::for_profile(Profile::Lan);
-        let (mut me, mut you) = (TestMember::named("me", config.clone()), TestMember::named("you", config));
+        let mut me = TestMember::named("me", config.clone());
+        let mut you = TestMember::named("you", config);
         me.receive("you", mine);
         you.receive("me", yours);
         for _ in 0..4 {
-            let (a, b) = (me.members.build_push_pull(false, Default::default()), you.members.build_push_pull(false, Default::default()));
+            let a = me.members.build_push_pull(false, Default::default());
+            let b = you.members.build_push_pull(false, Default::default());
             me.merge_all(&b);
             you.merge_all(&a);
             me.advance_table(S(40));

@@ -23,7 +23,8 @@ fn with_timeouts(seconds: u64, names: &[&str]) -> TestMember {
 
 /// Returns the members that are contacted within the time `by`.
 fn reached(b: &mut TestMember, schedule: &mut ReconnectSchedule, by: Duration) -> Vec<String> {
-    let (end, mut reached) = (b.now + by, Vec::new());
+    let end = b.now + by;
+    let mut reached = Vec::new();
     while schedule.next_deadline() <= end {
         b.now = schedule.next_deadline();
         b.effects.streams.extend(schedule.tick(&b.members, b.now, &mut b.rng));
@@ -178,7 +179,9 @@ fn tried(
     by: Duration,
     leads_to: &[SocketAddr],
 ) -> (usize, Vec<SocketAddr>) {
-    let (end, mut asked, mut tried) = (b.now + by, 0, Vec::new());
+    let end = b.now + by;
+    let mut asked = 0;
+    let mut tried = Vec::new();
     while seeds.next_deadline() <= end {
         b.now = seeds.next_deadline();
         if let Some(seed) = seeds.tick(&b.members, b.now, &mut b.rng) {
@@ -221,7 +224,8 @@ fn active_seed_is_resolved_once_and_not_contacted() {
     let mut seeds = with_seed(&mut b);
     assert_eq!(tried(&mut b, &mut seeds, S(30 * 1000), &[addr("s")]), (1, vec![]));
     // The address of this agent also counts as active.
-    let (mut b, mine) = (TestMember::with_many(30), addr("me"));
+    let mut b = TestMember::with_many(30);
+    let mine = addr("me");
     let mut seeds = with_seed(&mut b);
     assert_eq!(tried(&mut b, &mut seeds, S(30 * 1000), &[mine]), (1, vec![]));
 }
@@ -436,7 +440,8 @@ fn intents_of_a_previous_run_are_ignored() {
 #[test]
 fn name_validation_rejects_special_characters_and_long_names() {
     let strict = Config { validate_names: true, ..Config::for_profile(Profile::Lan) };
-    let (long, longest) = ("x".repeat(MAX_STRICT_NAME_LEN + 1), "x".repeat(MAX_STRICT_NAME_LEN));
+    let long = "x".repeat(MAX_STRICT_NAME_LEN + 1);
+    let longest = "x".repeat(MAX_STRICT_NAME_LEN);
     for (who, admitted) in [
         ("web-1.example", true),
         (longest.as_str(), true),

@@ -49,7 +49,8 @@ fn leave(node: &str, ltime: u64) -> LeaveIntent {
 /// Creates the table of `me`, which knows the members `others`. Their addresses end with 2, 3 and so on.
 fn table(others: &[&str]) -> (Members, Rng) {
     let me = SelfDescription { name: name("me"), addr: addr(1), tags: Tags::default() };
-    let (mut effects, rng) = (Effects::default(), Rng::with_seed(1));
+    let mut effects = Effects::default();
+    let rng = Rng::with_seed(1);
     let mut members = Members::new(Config::for_profile(Profile::Lan), me, START, &mut effects).unwrap();
     for (i, other) in others.iter().enumerate() {
         members.handle_alive(&alive(other, 2 + i as u8, 1), START, &mut effects);
@@ -253,9 +254,11 @@ fn member_with_a_disputed_address_is_probed_next() {
 fn removing_a_member_does_not_skip_others_in_the_probe_round() {
     for seed in 0..20 {
         let (mut members, _) = table(&["a", "b", "c", "d"]);
-        let (mut effects, mut rng) = (Effects::default(), Rng::with_seed(seed));
+        let mut effects = Effects::default();
+        let mut rng = Rng::with_seed(seed);
         let mut probe = |members: &mut Members| members.next_to_probe(&mut rng).unwrap().name.clone();
-        let (first, second) = (probe(&mut members), probe(&mut members));
+        let first = probe(&mut members);
+        let second = probe(&mut members);
         let dead_message = Dead { incarnation: Incarnation(1), node: first.clone(), from: name("x") };
         members.mark_failed_or_left(&dead_message, START, &mut effects);
         members.force_leave(&first, true, after(6), &mut effects);

@@ -58,7 +58,8 @@ fn only_members_with_compatible_versions_are_accepted() {
     let mut together = TestMember::alone();
     together.merge(table.map(|(bytes, _, who)| row_with(who, 1, PeerState::Alive, v(bytes))).to_vec());
     for (bytes, admitted, who) in table {
-        let (mut gossiped, mut merged) = (TestMember::alone(), TestMember::alone());
+        let mut gossiped = TestMember::alone();
+        let mut merged = TestMember::alone();
         gossiped.receive_message(alive_with(who, 1, v(bytes)));
         merged.merge(vec![row_with(who, 1, PeerState::Alive, v(bytes))]);
         for b in [gossiped, merged] {
@@ -95,8 +96,8 @@ fn push_pull_is_rejected_only_if_all_members_are_incompatible() {
 /// Returns whether all members support the versions that the others use. This is memberlist's rule.
 fn compatible(cluster: &[[u8; 6]]) -> bool {
     [0, 3].into_iter().all(|at| {
-        let (least, most) =
-            (cluster.iter().map(|v| v[at]).max().unwrap(), cluster.iter().map(|v| v[at + 1]).min().unwrap());
+        let least = cluster.iter().map(|v| v[at]).max().unwrap();
+        let most = cluster.iter().map(|v| v[at + 1]).min().unwrap();
         cluster.iter().all(|v| (least..=most).contains(&v[at + 2]))
     })
 }
@@ -234,7 +235,8 @@ fn replaced_agent_with_equal_incarnation_announces_its_versions() {
 
 #[test]
 fn digests_differ_if_versions_differ() {
-    let (mut b, mut c) = (TestMember::alone(), TestMember::alone());
+    let mut b = TestMember::alone();
+    let mut c = TestMember::alone();
     b.receive_message(alive_with("a", 1, Versions::OURS));
     c.receive_message(alive_with("a", 1, v(THEIRS)));
     assert_ne!(b.members.digest(), c.members.digest());

@@ -109,7 +109,8 @@ fn line_topology_is_estimated_accurately() {
 fn grid_topology_is_estimated_accurately() {
     let grid = |_: &mut Rng| {
         truth(25, |i, j| {
-            let (dx, dy) = ((i % 5).abs_diff(j % 5) as f64, (i / 5).abs_diff(j / 5) as f64);
+            let dx = (i % 5).abs_diff(j % 5) as f64;
+            let dy = (i / 5).abs_diff(j / 5) as f64;
             dx.hypot(dy) * 0.010
         })
     };
@@ -139,7 +140,8 @@ fn height_represents_an_access_link() {
         0 => 2.0 * RADIUS,
         _ => {
             let angle = |k: usize| std::f64::consts::TAU * k as f64 / 25.0;
-            let (x, y) = (angle(j).cos() - angle(i).cos(), angle(j).sin() - angle(i).sin());
+            let x = angle(j).cos() - angle(i).cos();
+            let y = angle(j).sin() - angle(i).sin();
             x.hypot(y) * RADIUS
         }
     });
@@ -198,7 +200,9 @@ fn latency_filter_returns_the_median_of_three() {
 
 #[test]
 fn too_long_round_trips_are_rejected() {
-    let (mut me, mut round_trips, mut rng) = (Vivaldi::default(), RoundTrips::default(), Rng::with_seed(1));
+    let mut me = Vivaldi::default();
+    let mut round_trips = RoundTrips::default();
+    let mut rng = Rng::with_seed(1);
     let too_long = MAX_ROUND_TRIP + ms(1);
     let refused = me.observe_round_trip(&at(0.1, 1.0), too_long, &mut round_trips, &mut rng);
     assert!(refused.is_err());
@@ -211,7 +215,8 @@ fn too_long_round_trips_are_rejected() {
 
 #[test]
 fn update_moves_the_coordinate_along_the_connecting_line() {
-    let (mut me, mut rng) = (Vivaldi { coordinate: at(1.0, 0.5), ..Vivaldi::default() }, Rng::with_seed(1));
+    let mut me = Vivaldi { coordinate: at(1.0, 0.5), ..Vivaldi::default() };
+    let mut rng = Rng::with_seed(1);
     me.observe_round_trip(&at(0.0, 0.5), ms(2000), &mut RoundTrips::default(), &mut rng).unwrap();
     let [first, rest @ ..] = me.coordinate().position();
     // The force moves the point by an eighth of the missing second. Gravity has little influence.
@@ -224,7 +229,8 @@ fn update_moves_the_coordinate_along_the_connecting_line() {
 
 #[test]
 fn forged_distant_coordinate_has_little_influence() {
-    let (mut me, mut rng) = (Vivaldi { coordinate: at(0.0, 0.1), ..Vivaldi::default() }, Rng::with_seed(1));
+    let mut me = Vivaldi { coordinate: at(0.0, 0.1), ..Vivaldi::default() };
+    let mut rng = Rng::with_seed(1);
     me.observe_round_trip(&at(10.0, 0.0), ms(1), &mut RoundTrips::default(), &mut rng).unwrap();
     let moved = me.coordinate().position()[0];
     // The movement is a quarter of nine milliseconds, not of ten seconds.
@@ -263,7 +269,8 @@ proptest! {
             1..60,
         ),
     ) {
-        let (mut me, mut rng) = (Vivaldi::default(), Rng::with_seed(seed));
+        let mut me = Vivaldi::default();
+        let mut rng = Rng::with_seed(seed);
         let mut round_trips = [RoundTrips::default(); 3];
         for (from, other, nanos) in observations {
             let _ = me.observe_round_trip(&other, Duration::from_nanos(nanos), &mut round_trips[from], &mut rng);

@@ -52,7 +52,8 @@ impl MembershipLoad {
         let age = now.since(self.since);
         if age >= Duration::from_secs(1) {
             self.last_second = if age < Duration::from_secs(2) { self.this_second } else { 0 };
-            (self.since, self.this_second) = (now, 0);
+            self.since = now;
+            self.this_second = 0;
         }
     }
 }

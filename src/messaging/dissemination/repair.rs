@@ -257,7 +257,8 @@ impl Disseminator {
     }
 
     fn handle_ihave(&mut self, row: &Row, ihave: &IHave, ctx: &mut DisseminationContext) {
-        let (mut known, mut missing) = (Vec::new(), Vec::new());
+        let mut known = Vec::new();
+        let mut missing = Vec::new();
         let is_nearest = [0, 1].map(|at| neighbours_on_side(ctx.members, at).next() == Some(&row.name));
         let confirmer = Confirmer::new(&row.name);
         let requested = &self.repair_schedule.requested;

@@ -79,7 +79,8 @@ impl TestDisseminator {
 
     /// Runs all timers up to the time `until`. Returns the datagrams that are sent, with their times.
     fn run(&mut self, until: Duration) -> Vec<(Duration, Sent)> {
-        let (start, mut all) = (self.member.now, Vec::new());
+        let start = self.member.now;
+        let mut all = Vec::new();
         for _ in 0..10_000 {
             let at = self.disseminator.next_deadline();
             if at > start + until {
@@ -98,7 +99,8 @@ fn messages(bytes: &[u8]) -> Vec<Message> {
 }
 
 fn event(ltime: u64, payload: &str) -> Message {
-    let (name, payload) = ("deploy".into(), payload.into());
+    let name = "deploy".into();
+    let payload = payload.into();
     UserEvent { ltime: LamportTime(ltime), name, payload, coalesce: false }.into()
 }
 
@@ -149,7 +151,8 @@ fn small_cluster_is_reached_directly_and_large_one_by_ranges() {
 fn broadcasts_in_quick_succession_share_datagrams() {
     let mut many = TestDisseminator::with_many(99);
     let at_once = forwarded(&many.broadcast(event(1, "0"), None)).len();
-    let (start, mut later) = (many.member.now, Vec::new());
+    let start = many.member.now;
+    let mut later = Vec::new();
     for i in 1..30 {
         later.extend(many.run(MS(9)));
         many.member.now = start + MS(10 * i);
@@ -192,7 +195,8 @@ fn announcement_may_be_early_if_the_member_is_awake() {
 fn messages_of_one_datagram_are_forwarded_in_one_datagram() {
     let mut many = TestDisseminator::with_many(99);
     let end = ring_position(&name("me"), 0);
-    let (to_all, events) = (forward(0, end), (0..5).map(|i| event(1, &i.to_string())));
+    let to_all = forward(0, end);
+    let events = (0..5).map(|i| event(1, &i.to_string()));
     let (_, sent) = many.receive("m5", std::iter::once(to_all.clone()).chain(events).collect());
     assert!(forwarded(&sent).len() > 4 && sent.iter().all(|(_, messages)| messages.len() == 6), "{sent:?}");
     // Membership messages are forwarded once the table has accepted them.
@@ -363,7 +367,8 @@ fn unconfirmed_broadcast_is_resent_to_more_and_more_neighbours() {
 
 #[test]
 fn events_that_are_too_old_for_all_members_are_not_resent() {
-    let (x, mut w) = (event(1, "x"), TestDisseminator::with_many(50));
+    let x = event(1, "x");
+    let mut w = TestDisseminator::with_many(50);
     w.receive("m1", vec![x.clone()]);
     w.clocks[0] = LamportTime(1 << 20);
     let sent = w.run(Duration::from_secs(20));
@@ -376,7 +381,8 @@ fn events_that_are_too_old_for_all_members_are_not_resent() {
 
 #[test]
 fn missing_broadcast_is_requested_and_resent() {
-    let (x, mut w) = (event(1, "x"), TestDisseminator::with_many(50));
+    let x = event(1, "x");
+    let mut w = TestDisseminator::with_many(50);
     let (_, sent) = w.receive("m1", vec![have(&x, false)]);
     assert_eq!(sent, [(addr("m1"), vec![IWant { ids: vec![id(&x)] }.into()])]);
     assert!(w.receive("m2", vec![have(&x, false)]).1.is_empty(), "requested twice");

@@ -248,7 +248,8 @@ fn error_contains_both_addresses_and_the_votes() {
 #[test]
 fn vote_starts_after_failure_detection_and_only_one_at_a_time() {
     let mut bench = probed_members(&["a", "b"]);
-    let (mut vote, start) = (NameVote::new(true), bench.now);
+    let mut vote = NameVote::new(true);
+    let start = bench.now;
     assert_eq!(start_vote(&mut vote, &mut bench, start), None);
     vote.handle_conflict(claimant(), &bench.members, bench.now);
     let at = vote.next_deadline();

@@ -130,7 +130,8 @@ impl OutboundQuery {
         msg: QueryResponse,
         payload_hash: PayloadHash,
     ) -> Vec<QueryProgress> {
-        let (from, mut progress) = (msg.from, Vec::new());
+        let from = msg.from;
+        let mut progress = Vec::new();
         let previous = self.responders.get(&from).copied();
         let is_expected = previous.is_some_and(|state| state < ResponderState::Declined);
         let state = match msg.kind {

@@ -58,7 +58,8 @@ fn agent_whose_name_was_refused_gets_few_responses_to_conflict_queries_only() {
     };
     let respond = |q: &mut Queries, b: &mut TestMember, query: &Query| {
         receive(q, query, b).event.expect("the query has no filters");
-        let (key, mut effects) = (query.key(), Effects::default());
+        let key = query.key();
+        let mut effects = Effects::default();
         let result = q.respond(key, ResponseKind::Payload, vec![1], &b.members, &mut b.rng, &mut effects);
         (result.map(|_| ()), effects.transmits.iter().map(|t| t.to.addr).collect::<Vec<_>>())
     };

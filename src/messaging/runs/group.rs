@@ -111,7 +111,8 @@ impl Targets {
         params: &RunParams,
         now: Moment,
     ) -> Option<Objection> {
-        let (name, target) = (&row.name, self.targets.get_mut(&row.name)?);
+        let name = &row.name;
+        let target = self.targets.get_mut(&row.name)?;
         if answer.is_none() && (params.is_dry || !params.drain.is_zero()) {
             return Some(Objection::Stop(format!("'{name}' runs {CANNOT_DRAIN}")));
         }
@@ -120,7 +121,8 @@ impl Targets {
         if let Some(rival) = &answer.rival {
             return Some(Objection::Stop(describe_rival(rival)));
         }
-        let (check, facts) = (params.check.clone().unwrap_or_default(), answer.check.unwrap_or_default());
+        let check = params.check.clone().unwrap_or_default();
+        let facts = answer.check.unwrap_or_default();
         match target.stage {
             // A client that has only lost its connection resumes a run that the agent has cancelled meanwhile.
             TargetStage::Waiting if answer.is_released => {
@@ -163,8 +165,8 @@ impl Targets {
     ) -> Vec<(NodeName, Objection)> {
         let is_over = now >= deadline;
         let objection = |(name, target): (&NodeName, &Target)| {
-            let (status, is_silent) =
-                (members.row(name).map(Row::status), is_over && self.missing.contains(name));
+            let status = members.row(name).map(Row::status);
+            let is_silent = is_over && self.missing.contains(name);
             let is_down = status != Some(Status::Alive) && (is_over || now >= target.returns_by);
             let objection = match target.stage {
                 TargetStage::Waiting if is_down => Objection::Result(JobResult::Down.with_message("")),

@@ -65,7 +65,8 @@ impl KnownJob {
     /// Sends the state to the caller. A large output is sent once, over TCP, and is then forgotten.
     fn respond(&mut self, process: Option<u64>, now: Moment, out: &mut JobOutput) {
         let Some((key, to)) = self.request.clone() else { return };
-        let (time_left, successor) = (self.deadline.since(now), process.filter(|_| self.is_recovered));
+        let time_left = self.deadline.since(now);
+        let successor = process.filter(|_| self.is_recovered);
         let state = match &self.stage {
             JobStage::Ended { outcome, output_follows } => JobState::Ended {
                 outcome: outcome.clone(),
@@ -75,11 +76,13 @@ impl KnownJob {
             },
             stage => JobState::Running { has_started: Some(matches!(stage, JobStage::Started)), time_left },
         };
-        let (payload, mut stream_deadline) = (state.encode(), None);
+        let payload = state.encode();
+        let mut stream_deadline = None;
         if let JobStage::Ended { outcome, output_follows } = &mut self.stage
             && payload.len() > MAX_DATAGRAM_STATE
         {
-            (outcome.output, *output_follows) = (Vec::new(), true);
+            outcome.output = Vec::new();
+            *output_follows = true;
             stream_deadline = Some(self.deadline.max(now) + OUTPUT_GRACE);
         }
         out.responses.push(JobResponse { key, to, payload, stream_deadline });
@@ -151,7 +154,8 @@ impl Jobs {
             }
         };
         let Some(state) = state else { return };
-        let (key, to) = (query.key(), query.source.clone());
+        let key = query.key();
+        let to = query.source.clone();
         out.responses.push(JobResponse { key, to, payload: state.encode(), stream_deadline: None });
     }
 
@@ -174,7 +178,8 @@ impl Jobs {
         now: Moment,
         out: &mut JobOutput,
     ) -> Option<Answer> {
-        let (run, is_released) = (JobId(query.id).run(), purpose == Purpose::Release);
+        let run = JobId(query.id).run();
+        let is_released = purpose == Purpose::Release;
         let needs = Needs { handler: name, drained: check.clone().filter(|_| drains) };
         let rival = self.rival(run, &needs, now);
         let changes_claim = has_handler && (is_released || purpose != Purpose::Look && rival.is_none());
@@ -198,7 +203,9 @@ impl Jobs {
         now: Moment,
         out: &mut JobOutput,
     ) -> Option<JobState> {
-        let (id, ticket, caller) = (JobId(query.id), request.ticket, Text::from(&query.source.node));
+        let id = JobId(query.id);
+        let ticket = request.ticket;
+        let caller = Text::from(&query.source.node);
         let sender = Some((query.key(), query.source.clone()));
         if let Some(job) = self.jobs.iter_mut().find(|job| job.record.id == id) {
             // Release 1.1.0 takes `Restarted` as the end of a reboot. If it waits for none, it needs the outcome first.
@@ -211,7 +218,8 @@ impl Jobs {
             }
             let restarted =
                 outcome.filter(|outcome| outcome.result == JobResult::Ok).map(|_| JobState::Restarted);
-            (job.request, job.abandoned_at) = (sender, job.abandoned_at.map(|_| now + MAX_SILENCE));
+            job.request = sender;
+            job.abandoned_at = job.abandoned_at.map(|_| now + MAX_SILENCE);
             if request.is_withdrawal && job.abandoned_at.take().is_some() {
                 out.events.push(JobEvent::Withdraw(id));
             }
@@ -229,11 +237,14 @@ impl Jobs {
             let oldest = self.jobs.iter().position(KnownJob::has_ended)?;
             self.forgotten = self.forgotten.max(self.jobs.remove(oldest).map(|job| job.issued));
         }
-        let (refusal, needs) = (self.find_refusal(id, has_handler, &request, now), needs_of(&request));
+        let refusal = self.find_refusal(id, has_handler, &request, now);
+        let needs = needs_of(&request);
         let JobRequest { is_check, name, payload, mut options, user, .. } = request;
-        let (time, reboot, is_rollout) =
-            (ticket.deadline.since(ticket.issued).min(MAX_TIMEOUT), options.reboot, options.is_rollout);
-        let (issued, deadline) = (ticket.issued.min(now), ticket.issued + time);
+        let time = ticket.deadline.since(ticket.issued).min(MAX_TIMEOUT);
+        let reboot = options.reboot;
+        let is_rollout = options.is_rollout;
+        let issued = ticket.issued.min(now);
+        let deadline = ticket.issued + time;
         let job = KnownJob {
             record: JobRecord {
                 id,
@@ -299,7 +310,8 @@ impl Jobs {
             JobUpdate::Checks(checks) => return self.checks = checks,
             JobUpdate::Recovered(record) => {
                 let claims_until = if record.is_rollout { Moment::NEVER } else { Moment::ZERO };
-                let (is_recovered, stage) = (true, JobStage::Started);
+                let is_recovered = true;
+                let stage = JobStage::Started;
                 return self.jobs.push_back(KnownJob {
                     record,
                     is_recovered,
@@ -331,7 +343,8 @@ impl Jobs {
             job.claims_until = job.claims_until.min(claim_end);
         }
         job.abandoned_at = job.abandoned_at.filter(|_| matches!(stage, JobStage::Waiting));
-        (job.stage, job.deadline) = (stage, job.deadline.max(deadline));
+        job.stage = stage;
+        job.deadline = job.deadline.max(deadline);
         job.respond(self.process, now, out);
     }
 

@@ -206,8 +206,8 @@ impl Rollout {
         let next_poll =
             ctx.now + self.interval + added_interval(self.turns.len() + self.group.missing().len());
         let deadlines = self.turns.values().map(Turn::deadline).filter(|deadline| *deadline > ctx.now);
-        (self.next_poll, self.interval) =
-            (deadlines.fold(next_poll, Moment::min), (self.interval * 2).min(MAX_INTERVAL));
+        self.next_poll = deadlines.fold(next_poll, Moment::min);
+        self.interval = (self.interval * 2).min(MAX_INTERVAL);
     }
 
     fn has_failure(&self) -> bool {
@@ -229,8 +229,8 @@ impl Rollout {
             // In a large group, recent answers count again, so that the questions keep to their rate.
             let age = added_interval(self.group.len()).min(ctx.now.since_start());
             self.group.begin_round(Moment::from_start(ctx.now.since_start() - age));
-            (self.phase, self.interval) =
-                (RolloutPhase::Asking(ctx.now + self.params.timeout.min(MAX_ROUND_TIME)), FIRST_INTERVAL);
+            self.phase = RolloutPhase::Asking(ctx.now + self.params.timeout.min(MAX_ROUND_TIME));
+            self.interval = FIRST_INTERVAL;
         }
     }
 
@@ -316,7 +316,9 @@ impl Rollout {
 
     fn start_batch(&mut self, ctx: &mut RunContext) {
         let batch = self.take_batch(ctx.members);
-        (self.phase, self.ltime, self.interval) = (RolloutPhase::Batch, ctx.ltime, FIRST_INTERVAL);
+        self.phase = RolloutPhase::Batch;
+        self.ltime = ctx.ltime;
+        self.interval = FIRST_INTERVAL;
         self.num_batches += 1;
         for name in &batch {
             self.group.set_stage(name, TargetStage::Other, Moment::ZERO);
@@ -365,8 +367,9 @@ impl Rollout {
             self.group = Targets::default();
         }
         self.group.begin_round(Moment::NEVER);
-        (self.phase, self.interval, self.next_poll) =
-            (RolloutPhase::Closing(ctx.now + CLOSING_TIME), FIRST_INTERVAL, ctx.now);
+        self.phase = RolloutPhase::Closing(ctx.now + CLOSING_TIME);
+        self.interval = FIRST_INTERVAL;
+        self.next_poll = ctx.now;
     }
 
     fn finish(&mut self, ctx: &mut RunContext) {
@@ -403,7 +406,8 @@ impl Rollout {
             match ctx.members.row(&name).filter(|row| row.is_active()) {
                 Some(row) if row.versions.supports_jobs() => {
                     let purpose = if is_closing { Purpose::Release } else { purpose };
-                    let (handler, check) = (self.params.name.clone(), self.params.check.clone());
+                    let handler = self.params.name.clone();
+                    let check = self.params.check.clone();
                     let drains = !self.params.drain.is_zero();
                     let question = RunMessage::Question(Question {
                         purpose,
@@ -481,7 +485,8 @@ impl Rollout {
     }
 
     pub fn handle_response(&mut self, response: QueryResponse, ctx: &mut RunContext) {
-        let (subject, name) = (Subject::from_query_id(response.id), response.from);
+        let subject = Subject::from_query_id(response.id);
+        let name = response.from;
         if subject == Subject::Question {
             return JobState::decode(&response.payload)
                 .map_or((), |state| self.handle_answer(&name, state, ctx));
@@ -508,7 +513,8 @@ impl Rollout {
 /// Returns an error if the run must not start with these targets.
 fn check_targets(params: &RunParams, targets: &[NodeName], members: &Members) -> Result<(), String> {
     let rows = || targets.iter().filter_map(|name| members.row(name));
-    let (alive, expected) = (rows().filter(|row| row.status() == Status::Alive).count(), params.expect);
+    let alive = rows().filter(|row| row.status() == Status::Alive).count();
+    let expected = params.expect;
     if alive < expected {
         return Err(format!("only {alive} of the {expected} expected members are alive"));
     }

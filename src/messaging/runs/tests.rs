@@ -24,7 +24,8 @@ struct Caller {
 
 impl Caller {
     fn start(targets: &str, change: impl FnOnce(&mut RunParams)) -> Caller {
-        let (table, targets) = (TestMember::with(&["a", "b", "c"]), targets.split(' ').map(name).collect());
+        let table = TestMember::with(&["a", "b", "c"]);
+        let targets = targets.split(' ').map(name).collect();
         let mut params = RunParams { name: "deploy".into(), targets, timeout: S(60), ..RunParams::default() };
         change(&mut params);
         let rollout = Rollout::new(params, 8, 1024, &table.members).unwrap();
@@ -42,7 +43,8 @@ impl Caller {
     }
 
     fn step(&mut self, step: impl FnOnce(&mut Rollout, &mut RunContext)) {
-        let (mut out, members) = (RolloutOutput::default(), &self.table.members);
+        let mut out = RolloutOutput::default();
+        let members = &self.table.members;
         step(
             &mut self.rollout,
             &mut RunContext { members, now: self.now, ltime: LamportTime(1), out: &mut out },
@@ -66,7 +68,10 @@ impl Caller {
     }
 
     fn respond(&mut self, from: &str, subject: Subject, state: JobState) {
-        let (ltime, id, from, kind) = (LamportTime(1), 8 + subject as u32, name(from), ResponseKind::Payload);
+        let ltime = LamportTime(1);
+        let id = 8 + subject as u32;
+        let from = name(from);
+        let kind = ResponseKind::Payload;
         let response = QueryResponse { ltime, id, from, kind, payload: state.encode(), is_relayed: false };
         self.step(|rollout, ctx| rollout.handle_response(response, ctx));
         self.wait(MS(1));
@@ -143,7 +148,8 @@ fn restart_before_the_end_of_the_script_counts_only_if_the_host_stays_up() {
 #[test]
 fn sick_targets_go_first_and_alone_and_have_to_stay_healthy() {
     let mut caller = Caller::start("a b c", |params| {
-        (params.batch, params.check) = (Some(BatchSize::Members(2)), Some("web".into()));
+        params.batch = Some(BatchSize::Members(2));
+        params.check = Some("web".into());
     });
     caller.answer("a", true);
     caller.answer("b", false);
@@ -181,8 +187,9 @@ fn rollout_does_not_go_on_after_its_reservations_were_released() {
 fn release_1_1_0_takes_part_in_rollouts_unless_they_drain() {
     for (drain, expected) in [(S(0), "batch a"), (S(5), "a: skipped ('a' runs release 1.1.0")] {
         let mut caller = Caller::start("a", |params| {
-            (params.batch, params.check, params.drain) =
-                (Some(BatchSize::Members(1)), Some("web".into()), drain);
+            params.batch = Some(BatchSize::Members(1));
+            params.check = Some("web".into());
+            params.drain = drain;
         });
         caller.respond("a", Subject::Question, JobState::Restarted);
         let reports = caller.take_reports();
@@ -209,8 +216,8 @@ impl Target {
             name: RUN_QUERY.into(),
             payload: message.encode(),
         };
-        let (handlers, mut out) =
-            (["x", "y"].map(|name| EventFilter::Query(Some(name.into()))), JobOutput::default());
+        let handlers = ["x", "y"].map(|name| EventFilter::Query(Some(name.into())));
+        let mut out = JobOutput::default();
         self.0.handle_request(
             &query,
             &handlers,
@@ -238,7 +245,9 @@ impl Target {
 
     /// Reserves a handler for a rollout with the check `web`. Returns whether another run is in its way.
     fn has_rival(&mut self, id: u32, handler: &str, drains: bool) -> bool {
-        let (purpose, sent, check) = (Purpose::Claim, Moment::ZERO, Some("web".into()));
+        let purpose = Purpose::Claim;
+        let sent = Moment::ZERO;
+        let check = Some("web".into());
         let question = Question { purpose, sent, name: handler.into(), check, drains };
         let (Some(JobState::Answer(answer)), _) = self.receive(id, RunMessage::Question(question), 4) else {
             panic!("no answer")

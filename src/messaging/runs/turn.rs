@@ -174,7 +174,8 @@ impl Turn {
 
     fn outcome_if_abandoned(&self, is_up: bool, ctx: TurnContext) -> Option<JobOutcome> {
         use JobResult::{Down, Lost, Timeout};
-        let (is_late, is_over) = (ctx.now >= self.deadline, ctx.now >= self.deadline + RESULT_GRACE);
+        let is_late = ctx.now >= self.deadline;
+        let is_over = ctx.now >= self.deadline + RESULT_GRACE;
         let has_ticket = self.ticket.is_some();
         let may_return = ctx.params.reboot || self.keeps_jobs();
         Some(match &self.step {
@@ -227,7 +228,8 @@ impl Turn {
         state: JobState,
         ctx: TurnContext,
     ) -> (Option<JobOutcome>, bool) {
-        let (before, mut output) = ((std::mem::discriminant(&self.step), self.ticket), None);
+        let before = (std::mem::discriminant(&self.step), self.ticket);
+        let mut output = None;
         match (subject, &self.step, state) {
             (Subject::Script, Step::Script, JobState::Ready { host: None, .. })
                 if !ctx.params.drain.is_zero() =>
@@ -244,7 +246,8 @@ impl Turn {
                 self.host = host;
             }
             (Subject::Script, Step::Script, JobState::Running { has_started, time_left }) => {
-                (self.has_started, self.running_at) = (self.has_started.max(has_started), ctx.now);
+                self.has_started = self.has_started.max(has_started);
+                self.running_at = ctx.now;
                 self.extend_deadline(time_left, ctx);
             }
             (
@@ -338,7 +341,8 @@ impl Turn {
             return self.step = Step::Done(outcome);
         }
         self.notes.push(outcome.message);
-        (self.step, self.ticket) = (Step::Check, None);
+        self.step = Step::Check;
+        self.ticket = None;
     }
 
     /// Keeps the script from starting, if it has not started yet.

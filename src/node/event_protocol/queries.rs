@@ -42,7 +42,8 @@ impl EventProtocol {
         if let Some(bad) = result.bad_filter
             && let Some(permit) = self.warning_limit.allow((), "filter", ctx.now)
         {
-            let (expression, problem) = (bad.expression, bad.problem);
+            let expression = bad.expression;
+            let problem = bad.problem;
             log::warn!(target: "serf", "failed to compile filter regex ({expression}): {problem}{permit}");
         }
         let Some(event) = result.event else { return };
@@ -125,7 +126,8 @@ impl EventProtocol {
     }
 
     pub(super) fn handle_query_response(&mut self, response: QueryResponse, ctx: &mut EventContext) {
-        let (key, from) = (response.key(), response.from.clone());
+        let key = response.key();
+        let from = response.from.clone();
         if let Some(request_id) = self.request_id_for_run(key) {
             return self.advance_run(request_id, ctx, |rollout, ctx| rollout.handle_response(response, ctx));
         }

@@ -40,7 +40,8 @@ impl EventProtocol {
 
     /// Sends the waiting requests, because another member has responded with its Lamport clocks.
     pub(super) fn handle_clocks_received(&mut self, ctx: &mut EventContext) {
-        (self.pending.clocks_received_at, self.pending.until) = (ctx.now, Moment::ZERO);
+        self.pending.clocks_received_at = ctx.now;
+        self.pending.until = Moment::ZERO;
         self.send_pending_requests(ctx);
     }
 

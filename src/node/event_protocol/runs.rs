@@ -61,7 +61,8 @@ impl EventProtocol {
         step: impl FnOnce(&mut Rollout, &mut RunContext),
     ) {
         let Some(rollout) = self.rollouts.get_mut(&request_id) else { return };
-        let (mut output, ltime) = (RolloutOutput::default(), self.queries.lamport_time());
+        let mut output = RolloutOutput::default();
+        let ltime = self.queries.lamport_time();
         step(rollout, &mut RunContext { members: ctx.members, now: ctx.now, ltime, out: &mut output });
         if rollout.is_done() {
             self.rollouts.remove(&request_id);
@@ -93,7 +94,8 @@ impl EventProtocol {
         if query.filters != [QueryFilter::Nodes(vec![ctx.members.local_name().clone()])] {
             return;
         }
-        let (mut output, is_leaving) = (JobOutput::default(), ctx.members.is_leaving_for_good());
+        let mut output = JobOutput::default();
+        let is_leaving = ctx.members.is_leaving_for_good();
         self.jobs.handle_request(query, &self.handlers, is_leaving, ctx.now, ctx.rng, &mut output);
         self.apply_job_output(output, ctx);
     }
@@ -107,12 +109,14 @@ impl EventProtocol {
     fn apply_job_output(&mut self, output: JobOutput, ctx: &mut EventContext) {
         ctx.output.job_events.extend(output.events);
         for JobResponse { key: QueryKey { ltime, id }, to, payload, stream_deadline } in output.responses {
-            let (from, kind) = (ctx.members.local_name().clone(), ResponseKind::Payload);
+            let from = ctx.members.local_name().clone();
+            let kind = ResponseKind::Payload;
             let response = QueryResponse { ltime, id, from, kind, payload, is_relayed: false };
             if to.node == *ctx.members.local_name() {
                 self.handle_query_response(response, ctx);
             } else if let Some(versions) = ctx.members.member_versions(&to) {
-                let (to, outgoing) = (Target::for_member(to.addr, &versions), &mut ctx.output.outgoing);
+                let to = Target::for_member(to.addr, &versions);
+                let outgoing = &mut ctx.output.outgoing;
                 match stream_deadline {
                     Some(deadline) => {
                         outgoing.streams.push(StreamRequest::QueryResponse { to, response, deadline })

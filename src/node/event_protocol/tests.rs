@@ -247,8 +247,8 @@ fn events_and_queries_of_a_datagram_are_delivered_in_their_order() {
     for message in [event(6, "first").into(), SerfMessage::from(query), event(7, "last").into()] {
         packet.push(message.into(), &[]);
     }
-    let (user_events, mut output) =
-        (agent.protocol.events.clone(), crate::node::output::DatagramOutput::default());
+    let user_events = agent.protocol.events.clone();
+    let mut output = crate::node::output::DatagramOutput::default();
     let TestMember { members, now, rng, .. } = &mut agent.member;
     let mut datagrams = DatagramProtocol::new(members, user_events, *now, rng);
     let mut context = DatagramContext { clocks: [LamportTime(1); 2], now: *now, rng };
@@ -331,7 +331,8 @@ fn key_changes_for_some_members_are_rejected() {
     let mut agent = TestEventProtocol::with(&["a"], Some(SharedKeyring::new(ring)));
     let text = Zeroizing::new(Key::new(&[2; 16]).unwrap().to_base64().to_string());
     let params = KeyCommand::Change(KeyOperation::Use, text).query_params().unwrap();
-    let (query_name, payload) = (params.name, params.payload);
+    let query_name = params.name;
+    let payload = params.payload;
     let for_all = Query { name: query_name, payload, ..query_from_a(&agent, Vec::new()) };
     let for_one = Query { id: 2, filters: vec![QueryFilter::Nodes(vec![name("me")])], ..for_all.clone() };
     let to_one = Query { id: 3, no_broadcast: true, ..for_all.clone() };
@@ -498,7 +499,9 @@ fn response_of_a_new_member_does_not_replace_a_missing_one() {
         Some(&keyring.load()),
         1,
     ));
-    let (ltime, id, kind) = (query.ltime, query.id, ResponseKind::Payload);
+    let ltime = query.ltime;
+    let id = query.id;
+    let kind = ResponseKind::Payload;
     agent.receive(QueryResponse { ltime, id, from: name("new"), kind, payload, is_relayed: false });
     agent.member.now += Duration::from_secs(60);
     assert_eq!(describe(&agent.run(EventProtocol::tick)), ["keys 2/3: 2/3 nodes reported success"]);

@@ -53,8 +53,8 @@ impl Line {
             return Ok(Some(Line::Leave));
         }
         let separator = line.windows(2).position(|pair| pair == b": ").ok_or(InvalidLine)?;
-        let (key, value) =
-            (line.get(..separator).unwrap_or_default(), line.get(separator + 2..).unwrap_or_default());
+        let key = line.get(..separator).unwrap_or_default();
+        let value = line.get(separator + 2..).unwrap_or_default();
         let parsed = match key {
             b"alive" => {
                 let mut parts = value.rsplitn(2, |byte| *byte == b' ');

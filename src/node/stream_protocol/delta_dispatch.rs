@@ -44,7 +44,8 @@ impl StreamProtocol {
         let (mut session, hello) = DeltaSession::open(node, is_newcomer, event_history, members, rng);
         session.history_source = self.history_source(HistorySource::Response);
         self.sessions.insert(DeltaSessionId::Outbound(id), session);
-        let (message, purpose) = (StreamMessage::Delta(hello), StreamPurpose::DeltaSync(id));
+        let message = StreamMessage::Delta(hello);
+        let purpose = StreamPurpose::DeltaSync(id);
         effects.push(StreamEffect::Connect { to, message, purpose });
     }
 
@@ -154,7 +155,8 @@ impl StreamProtocol {
         for _ in 0..(ROWS_PER_STEP / members.len().max(1)).clamp(1, MAX_SESSIONS_PER_STEP) {
             let next = self.sessions.iter_mut().find(|(_, session)| session.has_work());
             let Some((id, session)) = next else { return };
-            let (id, action) = (*id, session.process_next_rows(members, rng));
+            let id = *id;
+            let action = session.process_next_rows(members, rng);
             self.send_next_message(id, action, effects);
             self.enforce_memory_limit(effects);
         }

@@ -216,12 +216,14 @@ impl DeltaSession {
                 if after.is_some() {
                     return SessionAction::Processing;
                 }
-                let (hashes, sums) = (std::mem::take(hashes), std::mem::take(sums));
+                let hashes = std::mem::take(hashes);
+                let sums = std::mem::take(sums);
                 self.state = SessionState::AwaitingMessage;
                 self.respond_with_ids(hashes, sums, members)
             }
             SessionState::MatchingIds { after, remote_ids } => {
-                let (count, to_send) = (self.buckets, &mut self.to_send);
+                let count = self.buckets;
+                let to_send = &mut self.to_send;
                 let compare = |hash, name: &NodeName| {
                     if let Some(ids) = remote_ids.get_mut(&(bucket_index(hash, count) as u8))
                         && !ids.remove(&row_id(hash))
@@ -313,7 +315,8 @@ impl DeltaSession {
                 self.forward_event_history(Some(history), ctx);
                 ctx.table.members.witness_time(m.hello.ltime, ctx.now);
                 self.corrections.extend(ctx.table.members.left_rows_by_hash(&m.hello.failed_hashes));
-                (self.salt, self.remote_hello) = (m.salt, Some(m.hello));
+                self.salt = m.salt;
+                self.remote_hello = Some(m.hello);
                 if m.sums.is_empty() {
                     return self.respond_with_rows(true, &ctx.table.members);
                 }
@@ -350,7 +353,8 @@ impl DeltaSession {
     /// Merges a chunk of received rows, and queues a correction for each outdated row. `room` is the number of bytes
     /// that are still available for corrections.
     fn merge_chunk(&mut self, rows: &[PeerRow], room: &mut usize, ctx: &mut StreamContext) {
-        let (now, budget) = (ctx.now, &mut self.budget);
+        let now = ctx.now;
+        let budget = &mut self.budget;
         let corrections =
             change_table(ctx, |members, _, effects| members.merge_chunk(rows, budget, now, effects));
         let corrections = corrections.into_iter().take_while(|row| {

@@ -72,7 +72,8 @@ impl StreamProtocol {
         for addr in addrs {
             // Do not use the dialect of an earlier member at this address, because a different kind of agent may be
             // running there now.
-            let (to, purpose) = (ctx.table.members.target_for_unknown_peer(addr), StreamPurpose::Join(id));
+            let to = ctx.table.members.target_for_unknown_peer(addr);
+            let purpose = StreamPurpose::Join(id);
             ctx.effects.push(StreamEffect::StartSync(PendingSync::OpenPushPull { to, purpose }));
         }
         self.finish_join_if_complete(id, ctx);

@@ -54,7 +54,8 @@ impl LargeResponses {
         let id = LargeResponseId(self.next_id);
         self.next_id += 1;
         effects.push(build_connect_effect(id, to, &response));
-        let (retry_delay, retry_at) = (INITIAL_RETRY_DELAY, Moment::NEVER);
+        let retry_delay = INITIAL_RETRY_DELAY;
+        let retry_at = Moment::NEVER;
         self.waiting.insert(id, PendingResponse { to, response, deadline, retry_delay, retry_at });
     }
 
@@ -114,7 +115,8 @@ mod tests {
     fn send(responses: &mut LargeResponses, size: usize, deadline: Moment) -> LargeResponseId {
         let to = Target::for_member(addr("a"), &Versions::OURS);
         let payload = vec![7; size];
-        let (ltime, from) = (LamportTime(1), name("me"));
+        let ltime = LamportTime(1);
+        let from = name("me");
         let response =
             QueryResponse { ltime, id: 1, from, kind: ResponseKind::Payload, payload, is_relayed: false };
         let mut effects = Vec::new();
@@ -127,7 +129,8 @@ mod tests {
     fn run(responses: &mut LargeResponses, accepted_from: Option<Moment>) -> Vec<Moment> {
         let mut retries = Vec::new();
         while responses.next_deadline() < Moment::NEVER {
-            let (now, mut effects) = (responses.next_deadline(), Vec::new());
+            let now = responses.next_deadline();
+            let mut effects = Vec::new();
             responses.tick(now, &mut effects);
             for effect in effects {
                 let StreamEffect::Connect { purpose: StreamPurpose::QueryResponse(id), .. } = effect else {

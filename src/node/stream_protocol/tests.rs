@@ -33,7 +33,8 @@ impl Peer {
         let mut effects = Vec::new();
         self.output = StreamOutput::default();
         let Peer { table, protocol, now, rng, output } = self;
-        let (table, effects_out) = (&mut &mut *table, &mut effects);
+        let table = &mut &mut *table;
+        let effects_out = &mut effects;
         input(protocol, &mut StreamContext { table, now: *now, rng, output, effects: effects_out });
         effects
     }
@@ -63,7 +64,8 @@ fn push_pull_response_contains_the_merged_state() {
     assert_eq!(peer.history_source(), Some(HistorySource::Request));
     assert_eq!(*sync, PendingSync::Respond { stream: StreamId(5), join: false, supports_delta_sync: true });
     let mut effects = Vec::new();
-    let (sync, rng) = (sync.clone(), &mut Rng::with_seed(1));
+    let sync = sync.clone();
+    let rng = &mut Rng::with_seed(1);
     peer.protocol.start_sync(sync, EventHistory::default(), &peer.table.members, rng, &mut effects);
     let [StreamEffect::Response(StreamId(5), StreamMessage::PushPull(ours))] = &effects[..] else {
         panic!("{effects:?}");
@@ -98,8 +100,10 @@ impl YieldingTable for ContendedTable<'_> {
 fn lock_is_released_while_a_large_state_is_merged() {
     let Peer { mut table, mut protocol, now, mut rng, mut output } = Peer::with(&[]);
     let rows = (0..1500).map(|i| peer_row(&format!("m{i}"), 1, PeerState::Alive)).collect();
-    let (mut table, mut effects) = (ContendedTable(&mut table, Vec::new()), Vec::new());
-    let (rng, output) = (&mut rng, &mut output);
+    let mut table = ContendedTable(&mut table, Vec::new());
+    let mut effects = Vec::new();
+    let rng = &mut rng;
+    let output = &mut output;
     let mut ctx = StreamContext { table: &mut table, now, rng, output, effects: &mut effects };
     protocol.handle_request(StreamId(1), peer_addr(), StreamMessage::PushPull(push_pull(rows)), &mut ctx);
     assert_eq!(table.1, [1 + MERGE_CHUNK_ENTRIES, 1 + 2 * MERGE_CHUNK_ENTRIES]);
@@ -126,7 +130,8 @@ fn tcp_ping_for_another_name_is_rejected() {
 #[test]
 fn join_returns_number_of_joined_addresses_or_all_errors() {
     let mut peer = Peer::with(&[]);
-    let (a, b) = (addr("a"), addr("b"));
+    let a = addr("a");
+    let b = addr("b");
     let id = peer.protocol.next_join_id();
     let effects = peer.run(|e, ctx| e.join(id, vec![a, b], Vec::new(), false, ctx));
     assert_eq!(effects.len(), 2, "one stream for each address: {effects:?}");
@@ -152,7 +157,8 @@ fn join_returns_number_of_joined_addresses_or_all_errors() {
 #[test]
 fn old_events_are_ignored_until_a_join_without_replay_gets_a_response() {
     let mut peer = Peer::with(&[]);
-    let (a, b) = (addr("a"), addr("b"));
+    let a = addr("a");
+    let b = addr("b");
     let rows = || push_pull(vec![peer_row("a", 1, PeerState::Alive)]);
     let history_source = |peer: &mut Peer| {
         peer.run(|e, ctx| e.handle_request(StreamId(1), a, StreamMessage::PushPull(rows()), ctx));
@@ -193,7 +199,8 @@ fn old_events_are_ignored_in_the_first_sync_after_seeds_were_added() {
         peer.run(|e, ctx| e.handle_request(StreamId(1), addr("a"), state, ctx));
         peer.history_source()
     };
-    let (ignored, delivered) = (Some(HistorySource::JoinWithoutReplay), Some(HistorySource::Request));
+    let ignored = Some(HistorySource::JoinWithoutReplay);
+    let delivered = Some(HistorySource::Request);
     let seed = vec![addr("a").to_string()];
     for (replays, seeds, first) in
         [(false, &seed[..], ignored), (false, &[], delivered), (true, &seed, delivered)]
@@ -230,7 +237,8 @@ fn rejoining_agent_delivers_only_the_events_of_its_former_cluster() {
         let mut state = push_pull(["a", member].map(|name| peer_row(name, 1, PeerState::Alive)).into());
         state.event_history.events.extend(has_events.then(|| event.clone().into()));
         let sources = [true, false].map(|is_join| {
-            let (mut peer, message) = (Peer::with(&[]), StreamMessage::PushPull(state.clone()));
+            let mut peer = Peer::with(&[]);
+            let message = StreamMessage::PushPull(state.clone());
             peer.protocol.old_events = OldEvents::MissedFrom([name("former")].into());
             let id = peer.protocol.next_join_id();
             peer.run(|e, ctx| e.join(id, vec![addr("a")], Vec::new(), false, ctx));

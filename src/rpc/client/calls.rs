@@ -224,7 +224,8 @@ impl Client {
     ) -> io::Result<impl FnOnce() -> io::Result<()> + use<C>> {
         self.seq += 1;
         let header = encode(&RequestHeader { command: C::COMMAND.protocol_name().into(), seq: self.seq });
-        let (mut socket, request) = (self.socket.try_clone()?, [header, encode(call)].concat());
+        let mut socket = self.socket.try_clone()?;
+        let request = [header, encode(call)].concat();
         Ok(move || socket.write_all(&request))
     }
 

@@ -44,7 +44,8 @@ impl RunRequest {
         // web, or ends with db".
         let whole = |text: &Text| Text::from([b"(?:", text.as_bytes(), b")"].concat());
         // Each expression also has to be valid alone, because `web)|(db` would escape from the parentheses.
-        let (status, tags) = (call.filter_status.clone(), call.filter_tags.clone());
+        let status = call.filter_status.clone();
+        let tags = call.filter_tags.clone();
         MemberFilter::compile(&MembersFilteredCall { status, tags, ..MembersFilteredCall::default() })?;
         let excludes_left = call.filter_status.is_empty();
         let filter = MemberFilter::compile(&MembersFilteredCall {

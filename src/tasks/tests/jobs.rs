@@ -74,7 +74,8 @@ fn drain_counts_from_its_announcement_and_a_withdrawal_undoes_it() {
     let mut bench = Bench::with_deploy();
     bench.reload(|config| {
         add_check(config);
-        (config.checks[0].interval, config.checks[0].successes) = (S(1 << 30), 1);
+        config.checks[0].interval = S(1 << 30);
+        config.checks[0].successes = 1;
     });
     assert_eq!(
         (bench.tick(), bench.finish(Passing), bench.tags()),
@@ -121,7 +122,8 @@ impl Bench {
         let mut bench = Bench::with_deploy();
         bench.reload(|config| {
             add_check(config);
-            (config.checks[0].interval, config.checks[0].successes) = (S(1 << 30), 1);
+            config.checks[0].interval = S(1 << 30);
+            config.checks[0].successes = 1;
         });
         bench.tick();
         bench.finish(Passing);

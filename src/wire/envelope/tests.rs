@@ -176,7 +176,8 @@ fn label_is_authenticated() {
 
 #[test]
 fn all_keys_decrypt_and_the_first_encrypts() {
-    let (old, new) = (with_keys([key(16, 1)]), with_keys([key(32, 2)]));
+    let old = with_keys([key(16, 1)]);
+    let new = with_keys([key(32, 2)]);
     let between = with_keys([key(32, 2), key(16, 1)]);
     assert!(datagram(&old, &between).is_ok() && datagram(&new, &between).is_ok());
     assert!(datagram(&between, &new).is_ok());
@@ -218,7 +219,8 @@ fn nested_labels_and_encryption_are_rejected() {
         let datagram = unwrap(envelope, bytes).unwrap_err();
         assert!(matches!(datagram, WireError::Header(_)), "{datagram:?}");
     };
-    let (label, seal) = (labelled("blue"), sealing());
+    let label = labelled("blue");
+    let seal = sealing();
     let inner = label.wrap_datagram(CONTENT).unwrap();
     assert_rejected(&label, &label.wrap_datagram(&inner).unwrap());
     assert_rejected(&seal, &seal.wrap_datagram(&inner).unwrap());

@@ -134,7 +134,8 @@ fn write_serf_state(m: &PushPull) -> Vec<u8> {
 pub(crate) fn read(r: &mut Reader) -> Result<PushPull, DecodeError> {
     let header = Header::read(r)?;
     let mut m = PushPull { join: header.join, ..PushPull::default() };
-    let (mut rows, mut names) = (BoundedList::new(MAX_ROW_BYTES, PeerRow::memory_size), 0);
+    let mut rows = BoundedList::new(MAX_ROW_BYTES, PeerRow::memory_size);
+    let mut names = 0;
     for _ in 0..header.rows {
         let row = r.next_value()?.read_record().and_then(|r| read_row(&r));
         if let Some(row) = skip_if_invalid("a member", row, &mut m.skipped) {
@@ -193,13 +194,16 @@ fn read_serf_state(r: &mut Reader, names: usize, m: &mut PushPull) -> Result<(),
     m.event_history.event_ltime = LamportTime(r.field("EventLTime").read_int()?);
     m.event_history.query_ltime = LamportTime(r.field("QueryLTime").read_int()?);
     m.event_history.events = read_events(r.field("Events"), &mut m.skipped)?;
-    let (mut times, mut list) = (BTreeMap::new(), r.field("StatusLTimes"));
+    let mut times = BTreeMap::new();
+    let mut list = r.field("StatusLTimes");
     for _ in 0..check_count(list.read_map_len()?)? {
-        let (mut node, mut time) = (list.next_value()?, list.next_value()?);
+        let mut node = list.next_value()?;
+        let mut time = list.next_value()?;
         let entry = node.read_bytes().and_then(|node| Ok((node, LamportTime(time.read_int()?))));
         times.extend(skip_if_invalid("a Lamport time", entry, &mut m.skipped));
     }
-    let (mut left, mut list) = (BTreeSet::new(), r.field("LeftMembers"));
+    let mut left = BTreeSet::new();
+    let mut list = r.field("LeftMembers");
     for _ in 0..check_count(list.read_list_len()?)? {
         left.extend(skip_if_invalid("a member that left", list.next_value()?.read_bytes(), &mut m.skipped));
     }

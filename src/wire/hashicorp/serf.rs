@@ -178,8 +178,8 @@ fn read_filter(bytes: &[u8]) -> Result<QueryFilter, DecodeError> {
         }
         FILTER_TAG => {
             let r = r.read_record()?;
-            let (tag, expression) =
-                (r.field("Tag").read_bytes()?.into(), r.field("Expr").read_bytes()?.into());
+            let tag = r.field("Tag").read_bytes()?.into();
+            let expression = r.field("Expr").read_bytes()?.into();
             Ok(QueryFilter::Tag { tag, expression })
         }
         _ => Err(DecodeError::UnexpectedType("known filter")),

@@ -67,7 +67,8 @@ fn recorded_messages_are_decoded_and_encoded_unchanged() {
 
 #[test]
 fn recorded_datagrams_are_decoded_completely() {
-    let (mut compressed, mut messages) = (0, 0);
+    let mut compressed = 0;
+    let mut messages = 0;
     for bytes in recorded("datagram") {
         decode_datagram(&bytes, None, |_, _| messages += 1).unwrap();
         let content = if bytes[0] == 12 { &bytes[5..] } else { &bytes[..] };

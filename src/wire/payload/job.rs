@@ -238,14 +238,17 @@ impl RunMessage {
             return Some(RunMessage::TicketRequest);
         }
         let message = read_payload(REQUEST, bytes, |r| {
-            let (name, check) = (r.field("Name").read_bytes()?.into(), read_name(r, "Check")?);
+            let name = r.field("Name").read_bytes()?.into();
+            let check = read_name(r, "Check")?;
             if let Some(ask) = read_optional::<u8>(r, "Ask")? {
                 let purposes = [Purpose::Look, Purpose::Claim, Purpose::Watch, Purpose::Release];
                 let purpose = purposes.into_iter().find(|p| *p as u8 == ask).ok_or(UNKNOWN_VALUE)?;
-                let (sent, drains) = (read_moment(r, "Sent")?, r.field("Drains").read_bool()?);
+                let sent = read_moment(r, "Sent")?;
+                let drains = r.field("Drains").read_bool()?;
                 return Ok(RunMessage::Question(Question { purpose, sent, name, check, drains }));
             }
-            let (issued, deadline) = (read_moment(r, "Issued")?, read_moment(r, "Deadline")?);
+            let issued = read_moment(r, "Issued")?;
+            let deadline = read_moment(r, "Deadline")?;
             let (flags, drain): (u8, _) = (r.field("Flags").read_int()?, read_duration(r, "Drain")?);
             let has = |bit: u8| flags & bit != 0;
             Ok(RunMessage::Job(JobRequest {
@@ -378,7 +381,9 @@ mod tests {
         #[test]
         fn damaged_payloads_never_panic(at in any::<prop::sample::Index>(), byte in any::<u8>()) {
             let outcome = JobOutcome { signal: Some(9), output: vec![7; 40], ..JobResult::Failed.with_message("why") };
-            let (time_left, sent, check) = (Duration::from_secs(3), Moment::NEVER, Some(Text::from("web")));
+            let time_left = Duration::from_secs(3);
+            let sent = Moment::NEVER;
+            let check = Some(Text::from("web"));
             let facts = CheckFacts { is_passing: Some(false), is_out: true };
             for state in [
                 JobState::Ended { outcome, output_follows: true, time_left, successor: Some(5) },

@@ -73,7 +73,8 @@ fn recorded_packets_of_hashicorp_agents_are_decrypted() {
 fn messages_of_memberlist_are_decrypted_in_both_versions() {
     let mut seen = Vec::new();
     for row in rows(include_str!("../../../tests/corpus/seal/written")) {
-        let (label, (text, sealed)) = (row[2].replace('-', ""), split_text(row[3], row[4]));
+        let label = row[2].replace('-', "");
+        let (text, sealed) = split_text(row[3], row[4]);
         let decrypted = open_vector(row[0], row[1], &label, &sealed);
         assert_eq!(String::from_utf8(decrypted).unwrap(), text, "{row:?}");
         let version_at = if row[0] == "stream" { 10..12 } else { 0..2 };

@@ -231,7 +231,8 @@ fn haproxy_servers(admin: (std::net::Ipv4Addr, u16)) -> Result<BTreeSet<String>,
 #[test]
 fn haproxy_uses_forty_servers_or_a_stable_subset_of_a_truncated_reply() {
     let Some(haproxy) = tool("haproxy") else { return };
-    let (net, scratch) = (Network::claim_isolated(), Scratch::new("dns-haproxy"));
+    let net = Network::claim_isolated();
+    let scratch = Scratch::new("dns-haproxy");
     // With these settings, the members below do not fail during the test, although they do not exist.
     let agent =
         with_dns(&net, "a", 1).settings(&scratch, r#"{"crash_patience": "0s", "profile": "wan"}"#).start();

@@ -14,19 +14,23 @@ use std::thread;
 #[test]
 fn floods_and_a_client_that_does_not_read_delay_neither_probes_nor_other_clients() {
     let net = Network::claim_exclusive();
-    let (a, dns) = (with_dns(&net, "a", 1).start(), dns_addr(&net, 1));
+    let a = with_dns(&net, "a", 1).start();
+    let dns = dns_addr(&net, 1);
     let b = net.agent("b", 2).join(a.gossip()).start();
     wait_for(dns, "b.node.serf", "2");
-    let (resident, is_over) = (a.rss_kib(), AtomicBool::new(false));
+    let resident = a.rss_kib();
+    let is_over = AtomicBool::new(false);
     let samples = ["a.node.serf", "x.y.z.tag.serf", "1.0.0.127.in-addr.arpa"].map(|name| query(1, name));
     let mut mutator = Mutator::new(seed(1), samples.to_vec());
     let packets: Vec<Vec<u8>> = (0..2000).map(|_| mutator.next_packet()).chain(samples).collect();
     let mut deaf = tcp_client(dns);
     deaf.set_nonblocking(true).unwrap();
-    let (queries, mut sent) = (framed(&query(1, "a.node.serf")), 0);
+    let queries = framed(&query(1, "a.node.serf"));
+    let mut sent = 0;
     thread::scope(|scope| {
         scope.spawn(|| {
-            let (socket, end) = (udp_client(dns), std::time::Instant::now() + TIMEOUT);
+            let socket = udp_client(dns);
+            let end = std::time::Instant::now() + TIMEOUT;
             while !is_over.load(Ordering::Relaxed) && std::time::Instant::now() < end {
                 for packet in &packets {
                     let _ = socket.send(packet);

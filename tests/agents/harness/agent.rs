@@ -136,10 +136,12 @@ impl Agent {
     #[track_caller]
     pub(crate) fn wait_ready(&mut self) {
         let what = format!("{} replies at its RPC address {}", self.name(), self.rpc());
-        let (rpc, is_reachable) = (self.rpc(), self.spec.command_prefix.is_empty());
+        let rpc = self.rpc();
+        let is_reachable = self.spec.command_prefix.is_empty();
         let mut info = self.spec.wrapped(&serf_ctl());
         info.arg("info").arg(format!("-rpc-addr={rpc}")).stdout(Stdio::null()).stderr(Stdio::null());
-        let (child, log) = (&mut self.child, &self.log);
+        let child = &mut self.child;
+        let log = &self.log;
         wait_until(soon(), &what, || {
             if let Some(status) = child.try_wait().expect("a child can be waited for") {
                 let log = fs::read_to_string(log).unwrap_or_default();

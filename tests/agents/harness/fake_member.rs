@@ -81,11 +81,15 @@ impl FakeMember {
         let member_socket = udp.try_clone().expect("there are free descriptors");
         let threads = vec![
             thread::spawn({
-                let (state, stop, envelope) = (state.clone(), stop.clone(), envelope.clone());
+                let state = state.clone();
+                let stop = stop.clone();
+                let envelope = envelope.clone();
                 move || respond_to_datagrams(&udp, &envelope, &state, &stop)
             }),
             thread::spawn({
-                let (state, stop, envelope) = (state.clone(), stop.clone(), envelope.clone());
+                let state = state.clone();
+                let stop = stop.clone();
+                let envelope = envelope.clone();
                 move || respond_to_streams(&tcp, &envelope, &state, &stop)
             }),
         ];
@@ -95,7 +99,8 @@ impl FakeMember {
     /// Builds an alive message for this member with another incarnation and version vector. The member's own state
     /// does not change.
     pub(crate) fn alive(&self, incarnation: u32, versions: [u8; 6]) -> Alive {
-        let (incarnation, versions) = (Incarnation(incarnation), Versions::from_bytes(versions));
+        let incarnation = Incarnation(incarnation);
+        let versions = Versions::from_bytes(versions);
         Alive { incarnation, versions, ..alive(&self.row()) }
     }
 
@@ -269,7 +274,8 @@ pub(crate) fn read_message(
     envelope: &Envelope,
     from: Side,
 ) -> std::io::Result<(Dialect, StreamMessage)> {
-    let (mut buffer, mut chunk) = (Vec::new(), [0; 4096]);
+    let mut buffer = Vec::new();
+    let mut chunk = [0; 4096];
     let mut reader = stream::StreamReader::new(None);
     loop {
         let length = match stream.read(&mut chunk) {

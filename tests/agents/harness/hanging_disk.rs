@@ -96,7 +96,10 @@ fn send_reply(device: &mut File, request: &[u8]) {
         GETATTR => {
             // A directory with the inode 1, whose attributes nobody may cache.
             let mut attributes = vec![0; 26];
-            (attributes[4], attributes[19], attributes[20], attributes[24]) = (1, 0o40755, 2, 4096);
+            attributes[4] = 1;
+            attributes[19] = 0o40755;
+            attributes[20] = 2;
+            attributes[24] = 4096;
             if cfg!(target_endian = "big") {
                 attributes.swap(4, 5);
             }

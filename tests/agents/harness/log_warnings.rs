@@ -115,7 +115,8 @@ pub(crate) fn assert_compatible<'a>(
 ) {
     let mut found = Vec::new();
     for agent in agents {
-        let (who, log) = (agent.name(), agent.log());
+        let who = agent.name();
+        let log = agent.log();
         // The last line may be incomplete, and would then not match its pattern.
         let lines = log.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n'));
         let is_expected = |line: &&str| expected.iter().any(|warning| warning.matches(who, line));

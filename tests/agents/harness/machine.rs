@@ -101,7 +101,8 @@ pub(crate) fn start_stall_detector() {
             let mut last_check = Instant::now();
             loop {
                 thread::sleep(CHECK_INTERVAL);
-                let (ready, now) = (num_ready_threads(), Instant::now());
+                let ready = num_ready_threads();
+                let now = Instant::now();
                 let late = (now - last_check).saturating_sub(CHECK_INTERVAL);
                 last_check = now;
                 let stall = match ready {

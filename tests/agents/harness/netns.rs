@@ -73,8 +73,8 @@ impl Hosts {
         at_switches("link set cable master left up")?;
         at_switches("link set plug master right up")?;
         for host in 1..=self.count {
-            let (namespace, switch) =
-                (self.namespace(host), if self.is_left(host) { "left" } else { "right" });
+            let namespace = self.namespace(host);
+            let switch = if self.is_left(host) { "left" } else { "right" };
             ip(&["netns", "add", &namespace])?;
             // `AddressHolders` recognizes the host by this id.
             at_switches(&format!("netns set {namespace} {host}"))?;
@@ -218,8 +218,10 @@ pub(crate) struct AddressHolders {
 impl AddressHolders {
     /// Returns the holders at the start, and after each change. The last entry is the current state.
     pub(crate) fn history(&self) -> Vec<BTreeSet<u8>> {
-        let (text, wanted) = (self.monitor.text(), format!(" inet {}/", self.address));
-        let (mut holders, mut history) = (BTreeSet::new(), vec![BTreeSet::new()]);
+        let text = self.monitor.text();
+        let wanted = format!(" inet {}/", self.address);
+        let mut holders = BTreeSet::new();
+        let mut history = vec![BTreeSet::new()];
         // A line looks like `[nsid 3]Deleted 2: eth0    inet 10.99.0.100/32 scope global eth0`.
         for line in text.lines().filter(|line| line.contains(&wanted)) {
             let parts = line.strip_prefix("[nsid ").and_then(|rest| rest.split_once(']'));

@@ -61,13 +61,15 @@ impl Relay {
     fn forward_datagrams(&self, front: SocketAddr, agent: SocketAddr) {
         let udp = UdpSocket::bind(front).unwrap_or_else(|e| panic!("relay: cannot bind {front}: {e}"));
         udp.set_read_timeout(Some(TICK)).expect("a timeout can be set");
-        let (recording, stop) = (self.recording.clone(), self.stop.clone());
+        let recording = self.recording.clone();
+        let stop = self.stop.clone();
         thread::spawn(move || relay_datagrams(&udp, agent, &recording, &stop));
     }
 
     fn forward_streams(&self, front: SocketAddr, agent: SocketAddr) {
         let tcp = TcpListener::bind(front).unwrap_or_else(|e| panic!("relay: cannot bind {front}: {e}"));
-        let (recording, stop) = (self.recording.clone(), self.stop.clone());
+        let recording = self.recording.clone();
+        let stop = self.stop.clone();
         thread::spawn(move || relay_streams(&tcp, agent, &recording, &stop));
     }
 
@@ -153,8 +155,10 @@ fn relay_streams(
             recording.streams.len() - 1
         };
         let responses = (callee.try_clone(), caller.try_clone());
-        let (response_recording, recording) = (recording.clone(), recording.clone());
-        let (stop_requests, stop_responses) = (stop.clone(), stop.clone());
+        let response_recording = recording.clone();
+        let recording = recording.clone();
+        let stop_requests = stop.clone();
+        let stop_responses = stop.clone();
         thread::spawn(move || {
             forward_stream(caller, callee, &stop_requests, |bytes| {
                 lock(&recording).streams[index].extend_from_slice(bytes)

@@ -35,8 +35,10 @@ impl Listener {
         // HashiCorp's agent confirms the subscription before it is active. The reply to a second command shows that
         // the subscription is active.
         client.members().expect("the agent replies after the subscription");
-        let (received, stop) = (Arc::<Mutex<Vec<Record>>>::default(), Arc::<AtomicBool>::default());
-        let (delivered, ended) = (Arc::clone(&received), Arc::clone(&stop));
+        let received = Arc::<Mutex<Vec<Record>>>::default();
+        let stop = Arc::<AtomicBool>::default();
+        let delivered = Arc::clone(&received);
+        let ended = Arc::clone(&stop);
         let reader = thread::spawn(move || {
             while !ended.load(Ordering::Relaxed) {
                 match client.next_record(Some(READ_TIMEOUT)) {

@@ -25,7 +25,8 @@ pub(crate) struct AgentSpec {
 
 impl AgentSpec {
     pub(crate) fn new(name: &str, gossip: SocketAddr, rpc: SocketAddr) -> AgentSpec {
-        let (name, flags) = (name.to_string(), Vec::new());
+        let name = name.to_string();
+        let flags = Vec::new();
         AgentSpec {
             program: serf(),
             command_prefix: Vec::new(),

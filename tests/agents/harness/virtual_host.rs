@@ -57,7 +57,8 @@ impl Machine {
             echo nameserver 127.0.0.1 > $2/etc/resolv.conf
             touch $2/ready
             exec cat";
-        let (name, files) = (format!("n{number}"), Scratch::new("machine"));
+        let name = format!("n{number}");
+        let files = Scratch::new("machine");
         let directory = files.path().to_str().unwrap().to_string();
         let mut init = hosts.command("unshare", number);
         init.args(["--mount", "--uts", "--pid", "--fork", "--kill-child", "--mount-proc"]);
@@ -74,7 +75,8 @@ impl Machine {
     /// Returns the command prefix that runs a command on this host. `nsenter` runs the command in a child process,
     /// which is killed when `nsenter` ends.
     pub(crate) fn command_prefix(&self) -> Vec<String> {
-        let (pid, path) = (self.init.id(), &self.path);
+        let pid = self.init.id();
+        let path = &self.path;
         let enter = format!("nsenter -m -u -n -t {pid} --pid=/proc/{pid}/ns/pid_for_children");
         let run = format!("{enter} setpriv --pdeathsig KILL env PATH={path}");
         run.split(' ').map(str::to_string).collect()

@@ -14,7 +14,8 @@ fn agents_agree_with_all_pairs_of_settings() {
     let one_rust_agent = ["h1", "h2", "h3", "h4", "o1", "h5", "h6", "h7", "h8", "h9"];
     let one_hashicorp_agent = ["o1", "o2", "o3", "o4", "h1", "o5", "o6", "o7", "o8", "o9"];
     let encrypted = format!("-encrypt={KEY}");
-    let (uncompressed, local) = ("-disable-compression", "-profile=local");
+    let uncompressed = "-disable-compression";
+    let local = "-profile=local";
     let rows: [(&[&str], &[&str]); 6] = [
         (&THREE_OF_EACH, &[]),
         (&THREE_OF_EACH, &[&encrypted, uncompressed, local]),

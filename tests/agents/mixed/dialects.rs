@@ -38,7 +38,8 @@ fn native_only_rejects_hashicorps_dialect() {
     mixed.wait_for_agreement();
     let separate_agent = mixed.spec("h1");
     mixed.start_as(&separate_agent);
-    let (o1, h1) = (mixed.agent("o1").gossip(), mixed.agent("h1").gossip());
+    let o1 = mixed.agent("o1").gossip();
+    let h1 = mixed.agent("h1").gossip();
     mixed.expect_warnings([
         // The rejected join is logged by both agents.
         ExpectedWarning::new("h1", "[WARN] agent: error joining: *"),

@@ -46,7 +46,9 @@ fn send_events_during(senders: [&Agent; 2], action: impl FnOnce()) -> Vec<String
         let sending = senders.map(|sender| {
             let over = &over;
             scope.spawn(move || {
-                let (mut client, start, mut sent) = (client(sender), Instant::now(), Vec::new());
+                let mut client = client(sender);
+                let start = Instant::now();
+                let mut sent = Vec::new();
                 while !over.load(Ordering::Relaxed) {
                     let name = format!("{}-{}", sender.name(), sent.len());
                     // A busy agent may refuse an event. The next attempt uses the same name.

@@ -13,7 +13,8 @@ fn new_agent_with_a_used_name_loses_the_vote_and_quits() {
     let Some(hashicorp) = hashicorp_serf() else { return };
     run_in_parallel(&["h3", "o3"], |&name| {
         let mut mixed = MixedCluster::start(&hashicorp, &THREE_OF_EACH, &["-profile=local"]);
-        let (a, through) = (mixed.agent(name).gossip(), mixed.agent("h2").gossip());
+        let a = mixed.agent(name).gossip();
+        let through = mixed.agent("h2").gossip();
         let other = if Kind::from_name(name) == Kind::Rust { Kind::Hashicorp } else { Kind::Rust };
         let newcomer = mixed.spec(name).program(&mixed.program(other)).join(through);
         let b = newcomer.gossip();

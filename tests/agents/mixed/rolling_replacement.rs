@@ -171,7 +171,8 @@ fn failures(agents: &[Agent], hosts: &[Host], except: usize) -> Vec<usize> {
 #[test]
 fn agents_are_replaced_one_by_one_and_back_again() {
     let Some(hashicorp) = hashicorp_serf() else { return };
-    let (net, scratch) = (Network::claim(), Scratch::new("replacement"));
+    let net = Network::claim();
+    let scratch = Scratch::new("replacement");
     let hosts = hosts(&net, &scratch);
     let mut agents: Vec<Agent> =
         hosts.iter().map(|host| host.spec.clone().program(&hashicorp).start()).collect();
@@ -230,7 +231,8 @@ fn agents_are_replaced_one_by_one_and_back_again() {
     );
     for host in &hosts {
         // The record is read only once, because handlers may still be adding the last events.
-        let (record, mut seen) = (host.record(), BTreeSet::new());
+        let record = host.record();
+        let mut seen = BTreeSet::new();
         let repeated = record.iter().find(|event| !seen.insert(**event));
         assert_eq!(repeated, None, "{} received an event twice", host.name);
     }

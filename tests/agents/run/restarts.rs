@@ -23,7 +23,8 @@ struct Pair {
 impl Pair {
     /// If `has_own_boot` is set, the file `boot` replaces the boot id of the kernel.
     fn start(has_snapshot: bool, has_own_boot: bool) -> Pair {
-        let (net, directory) = (Network::claim(), Scratch::new("upgrade"));
+        let net = Network::claim();
+        let directory = Scratch::new("upgrade");
         let at = directory.path().display().to_string();
         let mount = format!(
             "mount --bind {} /proc/sys/kernel/random/boot_id && exec \"$@\"",

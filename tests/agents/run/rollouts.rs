@@ -20,7 +20,8 @@ impl Site {
     /// The handler `step` notes its member, waits while `hold-NAME` exists, and fails if `fail-NAME` exists. The check
     /// `web` fails if `sick-NAME` exists.
     fn start() -> Site {
-        let (net, directory) = (Network::claim(), Scratch::new("rollout"));
+        let net = Network::claim();
+        let directory = Scratch::new("rollout");
         let at = directory.path().display().to_string();
         let step = format!(
             "query:step=cd {at}; n=$SERF_SELF_NAME; echo $n >> steps; \
@@ -144,7 +145,8 @@ fn rollout_stops_if_a_member_fails_or_leaves_after_its_turn() {
 
 #[test]
 fn interrupt_stops_the_rollout_while_the_output_is_blocked() {
-    let (net, directory) = (Network::claim(), Scratch::new("blocked"));
+    let net = Network::claim();
+    let directory = Scratch::new("blocked");
     let at = directory.path().display();
     let step = format!(
         "query:step=cd {at}; touch $SERF_SELF_NAME; while test -e hold-$SERF_SELF_NAME; do sleep 0.05; done; seq 30000"

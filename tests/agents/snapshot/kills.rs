@@ -32,8 +32,11 @@ struct Sender {
 
 impl Sender {
     fn new(agent: &Agent) -> Sender {
-        let (stop, sent) = (Arc::<AtomicBool>::default(), Arc::<AtomicUsize>::default());
-        let (ended, count, mut client) = (Arc::clone(&stop), Arc::clone(&sent), client(agent));
+        let stop = Arc::<AtomicBool>::default();
+        let sent = Arc::<AtomicUsize>::default();
+        let ended = Arc::clone(&stop);
+        let count = Arc::clone(&sent);
+        let mut client = client(agent);
         let thread = thread::spawn(move || {
             while !ended.load(Ordering::Relaxed) {
                 let n = count.fetch_add(1, Ordering::Relaxed);
@@ -73,7 +76,9 @@ fn agent_killed_at_random_rejoins_without_repeating_old_events() {
     });
     let sender = Sender::new(&n2);
 
-    let (mut other_member, mut in_window, mut stalled_rounds) = (None::<Agent>, 0, 0);
+    let mut other_member = None::<Agent>;
+    let mut in_window = 0;
+    let mut stalled_rounds = 0;
     for round in 0..rounds {
         // In each round, another member joins, leaves or fails.
         match other_member.take() {
@@ -87,7 +92,8 @@ fn agent_killed_at_random_rejoins_without_repeating_old_events() {
                 }
             }
         }
-        let (start, before) = (Instant::now(), files.delivered_events());
+        let start = Instant::now();
+        let before = files.delivered_events();
         poll_until(REPEAT_WINDOW + Duration::from_millis(rng.u64(0..700)), || false);
         phoenix.kill();
         // During a stall of the machine, the agent could not write its snapshot, so repeated events are acceptable.
@@ -144,8 +150,10 @@ fn agent_killed_during_snapshot_compaction_rejoins() {
     wait_until(soon(), "the three agents agree", || check_statuses(&[&n1, &n2, &phoenix], &all));
     let line = format!("alive: n2 {}", net.gossip(2));
     wait_until(soon(), "the snapshot contains the members", || files.check_line(&line));
-    let (path, new) = (files.snapshot(), files.snapshot().with_extension("snapshot.serf-new"));
-    let (mut compacted, mut interrupted) = (0, 0);
+    let path = files.snapshot();
+    let new = files.snapshot().with_extension("snapshot.serf-new");
+    let mut compacted = 0;
+    let mut interrupted = 0;
     for round in 0..rounds {
         phoenix.kill();
         let lines = format!("{line}\n").repeat(COMPACTION_SIZE / line.len());

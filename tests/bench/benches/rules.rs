@@ -80,7 +80,8 @@ fn table(rows: u32) -> Members {
 }
 
 fn event(number: u64) -> Message {
-    let (name, payload) = ("deploy".into(), vec![7; 64]);
+    let name = "deploy".into();
+    let payload = vec![7; 64];
     UserEvent { ltime: LamportTime(number), name, payload, coalesce: false }.into()
 }
 
@@ -123,7 +124,9 @@ fn tables(c: &mut Criterion) {
     let mut group = c.benchmark_group("table");
     for rows in ROWS {
         let mut members = table(rows);
-        let (mut rng, mut effects, mut incarnation) = (Rng::with_seed(2), Effects::default(), 1);
+        let mut rng = Rng::with_seed(2);
+        let mut effects = Effects::default();
+        let mut incarnation = 1;
         let id = |what: &str| BenchmarkId::new(what, rows);
         group.bench_function(id("alive message with a new incarnation"), |b| {
             b.iter(|| {
@@ -163,7 +166,8 @@ fn tables(c: &mut Criterion) {
 
 /// Returns a table in which a tenth of the members is suspected.
 fn with_suspects(rows: u32) -> Members {
-    let (mut members, mut effects) = (table(rows), Effects::default());
+    let mut members = table(rows);
+    let mut effects = Effects::default();
     for number in (1..rows).step_by(10) {
         let suspect = Suspect { incarnation: Incarnation(1), node: name(number), from: name(0) };
         members.handle_suspect(&suspect, NOW, &mut effects);
@@ -200,7 +204,8 @@ fn tenths(c: &mut Criterion) {
         });
         group.bench_function(id("removed: all ticks"), |b| {
             let with_failed = || {
-                let (mut members, mut effects) = (with_suspects(rows), Effects::default());
+                let mut members = with_suspects(rows);
+                let mut effects = Effects::default();
                 while members.next_deadline() <= failed_at {
                     members.tick(failed_at, &mut effects);
                 }
@@ -224,7 +229,9 @@ fn queues(c: &mut Criterion) {
     for queued in [10_u64, 100, 1_000, 10_000] {
         group.bench_function(BenchmarkId::new("add an event, and a gossip tick", queued), |b| {
             let mut gossip = Gossip::default();
-            let (mut rng, mut now, mut number) = (Rng::with_seed(3), NOW, queued);
+            let mut rng = Rng::with_seed(3);
+            let mut now = NOW;
+            let mut number = queued;
             for number in 0..queued {
                 gossip.push(EncodedMessage::new(event(number)), None, &members, now);
             }

@@ -21,7 +21,8 @@ fn main() {
     let meta = Tags::from_pairs(["role=web"]).and_then(|tags| tags.encode()).expect("one short tag");
     let addr = SocketAddr::from(([10, 255, 255, 255], 7946));
     let me = SelfDescription { name: name("me".into()), addr, tags: Tags::default() };
-    let (now, config) = (Moment::ZERO, Config::for_profile(Profile::Lan));
+    let now = Moment::ZERO;
+    let config = Config::for_profile(Profile::Lan);
     let mut members = Members::new(config, me, now, &mut Effects::default()).expect("no tags");
     let before = resident();
     for number in 0..count {

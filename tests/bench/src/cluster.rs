@@ -60,7 +60,8 @@ impl Agent {
 
     /// Connects to the RPC port, and retries until the agent has started.
     pub fn client(&self) -> Result<Client, ClientError> {
-        let (config, start) = (ClientConfig::new(self.rpc()), Instant::now());
+        let config = ClientConfig::new(self.rpc());
+        let start = Instant::now();
         loop {
             match Client::connect(&config) {
                 Err(_) if start.elapsed() < TIMEOUT => thread::sleep(Duration::from_micros(500)),
@@ -144,7 +145,8 @@ impl Cluster {
         condition: impl Fn(&dyn Fn(&str) -> Option<usize>) -> bool,
         without: &[usize],
     ) -> Outcome<()> {
-        let (start, all) = (Instant::now(), self.clients.iter_mut().enumerate());
+        let start = Instant::now();
+        let all = self.clients.iter_mut().enumerate();
         let mut remaining: Vec<&mut Client> =
             all.filter(|(number, _)| !without.contains(number)).map(|(_, client)| client).collect();
         while !remaining.is_empty() {

@@ -55,12 +55,15 @@ pub fn name(number: u32) -> NodeName {
 
 /// Returns the membership table that all simulated members share.
 fn table(members: u32, port: u16, tags: fn(u32) -> Vec<String>) -> Table {
-    let (now, config) = (Moment::ZERO, Config::for_profile(Profile::Lan));
+    let now = Moment::ZERO;
+    let config = Config::for_profile(Profile::Lan);
     let tags = |number| Tags::from_pairs(tags(number)).expect("valid tags");
     let me = SelfDescription { name: name(1), addr: addr(1, port), tags: tags(1) };
     let mut table = Members::new(config, me, now, &mut Effects::default()).expect("small tags");
     for number in 2..members {
-        let (node, addr, versions) = (name(number), addr(number, port), Versions::OURS);
+        let node = name(number);
+        let addr = addr(number, port);
+        let versions = Versions::OURS;
         let alive = Alive {
             incarnation: Incarnation(1),
             node,
@@ -134,7 +137,8 @@ fn serve_stream(
 
 /// Reads the next message and its dialect. Returns `None` at the end of the stream.
 fn read(stream: &mut TcpStream) -> Outcome<Option<(Dialect, StreamMessage)>> {
-    let (mut buffer, mut chunk) = (Vec::new(), [0; 16 * 1024]);
+    let mut buffer = Vec::new();
+    let mut chunk = [0; 16 * 1024];
     loop {
         let len = stream.read(&mut chunk)?;
         if len == 0 {
@@ -171,8 +175,10 @@ struct Datagrams {
 
 impl Datagrams {
     fn serve(mut self, stop: &AtomicBool) -> Outcome<()> {
-        let (mut events, mut buffer) = (Events::with_capacity(1024), vec![0; 65_536]);
-        let (mut ping_at, mut event_at) = (Instant::now(), Instant::now());
+        let mut events = Events::with_capacity(1024);
+        let mut buffer = vec![0; 65_536];
+        let mut ping_at = Instant::now();
+        let mut event_at = Instant::now();
         while !stop.load(Ordering::Relaxed) {
             self.poll.poll(&mut events, Some(Duration::from_millis(2)))?;
             for Token(at) in events.iter().map(|event| event.token()) {
@@ -247,12 +253,15 @@ impl Datagrams {
     /// the agent is the last member of the range; otherwise, it has to forward the event to seven others.
     fn send_event(&mut self) -> Outcome<()> {
         self.ltime += 1;
-        let (ltime, name, payload) = (LamportTime(self.ltime), "deploy".into(), vec![7; 32]);
+        let ltime = LamportTime(self.ltime);
+        let name = "deploy".into();
+        let payload = vec![7; 32];
         let event = Message::from(UserEvent { ltime, name, payload, coalesce: false });
         let mut end = ring_position(&NodeName::new(AGENT)?, TREE_RING);
         let steps = if self.ltime.is_multiple_of(8) { 8 } else { 1 };
         for _ in 0..steps {
-            let (start, table) = (end.wrapping_add(1), self.table.lock().expect("no panic"));
+            let start = end.wrapping_add(1);
+            let table = self.table.lock().expect("no panic");
             end = first_member_in_range(table.members.rings().tree_ring(), start, start)
                 .map_or(end, |(at, _)| at);
         }
@@ -292,7 +301,8 @@ impl Crowd {
         }
         // One listener accepts the streams for all simulated members. The agent uses another port.
         let listeners = TcpListener::bind((Ipv4Addr::UNSPECIFIED, port))?;
-        let (load, stop) = (Arc::new(Mutex::new(Load::default())), Arc::new(AtomicBool::new(false)));
+        let load = Arc::new(Mutex::new(Load::default()));
+        let stop = Arc::new(AtomicBool::new(false));
         let datagrams = Datagrams {
             sockets,
             poll,

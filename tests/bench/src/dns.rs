@@ -89,7 +89,9 @@ fn wait_for_answer(host: &str, name: &str) -> Outcome<()> {
     let mut query = b"\0\x01\0\0\0\x01\0\0\0\0\0\0".to_vec();
     name.split('.').for_each(|label| query.extend([label.len() as u8].iter().chain(label.as_bytes())));
     query.extend([0, 0, 1, 0, 1]);
-    let (socket, start, mut reply) = (UdpSocket::bind((host, 0))?, Instant::now(), [0; 512]);
+    let socket = UdpSocket::bind((host, 0))?;
+    let start = Instant::now();
+    let mut reply = [0; 512];
     socket.connect((host, PORT))?;
     socket.set_read_timeout(Some(Duration::from_secs(1)))?;
     while start.elapsed() < TIMEOUT {
@@ -115,7 +117,9 @@ fn throughput(program: &Program, folder: &Path) -> Outcome<Vec<Figure>> {
         wait_for_answer(host, &names(SMALL - 1)[0])?;
     }
     let memory = among_many.agent.resident()? - before;
-    let (few, many, all) = (write_queries(folder, SMALL)?, write_queries(folder, LARGE)?, folder.join("all"));
+    let few = write_queries(folder, SMALL)?;
+    let many = write_queries(folder, LARGE)?;
+    let all = folder.join("all");
     fs::write(&all, "web.role.tag.serf A\nweb.role.tag.serf AAAA\n")?;
     let cases = [(dnsmasq, &few), (small, &few), (large, &many), (small, &all), (large, &all)];
     let mut rates: [Vec<f64>; 5] = Default::default();
@@ -140,7 +144,8 @@ fn throughput(program: &Program, folder: &Path) -> Outcome<Vec<Figure>> {
 
 /// Returns the median time from the request to change a tag until another member has the new name, in milliseconds.
 fn delay(program: &Program) -> Outcome<f64> {
-    let (mut cluster, host) = (Cluster::start(program, SMALL as usize - 1)?, "127.77.9.4");
+    let mut cluster = Cluster::start(program, SMALL as usize - 1)?;
+    let host = "127.77.9.4";
     let _observer =
         Agent::start_at(&with_dns(program, host), "observer", host.into(), 7946, Some("127.77.0.1:7946"))?;
     cluster.wait(

@@ -42,7 +42,8 @@ pub fn measure(program: &Program) -> Outcome<Vec<Figure>> {
         command.args(["-c", SCRIPT]);
         command
     };
-    let (cluster, mut times) = (start(MEMBERS)?, [const { Vec::new() }; 3]);
+    let cluster = start(MEMBERS)?;
+    let mut times = [const { Vec::new() }; 3];
     for _ in 0..ROUNDS {
         times[0].push(time((0..MEMBERS).map(shell))?);
         times[1].push(ask(&cluster, "run")?);

@@ -64,7 +64,8 @@ fn start(program: &Program, _: usize) -> Outcome<Vec<Figure>> {
 /// is therefore the geometric mean of many starts.
 fn join(program: &Program, members: usize) -> Outcome<Vec<Figure>> {
     const MEASURED: Duration = Duration::from_secs(30);
-    let (start, mut logarithms) = (Instant::now(), Vec::new());
+    let start = Instant::now();
+    let mut logarithms = Vec::new();
     while start.elapsed() < MEASURED {
         logarithms.push(ms(Cluster::start(program, members)?.joined).ln());
     }
@@ -96,7 +97,8 @@ impl EventReceiver {
     fn of(cluster: &Cluster) -> Outcome<EventReceiver> {
         let (sender, delivered) = channel();
         for agent in &cluster.agents {
-            let (mut client, sender) = (agent.client()?, sender.clone());
+            let mut client = agent.client()?;
+            let sender = sender.clone();
             client.stream("user")?;
             thread::spawn(move || {
                 // Ends when the agent exits or the receiver is dropped.
@@ -129,11 +131,14 @@ impl EventReceiver {
 fn event(program: &Program, members: usize) -> Outcome<Vec<Figure>> {
     let mut cluster = start_and_settle(program, members)?;
     let mut receiver = EventReceiver::of(&cluster)?;
-    let (mut half, mut p99, mut all) = (Vec::new(), Vec::new(), Vec::new());
+    let mut half = Vec::new();
+    let mut p99 = Vec::new();
+    let mut all = Vec::new();
     for number in 0..20 {
         // The varying pause avoids synchronization with the gossip interval.
         thread::sleep(Duration::from_millis(150 + 37 * number % 200));
-        let (name, sent) = (format!("event-{number}"), Instant::now());
+        let name = format!("event-{number}");
+        let sent = Instant::now();
         cluster.clients[0].event(&name, b"payload", false)?;
         receiver.wait_for(&name, members, sent + TIMEOUT / 6);
         let mut times: Vec<Duration> =
@@ -159,13 +164,15 @@ fn burst(program: &Program, members: usize) -> Outcome<Vec<Figure>> {
     for number in 0..EVENTS {
         cluster.clients[0].event(format!("burst-{number}"), b"payload", false)?;
     }
-    let (mut delivered, mut last) = (0, start);
+    let mut delivered = 0;
+    let mut last = start;
     // Ends when all events are delivered, or after 10 seconds without a delivery.
     while delivered < EVENTS * members && last.elapsed() < Duration::from_secs(10) {
         receiver.wait_for("", 1, Instant::now() + Duration::from_millis(100));
         let now = receiver.deliveries("burst-");
         if now > delivered {
-            (delivered, last) = (now, Instant::now());
+            delivered = now;
+            last = Instant::now();
         }
     }
     let lost = (EVENTS * members - delivered) as f64 / (EVENTS * members) as f64;
@@ -179,7 +186,9 @@ fn rate(program: &Program, members: usize) -> Outcome<Vec<Figure>> {
     const EVENTS_PER_SECOND: f64 = 100.0;
     const MEASURED: Duration = Duration::from_secs(8);
     let mut cluster = start_and_settle(program, members)?;
-    let (before, start, mut sent) = (cluster.cpu()?, Instant::now(), 0_usize);
+    let before = cluster.cpu()?;
+    let start = Instant::now();
+    let mut sent = 0_usize;
     while start.elapsed() < MEASURED {
         cluster.clients[0].event(format!("rate-{sent}"), b"payload", false)?;
         sent += 1;
@@ -193,11 +202,14 @@ fn rate(program: &Program, members: usize) -> Outcome<Vec<Figure>> {
 
 fn query(program: &Program, members: usize) -> Outcome<Vec<Figure>> {
     let mut cluster = start_and_settle(program, members)?;
-    let (mut all, mut missing) = (Vec::new(), 0);
+    let mut all = Vec::new();
+    let mut missing = 0;
     for number in 0..10_u64 {
         thread::sleep(Duration::from_millis(150 + 37 * number % 200));
         let call = QueryCall { name: "bench".into(), request_ack: true, ..QueryCall::default() };
-        let (start, mut acks, mut last) = (Instant::now(), 0, None);
+        let start = Instant::now();
+        let mut acks = 0;
+        let mut last = None;
         for answer in cluster.clients[0].ask(&call, Some(TIMEOUT))? {
             match answer? {
                 QueryAnswer::Ack { .. } => (acks, last) = (acks + 1, Some(start.elapsed())),
@@ -287,7 +299,9 @@ fn cpu_per_call(
     cluster: &mut Cluster,
     call: impl Fn(&mut Client, u32) -> Result<(), ClientError>,
 ) -> Outcome<f64> {
-    let (before, start, mut calls) = (cluster.agents[0].cpu()?, Instant::now(), 0);
+    let before = cluster.agents[0].cpu()?;
+    let start = Instant::now();
+    let mut calls = 0;
     while start.elapsed() < Duration::from_secs(4) {
         call(&mut cluster.clients[0], calls)?;
         calls += 1;

@@ -77,8 +77,8 @@ pub fn measure(program: &Program) -> Outcome<Vec<Figure>> {
     // Release 1.1.0 needs scripts.
     if shell(&format!("'{}' agent -check-config -config-file=/run/vip.json", program.path.display())).is_err()
     {
-        let (start, stop) =
-            (format!("ip addr replace {ADDRESS} dev eth0"), format!("ip addr del {ADDRESS} dev eth0"));
+        let start = format!("ip addr replace {ADDRESS} dev eth0");
+        let stop = format!("ip addr del {ADDRESS} dev eth0");
         configure(&format!(r#""interval": "1s", "start": "{start}", "stop": "{stop}""#))?;
     }
     let agent = |host: u8, flags: &str| {

@@ -20,7 +20,9 @@ pub(super) const STEP: Duration = Duration::from_millis(10);
 /// Returns the election with its default settings.
 pub(super) fn election(voters: Option<usize>) -> ElectionConfig {
     let rules = VotingRules { voters, priority: 0, stop_time: S(1), timeout: S(5) };
-    let (name, start, stop) = ("vip".into(), "start".into(), "stop".into());
+    let name = "vip".into();
+    let start = "start".into();
+    let stop = "stop".into();
     ElectionConfig {
         name,
         start,
@@ -94,7 +96,8 @@ impl Contest {
         prepare: impl FnOnce(&mut Host),
     ) {
         self.world.add_host(name, |host| {
-            (host.election, host.check) = (election, Some(service_check(S(1))));
+            host.election = election;
+            host.check = Some(service_check(S(1)));
             prepare(host);
         });
     }
@@ -180,8 +183,8 @@ impl Contest {
     /// Returns the description of the election on each host.
     pub(super) fn describe(&self) -> String {
         let describe = |(at, host): (usize, &Host)| {
-            let (state, paused) =
-                (self.status(at).map(|it| it.to_string()), self.world.processes[host.pid].paused);
+            let state = self.status(at).map(|it| it.to_string());
+            let paused = self.world.processes[host.pid].paused;
             format!(
                 "\n{}: {state:?}, effect {}, address {}, paused {paused}",
                 host.name, host.has_effect, host.address_until

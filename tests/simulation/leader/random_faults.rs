@@ -50,8 +50,9 @@ impl Run {
     /// Starts all hosts at once, with mixed settings.
     fn new(seed: u64) -> Run {
         let mut rng = Rng::with_seed(seed);
-        let (n, mut contest, mut elections) =
-            (pick(&mut rng, &[2, 3, 3, 3, 4, 5, 5, 7]), Contest::new(seed, lan()), vec![]);
+        let n = pick(&mut rng, &[2, 3, 3, 3, 4, 5, 5, 7]);
+        let mut contest = Contest::new(seed, lan());
+        let mut elections = vec![];
         // A lease plus `stop_time` above three seconds has to be the same on all hosts.
         let has_long_stop_time = rng.u8(..8) == 0;
         let has_address = rng.bool();
@@ -102,7 +103,8 @@ impl Run {
     }
 
     fn disturb_network(&mut self, at: usize) -> &'static str {
-        let (all, faults) = (self.contest.all_but(&[]), self.contest.world.network.faults.clone());
+        let all = self.contest.all_but(&[]);
+        let faults = self.contest.world.network.faults.clone();
         let side: Vec<usize> =
             all.iter().copied().filter(|other| *other == at || self.rng.u8(..4) == 0).collect();
         let others = self.contest.all_but(&side);
@@ -128,8 +130,8 @@ impl Run {
                 self.set_network(NetworkFaults { loss, ..faults });
             }
             "delay" => {
-                let (late, delay) =
-                    (pick(&mut self.rng, &[0.5, 1.0]), MS(pick(&mut self.rng, &[300, 1000, 4000])));
+                let late = pick(&mut self.rng, &[0.5, 1.0]);
+                let delay = MS(pick(&mut self.rng, &[300, 1000, 4000]));
                 self.set_network(NetworkFaults { late, delay, duplicate: 0.1, ..faults });
             }
             _ => {
@@ -169,7 +171,9 @@ impl Run {
             "repair",
             "repair",
         ];
-        let (fault, rng, first) = (pick(&mut self.rng, &faults), &mut self.rng, &self.elections[at]);
+        let fault = pick(&mut self.rng, &faults);
+        let rng = &mut self.rng;
+        let first = &self.elections[at];
         self.contest.reload(at, |host| match fault {
             "maintenance" => host.maintenance = host.maintenance.xor(Some("vip")),
             "service" => host.is_service_down ^= true,
@@ -181,10 +185,12 @@ impl Run {
             "reload" => {
                 let mut new = first.clone();
                 if !new.start.is_empty() {
-                    (new.start, new.stop) = (pick(rng, &["a", "b"]).into(), pick(rng, &["c", "d"]).into());
+                    new.start = pick(rng, &["a", "b"]).into();
+                    new.stop = pick(rng, &["c", "d"]).into();
                 }
-                (new.interval, new.rules.priority, new.is_witness) =
-                    (S(rng.u64(1..5)), rng.u32(..3), rng.u8(..5) == 0);
+                new.interval = S(rng.u64(1..5));
+                new.rules.priority = rng.u32(..3);
+                new.is_witness = rng.u8(..5) == 0;
                 new.address.take_if(|_| new.is_witness);
                 host.election = Some(new);
             }
@@ -207,12 +213,15 @@ impl Run {
         };
         self.contest.world.trace(|| format!("FAULT {fault} at m{at}{}", self.contest.describe()));
         self.contest.world.tally.count(fault);
-        (self.vacancy, self.last_fault, self.handover) = (Duration::ZERO, self.contest.world.now, None);
+        self.vacancy = Duration::ZERO;
+        self.last_fault = self.contest.world.now;
+        self.handover = None;
     }
 
     /// Checks that the successor of a leader that steps down has a higher priority, and comes without delay.
     fn check_handover(&mut self) {
-        let (contest, world) = (&self.contest, &self.contest.world);
+        let contest = &self.contest;
+        let world = &self.contest.world;
         let priority = |at: usize| world.hosts[at].election.as_ref().map(|election| election.rules.priority);
         let find = |is_it: fn(Role, &str) -> bool| {
             (0..world.hosts.len()).find(|at| contest.status(*at).is_some_and(|it| is_it(it.role, it.reason)))
@@ -246,7 +255,8 @@ impl Run {
 
     /// Returns whether a majority with a healthy member exists in which all have joined and can reach each other.
     fn has_connected_majority(&self) -> bool {
-        let (world, hosts) = (&self.contest.world, &self.contest.world.hosts);
+        let world = &self.contest.world;
+        let hosts = &self.contest.world.hosts;
         let votes = |at: usize| {
             self.contest.world.is_running(at) && hosts[at].election.is_some() && !hosts[at].is_stopping()
         };
@@ -272,7 +282,8 @@ impl Run {
     fn run_for(&mut self, length: Duration) {
         const INTERVAL: Duration = Duration::from_millis(50);
         for _ in 0..length.as_millis() / INTERVAL.as_millis() {
-            let (vacant, terms) = (self.contest.vacant, self.contest.terms());
+            let vacant = self.contest.vacant;
+            let terms = self.contest.terms();
             self.contest.run_for(INTERVAL);
             self.check_handover();
             let is_working =
@@ -296,8 +307,11 @@ impl Run {
 }
 
 fn repair(host: &mut Host, election: &ElectionConfig) {
-    (host.maintenance, host.is_service_down, host.start_fails) = (None, false, false);
-    (host.cannot_launch, host.has_link) = (false, true);
+    host.maintenance = None;
+    host.is_service_down = false;
+    host.start_fails = false;
+    host.cannot_launch = false;
+    host.has_link = true;
     if host.stop_takes == LONG {
         host.stop_takes = STEP;
     }
@@ -322,7 +336,9 @@ fn run_one(seed: u64) -> (Tally, Duration) {
             run.contest.boot(at, true);
         }
     }
-    (run.vacancy, run.last_fault, run.handover) = (Duration::ZERO, run.contest.world.now, None);
+    run.vacancy = Duration::ZERO;
+    run.last_fault = run.contest.world.now;
+    run.handover = None;
     run.run_for(S(15));
     (run.contest.world.tally, run.longest_vacancy)
 }

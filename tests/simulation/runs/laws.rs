@@ -89,7 +89,8 @@ impl Trial {
             .flat_map(|index| (0..self.services.len()).map(move |at| (index, at)))
             .collect::<Vec<_>>()
         {
-            let (run, host) = (&self.runs[index], &self.world.hosts[at]);
+            let run = &self.runs[index];
+            let host = &self.world.hosts[at];
             let is_back = run.truth[at].script.is_some()
                 && self.running_script(run, at).is_none()
                 && (!run.params.reboot || host.pid != run.truth[at].starter)
@@ -118,7 +119,8 @@ impl Trial {
             | Fact::AwaitsCheck(id) => Some(*id),
         };
         let Some(index) = self.find_run(id) else { return };
-        let (host, run) = (&self.world.hosts[at], &mut self.runs[index]);
+        let host = &self.world.hosts[at];
+        let run = &mut self.runs[index];
         let truth = &mut run.truth[at];
         match fact {
             Fact::Queued(_) => truth.queued = time,
@@ -128,7 +130,9 @@ impl Trial {
             }
             Fact::Closed(_) => truth.draining = None,
             Fact::Draining(_) => {
-                (truth.draining, truth.has_drained, truth.is_out) = (Some(host.pid), true, true);
+                truth.draining = Some(host.pid);
+                truth.has_drained = true;
+                truth.is_out = true;
                 self.world.tally.count("drains");
                 self.check_batch_size(index);
             }
@@ -153,8 +157,11 @@ impl Trial {
 
     fn check_start(&mut self, index: usize, at: HostId, script: Execution) {
         self.begin_effects(at, script.started);
-        let (run, host) = (&self.runs[index], &self.world.hosts[at]);
-        let (truth, started, pid) = (&run.truth[at], script.started, host.pid);
+        let run = &self.runs[index];
+        let host = &self.world.hosts[at];
+        let truth = &run.truth[at];
+        let started = script.started;
+        let pid = host.pid;
         // An ordinary query is recognized only by the process that has received it.
         let may_repeat = !script.is_job() && truth.starter != pid;
         assert!(truth.script.is_none() || may_repeat, "law 1: at {started}, the script runs twice on m{at}");
@@ -184,8 +191,10 @@ impl Trial {
         self.world.tally.add("scripts that waited", has_waited.into());
         self.world.tally.count(if script.is_job() { "jobs" } else { "ordinary queries" });
         let truth = &mut self.runs[index].truth[at];
-        (truth.script, truth.starter) = (Some(script), pid);
-        (truth.draining, truth.is_out) = (None, true);
+        truth.script = Some(script);
+        truth.starter = pid;
+        truth.draining = None;
+        truth.is_out = true;
         if truth.has_drained {
             self.services[at].kept_out_by = Some(pid);
         }
@@ -194,7 +203,8 @@ impl Trial {
 
     /// Checks law 3 after a run has taken a host out.
     fn check_batch_size(&self, index: usize) {
-        let (now, hosts) = (self.world.now, 0..self.services.len());
+        let now = self.world.now;
+        let hosts = 0..self.services.len();
         let Some(size) = batch_size(&self.runs[index]) else { return };
         let out: Vec<HostId> = hosts.clone().filter(|at| self.runs[index].truth[*at].is_out).collect();
         assert!(out.len() <= size, "law 3: at {now}, one rollout has taken {out:?} out");
@@ -209,7 +219,8 @@ impl Trial {
     /// Returns whether a host drains, runs the script or reboots for a run. A script that has outlived an agent without
     /// a snapshot does not count, because no agent knows of it.
     fn is_busy(&self, run: &Run, at: HostId) -> bool {
-        let (truth, host) = (&run.truth[at], &self.world.hosts[at]);
+        let truth = &run.truth[at];
+        let host = &self.world.hosts[at];
         let will_stop =
             self.agenda.iter().any(|(_, host, effect)| *host == at && *effect != Effect::ServiceStarts);
         let has_succeeded =
@@ -222,7 +233,8 @@ impl Trial {
     }
 
     fn check_tags(&mut self, time: Moment, at: HostId, tags: &Tags) {
-        let (host, service) = (&self.world.hosts[at], &mut self.services[at]);
+        let host = &self.world.hosts[at];
+        let service = &mut self.services[at];
         let has_value = |wanted: &str| tags.value(CHECK).is_some_and(|value| *value == wanted);
         service.is_drained = has_value(DRAINED);
         if !has_value("passing") {
@@ -270,8 +282,11 @@ impl Trial {
 
     /// Checks law 2 for a result.
     fn check_result(&self, run: &Run, name: &NodeName, outcome: &JobOutcome) {
-        let (at, params, output) = (self.host_of(name), &run.params, run.outputs.get(name));
-        let (truth, host) = (&run.truth[at], &self.world.hosts[at]);
+        let at = self.host_of(name);
+        let params = &run.params;
+        let output = run.outputs.get(name);
+        let truth = &run.truth[at];
+        let host = &self.world.hosts[at];
         let ended = truth.script.as_ref().filter(|script| script.has_ended).map(|script| &script.outcome);
         let has_ended_with = |result| ended.is_some_and(|ended| ended.result == result);
         // An ordinary query may run again after a restart, so that the report belongs to the earlier script.

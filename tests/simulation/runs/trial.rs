@@ -107,11 +107,13 @@ impl Trial {
         script: impl Fn(&mut Rng, &Host) -> Script + 'static,
     ) -> Trial {
         let mut world = World::new(seed, lan());
-        (world.expects_false_failures, world.journal) = (true, Some(Vec::new()));
+        world.expects_false_failures = true;
+        world.journal = Some(Vec::new());
         for at in 0..n {
             world.add_host(&format!("m{at}"), |host| {
-                (host.handler, host.check, host.has_snapshot) =
-                    (handler("first"), Some(service_check(S(5))), true);
+                host.handler = handler("first");
+                host.check = Some(service_check(S(5)));
+                host.has_snapshot = true;
                 prepare(at, host);
             });
             world.run_for(MS(20));
@@ -162,8 +164,10 @@ impl Trial {
     pub(super) fn start_run(&mut self, caller: HostId, params: RunParams) -> usize {
         let (pid, request, id) = self.send_request(caller, params.clone());
         let (batches, outputs, results) = Default::default();
-        let (n, end) = (self.world.hosts.len(), id.clone().err().map(Some));
-        let (truth, deadline) = (vec![Truth::default(); n], self.world.now + 2 * TIMEOUT * n as u32);
+        let n = self.world.hosts.len();
+        let end = id.clone().err().map(Some);
+        let truth = vec![Truth::default(); n];
+        let deadline = self.world.now + 2 * TIMEOUT * n as u32;
         self.runs.push(Run {
             caller,
             pid,
@@ -196,7 +200,8 @@ impl Trial {
                 };
                 let (pid, request, id) = self.send_request(at, params);
                 assert_eq!(id, self.runs[index].id);
-                (self.runs[index].pid, self.runs[index].request) = (pid, request);
+                self.runs[index].pid = pid;
+                self.runs[index].request = request;
                 self.world.tally.count("resumed runs");
             }
         }
@@ -241,7 +246,9 @@ impl Trial {
     fn choose_script(&mut self, at: HostId) {
         let host = &mut self.world.hosts[at];
         let Script { takes, outcome, effects } = (self.script)(&mut self.world.rng, host);
-        (host.handler_takes, host.handler_outcome, self.next_effects[at]) = (takes, outcome, effects);
+        host.handler_takes = takes;
+        host.handler_outcome = outcome;
+        self.next_effects[at] = effects;
     }
 
     /// Stops the service and schedules the effects of a script that has started.
@@ -268,7 +275,8 @@ impl Trial {
             self.apply(at, effect);
         }
         for at in 0..self.world.hosts.len() {
-            let (is_down, rng) = (!self.world.has_agent(at), &mut self.world.rng);
+            let is_down = !self.world.has_agent(at);
+            let rng = &mut self.world.rng;
             if is_down
                 && now
                     >= *self.restarts.entry(at).or_insert_with(|| now + self.max_downtime.mul_f64(rng.f64()))

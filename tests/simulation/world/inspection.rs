@@ -14,7 +14,8 @@ const RECOMPUTE_EACH: usize = 4;
 impl World {
     pub(super) fn observe(&mut self, pid: Pid, event: &MemberEvent) {
         self.trace(|| {
-            let (me, member) = (&self.processes[pid].name, &event.member);
+            let me = &self.processes[pid].name;
+            let member = &event.member;
             format!("{me} ({pid}): {} {} incarnation {}", event.kind, member.name, member.incarnation)
         });
         self.tally.count(event.kind.as_str());
@@ -34,7 +35,8 @@ impl World {
     /// Records the incarnation that a process has given itself. No other process may increase it.
     pub(super) fn record_incarnation(&mut self, pid: Pid) {
         let row = self.node(pid).members().local_row();
-        let (name, incarnation) = (&self.processes[pid].name, row.incarnation);
+        let name = &self.processes[pid].name;
+        let incarnation = row.incarnation;
         match self.own_incarnations.get_mut(name) {
             Some(known) => *known = incarnation.max(*known),
             None => drop(self.own_incarnations.insert(name.clone(), incarnation)),
@@ -45,7 +47,8 @@ impl World {
     pub(super) fn inspect(&mut self, pid: Pid) {
         let process = &mut self.processes[pid];
         let Some(node) = &process.node else { return };
-        let (members, queue) = (node.members(), &node.gossip.queue);
+        let members = node.members();
+        let queue = &node.gossip.queue;
         process.inspections += 1;
         let recomputes = process.inspections.is_multiple_of(RECOMPUTE_EACH);
         if recomputes {

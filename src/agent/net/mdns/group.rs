@@ -52,7 +52,8 @@ impl MulticastGroup {
             (!protocols.disable_ipv4, IpAddr::from(GROUP_V4)),
             (!protocols.disable_ipv6, IpAddr::from(GROUP_V6)),
         ];
-        let (mut groups, mut error) = (Vec::new(), None);
+        let mut groups = Vec::new();
+        let mut error = None;
         for (_, ip) in enabled.into_iter().filter(|(is_enabled, _)| *is_enabled) {
             let open =
                 |port, offset| open_multicast_socket(ip, port, registry, Token(2 * groups.len() + offset));

@@ -76,7 +76,8 @@ impl Instance {
         let (answers, others): (Vec<_>, _) =
             self.dns_records(ONE_SHOT_TTL).into_iter().partition(|record| matches_query(record, &query));
         let mut packet = Packet::new_reply(query.id());
-        (packet.questions, packet.additional_records) = (query.questions, others);
+        packet.questions = query.questions;
+        packet.additional_records = others;
         encode_reply(packet, answers)
     }
 
@@ -161,8 +162,8 @@ mod tests {
             check_cluster_name(Some(cluster)).unwrap();
             for node in ["n1", "n1.example.com", "a b\\c", &"x".repeat(255), &"é".repeat(100)] {
                 for addr in ["10.0.0.1:7946", "[fd00::1]:7946"] {
-                    let (one, other) =
-                        (instance(cluster, node, addr), instance(cluster, "other", "10.0.0.2:1"));
+                    let one = instance(cluster, node, addr);
+                    let other = instance(cluster, "other", "10.0.0.2:1");
                     let query = other.encode_query();
                     assert!(one.has_new_answers(&parse(&query)));
                     for message in [one.encode_announcement(), one.encode_unicast_reply(parse(&query))] {

@@ -100,7 +100,8 @@ mod tests {
 
     #[test]
     fn agents_found_in_quick_succession_are_joined_together_without_own_address() {
-        let (mut p, mut now) = (peers(), START + Duration::from_secs(100));
+        let mut p = peers();
+        let mut now = START + Duration::from_secs(100);
         assert_eq!(p.next_deadline(), Moment::NEVER, "the thread does not wake up while no agents are found");
         for i in 1..4 {
             p.add(peer(i), now);
@@ -163,7 +164,8 @@ mod tests {
 
     #[test]
     fn flood_of_announcements_causes_limited_memory_and_joins() {
-        let (mut p, mut now) = (peers(), START + Duration::from_secs(100));
+        let mut p = peers();
+        let mut now = START + Duration::from_secs(100);
         let dropped_before = counters::SEEDS_DROPPED.value();
         for i in 2..2000 {
             p.add(peer(i), now);
@@ -171,7 +173,8 @@ mod tests {
         // Other tests may raise the counter at the same time.
         assert!(counters::SEEDS_DROPPED.value() - dropped_before >= 1998 - MAX_PEERS as u64);
         assert_eq!(p.known.len(), MAX_PEERS);
-        let (mut joins, end) = (Vec::new(), now + Duration::from_secs(600));
+        let mut joins = Vec::new();
+        let end = now + Duration::from_secs(600);
         while p.next_deadline() < end {
             now = p.next_deadline();
             let batch = p.take_due_addresses(now, |_| false);

@@ -204,8 +204,10 @@ fn number_of_resolved_addresses_is_limited() {
 
 /// Starts a name server that knows `web.example.com` or no name at all, and counts the queries that it gets.
 fn host_server(knows_web: bool, delay: Duration) -> (SocketAddr, Arc<AtomicU32>) {
-    let (socket, count) = (UdpSocket::bind("127.0.0.1:0").unwrap(), Arc::<AtomicU32>::default());
-    let (server, counted) = (socket.local_addr().unwrap(), count.clone());
+    let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let count = Arc::<AtomicU32>::default();
+    let server = socket.local_addr().unwrap();
+    let counted = count.clone();
     thread::spawn(move || {
         let mut query = [0; 512];
         while let Ok((len, from)) = socket.recv_from(&mut query) {

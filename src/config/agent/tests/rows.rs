@@ -98,7 +98,8 @@ fn settings_reach_the_configuration_and_reload_as_their_rows_define() {
     let load = |row, value, flags: &[String]| load_with(&scratch, row, value, flags).unwrap().0;
     // As in HashiCorp's Serf, only the flag has an effect on compression.
     for row in settings().filter(|row| row.key() != "enable_compression") {
-        let (key, value) = (row.key(), other_value(&scratch, row));
+        let key = row.key();
+        let value = other_value(&scratch, row);
         let old = load(row, None, &[]);
         let new = load(row, Some(value.clone()), &[]);
         assert_ne!(new, old, "{key} = {value} changes nothing");

@@ -23,7 +23,8 @@ pub(crate) fn join(names: &[&str]) -> Event {
 
 /// Returns a user event with Lamport time 7.
 pub(crate) fn user(name: &str, payload: &str) -> Event {
-    let (name, payload) = (name.to_string(), payload.as_bytes().to_vec());
+    let name = name.to_string();
+    let payload = payload.as_bytes().to_vec();
     Event::User(UserEvent { ltime: LamportTime(7), name: name.into(), payload, coalesce: false })
 }
 

@@ -18,7 +18,8 @@ fn query(id: u32, deadline: Moment) -> Event {
 }
 
 fn user(name: &str, payload: &[u8]) -> Event {
-    let (name, payload) = (name.to_string(), payload.to_vec());
+    let name = name.to_string();
+    let payload = payload.to_vec();
     Event::User(UserEvent { ltime: LamportTime(7), name: name.into(), payload, coalesce: true })
 }
 
@@ -51,7 +52,8 @@ fn next(client: &mut Client) -> (u64, Record) {
 #[test]
 fn streams_deliver_all_matching_events_in_order() {
     let server = serve("");
-    let (mut all, mut some) = (server.client(), server.client());
+    let mut all = server.client();
+    let mut some = server.client();
     let everything = all.stream("*").unwrap();
     let picked = some.stream("user:deploy,query,member-leave").unwrap();
     assert!(server.event(1));
@@ -84,7 +86,8 @@ fn streams_deliver_all_matching_events_in_order() {
 #[test]
 fn client_responds_to_queries_by_its_own_id_until_deadline() {
     let server = serve("");
-    let (mut one, mut two) = (server.client(), server.client());
+    let mut one = server.client();
+    let mut two = server.client();
     one.stream("query").unwrap();
     assert!(server.deliver(query(1, Moment::NEVER)));
     assert!(server.deliver(query(2, Moment::ZERO)));
@@ -107,7 +110,8 @@ fn client_responds_to_queries_by_its_own_id_until_deadline() {
 #[test]
 fn query_progress_is_sent_to_client_that_started_query() {
     let server = serve("");
-    let (mut one, mut two) = (server.client(), server.client());
+    let mut one = server.client();
+    let mut two = server.client();
     assert_eq!(server_error(one.query(&request("refused"))), "query refused");
     server.queries.recv_timeout(TIMEOUT).unwrap();
     let bad = QueryCall { filter_tags: [("role".into(), "[".into())].into(), ..request("x") };
@@ -197,7 +201,8 @@ fn query_succeeds_if_progress_arrives_before_reply() {
 #[test]
 fn agent_receives_combined_filters_of_all_streams() {
     let server = serve("");
-    let (mut one, mut two) = (server.client(), server.client());
+    let mut one = server.client();
+    let mut two = server.client();
     let [deploy, load] = [EventFilter::User(Some("deploy".into())), EventFilter::Query(Some("load".into()))];
     let first = one.stream("user:deploy").unwrap();
     assert_eq!(server.next_filters(), std::slice::from_ref(&deploy));
@@ -228,7 +233,8 @@ fn each_record_lost_by_stalled_client_is_counted_once() {
     const EVENTS: u64 = 3000;
     let server = serve("");
     let sender = server.handle.sender.clone();
-    let (mut stalled, mut active) = (server.client(), server.client());
+    let mut stalled = server.client();
+    let mut active = server.client();
     let stream = stalled.stream("user").unwrap();
     let query = stalled.query(&request("load")).unwrap();
     let (_, call_id) = server.queries.recv_timeout(TIMEOUT).unwrap();
@@ -250,7 +256,9 @@ fn each_record_lost_by_stalled_client_is_counted_once() {
     assert!(server.progress(call_id, QueryProgress::Done));
     assert_eq!(active.members().unwrap().len(), 2);
     // When the client reads again, it receives complete records, then the reasons why its streams ended.
-    let (mut events, mut answers, mut ends) = (0, 0, Vec::new());
+    let mut events = 0;
+    let mut answers = 0;
+    let mut ends = Vec::new();
     while ends.len() < 2 {
         match stalled.next_record(Some(TIMEOUT)) {
             Ok(Some((seq, Record::User(_)))) if seq == stream => events += 1,

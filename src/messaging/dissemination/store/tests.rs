@@ -50,7 +50,8 @@ fn memory_for_many_small_broadcasts_is_limited_and_released() {
 fn new_intent_replaces_previous_one_of_the_same_member() {
     let mut store = Store::default();
     for ltime in 1..5_000 {
-        let (ltime, node) = (LamportTime(ltime), NodeName::new("a").unwrap());
+        let ltime = LamportTime(ltime);
+        let node = NodeName::new("a").unwrap();
         let broadcast = EncodedMessage::new(JoinIntent { ltime, node }.into());
         let id = broadcast_id_of(&broadcast);
         store.insert(id, StoredBroadcast::new(broadcast, ReceivedVia::OffTree, Moment::ZERO));

@@ -43,7 +43,8 @@ fn time_left(w: &mut TestDisseminator, from: &str, messages: Vec<Message>) -> Op
 
 #[test]
 fn ages_add_up_and_earlier_releases_get_no_expired_query() {
-    let (mut w, job) = (mixed_cluster(), query(1, "new"));
+    let mut w = mixed_cluster();
+    let job = query(1, "new");
     assert_eq!(time_left(&mut w, "new", vec![age(&job, 2000), job.clone()]), Some(3000));
     let resent = |w: &mut TestDisseminator, to| -> Vec<Message> {
         let sent = w.receive(to, vec![IWant { ids: vec![id(&job)] }.into()]).1;
@@ -59,7 +60,8 @@ fn ages_add_up_and_earlier_releases_get_no_expired_query() {
 
 #[test]
 fn query_from_before_the_start_of_the_process_is_not_passed_on() {
-    let (mut w, job) = (mixed_cluster(), query(1, "new"));
+    let mut w = mixed_cluster();
+    let job = query(1, "new");
     w.disseminator = Disseminator::new(w.member.now);
     w.member.now += S(1);
     assert_eq!(time_left(&mut w, "new", vec![age(&job, 1001), job]), None);
@@ -77,7 +79,8 @@ fn query_that_an_earlier_release_resends_counts_as_old_if_its_origin_was_unreach
 
 #[test]
 fn query_that_has_waited_during_a_stall_needs_a_copy_with_its_age() {
-    let (mut w, job) = (mixed_cluster(), query(1, "new"));
+    let mut w = mixed_cluster();
+    let job = query(1, "new");
     let planned = w.member.now;
     w.member.now += S(10);
     w.disseminator.record_wake_up(planned, w.member.now);

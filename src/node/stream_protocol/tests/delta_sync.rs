@@ -28,7 +28,8 @@ impl Side {
 
     fn configured(member_name: &str, seed: u64, config: Config) -> Side {
         let me = SelfDescription { name: name(member_name), addr: addr(member_name), tags: Tags::default() };
-        let (now, mut rng) = (Moment::ZERO + Duration::from_secs(100), Rng::with_seed(seed));
+        let now = Moment::ZERO + Duration::from_secs(100);
+        let mut rng = Rng::with_seed(seed);
         let members = Members::new(config, me, now, &mut Effects::default()).unwrap();
         let protocol = StreamProtocol::new(&members, now, &mut rng);
         Side { table: Table::new(members), protocol, event_history: EventHistory::default(), now, rng }
@@ -41,9 +42,12 @@ impl Side {
     }
 
     fn run(&mut self, input: impl FnOnce(&mut StreamProtocol, &mut StreamContext)) -> Vec<StreamEffect> {
-        let (mut output, mut effects) = (StreamOutput::default(), Vec::new());
+        let mut output = StreamOutput::default();
+        let mut effects = Vec::new();
         let Side { table, protocol, now, rng, .. } = self;
-        let (table, output_list, effect_list) = (&mut &mut *table, &mut output, &mut effects);
+        let table = &mut &mut *table;
+        let output_list = &mut output;
+        let effect_list = &mut effects;
         let mut ctx = StreamContext { table, now: *now, rng, output: output_list, effects: effect_list };
         input(protocol, &mut ctx);
         for input in output.event_inputs {
@@ -61,7 +65,8 @@ impl Side {
             for effect in std::mem::take(&mut effects) {
                 match effect {
                     StreamEffect::StartSync(sync) => {
-                        let (members, event_history) = (&self.table.members, self.event_history.clone());
+                        let members = &self.table.members;
+                        let event_history = self.event_history.clone();
                         self.protocol.start_sync(sync, event_history, members, &mut self.rng, &mut effects);
                     }
                     other => remaining.push(other),
@@ -101,7 +106,8 @@ fn delta_sync(initiator: &mut Side, responder: &mut Side, breaks_after: usize) -
     let to = Target::for_member(addr(RESPONDER), &Versions::OURS);
     let sync = PendingSync::DeltaSync { node: name(RESPONDER), to, is_newcomer: false };
     let mut effects = initiator.execute(vec![StreamEffect::StartSync(sync)]);
-    let (mut cost, mut is_initiators_turn) = (Cost::default(), true);
+    let mut cost = Cost::default();
+    let mut is_initiators_turn = true;
     let mut session_id = None;
     loop {
         assert_eq!(effects.len(), 1, "{effects:?}");
@@ -167,7 +173,8 @@ fn rows(numbers: std::ops::Range<u32>) -> Vec<PeerRow> {
 
 /// Creates two members that have synchronized, with `others` other members in their tables.
 fn pair(others: u32) -> (Side, Side) {
-    let (mut a, mut b) = (Side::new(INITIATOR, 1), Side::new(RESPONDER, 2));
+    let mut a = Side::new(INITIATOR, 1);
+    let mut b = Side::new(RESPONDER, 2);
     a.merge(rows(0..others));
     b.merge(rows(0..others));
     delta_sync(&mut a, &mut b, NEVER);
@@ -233,7 +240,8 @@ fn new_member_receives_all_rows_in_chunks_and_broadcasts_none() {
 
 #[test]
 fn merge_of_two_clusters_broadcasts_only_some_rows() {
-    let (mut a, mut b) = (Side::new(INITIATOR, 1), Side::new(RESPONDER, 2));
+    let mut a = Side::new(INITIATOR, 1);
+    let mut b = Side::new(RESPONDER, 2);
     a.merge(rows(0..2_000));
     b.merge(rows(2_000..4_000));
     a.table.broadcasts.take_all();
@@ -250,7 +258,8 @@ fn merge_of_two_clusters_broadcasts_only_some_rows() {
 fn interrupted_sync_keeps_all_received_rows() {
     let mut last = 0;
     for breaks_after in [0, 1, 2, 3, 5, 8, 13, 29] {
-        let (mut a, mut b) = (Side::new(INITIATOR, 1), Side::new(RESPONDER, 2));
+        let mut a = Side::new(INITIATOR, 1);
+        let mut b = Side::new(RESPONDER, 2);
         a.merge(rows(0..1_000));
         b.merge(rows(700..3_000));
         delta_sync(&mut a, &mut b, breaks_after);
@@ -269,7 +278,8 @@ fn interrupted_sync_keeps_all_received_rows() {
 fn push_pull_after_delta_sync_changes_nothing() {
     for seed in 0..500 {
         let mut rng = Rng::with_seed(seed);
-        let (mut a, mut b) = (Side::new(INITIATOR, seed), Side::new(RESPONDER, !seed));
+        let mut a = Side::new(INITIATOR, seed);
+        let mut b = Side::new(RESPONDER, !seed);
         for side in [&mut a, &mut b] {
             for _ in 0..rng.usize(0..4) {
                 let rows: Vec<PeerRow> = (0..rng.usize(0..30)).map(|_| any_row(&mut rng)).collect();
@@ -344,7 +354,8 @@ fn events_are_sent_to_the_member_that_lacks_them() {
         payload: vec![1],
         coalesce: false,
     };
-    (a.event_history.events, b.event_history.events) = (vec![event(1).into()], vec![event(2).into()]);
+    a.event_history.events = vec![event(1).into()];
+    b.event_history.events = vec![event(2).into()];
     delta_sync(&mut a, &mut b, NEVER);
     let times = |side: &Side| side.event_history.events.iter().map(|event| event.ltime.0).collect::<Vec<_>>();
     assert_eq!((times(&a), times(&b)), (vec![1, 2], vec![2, 1]));
@@ -354,7 +365,8 @@ fn events_are_sent_to_the_member_that_lacks_them() {
 /// Without a limit, the two would correct each other again and again.
 #[test]
 fn rejected_address_change_does_not_cause_endless_corrections() {
-    let (mut a, mut b) = (Side::new(INITIATOR, 1), Side::new(RESPONDER, 2));
+    let mut a = Side::new(INITIATOR, 1);
+    let mut b = Side::new(RESPONDER, 2);
     let former = PeerRow { node: name(INITIATOR), addr: addr("elsewhere"), ..rows(1..2).remove(0) };
     b.merge(vec![former.clone()]);
     b.merge(vec![PeerRow { state: PeerState::Left, ..former }]);
@@ -375,7 +387,8 @@ fn unexpected_messages_end_the_sync() {
                     let mut effects = Vec::new();
                     let mut other = Side::new(RESPONDER, seed);
                     let to = Target::for_member(addr(INITIATOR), &Versions::OURS);
-                    let (members, rng) = (&other.table.members, &mut other.rng);
+                    let members = &other.table.members;
+                    let rng = &mut other.rng;
                     let node = (name(INITIATOR), to);
                     other.protocol.start_session(
                         node,
@@ -429,7 +442,8 @@ fn hello_with_empty_table() -> Hello {
 #[test]
 fn lock_is_released_while_the_rows_of_a_message_are_merged() {
     let Side { mut table, mut protocol, now, mut rng, .. } = Side::new(RESPONDER, 2);
-    let (mut table, mut effects) = (ContendedTable(&mut table, Vec::new()), Vec::new());
+    let mut table = ContendedTable(&mut table, Vec::new());
+    let mut effects = Vec::new();
     let ids = Ids { buckets: Vec::new(), rows: rows(0..1500), event_history: None };
     for message in [DeltaMessage::Hello(hello_with_empty_table()), DeltaMessage::Ids(ids)] {
         let message = StreamMessage::Delta(message);
@@ -465,7 +479,8 @@ fn memory_of_inbound_syncs_is_limited() {
             let message = StreamMessage::Delta(message);
             let mut effects = Vec::new();
             let Side { table, protocol, now, rng, .. } = &mut side;
-            let (table, output) = (&mut &mut *table, &mut StreamOutput::default());
+            let table = &mut &mut *table;
+            let output = &mut StreamOutput::default();
             let mut ctx = StreamContext { table, now: *now, rng, output, effects: &mut effects };
             protocol.handle_request(StreamId(i), addr("unknown"), message, &mut ctx);
             for effect in std::mem::take(&mut effects) {

@@ -21,7 +21,8 @@ impl Connection {
         if user.is_none() && self.user.is_none() {
             return true;
         }
-        let (could_read, could_command) = (self.authenticated, self.may_command());
+        let could_read = self.authenticated;
+        let could_command = self.may_command();
         self.has_auth_key &= self.auth_key == *auth_key;
         self.auth_key = Arc::clone(auth_key);
         let is_named = user.as_ref().is_some_and(|user| user.may_command);

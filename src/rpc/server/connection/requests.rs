@@ -220,7 +220,8 @@ impl Connection {
         // The comparison takes the same time for all wrong auth keys of the same length, so that an attacker cannot
         // guess the auth key byte by byte.
         if bool::from(call.auth_key.as_bytes().ct_eq(self.auth_key.as_bytes())) {
-            (self.authenticated, self.has_auth_key) = (true, true);
+            self.authenticated = true;
+            self.has_auth_key = true;
             return Ok(None);
         }
         counters::RPC_UNAUTHENTICATED.inc();

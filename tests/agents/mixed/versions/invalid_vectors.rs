@@ -24,7 +24,8 @@ fn check_logged_rarely(agent: &Agent, about: &str, start: Instant) {
     wait_until(soon(), "the refusal is logged", || {
         if count() > 0 { Ok(()) } else { Err("no refusal is logged".into()) }
     });
-    let (logged, maximum) = (count(), 1 + start.elapsed().as_secs() / 60);
+    let logged = count();
+    let maximum = 1 + start.elapsed().as_secs() / 60;
     assert!(logged as u64 <= maximum, "refusals of {about}: {logged}, at most {maximum}");
 }
 
@@ -132,7 +133,8 @@ fn member_keeps_its_versions_when_it_announces_invalid_ones() {
     member.join(o1.gossip(), Dialect::Hashicorp, vec![]);
     wait_until(soon(), "all agents list the fake member", || check_exact_members(&all, &FOUR));
 
-    let (before, start) = (counter(o1, "refused_malformed"), Instant::now());
+    let before = counter(o1, "refused_malformed");
+    let start = Instant::now();
     let mut incarnation = 1;
     while counter(o1, "refused_malformed") < before + 50 {
         for versions in INVALID_VERSIONS {

@@ -6,7 +6,8 @@ use crate::messaging::QueryProgress;
 use crate::model::{LamportTime, QueryEvent, QueryKey, UserEvent};
 
 fn user(payload: &[u8]) -> Event {
-    let (ltime, name) = (LamportTime(1), "n".to_string());
+    let ltime = LamportTime(1);
+    let name = "n".to_string();
     Event::User(UserEvent { ltime, name: name.into(), payload: payload.to_vec(), coalesce: false })
 }
 
@@ -39,7 +40,8 @@ impl TestClient {
 
     /// Reads all output. Returns the number of records of `seq` without an error, and the errors of the others.
     fn records(&mut self, seq: u64) -> (u64, Vec<String>) {
-        let (mut records, mut errors) = (0, Vec::new());
+        let mut records = 0;
+        let mut errors = Vec::new();
         while !self.is_quiet() {
             let (record_seq, error) = self.header();
             self.value();
@@ -99,7 +101,8 @@ fn queries_have_a_different_number_for_each_client() {
     one.deliver(&query(1, Moment::NEVER));
     one.deliver(&query(2, Moment::NEVER));
     one.records(0);
-    let (event, query) = (user(b"x"), query(3, Moment::NEVER));
+    let event = user(b"x");
+    let query = query(3, Moment::NEVER);
     for t in [&mut one, &mut two] {
         t.connection.deliver_event(&event, START);
         t.connection.deliver_event(&query, START);
@@ -211,7 +214,9 @@ fn each_lost_record_is_counted_once() {
     let mut t = open();
     t.stream(1, "user");
     t.start_query(2);
-    let (event, mut events, mut responses) = (user(&[0; 1000]), 0, 0);
+    let event = user(&[0; 1000]);
+    let mut events = 0;
+    let mut responses = 0;
     let response = QueryProgress::Response { from: NodeName::new("a").unwrap(), payload: vec![0; 1000] };
     while t.connection.ended_streams < 2 {
         events += u64::from(t.connection.streams.contains_key(&1));
