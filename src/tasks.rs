@@ -203,9 +203,10 @@ impl Scripts {
             let election_result =
                 election_results.iter().find(|election_result| election_result.name == *name);
             let check = election.required_check().map(|check| {
-                match self.maintenance.contains(check) || self.jobs.drains().contains_key(check) {
-                    true => Some(CheckState::Critical),
-                    false => self.checks.get(check).and_then(CheckSchedule::state),
+                if self.maintenance.contains(check) || self.jobs.drains().contains_key(check) {
+                    Some(CheckState::Critical)
+                } else {
+                    self.checks.get(check).and_then(CheckSchedule::state)
                 }
             });
             actions.extend(election.tick(election_result, check, self.maintenance.contains(name), now));

@@ -53,9 +53,12 @@ impl KeyringStore {
 
     /// Saves the keys in a new keyring file, unless there is one.
     pub(crate) fn create_missing_file(path: &Path, ring: &Keyring) -> io::Result<()> {
-        let create = || match path.try_exists()? {
-            true => Ok(()),
-            false => atomic_file::replace(path, encode_keyring(ring).as_bytes()),
+        let create = || {
+            if path.try_exists()? {
+                Ok(())
+            } else {
+                atomic_file::replace(path, encode_keyring(ring).as_bytes())
+            }
         };
         create().map_err(with_context(&format!("Error creating keyring file '{}'", path.display())))
     }

@@ -149,9 +149,10 @@ impl<'a> Console<'a> {
             return self.report_as_json(Some(error.trim()));
         }
         // Any command can get this error. The agent has to word it as HashiCorp's does, because clients compare it.
-        let hint = match error.ends_with("Authentication required") {
-            true => ". Set SERF_RPC_AUTH or -rpc-auth to the value of the agent's setting rpc_auth",
-            false => "",
+        let hint = if error.ends_with("Authentication required") {
+            ". Set SERF_RPC_AUTH or -rpc-auth to the value of the agent's setting rpc_auth"
+        } else {
+            ""
         };
         self.write_stderr_line((error + hint).as_bytes());
     }

@@ -109,9 +109,10 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
             let has_role = |member: &MemberInfo| member.tags.get(election).and_then(Role::from_tag).is_some();
             let after =
                 if wait.is_zero() { String::new() } else { format!(" after {}", format_duration(wait)) };
-            return Err(Failure::Message(match entry("leader").is_some() || members.iter().any(has_role) {
-                true => format!("The election '{election}' has no leader{after}"),
-                false => format!("There is no election '{election}'; 'serf leader' lists the elections"),
+            return Err(Failure::Message(if entry("leader").is_some() || members.iter().any(has_role) {
+                format!("The election '{election}' has no leader{after}")
+            } else {
+                format!("There is no election '{election}'; 'serf leader' lists the elections")
             }));
         }
         std::thread::sleep(POLL_INTERVAL);

@@ -94,9 +94,8 @@ pub(super) fn parse_reverse_name(name: &[u8]) -> Option<RangeInclusive<IpAddr>> 
     if parts.is_empty() {
         return None;
     }
-    let ip = |bits: u128| match is_ipv4 {
-        true => IpAddr::from(Ipv4Addr::from(bits as u32)),
-        false => IpAddr::from(Ipv6Addr::from(bits)),
+    let ip = |bits: u128| {
+        if is_ipv4 { IpAddr::from(Ipv4Addr::from(bits as u32)) } else { IpAddr::from(Ipv6Addr::from(bits)) }
     };
     Some(ip(first)..=ip(first | ((1 << free_bits) - 1)))
 }

@@ -467,9 +467,10 @@ impl Election {
 
     pub(super) fn status(&self, lease: Duration, now: Moment) -> ElectionStatus {
         // A standby member sends no vote requests, so count the voters that the membership table lists as alive.
-        let reachable = match self.stage != ContestStage::Standby || now < self.last_requests + lease {
-            true => self.num_responding(lease, now),
-            false => self.group.num_alive(),
+        let reachable = if self.stage != ContestStage::Standby || now < self.last_requests + lease {
+            self.num_responding(lease, now)
+        } else {
+            self.group.num_alive()
         };
         let (role, reason) = self.role_and_reason(now);
         ElectionStatus {

@@ -79,9 +79,8 @@ impl Electorate {
             let published = Role::from_tag(&voter_tag(row, election)?);
             let role = published.unwrap_or(Role::Witness);
             let new = PeerRecord { since: now, role_since: now, ..PeerRecord::default() };
-            let mut record = self.peer(&row.name).map_or(new, |known| match known.role == role {
-                true => known.record,
-                false => PeerRecord { role_since: now, ..known.record },
+            let mut record = self.peer(&row.name).map_or(new, |known| {
+                if known.role == role { known.record } else { PeerRecord { role_since: now, ..known.record } }
             });
             let has_failed = row.status() == Status::Failed;
             // A failed member is considered replaced if another member is active at its address. Otherwise a host that

@@ -58,9 +58,8 @@ impl Subscription {
             }
         }
         let unread = self.next.take().map_or_else(|| self.queue.recv(timeout), Ok);
-        let unread = unread.map_err(|error| match error.is_timeout() {
-            true => RecvTimeoutError::Timeout,
-            false => RecvTimeoutError::Disconnected,
+        let unread = unread.map_err(|error| {
+            if error.is_timeout() { RecvTimeoutError::Timeout } else { RecvTimeoutError::Disconnected }
         })?;
         if let dropped @ 1.. = unread.dropped_before {
             self.next = Some(UnreadEvent { dropped_before: 0, ..unread });

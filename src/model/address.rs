@@ -147,9 +147,10 @@ impl SeedAddress {
         match text.trim().strip_prefix("srv:") {
             // If only digits follow `srv:`, the text is a host with the name `srv` and a port.
             Some(name) if !name.bytes().all(|byte| byte.is_ascii_digit()) => {
-                match is_dns_name(name.strip_suffix('.').unwrap_or(name)) {
-                    true => Ok(SeedAddress::Service(name.to_string())),
-                    false => Err(format!("'{text}' names no service (expected srv:_serf._tcp.example.com)")),
+                if is_dns_name(name.strip_suffix('.').unwrap_or(name)) {
+                    Ok(SeedAddress::Service(name.to_string()))
+                } else {
+                    Err(format!("'{text}' names no service (expected srv:_serf._tcp.example.com)"))
                 }
             }
             _ => {

@@ -82,9 +82,10 @@ impl GracefulLeave {
                 let (out, has_receivers) = broadcast_change(table, LEAVE_BROADCAST, |members, effects| {
                     members.finish_leave(now, effects)
                 });
-                (self.step, self.deadline) = match has_receivers {
-                    true => (LeaveStep::BroadcastingLeave, now + self.broadcast_timeout),
-                    false => (LeaveStep::Finished, Moment::NEVER),
+                (self.step, self.deadline) = if has_receivers {
+                    (LeaveStep::BroadcastingLeave, now + self.broadcast_timeout)
+                } else {
+                    (LeaveStep::Finished, Moment::NEVER)
                 };
                 return out;
             }

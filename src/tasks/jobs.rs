@@ -278,9 +278,10 @@ impl ScriptJobs {
         }
         let RunningJob { record, outcomes, .. } = self.running.remove(at);
         let Some(outcome) = outcomes.into_iter().flatten().reduce(combine_outcomes) else { return };
-        let has_succeeded = match record.reboot {
-            true => self.host.has_booted_since(record.boot) && severity(&outcome) < 2,
-            false => outcome.result == JobResult::Ok,
+        let has_succeeded = if record.reboot {
+            self.host.has_booted_since(record.boot) && severity(&outcome) < 2
+        } else {
+            outcome.result == JobResult::Ok
         };
         if has_succeeded {
             self.successes.record(&mut self.drains, id, now);

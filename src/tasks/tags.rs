@@ -155,11 +155,10 @@ impl OwnTags {
         new.update_results(known.chain(self.ending.clone()).collect_map());
         new.check_size()?;
         for (name, value) in new.results.keys().filter_map(|name| new.set.get_key_value(name)) {
-            warn(match new.is_in_maintenance(name) {
-                true => format!("'{name}' is in maintenance; 'serf tags -delete {name}' ends that"),
-                false => {
-                    format!("Tag '{name}={value}' is ignored: the tag has the result of a check or election")
-                }
+            warn(if new.is_in_maintenance(name) {
+                format!("'{name}' is in maintenance; 'serf tags -delete {name}' ends that")
+            } else {
+                format!("Tag '{name}={value}' is ignored: the tag has the result of a check or election")
             });
         }
         Ok(new)

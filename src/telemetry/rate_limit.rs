@@ -75,9 +75,10 @@ impl<P: Hash + Eq> RateLimit<P> {
             self.begin_interval();
         }
         let key = (peer, kind);
-        let count = match self.counts.len() < MAX_KEYS || self.counts.contains_key(&key) {
-            true => self.counts.entry(key).or_default(),
-            false => &mut self.others,
+        let count = if self.counts.len() < MAX_KEYS || self.counts.contains_key(&key) {
+            self.counts.entry(key).or_default()
+        } else {
+            &mut self.others
         };
         if count.passed >= self.limit {
             count.suppressed += 1;

@@ -52,9 +52,10 @@ pub enum WireError {
 }
 
 fn describe_wrong_label(label: &Label) -> String {
-    match label.is_empty() {
-        true => "it has no label, but this cluster has one".into(),
-        false => format!("its label '{label}' is not the label of this cluster"),
+    if label.is_empty() {
+        "it has no label, but this cluster has one".into()
+    } else {
+        format!("its label '{label}' is not the label of this cluster")
     }
 }
 

@@ -133,12 +133,13 @@ impl<'a> Reader<'a> {
 
     /// Reads an integer that fits into the type `T`. Nil is zero.
     pub(crate) fn read_int<T: TryFrom<i128>>(&mut self) -> Result<T, DecodeError> {
-        let number: i128 = match self.skip_nil() {
-            true => 0,
-            false => rmp::decode::read_int(&mut self.rest).map_err(|error| match error {
+        let number: i128 = if self.skip_nil() {
+            0
+        } else {
+            rmp::decode::read_int(&mut self.rest).map_err(|error| match error {
                 NumValueReadError::TypeMismatch(_) => DecodeError::UnexpectedType("number"),
                 _ => DecodeError::UnexpectedEnd,
-            })?,
+            })?
         };
         T::try_from(number).map_err(|_| DecodeError::OutOfRange("a number"))
     }

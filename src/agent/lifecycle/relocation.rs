@@ -24,15 +24,16 @@ impl LifecycleActor {
             }
             return;
         }
-        let what_now = match addresses::is_address_auto_detected(&self.config) {
-            true => match self.change_address() {
+        let what_now = if addresses::is_address_auto_detected(&self.config) {
+            match self.change_address() {
                 Ok(()) => return,
                 Err(why) if why.kind() == io::ErrorKind::AddrNotAvailable => {
                     "it has no other one yet".to_string()
                 }
                 Err(why) => why.to_string(),
-            },
-            false => "the configuration names it".to_string(),
+            }
+        } else {
+            "the configuration names it".to_string()
         };
         if !was_missing {
             log::warn!(

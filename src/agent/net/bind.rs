@@ -94,15 +94,17 @@ pub(crate) fn choose_endpoints(
 fn interface_address(host: &Host, name: &str, wanted: IpAddr) -> io::Result<IpAddr> {
     let addrs: Vec<IpAddr> = host.addrs.iter().filter(|a| a.interface == name).map(|a| a.ip).collect();
     if addrs.is_empty() {
-        return Err(missing_address_error(match host.interfaces.iter().any(|i| i == name) {
-            true => format!("Interface '{name}' has no addresses"),
-            false => format!("Invalid network interface: there is no interface '{name}'"),
+        return Err(missing_address_error(if host.interfaces.iter().any(|i| i == name) {
+            format!("Interface '{name}' has no addresses")
+        } else {
+            format!("Invalid network interface: there is no interface '{name}'")
         }));
     }
     if !wanted.is_unspecified() {
-        return match addrs.contains(&wanted) {
-            true => Ok(wanted),
-            false => Err(missing_address_error(format!("Interface '{name}' has no '{wanted}' address"))),
+        return if addrs.contains(&wanted) {
+            Ok(wanted)
+        } else {
+            Err(missing_address_error(format!("Interface '{name}' has no '{wanted}' address")))
         };
     }
     let usable = || addrs.iter().copied().filter(|ip| !is_link_local(*ip));

@@ -79,9 +79,10 @@ pub(crate) fn look_up_host(host: &str, port: u16) -> io::Result<Vec<SocketAddr>>
             && !host.contains(':')
             && !is_in_hosts_file(host)
     };
-    match cfg!(target_env = "musl") && needs_servers() {
-        true => srv_lookup::look_up_host(host, port).map_err(io::Error::other),
-        false => config::resolve_host(host, port),
+    if cfg!(target_env = "musl") && needs_servers() {
+        srv_lookup::look_up_host(host, port).map_err(io::Error::other)
+    } else {
+        config::resolve_host(host, port)
     }
 }
 

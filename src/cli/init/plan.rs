@@ -104,12 +104,15 @@ impl Plan {
             let newcomer = Newcomer::new(keys.unwrap_or(token.keys.clone()), token.label.clone(), me, bind);
             let seeds =
                 if is_member { newcomer.check_as_member(&token.seeds) } else { newcomer.check(&token.seeds) };
-            others = seeds.map_err(|why| match why.contains(&format!("the member at {};", config.bind)) {
-                true => format!(
-                    "The cluster lists this host at {}. To change its address, leave out -join.",
-                    config.bind
-                ),
-                false => why,
+            others = seeds.map_err(|why| {
+                if why.contains(&format!("the member at {};", config.bind)) {
+                    format!(
+                        "The cluster lists this host at {}. To change its address, leave out -join.",
+                        config.bind
+                    )
+                } else {
+                    why
+                }
             })?;
             // The seeds that go with an earlier key belong to another cluster.
             if keyring.is_some() {

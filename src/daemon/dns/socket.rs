@@ -62,9 +62,10 @@ mod wildcard {
     /// Makes the system report the destination address of each datagram. On an IPv6 socket, this covers IPv4 datagrams
     /// too.
     pub(super) fn enable_packet_info(udp: &UdpSocket) -> io::Result<()> {
-        match udp.local_addr()?.is_ipv4() {
-            true => Ok(setsockopt(udp, sockopt::Ipv4PacketInfo, &true)?),
-            false => Ok(setsockopt(udp, sockopt::Ipv6RecvPacketInfo, &true)?),
+        if udp.local_addr()?.is_ipv4() {
+            Ok(setsockopt(udp, sockopt::Ipv4PacketInfo, &true)?)
+        } else {
+            Ok(setsockopt(udp, sockopt::Ipv6RecvPacketInfo, &true)?)
         }
     }
 

@@ -46,9 +46,10 @@ impl Statsd {
 
 fn connect_socket(receiver: &str) -> io::Result<UdpSocket> {
     let addr = resolve(receiver)?;
-    let socket = match addr.is_ipv4() {
-        true => UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?,
-        false => UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0))?,
+    let socket = if addr.is_ipv4() {
+        UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?
+    } else {
+        UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0))?
     };
     socket.connect(addr)?;
     socket.set_nonblocking(true)?;

@@ -41,9 +41,12 @@ pub(super) struct Claims(VecDeque<Claim>);
 impl Claims {
     /// Returns the caller of another rollout that has reserved the handler, or has overtaken this one.
     pub(super) fn rival(&self, run: JobId, needs: &Needs, now: Moment) -> Option<&Text> {
-        self.0.iter().filter(|claim| claim.needs.overlap(needs)).find_map(|claim| match claim.run == run {
-            true => claim.overtaken_by.as_ref(),
-            false => (now < claim.until).then_some(&claim.caller),
+        self.0.iter().filter(|claim| claim.needs.overlap(needs)).find_map(|claim| {
+            if claim.run == run {
+                claim.overtaken_by.as_ref()
+            } else {
+                (now < claim.until).then_some(&claim.caller)
+            }
         })
     }
 

@@ -113,9 +113,10 @@ impl<'a> Translator<'a> {
 
     /// Writes a literal character. ASCII characters other than letters and digits are escaped.
     fn write_escaped_char(&mut self, c: char) {
-        match c.is_ascii() && !c.is_ascii_alphanumeric() {
-            true => self.out.push_str(&format!("\\x{{{:X}}}", u32::from(c))),
-            false => self.out.push(c),
+        if c.is_ascii() && !c.is_ascii_alphanumeric() {
+            self.out.push_str(&format!("\\x{{{:X}}}", u32::from(c)))
+        } else {
+            self.out.push(c)
         }
     }
 
@@ -252,9 +253,10 @@ impl<'a> Translator<'a> {
             self.rest = item;
             let low = self.parse_set_member().ok_or_else(no_end)??;
             let is_range = self.rest.starts_with('-') && !self.rest.starts_with("-]") && self.rest != "-";
-            let high = match is_range && self.consume_prefix("-") {
-                true => self.parse_set_member().ok_or_else(no_end)??,
-                false => low,
+            let high = if is_range && self.consume_prefix("-") {
+                self.parse_set_member().ok_or_else(no_end)??
+            } else {
+                low
             };
             if high < low {
                 return Err(invalid_range_error(self.input_consumed_since(item)));

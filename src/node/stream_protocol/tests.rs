@@ -242,9 +242,12 @@ fn rejoining_agent_delivers_only_the_events_of_its_former_cluster() {
             peer.protocol.old_events = OldEvents::MissedFrom([name("former")].into());
             let id = peer.protocol.next_join_id();
             peer.run(|e, ctx| e.join(id, vec![addr("a")], Vec::new(), false, ctx));
-            peer.run(|e, ctx| match is_join {
-                true => e.handle_response(StreamPurpose::Join(id), addr("a"), message, ctx),
-                false => e.handle_request(StreamId(1), addr("a"), message, ctx),
+            peer.run(|e, ctx| {
+                if is_join {
+                    e.handle_response(StreamPurpose::Join(id), addr("a"), message, ctx)
+                } else {
+                    e.handle_request(StreamId(1), addr("a"), message, ctx)
+                }
             });
             peer.history_source()
         });

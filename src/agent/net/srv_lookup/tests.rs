@@ -220,9 +220,10 @@ fn host_server(knows_web: bool, delay: Duration) -> (SocketAddr, Arc<AtomicU32>)
                 1 => RData::A(A { address: 0x0a00_0001 }),
                 _ => RData::AAAA(AAAA { address: 0xfd00 << 112 | 1 }),
             };
-            match knows_web && asked.starts_with(b"\x03web\x07example\x03com\0") {
-                true => reply.answers.push(record("web.example.com", data)),
-                false => *reply.rcode_mut() = RCODE::NameError,
+            if knows_web && asked.starts_with(b"\x03web\x07example\x03com\0") {
+                reply.answers.push(record("web.example.com", data))
+            } else {
+                *reply.rcode_mut() = RCODE::NameError
             }
             thread::sleep(delay);
             socket.send_to(&reply.build_bytes_vec().unwrap(), from).unwrap();

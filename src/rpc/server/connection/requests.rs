@@ -124,9 +124,10 @@ impl Connection {
         let lacks_key = !self.authenticated && !matches!(command, Command::Handshake | Command::Auth);
         if lacks_key || !self.may_command() && !command.is_for_readers() {
             counters::RPC_UNAUTHENTICATED.inc();
-            match lacks_key {
-                true => self.output.push(seq, "Authentication required", None),
-                false => self.push_error_reply(seq, command, &self.permission_error()),
+            if lacks_key {
+                self.output.push(seq, "Authentication required", None)
+            } else {
+                self.push_error_reply(seq, command, &self.permission_error())
             }
             if command.properties().has_request_body {
                 self.expected = Expected::Ignored;
