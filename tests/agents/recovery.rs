@@ -72,8 +72,11 @@ fn reloads_end_and_start_the_retries() {
     folder.file("serf.json", "{}");
     agent.signal(Signal::Hangup);
     agent.wait_logged(1, "Reloading configuration");
+    // One attempt can begin while the reload is in progress. With the retries, three more would follow.
+    let most_attempts = agent.log_count("Joining cluster...(") + 1;
     check_throughout(Duration::from_secs(3), "the agent makes no attempt without an address", || {
-        agent.logged("no address to join").map_or(Ok(()), |()| Err(agent.log()))
+        let has_retried = agent.log_count("Joining cluster...(") > most_attempts;
+        if has_retried || agent.logged("no address to join").is_ok() { Err(agent.log()) } else { Ok(()) }
     });
     folder.file("serf.json", &format!(r#"{{"retry_join": ["{}"]}}"#, net.gossip(8)));
     agent.signal(Signal::Hangup);
