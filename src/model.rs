@@ -17,6 +17,7 @@ mod moment;
 mod name;
 mod network;
 mod number;
+mod result_tag;
 mod role;
 mod tags;
 mod text;
@@ -28,9 +29,7 @@ pub use clocks::{Ceilings, Incarnation, LamportClock, LamportTime};
 pub use coordinate::MAX_EXTENT;
 pub use coordinate::{Coordinate, DIMENSIONS, MAX_ERROR, MIN_HEIGHT};
 pub use duration::{format_duration, parse_duration};
-pub use event::{
-    DRAINED, Event, MemberEvent, MemberEventKind, MemberEvents, QueryEvent, QueryKey, UserEvent,
-};
+pub use event::{Event, MemberEvent, MemberEventKind, MemberEvents, QueryEvent, QueryKey, UserEvent};
 pub use fnv::{FNV_START, fnv1a};
 pub use footprint::{ALLOC_OVERHEAD, Footprint};
 pub use job::{
@@ -43,7 +42,8 @@ pub use moment::Moment;
 pub use name::{MAX_STRICT_NAME_LEN, NodeName};
 pub use network::Network;
 pub use number::parse_number;
-pub use role::{CHECK_RESULTS, Role, choose_leader, looks_like_election};
+pub use result_tag::{CheckState, ResultTag, TagKind};
+pub use role::{Role, choose_leader};
 pub use tags::{MAX_META_LEN, Meta, Tags, TagsError};
 pub(crate) use text::split_pair;
 pub use text::{Text, decode_utf8_lossy, describe_lookalike, is_unsafe_to_print, lookalike_hint};

@@ -29,15 +29,15 @@ mod tags;
 use crate::election::{Candidacy, ElectionResult};
 use crate::model::compact::CollectMap;
 use crate::model::{
-    CheckFacts, DRAINED, Event, HostFacts, JobEvent, JobId, JobRecord, JobUpdate, Moment, Text,
+    CheckFacts, CheckState, Event, HostFacts, JobEvent, JobId, JobRecord, JobUpdate, Moment, ResultTag, Text,
 };
 pub use addresses::{AddressConfig, AddressResult, AddressStep, AddressTask, address_lifetime};
 pub use checks::Check;
 use checks::CheckSchedule;
 pub use drains::DrainMap;
 pub use elections::ElectionConfig;
-use elections::ElectionSchedule;
-pub use execution::{Action, CheckState, ElectionScript, ExecutionEnd, Launch, ScriptId};
+use elections::{ElectionSchedule, RequiredCheck};
+pub use execution::{Action, ElectionScript, ExecutionEnd, Launch, ScriptId};
 use fastrand::Rng;
 use handlers::HandlerQueues;
 #[cfg(feature = "internals")]
@@ -202,13 +202,16 @@ impl Scripts {
         self.elections.retain(|name, election| {
             let election_result =
                 election_results.iter().find(|election_result| election_result.name == *name);
-            let check = election.required_check().map(|check| {
-                if self.maintenance.contains(check) || self.jobs.drains().contains_key(check) {
-                    Some(CheckState::Critical)
-                } else {
-                    self.checks.get(check).and_then(CheckSchedule::state)
+            let check = match election.required_check() {
+                None => RequiredCheck::NotConfigured,
+                Some(check) if self.maintenance.contains(check) || self.jobs.drains().contains_key(check) => {
+                    RequiredCheck::Result(CheckState::Critical)
                 }
-            });
+                Some(check) => {
+                    let state = self.checks.get(check).and_then(CheckSchedule::state);
+                    state.map_or(RequiredCheck::NoResultYet, RequiredCheck::Result)
+                }
+            };
             actions.extend(election.tick(election_result, check, self.maintenance.contains(name), now));
             !election.has_ended()
         });
@@ -249,7 +252,7 @@ impl Scripts {
     /// Returns the tags that publish the state of each health check and this member's role in each election.
     pub fn tags(&self) -> BTreeMap<Text, Text> {
         let checks = self.checks.iter().filter_map(|(name, check)| Some((name, check.state()?.as_str())));
-        let drains = self.drains().keys().map(|name| (name, DRAINED));
+        let drains = self.drains().keys().map(|name| (name, ResultTag::Drained.as_str()));
         let roles = self.elections.iter().map(|(name, election)| (name, election.published_role().as_str()));
         checks.chain(drains).chain(roles).map(|(name, value)| (name.clone(), value.into())).collect_map()
     }

@@ -5,9 +5,7 @@ use super::console::{Console, Failure};
 use super::format::FORMAT;
 use crate::config::Flags;
 use crate::config::options::{CommandSpec, Flag, Operands, SettingKind, option};
-use crate::model::{
-    CHECK_RESULTS, Role, Status, Text, choose_leader, format_duration, looks_like_election, parse_duration,
-};
+use crate::model::{ResultTag, Role, Status, TagKind, Text, choose_leader, format_duration, parse_duration};
 use crate::rpc::record::{MemberInfo, MembersFilteredCall, Stats};
 use crate::rpc::{Client, ClientError};
 use crate::system::service::{self, DROP_IN_FOLDER};
@@ -85,7 +83,7 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
             wait.is_zero() || age.as_ref().is_none_or(|age| age.as_ref().is_ok_and(|age| *age < waited));
         // An agent that is starting has the tag of its election shortly before it has a state in the election.
         let is_starting =
-            matches!(entry("tags").and_then(Role::from_tag), Some(Role::Changing | Role::Starting));
+            matches!(entry("tags").and_then(ResultTag::parse_role), Some(Role::Changing | Role::Starting));
         if is_self && entry("leader").is_none() && !is_starting {
             return Err(Failure::Message(format!("This host takes no part in the election '{election}'")));
         }
@@ -106,7 +104,8 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
             None => {}
         }
         if waited >= wait {
-            let has_role = |member: &MemberInfo| member.tags.get(election).and_then(Role::from_tag).is_some();
+            let has_role =
+                |member: &MemberInfo| member.tags.get(election).and_then(ResultTag::parse_role).is_some();
             let after =
                 if wait.is_zero() { String::new() } else { format!(" after {}", format_duration(wait)) };
             return Err(Failure::Message(if entry("leader").is_some() || members.iter().any(has_role) {
@@ -138,7 +137,7 @@ fn find_leader<'a>(election: &Text, stats: &'a Stats, members: &'a [MemberInfo])
     }
     let is_active = |member: &&MemberInfo| {
         member.status == Status::Alive.as_str()
-            && member.tags.get(election).and_then(Role::from_tag) == Some(Role::Active)
+            && member.tags.get(election).and_then(ResultTag::parse_role) == Some(Role::Active)
     };
     let is_suspected =
         |name: &Text| stats.get("suspected_leaders").is_some_and(|group| group.contains_key(name));
@@ -164,12 +163,13 @@ fn list_elections(client: &mut Client, console: &mut Console<'_>) -> Result<(), 
     let members = client.members_filtered(&MembersFilteredCall::default()).map_err(agent_query_error)?;
     let mut values_by_tag: BTreeMap<&Text, Vec<&Text>> = BTreeMap::new();
     for member in members.iter().filter(|member| member.status != Status::Left.as_str()) {
-        let roles =
-            member.tags.iter().filter(|(_, value)| CHECK_RESULTS.iter().all(|result| **value != *result));
+        let roles = member.tags.iter().filter(|(_, value)| !ResultTag::is_check_result(value));
         roles.for_each(|(tag, value)| values_by_tag.entry(tag).or_default().push(value));
     }
     let takes_part = |tag: &Text| stats.get("leader").is_some_and(|own| own.contains_key(tag));
-    values_by_tag.retain(|tag, values| takes_part(tag) || looks_like_election(values));
+    values_by_tag.retain(|tag, values| {
+        takes_part(tag) || TagKind::classify(values.iter().copied()) == TagKind::Election
+    });
     let width = values_by_tag.keys().map(|name| name.to_lossy().chars().count()).max().unwrap_or(0);
     let mut leaders = serde_json::Map::new();
     for election in values_by_tag.into_keys() {

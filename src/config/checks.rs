@@ -6,8 +6,8 @@
 use super::cross_checks::tags_error;
 use super::json::{NUMBER, TEXT, parse_whole_number, shorten_for_message};
 use super::raw::{RawConfig, Value};
-use crate::model::{Tags, Text, parse_duration, split_pair};
-use crate::tasks::{Check, CheckState};
+use crate::model::{ResultTag, Tags, Text, parse_duration, split_pair};
+use crate::tasks::Check;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -116,7 +116,7 @@ pub(super) fn read_checks(raw: &RawConfig, tags: &Tags) -> Result<Vec<Check>, St
             read => read,
         };
         let check = check.map_err(|why| source.error_message(format!("Invalid check '{name}': {why}")))?;
-        all.0.insert(name.clone(), CheckState::LONGEST.into());
+        all.0.insert(name.clone(), ResultTag::LONGEST_OF_CHECK.as_str().into());
         all.encode().map_err(|why| tags_error(source, &why))?;
         checks.insert(name, check);
     }

@@ -9,8 +9,8 @@ use super::json::{BOOLEAN, TEXT};
 use super::raw::{RawConfig, Value};
 use crate::election::{MAX_STOP_TIME, VotingRules};
 use crate::model::compact::CollectMap;
-use crate::model::{Network, Role, Tags, Text, is_unicast};
-use crate::tasks::{AddressConfig, Check, CheckState, ElectionConfig};
+use crate::model::{Network, ResultTag, Role, Tags, Text, is_unicast};
+use crate::tasks::{AddressConfig, Check, ElectionConfig};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -127,7 +127,8 @@ pub(super) fn read_elections(
     tags: &Tags,
     checks: &[Check],
 ) -> Result<Vec<ElectionConfig>, String> {
-    let results = checks.iter().map(|check| (check.name.clone(), CheckState::LONGEST.into()));
+    let results =
+        checks.iter().map(|check| (check.name.clone(), ResultTag::LONGEST_OF_CHECK.as_str().into()));
     let mut tags = Tags(tags.0.clone().into_iter().chain(results).collect_map());
     let mut elections: Vec<ElectionConfig> = Vec::new();
     for Value { name, text: json, source } in raw.all_values("leader") {

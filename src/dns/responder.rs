@@ -129,9 +129,13 @@ impl Responder {
         // reply, whereas after an error it retries or queries another agent.
         let is_denial =
             |selection: &Selection| !selection.has_only_descendants() && selection.hosts().next().is_none();
-        let leader =
-            selection.as_ref().and_then(|found| Some(self.find_leader(found.election?, found, elections)));
-        if self.awaits_join && (selection.as_ref().is_none_or(is_denial) || leader == Some(None)) {
+        let wanted = selection.as_ref().map_or(Wanted::Selected, |found| match found.election {
+            Some(election) => {
+                self.find_leader(election, found, elections).map_or(Wanted::Nobody, Wanted::Leader)
+            }
+            None => Wanted::Selected,
+        });
+        if self.awaits_join && (selection.as_ref().is_none_or(is_denial) || wanted == Wanted::Nobody) {
             return Code::ServerFailure;
         }
         if let Some(selection) = &selection {
@@ -141,7 +145,7 @@ impl Responder {
                 listed.is_current
                     && (self.contact != Contact::Isolated || listed.host.member.name == self.own_name)
             };
-            add_records(selection, leader, selection.hosts().any(is_alive), query.record_type, rng, reply);
+            add_records(selection, wanted, selection.hosts().any(is_alive), query.record_type, rng, reply);
         }
         if relative.is_empty() && query.record_type == NS {
             // Each agent serves the zone for its own host. RFC 6303 names the same server for local zones.
@@ -211,18 +215,30 @@ impl Responder {
     }
 }
 
-/// Adds the records of the selected members. For an election, `leader` contains its leader, if there is one.
+/// Members of a selection whose records belong into the reply.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Wanted<'a> {
+    /// All members that the name selects.
+    Selected,
+    /// The name is that of an election with this leader.
+    Leader(&'a NodeName),
+    /// The name is that of an election without a leader.
+    Nobody,
+}
+
+/// Adds the records of the wanted members.
 fn add_records(
     selection: &Selection<'_>,
-    leader: Option<Option<&NodeName>>,
+    wanted: Wanted<'_>,
     only_current: bool,
     record_type: u16,
     rng: &mut Rng,
     reply: &mut Reply<'_>,
 ) {
-    let is_wanted = |listed: &&ListedHost| match leader {
-        Some(leader) => leader == Some(&listed.host.member.name),
-        None => selection.contains(&listed.host) && (listed.is_current || !only_current),
+    let is_wanted = |listed: &&ListedHost| match wanted {
+        Wanted::Leader(leader) => *leader == listed.host.member.name,
+        Wanted::Nobody => false,
+        Wanted::Selected => selection.contains(&listed.host) && (listed.is_current || !only_current),
     };
     if record_type == SRV {
         return add_srv_records(&mut selection.candidates(ListKind::Srv).iter().filter(is_wanted), reply);

@@ -7,7 +7,7 @@
 
 use super::name::{self, Domain, MAX_NAME_LEN, split_first_label, strip_parent, suffixes};
 use crate::membership::MemberChange;
-use crate::model::{CHECK_RESULTS, Member, NodeName, Role, Status, Tags, Text};
+use crate::model::{Member, NodeName, ResultTag, Role, Status, Tags, Text};
 use crate::telemetry::counters;
 use std::collections::{BTreeMap, HashMap};
 use std::hash::BuildHasher;
@@ -15,8 +15,6 @@ use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 
-/// Value of the tag of a health check that has succeeded.
-const PASSING: &str = "passing";
 /// Maximum memory of the zone, in bytes. It is enough for the largest cluster with a dozen tags per member. A limit is
 /// needed because a member can have hundreds of tiny tags, and each takes a hundred times its size in the zone.
 const MAX_ZONE_BYTES: usize = 256 << 20;
@@ -187,8 +185,7 @@ impl Zone {
         if names * NAME_MEMORY + self.references * REFERENCE_MEMORY >= self.max_memory {
             return counters::DNS_LEFT_OUT.inc();
         }
-        let is_check_result = |value: &Text| CHECK_RESULTS.iter().any(|result| *value == *result);
-        for (check, _) in member.meta.tags().0.iter().filter(|(_, value)| is_check_result(value)) {
+        for (check, _) in member.meta.tags().0.iter().filter(|(_, value)| ResultTag::is_check_result(value)) {
             self.keep_service(check);
         }
         let owned = owned_names(&member, is_unconfirmed);
@@ -342,9 +339,14 @@ fn owned_names(member: &Member, is_unconfirmed: bool) -> Vec<OwnedName> {
         if let Some(value) = name::encode(value.as_bytes()) {
             add(NameKind::Tag, [value, name.clone()].concat(), listing, default_port);
         }
-        add(NameKind::Service, name.clone(), listing.filter(|_| *value == PASSING), port);
+        add(NameKind::Service, name.clone(), listing.filter(|_| *value == ResultTag::PASSING.as_str()), port);
         // The votes can confirm a leader before its tag or its return is known.
-        add(NameKind::Leader, name, Role::from_tag(value).map(|role| is_alive && role == Role::Active), port);
+        add(
+            NameKind::Leader,
+            name,
+            ResultTag::parse_role(value).map(|role| is_alive && role == Role::Active),
+            port,
+        );
     }
     owned
 }

@@ -2,7 +2,7 @@
 
 use super::exchange::Candidacy;
 use crate::membership::{Members, Row};
-use crate::model::{CHECK_RESULTS, Moment, NodeName, Role, Status, Text};
+use crate::model::{Moment, NodeName, ResultTag, Role, Status, Text};
 use crate::wire::ballot::{Offer, SharedSettings};
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ pub(super) fn voter_tag(row: &Row, election: &Text) -> Option<Text> {
     // is faster than decoding the tags.
     let name = election.as_bytes();
     row.meta.as_bytes().windows(name.len().max(1)).find(|part| *part == name)?;
-    row.meta.tags().0.remove(name).filter(|value| CHECK_RESULTS.iter().all(|result| *value != *result))
+    row.meta.tags().0.remove(name).filter(|value| !ResultTag::is_check_result(value))
 }
 
 /// Another member with the tag of the election.
@@ -72,11 +72,11 @@ impl Electorate {
     /// Updates the list of peers from the membership table.
     pub(super) fn update_from_table(&mut self, candidacy: &Candidacy, members: &Members, now: Moment) {
         let election = &candidacy.name;
-        self.published = voter_tag(members.local_row(), election).as_ref().and_then(Role::from_tag);
+        self.published = voter_tag(members.local_row(), election).as_ref().and_then(ResultTag::parse_role);
         let others =
             members.rows().filter(|row| row.name != *members.local_name() && row.status() != Status::Left);
         let peers = others.filter_map(|row| {
-            let published = Role::from_tag(&voter_tag(row, election)?);
+            let published = ResultTag::parse_role(&voter_tag(row, election)?);
             let role = published.unwrap_or(Role::Witness);
             let new = PeerRecord { since: now, role_since: now, ..PeerRecord::default() };
             let mut record = self.peer(&row.name).map_or(new, |known| {

@@ -4,12 +4,10 @@ use super::clocks::LamportTime;
 use super::member::Member;
 use super::moment::Moment;
 use super::name::NodeName;
+use super::result_tag::ResultTag;
 use super::text::Text;
 use serde::{Deserialize, Serialize};
 use std::fmt;
-
-/// Value of a check's tag while `serf run -drain` keeps the host out of service.
-pub const DRAINED: &str = "drained";
 
 /// Kind of a member event.
 ///
@@ -78,10 +76,11 @@ impl MemberEvent {
     /// Returns whether a rollout has taken the member out of service. Such an event must not be delayed, because the
     /// member stops its service after a fixed time.
     pub fn is_drain(&self) -> bool {
+        let drained = ResultTag::Drained.as_str();
         // The search in the encoded tags spares decoding them for nearly all events.
         self.kind == MemberEventKind::Update
-            && self.member.meta.as_bytes().windows(DRAINED.len()).any(|bytes| bytes == DRAINED.as_bytes())
-            && self.member.meta.tags().0.values().any(|value| *value == DRAINED)
+            && self.member.meta.as_bytes().windows(drained.len()).any(|bytes| bytes == drained.as_bytes())
+            && self.member.meta.tags().0.values().any(|value| *value == drained)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Health checks: their schedule, and the state that results from their runs.
 
-use super::execution::{Action, CheckState, ExecutionEnd, ExecutionState, ScriptId};
-use crate::model::{Moment, Text};
+use super::execution::{Action, ExecutionEnd, ExecutionState, ScriptId};
+use crate::model::{CheckState, Moment, Text};
 use fastrand::Rng;
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Checks whose tags `serf run -drain` has set to [`DRAINED`](crate::model::DRAINED). A drain ends when its job has
+//! Checks whose tags `serf run -drain` has set to `drained`. A drain ends when its job has
 //! succeeded and the check passes. After a failure, it lasts until a later job succeeds or an operator ends it.
 
 use super::checks::CheckSchedule;

@@ -2,9 +2,9 @@
 //! `stop` script undoes its effects afterwards. Floating addresses are added before `start`, and removed after `stop`.
 
 use super::addresses::{AddressConfig, AddressResult, AddressSchedule, AddressStep, AddressTask};
-use super::execution::{Action, CheckState, ElectionScript, ExecutionEnd, ExecutionState, Launch, ScriptId};
+use super::execution::{Action, ElectionScript, ExecutionEnd, ExecutionState, Launch, ScriptId};
 use crate::election::{Candidacy, ElectionResult, NO_QUORUM, Readiness, VotingRules};
-use crate::model::{Moment, Role, Text, format_duration};
+use crate::model::{CheckState, Moment, Role, Text, format_duration};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -40,6 +40,14 @@ pub struct ElectionConfig {
     /// Whether this member only votes, and never becomes the leader.
     pub is_witness: bool,
     pub rules: VotingRules,
+}
+
+/// State of the health check that a member has to pass in order to lead.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum RequiredCheck {
+    NotConfigured,
+    NoResultYet,
+    Result(CheckState),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -159,12 +167,11 @@ impl ElectionSchedule {
         self.config.check.as_ref()
     }
 
-    /// Advances the phase, and returns the next action, if any. If the election has a check, `check` contains its
-    /// state, which is `None` before the first result.
+    /// Advances the phase, and returns the next action, if any.
     pub(super) fn tick(
         &mut self,
         election_result: Option<&ElectionResult>,
-        check: Option<Option<CheckState>>,
+        check: RequiredCheck,
         in_maintenance: bool,
         now: Moment,
     ) -> Option<Action> {
@@ -188,7 +195,7 @@ impl ElectionSchedule {
 
     fn current_condition(
         &self,
-        check: Option<Option<CheckState>>,
+        check: RequiredCheck,
         in_maintenance: bool,
         now: Moment,
     ) -> (Role, Readiness) {
@@ -198,12 +205,12 @@ impl ElectionSchedule {
                 (Role::Witness, Readiness::Excluded("excluded"))
             }
             (_, Some(problem), _) => (Role::Failed, Readiness::Excluded(problem)),
-            (Some(Some(CheckState::Warning | CheckState::Critical)), ..) => {
+            (RequiredCheck::Result(CheckState::Warning | CheckState::Critical), ..) => {
                 (Role::Failed, Readiness::Excluded("the check is not passing"))
             }
             // Wait for the first result of the health check only if this member is not the leader. That way, a reload
             // that adds a check does not make the leader step down.
-            (Some(None), ..) if self.phase == TermPhase::Idle => {
+            (RequiredCheck::NoResultYet, ..) if self.phase == TermPhase::Idle => {
                 (Role::Standby, Readiness::Excluded("waits for the check"))
             }
             (.., Some((at, reason))) if now < at + RETRY_DELAY => (Role::Failed, Readiness::Excluded(reason)),
@@ -358,7 +365,9 @@ impl ElectionSchedule {
                 }
             }
             (ElectionScript::Start, TermPhase::Starting | TermPhase::Active) if has_succeeded => {
-                (self.phase, self.failure, self.has_start_failed) = (TermPhase::Active, None, false)
+                self.phase = TermPhase::Active;
+                self.failure = None;
+                self.has_start_failed = false;
             }
             (ElectionScript::Start, _) => self.fail(START_FAILED, now),
         }

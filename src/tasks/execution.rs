@@ -2,7 +2,7 @@
 
 use super::addresses::AddressTask;
 use crate::model::{
-    CHECK_RESULTS, Event, JobId, JobOutcome, JobRecord, JobResult, JobUpdate, Moment, QueryKey, Text,
+    CheckState, Event, JobId, JobOutcome, JobRecord, JobResult, JobUpdate, Moment, QueryKey, Text,
 };
 use std::sync::Arc;
 
@@ -16,23 +16,6 @@ pub enum ElectionScript {
 impl ElectionScript {
     pub(super) fn as_str(self) -> &'static str {
         if self == ElectionScript::Start { "start" } else { "stop" }
-    }
-}
-
-/// Result of a check, in the order of [`CHECK_RESULTS`]. The exit statuses are the same as for Nagios plugins and Consul checks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CheckState {
-    Passing,
-    Warning,
-    Critical,
-}
-
-impl CheckState {
-    /// Longest value that a check's tag can have. Used to verify that the tags stay within their size limit.
-    pub const LONGEST: &'static str = CheckState::Critical.as_str();
-
-    pub const fn as_str(self) -> &'static str {
-        CHECK_RESULTS[self as usize]
     }
 }
 

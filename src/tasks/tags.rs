@@ -8,13 +8,12 @@
 //! check, or excludes the member from the election. Other values are refused, and ignored if an old tags file contains
 //! them.
 
-use super::execution::CheckState;
 use crate::model::compact::CollectMap;
-use crate::model::{Role, Tags, Text};
+use crate::model::{ResultTag, Role, Tags, Text};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Value that an operator can set for the tag of a health check or an election.
-const MAINTENANCE: &str = Role::Maintenance.as_str();
+const MAINTENANCE: &str = ResultTag::Maintenance.as_str();
 
 /// The current tags and their sources.
 #[derive(Clone, Debug, Default)]
@@ -33,7 +32,7 @@ pub struct OwnTags {
 
 /// Returns whether a tag value marks the leader of an election, or a member that is starting or ending its leadership.
 fn is_leader_role(result: &Text) -> bool {
-    Role::from_tag(result).is_some_and(Role::claims_leadership)
+    ResultTag::parse_role(result).is_some_and(Role::claims_leadership)
 }
 
 impl OwnTags {
@@ -58,7 +57,7 @@ impl OwnTags {
         };
         let mut tags = self.tags_with_results(|name| shown(name, MAINTENANCE));
         if tags.encode().is_err() {
-            tags = self.tags_with_results(|name| shown(name, Role::SHORT_MAINTENANCE));
+            tags = self.tags_with_results(|name| shown(name, ResultTag::Maintenance.as_short_str()));
         }
         // The tag of an election that is no longer configured is omitted if it exceeds the size limit. This is safe,
         // because a second leader would still need the votes of the other members.
@@ -86,7 +85,7 @@ impl OwnTags {
 
     /// Returns an error if the tags would exceed the size limit with the longest possible results of all checks.
     fn check_size(&self) -> Result<(), String> {
-        let tags = self.tags_with_results(|_| Some(CheckState::LONGEST.into()));
+        let tags = self.tags_with_results(|_| Some(ResultTag::LONGEST_OF_CHECK.as_str().into()));
         tags.encode().map_err(|error| error.to_string())?;
         if !self.is_stored || self.deleted.is_empty() {
             return Ok(());

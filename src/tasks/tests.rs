@@ -222,7 +222,8 @@ fn reload_changes_the_scripts_of_a_leader_in_place() {
     bench.reload(|config| config.elections[0].start = "start 2".into());
     assert_eq!((bench.tick(), bench.finish(Passing)), ("start 2".into(), String::new()));
     bench.reload(|config| {
-        (config.elections[0].start, config.elections[0].stop) = ("start 3".into(), "stop 3".into())
+        config.elections[0].start = "start 3".into();
+        config.elections[0].stop = "stop 3".into();
     });
     assert_eq!((bench.tick(), bench.finish(Passing)), ("stop 2".into(), "start 3".into()));
     assert_eq!((bench.finish(Passing), bench.tags()), (String::new(), "vip=active".into()));
@@ -236,7 +237,8 @@ fn reload_changes_the_scripts_of_a_leader_in_place() {
 fn leader_that_becomes_a_witness_runs_its_old_stop() {
     let mut bench = Bench::leader();
     bench.reload(|config| {
-        (config.elections[0].is_witness, config.elections[0].stop) = (true, Text::default())
+        config.elections[0].is_witness = true;
+        config.elections[0].stop = Text::default();
     });
     assert_eq!(
         (bench.tick(), bench.finish(Passing), bench.tags()),

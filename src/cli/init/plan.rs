@@ -7,7 +7,7 @@ use crate::agent::keys::encode_keyring;
 use crate::cli::keygen::random_key;
 use crate::config::options::SettingKind;
 use crate::config::{AgentConfig, KeySource, parse_listen_address};
-use crate::model::{Role, Text};
+use crate::model::{ResultTag, Text};
 use crate::rpc::record::MemberInfo;
 use crate::system::accounts::Accounts;
 use crate::system::service::{self, CONFIG_FOLDER};
@@ -173,7 +173,7 @@ impl Plan {
 fn read_old_tags(config: &AgentConfig, agent: Option<&RunningAgent>) -> Result<BTreeMap<Text, Text>, String> {
     let tags = agent.and_then(|agent| agent.members.first()).map(|own| own.tags.clone()).unwrap_or_default();
     let is_lost = |(name, value): &(&Text, &Text)| {
-        [Role::Maintenance.as_str(), Role::SHORT_MAINTENANCE].iter().any(|word| **value == *word)
+        ResultTag::parse(value) == Some(ResultTag::Maintenance)
             && config.tags_file.is_none()
             && config.tags.0.get(*name) != Some(*value)
     };

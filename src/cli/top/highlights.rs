@@ -4,7 +4,7 @@
 //! recognised by comparing their values across the cluster. The status page (`status.html`) applies the same rules.
 
 use super::screen::Style;
-use crate::model::{CHECK_RESULTS, Role, Status, Text, compact, looks_like_election};
+use crate::model::{CheckState, ResultTag, Status, TagKind, Text, compact};
 use crate::rpc::record::MemberInfo;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,15 +41,12 @@ impl SpecialTags {
         }
         let mut special = SpecialTags::default();
         for (tag, values) in values_by_tag {
-            let count = |words: &[&str]| {
-                values.iter().filter(|value| words.iter().any(|word| ***value == *word)).count()
+            let names = match TagKind::classify(values) {
+                TagKind::Check => &mut special.checks,
+                TagKind::Election => &mut special.elections,
+                TagKind::Plain => continue,
             };
-            let others = count(&CHECK_RESULTS) + count(&[Role::Maintenance.as_str()]);
-            if count(&["passing"]) > 0 || others == values.len() {
-                special.checks.insert(tag.clone());
-            } else if looks_like_election(&values) {
-                special.elections.insert(tag.clone());
-            }
+            names.insert(tag.clone());
         }
         special
     }
@@ -57,8 +54,10 @@ impl SpecialTags {
     /// Removes the tags that would show a member as healthy or as a leader after it has failed or left.
     pub(super) fn remove_outdated(&self, member: &mut MemberInfo) {
         if !is_running(member) {
-            member.tags.retain(|tag, value| {
-                *value != "passing" && !(*value == Role::Active.as_str() && self.elections.contains(tag))
+            member.tags.retain(|tag, value| match ResultTag::parse(value) {
+                Some(ResultTag::PASSING) => false,
+                Some(ResultTag::ACTIVE) => !self.elections.contains(tag),
+                _ => true,
             });
         }
     }
@@ -69,12 +68,14 @@ impl SpecialTags {
         if !is_running(member) {
             return Vec::new();
         }
-        let highlight = |(tag, value): (&Text, &Text)| match value.as_bytes() {
-            b"critical" if self.checks.contains(tag) => Some((Highlight::Critical, tag.clone())),
-            b"warning" if self.checks.contains(tag) => Some((Highlight::Warning, tag.clone())),
-            _ if *value == Role::Active.as_str() && self.elections.contains(tag) => {
-                Some((Highlight::Leader, tag.clone()))
+        let highlight = |(tag, value): (&Text, &Text)| match ResultTag::parse(value)? {
+            ResultTag::Check(CheckState::Critical) if self.checks.contains(tag) => {
+                Some((Highlight::Critical, tag.clone()))
             }
+            ResultTag::Check(CheckState::Warning) if self.checks.contains(tag) => {
+                Some((Highlight::Warning, tag.clone()))
+            }
+            ResultTag::ACTIVE if self.elections.contains(tag) => Some((Highlight::Leader, tag.clone())),
             _ => None,
         };
         let mut highlights: Vec<_> = member.tags.iter().filter_map(highlight).collect();

@@ -475,7 +475,7 @@ fn each_round_probes_all_members_once_despite_changes() {
     for seed in 0..40 {
         let mut b = TestMember::alone();
         b.rng = Rng::with_seed(seed);
-        b.now = b.now + S(1);
+        b.now += S(1);
         let mut unprobed: Vec<String> = (0..12).map(|i| format!("m{i}")).collect();
         unprobed.iter().for_each(|who| b.alive(who, 1));
         let mut probed = Vec::new();

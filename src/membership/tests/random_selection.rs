@@ -55,7 +55,8 @@ fn member_that_only_pings_rarely_gets_indirect_ping_requests() {
     let mut b = TestMember::with_many(100);
     for member in (1..100).map(|number| format!("m{number}")).chain(["me".to_string()]) {
         b.members.update_probe_record(&name(&member), |probes| {
-            (probes.last_ping_acked, probes.udp_ok) = (true, 1)
+            probes.last_ping_acked = true;
+            probes.udp_ok = 1;
         });
     }
     b.members.update_probe_record(&name("m0"), |probes| probes.has_pinged = true);

@@ -6,7 +6,7 @@ use super::params::RunParams;
 use super::turn::CANNOT_DRAIN;
 use crate::membership::{Members, Row};
 use crate::model::compact::CollectMap;
-use crate::model::{CheckFacts, JobOutcome, JobResult, Moment, NodeName, Status};
+use crate::model::{CheckFacts, JobOutcome, JobResult, Moment, NodeName, ResultTag, Status};
 use crate::wire::payload::job::{Answer, Purpose};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -201,10 +201,8 @@ fn describe_sick(name: &NodeName, params: &RunParams) -> String {
 /// only in its turn.
 fn answer_from_tags(row: &Row, params: &RunParams, now: Moment) -> Answer {
     let tags = row.meta.tags();
-    let has_value = |wanted: &str| {
-        params.check.as_ref().and_then(|check| tags.0.get(check)).is_some_and(|value| *value == wanted)
-    };
-    let is_out = has_value("maintenance");
-    let check = CheckFacts { is_passing: Some(is_out || has_value("passing")), is_out };
+    let value = params.check.as_ref().and_then(|check| tags.0.get(check)).and_then(ResultTag::parse);
+    let is_out = value == Some(ResultTag::Maintenance);
+    let check = CheckFacts { is_passing: Some(is_out || value == Some(ResultTag::PASSING)), is_out };
     Answer { sent: now, has_handler: true, check: Some(check), ..Answer::default() }
 }

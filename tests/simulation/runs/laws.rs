@@ -16,7 +16,7 @@ use crate::host::{CHECK, Execution, Fact, HostId};
 use crate::process::Pid;
 use crate::releases::Release;
 use serf::messaging::runs::{BatchSize, RunProgress};
-use serf::model::{DRAINED, JobId, JobOutcome, JobResult, Moment, NodeName, Tags};
+use serf::model::{JobId, JobOutcome, JobResult, Moment, NodeName, ResultTag, Tags};
 use serf::tasks::ScriptId;
 use std::collections::BTreeSet;
 
@@ -236,7 +236,7 @@ impl Trial {
         let host = &self.world.hosts[at];
         let service = &mut self.services[at];
         let has_value = |wanted: &str| tags.value(CHECK).is_some_and(|value| *value == wanted);
-        service.is_drained = has_value(DRAINED);
+        service.is_drained = has_value(ResultTag::Drained.as_str());
         if !has_value("passing") {
             service.out_since.get_or_insert(time);
             return;

@@ -1,0 +1,175 @@
+//! Values of the tags that health checks and elections publish.
+//!
+//! These are ordinary tags, which HashiCorp's agents also pass on. Nothing marks them, so a member that has not
+//! configured a check or an election recognises it by the values that its tag has in the whole cluster.
+
+use super::role::Role;
+use super::text::Text;
+
+/// Result of a check. The exit statuses are the same as for Nagios plugins and Consul checks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CheckState {
+    Passing,
+    Warning,
+    Critical,
+}
+
+impl CheckState {
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            CheckState::Passing => "passing",
+            CheckState::Warning => "warning",
+            CheckState::Critical => "critical",
+        }
+    }
+}
+
+/// Value of the tag of a check or an election.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ResultTag {
+    Check(CheckState),
+    /// `serf run -drain` keeps the host out of the service of this check.
+    Drained,
+    /// An operator has taken the host out of this check or election. The value does not tell which of the two it is.
+    Maintenance,
+    /// Role in an election. The conversion from [`Role::Maintenance`] gives [`ResultTag::Maintenance`] instead.
+    Role(Role),
+}
+
+impl ResultTag {
+    pub const PASSING: ResultTag = ResultTag::Check(CheckState::Passing);
+    pub const ACTIVE: ResultTag = ResultTag::Role(Role::Active);
+
+    /// Longest value that a check publishes by itself. Room for it is reserved within the size limit of the tags.
+    pub const LONGEST_OF_CHECK: ResultTag = ResultTag::Check(CheckState::Critical);
+
+    /// Returns the meaning of a tag's value, or `None` if no check or election publishes that value.
+    pub fn parse(value: &Text) -> Option<ResultTag> {
+        let states = [CheckState::Passing, CheckState::Warning, CheckState::Critical].map(ResultTag::Check);
+        let roles = Role::ALL.map(ResultTag::from);
+        let mut all = states.into_iter().chain([ResultTag::Drained]).chain(roles);
+        all.find(|tag| *value == tag.as_str() || *value == tag.as_short_str())
+    }
+
+    /// Returns the role that a value means in the tag of an election, or `None` if no election publishes that value.
+    pub fn parse_role(value: &Text) -> Option<Role> {
+        ResultTag::parse(value)?.role()
+    }
+
+    /// Returns whether only checks publish this value, and no election does.
+    pub fn is_check_result(value: &Text) -> bool {
+        ResultTag::parse(value).is_some_and(|tag| tag.role().is_none())
+    }
+
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            ResultTag::Check(state) => state.as_str(),
+            ResultTag::Drained => "drained",
+            ResultTag::Maintenance => Role::Maintenance.as_str(),
+            ResultTag::Role(role) => role.as_str(),
+        }
+    }
+
+    /// Returns the value that is announced if the tags would otherwise exceed their size limit. It fits into the room of
+    /// [`ResultTag::LONGEST_OF_CHECK`], so that maintenance is always possible.
+    pub const fn as_short_str(self) -> &'static str {
+        match self {
+            ResultTag::Maintenance => "excluded",
+            ResultTag::Check(_) | ResultTag::Drained | ResultTag::Role(_) => self.as_str(),
+        }
+    }
+
+    /// Returns the role that the value means in the tag of an election, or `None` if only checks publish the value.
+    const fn role(self) -> Option<Role> {
+        match self {
+            ResultTag::Role(role) => Some(role),
+            ResultTag::Maintenance => Some(Role::Maintenance),
+            ResultTag::Check(_) | ResultTag::Drained => None,
+        }
+    }
+}
+
+impl From<Role> for ResultTag {
+    fn from(role: Role) -> ResultTag {
+        if role == Role::Maintenance { ResultTag::Maintenance } else { ResultTag::Role(role) }
+    }
+}
+
+/// What publishes a tag, judged by its values.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TagKind {
+    Check,
+    Election,
+    /// The tag comes from the configuration or from an operator.
+    Plain,
+}
+
+impl TagKind {
+    /// Judges a tag by its values on all members that have not left.
+    ///
+    /// Users can set the same words themselves. For example, `state=active` on all hosts is no election, because an
+    /// election has only one leader, and `tier=critical` beside `tier=low` is no check.
+    pub fn classify<'a>(values: impl IntoIterator<Item = &'a Text>) -> TagKind {
+        let values: Vec<Option<ResultTag>> = values.into_iter().map(ResultTag::parse).collect();
+        let count = |is_counted: fn(ResultTag) -> bool| {
+            values.iter().flatten().filter(|value| is_counted(**value)).count()
+        };
+        let num_passing = count(|value| value == ResultTag::PASSING);
+        let num_fitting_check = count(|value| !matches!(value, ResultTag::Role(_)));
+        if num_passing > 0 || num_fitting_check == values.len() {
+            return TagKind::Check;
+        }
+        let num_roles = count(|value| value.role().is_some());
+        let num_leaders = count(|value| value == ResultTag::ACTIVE);
+        let num_other_roles = count(|value| matches!(value, ResultTag::Role(role) if role != Role::Active));
+        if values.len() > 1 && num_roles == values.len() && (num_leaders == 1 || num_other_roles > 0) {
+            return TagKind::Election;
+        }
+        TagKind::Plain
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn published_words_keep_their_meaning() {
+        for (word, meaning) in [
+            ("passing", Some(ResultTag::PASSING)),
+            ("warning", Some(ResultTag::Check(CheckState::Warning))),
+            ("critical", Some(ResultTag::Check(CheckState::Critical))),
+            ("drained", Some(ResultTag::Drained)),
+            ("maintenance", Some(ResultTag::Maintenance)),
+            ("excluded", Some(ResultTag::Maintenance)),
+            ("active", Some(ResultTag::ACTIVE)),
+            ("witness", Some(ResultTag::Role(Role::Witness))),
+            ("Passing", None),
+            ("", None),
+        ] {
+            assert_eq!(ResultTag::parse(&word.into()), meaning, "{word}");
+        }
+        assert!(ResultTag::Maintenance.as_short_str().len() <= ResultTag::LONGEST_OF_CHECK.as_str().len());
+    }
+
+    #[test]
+    fn tags_are_classified_by_all_their_values() {
+        for (values, kind) in [
+            ("passing", TagKind::Check),
+            ("passing other", TagKind::Check),
+            ("critical warning drained maintenance", TagKind::Check),
+            ("critical excluded", TagKind::Check),
+            ("critical low", TagKind::Plain),
+            ("active standby", TagKind::Election),
+            ("active excluded", TagKind::Election),
+            ("isolated maintenance", TagKind::Election),
+            ("active active standby", TagKind::Election),
+            ("active active maintenance", TagKind::Plain),
+            ("active", TagKind::Plain),
+            ("active retired", TagKind::Plain),
+        ] {
+            let texts: Vec<Text> = values.split(' ').map(Text::from).collect();
+            assert_eq!(TagKind::classify(&texts), kind, "{values}");
+        }
+    }
+}
