@@ -2,8 +2,9 @@
 
 use super::net::bind::{self, Endpoints, missing_address_error};
 use super::net::host::Host;
-use super::net::{mdns, resolve};
+use super::net::mdns;
 use crate::config::AgentConfig;
+use crate::model::SeedAddress;
 use crate::system::sockets::{bind_udp, bind_with_retry, check_is_reachable_from, enlarge_buffers, listen};
 use mio::net::{TcpListener, UdpSocket};
 use std::io;
@@ -59,9 +60,8 @@ pub(super) fn bind_sockets(endpoints: &mut Endpoints) -> io::Result<(TcpListener
 /// members could never reach the agent. Host names are checked later, when the agent joins them.
 fn check_seeds_are_reachable(config: &AgentConfig, advertise: SocketAddr) -> io::Result<()> {
     let seeds = config.start_join.iter().chain(&config.retry_join);
-    let addrs =
-        seeds.filter_map(|seed| resolve::parse_literal_addrs(std::slice::from_ref(seed), advertise.port()));
-    addrs.flatten().try_for_each(|addr| check_is_reachable_from(advertise, addr).map_err(io::Error::other))
+    let mut addrs = seeds.filter_map(|seed| SeedAddress::parse(seed, advertise.port()).ok()?.socket_addr());
+    addrs.try_for_each(|addr| check_is_reachable_from(advertise, addr).map_err(io::Error::other))
 }
 
 /// Chooses the addresses to bind and to advertise from the current addresses of this host. If the configuration

@@ -27,12 +27,11 @@ use crate::messaging::NotifyId;
 use crate::messaging::keys::KeyChange;
 use crate::model::{Footprint, QueryKey};
 use crate::node::inputs::{DatagramInput, EventInput, EventRequest};
-use crate::node::stream_protocol::{JoinError, StreamId};
+use crate::node::stream_protocol::{JoinError, JoinTarget, StreamId};
 use crate::telemetry::counters;
 use crate::wire::EncodedMessage;
 use mio::Waker;
 use mio::net::{TcpListener, UdpSocket};
-use std::net::SocketAddr;
 use std::time::Duration;
 
 /// Maximum delay until `serf-events` handles events that are not urgent. With this delay, the thread wakes up only a
@@ -106,11 +105,11 @@ impl Drop for JoinRequest {
 pub(crate) enum ToSync {
     Join(JoinRequest),
     /// Join request whose host names have been resolved, with the resulting addresses and the lookup errors.
-    JoinAddressesResolved(JoinRequest, Vec<SocketAddr>, Vec<String>),
+    JoinAddressesResolved(JoinRequest, Vec<JoinTarget>, Vec<String>),
     /// Adds seeds: addresses or host names that the agent contacts periodically to find missing members.
     AddSeeds(Vec<String>, SeedOrigin),
     /// Addresses of a seed, after its host name has been looked up. The list is empty if the lookup failed.
-    SeedResolved(String, Vec<SocketAddr>),
+    SeedResolved(String, Vec<JoinTarget>),
     /// Opens a TCP stream to another member, for example for a push/pull or a TCP ping.
     OpenStream(StreamRequest),
     /// A HashiCorp member has joined the cluster.

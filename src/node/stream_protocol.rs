@@ -8,6 +8,7 @@ mod delta_dispatch;
 mod delta_session;
 mod effects;
 mod join_state;
+mod join_target;
 mod joining;
 mod large_responses;
 mod merge;
@@ -24,6 +25,7 @@ pub use effects::{
     StreamPurpose,
 };
 pub use join_state::{JoinError, JoinId};
+pub use join_target::{JoinTarget, OwnPorts};
 #[cfg(test)]
 pub(crate) use large_responses::MAX_WAITING_BYTES;
 pub use large_responses::response_ack;
@@ -449,7 +451,7 @@ impl StreamProtocol {
             }
             StreamPurpose::Join(id) => {
                 log::debug!(target: "memberlist", "Failed to join {peer}: {error}");
-                self.handle_address_failed(id, format!("Failed to join {peer}: {error}"), ctx);
+                self.handle_address_failed(id, peer, format!("Failed to join {peer}: {error}"), ctx);
             }
             StreamPurpose::PushPull(node) => self.handle_push_pull_failure(&node, peer, error, ctx),
             StreamPurpose::JoinAddress(display_name) if error.is_rejection() => {

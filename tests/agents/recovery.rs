@@ -391,3 +391,22 @@ fn name_validation_rejects_special_characters() {
     assert_eq!(check_exact_members(&[&n1], &all), Ok(()));
     assert_eq!(check_statuses(&[&n3], &all), Ok(()));
 }
+
+/// Behind address translation, an agent advertises another port than it binds. Its seed can listen on either of them.
+#[test]
+fn address_without_a_port_is_tried_with_the_bound_and_then_the_advertised_port() {
+    let net = Network::claim();
+    let published = |host| SocketAddr::from((net.ip(host), 21000));
+    let at_bound_port = net.agent("bound", 1).start();
+    let at_advertised_port = AgentSpec::new("advertised", published(2), net.rpc(2)).start();
+    let unrelated = AgentSpec::new("unrelated", published(1), net.rpc(4)).start();
+    let agent = net.agent("n3", 3).flag(format!("-advertise={}", published(3))).start();
+    for (host, seed) in [(1, &at_bound_port), (2, &at_advertised_port)] {
+        agent.ctl(&["join", &net.ip(host).to_string()]);
+        wait_until(soon(), "the agent has joined the seed", || seed.logged("EventMemberJoin: n3"));
+    }
+    assert!(
+        unrelated.logged("EventMemberJoin: n3").is_err(),
+        "the second port is tried only after a failure"
+    );
+}

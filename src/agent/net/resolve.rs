@@ -6,26 +6,30 @@ use crate::agent::channels::{JoinRequest, ToSync};
 use crate::channel::Mailbox;
 use crate::config;
 use crate::model::{HostPort, SeedAddress, is_valid_host};
-use crate::node::stream_protocol::JoinError;
+use crate::node::stream_protocol::{JoinError, JoinTarget, OwnPorts};
 use crate::system::thread;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 /// Returns the parsed addresses if all of them are IP addresses, and `None` if any of them must be resolved.
-pub(crate) fn parse_literal_addrs(addrs: &[String], default_port: u16) -> Option<Vec<SocketAddr>> {
-    addrs.iter().map(|text| SeedAddress::parse(text, default_port).ok()?.socket_addr()).collect()
+pub(crate) fn parse_literal_targets(addrs: &[String], ports: OwnPorts) -> Option<Vec<JoinTarget>> {
+    let parse = |text: &String| {
+        let addr = SeedAddress::parse(text, ports.bound).ok()?.socket_addr()?;
+        Some(ports.target(text, addr))
+    };
+    addrs.iter().map(parse).collect()
 }
 
 /// Resolves the addresses of a join request and sends them to `serf-sync`. A host name can have several addresses.
-pub(crate) fn resolve_join(request: JoinRequest, default_port: u16, sync: Mailbox<ToSync>) {
+pub(crate) fn resolve_join(request: JoinRequest, ports: OwnPorts, sync: Mailbox<ToSync>) {
     // The caller of the join always gets a result. If the channel to `serf-sync` is full, the join fails with an error.
     // If the agent stops, the request is dropped, which reports the join as cancelled.
     spawn_resolver(move || {
         let mut resolved = Vec::new();
         let mut errors = Vec::new();
         for text in &request.addrs {
-            match resolve_addr(text, default_port) {
+            match resolve_targets(text, ports) {
                 Ok(addrs) => resolved.extend(addrs),
                 Err(why) => errors.push(format!("Failed to resolve {text}: {why}")),
             }
@@ -40,12 +44,12 @@ pub(crate) fn resolve_join(request: JoinRequest, default_port: u16, sync: Mailbo
 }
 
 /// Resolves a seed and sends the addresses to `serf-sync`. If the lookup fails, the list of addresses is empty.
-pub(crate) fn resolve_seed(seed: String, default_port: u16, sync: Mailbox<ToSync>) {
+pub(crate) fn resolve_seed(seed: String, ports: OwnPorts, sync: Mailbox<ToSync>) {
     /// Maximum time to wait for space in the channel. `serf-sync` empties the channel continuously, so a longer wait
     /// means that the thread has stopped.
     const SEND_TIMEOUT: Duration = Duration::from_secs(10);
     spawn_resolver(move || {
-        let addrs = resolve_addr(&seed, default_port).unwrap_or_else(|why| {
+        let addrs = resolve_targets(&seed, ports).unwrap_or_else(|why| {
             log::debug!(target: "serf", "cannot look up {seed}: {why}");
             Vec::new()
         });
@@ -60,7 +64,13 @@ fn spawn_resolver(look_up: impl FnOnce() + Send + 'static) {
     }
 }
 
-fn resolve_addr(text: &str, default_port: u16) -> Result<Vec<SocketAddr>, String> {
+fn resolve_targets(text: &str, ports: OwnPorts) -> Result<Vec<JoinTarget>, String> {
+    let addrs = resolve_addr(text, ports.bound)?;
+    Ok(addrs.into_iter().map(|addr| ports.target(text, addr)).collect())
+}
+
+/// Returns all addresses of a seed, which is an IP address, a host name or the name of SRV records.
+pub(crate) fn resolve_addr(text: &str, default_port: u16) -> Result<Vec<SocketAddr>, String> {
     match SeedAddress::parse(text, default_port)? {
         SeedAddress::Host(HostPort { host, port }) => look_up_host(&host, port).map_err(|e| e.to_string()),
         SeedAddress::Service(name) => srv_lookup::resolve_service(&name, look_up_host),
@@ -102,11 +112,32 @@ mod tests {
     fn literal_addresses_need_no_lookup() {
         let all = |texts: &[&str]| {
             let texts: Vec<String> = texts.iter().map(|s| s.to_string()).collect();
-            parse_literal_addrs(&texts, 7946).map(|a| a.iter().map(ToString::to_string).collect::<Vec<_>>())
+            let targets = parse_literal_targets(&texts, OwnPorts { bound: 7946, advertised: 7946 })?;
+            assert!(targets.iter().all(|target| target.fallback.is_none()));
+            Some(targets.iter().map(|target| target.addr.to_string()).collect::<Vec<_>>())
         };
         let expected = ["10.0.0.1:7946", "[::1]:80", "10.0.0.2:1"].map(String::from).to_vec();
         assert_eq!(all(&["10.0.0.1", "[::1]:80", "web-1/10.0.0.2:1"]), Some(expected));
         assert_eq!(all(&["10.0.0.1", "localhost"]), None);
+    }
+
+    #[test]
+    fn only_addresses_without_a_port_fall_back_to_the_advertised_one() {
+        let ports = OwnPorts { bound: 7946, advertised: 41000 };
+        for (text, port, fallback) in [
+            ("10.0.0.1", 7946, Some(41000)),
+            ("::1", 7946, Some(41000)),
+            ("localhost", 7946, Some(41000)),
+            ("10.0.0.1:7946", 7946, None),
+            ("localhost:5", 5, None),
+        ] {
+            let target = resolve_targets(text, ports).unwrap()[0];
+            assert_eq!(
+                (target.addr.port(), target.fallback.map(|addr| addr.port())),
+                (port, fallback),
+                "{text}"
+            );
+        }
     }
 
     #[test]

@@ -15,8 +15,8 @@ use crate::model::Moment;
 use crate::node::inputs::EventInput;
 use crate::node::output::StreamOutput;
 use crate::node::stream_protocol::{
-    DeltaSessionId, JoinId, OldEvents, OutboundSessionId, PendingSync, StreamContext, StreamEffect,
-    StreamFailure, StreamId, StreamProtocol, StreamPurpose, response_ack,
+    DeltaSessionId, JoinId, JoinTarget, OldEvents, OutboundSessionId, OwnPorts, PendingSync, StreamContext,
+    StreamEffect, StreamFailure, StreamId, StreamProtocol, StreamPurpose, response_ack,
 };
 use crate::system::acceptor::Acceptor;
 use crate::system::sockets::check_is_reachable_from;
@@ -407,35 +407,44 @@ impl SyncActor {
         }
     }
 
+    fn own_ports(&self) -> OwnPorts {
+        let advertised = self.shared.table.read().members.local_row().addr.port();
+        let bound = self.listener.local_addr().map_or(advertised, |addr| addr.port());
+        OwnPorts { bound, advertised }
+    }
+
     fn handle_join_request(&mut self, request: JoinRequest) {
-        let port = self.shared.table.read().members.local_row().addr.port();
-        match resolve::parse_literal_addrs(&request.addrs, port) {
+        let ports = self.own_ports();
+        match resolve::parse_literal_targets(&request.addrs, ports) {
             Some(addrs) => self.start_join(request, addrs, Vec::new()),
-            None => resolve::resolve_join(request, port, self.shared.channels.sync.clone()),
+            None => resolve::resolve_join(request, ports, self.shared.channels.sync.clone()),
         }
     }
 
     fn look_up_seed(&mut self, seed: String) {
-        let port = self.shared.table.read().members.local_row().addr.port();
-        match resolve::parse_literal_addrs(std::slice::from_ref(&seed), port) {
+        let ports = self.own_ports();
+        match resolve::parse_literal_targets(std::slice::from_ref(&seed), ports) {
             Some(addrs) => self.handle_seed_resolved(&seed, addrs),
-            None => resolve::resolve_seed(seed, port, self.shared.channels.sync.clone()),
+            None => resolve::resolve_seed(seed, ports, self.shared.channels.sync.clone()),
         }
     }
 
-    fn handle_seed_resolved(&mut self, seed: &str, addrs: Vec<SocketAddr>) {
+    fn handle_seed_resolved(&mut self, seed: &str, targets: Vec<JoinTarget>) {
         self.run_protocol_read_only(|protocol, members, rng, effects| {
+            let addrs = targets.iter().flat_map(|target| target.seed_addrs(members)).collect();
             protocol.handle_seed_lookup(seed, addrs, members, rng, effects)
         });
     }
 
-    fn start_join(&mut self, request: JoinRequest, mut addrs: Vec<SocketAddr>, mut errors: Vec<String>) {
+    fn start_join(&mut self, request: JoinRequest, mut targets: Vec<JoinTarget>, mut errors: Vec<String>) {
         let me = self.shared.table.read().members.local_row().addr;
-        addrs.retain(|addr| check_is_reachable_from(me, *addr).map_err(|why| errors.push(why)).is_ok());
+        targets.retain(|target| {
+            check_is_reachable_from(me, target.addr).map_err(|why| errors.push(why)).is_ok()
+        });
         let id = self.stream_protocol.next_join_id();
         let replay = request.replay;
         self.joins.insert(id, request);
-        self.run_protocol(|protocol, ctx| protocol.join(id, addrs, errors, replay, ctx));
+        self.run_protocol(|protocol, ctx| protocol.join(id, targets, errors, replay, ctx));
     }
 
     /// Applies the log rate limit: returns a permit if a warning of this kind about this peer may be logged now.

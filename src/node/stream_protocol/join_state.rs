@@ -1,9 +1,12 @@
 //! State and result of a join.
 
+use super::join_target::JoinTarget;
 use crate::membership::Members;
 use crate::model::Moment;
+use crate::model::compact::CollectMap;
 use crate::node::inputs::HistorySource;
 use crate::wire::message::PushPull;
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -47,6 +50,8 @@ impl JoinError {
 pub(super) struct Join {
     pub began: Moment,
     pending: usize,
+    /// Addresses that have not been tried yet, by the address whose failure they wait for.
+    fallbacks: BTreeMap<SocketAddr, SocketAddr>,
     joined: usize,
     /// Time of the first response.
     joined_at: Option<Moment>,
@@ -58,16 +63,26 @@ pub(super) struct Join {
 }
 
 impl Join {
-    /// Creates the state of a join. `addrs` is the number of addresses to contact. `errors` contains one message for
-    /// each host name that could not be resolved.
+    /// Creates the state of a join. `errors` contains one message for each host name that could not be resolved.
     pub(crate) fn new(
-        addrs: usize,
+        targets: &[JoinTarget],
         errors: Vec<String>,
         replay: bool,
         was_member: bool,
         began: Moment,
     ) -> Join {
-        Join { began, pending: addrs, joined: 0, joined_at: None, errors, replay, was_member }
+        let fallbacks =
+            targets.iter().filter_map(|target| Some((target.addr, target.fallback?))).collect_map();
+        Join {
+            began,
+            pending: targets.len(),
+            fallbacks,
+            joined: 0,
+            joined_at: None,
+            errors,
+            replay,
+            was_member,
+        }
     }
 
     /// Returns how the events in a response to this join are treated. A member that joins its own cluster again, for
@@ -101,9 +116,14 @@ impl Join {
         self.joined == 1
     }
 
-    pub(crate) fn record_failure(&mut self, error: String) {
-        self.pending -= 1;
+    /// Records that an address has failed. Returns the address to try in its place, if there is one.
+    pub(crate) fn record_failure(&mut self, addr: SocketAddr, error: String) -> Option<SocketAddr> {
         self.errors.push(error);
+        let fallback = self.fallbacks.remove(&addr);
+        if fallback.is_none() {
+            self.pending -= 1;
+        }
+        fallback
     }
 
     /// Returns whether there is a result for each address.

@@ -3,6 +3,7 @@
 use super::StreamProtocol;
 use super::effects::{PendingSync, StreamContext, StreamEffect, StreamPurpose};
 use super::join_state::{Join, JoinError, JoinId};
+use super::join_target::JoinTarget;
 use super::old_events::OldEvents;
 use super::table_changes::change_table;
 use crate::membership::{Members, SeedOrigin};
@@ -57,7 +58,7 @@ impl StreamProtocol {
     pub fn join(
         &mut self,
         id: JoinId,
-        addrs: Vec<SocketAddr>,
+        targets: Vec<impl Into<JoinTarget>>,
         errors: Vec<String>,
         replay: bool,
         ctx: &mut StreamContext,
@@ -68,13 +69,10 @@ impl StreamProtocol {
         }
         let now = ctx.now;
         change_table(ctx, |members, _, effects| members.set_alive(now, effects));
-        self.joins.insert(id, Join::new(addrs.len(), errors, replay, self.has_joined_cluster(), now));
-        for addr in addrs {
-            // Do not use the dialect of an earlier member at this address, because a different kind of agent may be
-            // running there now.
-            let to = ctx.table.members.target_for_unknown_peer(addr);
-            let purpose = StreamPurpose::Join(id);
-            ctx.effects.push(StreamEffect::StartSync(PendingSync::OpenPushPull { to, purpose }));
+        let targets: Vec<JoinTarget> = targets.into_iter().map(Into::into).collect();
+        self.joins.insert(id, Join::new(&targets, errors, replay, self.has_joined_cluster(), now));
+        for target in targets {
+            contact_address(id, target.addr, ctx);
         }
         self.finish_join_if_complete(id, ctx);
     }
@@ -95,10 +93,19 @@ impl StreamProtocol {
         self.finish_join_if_complete(id, ctx);
     }
 
-    /// Records that one address of a join has failed, and ends the join if no other address is pending.
-    pub(super) fn handle_address_failed(&mut self, id: JoinId, error: String, ctx: &mut StreamContext) {
+    /// Records that one address of a join has failed. Tries its fallback, or ends the join if no other address is
+    /// pending.
+    pub(super) fn handle_address_failed(
+        &mut self,
+        id: JoinId,
+        peer: SocketAddr,
+        error: String,
+        ctx: &mut StreamContext,
+    ) {
         if let Some(join) = self.joins.get_mut(&id) {
-            join.record_failure(error);
+            if let Some(fallback) = join.record_failure(peer, error) {
+                contact_address(id, fallback, ctx);
+            }
             self.finish_join_if_complete(id, ctx);
         }
     }
@@ -118,4 +125,13 @@ impl StreamProtocol {
             ctx.effects.push(StreamEffect::Joined(id, join.into_result()));
         }
     }
+}
+
+/// Starts the push/pull with one address of a join.
+fn contact_address(id: JoinId, addr: SocketAddr, ctx: &mut StreamContext) {
+    // Do not use the dialect of an earlier member at this address, because a different kind of agent may be running
+    // there now.
+    let to = ctx.table.members.target_for_unknown_peer(addr);
+    let purpose = StreamPurpose::Join(id);
+    ctx.effects.push(StreamEffect::StartSync(PendingSync::OpenPushPull { to, purpose }));
 }

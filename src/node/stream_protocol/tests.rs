@@ -150,7 +150,7 @@ fn join_returns_number_of_joined_addresses_or_all_errors() {
     assert_eq!(error.to_string(), format!("Failed to resolve x; Failed to join {b}: timed out"));
 
     let id = peer.protocol.next_join_id();
-    let effects = peer.run(|e, ctx| e.join(id, Vec::new(), Vec::new(), true, ctx));
+    let effects = peer.run(|e, ctx| e.join(id, Vec::<SocketAddr>::new(), Vec::new(), true, ctx));
     assert!(matches!(effects[..], [StreamEffect::Joined(_, Err(JoinError::NoAddress))]), "{effects:?}");
 }
 

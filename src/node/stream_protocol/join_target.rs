@@ -1,0 +1,52 @@
+//! Ports at which this agent looks for a member whose address was given without a port.
+
+use crate::membership::Members;
+use crate::model::SeedAddress;
+use std::net::SocketAddr;
+
+/// Ports of this agent, which are the guesses for the port of another member. They differ behind address translation,
+/// as in a container.
+#[derive(Clone, Copy, Debug)]
+pub struct OwnPorts {
+    /// First guess, as in HashiCorp's Serf.
+    pub bound: u16,
+    /// Second guess, which is right if all hosts publish their agents under the same port.
+    pub advertised: u16,
+}
+
+impl OwnPorts {
+    /// Returns the target for `addr`, which is a result of resolving `text` with the bound port as the default.
+    pub fn target(self, text: &str, addr: SocketAddr) -> JoinTarget {
+        let has_two_guesses =
+            SeedAddress::parse(text, self.bound) != SeedAddress::parse(text, self.advertised);
+        let mut fallback = addr;
+        fallback.set_port(self.advertised);
+        JoinTarget { addr, fallback: has_two_guesses.then_some(fallback) }
+    }
+}
+
+/// Addresses at which one member is expected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct JoinTarget {
+    pub addr: SocketAddr,
+    /// Address that is tried if `addr` fails.
+    pub fallback: Option<SocketAddr>,
+}
+
+impl From<SocketAddr> for JoinTarget {
+    fn from(addr: SocketAddr) -> JoinTarget {
+        JoinTarget { addr, fallback: None }
+    }
+}
+
+impl JoinTarget {
+    /// Returns the addresses that a seed stands for. If a member is known at one of them, the other one is left out,
+    /// because the seed would otherwise count as missing for good.
+    pub fn seed_addrs(self, members: &Members) -> Vec<SocketAddr> {
+        let guesses: Vec<SocketAddr> = [self.addr].into_iter().chain(self.fallback).collect();
+        match guesses.iter().find(|addr| members.active_row_at(**addr).is_some()) {
+            Some(known) => vec![*known],
+            None => guesses,
+        }
+    }
+}
