@@ -40,6 +40,6 @@ pub(crate) use hooks::{EndReason, Hooks, Requester, Watchdog};
 pub(crate) use keys::KeyringStore;
 pub(crate) use net::bind::{Endpoints, missing_address_error};
 pub(crate) use net::host::Host;
-pub(crate) use net::resolve::look_up_host;
+pub(crate) use net::resolve::{look_up_host, resolve_addr};
 pub(crate) use running::RunningMember;
 pub(crate) use start::{PreparedMember, check_config};

@@ -118,6 +118,10 @@ fn host_that_has_missed_a_key_change_gives_no_token() {
     for command in ["serf init -token", "/etc/init.d/serf stop; serf init"] {
         assert!(second.try_run(command).unwrap_err().contains("This host is alone, because"));
     }
+    // The same holds if the seed is a host name.
+    second.run("echo 10.99.0.1 seed >> /etc/hosts; sed -i 's/10.99.0.1:7946/seed/' /etc/serf/init.json");
+    second.run("grep seed /etc/serf/init.json");
+    assert!(second.try_run("serf init -token").unwrap_err().contains("This host is alone, because"));
 }
 
 #[test]

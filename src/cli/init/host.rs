@@ -1,7 +1,7 @@
 //! Reads the configuration of this host and the state of its agent, and checks how other members treat that agent.
 
 use super::network::{Newcomer, OTHER_KEYS_ADVICE};
-use crate::agent::KeyringStore;
+use crate::agent::{KeyringStore, resolve_addr};
 use crate::cli::connection::has_no_listener;
 use crate::config::{AgentConfig, Flags, KeySource};
 use crate::model::Status;
@@ -50,13 +50,12 @@ fn connect(config: &AgentConfig) -> Result<Client, ClientError> {
 /// key. Hosts that join it would form a second cluster.
 pub(super) fn check_is_not_excluded(config: &AgentConfig, agent: &RunningAgent) -> Result<(), String> {
     let ([own], Some(keys)) = (&agent.members[..], load_keys(&config.keys)?) else { return Ok(()) };
-    let seeds = config.retry_join.iter().filter_map(|text| {
-        text.parse().or(text.parse().map(|ip| SocketAddr::new(ip, config.bind.port()))).ok()
-    });
+    let resolve = |seed: &String| resolve_addr(seed, config.bind.port()).unwrap_or_default();
+    let seeds: Vec<SocketAddr> = config.retry_join.iter().flat_map(resolve).collect();
+    // The seeds take precedence, because the snapshot still lists members of the previous cluster after a move.
+    let known = if seeds.is_empty() { read_former_peers(config) } else { seeds };
     let mut peers = Vec::new();
-    // After a move to another cluster, the snapshot still lists members of the previous one.
-    let former = read_former_peers(config).into_iter().filter(|_| config.retry_join.is_empty());
-    for peer in seeds.chain(former) {
+    for peer in known {
         if peers.len() < MAX_ASKED_PEERS && !peers.contains(&peer) {
             peers.push(peer);
         }
