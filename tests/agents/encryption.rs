@@ -184,9 +184,12 @@ fn agents_with_another_key_or_label_are_rejected_with_a_reason() {
         let output = spec.clone().join(target.gossip()).run();
         assert!(output.expect_failure().contains(printed), "{flags:?}: {output}");
         assert!(counter_value(target, counter) > before.0, "{counter} for {flags:?}");
-        wait_until(soon(), "the rejection is logged", || match target.log_count(logged) > before.1 {
-            true => Ok(()),
-            false => Err(format!("{flags:?}:\n{}", target.log())),
+        wait_until(soon(), "the rejection is logged", || {
+            if target.log_count(logged) > before.1 {
+                Ok(())
+            } else {
+                Err(format!("{flags:?}:\n{}", target.log()))
+            }
         });
 
         // Tests datagrams as well: the rejected agent exchanges messages with another agent through a relay, and a

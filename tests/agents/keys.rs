@@ -314,9 +314,10 @@ fn no_event_is_lost_during_a_key_rotation() {
     let mut absent = returning.start();
     wait_until(soon(), "an agent that rejoins by itself logs the reason of its failure", || {
         let line = "Failed to re-join any previously known node; the last one: ";
-        match absent.log().lines().any(|l| l.contains(line) && l.contains(reason)) {
-            true => Ok(()),
-            false => Err(absent.log()),
+        if absent.log().lines().any(|l| l.contains(line) && l.contains(reason)) {
+            Ok(())
+        } else {
+            Err(absent.log())
         }
     });
     absent.signal(Signal::Terminate);

@@ -215,14 +215,14 @@ fn check_results_are_visible_to_hashicorps_agents() {
     let mut mixed = MixedCluster::new(&hashicorp, &[]);
     for name in ["o1", "h1", "o2", "h2", "o3", "h3"] {
         let code = directory.file(name, "0");
-        mixed.start_and_join(name, |spec| match name.starts_with('o') {
-            true => {
-                let check = format!(r#"{{"script": "exit $(cat {code})", "interval": "1s", "failures": 2}}"#);
-                let file =
-                    directory.file(&format!("{name}.json"), &format!(r#"{{"checks": {{"web": {check}}}}}"#));
-                spec.flag(format!("-config-file={file}"))
+        mixed.start_and_join(name, |spec| {
+            if !name.starts_with('o') {
+                return spec;
             }
-            false => spec,
+            let check = format!(r#"{{"script": "exit $(cat {code})", "interval": "1s", "failures": 2}}"#);
+            let file =
+                directory.file(&format!("{name}.json"), &format!(r#"{{"checks": {{"web": {check}}}}}"#));
+            spec.flag(format!("-config-file={file}"))
         });
     }
     mixed.wait_for_agreement();

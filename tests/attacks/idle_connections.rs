@@ -107,7 +107,7 @@ fn idle_gossip_streams_do_not_prevent_a_push_pull() {
         let request_start = Instant::now();
         let result = insider.push_pull(agent, Dialect::Native, request.clone());
         assert!(matches!(result, Ok(StreamMessage::PushPull(_))), "{requests}: {result:?}");
-        requests = requests + 1;
+        requests += 1;
         longest = longest.max(request_start.elapsed());
     }
     watch.end();
@@ -161,7 +161,7 @@ fn endless_delta_syncs_do_not_prevent_a_push_pull() {
             if !matches!(result, Ok(StreamMessage::PushPull(_))) {
                 failure = Some(result);
             }
-            requests = requests + 1;
+            requests += 1;
             longest = longest.max(request_start.elapsed());
         }
         stop.store(true, Ordering::Relaxed);

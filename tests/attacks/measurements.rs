@@ -234,7 +234,7 @@ fn ping_until(
                 // An error counts like a lost datagram.
                 let _ = socket.send_to(&datagram, to);
                 sent_at.insert(sent, now);
-                sent = sent + 1;
+                sent += 1;
                 next = now + PING_INTERVAL;
             }
             Some(at) if sent_at.is_empty() || at.elapsed() > ACK_TIMEOUT => break,

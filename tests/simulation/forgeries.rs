@@ -68,9 +68,10 @@ fn forged_ping(world: &World, outsider: SocketAddr, rng: &mut Rng) -> Message {
 /// Returns an ack or nack for a probe that was never sent.
 fn unexpected_ack_or_nack(rng: &mut Rng) -> Message {
     let seq_no = rng.u32(..);
-    match rng.bool() {
-        true => Message::from(Ack { seq_no, digest: Some(rng.u64(..)), payload: Vec::new() }),
-        false => Message::from(Nack { seq_no }),
+    if rng.bool() {
+        Message::from(Ack { seq_no, digest: Some(rng.u64(..)), payload: Vec::new() })
+    } else {
+        Message::from(Nack { seq_no })
     }
 }
 

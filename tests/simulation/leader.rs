@@ -376,9 +376,10 @@ fn stopped_voter_does_not_slow_down_the_next_election() {
         let leader = contest.leader();
         let stopped = contest.all_but(&[leader])[3];
         // An agent removes the tag of the election before it stops, unless it gives up waiting for its scripts.
-        match keeps_tag {
-            true => contest.world.terminate(contest.world.hosts[stopped].pid),
-            false => contest.shut_down(stopped, false),
+        if keeps_tag {
+            contest.world.terminate(contest.world.hosts[stopped].pid)
+        } else {
+            contest.shut_down(stopped, false)
         }
         contest.run_for(S(1));
         let world = &contest.world;

@@ -275,7 +275,7 @@ impl Trial {
                 assert!(run.results.keys().eq(targets), "{:?}", run.results);
                 let has_met_rival = error.as_ref().is_some_and(|why| why.contains("another run"));
                 self.world.tally.add("rollouts that met another", has_met_rival.into());
-                run.end = Some(error);
+                run.end = Some(error.map_or(Ok(()), Err));
             }
         }
     }

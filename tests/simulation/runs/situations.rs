@@ -27,7 +27,7 @@ fn with_check(trial: &Trial, drain: Duration) -> RunParams {
 }
 
 fn error(trial: &mut Trial, index: usize) -> String {
-    trial.finish(index).end.clone().flatten().unwrap_or_default()
+    trial.finish(index).end.clone().and_then(Result::err).unwrap_or_default()
 }
 
 #[test]

@@ -62,7 +62,7 @@ pub(super) struct Run {
     pub outputs: BTreeMap<NodeName, Vec<u8>>,
     pub results: BTreeMap<NodeName, JobOutcome>,
     /// Content of [`RunProgress::Done`], once it has arrived.
-    pub end: Option<Option<String>>,
+    pub end: Option<Result<(), String>>,
     /// Facts for each host.
     pub truth: Vec<Truth>,
 }
@@ -74,7 +74,7 @@ impl Run {
     }
 
     pub(super) fn has_succeeded(&self) -> bool {
-        self.end == Some(None) && self.results().iter().all(|result| *result == JobResult::Ok)
+        self.end == Some(Ok(())) && self.results().iter().all(|result| *result == JobResult::Ok)
     }
 }
 
@@ -165,7 +165,7 @@ impl Trial {
         let (pid, request, id) = self.send_request(caller, params.clone());
         let (batches, outputs, results) = Default::default();
         let n = self.world.hosts.len();
-        let end = id.clone().err().map(Some);
+        let end = id.clone().err().map(Err);
         let truth = vec![Truth::default(); n];
         let deadline = self.world.now + 2 * TIMEOUT * n as u32;
         self.runs.push(Run {
