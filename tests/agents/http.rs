@@ -293,6 +293,8 @@ fn status_page_highlights_failing_checks_and_leaders() {
         if page.contains("<title>1 member has a failing check") { Ok(()) } else { Err(page) }
     });
     net.agent("n3", 3).tag("web", "passing").tag("tier", "critical").join(net.gossip(1)).start().kill();
+    // A member whose tags are nearly full publishes its maintenance in this form.
+    let _n4 = net.agent("n4", 4).tag("primary", "excluded").join(net.gossip(1)).start();
     n1.ctl(&["tags", "-delete=role"]).expect_success();
     wait_until(within(60), "the page shows the check and the leader", || {
         let page = rendered_page(&chromium, addr).replace("<bdi>", "").replace("</bdi>", "");
