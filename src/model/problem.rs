@@ -1,0 +1,64 @@
+//! The type of all errors that are only reported.
+
+use std::fmt::{self, Display};
+
+/// An error that is only printed, logged, or passed on to a user.
+///
+/// It cannot be searched or compared, so that rewording a message cannot change a decision. An error on which a caller
+/// decides is an enum instead.
+#[derive(Clone)]
+#[cfg_attr(test, derive(PartialEq, Eq))]
+pub struct Problem(String);
+
+impl Problem {
+    /// Returns a problem with the text of another error.
+    pub fn new(cause: impl Display) -> Problem {
+        Problem(cause.to_string())
+    }
+}
+
+impl Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&self.0)
+    }
+}
+
+impl fmt::Debug for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(&self.0, f)
+    }
+}
+
+impl std::error::Error for Problem {}
+
+impl From<String> for Problem {
+    fn from(text: String) -> Problem {
+        Problem(text)
+    }
+}
+
+impl From<&str> for Problem {
+    fn from(text: &str) -> Problem {
+        Problem(text.into())
+    }
+}
+
+/// Creates a [`Problem`] from the arguments of `format!`.
+macro_rules! problem {
+    ($($argument:tt)*) => {
+        $crate::model::Problem::from(format!($($argument)*))
+    };
+}
+pub(crate) use problem;
+
+/// Adds what has failed to the cause of an error.
+pub trait Context<T> {
+    /// Turns the error into the problem `WHAT: CAUSE`.
+    fn context(self, what: impl Display) -> Result<T, Problem>;
+}
+
+impl<T, E: Display> Context<T> for Result<T, E> {
+    fn context(self, what: impl Display) -> Result<T, Problem> {
+        self.map_err(|cause| problem!("{what}: {cause}"))
+    }
+}
