@@ -20,9 +20,11 @@ impl Members {
         now: Moment,
     ) -> bool {
         let Err(why) = check_compatibility(theirs, self.config.native_only) else { return true };
-        match why.as_str() {
-            NATIVE_ONLY_REASON => counters::REFUSED_DIALECT.inc(),
-            _ => counters::REFUSED_MALFORMED.inc(),
+        match why {
+            Incompatibility::NotNative => counters::REFUSED_DIALECT.inc(),
+            Incompatibility::Inconsistent { .. } | Incompatibility::Unsupported { .. } => {
+                counters::REFUSED_MALFORMED.inc()
+            }
         }
         self.warn_rate_limited(node, "versions", now, |_| {
             format!("Ignoring what is said of '{node}' ({addr}): {why}")
@@ -45,8 +47,36 @@ impl Members {
     }
 }
 
-/// Reason to refuse a member that does not support the native dialect.
-const NATIVE_ONLY_REASON: &str = "it does not speak the native dialect and native_only is set";
+/// The version of a protocol that a member uses, and the range that it supports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct VersionRange {
+    current: u8,
+    min: u8,
+    max: u8,
+}
+
+impl VersionRange {
+    fn supports(self, version: u8) -> bool {
+        (self.min..=self.max).contains(&version)
+    }
+}
+
+/// Reason why a member cannot belong to this cluster.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Incompatibility {
+    #[error(
+        "its protocol versions make no sense (memberlist {} of {} to {}, Serf {} of {} to {})",
+        .memberlist.current, .memberlist.min, .memberlist.max, .serf.current, .serf.min, .serf.max
+    )]
+    Inconsistent { memberlist: VersionRange, serf: VersionRange },
+    #[error(
+        "it speaks {protocol} protocol {} (of {} to {}), this agent speaks {} (of {} to {})",
+        .theirs.current, .theirs.min, .theirs.max, .ours.current, .ours.min, .ours.max
+    )]
+    Unsupported { protocol: &'static str, theirs: VersionRange, ours: VersionRange },
+    #[error("it does not speak the native dialect and native_only is set")]
+    NotNative,
+}
 
 /// Checks whether this agent and a member that announces the versions `theirs` support each other's protocols. Returns
 /// the reason if they do not.
@@ -54,32 +84,29 @@ const NATIVE_ONLY_REASON: &str = "it does not speak the native dialect and nativ
 /// Versions that memberlist's `verifyProtocol` considers incompatible are rejected too. Otherwise this agent would
 /// broadcast the member's alive message, and the HashiCorp agents that add the member could no longer sync with each
 /// other.
-pub(super) fn check_compatibility(theirs: &Versions, native_only: bool) -> Result<(), String> {
-    let ours = Versions::OURS;
-    let v = theirs;
-    let memberlist = [v.protocol_cur, v.protocol_min, v.protocol_max];
-    let serf = [v.delegate_cur, v.delegate_min, v.delegate_max];
-    let is_in_range = |[version, min, max]: [u8; 3]| (min..=max).contains(&version);
-    if v.protocol_min == 0 || !is_in_range(memberlist) || !is_in_range(serf) {
-        return Err(format!(
-            "its protocol versions make no sense (memberlist {} of {} to {}, Serf {} of {} to {})",
-            memberlist[0], memberlist[1], memberlist[2], serf[0], serf[1], serf[2]
-        ));
+pub(super) fn check_compatibility(theirs: &Versions, native_only: bool) -> Result<(), Incompatibility> {
+    let memberlist = memberlist_range(theirs);
+    let serf = serf_range(theirs);
+    if memberlist.min == 0 || !memberlist.supports(memberlist.current) || !serf.supports(serf.current) {
+        return Err(Incompatibility::Inconsistent { memberlist, serf });
     }
-    let our_memberlist = [ours.protocol_cur, ours.protocol_min, Versions::MEMBERLIST_MAX];
-    let our_serf = [ours.delegate_cur, ours.delegate_min, ours.delegate_max];
+    let our_memberlist = VersionRange { max: Versions::MEMBERLIST_MAX, ..memberlist_range(&Versions::OURS) };
+    let our_serf = serf_range(&Versions::OURS);
     for (protocol, theirs, ours) in [("memberlist", memberlist, our_memberlist), ("Serf", serf, our_serf)] {
-        let [version, min, max] = theirs;
-        let [our_version, our_min, our_max] = ours;
-        if !is_in_range([version, our_min, our_max]) || !is_in_range([our_version, min, max]) {
-            return Err(format!(
-                "it speaks {protocol} protocol {version} (of {min} to {max}), this agent speaks {our_version} (of {our_min} \
-                 to {our_max})"
-            ));
+        if !ours.supports(theirs.current) || !theirs.supports(ours.current) {
+            return Err(Incompatibility::Unsupported { protocol, theirs, ours });
         }
     }
-    if native_only && !v.supports_native_dialect() {
-        return Err(NATIVE_ONLY_REASON.to_string());
+    if native_only && !theirs.supports_native_dialect() {
+        return Err(Incompatibility::NotNative);
     }
     Ok(())
+}
+
+fn memberlist_range(versions: &Versions) -> VersionRange {
+    VersionRange { current: versions.protocol_cur, min: versions.protocol_min, max: versions.protocol_max }
+}
+
+fn serf_range(versions: &Versions) -> VersionRange {
+    VersionRange { current: versions.delegate_cur, min: versions.delegate_min, max: versions.delegate_max }
 }
