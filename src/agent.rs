@@ -38,7 +38,7 @@ pub(crate) use addresses::Sockets;
 pub(crate) use handle::{Handle, SubmitError};
 pub(crate) use hooks::{EndReason, Hooks, Requester, Watchdog};
 pub(crate) use keys::KeyringStore;
-pub(crate) use net::bind::{Endpoints, missing_address_error};
+pub(crate) use net::bind::{AddressNeeded, Endpoints, missing_address_error};
 pub(crate) use net::host::Host;
 pub(crate) use net::resolve::{look_up_host, resolve_addr};
 pub(crate) use running::RunningMember;

@@ -1,5 +1,6 @@
 //! Errors of an embedded member.
 
+use crate::agent::AddressNeeded;
 use crate::messaging::keys::KeyReport;
 use crate::messaging::queries::QueryError;
 use crate::messaging::user_events::EventTooLarge;
@@ -62,11 +63,12 @@ pub enum StopReason {
 
 // These conversions do not use `From`, because trait implementations would become part of the public API.
 impl Error {
-    /// Converts an error about the addresses, whose advice is written for the flags of `serf agent`.
+    /// Converts an error about the addresses. Its advice names the methods of `Config` instead of flags.
     pub(super) fn from_sockets(error: io::Error) -> Error {
-        let text =
-            error.to_string().replace(" -bind", " Config::bind").replace(" -advertise", " Config::advertise");
-        Error::Start(if text == error.to_string() { error } else { io::Error::new(error.kind(), text) })
+        let Some(needed) = error.get_ref().and_then(|cause| cause.downcast_ref::<AddressNeeded>()) else {
+            return Error::Start(error);
+        };
+        Error::Start(io::Error::new(error.kind(), needed.describe("Config::bind", "Config::advertise")))
     }
 
     pub(super) fn from_keys(report: &KeyReport) -> Option<Error> {

@@ -37,6 +37,32 @@ pub(crate) struct Endpoints {
     pub(crate) warning: Option<String>,
 }
 
+/// An error that the user corrects by setting an address. It is the payload of an [`io::Error`].
+#[derive(Debug, thiserror::Error)]
+#[error("{}", self.describe("-bind", "-advertise"))]
+pub(crate) enum AddressNeeded {
+    /// The address to bind is link-local, and lacks its interface or another address to advertise.
+    BesideLinkLocal(IpAddr),
+    /// The host has no private address to advertise. `others` lists the addresses that it has.
+    NoneIsPrivate { others: String },
+}
+
+impl AddressNeeded {
+    /// Returns the message with these names for the two settings, which differ between the agent and the library.
+    pub(crate) fn describe(&self, bind: &str, advertise: &str) -> String {
+        match self {
+            AddressNeeded::BesideLinkLocal(ip) => format!(
+                "Invalid bind address: {ip} is on one link only: name the interface as well ({ip}%eth0), and with \
+                 {advertise} another address, because members do not learn the link"
+            ),
+            AddressNeeded::NoneIsPrivate { others } => format!(
+                "No private IP address found, and explicit IP not provided. Say with {bind} which address to use, or \
+                 with {advertise} how others reach it (this host has {others})"
+            ),
+        }
+    }
+}
+
 /// Returns an `AddrNotAvailable` error. The caller may retry, because the host can get the missing interface or address
 /// later, for example during boot.
 pub(crate) fn missing_address_error(why: impl Into<String>) -> io::Error {
@@ -57,11 +83,7 @@ pub(crate) fn choose_endpoints(
         && addr.ip().is_unicast_link_local()
         && (advertise.is_none() || addr.scope_id() == 0)
     {
-        return Err(io::Error::other(format!(
-            "Invalid bind address: {} is on one link only: name the interface as well ({0}%eth0), and with \
-             -advertise another address, because members do not learn the link",
-            bind.ip()
-        )));
+        return Err(io::Error::other(AddressNeeded::BesideLinkLocal(bind.ip())));
     }
     let mut chosen = Endpoints { bind, advertise: bind, announce: None, note: None, warning: None };
 
@@ -131,10 +153,7 @@ fn choose_private_address(host: &Host, chosen: &mut Endpoints) -> io::Result<()>
             [] => "only loopback and link-local addresses".to_string(),
             others => format_interfaces(others),
         };
-        return Err(missing_address_error(format!(
-            "No private IP address found, and explicit IP not provided. Say with -bind which address to use, or with \
-             -advertise how others reach it (this host has {others})"
-        )));
+        return Err(io::Error::new(io::ErrorKind::AddrNotAvailable, AddressNeeded::NoneIsPrivate { others }));
     };
     chosen.advertise.set_ip(best.ip);
 
