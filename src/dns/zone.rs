@@ -165,7 +165,8 @@ impl Zone {
     /// Lets the name of a service exist from now on.
     pub(super) fn keep_service(&mut self, service: &Text) {
         let name = name::encode(service.as_bytes()).filter(|_| self.num_kept_services < MAX_KEPT_SERVICES);
-        let (Some(name), names) = (name, &mut self.names[NameKind::Service as usize]) else { return };
+        let Some(name) = name else { return };
+        let names = &mut self.names[NameKind::Service as usize];
         let entry = names.entry(name.as_slice().into()).or_default();
         if !std::mem::replace(&mut entry.is_kept, true) {
             entry.owners += 1;
@@ -313,7 +314,9 @@ fn add_or_remove_host(list: &mut Vec<ListedHost>, new: ListedHost, is_added: boo
     match list.binary_search_by(order) {
         Err(at) if is_added => {
             // Most lists have only one member, but `Vec` would allocate room for four.
-            list.reserve_exact(usize::from(list.is_empty()));
+            if list.is_empty() {
+                list.reserve_exact(1);
+            }
             list.insert(at, new);
         }
         Ok(at) if !is_added => drop(list.remove(at)),

@@ -1,6 +1,6 @@
 //! Timing parameters and limits of the membership protocol, with memberlist's and Serf's defaults for each profile.
 
-use crate::model::Ceilings;
+use crate::model::{Ceilings, Problem, problem};
 use std::time::Duration;
 
 /// Maximum number of active members, which limits the memory of the table. Gossip at the default intervals is suitable
@@ -31,13 +31,13 @@ impl Profile {
 }
 
 impl std::str::FromStr for Profile {
-    type Err = String;
+    type Err = Problem;
 
-    fn from_str(s: &str) -> Result<Self, String> {
+    fn from_str(s: &str) -> Result<Self, Problem> {
         [Profile::Lan, Profile::Wan, Profile::Local]
             .into_iter()
             .find(|p| p.as_str() == s)
-            .ok_or_else(|| format!("Unknown profile: {s} (expected lan, wan or local)"))
+            .ok_or_else(|| problem!("Unknown profile: {s} (expected lan, wan or local)"))
     }
 }
 

@@ -75,8 +75,12 @@ impl Rings {
         }
         let is_off_ring = matches!(to, RingMembership::OffRing | RingMembership::OffRingHashicorp);
         set_ring_membership(&mut self.off_ring, ring_position(name, REPAIR_RING), name, is_off_ring);
-        self.num_hashicorp += usize::from(to == RingMembership::OffRingHashicorp);
-        self.num_hashicorp -= usize::from(from == RingMembership::OffRingHashicorp);
+        if to == RingMembership::OffRingHashicorp {
+            self.num_hashicorp += 1;
+        }
+        if from == RingMembership::OffRingHashicorp {
+            self.num_hashicorp -= 1;
+        }
     }
 
     pub fn tree_ring(&self) -> &Ring {

@@ -6,7 +6,7 @@
 //! Network Coordinate Systems", ToN 2010), a median filter for outliers, and gravity against drift (Ledlie et al.,
 //! "Network Coordinates in the Wild", §3 and §5).
 
-use crate::model::{Coordinate, DIMENSIONS, MAX_ERROR, MIN_HEIGHT};
+use crate::model::{Coordinate, DIMENSIONS, MAX_ERROR, MIN_HEIGHT, Problem, problem};
 use fastrand::Rng;
 use std::time::Duration;
 
@@ -87,9 +87,9 @@ impl<const D: usize> Vivaldi<D> {
         round_trip: Duration,
         round_trips: &mut RoundTrips,
         rng: &mut Rng,
-    ) -> Result<(), String> {
+    ) -> Result<(), Problem> {
         if round_trip > MAX_ROUND_TRIP {
-            return Err(format!("a round trip of {:.1} s is implausible", round_trip.as_secs_f64()));
+            return Err(problem!("a round trip of {:.1} s is implausible", round_trip.as_secs_f64()));
         }
         let seconds = round_trips.record_and_get_median(round_trip.as_secs_f64());
         let mut point = Point::from_coordinate(&self.coordinate);

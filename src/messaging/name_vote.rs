@@ -281,7 +281,9 @@ fn select_voters(members: &Members, now: Moment) -> (Vec<NodeName>, u32) {
             |row: &Row| is_recent(&row) || row.state_since > row.known_since + MAX_VOTER_JOIN_DELAY;
         let knew_others =
             members.rows().any(|row| row.name != voter.name && row.probes.has_responded() && was_known(row));
-        count += usize::from(came_later || knew_others);
+        if came_later || knew_others {
+            count += 1;
+        }
     }
     let asked = voters.into_iter().filter(|row| row.probes.has_responded());
     (asked.map(|row| row.name.clone()).collect(), count as u32)

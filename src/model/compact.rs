@@ -33,7 +33,8 @@ pub(crate) fn sort_by_key<T, K: Ord>(items: &mut [T], key: impl Fn(&T) -> K) {
 /// Returns the swaps of positions that sort a list, given the order of the items at two positions.
 #[inline(never)]
 fn plan_swaps(len: usize, compare: &dyn Fn(usize, usize) -> Ordering) -> Vec<(usize, usize)> {
-    let (mut sources, mut swaps): (Vec<usize>, _) = ((0..len).collect(), Vec::new());
+    let mut sources: Vec<usize> = (0..len).collect();
+    let mut swaps = Vec::new();
     sources.sort_by(|a, b| compare(*a, *b));
     // Follows each cycle of the permutation once. A position that is done becomes its own source.
     for start in 0..len {

@@ -92,8 +92,7 @@ fn fetch_urgency(effects: &Effects) -> FetchUrgency {
 
 impl Table {
     pub fn new(members: Members) -> Self {
-        let (broadcasts, events, claimant) = Default::default();
-        Table { members, broadcasts, events, claimant }
+        Table { members, broadcasts: BroadcastOutbox::default(), events: VecDeque::new(), claimant: None }
     }
 
     /// Moves the events and broadcasts in `effects` to the outboxes, and returns the remaining actions. If `notify_id`

@@ -132,7 +132,9 @@ impl TokenBucket {
         self.minute = minute;
         self.tokens = (self.tokens + minutes * TOKENS_PER_MINUTE).min(MAX_TOKENS);
         let is_allowed = self.tokens > 0;
-        self.tokens -= u32::from(is_allowed);
+        if is_allowed {
+            self.tokens -= 1;
+        }
         is_allowed
     }
 }

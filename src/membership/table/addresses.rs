@@ -60,15 +60,17 @@ fn address_key(addr: SocketAddr) -> u64 {
 
 impl Addresses {
     pub(super) fn insert(&mut self, name: &NodeName, (addr, evidence): (SocketAddr, AddressEvidence)) {
-        let is_first = evidence == AddressEvidence::Acked && !self.is_host_responsive(addr);
-        self.num_responsive_hosts += usize::from(is_first);
+        if evidence == AddressEvidence::Acked && !self.is_host_responsive(addr) {
+            self.num_responsive_hosts += 1;
+        }
         self.names[evidence as usize].insert((address_key(addr), Some(name.clone())));
     }
 
     pub(super) fn remove(&mut self, name: &NodeName, (addr, evidence): (SocketAddr, AddressEvidence)) {
         self.names[evidence as usize].remove(&(address_key(addr), Some(name.clone())));
-        let was_last = evidence == AddressEvidence::Acked && !self.is_host_responsive(addr);
-        self.num_responsive_hosts -= usize::from(was_last);
+        if evidence == AddressEvidence::Acked && !self.is_host_responsive(addr) {
+            self.num_responsive_hosts -= 1;
+        }
     }
 
     /// Returns whether a member on the same host as `addr` has responded to a ping.

@@ -254,7 +254,9 @@ impl Members {
     pub fn next_to_probe(&mut self, rng: &mut Rng) -> Option<&Row> {
         if self.has_few_responsive_hosts() {
             let mut order = [AddressEvidence::Acked, AddressEvidence::Contacted];
-            order.rotate_left(usize::from(rng.u8(..4) == 0));
+            if rng.u8(..4) == 0 {
+                order.rotate_left(1);
+            }
             let next = order
                 .iter()
                 .find_map(|evidence| self.index.addresses.names_from_random_start(*evidence, rng).next());

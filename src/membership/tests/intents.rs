@@ -201,7 +201,8 @@ fn leave_without_a_leave_intent_is_not_a_failure() {
 
 #[test]
 fn agent_can_join_again_after_a_leave() {
-    let (mut b, mut other) = (TestMember::with(&["a"]), TestMember::with(&["b"]));
+    let mut b = TestMember::with(&["a"]);
+    let mut other = TestMember::with(&["b"]);
     let as_b = |m: Message| match m {
         Message::Membership(MembershipMessage::Alive(m)) => {
             Message::from(Alive { node: name("b"), addr: addr("b"), ..m })
@@ -328,7 +329,8 @@ fn force_leave_of_this_agent_is_refuted() {
 /// HashiCorp agents increase the time of a leave with each push/pull that contains it.
 #[test]
 fn prune_is_accepted_by_members_with_a_later_leave_time() {
-    let (mut b, mut other) = (TestMember::with(&["a", "b"]), TestMember::with(&["a", "b"]));
+    let mut b = TestMember::with(&["a", "b"]);
+    let mut other = TestMember::with(&["a", "b"]);
     for (bench, ltime) in [(&mut b, 5), (&mut other, 15)] {
         bench.dead("a", 1, "b");
         bench.leave("a", ltime);
@@ -503,7 +505,8 @@ fn push_pull_with_hashicorp_agents_omits_members_with_a_pending_prune() {
 
 #[test]
 fn repeated_prune_is_broadcast() {
-    let (mut b, mut missed) = (TestMember::with(&["a", "b"]), TestMember::with(&["a", "b"]));
+    let mut b = TestMember::with(&["a", "b"]);
+    let mut missed = TestMember::with(&["a", "b"]);
     for bench in [&mut b, &mut missed] {
         bench.dead("a", 1, "b");
         bench.advance_table(S(6));

@@ -182,7 +182,8 @@ fn permanent_digest_difference_causes_syncs_at_increasing_intervals() {
 
 #[test]
 fn digest_covers_only_active_members_and_their_leaving_flags() {
-    let (mut b, mut c) = (TestMember::with(&["a", "b"]), TestMember::with(&["b", "a", "c"]));
+    let mut b = TestMember::with(&["a", "b"]);
+    let mut c = TestMember::with(&["b", "a", "c"]);
     assert_ne!(b.members.digest(), c.members.digest());
     c.suspect("c", 1, "a");
     c.dead("c", 1, "a");

@@ -78,7 +78,8 @@ fn num_neighbour_sides(members: &Members) -> usize {
     // An agent that has left or is stopping is not on the ring itself.
     let me = members.local_row();
     let is_on_ring = me.is_active() && me.versions.supports_tree_broadcast();
-    (members.rings().len() - usize::from(is_on_ring)).min(2)
+    let others = if is_on_ring { members.rings().len() - 1 } else { members.rings().len() };
+    others.min(2)
 }
 
 impl Disseminator {

@@ -4,7 +4,7 @@ use crate::membership::{REPAIR_RING, ring_position};
 use crate::messaging::user_events::EVENT_SIZE_CEILING;
 use crate::messaging::{NotifyId, user_events};
 use crate::model::{Footprint, LamportTime, Moment, NodeName};
-use crate::wire::message::{BroadcastDigest, BroadcastId, Message, SerfMessage};
+use crate::wire::message::{BroadcastDigest, BroadcastId, MembershipMessage, Message, SerfMessage};
 use crate::wire::{Dialect, EncodedMessage, broadcast_id};
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::time::Duration;
@@ -180,8 +180,10 @@ pub(super) struct Store {
     items: HashMap<BroadcastId, Box<StoredBroadcast>>,
     order: VecDeque<(Moment, BroadcastId)>,
     bytes: usize,
-    /// For each member, the id of the latest state message (index 0) and of the latest intent (index 1) about it.
-    subjects: [BTreeMap<NodeName, BroadcastId>; 2],
+    /// For each member, the id of the latest state message about it.
+    latest_states: BTreeMap<NodeName, BroadcastId>,
+    /// For each member, the id of the latest intent about it.
+    latest_intents: BTreeMap<NodeName, BroadcastId>,
     seen: [SeenIds; 2],
     /// Lamport times of events and queries that were received less than a second ago. Digests do not cover them yet.
     settling: VecDeque<(Moment, LamportKind, LamportTime)>,
@@ -343,7 +345,7 @@ impl Store {
             self.order.shrink_to(2 * min_capacity);
         }
         if let Message::Membership(message) = item.message.message() {
-            let subjects = &mut self.subjects[usize::from(message.is_intent())];
+            let subjects = self.latest_of_same_kind(message);
             if subjects.get(message.subject()) == Some(&id) {
                 subjects.remove(message.subject());
             }
@@ -356,9 +358,13 @@ impl Store {
     pub(super) fn remove_superseded(&mut self, id: BroadcastId) -> Option<NotifyId> {
         let broadcast = self.items.get(&id)?.message.clone();
         let Message::Membership(message) = broadcast.message() else { return None };
-        let subjects = &mut self.subjects[usize::from(message.is_intent())];
+        let subjects = self.latest_of_same_kind(message);
         let older = subjects.insert(message.subject().clone(), id).filter(|older| *older != id)?;
         self.remove(older)
+    }
+
+    fn latest_of_same_kind(&mut self, message: &MembershipMessage) -> &mut BTreeMap<NodeName, BroadcastId> {
+        if message.is_intent() { &mut self.latest_intents } else { &mut self.latest_states }
     }
 
     /// Returns the ids of up to `limit` recent broadcasts that are still worth sending, newest first. Only the newest

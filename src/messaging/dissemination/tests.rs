@@ -423,7 +423,8 @@ fn sender_is_notified_when_both_neighbours_have_confirmed() {
 
 #[test]
 fn replaced_and_outdated_membership_messages_are_not_resent() {
-    let (old, new): (Message, Message) = (alive("m9", 4).into(), alive("m9", 5).into());
+    let old: Message = alive("m9", 4).into();
+    let new: Message = alive("m9", 5).into();
     let mut w = TestDisseminator::with_many(50);
     w.broadcast(old.clone(), None);
     w.broadcast(new.clone(), None);

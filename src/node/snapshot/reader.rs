@@ -102,7 +102,7 @@ impl SnapshotReader {
         let is_torn = self.complete_bytes < self.read;
         ReplayedSnapshot {
             state: self.state,
-            skipped: self.skipped + usize::from(is_torn),
+            skipped: if is_torn { self.skipped + 1 } else { self.skipped },
             length: self.complete_bytes,
             is_torn,
             is_snapshot: self.is_unique || !self.has_others,
