@@ -245,7 +245,7 @@ fn parse_and_run_command(
             if wants_json {
                 console.format = OutputFormat::Json;
             }
-            return Err(Failure::Misuse(error));
+            return Err(Failure::Misuse(error.to_string()));
         }
     };
     if let Action::Client(_) = command.action {

@@ -31,6 +31,7 @@ pub mod options;
 pub mod raw;
 mod reading;
 pub(crate) mod text_file;
+mod warning;
 
 pub use crate::tasks::EventScript;
 pub use addresses::RpcAddress;

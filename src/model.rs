@@ -17,7 +17,7 @@ mod moment;
 mod name;
 mod network;
 mod number;
-mod problem;
+pub(crate) mod problem;
 mod result_tag;
 mod role;
 mod tags;

@@ -200,7 +200,7 @@ impl EventActor {
         for (change, query) in key_changes {
             let step = change.step;
             if self.shared.channels.lifecycle.send(ToLifecycle::ChangeKey { change, query }).is_err() {
-                let result = Err("the agent has too much to do; try again".to_string());
+                let result = Err("the agent has too much to do; try again".into());
                 self.handle_input(EventInput::KeyChangeFinished { query, step, result });
             }
         }

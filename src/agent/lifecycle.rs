@@ -14,7 +14,7 @@ use crate::channel::Receiver;
 use crate::config::AgentConfig;
 use crate::membership::RetryJoin;
 use crate::messaging::keys::{KeyChange, NOTHING_TO_MODIFY};
-use crate::model::{Moment, QueryKey};
+use crate::model::{Moment, Problem, QueryKey};
 use crate::node::inputs::EventInput;
 use crate::node::snapshot::Line;
 use crate::node::{GracefulLeave, Rejoin};
@@ -132,7 +132,7 @@ impl LifecycleActor {
             Some(keys) => keys.update_keyring(|ring| change.apply(ring)),
             None => Err(io::Error::other(NOTHING_TO_MODIFY)),
         };
-        let result = result.map_err(|error| error.to_string());
+        let result = result.map_err(Problem::new);
         let finished = EventInput::KeyChangeFinished { query, step: change.step, result };
         if self.shared.channels.events.send(finished.into()).is_err() {
             // The member that sent the query sees that a response is missing, and its operator can repeat the command.

@@ -1,7 +1,7 @@
 //! Parses the addresses in settings, and resolves host names that are needed when the agent starts.
 
 use super::options::SettingKind;
-use crate::model::{HostPort, canonical_addr, invalid_host_error, is_valid_host};
+use crate::model::{HostPort, Problem, canonical_addr, invalid_host_error, is_valid_host, problem};
 use std::fmt;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -37,7 +37,7 @@ pub(crate) fn parse_listen_address(
     option: &str,
     text: &str,
     kind: SettingKind,
-) -> Result<SocketAddr, String> {
+) -> Result<SocketAddr, Problem> {
     let text = match text.strip_prefix(':') {
         Some(port) if !port.starts_with(':') => format!("0.0.0.0:{port}"),
         _ => text.to_string(),
@@ -47,25 +47,25 @@ pub(crate) fn parse_listen_address(
     }
     let parsed = |port| HostPort::parse(&text, port).map_err(|e| format!("Invalid {option} address: {e}"));
     if parsed(0)? != parsed(1)? {
-        return Err(format!("Invalid {option} address: '{text}' has no port (expected host:port)"));
+        return Err(problem!("Invalid {option} address: '{text}' has no port (expected host:port)"));
     }
     resolve_address(option, &text, 0)
 }
 
 /// Parses the address that other members use to reach this agent.
-pub(super) fn parse_advertise_address(text: &str, default_port: u16) -> Result<SocketAddr, String> {
+pub(super) fn parse_advertise_address(text: &str, default_port: u16) -> Result<SocketAddr, Problem> {
     let addr = resolve_address("advertise", text, default_port)?;
     if addr.ip().is_unspecified() {
-        return Err(format!("Invalid advertise address: nobody can reach {addr}"));
+        return Err(problem!("Invalid advertise address: nobody can reach {addr}"));
     }
     Ok(addr)
 }
 
 /// Parses an address and resolves a host name. Prefers IPv4 addresses, as Go does.
-fn resolve_address(option: &str, text: &str, default_port: u16) -> Result<SocketAddr, String> {
-    let invalid = |why: String| format!("Invalid {option} address: {why}");
+fn resolve_address(option: &str, text: &str, default_port: u16) -> Result<SocketAddr, Problem> {
+    let invalid = |why: Problem| problem!("Invalid {option} address: {why}");
     let HostPort { host, port } = HostPort::parse(text, default_port).map_err(invalid)?;
-    let unresolved = |reason: String| invalid(format!("cannot resolve '{host}': {reason}"));
+    let unresolved = |reason: String| invalid(problem!("cannot resolve '{host}': {reason}"));
     let found = resolve_host(&host, port).map_err(|e| unresolved(e.to_string()))?;
     let first = found.iter().find(|a| a.is_ipv4()).or(found.first());
     first.copied().ok_or_else(|| unresolved("it has no address".to_string()))

@@ -18,7 +18,7 @@ use super::reading::Setting;
 use crate::dns::Domain;
 use crate::membership::Profile;
 use crate::messaging::event_filter::EventFilter;
-use crate::model::{Label, NodeName, Tags, Text};
+use crate::model::{Label, NodeName, Problem, Tags, Text, problem};
 use crate::system::service::{CONFIG_FOLDER, unreadable_file_warnings};
 use crate::system::shell::SHELL;
 use crate::tasks::{Check, ElectionConfig};
@@ -52,7 +52,7 @@ macro_rules! agent_config {
 
         impl $config {
             /// Parses and checks all settings. Returns the first error.
-            fn from_raw($raw: &mut RawConfig) -> Result<$config, String> {
+            fn from_raw($raw: &mut RawConfig) -> Result<$config, Problem> {
                 $(let $field: $type = agent_config!(@read $raw, $type, $field $(as $key)? $(= $value)?);)+
                 Ok($config { $($field),+ })
             }
@@ -207,32 +207,33 @@ impl AgentConfig {
     /// result. Returns the configuration with warnings of one line each.
     ///
     /// For a reload, pass the same flags and set `is_reload`.
-    pub(crate) fn load(flags: &Flags, is_reload: bool) -> Result<(AgentConfig, Vec<String>), String> {
+    pub(crate) fn load(flags: &Flags, is_reload: bool) -> Result<(AgentConfig, Vec<String>), Problem> {
         let mut raw = RawConfig::default();
         raw.is_reload = is_reload;
         raw.key_variable = key_from_environment();
         files::read_config_paths(&flags.all_values(&["config-file", "config-dir"]), &mut raw)?;
         raw.push_flags(flags);
         let config = AgentConfig::from_raw(&mut raw)?;
-        let mut warnings = std::mem::take(&mut raw.warnings);
+        let mut warnings = Vec::new();
         if config.rejoin_after_leave && config.snapshot_path.is_none() {
-            warnings.push("Warning: 'RejoinAfterLeave' enabled without snapshot file".to_string());
+            warnings.push("'RejoinAfterLeave' enabled without snapshot file".to_string());
         }
         let has_key = config.keys != KeySource::None;
         let key_settings = ["encrypt_key", "encrypt_key_file", "keyring_file"].map(|key| (key, has_key));
         for (key, is_set) in key_settings.into_iter().chain([("rpc_auth", config.rpc_auth.is_some())]) {
             if let Some(source) = raw.empty_values.get(key).filter(|_| !is_set) {
-                warnings.push(format!("Warning: {source} is empty and has no effect"));
+                warnings.push(format!("{source} is empty and has no effect"));
             }
         }
         for election in &config.leader {
             let own = [Some(config.bind), config.advertise].map(|addr| addr.map(|addr| addr.ip()));
             let mut floating = election.address.iter().flat_map(|config| &config.addresses);
             if let Some(address) = floating.find(|address| own.contains(&Some(address.ip))) {
-                return Err(format!(
+                return Err(problem!(
                     "Invalid election '{}': the floating address {} is also in bind or advertise; set these to the \
                      permanent address of this host",
-                    election.name, address.ip
+                    election.name,
+                    address.ip
                 ));
             }
         }
@@ -241,7 +242,7 @@ impl AgentConfig {
             || !config.checks.is_empty()
             || config.leader.iter().any(has_scripts);
         if runs_scripts && !Path::new(SHELL).exists() {
-            warnings.push(format!("Warning: event handlers and checks need {SHELL}, which does not exist"));
+            warnings.push(format!("event handlers and checks need {SHELL}, which does not exist"));
         }
         if !is_reload {
             warnings.extend(config.access_warnings());
@@ -251,10 +252,10 @@ impl AgentConfig {
             let keyring = if let KeySource::File(path) = &config.keys { Some(path.clone()) } else { None };
             let state_files = [keyring, config.tags_file.clone(), config.snapshot_path.clone()];
             raw.files.extend(state_files.into_iter().flatten());
-            warnings
-                .extend(unreadable_file_warnings(&raw.files).iter().map(|text| format!("Warning: {text}")));
+            warnings.extend(unreadable_file_warnings(&raw.files));
         }
-        Ok((config, warnings))
+        warnings.into_iter().for_each(|text| raw.warn(text));
+        Ok((config, raw.warning_lines()))
     }
 
     /// Returns warnings if other users or hosts can read the key or run the handlers.
@@ -265,7 +266,7 @@ impl AgentConfig {
             && self.rpc_auth.is_none()
             && !matches!(self.rpc_addr, RpcAddress::Unix { mode, .. } if mode & 0o002 == 0);
         let mut warnings = Vec::new();
-        let mut warn = |text: &str| warnings.push(format!("Warning: {text} (see 'serf help security')"));
+        let mut warn = |text: &str| warnings.push(format!("{text} (see 'serf help security')"));
         if is_open && (has_key || has_handlers) {
             warn("every user of this host can command the cluster; set \"rpc_users\": []");
         }
@@ -280,7 +281,7 @@ impl AgentConfig {
     /// too. Each setting consists of its key, the method of `Config` that errors name, and its values.
     pub(crate) fn from_settings(
         settings: impl IntoIterator<Item = (&'static str, &'static str, Vec<Text>)>,
-    ) -> Result<AgentConfig, String> {
+    ) -> Result<AgentConfig, Problem> {
         let mut raw = RawConfig::default();
         for (key, method, texts) in settings {
             let source = ValueSource::Program(method);
@@ -292,7 +293,7 @@ impl AgentConfig {
             }
         }
         let config = AgentConfig::from_raw(&mut raw)?;
-        raw.warnings.first().map_or(Ok(config), |warning| Err(warning.replace("Warning: ", "")))
+        raw.warnings.first().map_or(Ok(config), |warning| Err(warning.text().into()))
     }
 
     /// Returns whether the agent is configured to look for other members.

@@ -6,7 +6,7 @@
 use super::cross_checks::tags_error;
 use super::json::{NUMBER, TEXT, parse_whole_number, shorten_for_message};
 use super::raw::{RawConfig, Value};
-use crate::model::{ResultTag, Tags, Text, parse_duration, split_pair};
+use crate::model::{Problem, ResultTag, Tags, Text, parse_duration, problem, split_pair};
 use crate::tasks::Check;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
@@ -22,11 +22,11 @@ pub(super) struct ObjectValues<'a>(BTreeMap<String, &'a RawValue>);
 
 impl<'a> ObjectValues<'a> {
     /// Parses a JSON object. Fails if it has a key that is not in `keys`.
-    pub(super) fn from_json(json: &'a [u8], keys: &[&str]) -> Result<ObjectValues<'a>, String> {
+    pub(super) fn from_json(json: &'a [u8], keys: &[&str]) -> Result<ObjectValues<'a>, Problem> {
         let values: BTreeMap<String, &RawValue> =
             serde_json::from_slice(json).map_err(|why| why.to_string())?;
         match values.keys().find(|key| !keys.contains(&key.as_str())) {
-            Some(key) => Err(format!("unknown field `{key}`, expected one of `{}`", keys.join("`, `"))),
+            Some(key) => Err(problem!("unknown field `{key}`, expected one of `{}`", keys.join("`, `"))),
             None => Ok(ObjectValues(values)),
         }
     }
@@ -38,7 +38,7 @@ impl<'a> ObjectValues<'a> {
         key: &str,
         expected: &str,
         parse: impl FnOnce(&str) -> Option<T>,
-    ) -> Result<Option<T>, String> {
+    ) -> Result<Option<T>, Problem> {
         let json = self.0.get(key).map(|value| value.get()).filter(|json| *json != "null");
         let Some(json) = json else { return Ok(None) };
         let parsed = parse(json)
@@ -47,13 +47,13 @@ impl<'a> ObjectValues<'a> {
     }
 
     /// Returns the string value of `key`. Fails if the key is missing.
-    pub(super) fn required_text(&self, key: &str) -> Result<Text, String> {
+    pub(super) fn required_text(&self, key: &str) -> Result<Text, Problem> {
         let text = self.parse_value(key, TEXT, parse_json_string)?;
-        text.map(Text::from).ok_or_else(|| format!("missing field `{key}`"))
+        text.map(Text::from).ok_or_else(|| problem!("missing field `{key}`"))
     }
 
     /// Returns the non-negative integer value of `key`, or `None` if the key is missing.
-    pub(super) fn optional_u32(&self, key: &str) -> Result<Option<u32>, String> {
+    pub(super) fn optional_u32(&self, key: &str) -> Result<Option<u32>, Problem> {
         self.parse_value(key, NUMBER, |json| u32::try_from(parse_whole_number(json)?).ok())
     }
 
@@ -64,11 +64,11 @@ impl<'a> ObjectValues<'a> {
         key: &str,
         default: Duration,
         least: Duration,
-    ) -> Result<Duration, String> {
+    ) -> Result<Duration, Problem> {
         let text = self.parse_value(key, "a duration in quotes, such as \"10s\"", parse_json_string)?;
         let read =
             text.map_or(Ok(default), |text| parse_duration(&text)).map_err(|why| format!("{key}: {why}"))?;
-        if read < least { Err(format!("{key} is too short (expected {least:?} or more)")) } else { Ok(read) }
+        if read < least { Err(problem!("{key} is too short (expected {least:?} or more)")) } else { Ok(read) }
     }
 }
 
@@ -76,12 +76,12 @@ pub(super) fn parse_json_string(json: &str) -> Option<String> {
     serde_json::from_str(json).ok()
 }
 
-fn parse_check(name: &Text, json: &[u8]) -> Result<Check, String> {
+fn parse_check(name: &Text, json: &[u8]) -> Result<Check, Problem> {
     let values = ObjectValues::from_json(json, &["interval", "timeout", "failures", "successes", "script"])?;
     build_check(name, values.required_text("script")?, &values)
 }
 
-fn build_check(name: &Text, script: Text, values: &ObjectValues<'_>) -> Result<Check, String> {
+fn build_check(name: &Text, script: Text, values: &ObjectValues<'_>) -> Result<Check, Problem> {
     Ok(Check {
         name: name.clone(),
         script,
@@ -94,7 +94,7 @@ fn build_check(name: &Text, script: Text, values: &ObjectValues<'_>) -> Result<C
 
 /// Returns the checks from files and flags. If two checks have the same name, the last one wins. Each check publishes
 /// its result as a tag, so this fails if those tags and the configured tags together exceed the size limit.
-pub(super) fn read_checks(raw: &RawConfig, tags: &Tags) -> Result<Vec<Check>, String> {
+pub(super) fn read_checks(raw: &RawConfig, tags: &Tags) -> Result<Vec<Check>, Problem> {
     let mut checks = BTreeMap::new();
     let mut all = tags.clone();
     for Value { name, text, source } in raw.all_values("checks") {
@@ -109,7 +109,7 @@ pub(super) fn read_checks(raw: &RawConfig, tags: &Tags) -> Result<Vec<Check>, St
             }
         };
         let check = match read {
-            _ if name.is_empty() => Err("it has no name".to_string()),
+            _ if name.is_empty() => Err("it has no name".into()),
             _ if tags.0.contains_key(&name) => {
                 Err("a tag with this name exists already; rename the check or the tag".into())
             }
@@ -129,7 +129,7 @@ mod tests {
     use crate::config::options::setting_spec;
     use crate::config::raw::ValueSource;
 
-    fn read(name: &str, json: &str) -> Result<Vec<Check>, String> {
+    fn read(name: &str, json: &str) -> Result<Vec<Check>, Problem> {
         let mut raw = RawConfig::default();
         let file = ValueSource::File("'a.json', line 3, key 'checks'".into());
         let value = Value { name: Some(name.into()), text: json.into(), source: file };

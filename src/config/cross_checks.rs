@@ -5,7 +5,10 @@ use super::addresses::{RpcAddress, parse_advertise_address, parse_listen_address
 use super::options::{OptionSpec, setting_spec};
 use super::raw::{RawConfig, Value, ValueSource, invalid_value_message};
 use super::reading::Setting;
-use crate::model::{MAX_STRICT_NAME_LEN, NodeName, SeedAddress, Tags, TagsError, Versions, format_duration};
+use super::warning::ConfigWarning;
+use crate::model::{
+    MAX_STRICT_NAME_LEN, NodeName, Problem, SeedAddress, Tags, TagsError, Versions, format_duration, problem,
+};
 use crate::system::accounts::Accounts;
 use crate::telemetry::Facility;
 use std::net::SocketAddr;
@@ -24,17 +27,17 @@ pub struct MdnsConfig {
 
 /// Returns the configured name of this member, or else the host name. If `validate_node_names` is set, the name is
 /// validated in either case.
-pub(super) fn read_node_name(raw: &mut RawConfig) -> Result<NodeName, String> {
+pub(super) fn read_node_name(raw: &mut RawConfig) -> Result<NodeName, Problem> {
     let name = match raw.text_or_default(const { setting_spec("node_name") }) {
         Some(name) => name,
         None => host_name().ok_or("Error determining hostname: this host has none; use -node")?.into(),
     };
     let is_strict = bool::read(raw, const { setting_spec("validate_node_names") })?;
-    let invalid_name = |why: String| raw.error_message("node_name", format!("Invalid node name: {why}"));
+    let invalid_name = |why: Problem| raw.error_message("node_name", format!("Invalid node name: {why}"));
     let node = NodeName::new(&name).map_err(invalid_name)?;
     if is_strict && node.validate_strictly().is_err() {
         let allowed = format!("letters, digits, dashes and dots, at most {MAX_STRICT_NAME_LEN} of them");
-        return Err(invalid_name(format!("'{name}' (validate_node_names allows {allowed})")));
+        return Err(invalid_name(problem!("'{name}' (validate_node_names allows {allowed})")));
     }
     Ok(node)
 }
@@ -48,7 +51,7 @@ pub(super) fn host_name() -> Option<String> {
 
 /// Returns the address that other members use instead of `bind`. If the address has no port, the port of `bind` is
 /// used.
-pub(super) fn read_advertise_addr(raw: &RawConfig, bind: SocketAddr) -> Result<Option<SocketAddr>, String> {
+pub(super) fn read_advertise_addr(raw: &RawConfig, bind: SocketAddr) -> Result<Option<SocketAddr>, Problem> {
     let address = raw.text_or_default(const { setting_spec("advertise") });
     let address = address.map(|text| parse_advertise_address(&text.to_lossy(), bind.port())).transpose();
     address.map_err(|problem| raw.error_message("advertise", problem))
@@ -56,7 +59,7 @@ pub(super) fn read_advertise_addr(raw: &RawConfig, bind: SocketAddr) -> Result<O
 
 /// Returns the address for RPC clients. `unix:PATH` selects a Unix domain socket, whose permissions are set by
 /// `rpc_socket_mode`.
-pub(super) fn read_rpc_addr(raw: &RawConfig) -> Result<RpcAddress, String> {
+pub(super) fn read_rpc_addr(raw: &RawConfig) -> Result<RpcAddress, Problem> {
     const MODE: &OptionSpec = setting_spec("rpc_socket_mode");
     let text = raw.text_or_default(MODE).unwrap_or_default().to_string();
     let mode = u32::from_str_radix(&text, 8).ok().filter(|mode| !text.starts_with('+') && *mode <= 0o777);
@@ -68,7 +71,7 @@ pub(super) fn read_rpc_addr(raw: &RawConfig) -> Result<RpcAddress, String> {
     let text = raw.text_or_default(ADDRESS).unwrap_or_default().to_string();
     let address = match text.strip_prefix("unix:") {
         // As in HashiCorp's Serf, error messages name the flag (`rpc-addr`) rather than the setting.
-        Some("") => Err("Invalid rpc-addr address: address is empty".to_string()),
+        Some("") => Err("Invalid rpc-addr address: address is empty".into()),
         Some(path) => Ok(RpcAddress::Unix { path: path.into(), mode }),
         None => parse_listen_address("rpc-addr", &text, ADDRESS.kind).map(RpcAddress::Tcp),
     };
@@ -77,21 +80,19 @@ pub(super) fn read_rpc_addr(raw: &RawConfig) -> Result<RpcAddress, String> {
 
 /// Returns the users and groups that may command the agent, or `None` if all may. An unknown name causes only a
 /// warning, so that deleting a user does not keep the agent from starting.
-pub(super) fn read_rpc_users(raw: &mut RawConfig) -> Result<Option<Vec<String>>, String> {
+pub(super) fn read_rpc_users(raw: &mut RawConfig) -> Result<Option<Vec<String>>, Problem> {
     const ROW: &OptionSpec = setting_spec("rpc_users");
     let names: Vec<String> = Vec::read(raw, ROW)?;
     let accounts = if names.is_empty() { Accounts::default() } else { Accounts::read() };
     for name in names.iter().filter(|name| accounts.includes(name, 0).is_none()) {
         let file = if name.starts_with('@') { "/etc/group" } else { "/etc/passwd" };
-        raw.warnings.push(format!(
-            "Warning: rpc_users: '{name}' is not in {file}; correct it, or list users by number"
-        ));
+        raw.warn(format!("rpc_users: '{name}' is not in {file}; correct it, or list users by number"));
     }
     Ok(Some(names).filter(|names| !names.is_empty() || raw.empty_values.contains_key(ROW.key())))
 }
 
 /// Collects the tags from files and flags. The deprecated setting `role` takes precedence over the tag `role`.
-pub(super) fn read_tags(raw: &mut RawConfig) -> Result<Tags, String> {
+pub(super) fn read_tags(raw: &mut RawConfig) -> Result<Tags, Problem> {
     let mut tags = Tags::default();
     let mut source = ValueSource::Default;
     for Value { name, text, source: written } in raw.all_values("tags") {
@@ -103,14 +104,14 @@ pub(super) fn read_tags(raw: &mut RawConfig) -> Result<Tags, String> {
     }
     if let Some(role) = raw.text_or_default(const { setting_spec("role") }) {
         source = raw.value_source("role");
-        raw.warnings.push("Deprecation warning: 'Role' has been replaced with 'Tags'".to_string());
+        raw.warnings.push(ConfigWarning::Deprecation("'Role' has been replaced with 'Tags'"));
         tags.0.insert("role".into(), role);
     }
     tags.encode().map_err(|e| tags_error(&source, &e))?;
     Ok(tags)
 }
 
-pub(super) fn tags_error(source: &ValueSource, error: &TagsError) -> String {
+pub(super) fn tags_error(source: &ValueSource, error: &TagsError) -> Problem {
     source.error_message(match error {
         TagsError::TooLarge(taken) => {
             format!("Error: {error} (they take {taken}); use fewer or shorter tags")
@@ -120,7 +121,7 @@ pub(super) fn tags_error(source: &ValueSource, error: &TagsError) -> String {
 }
 
 /// Returns the requested version of the Serf protocol. The error message is the same as in HashiCorp's Serf.
-pub(super) fn read_protocol_version(raw: &RawConfig) -> Result<u8, String> {
+pub(super) fn read_protocol_version(raw: &RawConfig) -> Result<u8, Problem> {
     const LEAST: u8 = Versions::SERF_PROTOCOL_MIN;
     const MOST: u8 = Versions::SERF_PROTOCOL_MAX;
     // As in HashiCorp's Serf, numbers below 1 count as not set.
@@ -137,10 +138,10 @@ pub(super) fn read_protocol_version(raw: &RawConfig) -> Result<u8, String> {
 }
 
 /// Returns the syslog facility. If syslog is disabled, an unknown facility causes only a warning.
-pub(super) fn read_syslog_facility(raw: &mut RawConfig, used: bool) -> Result<Facility, String> {
+pub(super) fn read_syslog_facility(raw: &mut RawConfig, used: bool) -> Result<Facility, Problem> {
     match Facility::read(raw, const { setting_spec("syslog_facility") }) {
         Err(error) if !used => {
-            raw.warnings.push(format!("Warning: ignored because enable_syslog is off: {error}"));
+            raw.warn(format!("ignored because enable_syslog is off: {error}"));
             Ok(Facility::LOCAL0)
         }
         facility => facility,
@@ -149,11 +150,11 @@ pub(super) fn read_syslog_facility(raw: &mut RawConfig, used: bool) -> Result<Fa
 
 /// Returns the addresses of members to join. An invalid address, for example from an unset variable, causes only a
 /// warning, so that the agent still starts and joins the other members.
-pub(super) fn read_join_addresses(raw: &mut RawConfig, row: &OptionSpec) -> Result<Vec<String>, String> {
+pub(super) fn read_join_addresses(raw: &mut RawConfig, row: &OptionSpec) -> Result<Vec<String>, Problem> {
     let mut warnings = Vec::new();
     for Value { text, source, .. } in raw.all_values(row.key()) {
         if let Err(why) = SeedAddress::parse(&text.to_lossy(), 0) {
-            warnings.push(format!("Warning: {source}: '{text}' cannot be joined: {why}"));
+            warnings.push(ConfigWarning::General(format!("{source}: '{text}' cannot be joined: {why}")));
         }
     }
     raw.warnings.append(&mut warnings);
@@ -170,7 +171,7 @@ pub(super) fn read_snapshot_path(raw: &RawConfig) -> Option<PathBuf> {
 
 /// Returns the TTL of DNS records, in seconds. Fractions of a second are rejected because DNS cannot express them.
 /// Values above one day are rejected because resolvers do not honour them.
-pub(super) fn read_dns_ttl(raw: &mut RawConfig) -> Result<u32, String> {
+pub(super) fn read_dns_ttl(raw: &mut RawConfig) -> Result<u32, Problem> {
     const ROW: &OptionSpec = setting_spec("dns_ttl");
     let ttl = Duration::read(raw, ROW)?;
     if ttl.subsec_nanos() != 0 || ttl.as_secs() > 24 * 3600 {
@@ -181,7 +182,7 @@ pub(super) fn read_dns_ttl(raw: &mut RawConfig) -> Result<u32, String> {
 }
 
 /// Returns the options of multicast DNS, which are used only with `discover`.
-pub(super) fn read_mdns_config(raw: &mut RawConfig) -> Result<MdnsConfig, String> {
+pub(super) fn read_mdns_config(raw: &mut RawConfig) -> Result<MdnsConfig, Problem> {
     let mdns = MdnsConfig {
         interface: Option::read(raw, const { setting_spec("mdns.interface") })?,
         disable_ipv4: bool::read(raw, const { setting_spec("mdns.disable_ipv4") })?,

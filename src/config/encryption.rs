@@ -5,7 +5,7 @@
 use super::options::setting_spec;
 use super::raw::{RawConfig, ValueSource};
 use super::text_file::{FileKind, FileProblem, TextFile, parse_key};
-use crate::model::{Text, decode_utf8_lossy};
+use crate::model::{Problem, Text, decode_utf8_lossy};
 use crate::wire::seal::{Key, Keyring};
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
@@ -30,7 +30,7 @@ pub(super) fn key_from_environment() -> Option<Text> {
 }
 
 /// Determines the source of the encryption keys. [`KEY_VARIABLE`] is used only if no setting contains a key.
-pub(super) fn read_key_source(raw: &mut RawConfig) -> Result<KeySource, String> {
+pub(super) fn read_key_source(raw: &mut RawConfig) -> Result<KeySource, Problem> {
     const VARIABLE: ValueSource = ValueSource::Environment(KEY_VARIABLE);
     let [given, file, ring] = const {
         [setting_spec("encrypt_key"), setting_spec("encrypt_key_file"), setting_spec("keyring_file")]
@@ -59,7 +59,7 @@ pub(super) fn read_key_source(raw: &mut RawConfig) -> Result<KeySource, String> 
             // An empty variable is probably a mistake. For example, it may have been filled from a file that is
             // missing.
             Some(text) if text.is_empty() => {
-                raw.warnings.push(format!("Warning: {KEY_VARIABLE} is empty and has no effect"));
+                raw.warn(format!("{KEY_VARIABLE} is empty and has no effect"));
                 return Ok(KeySource::None);
             }
             Some(text) => parse_configured_key(text.trim(), &VARIABLE)?,
@@ -68,11 +68,11 @@ pub(super) fn read_key_source(raw: &mut RawConfig) -> Result<KeySource, String> 
     Ok(KeySource::Key(Keyring::new(key)))
 }
 
-fn parse_configured_key(text: &str, source: &ValueSource) -> Result<Key, String> {
+fn parse_configured_key(text: &str, source: &ValueSource) -> Result<Key, Problem> {
     parse_key(text).map_err(|e| source.error_message(format!("Invalid encryption key: {e}")))
 }
 
-fn read_key_file(path: &Path, raw: &mut RawConfig) -> Result<Key, String> {
+fn read_key_file(path: &Path, raw: &mut RawConfig) -> Result<Key, Problem> {
     let file = TextFile::read(path, FileKind::Key, raw.is_reload)?;
     raw.files.push(path.into());
     raw.warnings.extend(file.world_readable_warning("the key"));
@@ -96,7 +96,7 @@ mod tests {
     fn source(
         settings: &[(&'static str, &str)],
         environment: Option<&str>,
-    ) -> Result<(KeySource, Vec<String>), String> {
+    ) -> Result<(KeySource, Vec<String>), Problem> {
         let mut raw = RawConfig::default();
         for (key, text) in settings {
             raw.push_value(
@@ -106,11 +106,11 @@ mod tests {
         }
         raw.key_variable = environment.map(Text::from);
         let found = read_key_source(&mut raw);
-        found.map(|source| (source, raw.warnings))
+        found.map(|source| (source, raw.warning_lines()))
     }
 
     /// Returns the error for a key in the environment variable.
-    fn in_variable(why: &str) -> Result<(KeySource, Vec<String>), String> {
+    fn in_variable(why: &str) -> Result<(KeySource, Vec<String>), Problem> {
         Err(format!("Error in SERF_ENCRYPT_KEY: {why}"))
     }
 

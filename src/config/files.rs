@@ -3,7 +3,7 @@
 use super::json;
 use super::raw::RawConfig;
 use super::text_file::{FileKind, TextFile, io_error_text};
-use crate::model::Text;
+use crate::model::{Problem, Text, problem};
 use std::fs::{self, Metadata};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ pub(super) const MAX_FILES: usize = 1024;
 const IGNORED_PREFIXES: [&[u8]; 2] = [b".#", b"._"];
 
 /// Loads the configuration files and directories in the order of `paths`.
-pub(super) fn read_config_paths(paths: &[Text], raw: &mut RawConfig) -> Result<(), String> {
+pub(super) fn read_config_paths(paths: &[Text], raw: &mut RawConfig) -> Result<(), Problem> {
     for path in paths.iter().map(|path| Path::new(path.as_os_str())) {
         if !metadata(path)?.is_dir() {
             read_config_file(path, raw)?;
@@ -23,8 +23,7 @@ pub(super) fn read_config_paths(paths: &[Text], raw: &mut RawConfig) -> Result<(
         let files = list_json_files(path)?;
         if files.is_empty() {
             let path = path.display();
-            raw.warnings
-                .push(format!("Warning: no file in '{path}' ends in .json: nothing is read from there"));
+            raw.warn(format!("no file in '{path}' ends in .json: nothing is read from there"));
         }
         files.iter().try_for_each(|file| read_config_file(file, raw))?;
     }
@@ -33,7 +32,7 @@ pub(super) fn read_config_paths(paths: &[Text], raw: &mut RawConfig) -> Result<(
 
 /// Returns the regular files of a directory whose names end in `.json`, sorted by name. Subdirectories are not
 /// searched.
-fn list_json_files(directory: &Path) -> Result<Vec<PathBuf>, String> {
+fn list_json_files(directory: &Path) -> Result<Vec<PathBuf>, Problem> {
     let mut files = Vec::new();
     for entry in fs::read_dir(directory).map_err(|e| read_error_message(directory, &e))? {
         let name = entry.map_err(|e| read_error_message(directory, &e))?.file_name();
@@ -43,7 +42,7 @@ fn list_json_files(directory: &Path) -> Result<Vec<PathBuf>, String> {
         }
         if files.len() > MAX_FILES {
             let directory = directory.display();
-            return Err(format!(
+            return Err(problem!(
                 "Error reading '{directory}': more than {MAX_FILES} files in it end in .json"
             ));
         }
@@ -58,7 +57,7 @@ fn list_json_files(directory: &Path) -> Result<Vec<PathBuf>, String> {
     Ok(regular)
 }
 
-fn read_config_file(path: &Path, raw: &mut RawConfig) -> Result<(), String> {
+fn read_config_file(path: &Path, raw: &mut RawConfig) -> Result<(), Problem> {
     let file = TextFile::read(path, FileKind::Settings, raw.is_reload)?;
     raw.files.push(path.into());
     let secret = json::read_settings(path, &file.text, raw).map_err(|problem| file.error_message(problem))?;
@@ -66,10 +65,10 @@ fn read_config_file(path: &Path, raw: &mut RawConfig) -> Result<(), String> {
     Ok(())
 }
 
-fn metadata(path: &Path) -> Result<Metadata, String> {
+fn metadata(path: &Path) -> Result<Metadata, Problem> {
     fs::metadata(path).map_err(|e| read_error_message(path, &e))
 }
 
-fn read_error_message(path: &Path, error: &io::Error) -> String {
-    format!("Error reading '{}': {}", path.display(), io_error_text(error))
+fn read_error_message(path: &Path, error: &io::Error) -> Problem {
+    problem!("Error reading '{}': {}", path.display(), io_error_text(error))
 }

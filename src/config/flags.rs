@@ -6,7 +6,9 @@
 use super::error_text::redact_keys;
 use super::nearest::suggest_flag;
 use super::options::{CommandSpec, DefaultValue, Flag, Operands, OptionSpec, SettingKind, Syntax};
-use crate::model::{Text, decode_utf8_lossy, describe_lookalike, parse_duration, parse_number};
+use crate::model::{
+    Problem, Text, decode_utf8_lossy, describe_lookalike, parse_duration, parse_number, problem,
+};
 use crate::wire::seal::Key;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -108,7 +110,7 @@ impl Flags {
 }
 
 /// Parses the arguments after the name of a command. Error messages do not contain values that may be secret.
-pub(crate) fn parse_arguments(command: &CommandSpec, arguments: Vec<OsString>) -> Result<Parsed, String> {
+pub(crate) fn parse_arguments(command: &CommandSpec, arguments: Vec<OsString>) -> Result<Parsed, Problem> {
     // As in HashiCorp's Serf, a help flag is recognised anywhere before `--`. Otherwise `serf join host -h` would try
     // to join a host named "-h", and `serf agent -node -h` would start an agent named "-h".
     let before_end = arguments.iter().take_while(|argument| *argument != "--").cloned().collect();
@@ -150,10 +152,10 @@ pub(crate) fn parse_arguments(command: &CommandSpec, arguments: Vec<OsString>) -
                 _ if name.is_empty() || name.starts_with('-') => return Err(unknown_flag_error(&argument)),
                 _ if command.operands == Operands::Ignored => continue,
                 _ if name.contains(char::is_whitespace) => return Err(unknown_flag_error(&argument)),
-                _ if contains_encryption_key(&argument.to_lossy()) => return Err(STRAY_KEY.to_string()),
+                _ if contains_encryption_key(&argument.to_lossy()) => return Err(STRAY_KEY.into()),
                 _ => {
                     let meant = suggest_flag(command, &name).map(|meant| format!(" (did you mean {meant}?)"));
-                    return Err(format!("unknown flag: -{name}{}", meant.unwrap_or_default()));
+                    return Err(problem!("unknown flag: -{name}{}", meant.unwrap_or_default()));
                 }
             }
         };
@@ -170,7 +172,7 @@ pub(crate) fn parse_arguments(command: &CommandSpec, arguments: Vec<OsString>) -
             text.split(|c: char| c.is_whitespace() && !c.is_ascii()).skip(inline.is_some().into());
         if let Some(next) = words.find_map(|word| command.find_option(guess_flag_name(word)?)) {
             let next = next.name();
-            return Err(format!(
+            return Err(problem!(
                 "flag -{name} needs a value, but -{next} follows (if this is the value, write -{name}=VALUE)"
             ));
         }
@@ -183,7 +185,7 @@ pub(crate) fn parse_arguments(command: &CommandSpec, arguments: Vec<OsString>) -
 
 /// Returns an error if a flag follows a positional argument, where it would have no effect. If the command accepts
 /// positional arguments, a word counts as a flag only if the command has a flag of that name.
-fn reject_misplaced_flags(command: &CommandSpec, words: &[Text]) -> Result<(), String> {
+fn reject_misplaced_flags(command: &CommandSpec, words: &[Text]) -> Result<(), Problem> {
     if matches!(command.operands, Operands::Ignored | Operands::Words(_)) {
         return Ok(());
     }
@@ -192,8 +194,8 @@ fn reject_misplaced_flags(command: &CommandSpec, words: &[Text]) -> Result<(), S
         let text = word.to_lossy();
         match guess_flag_name(&text).filter(|name| takes_none || command.find_option(name).is_some()) {
             Some(_) if i == 0 => return Err(unknown_flag_error(word)),
-            Some(flag) => return Err(format!("flag -{flag} must come before '{}'", words[0])),
-            None if takes_none && contains_encryption_key(&text) => return Err(STRAY_KEY.to_string()),
+            Some(flag) => return Err(problem!("flag -{flag} must come before '{}'", words[0])),
+            None if takes_none && contains_encryption_key(&text) => return Err(STRAY_KEY.into()),
             None => {}
         }
     }
@@ -217,7 +219,7 @@ fn contains_encryption_key(word: &str) -> bool {
 
 /// Returns the error for an argument that is not a valid flag. The error does not contain the value, which may be an
 /// encryption key.
-fn unknown_flag_error(word: &Text) -> String {
+fn unknown_flag_error(word: &Text) -> Problem {
     let mut has_name = false;
     let ends = |c: char| {
         has_name |= c.is_alphanumeric();
@@ -225,15 +227,15 @@ fn unknown_flag_error(word: &Text) -> String {
     };
     let text = word.to_lossy();
     let text = text.split_inclusive(ends).next().unwrap_or_default();
-    format!("not a flag: '{text}' (expected -name or -name=value)")
+    problem!("not a flag: '{text}' (expected -name or -name=value)")
 }
 
 /// Checks the syntax of a value. Normalizes booleans and numbers to the notation of a configuration file.
-fn parse_value(option: &OptionSpec, text: Text) -> Result<Text, String> {
+fn parse_value(option: &OptionSpec, text: Text) -> Result<Text, Problem> {
     let shown = text.to_lossy();
     let (value, expected) = match option.kind.syntax() {
         // Tags are public, so an encryption key must not become the name of a tag.
-        Syntax::Pair if Key::from_base64(&shown).is_ok() => return Err(STRAY_KEY.to_string()),
+        Syntax::Pair if Key::from_base64(&shown).is_ok() => return Err(STRAY_KEY.into()),
         Syntax::Text | Syntax::Pair => return Ok(text),
         // These are the values that Go's `strconv.ParseBool` accepts.
         Syntax::Switch => match &*shown {
@@ -249,7 +251,8 @@ fn parse_value(option: &OptionSpec, text: Text) -> Result<Text, String> {
             (value, "a duration, such as 300ms, 30s or 1h15m")
         }
     };
-    value.ok_or_else(|| format!("invalid value \"{shown}\" for flag -{}: expected {expected}", option.name()))
+    value
+        .ok_or_else(|| problem!("invalid value \"{shown}\" for flag -{}: expected {expected}", option.name()))
 }
 
 #[cfg(test)]
@@ -282,7 +285,7 @@ mod tests {
     };
     const COMMANDS: [&CommandSpec; 7] = [&AGENT, &JOIN, &EVENT, &FORCE_LEAVE, &KEYGEN, &LEAVE, &MEMBERS];
 
-    fn read(command: &CommandSpec, arguments: &[&str]) -> Result<Parsed, String> {
+    fn read(command: &CommandSpec, arguments: &[&str]) -> Result<Parsed, Problem> {
         parse_arguments(command, arguments.iter().map(OsString::from).collect())
     }
 
@@ -384,7 +387,7 @@ mod tests {
         refused(&AGENT, &["-rejoin", "true", "-bogus"], "flag -bogus must come before 'true'");
         refused(&AGENT, &["--", &key("-encrypt=")], "flag -encrypt must come before '--'");
         for typed in ["–encrypt=", "—encrypt=", "\u{a0}-encrypt=", " -encrypt=", "“-encrypt="] {
-            refused(&AGENT, &[&key(typed)], &format!("not a flag: '{typed}'"));
+            refused(&AGENT, &[&key(typed)], &problem!("not a flag: '{typed}'"));
         }
         refused(&AGENT, &[&key("-encrypt ")], "not a flag: '-encrypt '");
         refused(&AGENT, &[&key("---encrypt=")], "not a flag: '---encrypt='");

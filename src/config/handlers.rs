@@ -3,14 +3,14 @@
 //! `messaging/event_filter.rs` applies the filters, and `tasks.rs` decides when the scripts run.
 
 use crate::messaging::event_filter::{EventFilter, MAX_EVENT_FILTERS};
-use crate::model::{Text, decode_utf8_lossy, split_pair};
+use crate::model::{Problem, Text, decode_utf8_lossy, problem, split_pair};
 pub(super) use crate::tasks::EventScript;
 
 impl EventScript {
     /// Parses `script`, `event=script` or `event,event=script`. The text before the first `=` is the filter; an empty
     /// filter matches all events. As in HashiCorp's Serf, the script may be empty. Error messages begin with the same
     /// text as in HashiCorp's Serf.
-    pub(crate) fn parse(text: impl AsRef<[u8]>) -> Result<EventScript, String> {
+    pub(crate) fn parse(text: impl AsRef<[u8]>) -> Result<EventScript, Problem> {
         let text = text.as_ref();
         let (filter, script) = split_pair(text).unwrap_or((&[], text));
         let script = Text::from(script);
@@ -20,7 +20,7 @@ impl EventScript {
         let items = || filter.split(|byte| *byte == b',');
         let count = items().count();
         if count > MAX_EVENT_FILTERS {
-            return Err(format!(
+            return Err(problem!(
                 "Invalid event script: {count} events invoking '{script}': at most {MAX_EVENT_FILTERS} can be named"
             ));
         }

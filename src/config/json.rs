@@ -109,7 +109,7 @@ impl<'a> JsonReader<'a, '_> {
     }
 
     fn warn(&mut self, line: usize, what: &str) {
-        self.raw.warnings.push(format!("Warning: '{}', line {line}: {what}", self.path.display()));
+        self.raw.warn(format!("'{}', line {line}: {what}", self.path.display()));
     }
 
     /// Adds the settings of a JSON object. `group` is the object's key, or empty for the top-level object.

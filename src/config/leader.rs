@@ -7,9 +7,10 @@ use super::checks::{ObjectValues, parse_json_string};
 use super::cross_checks::tags_error;
 use super::json::{BOOLEAN, TEXT};
 use super::raw::{RawConfig, Value};
+use super::warning::ConfigWarning;
 use crate::election::{MAX_STOP_TIME, VotingRules};
 use crate::model::compact::CollectMap;
-use crate::model::{Network, ResultTag, Role, Tags, Text, is_unicast};
+use crate::model::{Network, Problem, ResultTag, Role, Tags, Text, is_unicast, problem};
 use crate::tasks::{AddressConfig, Check, ElectionConfig};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use std::time::Duration;
 /// Maximum number of floating addresses in an election. The leader renews each of them several times per second.
 const MAX_ADDRESSES: usize = 64;
 
-fn parse_addresses(values: &ObjectValues<'_>) -> Result<Option<AddressConfig>, String> {
+fn parse_addresses(values: &ObjectValues<'_>) -> Result<Option<AddressConfig>, Problem> {
     let expected = "an address in quotes, such as \"10.0.0.100/24\", or a list of them";
     let texts = values.parse_value("address", expected, |json| match parse_json_string(json) {
         Some(text) => Some(vec![text]),
@@ -32,7 +33,7 @@ fn parse_addresses(values: &ObjectValues<'_>) -> Result<Option<AddressConfig>, S
         return interface.map_or(Ok(None), |_| Err("interface has no effect without address".into()));
     };
     if texts.len() > MAX_ADDRESSES {
-        return Err(format!("address: the list is too long (expected {MAX_ADDRESSES} addresses or fewer)"));
+        return Err(problem!("address: the list is too long (expected {MAX_ADDRESSES} addresses or fewer)"));
     }
     let mut addresses = Vec::new();
     for text in &texts {
@@ -48,20 +49,20 @@ fn parse_addresses(values: &ObjectValues<'_>) -> Result<Option<AddressConfig>, S
             IpAddr::V6(ip) => ip.to_ipv4_mapped().is_some() || ip.is_unicast_link_local(),
         };
         if is_reserved || !is_unicast(address.ip) || address.ip.is_loopback() {
-            return Err(format!(
+            return Err(problem!(
                 "address: '{text}' cannot move between hosts (expected an unused address of your network)"
             ));
         }
         // The agent may add a route to the network, which would take the traffic for much of the Internet.
         if address.prefix_len < 8 {
-            return Err(format!("address: '{text}' has a prefix that is too short (expected /8 or longer)"));
+            return Err(problem!("address: '{text}' has a prefix that is too short (expected /8 or longer)"));
         }
         addresses.push(address);
     }
     Ok(Some(AddressConfig { addresses, interface }))
 }
 
-fn parse_election(name: &Text, json: &[u8], checks: &[Check]) -> Result<ElectionConfig, String> {
+fn parse_election(name: &Text, json: &[u8], checks: &[Check]) -> Result<ElectionConfig, Problem> {
     let keys = [
         "start",
         "stop",
@@ -100,7 +101,7 @@ fn parse_election(name: &Text, json: &[u8], checks: &[Check]) -> Result<Election
         return Err("voters: 0 (expected the number of members that take part, including witnesses)".into());
     }
     if rules.stop_time > MAX_STOP_TIME {
-        return Err(format!("stop_time is too long (expected {MAX_STOP_TIME:?} or less)"));
+        return Err(problem!("stop_time is too long (expected {MAX_STOP_TIME:?} or less)"));
     }
     // If the `stop` script times out, another member can become the leader while the service still runs here. The
     // script's timeout must therefore be at least `stop_time`.
@@ -109,7 +110,7 @@ fn parse_election(name: &Text, json: &[u8], checks: &[Check]) -> Result<Election
     }
     let check = values.parse_value("check", TEXT, parse_json_string)?.map(Text::from).filter(|_| !is_witness);
     if let Some(check) = check.as_ref().filter(|name| checks.iter().all(|check| check.name != **name)) {
-        return Err(format!(
+        return Err(problem!(
             "check: there is no check '{check}' (expected the name of an entry of `checks`)"
         ));
     }
@@ -126,7 +127,7 @@ pub(super) fn read_elections(
     raw: &mut RawConfig,
     tags: &Tags,
     checks: &[Check],
-) -> Result<Vec<ElectionConfig>, String> {
+) -> Result<Vec<ElectionConfig>, Problem> {
     let results =
         checks.iter().map(|check| (check.name.clone(), ResultTag::LONGEST_OF_CHECK.as_str().into()));
     let mut tags = Tags(tags.0.clone().into_iter().chain(results).collect_map());
@@ -135,7 +136,7 @@ pub(super) fn read_elections(
         let Some(name) = name else { continue };
         let is_known = elections.iter().any(|known| known.name == *name);
         let read = match parse_election(name, json.as_bytes(), checks) {
-            _ if name.is_empty() => Err("it has no name".to_string()),
+            _ if name.is_empty() => Err("it has no name".into()),
             _ if tags.0.contains_key(name) && !is_known => {
                 Err("a tag or a check with this name exists already; rename one of them".into())
             }
@@ -159,10 +160,10 @@ pub(super) fn read_elections(
     }
     let lacks_voters = |election: &&ElectionConfig| election.rules.voters.is_none() && !election.is_witness;
     raw.warnings.extend(elections.iter().filter(lacks_voters).map(|ElectionConfig { name, .. }| {
-        format!(
-            "Warning: election '{name}' can have two leaders if the network is divided; set \"voters\" to the number of \
-             members that take part"
-        )
+        ConfigWarning::General(format!(
+            "election '{name}' can have two leaders if the network is divided; set \"voters\" to the number of members \
+             that take part"
+        ))
     }));
     Ok(elections)
 }
@@ -173,7 +174,7 @@ mod tests {
     use crate::config::options::setting_spec;
     use crate::config::raw::ValueSource;
 
-    fn read(name: &str, json: &str) -> Result<(Vec<ElectionConfig>, Vec<String>), String> {
+    fn read(name: &str, json: &str) -> Result<(Vec<ElectionConfig>, Vec<String>), Problem> {
         let mut raw = RawConfig::default();
         let file = ValueSource::File("'a.json', line 3, key 'leader'".into());
         let value = Value { name: Some(name.into()), text: json.into(), source: file };
@@ -182,7 +183,10 @@ mod tests {
         let script = "true".into();
         let interval = Duration::from_secs(1);
         let check = Check { name, script, interval, timeout: interval, failures: 1, successes: 1 };
-        Ok((read_elections(&mut raw, &Tags::from_pairs(["role=web"]).unwrap(), &[check])?, raw.warnings))
+        Ok((
+            read_elections(&mut raw, &Tags::from_pairs(["role=web"]).unwrap(), &[check])?,
+            raw.warning_lines(),
+        ))
     }
 
     #[test]

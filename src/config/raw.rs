@@ -6,7 +6,8 @@
 
 use super::flags::Flags;
 use super::options::{AGENT, DefaultValue, OptionSpec, Syntax, setting_spec};
-use crate::model::Text;
+use super::warning::ConfigWarning;
+use crate::model::{Problem, Text, problem};
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -23,10 +24,18 @@ pub struct RawConfig {
     /// Files that have been read.
     pub(super) files: Vec<std::path::PathBuf>,
     /// Warnings about the configuration, one line each.
-    pub(super) warnings: Vec<String>,
+    pub(super) warnings: Vec<ConfigWarning>,
 }
 
 impl RawConfig {
+    pub(super) fn warn(&mut self, text: String) {
+        self.warnings.push(ConfigWarning::General(text));
+    }
+
+    pub(super) fn warning_lines(&self) -> Vec<String> {
+        self.warnings.iter().map(ToString::to_string).collect()
+    }
+
     /// Adds a value of a setting. As in HashiCorp's Serf, an empty text counts as not set. Zero also counts as not set,
     /// unless `allows_zero` is true for the setting. Items of a list are always added.
     pub(super) fn push_value(&mut self, row: &OptionSpec, value: Value) {
@@ -68,7 +77,7 @@ impl RawConfig {
     }
 
     /// Formats an error message about the last value of a setting.
-    pub(super) fn error_message(&self, key: &str, problem: impl fmt::Display) -> String {
+    pub(super) fn error_message(&self, key: &str, problem: impl fmt::Display) -> Problem {
         self.value_source(key).error_message(problem)
     }
 
@@ -83,8 +92,8 @@ impl RawConfig {
     }
 }
 
-pub(super) fn invalid_value_message(row: &OptionSpec, value: &str, expected: &str) -> String {
-    format!("Invalid {}: {value} (expected {expected})", row.key())
+pub(super) fn invalid_value_message(row: &OptionSpec, value: &str, expected: &str) -> Problem {
+    problem!("Invalid {}: {value} (expected {expected})", row.key())
 }
 
 /// Value of a setting whose syntax has been checked. The `reading` module converts it to the setting's type.
@@ -115,16 +124,16 @@ pub(crate) enum ValueSource {
 
 impl ValueSource {
     /// Formats an error message about a value. For a file or an environment variable, the message names the source.
-    pub(super) fn error_message(&self, problem: impl fmt::Display) -> String {
+    pub(super) fn error_message(&self, problem: impl fmt::Display) -> Problem {
         match self {
             // Control characters are replaced, so that the message stays on one line.
             ValueSource::File(_) | ValueSource::Environment(_) => {
-                format!("Error in {self}: {}", problem.to_string().replace(char::is_control, " "))
+                problem!("Error in {self}: {}", problem.to_string().replace(char::is_control, " "))
             }
             // The source is omitted for flags: the message already names the setting, and the user has just typed the
             // flag.
-            ValueSource::Flag(_) | ValueSource::Default => problem.to_string(),
-            ValueSource::Program(_) => format!("{self}: {problem}"),
+            ValueSource::Flag(_) | ValueSource::Default => Problem::new(problem),
+            ValueSource::Program(_) => problem!("{self}: {problem}"),
         }
     }
 }

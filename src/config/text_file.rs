@@ -2,7 +2,8 @@
 //! common editors, and adds the line number to errors.
 #![allow(clippy::disallowed_methods, reason = "reads the files")]
 
-use crate::model::{describe_lookalike, lookalike_hint};
+use super::warning::ConfigWarning;
+use crate::model::{Problem, describe_lookalike, lookalike_hint, problem};
 use crate::wire::seal::Key;
 use serde::Deserialize;
 use std::fmt;
@@ -87,9 +88,9 @@ pub(crate) struct TextFile {
 impl TextFile {
     /// Reads a file. If `is_reload` is set, pipes and devices are rejected: they could block the running agent, and
     /// their content can be read only once.
-    pub(crate) fn read(path: &Path, kind: FileKind, is_reload: bool) -> Result<TextFile, String> {
+    pub(crate) fn read(path: &Path, kind: FileKind, is_reload: bool) -> Result<TextFile, Problem> {
         let (name, content, max_size) = kind.name_content_and_limit();
-        let unreadable = |why: &str| format!("Error reading {name}'{}': {why}", path.display());
+        let unreadable = |why: &str| problem!("Error reading {name}'{}': {why}", path.display());
         let failed = |e: io::Error| unreadable(&io_error_text(&e));
         let metadata = fs::metadata(path).map_err(failed)?;
         if is_reload && !metadata.is_file() {
@@ -122,8 +123,8 @@ impl TextFile {
     }
 
     /// Formats an error message with the kind of file, its path and the problem.
-    pub(crate) fn error_message(&self, problem: FileProblem) -> String {
-        format!("Error in {}'{}'{problem}", self.kind.name_content_and_limit().0, self.path.display())
+    pub(crate) fn error_message(&self, problem: FileProblem) -> Problem {
+        problem!("Error in {}'{}'{problem}", self.kind.name_content_and_limit().0, self.path.display())
     }
 
     /// Returns whether this is a regular file, which can be replaced by a new version.
@@ -137,13 +138,13 @@ impl TextFile {
     }
 
     /// Returns a warning if the file is world-readable. `secret` names the secret that the file contains.
-    pub(super) fn world_readable_warning(&self, secret: &str) -> Option<String> {
+    pub(super) fn world_readable_warning(&self, secret: &str) -> Option<ConfigWarning> {
         (self.group_and_other_mode() & READABLE_BY_ALL != 0).then(|| {
-            format!(
-                "Warning: everyone on this host can read {secret} in '{0}'; make the agent's user its owner, then run \
+            ConfigWarning::General(format!(
+                "everyone on this host can read {secret} in '{0}'; make the agent's user its owner, then run \
                  'chmod 600 {0}'",
                 self.path.display()
-            )
+            ))
         })
     }
 }
@@ -204,8 +205,8 @@ pub(super) fn comment_error(line: usize) -> FileProblem {
 
 /// Parses an encryption key. To keep the key secret, the error message does not quote the input. It only points out
 /// invisible or misleading characters.
-pub(crate) fn parse_key(text: &str) -> Result<Key, String> {
-    Key::from_base64(text).map_err(|e| format!("{e}{}", lookalike_hint(text)))
+pub(crate) fn parse_key(text: &str) -> Result<Key, Problem> {
+    Key::from_base64(text).map_err(|e| problem!("{e}{}", lookalike_hint(text)))
 }
 
 /// Returns the message of a system error without the error number.

@@ -10,7 +10,7 @@ use super::stats::scripts_by_filter;
 use super::tags::write_tags_file;
 use super::terminal::print_line;
 use crate::config::AgentConfig;
-use crate::model::Text;
+use crate::model::{Problem, Text, problem};
 use crate::rpc::record::TagsCall;
 use crate::rpc::server::{CallId, RpcReply};
 use crate::tasks::{ScriptConfig, ScriptInput};
@@ -19,16 +19,16 @@ use std::time::Duration;
 
 impl Daemon {
     /// Reloads the configuration after a SIGHUP. If the configuration contains an error, nothing changes.
-    pub(super) fn reload(&mut self) -> Result<(), String> {
+    pub(super) fn reload(&mut self) -> Result<(), Problem> {
         print_line(&self.logger, "Reloading configuration...");
-        let (new, warnings) = AgentConfig::load(&self.flags, true).map_err(|why| why.to_string())?;
+        let (new, warnings) = AgentConfig::load(&self.flags, true)?;
         // Refuse a mistyped address. Otherwise, each reloaded host would drop the addresses that work.
         for election in &new.leader {
             let mut previous = self.config.leader.iter().filter(|old| old.name == election.name);
             if previous.any(|old| old.address != election.address)
                 && let Some(ip) = election.address.as_deref().and_then(find_misplaced_address)
             {
-                return Err(format!(
+                return Err(problem!(
                     "no interface is in the network of the floating address {ip}; correct it, or set \"interface\""
                 ));
             }
@@ -38,7 +38,7 @@ impl Daemon {
             log::warn!(target: "agent", "{warning}");
         }
         if tags.effective_tags() != self.tags.effective_tags() {
-            self.handle.set_tags(tags.effective_tags()).map_err(|why| why.to_string())?;
+            self.handle.set_tags(tags.effective_tags()).map_err(Problem::new)?;
         }
         self.tags = tags;
         let changes = self.config.reload(new);
@@ -67,7 +67,7 @@ impl Daemon {
     pub(super) fn change_tags(&mut self, call: TagsCall, call_id: CallId) {
         let changed = self.tags.set_and_delete(call.tags, call.delete_tags.clone());
         let announced =
-            changed.and_then(|tags| self.handle.set_tags(tags).map_err(|error| error.to_string()));
+            changed.map_err(Problem::new).and_then(|tags| self.handle.set_tags(tags).map_err(Problem::new));
         self.configure_scripts();
         let is_drained =
             |name: &Text| self.published_drains.as_ref().is_some_and(|drains| drains.contains_key(name));

@@ -2,7 +2,7 @@
 
 use crate::config::text_file::{self, FileKind, FileProblem, TextFile, first_non_utf8_line};
 use crate::model::compact::CollectMap;
-use crate::model::{Tags, Text};
+use crate::model::{Problem, Tags, Text, problem};
 use crate::system::atomic_file;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -23,9 +23,9 @@ pub(super) fn read_tags_file(path: &Path, mut warn: impl FnMut(String)) -> io::R
     Ok(tags)
 }
 
-pub(super) fn write_tags_file(path: &Path, tags: &Tags) -> Result<(), String> {
+pub(super) fn write_tags_file(path: &Path, tags: &Tags) -> Result<(), Problem> {
     atomic_file::replace(path, &format_tags_file(tags)).map_err(|why| {
-        format!(
+        problem!(
             "Failed to write tags file: {}: {why}. Others see the new tags, which are lost when this agent ends",
             path.display()
         )

@@ -1,6 +1,7 @@
 //! DNS names. They are stored as in a DNS message (a length byte before each label), but in lower case and without the
 //! final empty label.
 
+use crate::model::{Problem, problem};
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::ops::RangeInclusive;
@@ -19,12 +20,12 @@ pub struct Domain(pub(super) Vec<u8>);
 
 impl FromStr for Domain {
     /// Error message that describes what a valid domain looks like.
-    type Err = String;
+    type Err = Problem;
 
-    fn from_str(text: &str) -> Result<Domain, String> {
+    fn from_str(text: &str) -> Result<Domain, Problem> {
         let text = text.strip_suffix('.').unwrap_or(text);
         encode(text.as_bytes()).filter(|_| text.len() <= MAX_DOMAIN_LEN).map(Domain).ok_or_else(|| {
-            format!(
+            problem!(
                 "a name such as 'serf' or 'serf.example.com': letters, digits, '-' and '_', at most \
                  {MAX_LABEL_LEN} between two dots and {MAX_DOMAIN_LEN} in all"
             )

@@ -2,7 +2,7 @@
 
 use super::error::Error;
 use crate::config::{AgentConfig, KeySource, text_file};
-use crate::model::{Tags, Text, format_duration};
+use crate::model::{Problem, Tags, Text, format_duration};
 use crate::wire::seal::Keyring;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -132,13 +132,14 @@ impl Config {
     /// Returns the configuration of the member, and the keys from [`Config::encryption_keys`].
     pub(super) fn validate(self) -> Result<(AgentConfig, Option<Keyring>), Error> {
         let settings = self.settings.into_iter().map(|(key, values)| (key, method_for(key), values));
-        let mut config = AgentConfig::from_settings(settings).map_err(Error::Invalid)?;
+        let mut config =
+            AgentConfig::from_settings(settings).map_err(|why| Error::Invalid(why.to_string()))?;
         self.tags.encode().map_err(Error::from_tags)?;
         config.tags = self.tags;
         let Some(keys) = self.keys else { return Ok((config, None)) };
-        let invalid = |why: String| Error::Invalid(format!("Config::encryption_keys: {why}"));
+        let invalid = |why: Problem| Error::Invalid(format!("Config::encryption_keys: {why}"));
         let keys: Result<Vec<_>, _> = keys.iter().map(|key| text_file::parse_key(key)).collect();
-        let ring = Keyring::from_keys(keys.map_err(invalid)?).map_err(|why| invalid(why.to_string()))?;
+        let ring = Keyring::from_keys(keys.map_err(invalid)?).map_err(|why| invalid(Problem::new(why)))?;
         if config.keys == KeySource::None {
             config.keys = KeySource::Key(ring.clone());
         }

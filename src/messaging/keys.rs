@@ -5,7 +5,7 @@
 //! the next step would cut off the members that lack the new key.
 
 use super::query_params::QueryParams;
-use crate::model::{NodeName, QueryKey, Text};
+use crate::model::{NodeName, Problem, QueryKey, Text};
 use crate::wire::base64_text::decode;
 use crate::wire::payload::keys::{NodeKeyResponse, read_key_request, read_key_response, write_key_request};
 use crate::wire::seal::{Key, KeyError, Keyring};
@@ -78,7 +78,7 @@ impl fmt::Debug for KeyCommand {
 impl KeyCommand {
     /// Returns the parameters of the internal query for this command. The members validate the length of the key,
     /// except for a removal, which would succeed with a truncated key and leave the real one valid.
-    pub fn query_params(&self) -> Result<QueryParams, String> {
+    pub fn query_params(&self) -> Result<QueryParams, Problem> {
         let (name, key) = match self {
             KeyCommand::Change(step, text) => {
                 (step.query_name(), decode(text).map_err(|why| why.to_string())?)
@@ -107,7 +107,7 @@ impl fmt::Debug for KeyChange {
 
 impl KeyChange {
     /// Decodes the key change that a query requests. Returns `None` if the query is not a key change.
-    pub fn parse(name: &str, payload: &[u8]) -> Option<Result<KeyChange, String>> {
+    pub fn parse(name: &str, payload: &[u8]) -> Option<Result<KeyChange, Problem>> {
         let step = KeyOperation::from_query_name(name)?;
         Some(read_key_request(payload).map(|key| KeyChange { step, key }))
     }

@@ -1,5 +1,6 @@
 //! Network addresses as users write them: `host`, `host:port`, `[v6]:port`.
 
+use crate::model::{Problem, problem};
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -12,21 +13,21 @@ pub struct HostPort {
 }
 
 /// Returns the error for a text that is neither an address nor a host name.
-pub(crate) fn invalid_host_error(text: &str) -> String {
+pub(crate) fn invalid_host_error(text: &str) -> Problem {
     let suggestion = suggest_address(text).map(|ip| format!(" (did you mean {ip}?)")).unwrap_or_default();
-    format!("'{text}' is neither an address nor a host name{suggestion}")
+    problem!("'{text}' is neither an address nor a host name{suggestion}")
 }
 
 impl HostPort {
     /// Parses `host`, `host:port`, `v6`, `[v6]` or `[v6]:port`.
-    pub fn parse(text: &str, default_port: u16) -> Result<HostPort, String> {
+    pub fn parse(text: &str, default_port: u16) -> Result<HostPort, Problem> {
         HostPort::parse_substring(text.trim(), text.trim(), default_port)
     }
 
     /// Parses `text`, which is a part of the user's input `whole`. The suggestion in an error message is based on the
     /// whole input, such as 10.0.0.5/24, and not only on the invalid part.
-    fn parse_substring(whole: &str, text: &str, default_port: u16) -> Result<HostPort, String> {
-        let bad_brackets = || format!("'{text}' has unbalanced brackets (expected [v6]:port)");
+    fn parse_substring(whole: &str, text: &str, default_port: u16) -> Result<HostPort, Problem> {
+        let bad_brackets = || problem!("'{text}' has unbalanced brackets (expected [v6]:port)");
         if text.is_empty() {
             return Err("address is empty".into());
         }
@@ -45,7 +46,7 @@ impl HostPort {
             None => default_port,
         };
         if host.is_empty() {
-            return Err(format!("'{text}' has no host"));
+            return Err(problem!("'{text}' has no host"));
         }
         if !is_valid_host(host) {
             return Err(invalid_host_error(whole));
@@ -54,7 +55,7 @@ impl HostPort {
     }
 
     /// Parses the address of a server. As in Go, `:port` refers to this host.
-    pub fn parse_destination(text: &str, default_port: u16) -> Result<HostPort, String> {
+    pub fn parse_destination(text: &str, default_port: u16) -> Result<HostPort, Problem> {
         match text.trim().strip_prefix(':') {
             Some(port) if !port.contains(':') => HostPort::parse(&format!("127.0.0.1:{port}"), default_port),
             _ => HostPort::parse(text, default_port),
@@ -143,14 +144,14 @@ pub enum SeedAddress {
 
 impl SeedAddress {
     /// Parses a seed in one of three forms: `host:port`, `member-name/host:port` or `srv:service-name`.
-    pub fn parse(text: &str, default_port: u16) -> Result<SeedAddress, String> {
+    pub fn parse(text: &str, default_port: u16) -> Result<SeedAddress, Problem> {
         match text.trim().strip_prefix("srv:") {
             // If only digits follow `srv:`, the text is a host with the name `srv` and a port.
             Some(name) if !name.bytes().all(|byte| byte.is_ascii_digit()) => {
                 if is_dns_name(name.strip_suffix('.').unwrap_or(name)) {
                     Ok(SeedAddress::Service(name.to_string()))
                 } else {
-                    Err(format!("'{text}' names no service (expected srv:_serf._tcp.example.com)"))
+                    Err(problem!("'{text}' names no service (expected srv:_serf._tcp.example.com)"))
                 }
             }
             _ => {
@@ -235,7 +236,7 @@ mod tests {
         assert_eq!(p("fe80::1%eth0").unwrap(), hp("fe80::1%eth0", 7946));
         assert_eq!(p(":80"), Err("':80' has no host".into()));
         for bad in ["a:b:c", "a b", "[a:b]:80"] {
-            assert_eq!(p(bad), Err(format!("'{bad}' is neither an address nor a host name")));
+            assert_eq!(p(bad), Err(problem!("'{bad}' is neither an address nor a host name")));
         }
     }
 
@@ -253,7 +254,7 @@ mod tests {
             ("fd00::5/64", "fd00::5"),
             ("http://10.0.0.5:7946", "10.0.0.5"),
         ] {
-            let expected = format!("'{text}' is neither an address nor a host name (did you mean {ip}?)");
+            let expected = problem!("'{text}' is neither an address nor a host name (did you mean {ip}?)");
             assert_eq!(HostPort::parse(text, 1).unwrap_err(), expected);
         }
         let port_alone = HostPort::parse("7373", 1).unwrap_err();
@@ -265,7 +266,7 @@ mod tests {
         for bad in ["999.1.1.1", "1.2.3.4.5", "fe80::1%", "a@b", "::ffff:10.0.0.010", "1.2.3."] {
             assert_eq!(
                 HostPort::parse(bad, 1),
-                Err(format!("'{bad}' is neither an address nor a host name")),
+                Err(problem!("'{bad}' is neither an address nor a host name")),
                 "{bad}"
             );
         }
@@ -302,7 +303,7 @@ mod tests {
             let text = format!("srv:{name}");
             assert_eq!(
                 p(&text),
-                Err(format!("'{text}' names no service (expected srv:_serf._tcp.example.com)"))
+                Err(problem!("'{text}' names no service (expected srv:_serf._tcp.example.com)"))
             );
         }
     }

@@ -4,6 +4,7 @@
 //! F. Dabek et al., "Vivaldi: A Decentralized Network Coordinate System", SIGCOMM 2004. `membership/vivaldi.rs`
 //! computes the coordinates.
 
+use crate::model::Problem;
 use std::time::Duration;
 
 /// Number of dimensions of the Euclidean part (Serf's `Dimensionality`). More dimensions do not improve the estimates
@@ -34,7 +35,7 @@ impl<const D: usize> Coordinate<D> {
     ///
     /// `height` is the latency between the host and the core of the network. `adjustment` is the average difference
     /// between observed and estimated round-trip times. `error` states how uncertain the coordinate is.
-    pub fn new(position: [f64; D], error: f64, adjustment: f64, height: f64) -> Result<Self, String> {
+    pub fn new(position: [f64; D], error: f64, adjustment: f64, height: f64) -> Result<Self, Problem> {
         // The range check also rejects NaN.
         let check = |part: &str, value: f64, min, max| {
             let is_valid = (min..=max).contains(&value);
@@ -55,7 +56,7 @@ impl<const D: usize> Coordinate<D> {
     }
 
     /// Like [`Coordinate::new`], but takes the position as a slice and checks its number of dimensions.
-    pub fn from_parts(position: &[f64], error: f64, adjustment: f64, height: f64) -> Result<Self, String> {
+    pub fn from_parts(position: &[f64], error: f64, adjustment: f64, height: f64) -> Result<Self, Problem> {
         let position =
             position.try_into().map_err(|_| format!("{} dimensions instead of {D}", position.len()))?;
         Coordinate::new(position, error, adjustment, height)
@@ -144,7 +145,7 @@ mod tests {
         assert!(Coordinate::new(with(-10.0), 1.5, -10.0, 10.0).is_ok());
         for dimensions in [0, 7, 9, 1000] {
             let parts = Coordinate::<DIMENSIONS>::from_parts(&vec![0.0; dimensions], 1.0, 0.0, 0.1);
-            assert_eq!(parts, Err(format!("{dimensions} dimensions instead of 8")));
+            assert_eq!(parts, Err(problem!("{dimensions} dimensions instead of 8")));
         }
     }
 
@@ -161,7 +162,7 @@ mod tests {
         limits().into_iter().map(component).collect::<Vec<_>>()
     }
 
-    fn from_components(v: &[f64]) -> Result<Coordinate, String> {
+    fn from_components(v: &[f64]) -> Result<Coordinate, Problem> {
         Coordinate::from_parts(&v[..DIMENSIONS], v[DIMENSIONS], v[DIMENSIONS + 1], v[DIMENSIONS + 2])
     }
 

@@ -1,5 +1,6 @@
 //! Durations in Go's format (`300ms`, `1h15m`, `1.5s`), for flags and configuration files.
 
+use crate::model::{Problem, problem};
 use std::time::Duration;
 
 const UNITS: [(&str, u64); 8] = [
@@ -16,9 +17,9 @@ const UNITS: [(&str, u64); 8] = [
 
 /// Parses a sequence of decimal numbers with units (`ns`, `us`, `ms`, `s`, `m`, `h`). `0` needs no unit. Negative
 /// durations are rejected, because no setting can use them.
-pub fn parse_duration(text: &str) -> Result<Duration, String> {
+pub fn parse_duration(text: &str) -> Result<Duration, Problem> {
     let bad =
-        || format!("invalid duration '{text}' (expected a number with a unit, such as 300ms, 30s or 1h15m)");
+        || problem!("invalid duration '{text}' (expected a number with a unit, such as 300ms, 30s or 1h15m)");
     if text == "0" {
         return Ok(Duration::ZERO);
     }

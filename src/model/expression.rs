@@ -11,7 +11,7 @@
 mod translate;
 mod unicode;
 
-use crate::model::decode_utf8_lossy;
+use crate::model::{Problem, decode_utf8_lossy, problem};
 use regex_lite::{Regex, RegexBuilder};
 
 /// Maximum memory for a compiled expression, in bytes. All expressions of a query share this limit.
@@ -25,7 +25,7 @@ pub const MAX_LENGTH: usize = 4 * 1024;
 #[error("Failed to compile regex: '{expression}': {problem}")]
 pub struct BadExpression {
     pub expression: String,
-    pub problem: String,
+    pub problem: Problem,
 }
 
 /// A compiled regular expression.
@@ -52,17 +52,17 @@ impl Expression {
 
     fn compile(given: &[u8], before: &str, after: &str, count: usize) -> Result<Expression, BadExpression> {
         let bad =
-            |problem: String| BadExpression { expression: decode_utf8_lossy(given).into_owned(), problem };
+            |problem: Problem| BadExpression { expression: decode_utf8_lossy(given).into_owned(), problem };
         if given.len() > MAX_LENGTH {
             let expression = decode_utf8_lossy(given).chars().take(40).chain("…".chars()).collect();
-            let problem = format!("it is {} bytes long; at most {MAX_LENGTH} are allowed", given.len());
+            let problem = problem!("it is {} bytes long; at most {MAX_LENGTH} are allowed", given.len());
             return Err(BadExpression { expression, problem });
         }
         let given_text = std::str::from_utf8(given).map_err(|_| bad("invalid UTF-8".into()))?;
         let enclosed = format!("{before}{given_text}{after}");
         let pattern = translate::translate_from_go(&enclosed, translate::MAX_CLASSES / count).map_err(bad)?;
         let compiled = RegexBuilder::new(&pattern).size_limit(MAX_SIZE / count).build();
-        compiled.map(Expression).map_err(|e| bad(e.to_string()))
+        compiled.map(Expression).map_err(|e| bad(Problem::new(e)))
     }
 
     /// Returns whether the expression matches a value. As in Go, each invalid UTF-8 byte counts as U+FFFD.

@@ -1,6 +1,7 @@
 //! Name of a member, which is unique in its cluster.
 
 use super::text::{Text, decode_utf8_lossy};
+use crate::model::{Problem, problem};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::borrow::{Borrow, Cow};
 use std::fmt;
@@ -24,7 +25,7 @@ pub const MAX_STRICT_NAME_LEN: usize = 128;
 
 impl NodeName {
     /// Creates a name. Returns an error if it is empty or too long.
-    pub fn new(name: impl AsRef<[u8]>) -> Result<Self, String> {
+    pub fn new(name: impl AsRef<[u8]>) -> Result<Self, Problem> {
         let name = name.as_ref();
         match name.len() {
             0 => Err("node name is empty".into()),
@@ -35,9 +36,9 @@ impl NodeName {
 
     /// Checks the name against the rules of the setting `validate_node_names`: only ASCII letters, digits, dashes and
     /// dots, and at most [`MAX_STRICT_NAME_LEN`] bytes.
-    pub fn validate_strictly(&self) -> Result<(), String> {
+    pub fn validate_strictly(&self) -> Result<(), Problem> {
         if !self.as_bytes().iter().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'.')) {
-            return Err(format!(
+            return Err(problem!(
                 "node name contains invalid characters: '{self}'; only letters, digits, dashes and dots are allowed"
             ));
         }
@@ -63,8 +64,8 @@ impl Hash for NodeName {
     }
 }
 
-fn too_long_error(len: usize, max: usize) -> String {
-    format!("node name is {len} bytes long; at most {max} are allowed")
+fn too_long_error(len: usize, max: usize) -> Problem {
+    problem!("node name is {len} bytes long; at most {max} are allowed")
 }
 
 /// Permits lookups by bytes in maps whose keys are names.

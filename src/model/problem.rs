@@ -4,10 +4,9 @@ use std::fmt::{self, Display};
 
 /// An error that is only printed, logged, or passed on to a user.
 ///
-/// It cannot be searched or compared, so that rewording a message cannot change a decision. An error on which a caller
+/// Its text cannot be searched, or compared with a string, so that rewording a message cannot change a decision. An error on which a caller
 /// decides is an enum instead.
-#[derive(Clone)]
-#[cfg_attr(test, derive(PartialEq, Eq))]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Problem(String);
 
 impl Problem {
@@ -43,10 +42,27 @@ impl From<&str> for Problem {
     }
 }
 
+/// Only tests may search the text.
+#[cfg(test)]
+impl std::ops::Deref for Problem {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        &self.0
+    }
+}
+
+#[cfg(test)]
+impl PartialEq<&str> for Problem {
+    fn eq(&self, text: &&str) -> bool {
+        self.0 == *text
+    }
+}
+
 /// Creates a [`Problem`] from the arguments of `format!`.
 macro_rules! problem {
     ($($argument:tt)*) => {
-        $crate::model::Problem::from(format!($($argument)*))
+        $crate::model::problem::Problem::from(format!($($argument)*))
     };
 }
 pub(crate) use problem;
@@ -60,5 +76,10 @@ pub trait Context<T> {
 impl<T, E: Display> Context<T> for Result<T, E> {
     fn context(self, what: impl Display) -> Result<T, Problem> {
         self.map_err(|cause| problem!("{what}: {cause}"))
+    }
+}
+impl From<Problem> for String {
+    fn from(p: Problem) -> String {
+        p.0
     }
 }

@@ -6,7 +6,7 @@ use crate::messaging::QueryParams;
 use crate::messaging::event_filter::EventFilter;
 use crate::messaging::keys::{KeyCommand, KeyOperation};
 use crate::messaging::runs::RunParams;
-use crate::model::{Footprint, JobId, JobUpdate, QueryKey, Text, UserEvent};
+use crate::model::{Footprint, JobId, JobUpdate, Problem, QueryKey, Text, UserEvent};
 use crate::wire::message::{EventHistory, Message, Query, QueryResponse, Relay, SerfMessage};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -88,7 +88,7 @@ pub enum EventInput {
         /// Requested operation.
         step: KeyOperation,
         /// Contains the error if the change failed.
-        result: Result<(), String>,
+        result: Result<(), Problem>,
     },
     /// The filters of the event handlers have changed.
     SetHandlerFilters(Vec<EventFilter>),

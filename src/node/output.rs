@@ -12,7 +12,7 @@ use crate::messaging::queries::QueryError;
 use crate::messaging::runs::RunProgress;
 use crate::messaging::user_events::EventTooLarge;
 use crate::messaging::{Datagram, NotifyId, QueryProgress};
-use crate::model::{Event, JobEvent, Moment, QueryKey};
+use crate::model::{Event, JobEvent, Moment, Problem, QueryKey};
 use crate::node::inputs::RequestId;
 use crate::node::snapshot::line::Line;
 use crate::wire::EncodedMessage;
@@ -123,7 +123,7 @@ pub enum EventReply {
     /// Result of responding to a query.
     Responded(Result<(), QueryError>),
     /// Responses of all members to a key command, or the reason why the query was not sent.
-    Keys(Result<Box<KeyReport>, String>),
+    Keys(Result<Box<KeyReport>, Problem>),
     Run(RunProgress),
 }
 

@@ -1,6 +1,7 @@
 //! Packs messages and queued broadcasts into a datagram.
 
 use crate::membership::{Config, Transmit};
+use crate::model::{Problem, problem};
 use crate::telemetry::metrics;
 use crate::wire::datagram::Packer;
 use crate::wire::{self, EncodedMessage};
@@ -11,14 +12,17 @@ pub fn pack_datagram(
     transmit: &Transmit,
     broadcasts: &[EncodedMessage],
     config: &Config,
-) -> Result<Vec<u8>, String> {
+) -> Result<Vec<u8>, Problem> {
     let to = transmit.to;
     let budget = config.datagram_budget;
     let mut packer = Packer::new(budget);
     for message in &transmit.messages {
         let bytes = wire::encode(to.dialect, message);
         if !packer.push(&bytes) {
-            return Err(format!("A message to {} exceeds the limit of {budget} bytes: {message:?}", to.addr));
+            return Err(problem!(
+                "A message to {} exceeds the limit of {budget} bytes: {message:?}",
+                to.addr
+            ));
         }
         if message.is_serf_message() {
             metrics::SERF_BYTES_SENT.record_size(bytes.len());

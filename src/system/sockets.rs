@@ -1,5 +1,6 @@
 //! Opens sockets, and checks whether addresses belong to this host.
 
+use crate::model::{Problem, problem};
 use mio::net::{TcpListener, UdpSocket};
 use rustix::net::{AddressFamily, SocketType, sockopt};
 use std::io;
@@ -88,11 +89,11 @@ fn bind(addr: SocketAddr, kind: SocketType) -> io::Result<OwnedFd> {
 
 /// Returns an error if this agent advertises a loopback address and `other` is an address of another host, because that
 /// host could never reach the agent.
-pub(crate) fn check_is_reachable_from(advertised: SocketAddr, other: SocketAddr) -> Result<(), String> {
+pub(crate) fn check_is_reachable_from(advertised: SocketAddr, other: SocketAddr) -> Result<(), Problem> {
     if !advertised.ip().is_loopback() || other.ip().is_loopback() || is_local_address(other) {
         return Ok(());
     }
-    Err(format!(
+    Err(problem!(
         "{other} cannot reach this agent at the loopback address {}: set 'bind' to an address of this host that others \
          reach, or to 0.0.0.0 to have one chosen",
         advertised.ip()

@@ -4,6 +4,7 @@
 #![allow(clippy::disallowed_methods, reason = "belongs to the log thread, which does its own I/O")]
 
 use super::counters;
+use crate::model::{Problem, problem};
 use log::Level;
 use mio::net::UnixStream;
 use std::io::{self, Write};
@@ -94,15 +95,15 @@ impl Facility {
 }
 
 impl FromStr for Facility {
-    type Err = String;
+    type Err = Problem;
 
     /// Parses the name of a facility in upper or lower case.
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, Problem> {
         let named = (0..).zip(NAMES).filter(|(_, name)| !name.is_empty());
         let found = named.clone().find(|(_, name)| name.eq_ignore_ascii_case(text));
         found.map(|(code, _)| Facility(code)).ok_or_else(|| {
             let names: Vec<&str> = named.map(|(_, name)| name).collect();
-            format!("Invalid syslog facility: {text}. Valid facilities are: [{}]", names.join(" "))
+            problem!("Invalid syslog facility: {text}. Valid facilities are: [{}]", names.join(" "))
         })
     }
 }

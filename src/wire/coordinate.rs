@@ -1,7 +1,7 @@
 //! Encoding of network coordinates in acks. The format is that of Serf's ping payload, a version byte and a MessagePack
 //! map, so that HashiCorp agents and native members can use each other's coordinates.
 
-use crate::model::Coordinate;
+use crate::model::{Coordinate, Problem, problem};
 use crate::wire::msgpack::{DecodeError, Reader, Record, Writer};
 
 /// Version of the payload (`PingVersion` in Serf).
@@ -22,22 +22,22 @@ pub fn encode(coordinate: &Coordinate) -> Vec<u8> {
 
 /// Decodes the coordinate in the payload of an ack. Returns `None` for an empty payload, which means that the sender
 /// does not use coordinates.
-pub fn decode(payload: &[u8]) -> Result<Option<Coordinate>, String> {
+pub fn decode(payload: &[u8]) -> Result<Option<Coordinate>, Problem> {
     match payload {
         [] => Ok(None),
         _ if payload.len() > MAX_PAYLOAD => {
-            Err(format!("{} bytes where at most {MAX_PAYLOAD} are allowed", payload.len()))
+            Err(problem!("{} bytes where at most {MAX_PAYLOAD} are allowed", payload.len()))
         }
         [VERSION, body @ ..] => {
             let mut r = Reader::new(body);
             let fields = r.read_record().and_then(|record| read_coordinate_fields(&record));
             let (position, error, adjustment, height) = fields.map_err(|error| error.to_string())?;
             if !r.remaining_input().is_empty() {
-                return Err(format!("{} bytes too many", r.remaining_input().len()));
+                return Err(problem!("{} bytes too many", r.remaining_input().len()));
             }
             Coordinate::from_parts(&position, error, adjustment, height).map(Some)
         }
-        [version, ..] => Err(format!("unsupported ping version {version}")),
+        [version, ..] => Err(problem!("unsupported ping version {version}")),
     }
 }
 

@@ -4,7 +4,7 @@
 //! The reader is a cursor over a complete buffer and never recurses. It accepts both MessagePack's old "raw" type and
 //! the newer `str` and `bin` types. Nil stands for any empty value.
 
-use crate::model::{NodeName, Text, canonical_ip};
+use crate::model::{NodeName, Problem, Text, canonical_ip};
 use rmp::Marker;
 use rmp::decode::NumValueReadError;
 use std::collections::BTreeMap;
@@ -23,7 +23,7 @@ pub(crate) enum DecodeError {
     OutOfRange(&'static str),
     /// The name of a member is invalid.
     #[error("{0}")]
-    Name(String),
+    Name(Problem),
     /// Error in the value of a field. Contains the name of the field and the error.
     #[error("{0}: {1}")]
     InField(&'static str, Box<DecodeError>),

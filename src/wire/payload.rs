@@ -4,7 +4,7 @@
 pub mod job;
 pub mod keys;
 
-use crate::model::{Member, Status, canonical_ip};
+use crate::model::{Member, Problem, Status, canonical_ip, problem};
 use crate::wire::msgpack::{DecodeError, Reader, Record, Writer};
 use std::net::SocketAddr;
 
@@ -26,13 +26,12 @@ fn read_payload<T>(
     kind: u8,
     bytes: &[u8],
     read: impl FnOnce(&Record) -> Result<T, DecodeError>,
-) -> Result<T, String> {
+) -> Result<T, Problem> {
     match bytes.split_first() {
-        Some((&actual, body)) if actual == kind => Reader::new(body)
-            .read_record()
-            .and_then(|record| read(&record))
-            .map_err(|error| error.to_string()),
-        Some((actual, _)) => Err(format!("it is of type {actual}")),
+        Some((&actual, body)) if actual == kind => {
+            Reader::new(body).read_record().and_then(|record| read(&record)).map_err(Problem::new)
+        }
+        Some((actual, _)) => Err(problem!("it is of type {actual}")),
         None => Err("it is empty".into()),
     }
 }
@@ -60,7 +59,7 @@ pub fn write_conflict_response(member: Option<&Member>) -> Vec<u8> {
 }
 
 /// Decodes a response to `_serf_conflict`. Returns `None` if the sender does not know the member.
-pub fn read_conflict_response(bytes: &[u8]) -> Result<Option<NameHolder>, String> {
+pub fn read_conflict_response(bytes: &[u8]) -> Result<Option<NameHolder>, Problem> {
     if bytes == write_conflict_response(None) {
         return Ok(None);
     }

@@ -62,7 +62,7 @@ impl DatagramSender {
             Ok(content) => self.send_to(transmit.to, &content),
             Err(why) => {
                 counters::DATAGRAMS_TOO_LARGE.inc();
-                self.warn_rate_limited(transmit.to.addr, "size", || why);
+                self.warn_rate_limited(transmit.to.addr, "size", || why.to_string());
                 Err(io::ErrorKind::InvalidInput.into())
             }
         }

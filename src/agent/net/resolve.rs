@@ -5,7 +5,7 @@ use super::srv_lookup;
 use crate::agent::channels::{JoinRequest, ToSync};
 use crate::channel::Mailbox;
 use crate::config;
-use crate::model::{HostPort, SeedAddress, is_valid_host};
+use crate::model::{HostPort, Problem, SeedAddress, is_valid_host};
 use crate::node::stream_protocol::{JoinError, JoinTarget, OwnPorts};
 use crate::system::thread;
 use std::io;
@@ -64,15 +64,15 @@ fn spawn_resolver(look_up: impl FnOnce() + Send + 'static) {
     }
 }
 
-fn resolve_targets(text: &str, ports: OwnPorts) -> Result<Vec<JoinTarget>, String> {
+fn resolve_targets(text: &str, ports: OwnPorts) -> Result<Vec<JoinTarget>, Problem> {
     let addrs = resolve_addr(text, ports.bound)?;
     Ok(addrs.into_iter().map(|addr| ports.target(text, addr)).collect())
 }
 
 /// Returns all addresses of a seed, which is an IP address, a host name or the name of SRV records.
-pub(crate) fn resolve_addr(text: &str, default_port: u16) -> Result<Vec<SocketAddr>, String> {
+pub(crate) fn resolve_addr(text: &str, default_port: u16) -> Result<Vec<SocketAddr>, Problem> {
     match SeedAddress::parse(text, default_port)? {
-        SeedAddress::Host(HostPort { host, port }) => look_up_host(&host, port).map_err(|e| e.to_string()),
+        SeedAddress::Host(HostPort { host, port }) => look_up_host(&host, port).map_err(Problem::new),
         SeedAddress::Service(name) => srv_lookup::resolve_service(&name, look_up_host),
     }
 }

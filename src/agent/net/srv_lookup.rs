@@ -5,6 +5,7 @@
 //! belong to the query are ignored.
 
 use super::resolv_conf::ResolvConf;
+use crate::model::{Problem, problem};
 use fastrand::Rng;
 use simple_dns::rdata::RData;
 use simple_dns::{
@@ -50,7 +51,7 @@ enum Reply {
 pub(super) fn resolve_service(
     name: &str,
     addresses: impl Fn(&str, u16) -> io::Result<Vec<SocketAddr>>,
-) -> Result<Vec<SocketAddr>, String> {
+) -> Result<Vec<SocketAddr>, Problem> {
     let deadline = Instant::now() + TOTAL_TIMEOUT;
     let mut rng = Rng::with_seed(getrandom::u64().map_err(|e| e.to_string())?);
     let targets = query_candidate_names(ResolvConf::load(), name, &[TYPE::SRV], deadline, &mut rng)?;
@@ -59,11 +60,11 @@ pub(super) fn resolve_service(
 }
 
 /// Returns the addresses of a host, IPv4 first.
-pub(super) fn look_up_host(host: &str, port: u16) -> Result<Vec<SocketAddr>, String> {
+pub(super) fn look_up_host(host: &str, port: u16) -> Result<Vec<SocketAddr>, Problem> {
     query_host_addresses(ResolvConf::load(), host, port)
 }
 
-fn query_host_addresses(conf: ResolvConf, host: &str, port: u16) -> Result<Vec<SocketAddr>, String> {
+fn query_host_addresses(conf: ResolvConf, host: &str, port: u16) -> Result<Vec<SocketAddr>, Problem> {
     let mut rng = Rng::with_seed(getrandom::u64().map_err(|e| e.to_string())?);
     let kinds = [TYPE::A, TYPE::AAAA];
     let targets = query_candidate_names(conf, host, &kinds, Instant::now() + TOTAL_TIMEOUT, &mut rng)?;
@@ -113,7 +114,7 @@ fn query_candidate_names(
     kinds: &[TYPE],
     deadline: Instant,
     rng: &mut Rng,
-) -> Result<Vec<SrvTarget>, String> {
+) -> Result<Vec<SrvTarget>, Problem> {
     let mut error = None;
     for candidate in conf.candidate_names(name) {
         let mut found = Vec::new();
@@ -141,8 +142,8 @@ fn query_servers(
     kind: TYPE,
     deadline: Instant,
     rng: &mut Rng,
-) -> Result<Vec<SrvTarget>, String> {
-    let mut error = "no time is left to ask a name server".to_string();
+) -> Result<Vec<SrvTarget>, Problem> {
+    let mut error = Problem::from("no time is left to ask a name server");
     for (index, server) in (0..conf.attempts).flat_map(|_| conf.servers.iter().enumerate()) {
         let now = Instant::now();
         if now >= deadline {
@@ -160,9 +161,9 @@ fn query_servers(
                 conf.servers.rotate_left(index);
                 return Ok(targets);
             }
-            Ok(Reply::Failed(why)) => format!("name server {server}: {why}"),
-            Ok(Reply::Truncated) => format!("name server {server}: its reply is too long"),
-            Err(why) => format!("name server {server}: {why}"),
+            Ok(Reply::Failed(why)) => problem!("name server {server}: {why}"),
+            Ok(Reply::Truncated) => problem!("name server {server}: its reply is too long"),
+            Err(why) => problem!("name server {server}: {why}"),
         };
     }
     Err(error)

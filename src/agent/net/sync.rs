@@ -360,7 +360,9 @@ impl SyncActor {
         let mut same_host = 0;
         for (stream, _) in self.streams.values().filter(|(_, state)| !state.is_inbound()) {
             all += 1;
-            same_host += usize::from(stream.peer.ip() == addr.ip());
+            if stream.peer.ip() == addr.ip() {
+                same_host += 1;
+            }
         }
         if all < MAX_OUTBOUND_PER_HOST || matches!(state, StreamState::Outbound(StreamPurpose::Join(_))) {
             return all < MAX_OUTBOUND;
@@ -439,7 +441,7 @@ impl SyncActor {
     fn start_join(&mut self, request: JoinRequest, mut targets: Vec<JoinTarget>, mut errors: Vec<String>) {
         let me = self.shared.table.read().members.local_row().addr;
         targets.retain(|target| {
-            check_is_reachable_from(me, target.addr).map_err(|why| errors.push(why)).is_ok()
+            check_is_reachable_from(me, target.addr).map_err(|why| errors.push(why.to_string())).is_ok()
         });
         let id = self.stream_protocol.next_join_id();
         let replay = request.replay;

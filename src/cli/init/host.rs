@@ -23,7 +23,7 @@ pub(super) fn load_config() -> Result<AgentConfig, String> {
     } else {
         Flags::default()
     };
-    AgentConfig::load(&flags, true).map(|(config, _)| config)
+    AgentConfig::load(&flags, true).map(|(config, _)| config).map_err(String::from)
 }
 
 pub(super) fn load_keys(source: &KeySource) -> Result<Option<Keyring>, String> {

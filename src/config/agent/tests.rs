@@ -10,7 +10,7 @@ use proptest::prelude::*;
 mod files;
 mod rows;
 
-fn build(arguments: &[&str]) -> Result<(AgentConfig, Vec<String>), String> {
+fn build(arguments: &[&str]) -> Result<(AgentConfig, Vec<String>), Problem> {
     let mut all = vec!["-node=n".into()];
     all.extend(arguments.iter().map(Into::into));
     match parse_arguments(&AGENT, all) {
@@ -24,7 +24,7 @@ fn config(arguments: &[&str]) -> AgentConfig {
 }
 
 fn load_error(arguments: &[&str]) -> String {
-    build(arguments).unwrap_err()
+    build(arguments).unwrap_err().to_string()
 }
 
 #[test]
@@ -187,7 +187,7 @@ impl Scratch {
     }
 
     /// Loads a configuration file with this text.
-    fn load(&self, text: &str) -> Result<(AgentConfig, Vec<String>), String> {
+    fn load(&self, text: &str) -> Result<(AgentConfig, Vec<String>), Problem> {
         build(&["-config-file", &self.file("one.json", text)])
     }
 

@@ -3,7 +3,7 @@
 //! Each row of the table is an [`OptionSpec`] with the name, type, default, limits and help of one option. The parser,
 //! the validation, the reload, the help and the manual use these rows.
 
-use crate::model::{Text, format_duration, parse_duration};
+use crate::model::{Problem, Text, format_duration, parse_duration};
 use std::borrow::Cow;
 use std::marker::PhantomData;
 use std::time::Duration;
@@ -198,7 +198,7 @@ impl OptionSpec {
 
     /// Parses a duration. A negative duration is an error, unless the setting has a minimum. In that case it is raised
     /// to the minimum, as in HashiCorp's Serf.
-    pub(crate) fn parse_duration(&self, text: &str) -> Result<Duration, String> {
+    pub(crate) fn parse_duration(&self, text: &str) -> Result<Duration, Problem> {
         match (text.strip_prefix('-'), self.limits) {
             (Some(length), Limits::AtLeast(_)) if !length.starts_with('+') => {
                 let length = parse_duration(length)?;

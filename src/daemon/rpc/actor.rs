@@ -8,7 +8,7 @@ use super::users::Users;
 use crate::config::RpcAddress;
 use crate::messaging::event_filter::EventFilter;
 use crate::messaging::runs::RunProgress;
-use crate::model::{JobId, Moment};
+use crate::model::{JobId, Moment, Problem};
 use crate::rpc::server::{AgentRequest, CallId, Connection, ConnectionPhase, Request, RpcReply};
 use crate::system::acceptor::Acceptor;
 use crate::system::clock::Clock;
@@ -88,7 +88,7 @@ pub(crate) struct RpcServer {
 impl RpcServer {
     /// Binds the listener. `auth_key` is the value of `rpc_auth`, or empty if clients need no auth key. Clients that
     /// connect before [`RpcServer::spawn`] wait in the listen backlog.
-    pub(crate) fn bind(address: &RpcAddress, auth_key: String) -> Result<RpcServer, String> {
+    pub(crate) fn bind(address: &RpcAddress, auth_key: String) -> Result<RpcServer, Problem> {
         let to_message = |error| format!("cannot listen for RPC on {address}: {error}");
         let mut listener = bind_with_retry(|| Listener::bind(address)).map_err(to_message)?;
         let addr = listener.address(address).map_err(to_message)?;
@@ -120,7 +120,7 @@ impl RpcServer {
         self,
         executor: Box<dyn RequestExecutor>,
         clock: Clock,
-    ) -> Result<Service<RpcSender>, String> {
+    ) -> Result<Service<RpcSender>, Problem> {
         let RpcServer { poll, listener, auth_key, users, sender, receiver } = self;
         let mut actor = RpcActor {
             poll,

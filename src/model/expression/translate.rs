@@ -13,6 +13,7 @@
 //! Error messages have the same text as in Go, if Go has a corresponding message.
 
 use super::unicode::{add_case_variants, case_variants, chars_in_category};
+use crate::model::{Problem, problem};
 
 /// Maximum total number of Unicode classes and case-insensitive ranges in the expressions of one query. Each costs up
 /// to 13 kB of memory and 0.1 ms to compile.
@@ -31,17 +32,23 @@ const NAMED_CLASSES: [&str; 14] = [
 const NOT_SPACE: [(char, char); 4] = [('\0', '\x08'), ('\x0B', '\x0B'), ('\x0E', '\x1F'), ('!', char::MAX)];
 
 /// Translates an expression from Go's syntax. `classes` is the maximum number of Unicode classes that it may contain.
-pub(super) fn translate_from_go(expression: &str, classes: usize) -> Result<String, String> {
-    let (out, outer) = Default::default();
-    let mut translator = Translator { rest: expression, out, fold: false, outer, repeated: false, classes };
+pub(super) fn translate_from_go(expression: &str, classes: usize) -> Result<String, Problem> {
+    let mut translator = Translator {
+        rest: expression,
+        out: String::new(),
+        fold: false,
+        outer: Vec::new(),
+        repeated: false,
+        classes,
+    };
     while let Some(c) = translator.next() {
         translator.translate_item(c)?;
     }
     Ok(translator.out)
 }
 
-fn invalid_range_error(part: impl std::fmt::Display) -> String {
-    format!("invalid character class range: `{part}`")
+fn invalid_range_error(part: impl std::fmt::Display) -> Problem {
+    problem!("invalid character class range: `{part}`")
 }
 
 struct Translator<'a> {
@@ -78,7 +85,7 @@ impl<'a> Translator<'a> {
     }
 
     /// Translates the item that begins with the character `c`, which has been read already.
-    fn translate_item(&mut self, c: char) -> Result<(), String> {
+    fn translate_item(&mut self, c: char) -> Result<(), Problem> {
         let repeated = std::mem::take(&mut self.repeated);
         match c {
             '\\' => return self.translate_escape(),
@@ -129,7 +136,7 @@ impl<'a> Translator<'a> {
         }
     }
 
-    fn translate_escape(&mut self) -> Result<(), String> {
+    fn translate_escape(&mut self) -> Result<(), Problem> {
         if self.consume_prefix("Q") {
             let (quoted, rest) = self.rest.split_once("\\E").unwrap_or((self.rest, ""));
             self.rest = rest;
@@ -154,7 +161,7 @@ impl<'a> Translator<'a> {
 
     /// Translates a class such as `\d` or `\pL`, whose backslash has been read. Returns `false` if the backslash does
     /// not begin such a class.
-    fn translate_character_class(&mut self) -> Result<bool, String> {
+    fn translate_character_class(&mut self) -> Result<bool, Problem> {
         let before = self.rest;
         match self.next() {
             Some(c @ ('d' | 'D' | 'w' | 'W')) => self.out.extend(['\\', c]),
@@ -192,14 +199,14 @@ impl<'a> Translator<'a> {
         Ok(true)
     }
 
-    fn count_unicode_class(&mut self) -> Result<(), String> {
+    fn count_unicode_class(&mut self) -> Result<(), Problem> {
         let left = self.classes.checked_sub(1);
         self.classes = left.ok_or("it has too many Unicode character classes")?;
         Ok(())
     }
 
     /// Returns the character that an escape sequence stands for. The backslash has been read already.
-    fn parse_escaped_char(&mut self) -> Result<char, String> {
+    fn parse_escaped_char(&mut self) -> Result<char, Problem> {
         let before = self.rest;
         let c = match self.next() {
             Some('a') => Some('\x07'),
@@ -220,7 +227,7 @@ impl<'a> Translator<'a> {
             Some(c) if c.is_ascii() && !c.is_ascii_alphanumeric() => Some(c),
             Some(_) | None => None,
         };
-        c.ok_or_else(|| format!("invalid escape sequence: `\\{}`", self.input_consumed_since(before)))
+        c.ok_or_else(|| problem!("invalid escape sequence: `\\{}`", self.input_consumed_since(before)))
     }
 
     fn parse_hex_escape(&mut self) -> Option<char> {
@@ -234,7 +241,7 @@ impl<'a> Translator<'a> {
     }
 
     /// Translates a set in brackets. The opening bracket has been read already.
-    fn translate_bracket_set(&mut self) -> Result<(), String> {
+    fn translate_bracket_set(&mut self) -> Result<(), Problem> {
         let before = self.rest;
         let no_end = || format!("missing closing ]: `[{before}`");
         self.out.push('[');
@@ -275,7 +282,7 @@ impl<'a> Translator<'a> {
     }
 
     /// Returns the next character of a set, or `None` at the end of the expression.
-    fn parse_set_member(&mut self) -> Option<Result<char, String>> {
+    fn parse_set_member(&mut self) -> Option<Result<char, Problem>> {
         match self.next()? {
             '\\' => Some(self.parse_escaped_char()),
             c => Some(Ok(c)),
@@ -284,7 +291,7 @@ impl<'a> Translator<'a> {
 
     /// Translates a class such as `[:alpha:]` inside a set. Returns `false` if the input does not continue with such a
     /// class.
-    fn translate_posix_class(&mut self) -> Result<bool, String> {
+    fn translate_posix_class(&mut self) -> Result<bool, Problem> {
         let Some((name, rest)) = self.rest.strip_prefix("[:").and_then(|rest| rest.split_once(":]")) else {
             return Ok(false);
         };
@@ -297,9 +304,9 @@ impl<'a> Translator<'a> {
     }
 
     /// Translates a group or flags. The opening parenthesis has been read already.
-    fn translate_group(&mut self) -> Result<(), String> {
+    fn translate_group(&mut self) -> Result<(), Problem> {
         let before = self.rest;
-        let unsupported = |part: &str| format!("invalid or unsupported Perl syntax: `({part}`");
+        let unsupported = |part: &str| problem!("invalid or unsupported Perl syntax: `({part}`");
         if !self.consume_prefix("?") {
             self.open_group("(?:");
             return Ok(());
@@ -333,9 +340,9 @@ impl<'a> Translator<'a> {
     }
 
     /// Writes a repetition operator, including the trailing `?` of a lazy repetition.
-    fn write_repetition(&mut self, operator: &str, repeated: bool) -> Result<(), String> {
+    fn write_repetition(&mut self, operator: &str, repeated: bool) -> Result<(), Problem> {
         if repeated {
-            return Err(format!("invalid nested repetition operator: `{operator}`"));
+            return Err(problem!("invalid nested repetition operator: `{operator}`"));
         }
         self.out.push_str(operator);
         if self.consume_prefix("?") {
@@ -347,7 +354,7 @@ impl<'a> Translator<'a> {
 
     /// Returns a counted repetition such as `{2}`, `{2,}` or `{2,3}`, or `None` if the text has a different
     /// syntax. The opening brace has already been read.
-    fn parse_counted_repetition(&mut self) -> Result<Option<String>, String> {
+    fn parse_counted_repetition(&mut self) -> Result<Option<String>, Problem> {
         let Some((inside, rest)) = self.rest.split_once('}') else { return Ok(None) };
         let (low, high) = inside.split_once(',').unwrap_or((inside, ""));
         let is_number = |text: &str| text.bytes().all(|b| b.is_ascii_digit());
@@ -357,7 +364,7 @@ impl<'a> Translator<'a> {
         let is_too_large =
             |text: &&str| !text.is_empty() && !text.parse().is_ok_and(|n: u32| n <= MAX_REPEAT);
         if [low, high].iter().any(is_too_large) {
-            return Err(format!("invalid repeat count: `{{{inside}}}`"));
+            return Err(problem!("invalid repeat count: `{{{inside}}}`"));
         }
         self.rest = rest;
         Ok(Some(format!("{{{inside}}}")))

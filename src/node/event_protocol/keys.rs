@@ -7,7 +7,7 @@ use super::{EventContext, EventProtocol, EventReply, QueryOwner};
 use crate::messaging::QueryProgress;
 use crate::messaging::keys::{self, KeyChange, KeyCommand, KeyOperation, KeyReport, NOTHING_TO_MODIFY};
 use crate::messaging::queries::QueryError;
-use crate::model::QueryKey;
+use crate::model::{Problem, QueryKey};
 use crate::node::inputs::RequestId;
 use crate::wire::message::ResponseKind;
 use crate::wire::payload::keys::{NodeKeyResponse, write_key_response};
@@ -31,7 +31,7 @@ impl EventProtocol {
     ) {
         let query = command.query_params().and_then(|params| {
             let query = self.queries.create_query(params, ctx.members, ctx.now, ctx.rng);
-            query.map_err(|error| error.to_string())
+            query.map_err(Problem::new)
         });
         match query {
             Ok(query) => {
@@ -61,7 +61,9 @@ impl EventProtocol {
                 if let Some((report, expected)) = self.key_reports.get_mut(&key) {
                     // If the responder was not expected, add it to the total. Otherwise its response could hide that an
                     // expected member has not responded.
-                    report.nodes += usize::from(!expected.remove(&from));
+                    if !expected.remove(&from) {
+                        report.nodes += 1;
+                    }
                     report.add_response(&from, &payload);
                 }
             }
@@ -76,7 +78,7 @@ impl EventProtocol {
     /// not addressed to all members is rejected, because members with different keys could no longer communicate.
     pub(super) fn handle_key_request(
         &mut self,
-        change: Result<KeyChange, String>,
+        change: Result<KeyChange, Problem>,
         key: QueryKey,
         is_for_all_members: bool,
         ctx: &mut EventContext,
@@ -105,7 +107,7 @@ impl EventProtocol {
         &mut self,
         key: QueryKey,
         step: KeyOperation,
-        result: Result<(), String>,
+        result: Result<(), Problem>,
         ctx: &mut EventContext,
     ) {
         let response = match result {

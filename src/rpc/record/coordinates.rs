@@ -1,6 +1,6 @@
 //! Records for network coordinates.
 
-use crate::model::{Coordinate, Text};
+use crate::model::{Coordinate, Problem, Text};
 use crate::rpc::codec::{Field, record};
 use crate::wire::msgpack::{DecodeError, Reader};
 
@@ -67,9 +67,9 @@ impl From<Option<&Coordinate>> for CoordinateReply {
 }
 
 impl TryFrom<CoordinateRecord> for Coordinate {
-    type Error = String;
+    type Error = Problem;
 
-    fn try_from(record: CoordinateRecord) -> Result<Coordinate, String> {
+    fn try_from(record: CoordinateRecord) -> Result<Coordinate, Problem> {
         Coordinate::from_parts(&record.vec.0, record.error, record.adjustment, record.height)
     }
 }

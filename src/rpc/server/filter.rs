@@ -1,7 +1,7 @@
 //! Filters for members, based on regular expressions.
 
 use crate::model::expression::Expression;
-use crate::model::{Member, Text};
+use crate::model::{Member, Problem, Text, problem};
 use crate::rpc::record::MembersFilteredCall;
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
@@ -10,10 +10,10 @@ use std::collections::BTreeMap;
 const MAX_TAG_EXPRESSIONS: usize = 64;
 
 /// Returns an error if a request has too many tag expressions.
-pub(super) fn check_tag_count(tags: &BTreeMap<Text, Text>) -> Result<(), String> {
+pub(super) fn check_tag_count(tags: &BTreeMap<Text, Text>) -> Result<(), Problem> {
     match tags.len() {
         0..=MAX_TAG_EXPRESSIONS => Ok(()),
-        count => Err(format!("Too many tag filters: {count} (limit is {MAX_TAG_EXPRESSIONS})")),
+        count => Err(problem!("Too many tag filters: {count} (limit is {MAX_TAG_EXPRESSIONS})")),
     }
 }
 
@@ -27,7 +27,7 @@ pub struct MemberFilter {
 
 impl MemberFilter {
     /// Compiles the expressions. An empty name or status matches all members.
-    pub fn compile(request: &MembersFilteredCall) -> Result<MemberFilter, String> {
+    pub fn compile(request: &MembersFilteredCall) -> Result<MemberFilter, Problem> {
         check_tag_count(&request.tags)?;
         let compile = |text: &Text| Expression::anchored(text).map_err(|e| e.to_string());
         let optional = |text: &Text| if text.is_empty() { Ok(None) } else { compile(text).map(Some) };
@@ -35,7 +35,7 @@ impl MemberFilter {
         Ok(MemberFilter {
             name: optional(&request.name)?,
             status: optional(&request.status)?,
-            tags: tags.collect::<Result<_, String>>()?,
+            tags: tags.collect::<Result<_, Problem>>()?,
         })
     }
 

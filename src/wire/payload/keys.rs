@@ -1,6 +1,7 @@
 //! Payloads of the internal queries that list or change encryption keys.
 
 use super::read_payload;
+use crate::model::Problem;
 use crate::wire::msgpack::{Reader, Writer};
 use zeroize::Zeroizing;
 
@@ -35,7 +36,7 @@ pub fn write_key_request(key: &[u8]) -> Vec<u8> {
 }
 
 /// Decodes the key from a key request, without checking its size.
-pub fn read_key_request(bytes: &[u8]) -> Result<Zeroizing<Vec<u8>>, String> {
+pub fn read_key_request(bytes: &[u8]) -> Result<Zeroizing<Vec<u8>>, Problem> {
     read_payload(KEY_REQUEST, bytes, |r| Ok(r.field("Key").read_bytes()?.to_vec().into()))
 }
 
@@ -51,7 +52,7 @@ pub fn write_key_response(response: &NodeKeyResponse) -> Vec<u8> {
 }
 
 /// Decodes a response to a key query. Older HashiCorp agents omit the primary key.
-pub fn read_key_response(bytes: &[u8]) -> Result<NodeKeyResponse, String> {
+pub fn read_key_response(bytes: &[u8]) -> Result<NodeKeyResponse, Problem> {
     // Invalid UTF-8 is replaced instead of being rejected.
     let text = |r: &mut Reader| r.read_bytes().map(|bytes| String::from_utf8_lossy(bytes).into_owned());
     read_payload(KEY_RESPONSE, bytes, |r| {

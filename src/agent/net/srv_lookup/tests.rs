@@ -40,7 +40,7 @@ fn target(priority: u16, weight: u16, host: &str, port: u16, addrs: &[&str]) -> 
 fn query_test_server(
     datagrams: impl Fn(&[u8]) -> Vec<Vec<u8>> + Send + 'static,
     stream: impl Fn(&[u8]) -> Vec<u8> + Send + 'static,
-) -> Result<Vec<SrvTarget>, String> {
+) -> Result<Vec<SrvTarget>, Problem> {
     // A port that is free for UDP may be in use for TCP.
     let (udp, tcp) = loop {
         let udp = UdpSocket::bind("127.0.0.1:0").unwrap();

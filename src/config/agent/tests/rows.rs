@@ -30,11 +30,11 @@ fn load_with(
     row: &OptionSpec,
     value: Option<Value>,
     flags: &[String],
-) -> Result<(AgentConfig, Vec<String>), String> {
+) -> Result<(AgentConfig, Vec<String>), Problem> {
     load_text(scratch, &file_with(row, value).to_string(), flags)
 }
 
-fn load_text(scratch: &Scratch, text: &str, flags: &[String]) -> Result<(AgentConfig, Vec<String>), String> {
+fn load_text(scratch: &Scratch, text: &str, flags: &[String]) -> Result<(AgentConfig, Vec<String>), Problem> {
     let path = scratch.file("row.json", text);
     let arguments = [format!("-config-file={path}")].into_iter().chain(flags.iter().cloned());
     match parse_arguments(&AGENT, arguments.map(Into::into).collect()) {

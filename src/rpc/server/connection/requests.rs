@@ -7,7 +7,7 @@ use crate::messaging::QueryParams;
 use crate::messaging::event_filter::{EventFilter, MAX_EVENT_FILTERS};
 use crate::messaging::keys::{KeyCommand, KeyOperation};
 use crate::model::expression::Expression;
-use crate::model::{Moment, NodeName};
+use crate::model::{Moment, NodeName, Problem, problem};
 use crate::rpc::codec::{RecordError, decode};
 use crate::rpc::commands::Command;
 use crate::rpc::record::{QueryCall, *};
@@ -19,7 +19,7 @@ use std::time::Duration;
 use subtle::ConstantTimeEq;
 
 /// Result of a call: a request for the agent, `None` if the call has been executed, or an error message.
-type Outcome = Result<Option<Request>, String>;
+type Outcome = Result<Option<Request>, Problem>;
 
 impl Connection {
     /// Returns whether input from the client can be processed at the moment. If not, the caller should stop reading
@@ -155,7 +155,7 @@ impl Connection {
                 return Some((seq, request));
             }
             Ok(Ok(None)) => self.output.push(seq, "", None),
-            Ok(Err(error)) => self.push_error_reply(seq, command, &error),
+            Ok(Err(error)) => self.push_error_reply(seq, command, &error.to_string()),
             Err(e) => {
                 let error = format!("Invalid {} request: {e}", command.protocol_name());
                 self.fail_and_close(seq, Some(command), &error, now);
@@ -195,7 +195,7 @@ impl Connection {
             Command::Tags => Ok(AgentRequest::Tags(decode(body)?)),
             Command::Event => Ok(AgentRequest::Event(decode(body)?)),
             Command::Query => self.handle_query(seq, decode(body)?),
-            Command::Run | Command::Rollout => self.handle_run(seq, decode(body)?),
+            Command::Run | Command::Rollout => self.handle_run(seq, decode(body)?).map_err(Problem::new),
             Command::Respond => self.handle_respond(decode(body)?, now),
             Command::InstallKey => change_key(KeyOperation::Install, decode::<InstallKeyCall>(body)?.key),
             Command::UseKey => change_key(KeyOperation::Use, decode::<UseKeyCall>(body)?.key),
@@ -233,17 +233,17 @@ impl Connection {
     fn handle_stream(&mut self, seq: u64, call: &StreamCall) -> Outcome {
         let filters = EventFilter::parse(&call.kind).map_err(|e| e.to_string())?;
         if !self.may_command() && !filters.iter().all(|filter| matches!(filter, EventFilter::Member(_))) {
-            return Err(self.permission_error());
+            return Err(self.permission_error().into());
         }
         if self.streams.contains_key(&seq) {
             return Err("Stream with given sequence exists".into());
         }
         if self.streams.len() >= MAX_STREAMS {
-            return Err(format!("Too many streams (limit is {MAX_STREAMS})"));
+            return Err(problem!("Too many streams (limit is {MAX_STREAMS})"));
         }
         let count = self.streams.values().map(Vec::len).sum::<usize>() + filters.len();
         if count > MAX_EVENT_FILTERS {
-            return Err(format!(
+            return Err(problem!(
                 "Too many event filters: {count} in all streams (limit is {MAX_EVENT_FILTERS})"
             ));
         }
@@ -251,17 +251,17 @@ impl Connection {
         Ok(None)
     }
 
-    fn handle_query(&self, seq: u64, call: QueryCall) -> Result<AgentRequest, String> {
+    fn handle_query(&self, seq: u64, call: QueryCall) -> Result<AgentRequest, Problem> {
         if self.queries.contains_key(&seq) {
             return Err("Query with given sequence exists".into());
         }
         if self.queries.len() >= MAX_QUERIES {
-            return Err(format!("Too many queries at a time (limit is {MAX_QUERIES})"));
+            return Err(problem!("Too many queries at a time (limit is {MAX_QUERIES})"));
         }
         parse_query_call(call).map(AgentRequest::Query)
     }
 
-    fn handle_respond(&mut self, call: RespondCall, now: Moment) -> Result<AgentRequest, String> {
+    fn handle_respond(&mut self, call: RespondCall, now: Moment) -> Result<AgentRequest, Problem> {
         let query = self.received_queries.find(call.id, now).ok_or("No pending queries matching ID")?;
         Ok(AgentRequest::Respond(query, call.payload))
     }
@@ -296,14 +296,17 @@ const INTERNAL_PREFIX: &str = "_serf_";
 const PING: &str = "_serf_ping";
 
 /// Returns the parameters of the query, or the reason why the request is invalid.
-pub(super) fn parse_query_call(call: QueryCall) -> Result<QueryParams, String> {
+pub(super) fn parse_query_call(call: QueryCall) -> Result<QueryParams, Problem> {
     let payload = call.payload.unwrap_or_default();
     let is_ping = call.name == PING && payload.is_empty();
     if call.name.starts_with(INTERNAL_PREFIX) && !is_ping {
-        return Err(format!("Queries cannot contain the '{INTERNAL_PREFIX}' prefix"));
+        return Err(problem!("Queries cannot contain the '{INTERNAL_PREFIX}' prefix"));
     }
     check_tag_count(&call.filter_tags)?;
-    let filters = call.filter_tags.len() + usize::from(!call.filter_nodes.is_empty());
+    let mut filters = call.filter_tags.len();
+    if !call.filter_nodes.is_empty() {
+        filters += 1;
+    }
     for (key, expression) in &call.filter_tags {
         // Validate the expression here: the receiving members compile it too, but cannot report an error.
         Expression::unanchored_for_query(expression, filters)
