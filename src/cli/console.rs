@@ -8,6 +8,7 @@
 
 use super::format::{OutputFormat, OutputReader, to_json_line, to_json_pretty};
 use crate::config::sanitize_message;
+use crate::model::Problem;
 use serde::Serialize;
 use std::fmt;
 use std::io::{self, IsTerminal, Write};
@@ -33,6 +34,12 @@ impl From<io::Error> for Failure {
             io::ErrorKind::BrokenPipe => Failure::ReaderGone,
             _ => Failure::Output(error),
         }
+    }
+}
+
+impl From<Problem> for Failure {
+    fn from(problem: Problem) -> Failure {
+        Failure::Message(problem.to_string())
     }
 }
 

@@ -4,6 +4,7 @@ use super::console::{Console, Failure};
 use super::format::FORMAT;
 use crate::config::Flags;
 use crate::config::options::{CommandSpec, Operands};
+use crate::model::{Context, Problem};
 use crate::wire::seal::Key;
 use serde_json::json;
 use zeroize::Zeroizing;
@@ -21,14 +22,14 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
 /// Length of the generated key in bytes, for AES-256.
 const KEY_LEN: usize = 32;
 
-pub(super) fn random_key() -> Result<Key, String> {
+pub(super) fn random_key() -> Result<Key, Problem> {
     let mut bytes = Zeroizing::new([0u8; KEY_LEN]);
-    getrandom::fill(&mut *bytes).map_err(|why| format!("Error reading random data: {why}"))?;
-    Key::new(&*bytes).map_err(|why| why.to_string())
+    getrandom::fill(&mut *bytes).context("Error reading random data")?;
+    Key::new(&*bytes).map_err(Problem::new)
 }
 
 pub(super) fn run(_flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
-    let key = random_key().map_err(Failure::Message)?.to_base64();
+    let key = random_key()?.to_base64();
     console.print_json(&json!({ "key": key.as_str() }))?;
     console.print_line(key.as_str())
 }

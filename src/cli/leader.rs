@@ -5,7 +5,10 @@ use super::console::{Console, Failure};
 use super::format::FORMAT;
 use crate::config::Flags;
 use crate::config::options::{CommandSpec, Flag, Operands, SettingKind, option};
-use crate::model::{ResultTag, Role, Status, TagKind, Text, choose_leader, format_duration, parse_duration};
+use crate::model::{
+    Context, Problem, ResultTag, Role, Status, TagKind, Text, choose_leader, format_duration, parse_duration,
+    problem,
+};
 use crate::rpc::record::{MemberInfo, MembersFilteredCall, Stats};
 use crate::rpc::{Client, ClientError};
 use crate::system::service::{self, DROP_IN_FOLDER};
@@ -62,7 +65,10 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     let is_self = flags.is_enabled(&IS_SELF);
     let wait = flags.duration_value(&WAIT).unwrap_or_default();
     let election = match (flags.rest.as_slice(), flags.is_enabled(&ALLOW_ADDRESSES)) {
-        ([], true) if flags.num_given() == 1 => return allow_addresses(console),
+        ([], true) if flags.num_given() == 1 => {
+            let path = allow_addresses()?;
+            return console.print_line(format!("The service may now hold floating addresses ({path})"));
+        }
         (_, true) => return Err(Failure::Misuse("-allow-addresses takes no other arguments".into())),
         ([], _) if !is_self && !flags.is_given(&WAIT.spec) => {
             return list_elections(&mut connect(flags)?, console);
@@ -183,28 +189,29 @@ fn list_elections(client: &mut Client, console: &mut Console<'_>) -> Result<(), 
     console.print_json(&json!({ "leaders": leaders }))
 }
 
-fn allow_addresses(console: &mut Console<'_>) -> Result<(), Failure> {
+/// Gives the service the capabilities for floating addresses, and restarts it if it is running. Returns the path of the
+/// file that grants them.
+fn allow_addresses() -> Result<String, Problem> {
     if !service::is_installed() {
-        return Err(Failure::Message(
+        return Err(Problem::from(
             "This host has no systemd service 'serf'. Run the agent as root, or with the capabilities CAP_NET_ADMIN and \
-             CAP_NET_RAW."
-                .into(),
+             CAP_NET_RAW.",
         ));
     }
     let path = format!("{DROP_IN_FOLDER}/addresses.conf");
     // The line for the bounding set extends a limited set, but would limit an unlimited one. That can be
     // recognised by a capability that nobody would grant on purpose.
     let is_unlimited = service::systemctl(&["show", "--property=CapabilityBoundingSet", "serf.service"])
-        .map_err(|why| Failure::with_context("Error", why))?
+        .context("Error")?
         .split([' ', '='])
         .filter(|name| ["cap_net_admin", "cap_net_raw", "cap_mac_override"].contains(&name.trim()))
         .count()
         == 3;
     fs::create_dir_all(DROP_IN_FOLDER)
         .and_then(|()| fs::write(&path, [DROP_IN, if is_unlimited { "" } else { BOUNDING_SET }].concat()))
-        .map_err(|why| Failure::Message(format!("Error writing {path}: {why}; run this command as root")))?;
+        .map_err(|why| problem!("Error writing {path}: {why}; run this command as root"))?;
     service::systemctl(&["daemon-reload"])
         .and_then(|_| service::systemctl(&["try-restart", "serf.service"]))
-        .map_err(|why| Failure::with_context("Error", why))?;
-    console.print_line(format!("The service may now hold floating addresses ({path})"))
+        .context("Error")?;
+    Ok(path)
 }

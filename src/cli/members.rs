@@ -12,7 +12,7 @@ use super::connection::connect;
 use super::console::{Console, Failure};
 use super::format::{OutputFormat, OutputReader, format_columns};
 use crate::config::{Flags, sanitize_message};
-use crate::model::{Status, Tags};
+use crate::model::{Problem, Status, Tags, problem};
 use crate::rpc::record::{MemberInfo, MembersFilteredCall};
 pub(super) use flags::COMMAND;
 use flags::{DELAY, HEAD, LINE, ONLY, OUTPUT, RUN, RUN_TIMEOUT, SEPARATOR, TAIL, WATCH};
@@ -35,7 +35,7 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
         name: flags.text_value(&flags::NAME).cloned().unwrap_or_default(),
     };
     warn_about_status(&filter.status.to_lossy(), console);
-    let usage_error = |why: String| Failure::Message(format!("Error: {why}"));
+    let usage_error = |why: Problem| Failure::with_context("Error", why);
     for (flag, other) in [
         (&ONLY.spec, &LINE.spec),
         (&SEPARATOR.spec, &LINE.spec),
@@ -47,7 +47,7 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
         (&DELAY.spec, &OUTPUT.spec),
     ] {
         if flags.is_given(flag) && !flags.is_given(other) {
-            return Err(usage_error(format!("-{} needs -{}", flag.name(), other.name())));
+            return Err(usage_error(problem!("-{} needs -{}", flag.name(), other.name())));
         }
     }
     let list_format = list_format(flags, console.format, !filter.name.is_empty()).map_err(usage_error)?;
@@ -100,7 +100,7 @@ fn warn_about_status(expression: &str, console: &mut Console<'_>) {
 }
 
 /// Returns the list format that `-line` or `-format=names|addresses|hosts` selects, or `None` for the table and JSON.
-fn list_format(flags: &Flags, format: OutputFormat, is_named: bool) -> Result<Option<ListFormat>, String> {
+fn list_format(flags: &Flags, format: OutputFormat, is_named: bool) -> Result<Option<ListFormat>, Problem> {
     match (flags.text_value(&LINE), format) {
         (Some(line), OutputFormat::Text) => {
             let line = LineTemplate::parse(line, flags.text_value(&ONLY))?;

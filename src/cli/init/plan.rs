@@ -252,7 +252,9 @@ fn choose_new_keyring(
 ) -> Result<Option<(PathBuf, Keyring)>, String> {
     Ok(match (source, token) {
         (KeySource::File(path), Some(token)) if !path.exists() => Some((path.clone(), token.keys.clone())),
-        (KeySource::File(path), None) if !path.exists() => Some((path.clone(), Keyring::new(random_key()?))),
+        (KeySource::File(path), None) if !path.exists() => {
+            Some((path.clone(), Keyring::new(random_key().map_err(|why| why.to_string())?)))
+        }
         _ => check_existing_key(source, token).map(|()| None)?,
     })
 }

@@ -8,7 +8,7 @@ use super::flags;
 use crate::cli::console::Failure;
 use crate::cli::interrupt;
 use crate::config::Flags;
-use crate::model::{Moment, Text, format_duration};
+use crate::model::{Moment, Problem, Text, format_duration, problem};
 use crate::system::clock::Clock;
 use crate::system::shell::{Progress, ShellProcess, TERM_GRACE, shell_command};
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -136,7 +136,7 @@ impl SharedProcess {
     }
 
     /// Runs a shell command and waits for its exit. Terminates the command after the timeout.
-    fn run_to_completion(&self, text: &Text, timeout: Duration) -> Result<(), String> {
+    fn run_to_completion(&self, text: &Text, timeout: Duration) -> Result<(), Problem> {
         {
             let mut process = self.lock();
             if process.as_mut().is_some_and(|previous| !previous.try_reap()) {
@@ -147,15 +147,15 @@ impl SharedProcess {
             let has_own_group = !io::stdin().is_terminal();
             let spawned =
                 ShellProcess::spawn(shell_command(text).stdin(Stdio::null()), has_own_group, deadline);
-            *process = Some(spawned.map_err(|why| why.to_string())?);
+            *process = Some(spawned.map_err(Problem::new)?);
         }
         let poll =
             || self.lock().as_mut().map_or(Progress::Ended, |process| process.poll(self.clock.now(), false));
         let has_timed_out = wait_for_exit(poll);
         match self.lock().as_ref().and_then(ShellProcess::exit_status) {
-            _ if has_timed_out => Err(format!("still running after {}; ended it", format_duration(timeout))),
+            _ if has_timed_out => Err(problem!("still running after {}; ended it", format_duration(timeout))),
             Some(status) if status.success() => Ok(()),
-            Some(status) => Err(status.to_string()),
+            Some(status) => Err(Problem::new(status)),
             None => Err("the process no longer exists".into()),
         }
     }

@@ -6,7 +6,7 @@
 use super::plain::{FormattedMembers, format_matching_members};
 use super::watch::fetch_members;
 use crate::cli::console::Failure;
-use crate::model::{Text, decode_utf8_lossy};
+use crate::model::{Problem, Text, decode_utf8_lossy, problem};
 use crate::rpc::Client;
 use crate::rpc::record::{MemberInfo, MembersFilteredCall};
 use std::collections::BTreeSet;
@@ -40,7 +40,7 @@ pub(super) struct LineTemplate {
 }
 
 impl LineTemplate {
-    pub(super) fn parse(text: &Text, only: Option<&Text>) -> Result<LineTemplate, String> {
+    pub(super) fn parse(text: &Text, only: Option<&Text>) -> Result<LineTemplate, Problem> {
         let mut pieces = Vec::new();
         let mut rest = text.as_bytes();
         while let Some(at) = rest.iter().position(|byte| *byte == b'{') {
@@ -53,7 +53,7 @@ impl LineTemplate {
             }
             let end = field.iter().position(|byte| *byte == b'}');
             let (field, after) = field.split_at(end.map_or(field.len(), |end| end + 1));
-            let unknown_field = || format!("'{}' is no field; there are {FIELDS}", decode_utf8_lossy(field));
+            let unknown_field = || problem!("'{}' is no field; there are {FIELDS}", decode_utf8_lossy(field));
             pieces.push(match field {
                 b"{name}" => Piece::Name,
                 b"{addr}" => Piece::Address {
@@ -214,6 +214,7 @@ mod tests {
             [("x {Name}", "'{Name}'"), ("{tag}", "'{tag}'"), ("a {name", "'{name'"), ("{}", "'{}'")]
         {
             let Err(error) = LineTemplate::parse(&line.into(), None) else { panic!("{line}") };
+            let error = error.to_string();
             assert!(error.starts_with(named) && error.contains("{tag:NAME}"), "{error}");
         }
     }
