@@ -5,6 +5,7 @@
 pub(crate) mod acceptor;
 pub(crate) mod accounts;
 pub(crate) mod atomic_file;
+pub(crate) mod capabilities;
 #[cfg(feature = "programs")]
 pub(crate) mod children;
 pub(crate) mod clock;

@@ -5,16 +5,12 @@ use super::console::{Console, Failure};
 use super::format::FORMAT;
 use crate::config::Flags;
 use crate::config::options::{CommandSpec, Flag, Operands, SettingKind, option};
-use crate::model::{
-    Context, Problem, ResultTag, Role, Status, TagKind, Text, choose_leader, format_duration, parse_duration,
-    problem,
-};
+use crate::model::{ResultTag, Role, Status, TagKind, Text, choose_leader, format_duration, parse_duration};
 use crate::rpc::record::{MemberInfo, MembersFilteredCall, Stats};
 use crate::rpc::{Client, ClientError};
-use crate::system::service::{self, DROP_IN_FOLDER};
+use crate::system::capabilities::allow_addresses;
 use serde_json::json;
 use std::collections::BTreeMap;
-use std::fs;
 use std::time::{Duration, Instant};
 
 /// Interval at which `-wait` polls the agent for a leader.
@@ -54,12 +50,6 @@ const ALLOW_ADDRESSES: Flag<bool> = option(
      service. Run this once as root.",
 )
 .into_flag();
-
-const DROP_IN: &str = "# Lets the agent add and announce floating addresses. To undo this, delete the file.
-[Service]
-AmbientCapabilities=CAP_NET_ADMIN CAP_NET_RAW
-";
-const BOUNDING_SET: &str = "CapabilityBoundingSet=CAP_NET_ADMIN CAP_NET_RAW\n";
 
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
     let is_self = flags.is_enabled(&IS_SELF);
@@ -187,31 +177,4 @@ fn list_elections(client: &mut Client, console: &mut Console<'_>) -> Result<(), 
         console.print_line([election.as_ref(), padding.as_bytes(), leader.as_ref()].concat())?;
     }
     console.print_json(&json!({ "leaders": leaders }))
-}
-
-/// Gives the service the capabilities for floating addresses, and restarts it if it is running. Returns the path of the
-/// file that grants them.
-fn allow_addresses() -> Result<String, Problem> {
-    if !service::is_installed() {
-        return Err(Problem::from(
-            "This host has no systemd service 'serf'. Run the agent as root, or with the capabilities CAP_NET_ADMIN and \
-             CAP_NET_RAW.",
-        ));
-    }
-    let path = format!("{DROP_IN_FOLDER}/addresses.conf");
-    // The line for the bounding set extends a limited set, but would limit an unlimited one. That can be
-    // recognised by a capability that nobody would grant on purpose.
-    let is_unlimited = service::systemctl(&["show", "--property=CapabilityBoundingSet", "serf.service"])
-        .context("Error")?
-        .split([' ', '='])
-        .filter(|name| ["cap_net_admin", "cap_net_raw", "cap_mac_override"].contains(&name.trim()))
-        .count()
-        == 3;
-    fs::create_dir_all(DROP_IN_FOLDER)
-        .and_then(|()| fs::write(&path, [DROP_IN, if is_unlimited { "" } else { BOUNDING_SET }].concat()))
-        .map_err(|why| problem!("Error writing {path}: {why}; run this command as root"))?;
-    service::systemctl(&["daemon-reload"])
-        .and_then(|_| service::systemctl(&["try-restart", "serf.service"]))
-        .context("Error")?;
-    Ok(path)
 }
