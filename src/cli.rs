@@ -221,6 +221,7 @@ fn dispatch_command(program: Program, mut arguments: Vec<OsString>, console: &mu
         Err(Failure::Output(error)) => console.report_error(&format!("Error writing output: {error}")),
         Err(Failure::Printed) => console.report_as_json(None),
         Err(Failure::Message(text)) => console.report_error(&text),
+        Err(Failure::NoAuthKey(text)) => console.report_error_with_hint(&text, connection::AUTH_KEY_HINT),
         Err(Failure::Misuse(text)) => {
             console.report_error(&text);
             console.print_error_line(short_usage(program.name, command.map(|command| command.spec)));

@@ -28,6 +28,7 @@ pub mod server;
 pub use crate::model::Text;
 #[doc(hidden)]
 pub use crate::wire::frame;
+pub(crate) use client::Refusal;
 pub use client::{
     Answers, Client, ClientConfig, ClientError, KeyAction, KeyOutcome, QueryAnswer, Record, Run,
 };

@@ -102,7 +102,7 @@ pub(super) fn run(program: Program, flags: &Flags, console: &mut Console<'_>) ->
 
 /// Returns the names of all members, except names with characters that a shell could interpret.
 fn member_names() -> Result<Vec<String>, Failure> {
-    let members = connect(&Flags::default())?.members().map_err(|e| Failure::with_context("Error", e))?;
+    let members = connect(&Flags::default())?.members().map_err(|e| Failure::from_request("Error", e))?;
     let is_safe = |c: char| !c.is_whitespace() && !c.is_control() && !SPECIAL.contains(c);
     let names = members.into_iter().map(|member| member.name.to_string());
     Ok(names.filter(|name| name.chars().all(is_safe)).collect())

@@ -37,6 +37,10 @@ const DEFAULT_ADDR: &str = "127.0.0.1:7373";
 const NO_LISTENER: &str =
     ". No agent listens there: start one with 'serf agent', or set -rpc-addr to the address of a running one";
 
+/// Hint that is added to the error message if the agent requires an auth key.
+pub(super) const AUTH_KEY_HINT: &str =
+    ". Set SERF_RPC_AUTH or -rpc-auth to the value of the agent's setting rpc_auth";
+
 /// Environment variables with the RPC address and the auth key of the agent.
 const ADDR_VARIABLE: &str = "SERF_RPC_ADDR";
 const AUTH_VARIABLE: &str = "SERF_RPC_AUTH";
@@ -51,7 +55,7 @@ pub(super) fn connect(flags: &Flags) -> Result<Client, Failure> {
 pub(super) fn connect_to_own_member(flags: &Flags) -> Result<Client, Failure> {
     let mut client = connect(flags)?;
     if !flags.rest.is_empty() {
-        let failed = |why| Failure::with_context("Error querying agent", why);
+        let failed = |why| Failure::from_request("Error querying agent", why);
         let stats = client.stats().map_err(failed)?;
         let members = client.members().map_err(failed)?;
         let own = stats.get("agent").and_then(|group| group.get(b"name".as_slice()));
@@ -128,7 +132,7 @@ pub(super) fn next_record(client: &mut Client) -> Result<Record, Failure> {
              remote side has exited or crashed."
                 .into(),
         )),
-        Err(error) => Err(Failure::with_context("Error reading from the agent", error)),
+        Err(error) => Err(Failure::from_request("Error reading from the agent", error)),
     }
 }
 

@@ -9,6 +9,7 @@
 use super::format::{OutputFormat, OutputReader, to_json_line, to_json_pretty};
 use crate::config::sanitize_message;
 use crate::model::Problem;
+use crate::rpc::{ClientError, Refusal};
 use serde::Serialize;
 use std::fmt;
 use std::io::{self, IsTerminal, Write};
@@ -24,6 +25,8 @@ pub(super) enum Failure {
     Printed,
     /// The command failed for this reason.
     Message(String),
+    /// The agent requires an auth key, and the command has sent none. A hint follows this message.
+    NoAuthKey(String),
     /// The arguments are wrong. The usage line follows this message.
     Misuse(String),
 }
@@ -44,7 +47,18 @@ impl From<Problem> for Failure {
 }
 
 impl Failure {
-    /// Returns a failure with the message `context: error`.
+    /// Returns the failure of a request to the agent, with the message `context: error`.
+    pub(super) fn from_request(context: &str, error: ClientError) -> Failure {
+        let message = format!("{context}: {error}");
+        match error.refusal() {
+            Some(Refusal::AuthRequired) => Failure::NoAuthKey(message),
+            Some(Refusal::HandshakeRequired | Refusal::UnsupportedCommand) | None => {
+                Failure::Message(message)
+            }
+        }
+    }
+
+    /// Returns a failure with the message `context: error`. For a request to the agent, use [`Failure::from_request`].
     pub(super) fn with_context(context: &str, error: impl fmt::Display) -> Failure {
         Failure::Message(format!("{context}: {error}"))
     }
@@ -151,16 +165,15 @@ impl<'a> Console<'a> {
 
     /// Prints an error message to standard error, as a JSON object if the output format is JSON.
     pub(super) fn report_error(&mut self, error: &str) {
+        self.report_error_with_hint(error, "");
+    }
+
+    /// Like [`Console::report_error`], but appends a hint for people. The JSON object contains only the error.
+    pub(super) fn report_error_with_hint(&mut self, error: &str, hint: &str) {
         let error = sanitize_message(error);
         if self.format.is_json() {
             return self.report_as_json(Some(error.trim()));
         }
-        // Any command can get this error. The agent has to word it as HashiCorp's does, because clients compare it.
-        let hint = if error.ends_with("Authentication required") {
-            ". Set SERF_RPC_AUTH or -rpc-auth to the value of the agent's setting rpc_auth"
-        } else {
-            ""
-        };
         self.write_stderr_line((error + hint).as_bytes());
     }
 

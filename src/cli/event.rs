@@ -35,7 +35,7 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     let coalesce = flags.is_enabled(&COALESCE);
     connect(flags)?
         .event(name, &payload, coalesce)
-        .map_err(|e| Failure::with_context("Error sending event", e))?;
+        .map_err(|e| Failure::from_request("Error sending event", e))?;
     console.print_json(&json!({ "name": name, "coalesce": coalesce }))?;
     let tail = format!("' dispatched! Coalescing enabled: {coalesce}");
     console.print_line([b"Event '", &*console.reader.escape(name), tail.as_bytes()].concat())

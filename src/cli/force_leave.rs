@@ -33,7 +33,7 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     };
     let prune = flags.is_enabled(&PRUNE);
     let mut client = connect(flags)?;
-    let failure = |e| Failure::with_context("Error force leaving", e);
+    let failure = |e| Failure::from_request("Error force leaving", e);
     let status = client.members().map_err(failure)?.into_iter().find(|m| m.name == *node).map(|m| m.status);
     client.force_leave(node, prune).map_err(failure)?;
     // An unknown or live member causes only a warning, because HashiCorp's command succeeds in both cases.

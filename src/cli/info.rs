@@ -23,7 +23,7 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
 const SERF_GROUPS: [&str; 5] = ["agent", "event_handlers", "runtime", "serf", "tags"];
 
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
-    let stats = connect(flags)?.stats().map_err(|e| Failure::with_context("Error querying agent", e))?;
+    let stats = connect(flags)?.stats().map_err(|e| Failure::from_request("Error querying agent", e))?;
     console.print_json(&add_older_stat_names(stats.clone()))?;
     console.print_line(format_stats(&stats, console.reader))
 }

@@ -34,7 +34,7 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     let mut client = connect(flags)?;
     let contacted = client
         .join(&flags.rest, flags.is_enabled(&REPLAY))
-        .map_err(|e| Failure::with_context("Error joining the cluster", e))?;
+        .map_err(|e| Failure::from_request("Error joining the cluster", e))?;
     // This is no error, because the same command has to work on the first host of a cluster.
     if contacted < flags.rest.len() && client.stats().ok().and_then(|stats| num_running(&stats)) == Some(1) {
         console.warn(b"the agent is still alone; its log says why some addresses have failed");

@@ -165,7 +165,7 @@ fn report_outcome(
     failed: &str,
     console: &mut Console<'_>,
 ) -> Result<KeyResponse, Failure> {
-    let KeyOutcome { response: report, error } = outcome.map_err(|e| Failure::with_context(failed, e))?;
+    let KeyOutcome { response: report, error } = outcome.map_err(|e| Failure::from_request(failed, e))?;
     console.print_json(&to_json(&report))?;
     let Some(error) = error else { return Ok(report) };
     if let Some(failures) = format_messages(&report, "failed:", console.error_reader) {

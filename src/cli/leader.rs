@@ -115,7 +115,7 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
 }
 
 fn agent_query_error(error: ClientError) -> Failure {
-    Failure::with_context("Error querying agent", error)
+    Failure::from_request("Error querying agent", error)
 }
 
 fn members_with_tag(client: &mut Client, election: &Text) -> Result<Vec<MemberInfo>, Failure> {

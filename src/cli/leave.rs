@@ -18,7 +18,7 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
 };
 
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
-    connect_to_own_member(flags)?.leave().map_err(|e| Failure::with_context("Error leaving", e))?;
+    connect_to_own_member(flags)?.leave().map_err(|e| Failure::from_request("Error leaving", e))?;
     console.print_json(&json!({ "left": true }))?;
     console.print_line("Graceful leave complete")
 }

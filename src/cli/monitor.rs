@@ -37,8 +37,8 @@ const LOG_LEVEL: Flag<Text> = option(
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
     let level = flags.text_value(&LOG_LEVEL).map_or("INFO".into(), Text::to_lossy);
     let mut client = connect(flags)?;
-    client.stream("*").map_err(|e| Failure::with_context("Error starting stream", e))?;
-    client.monitor(&level).map_err(|e| Failure::with_context("Error starting monitor", e))?;
+    client.stream("*").map_err(|e| Failure::from_request("Error starting stream", e))?;
+    client.monitor(&level).map_err(|e| Failure::from_request("Error starting monitor", e))?;
     interrupt::exit_on_interrupt(0, None).map_err(|e| Failure::with_context("Error starting monitor", e))?;
     console.use_json_lines();
     loop {

@@ -111,8 +111,8 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
         flags.duration_value(&TIMEOUT).unwrap_or(MAX_DEFAULT_QUERY_TIMEOUT).saturating_add(EXTRA_TIMEOUT);
     let records = client
         .ask(&request, Some(max_silence))
-        .map_err(|e| Failure::with_context("Error sending query", e))?
-        .map(|record| record.map_err(|e| Failure::with_context("Error reading from the agent", e)));
+        .map_err(|e| Failure::from_request("Error sending query", e))?
+        .map(|record| record.map_err(|e| Failure::from_request("Error reading from the agent", e)));
     let acked = print_responses(records, &request, console)?;
     let missing: Vec<&Text> = expected.difference(&acked).collect();
     if !missing.is_empty() {

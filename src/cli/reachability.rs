@@ -63,7 +63,7 @@ struct Findings {
 
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
     let mut client = connect(flags)?;
-    let members = client.members().map_err(|e| Failure::with_context("Error getting members", e))?;
+    let members = client.members().map_err(|e| Failure::from_request("Error getting members", e))?;
     let alive =
         members.iter().filter(|m| m.status == "alive").map(|m| m.name.clone()).collect::<BTreeSet<_>>();
     console.print_line(format!("Total members: {}, live members: {}", members.len(), alive.len()))?;
@@ -71,13 +71,13 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
         .map_err(|e| Failure::with_context("Error", e))?;
     let ping = QueryCall { name: PING.into(), request_ack: true, ..QueryCall::default() };
     let records =
-        client.ask(&ping, Some(MAX_SILENCE)).map_err(|e| Failure::with_context("Error sending query", e))?;
+        client.ask(&ping, Some(MAX_SILENCE)).map_err(|e| Failure::from_request("Error sending query", e))?;
     console.print_line("Starting reachability test...")?;
     let start = Instant::now();
     let mut last = start;
     let mut findings = Findings::default();
     for record in records {
-        let record = record.map_err(|e| Failure::with_context("Error reading from the agent", e))?;
+        let record = record.map_err(|e| Failure::from_request("Error reading from the agent", e))?;
         if let QueryAnswer::Ack { from } = record {
             last = Instant::now();
             findings.record_ack(from, flags.is_enabled(&VERBOSE), console)?;

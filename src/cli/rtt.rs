@@ -43,7 +43,7 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
 }
 
 fn fetch_agent_name(client: &mut Client) -> Result<Text, Failure> {
-    let stats = client.stats().map_err(|e| Failure::with_context("Error querying agent", e))?;
+    let stats = client.stats().map_err(|e| Failure::from_request("Error querying agent", e))?;
     let name = stats.get("agent").and_then(|agent| agent.get(&b"name"[..]));
     name.cloned()
         .ok_or_else(|| Failure::with_context("Error querying agent", "the reply does not contain its name"))
@@ -51,7 +51,7 @@ fn fetch_agent_name(client: &mut Client) -> Result<Text, Failure> {
 
 fn fetch_coordinate(client: &mut Client, node: &Text) -> Result<Coordinate, Failure> {
     let coordinate =
-        client.coordinate(node).map_err(|e| Failure::with_context("Error getting coordinates", e))?;
+        client.coordinate(node).map_err(|e| Failure::from_request("Error getting coordinates", e))?;
     coordinate
         .ok_or_else(|| Failure::Message(format!("Could not find a coordinate for node {node:?}")))?
         .try_into()

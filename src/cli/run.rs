@@ -149,7 +149,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
     let call = parse_run_call(flags)?;
     let mut client = connect(flags)?;
-    let starting = |error| Failure::with_context("Error starting the run", error);
+    let starting = |error| Failure::from_request("Error starting the run", error);
     // Only a run in batches gives this host a batch of its own, which the command can follow across a restart.
     let stats =
         (!call.batch.is_empty() || call.drain > 0).then(|| client.stats()).transpose().map_err(starting)?;
@@ -168,20 +168,24 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
         })
     };
     let mut ending = follow(run, &mut report, console);
+    let mut context = "Error reading from the agent";
     if let (Err(ClientError::Closed | ClientError::Io(_)), Some(local), Some(id)) = (&ending, local_name, id)
         && let Some(call) = report.resuming_call(id, &local, &call)
     {
         console.show_progress("waiting for the local agent to restart");
         match resume_run(flags, &call, timeout, &interrupted) {
             Some(Ok(run)) => ending = follow(run, &mut report, console),
-            Some(Err(why)) => ending = Err(ClientError::Server(format!("the run cannot be resumed: {why}"))),
+            Some(Err(why)) => {
+                context = "Error reading from the agent: the run cannot be resumed";
+                ending = Err(why);
+            }
             None => {}
         }
     }
     console.show_progress("");
     let stop_reason = report.stop_reason.take();
     let has_succeeded = report.print_final_report(console)?;
-    ending.map_err(|error| Failure::with_context("Error reading from the agent", error))?;
+    ending.map_err(|error| Failure::from_request(context, error))?;
     match stop_reason {
         Some(why) => Err(Failure::with_context("The rollout has stopped", why)),
         None if has_succeeded => Ok(()),

@@ -50,7 +50,7 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
         console.warn(b"-delete takes only the key of a tag, without '=' and the value");
     }
     let call = TagsCall { tags: set.0, delete_tags: delete };
-    connect_to_own_member(flags)?.call(&call).map_err(|e| Failure::with_context("Error setting tags", e))?;
+    connect_to_own_member(flags)?.call(&call).map_err(|e| Failure::from_request("Error setting tags", e))?;
     console.print_json(&json!({ "set": call.tags, "deleted": call.delete_tags }))?;
     console.print_line("Successfully updated agent tags")
 }

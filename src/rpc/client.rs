@@ -17,6 +17,7 @@ mod streamed;
 
 pub use calls::{Client, ClientConfig};
 pub use error::ClientError;
+pub(crate) use error::Refusal;
 pub use keys::{KeyAction, KeyOutcome};
 pub use runs::Run;
 pub use shorthands::Answers;

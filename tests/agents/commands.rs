@@ -1,7 +1,8 @@
 //! Client commands, as used by people and scripts.
 
 use crate::harness::{
-    Agent, Network, RunningCommand, check_exact_members, run, serf, serf_ctl, soon, wait_until, within,
+    Agent, Network, RunningCommand, Scratch, check_exact_members, run, serf, serf_ctl, soon, wait_until,
+    within,
 };
 use serde_json::Value;
 use std::process::{Command, Stdio};
@@ -283,4 +284,38 @@ fn commands_log_their_requests_and_report_a_wrong_port() {
     let said = ask(agent.gossip().to_string());
     let expected = format!("the program at {} is not the RPC port of an agent", agent.gossip());
     assert!(said.contains(&expected), "{said}");
+}
+
+#[test]
+fn every_command_explains_a_missing_auth_key() {
+    let net = Network::claim();
+    let scratch = Scratch::new("missing-auth-key");
+    let agent = net.agent("n1", 1).settings(&scratch, r#"{"rpc_auth": "secret"}"#).start();
+    let join = format!("join {}", net.gossip(2));
+    for line in [
+        "event deploy",
+        "force-leave n2",
+        "info",
+        &join,
+        "keys -list",
+        "leader",
+        "leader vip",
+        "leave",
+        "leave n2",
+        "members",
+        "members -watch",
+        "monitor",
+        "query load",
+        "reachability",
+        "rtt n1",
+        "rtt n1 n2",
+        "run deploy",
+        "run -batch=1 deploy",
+        "tags -set a=b",
+    ] {
+        let said = agent.ctl(&line.split(' ').collect::<Vec<_>>()).expect_failure();
+        assert!(said.contains("Authentication required. Set SERF_RPC_AUTH"), "{line}: {said}");
+    }
+    let said = agent.ctl(&["info", "-format=json"]).expect_failure();
+    assert_eq!(said.trim(), r#"{"error":"Error querying agent: Authentication required"}"#);
 }

@@ -154,7 +154,7 @@ impl<'a> Output<'a> {
                         "The agent has stopped; waiting until it starts again".into(),
                     ));
                 }
-                Err(why) => return Err(Failure::with_context("Error reading from the agent", why)),
+                Err(why) => return Err(Failure::from_request("Error reading from the agent", why)),
             }
         }
     }
@@ -211,7 +211,7 @@ impl<'a> Output<'a> {
 
     /// Prints an error, unless it is the same as the last one.
     fn warn_once(&mut self, why: Failure, console: &mut Console<'_>) {
-        if let Failure::Message(why) = why {
+        if let Failure::Message(why) | Failure::NoAuthKey(why) = why {
             self.print_if_changed(1, why.into_bytes(), console);
         }
     }
@@ -264,7 +264,7 @@ fn reason_to_distrust_list(
     is_empty: bool,
     connected: Option<Duration>,
 ) -> Result<Option<String>, Failure> {
-    let stats = client.stats().map_err(|e| Failure::with_context("Error querying agent", e))?;
+    let stats = client.stats().map_err(|e| Failure::from_request("Error querying agent", e))?;
     let entry = |key: &str| stats.get("serf")?.get(key.as_bytes());
     let count = |key| entry(key).and_then(|count| count.to_lossy().parse().ok()).unwrap_or(0_usize);
     let members = count("members");

@@ -51,7 +51,7 @@ pub(super) fn run(
 pub(super) fn open_event_stream(flags: &Flags) -> Result<Client, Failure> {
     let mut client = connect(flags)?;
     let kinds: Vec<&str> = MemberEventKind::ALL.iter().map(|kind| kind.as_str()).collect();
-    client.stream(&kinds.join(",")).map_err(|error| Failure::with_context("Error starting stream", error))?;
+    client.stream(&kinds.join(",")).map_err(|error| Failure::from_request("Error starting stream", error))?;
     Ok(client)
 }
 
@@ -60,7 +60,7 @@ pub(super) fn fetch_members(
     client: &mut Client,
     filter: &MembersFilteredCall,
 ) -> Result<Vec<MemberInfo>, Failure> {
-    let reply = client.call(filter).map_err(|e| Failure::with_context("Error retrieving members", e))?;
+    let reply = client.call(filter).map_err(|e| Failure::from_request("Error retrieving members", e))?;
     let mut members = reply.members;
     compact::sort_by(&mut members, |a, b| a.name.cmp(&b.name));
     Ok(members)

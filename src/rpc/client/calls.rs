@@ -1,6 +1,6 @@
 //! Connection to an agent. Sends one request at a time, and stores the records of streams that arrive before the reply.
 
-use super::error::ClientError;
+use super::error::{ClientError, Refusal};
 use super::socket::{dial, is_timeout};
 use super::streamed::{QueryAnswer, Record, StreamKind};
 use crate::model::Text;
@@ -135,9 +135,7 @@ impl Client {
         log::debug!(target: "rpc", "Request {seq}: {}, {} bytes", command.protocol_name(), body.len());
         let error = self.wait_for_reply_header(command.properties().timeout, seq)?;
         log::debug!(target: "rpc", "Reply to {seq}: {}", if error.is_empty() { "done" } else { error.as_str() });
-        // The agent sends these errors without a body, even if the reply to the command normally has one.
-        let errors_without_body = ["Authentication required", "Handshake required", "Unsupported command"];
-        if errors_without_body.contains(&error.as_str()) {
+        if Refusal::parse(&error).is_some() {
             return Err(ClientError::Server(error));
         }
         if !command.properties().has_reply_body {

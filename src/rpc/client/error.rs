@@ -61,3 +61,35 @@ pub enum ClientError {
     #[error("{0}")]
     StreamEnded(String),
 }
+
+impl ClientError {
+    /// Returns why the agent has refused to look at the request, or `None` for any other error.
+    pub(crate) fn refusal(&self) -> Option<Refusal> {
+        match self {
+            ClientError::Server(message) => Refusal::parse(message),
+            _ => None,
+        }
+    }
+}
+
+/// Reason why an agent refuses a request without looking at its body. The reply has no body either, even if the reply
+/// to the command normally has one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Refusal {
+    AuthRequired,
+    HandshakeRequired,
+    UnsupportedCommand,
+}
+
+impl Refusal {
+    /// Classifies the error message of a reply. HashiCorp's protocol has no error codes, so these words are part of the
+    /// protocol, and no agent can change them.
+    pub(super) fn parse(message: &str) -> Option<Refusal> {
+        match message {
+            "Authentication required" => Some(Refusal::AuthRequired),
+            "Handshake required" => Some(Refusal::HandshakeRequired),
+            "Unsupported command" => Some(Refusal::UnsupportedCommand),
+            _ => None,
+        }
+    }
+}

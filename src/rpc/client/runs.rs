@@ -1,7 +1,7 @@
 //! Runs a handler on members, as `serf run` does.
 
 use super::calls::Client;
-use super::error::ClientError;
+use super::error::{ClientError, Refusal};
 use crate::model::Text;
 use crate::rpc::record::{RolloutCall, RunCall, RunRecord, RunReply};
 use std::time::Duration;
@@ -26,7 +26,8 @@ impl Client {
     /// use serf::rpc::{Client, ClientConfig};
     ///
     /// let mut call = RunCall::default();
-    /// (call.name, call.batch) = ("deploy".into(), "1".into());
+    /// call.name = "deploy".into();
+    /// call.batch = "1".into();
     /// for record in Client::connect(&ClientConfig::new("127.0.0.1:7373"))?.run(&call)? {
     ///     let record = record?;
     ///     if record.kind == RunRecord::RESULT {
@@ -41,12 +42,12 @@ impl Client {
         self.stop_all_streams()?;
         let is_plain = call.drain == 0 && call.expect == 0 && call.resume.is_none() && !call.dry_run;
         let reply = if is_plain { self.call(call) } else { self.call(&RolloutCall(call.clone())) };
-        let reply = reply.map_err(|error| match error {
-            ClientError::Server(why) if why == "Unsupported command" => {
+        let reply = reply.map_err(|error| match error.refusal() {
+            Some(Refusal::UnsupportedCommand) => {
                 let what = if is_plain { "'run'" } else { "-drain, -dry-run and -expect" };
                 ClientError::Server(format!("this agent does not support {what}; upgrade it"))
             }
-            error => error,
+            _ => error,
         })?;
         Ok(Run { seq: self.seq, client: self, reply, has_ended: false })
     }
