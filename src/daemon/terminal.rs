@@ -9,12 +9,12 @@ use std::io::{self, Write};
 
 /// Prints a line that starts with `==>`, as HashiCorp's Serf does.
 pub(crate) fn print_line(logger: &Logger, line: &str) {
-    logger.print(format!("==> {line}"));
+    logger.print("==> ", line);
 }
 
 /// Prints an indented line that belongs to the previous one.
 pub(crate) fn print_indented(logger: &Logger, line: &str) {
-    logger.print(format!("    {line}"));
+    logger.print("    ", line);
 }
 
 /// Prints the name, the addresses and the most important settings of the agent.

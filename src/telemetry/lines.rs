@@ -31,6 +31,42 @@ pub struct LogLine {
     /// Text in the format of HashiCorp's Serf, without indentation and line feed: `2026/11/22 15:41:34 [INFO] serf:
     /// EventMemberJoin: a 127.9.9.1`.
     pub text: String,
+    /// Positions of the target and of the message in `text`, in bytes.
+    target_start: usize,
+    message_start: usize,
+}
+
+/// Text between the target and the message of a line.
+const TARGET_SEPARATOR: &str = ": ";
+
+impl LogLine {
+    fn new(number: u64, timestamp: &str, level: Level, target: &str, message: &str) -> LogLine {
+        let text = format!("{timestamp} [{}] {target}{TARGET_SEPARATOR}{message}", level_name(level));
+        let message_start = text.len() - message.len();
+        let target_start = message_start - TARGET_SEPARATOR.len() - target.len();
+        LogLine { number, level, text, target_start, message_start }
+    }
+
+    /// Returns a line that consists only of a message.
+    #[cfg(test)]
+    pub(crate) fn bare(number: u64, level: Level, message: &str) -> LogLine {
+        LogLine { number, level, text: message.into(), target_start: 0, message_start: 0 }
+    }
+
+    /// Returns the line without the timestamp and the level.
+    pub(super) fn target_and_message(&self) -> &str {
+        self.text.get(self.target_start..).unwrap_or_default()
+    }
+
+    /// Returns the component that has logged the line, such as `serf` or `memberlist`.
+    pub(super) fn target(&self) -> &str {
+        let end = self.message_start.saturating_sub(TARGET_SEPARATOR.len());
+        self.text.get(self.target_start..end).unwrap_or_default()
+    }
+
+    pub(super) fn message(&self) -> &str {
+        self.text.get(self.message_start..).unwrap_or_default()
+    }
 }
 
 pub(super) type Monitor = Box<dyn Fn(&Arc<LogLine>) + Send>;
@@ -106,8 +142,8 @@ impl LogBuffer {
         if state.last_timestamp.0 != unix {
             state.last_timestamp = (unix, self.zone.log_timestamp(at));
         }
-        let text = format!("{} [{}] {component}: {message}", state.last_timestamp.1, level_name(level));
-        let line = Arc::new(LogLine { number: state.next_number, level, text });
+        let line =
+            Arc::new(LogLine::new(state.next_number, &state.last_timestamp.1, level, component, &message));
         state.next_number += 1;
         if let Some((up_to, monitor)) = &state.monitor
             && level <= *up_to
@@ -177,6 +213,15 @@ pub(super) fn level_name(level: Level) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn parts_of_a_line_may_contain_its_separators() {
+        let line = LogLine::new(0, "[noon] today", Level::Error, "a: ü", "b] c: d");
+        assert_eq!(line.text, "[noon] today [ERR] a: ü: b] c: d");
+        assert_eq!(line.target_and_message(), "a: ü: b] c: d");
+        assert_eq!(line.target(), "a: ü");
+        assert_eq!(line.message(), "b] c: d");
+    }
 
     #[test]
     fn levels_have_same_names_as_in_hashicorp_serf() {

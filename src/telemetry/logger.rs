@@ -100,12 +100,12 @@ impl Logger {
     }
 
     /// Writes `text` to the terminal without a timestamp. The text goes through the same queue as log lines, but is not
-    /// held back during startup.
+    /// held back during startup. The `prefix`, such as an arrow or an indentation, is left out in the JSON format.
     ///
     /// Used for the lines that the agent prints when it starts. Only the log thread may write to the terminal, because
     /// the terminal can be a pipe that nobody reads. Waits for up to a quarter of a second if the queue is full.
-    pub fn print(&self, text: impl Into<String>) {
-        if !self.queue.send_timeout(Command::Print(text.into()), PRINT_TIMEOUT) {
+    pub fn print(&self, prefix: &'static str, text: impl Into<String>) {
+        if !self.queue.send_timeout(Command::Print { prefix, text: text.into() }, PRINT_TIMEOUT) {
             self.lines.count_dropped_line();
         }
     }

@@ -110,9 +110,9 @@ fn texts(lines: &[Arc<LogLine>]) -> Vec<String> {
 fn held_lines_are_shown_after_banner_and_before_later_lines() {
     let (logger, screen) = start_with_held_lines();
     log_message(&logger, Level::Info, "agent", "Serf agent starting");
-    logger.print("==> Starting Serf agent...");
+    logger.print("==> ", "Starting Serf agent...");
     log_message(&logger, Level::Info, "serf", "EventMemberJoin: a 127.8.3.1");
-    logger.print("==> Log data will now stream in as it occurs:\n");
+    logger.print("==> ", "Log data will now stream in as it occurs:\n");
     logger.release_held_lines();
     log_message(&logger, Level::Warn, "memberlist", "later");
     assert!(logger.stop(TIMEOUT));
@@ -307,6 +307,7 @@ fn json_output_has_one_line_per_message() {
     assert!(logger.stop(TIMEOUT));
     let bytes = screen.0.lock().unwrap().clone();
     let value: serde_json::Value = serde_json::from_slice(&bytes).unwrap();
+    assert_eq!(value["target"], "serf");
     assert_eq!(value["message"], "EventMemberJoin: \"a\"\\nb");
     assert_eq!(bytes.iter().filter(|b| **b == b'\n').count(), 1);
 }
@@ -314,10 +315,10 @@ fn json_output_has_one_line_per_message() {
 #[test]
 fn printed_text_is_json_in_json_format() {
     let (logger, screen) = start(LogOptions { format: Format::Json, ..options() });
-    logger.print("==> Serf agent running!");
-    logger.print("                  Node name: 'a'");
-    logger.print("    ");
-    logger.print("==> Log data will now stream in as it occurs:\n");
+    logger.print("==> ", "Serf agent running!");
+    logger.print("    ", "              Node name: 'a'");
+    logger.print("    ", "");
+    logger.print("==> ", "Log data will now stream in as it occurs:\n");
     assert!(logger.stop(TIMEOUT));
     let bytes = screen.0.lock().unwrap().clone();
     let lines = String::from_utf8(bytes).unwrap();

@@ -53,8 +53,8 @@ pub(crate) fn journal_prefix(level: Level) -> &'static str {
 pub(super) enum Command {
     /// Write a log line to the terminal and to syslog.
     Line(SystemTime, Arc<LogLine>),
-    /// Write text to the terminal only.
-    Print(String),
+    /// Write text to the terminal only. The prefix is left out in the JSON format.
+    Print { prefix: &'static str, text: String },
     /// Write the lines that were held back during startup, and stop holding lines back.
     ReleaseHeldLines,
     /// Write all lines and end the thread.
@@ -66,7 +66,7 @@ impl Command {
     pub(super) fn memory_size(&self) -> usize {
         match self {
             Command::Line(_, line) => size_of::<LogLine>() + 64 + line.text.len(),
-            Command::Print(text) => text.len(),
+            Command::Print { text, .. } => text.len(),
             Command::ReleaseHeldLines | Command::Stop => 0,
         }
     }
@@ -99,7 +99,7 @@ impl Writer {
                         Some(held) if held.len() < HELD_LINES => held.push((at, line)),
                         Some(_) => self.lines.count_dropped_line(),
                     },
-                    Command::Print(text) => self.print_text(&text),
+                    Command::Print { prefix, text } => self.print_text(prefix, &text),
                     Command::ReleaseHeldLines => self.release_held_lines(),
                     Command::Stop => {
                         // If the agent stops during startup, some lines are still held back. Write them now.
@@ -122,11 +122,11 @@ impl Writer {
     }
 
     /// Prints text that is not a log line. In the JSON format, the text is converted to a JSON object, without the
-    /// `==>` at its start.
-    fn print_text(&mut self, text: &str) {
-        let trimmed = text.trim_start_matches("==>").trim();
+    /// prefix.
+    fn print_text(&mut self, prefix: &str, text: &str) {
+        let trimmed = text.trim();
         match self.format {
-            Format::Serf => self.buffer_output("", text),
+            Format::Serf => self.buffer_output(prefix, text),
             Format::Json if trimmed.is_empty() => {}
             Format::Json => {
                 self.buffer_output("", &format_json_line(SystemTime::now(), Level::Info, "agent", trimmed));
@@ -135,10 +135,8 @@ impl Writer {
     }
 
     fn write_log_line(&mut self, at: SystemTime, line: &LogLine) {
-        // Strip the timestamp and the level from the line.
-        let (_, content) = line.text.split_once("] ").unwrap_or_default();
         if let Some(syslog) = &mut self.syslog {
-            syslog.write(&self.lines.zone.syslog_timestamp(at), line.level, content);
+            syslog.write(&self.lines.zone.syslog_timestamp(at), line.level, line.target_and_message());
         }
         if self.is_journal {
             self.pending.extend(journal_prefix(line.level).as_bytes());
@@ -146,14 +144,13 @@ impl Writer {
         match self.format {
             Format::Serf => self.buffer_output("    ", &line.text),
             Format::Json => {
-                let (target, message) = content.split_once(": ").unwrap_or_default();
-                self.buffer_output("", &format_json_line(at, line.level, target, message));
+                self.buffer_output("", &format_json_line(at, line.level, line.target(), line.message()));
             }
         }
     }
 
-    fn buffer_output(&mut self, indent: &str, text: &str) {
-        self.pending.extend([indent, text, "\n"].concat().into_bytes());
+    fn buffer_output(&mut self, prefix: &str, text: &str) {
+        self.pending.extend([prefix, text, "\n"].concat().into_bytes());
     }
 
     fn report_dropped_lines(&mut self) {

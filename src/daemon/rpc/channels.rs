@@ -277,7 +277,7 @@ mod tests {
     #[test]
     fn floods_do_not_displace_more_important_messages() {
         let (_poll, sender, receiver) = test_channel();
-        let line = crate::telemetry::LogLine { number: 0, level: log::Level::Info, text: "x".repeat(4096) };
+        let line = crate::telemetry::LogLine::bare(0, log::Level::Info, &"x".repeat(4096));
         let line = Arc::new(line);
         while sender.send(RpcMessage::Log(Arc::clone(&line))) {}
         let lines = receiver.queue_len();

@@ -158,7 +158,7 @@ impl RequestExecutor for FakeAgent {
     }
 
     fn recent_log_lines(&self) -> Vec<Arc<LogLine>> {
-        let line = |number, level, text: &str| Arc::new(LogLine { number, level, text: text.into() });
+        let line = |number, level, text: &str| Arc::new(LogLine::bare(number, level, text));
         vec![line(0, Level::Info, "old"), line(1, Level::Debug, "fine")]
     }
 }
@@ -326,7 +326,7 @@ fn monitor_receives_recent_and_new_log_lines() {
     let stream = client.monitor("info").unwrap();
     assert_eq!(server.monitor_levels.recv_timeout(TIMEOUT).unwrap(), LevelFilter::Info);
     for number in 1..4 {
-        let line = Arc::new(LogLine { number, level: Level::Info, text: number.to_string() });
+        let line = Arc::new(LogLine::bare(number, Level::Info, &number.to_string()));
         server.handle.sender.send(RpcMessage::Log(line));
     }
     for text in ["old", "2", "3"] {

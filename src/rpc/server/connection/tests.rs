@@ -456,7 +456,7 @@ fn unread_stream_ends_after_complete_record() {
     let record = event(MemberEventKind::Join, 20);
     for number in 0..10_000 {
         t.deliver(&record);
-        t.connection.deliver_log_line(&LogLine { number, level: Level::Info, text: "line".into() });
+        t.connection.deliver_log_line(&LogLine::bare(number, Level::Info, "line"));
     }
     assert!(t.connection.unsent_output().len() < MAX_STREAM_BACKLOG + 8192);
     assert_eq!(t.connection.ended_streams, 2);
@@ -480,7 +480,7 @@ fn unread_stream_ends_after_complete_record() {
 
 #[test]
 fn monitor_receives_recent_lines_and_each_new_line_once() {
-    let line = |number, level, text: &str| Arc::new(LogLine { number, level, text: text.into() });
+    let line = |number, level, text: &str| Arc::new(LogLine::bare(number, level, text));
     let recent = [line(0, Level::Info, "one"), line(1, Level::Debug, "two"), line(2, Level::Error, "three")];
     let mut t = open();
     t.ask(1, &MonitorCall { log_level: "loud".into() });
