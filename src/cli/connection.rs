@@ -56,9 +56,9 @@ pub(super) fn connect_to_own_member(flags: &Flags) -> Result<Client, Failure> {
     let mut client = connect(flags)?;
     if !flags.rest.is_empty() {
         let failed = |why| Failure::from_request("Error querying agent", why);
-        let stats = client.stats().map_err(failed)?;
+        let info = client.agent_info().map_err(failed)?;
         let members = client.members().map_err(failed)?;
-        let own = stats.get("agent").and_then(|group| group.get(b"name".as_slice()));
+        let own = info.name.as_ref();
         let is_named =
             |member: &&MemberInfo| flags.rest.iter().any(|word| names_host(&word.to_lossy(), member));
         // Several members can share an address, or the first part of a name.

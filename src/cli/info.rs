@@ -7,7 +7,7 @@ use crate::config::Flags;
 use crate::config::options::{CommandSpec, Operands};
 use crate::model::Text;
 use crate::rpc::record::Stats;
-use crate::telemetry::older_names;
+use crate::telemetry::{counters, older_names};
 
 pub(super) const COMMAND: CommandSpec = CommandSpec {
     name: "info",
@@ -36,12 +36,12 @@ fn add_older_stat_names(mut stats: Stats) -> Stats {
             stats.entry(older_group.to_string()).or_default().insert(older_key.into(), value);
         }
     }
-    if let Some(counters) = stats.get_mut("counters") {
-        for (name, count) in counters.clone() {
+    if let Some(counts) = stats.get_mut("counters") {
+        for (name, count) in counts.clone() {
             let name = name.to_string();
-            let Some(name) = name.strip_suffix("_total") else { continue };
+            let Some(name) = counters::parse_stats_key(&name) else { continue };
             let older = older_names::old_metric_names(name).map(Text::from).chain([name.into()]);
-            counters.extend(older.map(|name| (name, count.clone())));
+            counts.extend(older.map(|name| (name, count.clone())));
         }
     }
     stats

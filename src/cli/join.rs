@@ -5,7 +5,7 @@ use super::console::{Console, Failure};
 use super::format::FORMAT;
 use crate::config::Flags;
 use crate::config::options::{CommandSpec, Flag, Operands, SettingKind, option};
-use crate::rpc::record::Stats;
+use crate::rpc::Client;
 use serde_json::json;
 
 pub(super) const COMMAND: CommandSpec = CommandSpec {
@@ -36,15 +36,14 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
         .join(&flags.rest, flags.is_enabled(&REPLAY))
         .map_err(|e| Failure::from_request("Error joining the cluster", e))?;
     // This is no error, because the same command has to work on the first host of a cluster.
-    if contacted < flags.rest.len() && client.stats().ok().and_then(|stats| num_running(&stats)) == Some(1) {
+    if contacted < flags.rest.len() && reports_no_peers(&mut client) {
         console.warn(b"the agent is still alone; its log says why some addresses have failed");
     }
     console.print_json(&json!({ "contacted": contacted }))?;
     console.print_line(format!("Successfully joined cluster by contacting {contacted} nodes."))
 }
 
-/// Returns the number of members that have neither failed nor left, including the agent.
-fn num_running(stats: &Stats) -> Option<u64> {
-    let count = |key: &str| stats.get("serf")?.get(key.as_bytes())?.to_lossy().parse::<u64>().ok();
-    count("members")?.checked_sub(count("failed")?)?.checked_sub(count("left")?)
+/// Returns whether the agent reports that all other members have failed or left, or that there are none.
+fn reports_no_peers(client: &mut Client) -> bool {
+    client.agent_info().is_ok_and(|info| info.members.is_some_and(|members| members.running() == 1))
 }

@@ -6,8 +6,8 @@ use super::format::{FORMAT, OutputReader, format_columns};
 use crate::config::Flags;
 use crate::config::options::{CommandSpec, Flag, Operands, SettingKind, option};
 use crate::model::Text;
-use crate::rpc::record::KeyResponse;
-use crate::rpc::{Client, ClientError, KeyAction, KeyOutcome};
+use crate::rpc::record::{AgentInfo, KeyResponse};
+use crate::rpc::{ClientError, KeyAction, KeyOutcome};
 use serde_json::{Value, json};
 use std::io::{self, BufRead, IsTerminal, Read};
 
@@ -106,7 +106,9 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
             console.print_line(format!("==> {doing} on all members..."))?;
             let failed = format!("Error {}", doing.to_lowercase());
             report_outcome(client.manage_keys(*action, key), &failed, console)?;
-            warn_about_missed_members(&mut client, console);
+            if let Some(warning) = client.agent_info().ok().and_then(|info| describe_missed_members(&info)) {
+                console.warn(warning.as_bytes());
+            }
             console.print_line(format!("==> Successfully {done}!"))
         }
         ([], false) => Err(Failure::Misuse("One of -install, -use, -remove or -list is needed".into())),
@@ -114,17 +116,18 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     }
 }
 
-/// Warns about members that a successful change has not reached. As with HashiCorp's command, they are no error.
-fn warn_about_missed_members(client: &mut Client, console: &mut Console<'_>) {
-    let Ok(stats) = client.stats() else { return };
-    let has = |key: &str, value: &str| {
-        stats.get("serf").and_then(|group| group.get(key.as_bytes())).is_some_and(|it| *it == value)
-    };
-    if has("has_seeds", "true") && has("has_joined", "false") {
-        console.warn(b"this agent has not joined its cluster, so only its own keys have changed");
-    } else if !has("failed", "0") {
-        console
-            .warn(b"failed members have missed this change, and can be locked out; see 'serf help security'");
+/// Returns a warning about members that a successful change has not reached. As with HashiCorp's command, they are no
+/// error.
+fn describe_missed_members(info: &AgentInfo) -> Option<&'static str> {
+    if info.has_seeds == Some(true) && info.has_joined == Some(false) {
+        Some("this agent has not joined its cluster, so only its own keys have changed")
+    } else if info.has_seeds.is_none() && info.members.is_some_and(|members| members.all == 1) {
+        // The agent does not report whether it is meant to be alone.
+        Some("this agent knows no other member, so only its own keys have changed")
+    } else if info.members.is_none_or(|members| members.failed > 0) {
+        Some("failed members have missed this change, and can be locked out; see 'serf help security'")
+    } else {
+        None
     }
 }
 
@@ -201,6 +204,19 @@ fn format_messages(report: &KeyResponse, before: &str, reader: OutputReader) -> 
 mod tests {
     use super::*;
     use std::collections::BTreeMap;
+
+    #[test]
+    fn agent_that_is_alone_causes_a_warning_unless_it_reports_that_it_has_no_seeds() {
+        for (entries, expected) in [
+            ("serf.members=1 serf.has_seeds=true serf.has_joined=false", true),
+            ("serf.members=1 serf.has_seeds=false serf.has_joined=false", false),
+            ("serf.members=1", true),
+            ("serf.members=2", false),
+        ] {
+            let info = AgentInfo::from_entries(&format!("serf.failed=0 serf.left=0 {entries}"));
+            assert_eq!(describe_missed_members(&info).is_some(), expected, "{entries}");
+        }
+    }
 
     #[test]
     fn list_shows_number_of_members_and_primary_key() {

@@ -5,8 +5,8 @@ use super::console::{Console, Failure};
 use super::format::FORMAT;
 use crate::config::Flags;
 use crate::config::options::{CommandSpec, Flag, Operands, SettingKind, option};
-use crate::model::{ResultTag, Role, Status, TagKind, Text, choose_leader, format_duration, parse_duration};
-use crate::rpc::record::{MemberInfo, MembersFilteredCall, Stats};
+use crate::model::{ResultTag, Role, Status, TagKind, Text, choose_leader, format_duration};
+use crate::rpc::record::{AgentInfo, Confirmation, MemberInfo, MembersFilteredCall, ReportedLeader};
 use crate::rpc::{Client, ClientError};
 use crate::system::capabilities::allow_addresses;
 use serde_json::json;
@@ -72,31 +72,36 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
         // With `-wait`, only a leader that was confirmed after this command started counts. Measure the elapsed time
         // before the request, so that a slow reply cannot make an older confirmation pass this test.
         let waited = started.elapsed();
-        let stats = client.stats().map_err(agent_query_error)?;
-        let entry = |group: &str| stats.get(group)?.get(election);
-        let age = entry("leader_confirmed").map(|age| parse_duration(&age.to_lossy()));
-        let is_current =
-            wait.is_zero() || age.as_ref().is_none_or(|age| age.as_ref().is_ok_and(|age| *age < waited));
+        let info = client.agent_info().map_err(agent_query_error)?;
+        let state = info.election(election);
+        let takes_part = state.is_some();
+        let is_current = wait.is_zero()
+            || match state.map(|state| state.confirmation) {
+                Some(Confirmation::Ago(age)) => age < waited,
+                Some(Confirmation::Never) => false,
+                // The agent will never report a confirmation, so the tags have to suffice.
+                Some(Confirmation::Unreported) | None => true,
+            };
         // An agent that is starting has the tag of its election shortly before it has a state in the election.
-        let is_starting =
-            matches!(entry("tags").and_then(ResultTag::parse_role), Some(Role::Changing | Role::Starting));
-        if is_self && entry("leader").is_none() && !is_starting {
+        let is_starting = matches!(info.role_in_tag(election), Some(Role::Changing | Role::Starting));
+        if is_self && !takes_part && !is_starting {
             return Err(Failure::Message(format!("This host takes no part in the election '{election}'")));
         }
-        let members = match entry("leader_names") {
-            Some(_) => Vec::new(),
-            None => members_with_tag(&mut client, election)?,
+        let members = match state.map(|state| state.leader) {
+            Some(ReportedLeader::Named(_) | ReportedLeader::Nobody) => Vec::new(),
+            Some(ReportedLeader::Unreported) | None => members_with_tag(&mut client, election)?,
         };
-        match find_leader(election, &stats, &members).filter(|_| is_current) {
-            Some(_) if is_self && entry("leader").is_none() => {}
-            Some(name) if is_self => {
-                return if is_local(name, election, &stats) { Ok(()) } else { Err(Failure::Printed) };
-            }
+        match find_leader(election, &info, &members).filter(|_| is_current) {
+            Some(_) if is_self => match state {
+                Some(state) if state.is_leader => return Ok(()),
+                Some(_) => return Err(Failure::Printed),
+                None => {}
+            },
             Some(name) => {
                 console.print_json(&json!({ "leader": name }))?;
                 return console.print_line(console.reader.escape(name));
             }
-            None if is_self && wait.is_zero() && entry("leader").is_some() => return Err(Failure::Printed),
+            None if is_self && wait.is_zero() && takes_part => return Err(Failure::Printed),
             None => {}
         }
         if waited >= wait {
@@ -104,7 +109,7 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
                 |member: &MemberInfo| member.tags.get(election).and_then(ResultTag::parse_role).is_some();
             let after =
                 if wait.is_zero() { String::new() } else { format!(" after {}", format_duration(wait)) };
-            return Err(Failure::Message(if entry("leader").is_some() || members.iter().any(has_role) {
+            return Err(Failure::Message(if takes_part || members.iter().any(has_role) {
                 format!("The election '{election}' has no leader{after}")
             } else {
                 format!("There is no election '{election}'; 'serf leader' lists the elections")
@@ -127,49 +132,36 @@ fn members_with_tag(client: &mut Client, election: &Text) -> Result<Vec<MemberIn
 
 /// Returns the leader that the votes confirm, if the agent takes part in the election. Otherwise, and for agents of
 /// earlier releases, returns the live member whose tag is `active`.
-fn find_leader<'a>(election: &Text, stats: &'a Stats, members: &'a [MemberInfo]) -> Option<&'a Text> {
-    if let Some(name) = stats.get("leader_names").and_then(|names| names.get(election)) {
-        return Some(name).filter(|name| !name.is_empty());
+fn find_leader<'a>(election: &Text, info: &'a AgentInfo, members: &'a [MemberInfo]) -> Option<&'a Text> {
+    match info.election(election).map(|state| state.leader) {
+        Some(ReportedLeader::Named(name)) => return Some(name),
+        Some(ReportedLeader::Nobody) => return None,
+        Some(ReportedLeader::Unreported) | None => {}
     }
     let is_active = |member: &&MemberInfo| {
         member.status == Status::Alive.as_str()
             && member.tags.get(election).and_then(ResultTag::parse_role) == Some(Role::Active)
     };
-    let is_suspected =
-        |name: &Text| stats.get("suspected_leaders").is_some_and(|group| group.contains_key(name));
     choose_leader(members.iter().filter(is_active).map(|member| &member.name), |name| {
-        (is_suspected(name), *name)
+        (info.suspects_leader(name), *name)
     })
 }
 
-/// Returns whether the leader is the agent itself.
-fn is_local(leader: &Text, election: &Text, stats: &Stats) -> bool {
-    let entry = |group: &str, key: &[u8]| stats.get(group)?.get(key);
-    match entry("leader_names", election.as_bytes()) {
-        Some(_) => entry("agent", b"name") == Some(leader),
-        // Agents of earlier releases have only this description. It is more recent than their tag.
-        None => {
-            entry("leader", election.as_bytes()).is_some_and(|state| state.starts_with(Role::Active.as_str()))
-        }
-    }
-}
-
 fn list_elections(client: &mut Client, console: &mut Console<'_>) -> Result<(), Failure> {
-    let stats = client.stats().map_err(agent_query_error)?;
+    let info = client.agent_info().map_err(agent_query_error)?;
     let members = client.members_filtered(&MembersFilteredCall::default()).map_err(agent_query_error)?;
     let mut values_by_tag: BTreeMap<&Text, Vec<&Text>> = BTreeMap::new();
     for member in members.iter().filter(|member| member.status != Status::Left.as_str()) {
         let roles = member.tags.iter().filter(|(_, value)| !ResultTag::is_check_result(value));
         roles.for_each(|(tag, value)| values_by_tag.entry(tag).or_default().push(value));
     }
-    let takes_part = |tag: &Text| stats.get("leader").is_some_and(|own| own.contains_key(tag));
     values_by_tag.retain(|tag, values| {
-        takes_part(tag) || TagKind::classify(values.iter().copied()) == TagKind::Election
+        info.election(tag).is_some() || TagKind::classify(values.iter().copied()) == TagKind::Election
     });
     let width = values_by_tag.keys().map(|name| name.to_lossy().chars().count()).max().unwrap_or(0);
     let mut leaders = serde_json::Map::new();
     for election in values_by_tag.into_keys() {
-        let leader = find_leader(election, &stats, &members);
+        let leader = find_leader(election, &info, &members);
         leaders.insert(election.to_lossy().into(), leader.map(|name| name.to_lossy()).into());
         let padding = " ".repeat(2 + width - election.to_lossy().chars().count());
         let none = Text::from("(no leader)");

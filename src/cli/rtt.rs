@@ -43,9 +43,8 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
 }
 
 fn fetch_agent_name(client: &mut Client) -> Result<Text, Failure> {
-    let stats = client.stats().map_err(|e| Failure::from_request("Error querying agent", e))?;
-    let name = stats.get("agent").and_then(|agent| agent.get(&b"name"[..]));
-    name.cloned()
+    let info = client.agent_info().map_err(|e| Failure::from_request("Error querying agent", e))?;
+    info.name
         .ok_or_else(|| Failure::with_context("Error querying agent", "the reply does not contain its name"))
 }
 

@@ -151,9 +151,8 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     let mut client = connect(flags)?;
     let starting = |error| Failure::from_request("Error starting the run", error);
     // Only a run in batches gives this host a batch of its own, which the command can follow across a restart.
-    let stats =
-        (!call.batch.is_empty() || call.drain > 0).then(|| client.stats()).transpose().map_err(starting)?;
-    let local_name = stats.and_then(|stats| stats.get("agent")?.get(&b"name"[..]).cloned());
+    let has_batches = !call.batch.is_empty() || call.drain > 0;
+    let local_name = if has_batches { client.agent_info().map_err(starting)?.name } else { None };
     let interrupted = Arc::new(AtomicBool::new(false));
     let signals =
         catch_interrupts(&interrupted).map_err(|e| Failure::with_context("Error starting the run", e))?;

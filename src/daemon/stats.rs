@@ -1,4 +1,5 @@
-//! Collects the statistics for the reply to the RPC command `stats`.
+//! Collects the statistics for the reply to the RPC command `stats`. The commands read the reply through
+//! [`AgentInfo`](crate::rpc::record::AgentInfo).
 
 use super::executor::ScriptStatus;
 use super::gauges;
@@ -7,7 +8,7 @@ use crate::config::{AgentConfig, EventScript, KeySource};
 use crate::election::ElectionStatus;
 use crate::membership::{Members, ProbeRecord, Row};
 use crate::model::compact::CollectMap;
-use crate::model::{Moment, Role, Text, format_duration};
+use crate::model::{Moment, ResultTag, Text, format_duration};
 use crate::rpc::server::stats_writer::StatsWriter;
 use crate::telemetry::metric_types::Value;
 use crate::telemetry::{counters, metrics};
@@ -154,7 +155,7 @@ fn write_counters(out: &mut StatsWriter) {
         if let Value::Counter(counter) = metric.value
             && counter.value() > 0
         {
-            out.add_formatted([metric.name, "_total"].concat(), counter.value());
+            out.add_formatted(counters::stats_key(metric.name), counter.value());
         }
     }
     out.end_group("counters");
@@ -177,7 +178,9 @@ fn write_election_stats(members: &Members, handle: &Handle, out: &mut StatsWrite
     // `serf leader` reads the remaining groups.
     write("leader_names", &|status| Some(status.leader.as_ref().map(Text::from).unwrap_or_default()));
     write("leader_confirmed", &|status| Some(status.confirmed.map_or("never".into(), age).into()));
-    let may_lead = |row: &&Row| row.meta.tags().0.values().any(|value| *value == Role::Active.as_str());
+    let may_lead = |row: &&Row| {
+        row.meta.tags().0.values().any(|value| ResultTag::parse(value) == Some(ResultTag::ACTIVE))
+    };
     for row in members.rows().filter(|row| row.is_active() && !row.is_alive()).filter(may_lead) {
         out.add_text(row.name.as_bytes(), age(row.state_since));
     }
@@ -200,8 +203,56 @@ fn go_arch(arch: &'static str) -> &'static str {
 mod tests {
     use super::*;
     use crate::agent::{PreparedMember, Sockets};
+    use crate::election::{Candidacy, Readiness, VotingRules};
+    use crate::membership::Contact;
+    use crate::model::Role;
     use crate::rpc::codec::decode;
-    use crate::rpc::record::Stats;
+    use crate::rpc::record::{AgentInfo, Confirmation, ReportedLeader, Stats};
+
+    #[test]
+    fn commands_can_read_the_statistics() {
+        let config = AgentConfig::from_settings([
+            ("bind", "bind", vec!["127.0.0.1:0".into()]),
+            ("node_name", "node_name", vec!["a".into()]),
+        ])
+        .unwrap();
+        let tags = crate::model::Tags([("vip".into(), "starting".into())].into());
+        let member = PreparedMember::new(&config, tags, None, Sockets::open(&config).unwrap()).unwrap();
+        let vip = Text::from("vip");
+        let timeout = Duration::from_secs(1);
+        member.handle().elections().lock().set_candidacies(vec![Candidacy {
+            name: vip.clone(),
+            rules: VotingRules { voters: Some(3), priority: 0, stop_time: timeout, timeout },
+            is_witness: false,
+            is_ending: false,
+            address_digest: 0,
+            address_expires: None,
+            readiness: Readiness::Ready,
+            role: Role::Standby,
+            finished_term: 0,
+        }]);
+        counters::DATAGRAMS_SHED.inc();
+        let mut source = StatsSource::new(&config, true, ScriptStatus::default());
+        let encoded = source.collect_stats(member.handle(), Some(true)).finish();
+        let info = AgentInfo::from(decode::<Stats>(&encoded).unwrap());
+
+        assert_eq!(info.name, Some("a".into()));
+        assert_eq!(info.version, Some(env!("CARGO_PKG_VERSION").into()));
+        assert_eq!(info.is_encrypted, Some(false));
+        assert_eq!(info.has_rpc_users, Some(true));
+        assert_eq!(info.has_seeds, Some(true));
+        assert_eq!(info.has_joined, Some(false));
+        assert_eq!(info.members.map(|count| [count.all, count.failed, count.left]), Some([1, 0, 0]));
+        assert_eq!(info.health_score, Some(0));
+        assert_eq!(info.contact, Some(Contact::Connected));
+        assert!(info.uptime.is_some() && info.queued_messages.is_some() && info.resident_bytes.is_some());
+        // Other tests of this process share the counters.
+        assert!(info.dropped_messages >= Some(1));
+        assert_eq!(info.role_in_tag(&vip), Some(Role::Starting));
+        let election = info.election(&vip).unwrap();
+        assert_eq!(election.leader, ReportedLeader::Nobody);
+        assert_eq!(election.confirmation, Confirmation::Never);
+    }
 
     #[test]
     fn published_statistics_are_unchanged() {

@@ -5,11 +5,13 @@
 //! | --- | --- |
 //! | `session` | headers, handshake, authentication, streams of events and log lines |
 //! | `members` | list of members, join, leave, tags, information about an agent |
+//! | `agent_info` | a typed view of the reply to `stats`, for the commands of this program |
 //! | `messages` | user events and queries |
 //! | `runs` | the command `run` |
 //! | `keys` | encryption keys of the cluster |
 //! | `coordinates` | network coordinates |
 
+mod agent_info;
 mod coordinates;
 mod keys;
 mod members;
@@ -17,6 +19,7 @@ mod messages;
 mod runs;
 mod session;
 
+pub(crate) use agent_info::{AgentInfo, Confirmation, ReportedLeader};
 pub use coordinates::*;
 pub use keys::*;
 pub use members::*;

@@ -2,7 +2,32 @@
 
 use super::metric_types::{Counter, Metric, Value, metrics};
 
-metrics! { ALL, Counter(Counter):
+/// End of each key in the group `counters` of `serf info`.
+const STATS_KEY_SUFFIX: &str = "_total";
+
+/// Returns the key of a counter in `serf info`.
+pub(crate) fn stats_key(name: &str) -> String {
+    [name, STATS_KEY_SUFFIX].concat()
+}
+
+/// Returns the name of the counter that has this key in `serf info`. The counter may be unknown to this release.
+pub(crate) fn parse_stats_key(key: &str) -> Option<&str> {
+    key.strip_suffix(STATS_KEY_SUFFIX)
+}
+
+/// Declares the counters. The rows are those of `metrics!`, and may have the mark `is loss` before the description.
+macro_rules! counters {
+    (@name_of loss $name:literal) => { $name };
+    ($($constant:ident = $name:literal $(as $serf:literal)? $(is $mark:ident)?, $help:literal;)+) => {
+        metrics! { ALL, Counter(Counter): $($constant = $name $(as $serf)?, $help;)+ }
+
+        /// Names of the counters of messages and events that the agent has discarded because a queue was full. The list
+        /// is separate from [`ALL`], so that `serf-ctl` does not contain the descriptions.
+        pub(crate) const LOSSES: &[&str] = &[$($(counters!(@name_of $mark $name),)?)+];
+    };
+}
+
+counters! {
     DATAGRAMS_RECEIVED = "datagrams_received", "Datagrams read from the gossip socket.";
     DATAGRAM_BYTES_RECEIVED = "datagram_bytes_received" as "memberlist.udp.received", "Bytes of datagrams read from the gossip socket.";
     DATAGRAMS_SENT = "datagrams_sent", "Datagrams handed to the kernel.";
@@ -42,9 +67,9 @@ metrics! { ALL, Counter(Counter):
     BROADCASTS_REQUESTED = "news_wanted", "Missing broadcasts requested from other members.";
     BROADCASTS_RESENT = "news_sent_again", "Broadcasts sent again to members that had not confirmed them.";
     BROADCAST_COMPARISONS = "news_compared", "Requests to other members to compare recent broadcasts, sent because their digests differed.";
-    BROADCASTS_DROPPED = "broadcasts_dropped", "Broadcasts dropped because the queue was full or they were too large for a datagram.";
-    DATAGRAMS_SHED = "datagrams_shed", "Datagrams of which some messages were dropped because of overload. The agent still responded to the pings in them.";
-    MESSAGES_DROPPED = "news_dropped", "Messages and events dropped because a thread or event stream did not process them fast enough.";
+    BROADCASTS_DROPPED = "broadcasts_dropped" is loss, "Broadcasts dropped because the queue was full or they were too large for a datagram.";
+    DATAGRAMS_SHED = "datagrams_shed" is loss, "Datagrams of which some messages were dropped because of overload. The agent still responded to the pings in them.";
+    MESSAGES_DROPPED = "news_dropped" is loss, "Messages and events dropped because a thread or event stream did not process them fast enough.";
     ENTRIES_LEFT_OUT = "entries_left_out", "Entries of push/pull syncs ignored because the sync exceeded its memory limit.";
     EVENTS_DELIVERED = "events_delivered", "Events delivered to handlers and streams.";
     EVENTS_TOO_OLD = "events_too_old", "Events and queries ignored because they have expired, or are so old that this agent cannot check whether it has already delivered them.";
@@ -52,13 +77,13 @@ metrics! { ALL, Counter(Counter):
     HANDLERS_RUN = "handlers_run", "Event handler scripts started.";
     HANDLERS_FAILED = "handlers_failed", "Event handler scripts that could not start or ended with an error.";
     HANDLERS_TIMED_OUT = "handlers_timed_out", "Event handler scripts ended because they ran for too long.";
-    HANDLER_EVENTS_DROPPED = "handler_events_dropped", "Events dropped because an event handler did not keep up.";
+    HANDLER_EVENTS_DROPPED = "handler_events_dropped" is loss, "Events dropped because an event handler did not keep up.";
     HANDLER_EVENTS_INVALID = "handler_events_unfit", "Events not passed to event handlers because their names contain a NUL character.";
     RPC_ACCEPTED = "rpc_accepted" as "agent.ipc.accept", "RPC connections accepted.";
     RPC_REFUSED = "rpc_refused", "RPC connections refused because too many were open.";
     RPC_EVICTED = "rpc_evicted", "RPC connections closed because the buffers of all connections exceeded the memory limit.";
     RPC_UNAUTHENTICATED = "rpc_unauthenticated", "RPC and HTTP requests refused because they had no valid auth key.";
-    RPC_RECORDS_DROPPED = "rpc_records_dropped", "Records dropped because an RPC client read too slowly.";
+    RPC_RECORDS_DROPPED = "rpc_records_dropped" is loss, "Records dropped because an RPC client read too slowly.";
     SNAPSHOT_COMPACTIONS = "snapshot_compactions", "Times that the snapshot file was rewritten.";
     SNAPSHOT_LINES_SKIPPED = "snapshot_lines_skipped", "Incomplete or unknown lines of the snapshot that were skipped.";
     SNAPSHOT_LINES_SUPERSEDED = "snapshot_news_superseded", "Changes that were combined before they were written to the snapshot, because the disk was too slow.";

@@ -12,9 +12,9 @@ use crate::cli::connection::{client_config, connect};
 use crate::cli::console::{Console, Failure};
 use crate::cli::interrupt;
 use crate::config::Flags;
-use crate::membership::{Awareness, Contact};
+use crate::membership::Contact;
 use crate::model::Text;
-use crate::rpc::record::MembersFilteredCall;
+use crate::rpc::record::{AgentInfo, MembersFilteredCall};
 use crate::rpc::{Client, ClientError};
 use crate::system::{atomic_file, children};
 use rustix::fs::{FlockOperation, flock};
@@ -185,10 +185,11 @@ impl<'a> Output<'a> {
         if before.as_ref() == Some(&text) {
             return Ok(Update::Same);
         }
-        if before.is_some()
-            && let Some(why) = reason_to_distrust_list(client, is_empty, connected)?
-        {
-            return Ok(Update::Kept(format!("'{}' stays as it is: {why}", self.path.display())));
+        if before.is_some() {
+            let info = client.agent_info().map_err(|e| Failure::from_request("Error querying agent", e))?;
+            if let Some(why) = reason_to_distrust_list(&info, is_empty, connected) {
+                return Ok(Update::Kept(format!("'{}' stays as it is: {why}", self.path.display())));
+            }
         }
         if let Some(command) = &mut self.command {
             command.mark_pending();
@@ -259,41 +260,63 @@ fn append_to_stream(path: &Path, text: &[u8], console: &mut Console<'_>) -> Resu
 ///
 /// An agent that reaches no other member is probably isolated or has just started, while the members in the file are
 /// healthy. If the agent has lost only one member, its list is trusted unless it is empty.
-fn reason_to_distrust_list(
-    client: &mut Client,
-    is_empty: bool,
-    connected: Option<Duration>,
-) -> Result<Option<String>, Failure> {
-    let stats = client.stats().map_err(|e| Failure::from_request("Error querying agent", e))?;
-    let entry = |key: &str| stats.get("serf")?.get(key.as_bytes());
-    let count = |key| entry(key).and_then(|count| count.to_lossy().parse().ok()).unwrap_or(0_usize);
-    let members = count("members");
-    let failed = count("failed");
-    let left = count("left");
-    let has_peers = members.saturating_sub(failed + left) > 1;
-    let contact =
-        Contact::ALL.into_iter().find(|known| entry("contact").is_some_and(|it| *it == known.as_str()));
-    let is_unhealthy = count("health_score") >= Awareness::UNHEALTHY as usize;
-    // Agents of earlier releases do not report their contact.
-    let contact = contact.unwrap_or(match has_peers {
-        true if is_unhealthy => Contact::Isolated,
-        true => Contact::Connected,
-        false => Contact::after_losing(failed),
-    });
-    let [has_seeds, has_joined] =
-        ["has_seeds", "has_joined"].map(|key| entry(key).is_some_and(|it| *it == "true"));
-    let waited = connected.or(has_seeds.then(|| Duration::from_secs(count("uptime") as u64)));
-    Ok(if has_peers {
+fn reason_to_distrust_list(info: &AgentInfo, is_empty: bool, connected: Option<Duration>) -> Option<String> {
+    let Some(members) = info.members else {
+        return Some("the agent does not report how many members it reaches".into());
+    };
+    let is_isolated = info.contact == Some(Contact::Isolated);
+    if members.running() > 1 {
         // After an outage, the members come back one by one. The health score recovers more slowly than that.
-        (contact == Contact::Isolated || is_unhealthy && failed > 0)
-            .then(|| "the agent misses the responses from other members, and may be isolated".into())
-    } else if contact == Contact::Isolated || contact == Contact::LostOnlyPeer && is_empty {
-        let others = if failed > 1 { failed.to_string() } else { "the".into() };
-        Some(format!("the agent is isolated: it reaches none of {others} others"))
-    } else if members == 1 && !has_joined && waited.is_some_and(|time| time < ALONE_GRACE_PERIOD || is_empty)
-    {
-        Some("the agent has not found any other member yet".into())
-    } else {
-        None
-    })
+        return (is_isolated || info.reports_bad_health() && members.failed > 0)
+            .then(|| "the agent misses the responses from other members, and may be isolated".into());
+    }
+    if is_isolated || info.contact == Some(Contact::LostOnlyPeer) && is_empty {
+        let others = if members.failed > 1 { members.failed.to_string() } else { "the".into() };
+        return Some(format!("the agent is isolated: it reaches none of {others} others"));
+    }
+    // An agent that does not report whether it has seeds, or has joined, may still be looking for its cluster.
+    let may_be_joining = members.all == 1
+        && info.has_joined != Some(true)
+        && (connected.is_some() || info.has_seeds != Some(false));
+    // Without a time, the grace period would never end, so only an empty list is distrusted then.
+    let is_early = connected.or(info.uptime).is_some_and(|time| time < ALONE_GRACE_PERIOD);
+    (may_be_joining && (is_early || is_empty)).then(|| "the agent has not found any other member yet".into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn list_of_an_agent_that_is_alone_is_trusted_only_if_it_expects_nobody() {
+        const STARTED: &str = "serf.has_seeds=true serf.has_joined=false serf.uptime=1";
+        const WAITING: &str = "serf.has_seeds=true serf.has_joined=false serf.uptime=60";
+        const SINGLE: &str = "serf.has_seeds=false serf.has_joined=false serf.uptime=1";
+        const DESERTED: &str = "serf.has_seeds=true serf.has_joined=true serf.uptime=1";
+        const EARLIER_RELEASE: &str = "";
+        // The entries, the seconds since the connection, and whether a list with members and an empty one are trusted.
+        for (entries, connected, expected) in [
+            (STARTED, None, [false, false]),
+            (WAITING, None, [true, false]),
+            (WAITING, Some(1), [false, false]),
+            (SINGLE, None, [true, true]),
+            (SINGLE, Some(1), [false, false]),
+            (SINGLE, Some(60), [true, false]),
+            (DESERTED, Some(1), [true, true]),
+            (EARLIER_RELEASE, None, [true, false]),
+            (EARLIER_RELEASE, Some(1), [false, false]),
+            (EARLIER_RELEASE, Some(60), [true, false]),
+        ] {
+            let info =
+                AgentInfo::from_entries(&format!("serf.members=1 serf.failed=0 serf.left=0 {entries}"));
+            let connected = connected.map(Duration::from_secs);
+            let is_trusted = |is_empty| reason_to_distrust_list(&info, is_empty, connected).is_none();
+            assert_eq!([false, true].map(is_trusted), expected, "{entries} {connected:?}");
+        }
+    }
+
+    #[test]
+    fn list_is_not_trusted_without_the_numbers_of_members() {
+        assert!(reason_to_distrust_list(&AgentInfo::from_entries("agent.name=a"), false, None).is_some());
+    }
 }

@@ -3,7 +3,7 @@
 use super::highlights::{Highlight, SpecialTags, is_running};
 use super::screen::Style;
 use crate::model::{Moment, Status, Text, compact};
-use crate::rpc::record::{MemberInfo, Stats};
+use crate::rpc::record::{AgentInfo, MemberInfo};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ pub(super) enum AgentUpdate {
     Lost(String),
     Members(Vec<MemberInfo>),
     /// Statistics of the agent, as in `serf info`.
-    Stats(Stats),
+    Stats(Box<AgentInfo>),
     /// Estimated round-trip times from the agent to each member.
     RoundTrips(Vec<(Text, Duration)>),
     /// A line of the agent's log.
@@ -103,8 +103,8 @@ pub(super) struct Cluster {
     pub(super) peers: BTreeMap<Text, Peer>,
     /// Short descriptions of failing health checks and of leader elections, for the header of the screen.
     pub(super) summary: Vec<(String, Style)>,
-    /// Statistics of the connected agent.
-    pub(super) stats: Stats,
+    /// Statistics of the connected agent. `None` until its first reply.
+    pub(super) agent: Option<AgentInfo>,
     dropped_at: Option<Moment>,
     /// Recent events, from oldest to newest.
     pub(super) events: VecDeque<ClusterEvent>,
@@ -139,13 +139,13 @@ impl Cluster {
                     self.peers.insert(info.name.clone(), Peer { info, status_age_at, trips, highlights });
                 }
             }
-            AgentUpdate::Stats(stats) => {
-                let is_first = self.stats.is_empty();
-                let before = self.dropped_message_count();
-                self.stats = stats;
-                if !is_first && self.dropped_message_count() > before {
+            AgentUpdate::Stats(agent) => {
+                if let Some(before) = self.dropped_message_count()
+                    && agent.dropped_messages.is_some_and(|count| count > before)
+                {
                     self.dropped_at = Some(now);
                 }
+                self.agent = Some(*agent);
             }
             AgentUpdate::RoundTrips(trips) => {
                 for (name, trip) in trips {
@@ -163,23 +163,12 @@ impl Cluster {
         }
     }
 
-    pub(super) fn stat(&self, group: &str, key: &str) -> Option<&Text> {
-        self.stats.get(group)?.get(key.as_bytes())
+    pub(super) fn agent_name(&self) -> Option<&Text> {
+        self.agent.as_ref()?.name.as_ref()
     }
 
-    pub(super) fn numeric_stat(&self, group: &str, key: &str) -> u64 {
-        self.stat(group, key).map_or(0, parse_number)
-    }
-
-    pub(super) fn agent_name(&self) -> Text {
-        self.stat("agent", "name").cloned().unwrap_or_default()
-    }
-
-    /// Returns the number of messages of all kinds that the agent has dropped since it started.
-    pub(super) fn dropped_message_count(&self) -> u64 {
-        let counters = self.stats.get("counters").into_iter().flatten();
-        let dropped = counters.filter(|(name, _)| name.to_lossy().contains("dropped"));
-        dropped.map(|(_, count)| parse_number(count)).fold(0, u64::saturating_add)
+    fn dropped_message_count(&self) -> Option<u64> {
+        self.agent.as_ref()?.dropped_messages
     }
 
     /// Returns whether the agent has dropped messages within the last minute.
@@ -203,8 +192,4 @@ fn parse_log_line(line: &str) -> Option<ClusterEvent> {
             .find_map(|(start, what, style)| Some((*what, *style, text.strip_prefix(start)?)))?,
     };
     Some(ClusterEvent { clock: clock.to_string(), what, style, text: text.to_string() })
-}
-
-fn parse_number(number: &Text) -> u64 {
-    number.to_lossy().parse().unwrap_or(0)
 }

@@ -4,7 +4,8 @@ use super::cluster::Cluster;
 use super::screen::{Screen, Style, TerminalCaps};
 use super::table::{Columns, GAP, format_age, format_megabytes, format_rtt, sparkline, status_style};
 use super::view::{Page, View};
-use crate::model::{Moment, Status};
+use crate::model::{Moment, Status, Text};
+use crate::rpc::record::AgentInfo;
 
 /// Number of rows above the members: the cluster, the agent, the summary of checks and elections, and the headings.
 const HEADER_ROWS: usize = 4;
@@ -90,7 +91,7 @@ impl View {
         }
         for (i, peer) in members.iter().enumerate().skip(above).take(rows) {
             let row = HEADER_ROWS + i - above;
-            columns.draw_member(screen, row, peer, peer.info.name == cluster.agent_name(), now);
+            columns.draw_member(screen, row, peer, Some(&peer.info.name) == cluster.agent_name(), now);
             if Some(i) == selected {
                 screen.highlight_row(row);
             }
@@ -135,8 +136,8 @@ impl View {
         }
         // A long agent name is truncated, because the member counts matter more.
         let taken: usize = counts.iter().map(|(text, _)| text.len() + 3).sum();
-        let name = cluster.agent_name();
-        let mut at = screen.draw_text(0, 0, end.saturating_sub(taken), &name.to_lossy(), Style::Strong);
+        let name = cluster.agent_name().map(Text::to_lossy).unwrap_or_default();
+        let mut at = screen.draw_text(0, 0, end.saturating_sub(taken), &name, Style::Strong);
         for (text, style) in counts {
             at = screen.draw_text(0, at + 3, end, &text, style);
         }
@@ -144,8 +145,8 @@ impl View {
         if let Some(why) = &self.cluster.connection_error {
             let text = format!("No connection to the agent, trying again: {why}");
             screen.draw_text(1, 0, end, &text, Style::Bad);
-        } else if !cluster.stats.is_empty() {
-            draw_agent_stats(screen, cluster, now);
+        } else if let Some(agent) = &cluster.agent {
+            draw_agent_stats(screen, agent, cluster, now);
         }
     }
 
@@ -179,7 +180,7 @@ impl View {
             lines.push(("", sparkline(peer.trips.iter(), screen.terminal_caps)));
         }
         let trouble =
-            self.displayed_cluster().stats.get("probe_trouble").and_then(|trouble| trouble.get(&info.name));
+            self.displayed_cluster().agent.as_ref().and_then(|agent| agent.probe_trouble(&info.name));
         lines.extend(trouble.map(|trouble| ("probes", trouble.to_string())));
         let tags = peer.styled_tags().into_iter().enumerate();
         let tags = tags.map(|(i, (tag, style))| (if i == 0 { "tags" } else { "" }, tag, style));
@@ -211,27 +212,25 @@ impl View {
 }
 
 /// Draws the row with the agent's statistics. Its health, queue lengths and dropped messages are shown only if they
-/// indicate a problem.
-fn draw_agent_stats(screen: &mut Screen, cluster: &Cluster, now: Moment) {
-    let health = cluster.numeric_stat("serf", "health_score");
-    let queues =
-        ["intent_queue", "event_queue", "query_queue"].map(|queue| cluster.numeric_stat("serf", queue));
-    let queued =
-        queues.into_iter().fold(cluster.numeric_stat("native", "membership_queue"), u64::saturating_add);
-    let is_encrypted = cluster.stat("serf", "encrypted").is_some_and(|text| *text == "true");
-    let mut facts = Vec::from_iter((health > 0).then(|| ("this agent is unhealthy".into(), Style::Notice)));
-    if queued > MANY_QUEUED {
+/// indicate a problem. What the agent does not report is left out.
+fn draw_agent_stats(screen: &mut Screen, agent: &AgentInfo, cluster: &Cluster, now: Moment) {
+    let mut facts = Vec::new();
+    if agent.health_score.is_some_and(|score| score > 0) {
+        facts.push(("this agent is unhealthy".to_string(), Style::Notice));
+    }
+    if let Some(queued) = agent.queued_messages.filter(|queued| *queued > MANY_QUEUED) {
         facts.push((format!("{queued} messages queued"), Style::Notice));
     }
-    if cluster.has_recent_drops(now) {
-        facts.push((format!("{} messages dropped", cluster.dropped_message_count()), Style::Notice));
+    if let Some(dropped) = agent.dropped_messages.filter(|_| cluster.has_recent_drops(now)) {
+        facts.push((format!("{dropped} messages dropped"), Style::Notice));
     }
-    facts.push(((if is_encrypted { "encrypted" } else { "not encrypted" }).to_string(), Style::Quiet));
-    // HashiCorp's agents do not report their memory use.
-    if cluster.stat("native", "resident_bytes").is_some() {
-        let memory = format_megabytes(cluster.numeric_stat("native", "resident_bytes"));
-        let version = cluster.stat("runtime", "version").cloned().unwrap_or_default();
-        facts.push((format!("{memory} of memory"), Style::Quiet));
+    if let Some(is_encrypted) = agent.is_encrypted {
+        facts.push(((if is_encrypted { "encrypted" } else { "not encrypted" }).to_string(), Style::Quiet));
+    }
+    if let Some(bytes) = agent.resident_bytes {
+        facts.push((format!("{} of memory", format_megabytes(bytes)), Style::Quiet));
+    }
+    if let Some(version) = &agent.version {
         facts.push((format!("Serf {version}"), Style::Quiet));
     }
     let mut at = 0;

@@ -49,7 +49,8 @@ pub(super) fn poll_agent(first: Client, config: &ClientConfig, deliver: &Deliver
 struct AgentPoller<'a> {
     client: Client,
     deliver: &'a Deliver,
-    me: Text,
+    /// Name of the agent, once it has reported one.
+    me: Option<Text>,
     /// Names of the live members, and the index of the member whose coordinates were requested last.
     names: Vec<Text>,
     next: usize,
@@ -74,7 +75,7 @@ impl AgentPoller<'_> {
         Ok(AgentPoller {
             client,
             deliver,
-            me: Text::default(),
+            me: None,
             names: Vec::new(),
             next: 0,
             list_due: now,
@@ -126,18 +127,18 @@ impl AgentPoller<'_> {
     }
 
     fn poll_stats(&mut self) -> Result<bool, ClientError> {
-        let stats = self.client.stats()?;
-        self.me = stats.get("agent").and_then(|agent| agent.get(&b"name"[..])).cloned().unwrap_or_default();
+        let info = self.client.agent_info()?;
+        self.me = info.name.clone();
         self.stats_due = Instant::now() + STATS_INTERVAL;
-        Ok((self.deliver)(AgentUpdate::Stats(stats)))
+        Ok((self.deliver)(AgentUpdate::Stats(Box::new(info))))
     }
 
     /// Estimates the round-trip times of as many members as possible within the time limit. The next call continues
     /// with the other members.
     fn poll_round_trips(&mut self) -> Result<bool, ClientError> {
-        let me = self.me.clone();
         let started = Instant::now();
         self.trips_due = started + RTT_INTERVAL;
+        let Some(me) = self.me.clone() else { return Ok(true) };
         let Some(here) = self.fetch_coordinate(&me)? else { return Ok(true) };
         let mut trips = Vec::new();
         for requested in 0..self.names.len() {

@@ -5,7 +5,7 @@ use super::keys::Key;
 use super::screen::{Screen, TerminalCaps};
 use super::view::View;
 use crate::model::{Moment, Text};
-use crate::rpc::record::{MemberInfo, Stats};
+use crate::rpc::record::{AgentInfo, MemberInfo};
 use std::time::Duration;
 
 const CAPS: TerminalCaps = TerminalCaps { colour: true, unicode: true, blocks: true };
@@ -27,13 +27,10 @@ impl Session {
             member("web-1", "alive", "web"),
             member("web-2", "left", "web"),
         ]));
-        let group = |pairs: &[(&str, &str)]| pairs.iter().map(|(k, v)| ((*k).into(), (*v).into())).collect();
-        session.receive(AgentUpdate::Stats(Stats::from([
-            ("agent".into(), group(&[("name", "web-1")])),
-            ("serf".into(), group(&[("health_score", "0"), ("event_queue", "2"), ("encrypted", "true")])),
-            ("native".into(), group(&[("resident_bytes", "7123456"), ("membership_queue", "1")])),
-            ("runtime".into(), group(&[("version", "1.0.0")])),
-        ])));
+        session.receive_stats(
+            "agent.name=web-1 serf.health_score=0 serf.event_queue=2 serf.encrypted=true \
+             native.resident_bytes=7123456 native.membership_queue=1 runtime.version=1.0.0",
+        );
         let trips = [420, 430, 900, 420].map(Duration::from_micros);
         trips
             .into_iter()
@@ -53,6 +50,10 @@ impl Session {
             others.map(|other| MemberInfo { status_age: None, ..other }).collect();
         list.push(member);
         self.receive(AgentUpdate::Members(list));
+    }
+
+    fn receive_stats(&mut self, entries: &str) {
+        self.receive(AgentUpdate::Stats(Box::new(AgentInfo::from_entries(entries))));
     }
 
     fn receive_log(&mut self, line: &str) {
@@ -177,6 +178,27 @@ fn paused_display_does_not_change_but_reports_lost_connection() {
     );
     session.receive(AgentUpdate::Connected);
     assert!(session.shows("encrypted") && !session.shows("removed"), "the agent sends its log lines again");
+}
+
+#[test]
+fn only_lost_messages_count_as_dropped() {
+    let mut session = Session::new();
+    session.receive_stats("counters.datagrams_sent_total=1");
+    session.receive_stats("counters.syslog_lines_dropped_total=5");
+    assert!(!session.shows("dropped"));
+    session.receive_stats(
+        "counters.syslog_lines_dropped_total=5 counters.datagrams_shed_total=2 counters.news_dropped_total=1",
+    );
+    assert!(session.shows("3 messages dropped"));
+}
+
+#[test]
+fn unknown_encryption_is_not_shown() {
+    let mut session = Session::new();
+    session.receive_stats("serf.encrypted=false");
+    assert!(session.shows("not encrypted"));
+    session.receive_stats("agent.name=web-1");
+    assert!(!session.shows("encrypted"));
 }
 
 #[test]

@@ -77,6 +77,11 @@ impl Client {
         self.call(&StatsCall)
     }
 
+    /// Returns the values of [`Client::stats`] on which commands decide.
+    pub(crate) fn agent_info(&mut self) -> Result<AgentInfo, ClientError> {
+        self.stats().map(AgentInfo::from)
+    }
+
     /// Sends a user event to all members.
     pub fn event(
         &mut self,

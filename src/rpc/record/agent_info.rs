@@ -1,0 +1,258 @@
+//! A typed view of the reply to `stats`, which `daemon/stats.rs` writes.
+//!
+//! The reply is a map of texts, and each release has other keys in it. Only this file knows the keys that the commands
+//! decide on, and what replaces them for earlier releases and for HashiCorp's agent.
+
+use super::members::Stats;
+use crate::membership::{Awareness, Contact};
+use crate::model::{ResultTag, Role, Text, parse_duration};
+use crate::telemetry::counters;
+use std::time::Duration;
+
+/// State of an agent. A field is `None` if the agent does not report it, or if its value cannot be read.
+#[derive(Clone, Debug)]
+pub(crate) struct AgentInfo {
+    pub(crate) name: Option<Text>,
+    /// Release of this program. HashiCorp's agent has the version of Go in its place, which is left out.
+    pub(crate) version: Option<Text>,
+    /// Time since the start, rounded down to seconds. Reported since 1.2.0.
+    pub(crate) uptime: Option<Duration>,
+    pub(crate) is_encrypted: Option<bool>,
+    /// Whether the setting `rpc_users` is in effect. Reported since 1.2.0.
+    pub(crate) has_rpc_users: Option<bool>,
+    /// Whether the agent looks for members, from its settings or its snapshot. Reported since 1.2.0.
+    pub(crate) has_seeds: Option<bool>,
+    /// Whether the agent's list has ever contained another member. Reported since 1.2.0.
+    pub(crate) has_joined: Option<bool>,
+    pub(crate) members: Option<MemberCounts>,
+    /// Health score, where 0 is healthy.
+    pub(crate) health_score: Option<u64>,
+    /// Connectivity to the other members. Before 1.2.0, it is estimated from the members and the health score.
+    pub(crate) contact: Option<Contact>,
+    /// Number of broadcasts in all queues that the agent reports.
+    pub(crate) queued_messages: Option<u64>,
+    /// Sum of the counters of [`counters::LOSSES`].
+    pub(crate) dropped_messages: Option<u64>,
+    pub(crate) resident_bytes: Option<u64>,
+    /// The reply, for the groups whose keys are names of members or elections.
+    stats: Stats,
+}
+
+/// Numbers of members in the agent's list, which includes the agent itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct MemberCounts {
+    pub(crate) all: u64,
+    pub(crate) failed: u64,
+    pub(crate) left: u64,
+}
+
+impl MemberCounts {
+    /// Returns the number of members that have neither failed nor left.
+    pub(crate) fn running(self) -> u64 {
+        self.all.saturating_sub(self.failed).saturating_sub(self.left)
+    }
+}
+
+/// State of an election in which the agent takes part.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ElectionInfo<'a> {
+    pub(crate) leader: ReportedLeader<'a>,
+    pub(crate) confirmation: Confirmation,
+    /// Whether the agent itself is the leader. This is more recent than the agent's tag.
+    pub(crate) is_leader: bool,
+}
+
+/// Member that the votes confirm as the leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReportedLeader<'a> {
+    Named(&'a Text),
+    Nobody,
+    /// Agents before 1.2.0 do not name the leader, so it has to be looked up in the tags of the members.
+    Unreported,
+}
+
+/// Latest time at which a leader is known to have had a quorum.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Confirmation {
+    Ago(Duration),
+    /// No leader has had a quorum yet, or the time cannot be read.
+    Never,
+    /// Agents before 1.1.0 do not report the time.
+    Unreported,
+}
+
+impl From<Stats> for AgentInfo {
+    fn from(stats: Stats) -> AgentInfo {
+        let text = |group: &str, key: &str| find_entry(&stats, group, key.as_bytes());
+        let number = |group: &str, key: &str| text(group, key)?.to_lossy().parse::<u64>().ok();
+        let flag = |key: &str| text("serf", key)?.to_lossy().parse::<bool>().ok();
+        let count_members = || {
+            Some(MemberCounts {
+                all: number("serf", "members")?,
+                failed: number("serf", "failed")?,
+                left: number("serf", "left")?,
+            })
+        };
+        let queues = [
+            number("serf", "intent_queue"),
+            number("serf", "event_queue"),
+            number("serf", "query_queue"),
+            number("native", "membership_queue"),
+        ];
+        // The agent leaves out the counters that are 0. HashiCorp's agent does not have their group.
+        let losses =
+            counters::LOSSES.iter().filter_map(|name| number("counters", &counters::stats_key(name)));
+        let contact = text("serf", "contact");
+        let mut info = AgentInfo {
+            name: text("agent", "name").cloned(),
+            version: text("runtime", "version").filter(|_| stats.contains_key("native")).cloned(),
+            uptime: number("serf", "uptime").map(Duration::from_secs),
+            is_encrypted: flag("encrypted"),
+            has_rpc_users: flag("has_rpc_users"),
+            has_seeds: flag("has_seeds"),
+            has_joined: flag("has_joined"),
+            members: count_members(),
+            health_score: number("serf", "health_score"),
+            contact: contact.and_then(|word| Contact::ALL.into_iter().find(|known| *word == known.as_str())),
+            queued_messages: queues.into_iter().flatten().reduce(u64::saturating_add),
+            dropped_messages: stats.contains_key("counters").then(|| losses.fold(0, u64::saturating_add)),
+            resident_bytes: number("native", "resident_bytes"),
+            stats,
+        };
+        if info.contact.is_none() {
+            info.contact = info.estimate_contact();
+        }
+        info
+    }
+}
+
+impl AgentInfo {
+    /// Returns whether the agent reports that it misses most acks.
+    pub(crate) fn reports_bad_health(&self) -> bool {
+        self.health_score.is_some_and(|score| score >= u64::from(Awareness::UNHEALTHY))
+    }
+
+    fn estimate_contact(&self) -> Option<Contact> {
+        let members = self.members?;
+        Some(if members.running() <= 1 {
+            Contact::after_losing(usize::try_from(members.failed).unwrap_or(usize::MAX))
+        } else if self.reports_bad_health() {
+            Contact::Isolated
+        } else {
+            Contact::Connected
+        })
+    }
+
+    /// Returns the state of an election, or `None` if the agent takes no part in it.
+    pub(crate) fn election(&self, name: &Text) -> Option<ElectionInfo<'_>> {
+        let entry = |group| find_entry(&self.stats, group, name.as_bytes());
+        let confirmation = match entry("leader_confirmed") {
+            Some(age) => parse_duration(&age.to_lossy()).map_or(Confirmation::Never, Confirmation::Ago),
+            None => Confirmation::Unreported,
+        };
+        let Some(leader) = entry("leader_names") else {
+            // Agents before 1.2.0 have only a description for people, which begins with their role.
+            let is_leader = entry("leader")?.starts_with(Role::Active.as_str());
+            return Some(ElectionInfo { leader: ReportedLeader::Unreported, confirmation, is_leader });
+        };
+        Some(ElectionInfo {
+            leader: if leader.is_empty() { ReportedLeader::Nobody } else { ReportedLeader::Named(leader) },
+            confirmation,
+            is_leader: self.name.as_ref() == Some(leader),
+        })
+    }
+
+    /// Returns the role in the agent's own tag of this name.
+    pub(crate) fn role_in_tag(&self, tag: &Text) -> Option<Role> {
+        ResultTag::parse_role(find_entry(&self.stats, "tags", tag.as_bytes())?)
+    }
+
+    /// Returns whether the agent suspects a member whose tags claim a leadership.
+    pub(crate) fn suspects_leader(&self, member: &Text) -> bool {
+        find_entry(&self.stats, "suspected_leaders", member.as_bytes()).is_some()
+    }
+
+    /// Returns a description of the probes of a member for people, if some of them have failed.
+    pub(crate) fn probe_trouble(&self, member: &Text) -> Option<&Text> {
+        find_entry(&self.stats, "probe_trouble", member.as_bytes())
+    }
+
+    /// Returns the view of a reply with these entries, which are written as `group.key=value` and separated by spaces.
+    #[cfg(test)]
+    pub(crate) fn from_entries(entries: &str) -> AgentInfo {
+        let mut stats = Stats::new();
+        for entry in entries.split_whitespace() {
+            let (group, pair) = entry.split_once('.').unwrap();
+            let (key, value) = pair.split_once('=').unwrap();
+            stats.entry(group.into()).or_default().insert(key.into(), value.into());
+        }
+        stats.into()
+    }
+}
+
+fn find_entry<'a>(stats: &'a Stats, group: &str, key: &[u8]) -> Option<&'a Text> {
+    stats.get(group)?.get(key)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_and_unreadable_values_are_unknown() {
+        let info = AgentInfo::from_entries(
+            "serf.members=3 serf.failed=some serf.left=0 serf.encrypted=yes runtime.version=go1.19",
+        );
+        assert_eq!([info.is_encrypted, info.has_rpc_users, info.has_seeds, info.has_joined], [None; 4]);
+        assert_eq!([info.health_score, info.queued_messages, info.dropped_messages], [None; 3]);
+        assert_eq!(info.members, None);
+        assert_eq!(info.contact, None);
+        assert_eq!(info.uptime, None);
+        assert_eq!(info.version, None);
+    }
+
+    #[test]
+    fn contact_is_estimated_unless_the_agent_reports_it() {
+        for (entries, contact) in [
+            ("serf.failed=0 serf.left=2", Contact::Connected),
+            ("serf.failed=1 serf.left=1", Contact::LostOnlyPeer),
+            ("serf.failed=2 serf.left=0", Contact::Isolated),
+            ("serf.failed=1 serf.left=0 serf.health_score=1", Contact::Connected),
+            ("serf.failed=1 serf.left=0 serf.health_score=2", Contact::Isolated),
+            ("serf.failed=2 serf.left=0 serf.contact=connected", Contact::Connected),
+        ] {
+            let info = AgentInfo::from_entries(&format!("serf.members=3 {entries}"));
+            assert_eq!(info.contact, Some(contact), "{entries}");
+        }
+    }
+
+    #[test]
+    fn description_of_a_role_counts_only_if_the_agent_names_no_leader() {
+        use ReportedLeader::{Named, Nobody, Unreported};
+        let [own, other, vip] = ["a", "b", "vip"].map(Text::from);
+        for (entries, expected) in [
+            ("leader.vip=reworded leader_names.vip=a", Some((Named(&own), true))),
+            ("leader.vip=active: leader_names.vip=b", Some((Named(&other), false))),
+            ("leader.vip=active: leader_names.vip=", Some((Nobody, false))),
+            ("leader.vip=active:", Some((Unreported, true))),
+            ("leader.vip=standby:", Some((Unreported, false))),
+            ("leader.cron=active: tags.vip=active", None),
+        ] {
+            let info = AgentInfo::from_entries(&format!("agent.name=a {entries}"));
+            assert_eq!(info.election(&vip).map(|it| (it.leader, it.is_leader)), expected, "{entries}");
+        }
+    }
+
+    #[test]
+    fn unreadable_confirmation_confirms_nothing() {
+        for (entry, expected) in [
+            ("leader_confirmed.vip=1.5s", Confirmation::Ago(Duration::from_millis(1500))),
+            ("leader_confirmed.vip=never", Confirmation::Never),
+            ("leader_confirmed.vip=recently", Confirmation::Never),
+            ("", Confirmation::Unreported),
+        ] {
+            let info = AgentInfo::from_entries(&format!("leader.vip=standby: {entry}"));
+            assert_eq!(info.election(&"vip".into()).unwrap().confirmation, expected, "{entry}");
+        }
+    }
+}
