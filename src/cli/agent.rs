@@ -9,7 +9,8 @@ use std::process::ExitCode;
 ///
 /// Warnings and errors begin with `==>`, like the other start messages of an agent.
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
-    let [warn, error] = [log::Level::Warn, log::Level::Error].map(crate::daemon::message_start);
+    let warn = crate::daemon::message_start(log::Level::Warn);
+    let error = crate::daemon::message_start(log::Level::Error);
     let (config, warnings) =
         AgentConfig::load(flags, false).map_err(|e| Failure::Message(format!("{error}{e}")))?;
     for warning in warnings {

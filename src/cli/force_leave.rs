@@ -5,6 +5,7 @@ use super::console::{Console, Failure};
 use super::format::FORMAT;
 use crate::config::Flags;
 use crate::config::options::{CommandSpec, Flag, Operands, SettingKind, option};
+use crate::model::Status;
 use serde_json::json;
 
 pub(super) const COMMAND: CommandSpec = CommandSpec {
@@ -37,12 +38,14 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     let status = client.members().map_err(failure)?.into_iter().find(|m| m.name == *node).map(|m| m.status);
     client.force_leave(node, prune).map_err(failure)?;
     // An unknown or live member causes only a warning, because HashiCorp's command succeeds in both cases.
-    let why = match status.as_deref() {
-        None => "is unknown to this agent",
-        Some("alive") => "counts as alive, and stays a member if it is",
-        Some(_) => "",
+    let warning = match status {
+        None => Some("is unknown to this agent"),
+        Some(status) if status == Status::Alive.as_str() => {
+            Some("counts as alive, and stays a member if it is")
+        }
+        Some(_) => None,
     };
-    if !why.is_empty() {
+    if let Some(why) = warning {
         console.warn(&[b"'", &*console.error_reader.escape(node), b"' ", why.as_bytes()].concat());
     }
     console.print_json(&json!({ "name": node, "prune": prune }))

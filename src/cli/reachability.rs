@@ -6,7 +6,7 @@ use super::format::FORMAT;
 use super::interrupt;
 use crate::config::Flags;
 use crate::config::options::{CommandSpec, Flag, Operands, SettingKind, option};
-use crate::model::Text;
+use crate::model::{Status, Text};
 use crate::rpc::QueryAnswer;
 use crate::rpc::record::QueryCall;
 use serde::Serialize;
@@ -64,8 +64,11 @@ struct Findings {
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
     let mut client = connect(flags)?;
     let members = client.members().map_err(|e| Failure::from_request("Error getting members", e))?;
-    let alive =
-        members.iter().filter(|m| m.status == "alive").map(|m| m.name.clone()).collect::<BTreeSet<_>>();
+    let alive = members
+        .iter()
+        .filter(|m| m.status == Status::Alive.as_str())
+        .map(|m| m.name.clone())
+        .collect::<BTreeSet<_>>();
     console.print_line(format!("Total members: {}, live members: {}", members.len(), alive.len()))?;
     interrupt::exit_on_interrupt(1, Some("Test interrupted"))
         .map_err(|e| Failure::with_context("Error", e))?;

@@ -157,7 +157,7 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     let signals =
         catch_interrupts(&interrupted).map_err(|e| Failure::with_context("Error starting the run", e))?;
     let run = client.run(&call).map_err(starting)?;
-    let mut report = Report::new(run.members(), call.dry_run);
+    let mut report = Report::new(run.members(), &call);
     let id = run.reply().id;
     let timeout = flags.duration_value(&TIMEOUT).filter(|time| !time.is_zero()).unwrap_or(DEFAULT_TIMEOUT);
     let max_silence = 2 * timeout + flags.duration_value(&DRAIN).unwrap_or_default() + EXTRA_TIMEOUT;

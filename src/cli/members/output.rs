@@ -48,9 +48,28 @@ pub(super) struct Output<'a> {
     command: Option<RunCommand<'a>>,
     /// Last text that was written to a pipe or device. It is kept for comparison, because it cannot be read back.
     streamed: Option<Vec<u8>>,
-    /// Last warning of each kind: omitted members, errors, and a skipped update of the file. A warning is printed again
-    /// only when its text changes.
-    last_warnings: [Vec<u8>; 3],
+    /// Warning about the members that were left out.
+    omission_warning: LastWarning,
+    error_warning: LastWarning,
+    /// Warning that the file was deliberately left unchanged.
+    kept_warning: LastWarning,
+}
+
+/// Text of the last warning of one kind, or empty if its cause is gone.
+#[derive(Default)]
+struct LastWarning(Vec<u8>);
+
+impl LastWarning {
+    fn print_if_changed(&mut self, text: Vec<u8>, console: &mut Console<'_>) {
+        if self.0 != text && !text.is_empty() {
+            console.print_error_line(&text);
+        }
+        self.0 = text;
+    }
+
+    fn clear(&mut self) {
+        self.0.clear();
+    }
 }
 
 /// Result of an attempt to update the file.
@@ -80,7 +99,9 @@ impl<'a> Output<'a> {
             path,
             command,
             streamed: None,
-            last_warnings: Default::default(),
+            omission_warning: LastWarning::default(),
+            error_warning: LastWarning::default(),
+            kept_warning: LastWarning::default(),
         }
     }
 
@@ -133,14 +154,18 @@ impl<'a> Output<'a> {
         let connected = Instant::now();
         let delay = self.flags.duration_value(&flags::DELAY).unwrap_or(CHANGE_WINDOW);
         loop {
-            let (next, kept) = match self.write_if_changed(&mut client, Some(connected.elapsed()), console)? {
-                Update::Same => (MAX_REFRESH_INTERVAL, String::new()),
-                Update::New => (RECHECK_DELAY, String::new()),
-                Update::Kept(why) => (RETRY, why),
+            let update = self.write_if_changed(&mut client, Some(connected.elapsed()), console)?;
+            let next = match update {
+                Update::Same => MAX_REFRESH_INTERVAL,
+                Update::New => RECHECK_DELAY,
+                Update::Kept(_) => RETRY,
             };
-            self.print_if_changed(2, kept.into_bytes(), console);
+            match update {
+                Update::Kept(why) => self.kept_warning.print_if_changed(why.into_bytes(), console),
+                Update::Same | Update::New => self.kept_warning.clear(),
+            }
             match self.run_pending_command() {
-                Ok(true) => self.last_warnings[1].clear(),
+                Ok(true) => self.error_warning.clear(),
                 Ok(false) => {}
                 Err(why) => self.warn_once(why, console),
             }
@@ -180,7 +205,7 @@ impl<'a> Output<'a> {
         let mut text = read_optional_file(self.flags.text_value(&flags::HEAD))?;
         lines.into_iter().for_each(|line| text.extend([&*line, b"\n"].concat()));
         text.extend(read_optional_file(self.flags.text_value(&flags::TAIL))?);
-        self.print_if_changed(0, warning, console);
+        self.omission_warning.print_if_changed(warning, console);
         let before = if is_stream { self.streamed.clone() } else { fs::read(self.path).ok() };
         if before.as_ref() == Some(&text) {
             return Ok(Update::Same);
@@ -213,15 +238,8 @@ impl<'a> Output<'a> {
     /// Prints an error, unless it is the same as the last one.
     fn warn_once(&mut self, why: Failure, console: &mut Console<'_>) {
         if let Failure::Message(why) | Failure::NoAuthKey(why) = why {
-            self.print_if_changed(1, why.into_bytes(), console);
+            self.error_warning.print_if_changed(why.into_bytes(), console);
         }
-    }
-
-    fn print_if_changed(&mut self, kind: usize, text: Vec<u8>, console: &mut Console<'_>) {
-        if self.last_warnings[kind] != text && !text.is_empty() {
-            console.print_error_line(&text);
-        }
-        self.last_warnings[kind] = text;
     }
 }
 

@@ -14,9 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Default)]
 pub(super) struct Report {
     waiting: BTreeSet<Text>,
-    /// Members of the current batch that have no result yet, each with its output so far and whether that output was
-    /// truncated.
-    running: BTreeMap<Text, (Vec<u8>, bool)>,
+    /// Members of the current batch that have no result yet, each with its output so far.
+    running: BTreeMap<Text, JobOutput>,
     results: BTreeMap<Text, JobOutcome>,
     /// Batches that a dry run would start. `None` for a real run.
     planned: Option<Vec<Vec<Text>>>,
@@ -26,6 +25,12 @@ pub(super) struct Report {
     pub(super) stop_reason: Option<Text>,
     /// First error from writing to standard output. The run continues anyway, so that a rollout is not left half done.
     print_error: Option<Failure>,
+}
+
+#[derive(Default)]
+struct JobOutput {
+    bytes: Vec<u8>,
+    is_truncated: bool,
 }
 
 #[derive(Serialize)]
@@ -56,10 +61,10 @@ impl<'a> MemberResult<'a> {
 }
 
 impl Report {
-    pub(super) fn new(targets: &[Text], is_dry: bool) -> Report {
+    pub(super) fn new(targets: &[Text], call: &RunCall) -> Report {
         Report {
             waiting: targets.iter().cloned().collect(),
-            planned: is_dry.then(Vec::new),
+            planned: call.dry_run.then(Vec::new),
             ..Report::default()
         }
     }
@@ -72,12 +77,11 @@ impl Report {
         let goes_on = self.stop_reason.is_none() && finished.len() == self.results.len();
         let filter_nodes =
             finished.iter().chain([local]).chain(self.waiting.iter().filter(|_| goes_on)).cloned().collect();
-        let (filter_tags, filter_status, expect) = Default::default();
         let call = RunCall {
             filter_nodes,
-            filter_tags,
-            filter_status,
-            expect,
+            filter_tags: BTreeMap::new(),
+            filter_status: Text::default(),
+            expect: 0,
             finished,
             resume: Some(id),
             ..call.clone()
@@ -97,7 +101,8 @@ impl Report {
             self.waiting.remove(&name);
             match record.kind.as_str() {
                 RunRecord::BATCH | RunRecord::OUTPUT => {
-                    self.running.insert(name, (std::mem::take(&mut record.output), record.truncated));
+                    let bytes = std::mem::take(&mut record.output);
+                    self.running.insert(name, JobOutput { bytes, is_truncated: record.truncated });
                 }
                 RunRecord::RESULT => {
                     let result = JobResult::from_name(record.result.as_bytes()).unwrap_or(JobResult::Failed);
@@ -113,7 +118,9 @@ impl Report {
     }
 
     fn add_result(&mut self, name: Text, mut outcome: JobOutcome, console: &mut Console<'_>) {
-        (outcome.output, outcome.is_truncated) = self.running.remove(&name).unwrap_or_default();
+        let output = self.running.remove(&name).unwrap_or_default();
+        outcome.output = output.bytes;
+        outcome.is_truncated = output.is_truncated;
         if console.format == OutputFormat::JsonLines {
             let printed = console.print_json_line(&MemberResult::new((&name, &outcome)));
             self.print_error = self.print_error.take().or(printed.err());

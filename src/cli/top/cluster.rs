@@ -130,11 +130,12 @@ impl Cluster {
                     special_tags.remove_outdated(&mut info);
                     let highlights = special_tags.highlighted_tags(&info);
                     let reported_age = info.status_age.map(|age| (Duration::from_secs(age), now));
-                    let (known_age, trips) = match old.remove(&info.name) {
-                        Some(old) if old.info.status == info.status => (old.status_age_at, old.trips),
-                        Some(old) => (since_now, old.trips),
-                        None => (since_now, VecDeque::new()),
+                    let previous = old.remove(&info.name);
+                    let known_age = match &previous {
+                        Some(previous) if previous.info.status == info.status => previous.status_age_at,
+                        _ => since_now,
                     };
+                    let trips = previous.map(|previous| previous.trips).unwrap_or_default();
                     let status_age_at = reported_age.or(known_age);
                     self.peers.insert(info.name.clone(), Peer { info, status_age_at, trips, highlights });
                 }

@@ -67,7 +67,8 @@ impl View {
         let room = screen.height().saturating_sub(HEADER_ROWS + screen.height() / 4 + 2);
         let is_cut = members.len() > room;
         // If the list does not fit on the screen, one row is reserved for a hint about scrolling.
-        let rows = members.len().clamp(1, room.saturating_sub(usize::from(is_cut)).max(1));
+        let hint_rows = if is_cut { 1 } else { 0 };
+        let rows = members.len().clamp(1, room.saturating_sub(hint_rows).max(1));
         let selected = self.selected_index(&members);
         // The selected member is always visible, and the list scrolls no further than necessary.
         let above = selected.map_or(0, |selected| {
@@ -104,7 +105,7 @@ impl View {
             screen.draw_text(HEADER_ROWS + rows, 0, usize::MAX, &text, Style::Notice);
         }
         // Events are drawn from oldest to newest, and old events that do not fit are skipped.
-        let top = HEADER_ROWS + rows + usize::from(is_cut) + 1;
+        let top = HEADER_ROWS + rows + hint_rows + 1;
         let fitting = screen.height().saturating_sub(top + 2);
         let skipped = cluster.events.len().saturating_sub(fitting);
         for (row, event) in (top..).zip(cluster.events.iter().skip(skipped)) {

@@ -6,6 +6,9 @@
 use std::fmt::Write;
 use unicode_width::UnicodeWidthChar;
 
+/// Number of columns of the character that ends a shortened text.
+const ELLIPSIS_WIDTH: usize = 1;
+
 /// Capabilities of a terminal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct TerminalCaps {
@@ -84,10 +87,11 @@ impl Screen {
         let caps = self.terminal_caps;
         let Some(row) = self.rows.get_mut(row).filter(|_| column < end) else { return column };
         let is_cut = column + display_width(text, caps) > end;
+        let text_end = if is_cut { end - ELLIPSIS_WIDTH } else { end };
         let mut shown = String::new();
         let mut at = column;
         for (symbol, width) in text.chars().filter_map(|c| displayed_char(c, caps)) {
-            if at + width + usize::from(is_cut) > end {
+            if at + width > text_end {
                 break;
             }
             shown.push(symbol);
@@ -95,7 +99,7 @@ impl Screen {
         }
         if is_cut {
             shown.push(if caps.unicode { '…' } else { '~' });
-            at += 1;
+            at += ELLIPSIS_WIDTH;
         }
         row.texts.push((column, shown, style));
         at

@@ -56,9 +56,10 @@ impl Columns {
         let room = screen.width.saturating_sub(line + GAP + agent_width + MIN_TAGS);
         let spare = room.saturating_sub(MIN_LINE + WIDE_TAGS - MIN_TAGS);
         let longest = cluster.peers.values().map(|peer| peer.info.addr.0.to_string().len()).max();
-        let address_width = longest.unwrap_or(0).max("ADDRESS".len()) + GAP;
-        let (address_width, spare) =
-            spare.checked_sub(address_width).map_or((0, 0), |rest| (address_width, rest));
+        let needed = longest.unwrap_or(0).max("ADDRESS".len()) + GAP;
+        let address_width = if needed <= spare { needed } else { 0 };
+        // The sparkline grows only after the addresses have found room.
+        let spare = spare.saturating_sub(needed);
         let line_width = if room < MIN_LINE { 0 } else { MIN_LINE + (spare / 2).min(2 * MIN_LINE) };
         let agent = line + line_width + if line_width > 0 { GAP } else { 1 };
         let address = agent + agent_width;
