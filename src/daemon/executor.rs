@@ -6,8 +6,8 @@
 //!
 //! | queue | limit, and what happens if the queue is full |
 //! | --- | --- |
-//! | events on their way to the thread | [`EVENTS_CAPACITY`] events, [`MAX_EVENT_BYTES`]; new events are refused and counted |
-//! | events that wait for a script | [`MAX_QUEUED_EVENTS`] events, `MAX_QUEUED_BYTES`; the oldest events are dropped and counted |
+//! | events on their way to the thread | [`EVENTS_CAPACITY`] events, `MAX_EVENT_BYTES`; new events are refused and counted |
+//! | events that wait for a script | `MAX_QUEUED_EVENTS` events, `MAX_QUEUED_BYTES`; the oldest events are dropped and counted |
 //!
 //! Architecture invariant: the thread waits only for its poll, and never for a script or a disk.
 //!
@@ -23,21 +23,19 @@ mod job_files;
 mod keeper;
 mod orphans;
 mod output;
+mod sender;
 mod status;
 #[cfg(test)]
 mod tests;
 
 use super::floating::{FloatingAddresses, IsMemberAddress};
-use crate::channel::{Mailbox, Receiver, bounded_with_byte_limit};
+use crate::channel::Receiver;
 use crate::election::SharedElections;
-use crate::messaging::event_filter::any_matches;
-use crate::model::{Event, Footprint, HostFacts, JobEvent, JobResult, JobUpdate, Member, Moment, QueryKey};
+use crate::model::{HostFacts, JobResult, JobUpdate, Member, Moment, QueryKey};
 use crate::system::clock::Clock;
 use crate::system::shell::REAP_TIMEOUT;
 use crate::system::thread::{Actor, Service, StopFlag, Thread, wait_for_events};
-use crate::tasks::{
-    Action, ExecutionEnd, Launch, MAX_QUEUED_EVENTS, ScriptConfig, ScriptId, ScriptInput, Scripts,
-};
+use crate::tasks::{Action, ExecutionEnd, Launch, ScriptConfig, ScriptId, ScriptInput, Scripts};
 use crate::telemetry::{RateLimit, counters};
 use execution::{Execution, ExecutionContext, ExecutionProgress, PIPES};
 use fastrand::Rng;
@@ -46,20 +44,18 @@ pub(crate) use keeper::run_keeper;
 use mio::{Events, Poll, Token, Waker};
 use orphans::{SigchldSignals, register_sigchld};
 use output::MAX_OUTPUT;
+pub(crate) use sender::ExecutorSender;
+#[cfg(test)]
+pub(super) use sender::MAX_EVENT_BYTES;
+use sender::{EVENTS_CAPACITY, channel};
 use status::ScriptResults;
 pub(crate) use status::ScriptStatus;
 use std::io;
 use std::path::Path;
 use std::process::Child;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
-
-/// Maximum number of events in the channel to `serf-handlers`. It equals the queue limit of a single script, because a
-/// whole burst can arrive while the thread starts a script.
-const EVENTS_CAPACITY: usize = MAX_QUEUED_EVENTS;
-/// Maximum total size of the events in the channel to `serf-handlers`, in bytes.
-pub(super) const MAX_EVENT_BYTES: usize = 512 * 1024;
 
 /// Maximum time for scripts to finish when the agent stops. After a graceful leave, the handlers for the agent's own
 /// leave event have only just started. HashiCorp's agent exits at once and leaves its scripts running.
@@ -154,85 +150,6 @@ pub(crate) fn spawn(
     waker.wake();
     let thread = Thread::spawn(move || actor, move || waker.wake())?;
     Ok(Service { sender, thread })
-}
-
-/// Sends events to the thread. Clones are cheap, and no method blocks.
-#[derive(Clone, Debug)]
-pub(crate) struct ExecutorSender {
-    events: Mailbox<ScriptInput>,
-    shared: Arc<SharedState>,
-}
-
-#[derive(Debug, Default)]
-struct SharedState {
-    status: ScriptStatus,
-    /// Number of events that were not delivered to handlers.
-    dropped_events: AtomicUsize,
-    /// Number of events that were refused since the last warning, because the channel was full.
-    unreported_drops: AtomicUsize,
-}
-
-/// Creates the channel to the thread, which polls with `waker`.
-fn channel(waker: Waker, status: ScriptStatus) -> (ExecutorSender, Receiver<ScriptInput>) {
-    let weigh =
-        |input: &ScriptInput| if let ScriptInput::Event(event) = input { event.memory_size() } else { 0 };
-    let (events, receiver) =
-        Mailbox::with_poll_waker(bounded_with_byte_limit(EVENTS_CAPACITY, MAX_EVENT_BYTES, weigh), waker);
-    (ExecutorSender { events, shared: Arc::new(SharedState { status, ..SharedState::default() }) }, receiver)
-}
-
-impl ExecutorSender {
-    /// Queues an event for all scripts whose filter matches. Returns `false` if no filter matches or the channel is
-    /// full; the thread then does not respond to the event if it is a query. Events that do not fit into the channel
-    /// are counted.
-    pub(crate) fn send(&self, event: &Arc<Event>) -> bool {
-        if !self.status().config().handlers.iter().any(|script| any_matches(&script.filters, event)) {
-            return false;
-        }
-        let sent = self.events.send(ScriptInput::Event(Arc::clone(event))).is_ok();
-        if !sent {
-            self.count_dropped(1);
-            self.shared.unreported_drops.fetch_add(1, Ordering::Relaxed);
-        }
-        sent
-    }
-
-    /// Sends an input that must not be lost. It bypasses the channel's limit, which is safe because the number of jobs
-    /// is limited. Only the request to watch a check is dropped if the channel is full, because it is repeated.
-    pub(crate) fn send_input(&self, input: ScriptInput) {
-        match input {
-            ScriptInput::Job(JobEvent::WatchCheck(_)) => drop(self.events.send(input)),
-            input => self.events.force_send(input),
-        }
-    }
-
-    pub(crate) fn status(&self) -> &ScriptStatus {
-        &self.shared.status
-    }
-
-    /// Replaces all scripts, as [`Scripts::configure`] describes.
-    pub(crate) fn configure(&self, scripts: ScriptConfig) {
-        if self.status().set_config(scripts) {
-            self.events.wake();
-        }
-    }
-
-    /// Wakes `serf-handlers` because this member's state in an election has changed.
-    pub(crate) fn notify_standings_changed(&self) {
-        self.events.wake();
-    }
-
-    fn count_dropped(&self, events: usize) {
-        self.shared.dropped_events.fetch_add(events, Ordering::Relaxed);
-        counters::HANDLER_EVENTS_DROPPED.add(events);
-    }
-
-    /// Returns the number of events that handlers have missed. An event that several scripts have missed counts once
-    /// per script, and an event that was refused counts once.
-    #[cfg(test)]
-    fn num_dropped_events(&self) -> usize {
-        self.shared.dropped_events.load(Ordering::Relaxed)
-    }
 }
 
 /// State of the thread `serf-handlers`.

@@ -7,7 +7,7 @@ use super::*;
 use crate::config::EventScript;
 use crate::election::Elections;
 use crate::model::{Event, Moment, QueryKey};
-use crate::tasks::RESPONSE_MARGIN;
+use crate::tasks::{MAX_QUEUED_EVENTS, RESPONSE_MARGIN};
 use crate::telemetry::counters;
 use rustix::process::{Pid, Signal, kill_process};
 use samples::{join, member, query, user};

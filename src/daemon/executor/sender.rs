@@ -1,0 +1,96 @@
+//! The handle through which other threads send events and configurations to `serf-handlers`.
+
+use super::status::ScriptStatus;
+use crate::channel::{Mailbox, Receiver, bounded_with_byte_limit};
+use crate::messaging::event_filter::any_matches;
+use crate::model::{Event, Footprint, JobEvent};
+use crate::tasks::{MAX_QUEUED_EVENTS, ScriptConfig, ScriptInput};
+use crate::telemetry::counters;
+use mio::Waker;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// Maximum number of events in the channel to `serf-handlers`. It equals the queue limit of a single script, because a
+/// whole burst can arrive while the thread starts a script.
+pub(super) const EVENTS_CAPACITY: usize = MAX_QUEUED_EVENTS;
+/// Maximum total size of the events in the channel to `serf-handlers`, in bytes.
+pub(in crate::daemon) const MAX_EVENT_BYTES: usize = 512 * 1024;
+
+/// Sends events to the thread. Clones are cheap, and no method blocks.
+#[derive(Clone, Debug)]
+pub(crate) struct ExecutorSender {
+    pub(super) events: Mailbox<ScriptInput>,
+    pub(super) shared: Arc<SharedState>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct SharedState {
+    status: ScriptStatus,
+    /// Number of events that were not delivered to handlers.
+    dropped_events: AtomicUsize,
+    /// Number of events that were refused since the last warning, because the channel was full.
+    pub(super) unreported_drops: AtomicUsize,
+}
+
+/// Creates the channel to the thread, which polls with `waker`.
+pub(super) fn channel(waker: Waker, status: ScriptStatus) -> (ExecutorSender, Receiver<ScriptInput>) {
+    let weigh =
+        |input: &ScriptInput| if let ScriptInput::Event(event) = input { event.memory_size() } else { 0 };
+    let (events, receiver) =
+        Mailbox::with_poll_waker(bounded_with_byte_limit(EVENTS_CAPACITY, MAX_EVENT_BYTES, weigh), waker);
+    (ExecutorSender { events, shared: Arc::new(SharedState { status, ..SharedState::default() }) }, receiver)
+}
+
+impl ExecutorSender {
+    /// Queues an event for all scripts whose filter matches. Returns `false` if no filter matches or the channel is
+    /// full; the thread then does not respond to the event if it is a query. Events that do not fit into the channel
+    /// are counted.
+    pub(crate) fn send(&self, event: &Arc<Event>) -> bool {
+        if !self.status().config().handlers.iter().any(|script| any_matches(&script.filters, event)) {
+            return false;
+        }
+        let sent = self.events.send(ScriptInput::Event(Arc::clone(event))).is_ok();
+        if !sent {
+            self.count_dropped(1);
+            self.shared.unreported_drops.fetch_add(1, Ordering::Relaxed);
+        }
+        sent
+    }
+
+    /// Sends an input that must not be lost. It bypasses the channel's limit, which is safe because the number of jobs
+    /// is limited. Only the request to watch a check is dropped if the channel is full, because it is repeated.
+    pub(crate) fn send_input(&self, input: ScriptInput) {
+        match input {
+            ScriptInput::Job(JobEvent::WatchCheck(_)) => drop(self.events.send(input)),
+            input => self.events.force_send(input),
+        }
+    }
+
+    pub(crate) fn status(&self) -> &ScriptStatus {
+        &self.shared.status
+    }
+
+    /// Replaces all scripts, as [`Scripts::configure`](crate::tasks::Scripts::configure) describes.
+    pub(crate) fn configure(&self, scripts: ScriptConfig) {
+        if self.status().set_config(scripts) {
+            self.events.wake();
+        }
+    }
+
+    /// Wakes `serf-handlers` because this member's state in an election has changed.
+    pub(crate) fn notify_standings_changed(&self) {
+        self.events.wake();
+    }
+
+    pub(super) fn count_dropped(&self, events: usize) {
+        self.shared.dropped_events.fetch_add(events, Ordering::Relaxed);
+        counters::HANDLER_EVENTS_DROPPED.add(events);
+    }
+
+    /// Returns the number of events that handlers have missed. An event that several scripts have missed counts once
+    /// per script, and an event that was refused counts once.
+    #[cfg(test)]
+    pub(super) fn num_dropped_events(&self) -> usize {
+        self.shared.dropped_events.load(Ordering::Relaxed)
+    }
+}
