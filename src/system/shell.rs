@@ -27,10 +27,27 @@ pub(crate) fn shell_command(script: &Text) -> Command {
     command
 }
 
+/// Process group in which a command runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ProcessGroup {
+    /// The command leads a new group, and signals reach all processes that it has started.
+    Own,
+    /// The command stays in the group of this process, and signals reach only the shell.
+    Inherited,
+}
+
+/// State of the pipe from which the caller reads the output of a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Output {
+    Open,
+    /// The output has ended, or the caller does not read it.
+    Closed,
+}
+
 #[derive(Debug)]
 pub(crate) struct ShellProcess {
     child: Child,
-    has_own_group: bool,
+    group: ProcessGroup,
     stage: ProcessStage,
 }
 
@@ -66,15 +83,15 @@ impl ShellProcess {
     /// Starts a command that was created by [`shell_command`]. The command may run until `deadline`.
     pub(crate) fn spawn(
         command: &mut Command,
-        has_own_group: bool,
+        group: ProcessGroup,
         deadline: Moment,
     ) -> io::Result<ShellProcess> {
-        if has_own_group {
+        if group == ProcessGroup::Own {
             command.process_group(0);
         }
         let explain = |e: io::Error| io::Error::new(e.kind(), format!("{SHELL}: {}", explain_spawn_error(e)));
         let child = command.spawn().map_err(explain)?;
-        Ok(ShellProcess { child, has_own_group, stage: ProcessStage::Running { until: deadline } })
+        Ok(ShellProcess { child, group, stage: ProcessStage::Running { until: deadline } })
     }
 
     pub(crate) fn pid(&self) -> Pid {
@@ -91,12 +108,12 @@ impl ShellProcess {
         }
     }
 
-    /// Checks whether the process has ended, and sends the signals that are due. If `is_output_open` is set, SIGKILL
+    /// Checks whether the process has ended, and sends the signals that are due. While the output is open, SIGKILL
     /// waits for the full grace period even if the shell has exited, because other processes of the group may still be
     /// writing.
-    pub(crate) fn poll(&mut self, now: Moment, is_output_open: bool) -> Progress {
+    pub(crate) fn poll(&mut self, now: Moment, output: Output) -> Progress {
         if let ProcessStage::Ending { kill_at } = self.stage {
-            if now < kill_at && (is_output_open || !self.has_exited()) {
+            if now < kill_at && (output == Output::Open || !self.has_exited()) {
                 return Progress::Running;
             }
             // Send SIGKILL even if the group seems to be empty. This is the last safe moment, because the group id can
@@ -171,7 +188,10 @@ impl ShellProcess {
     }
 
     fn send_signal(&self, signal: Signal) {
-        let send = if self.has_own_group { process::kill_process_group } else { process::kill_process };
+        let send = match self.group {
+            ProcessGroup::Own => process::kill_process_group,
+            ProcessGroup::Inherited => process::kill_process,
+        };
         // The error is ignored, because it only means that no process is left to signal.
         let _ = send(self.pid(), signal);
     }

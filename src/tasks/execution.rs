@@ -15,7 +15,10 @@ pub enum ElectionScript {
 
 impl ElectionScript {
     pub(super) fn as_str(self) -> &'static str {
-        if self == ElectionScript::Start { "start" } else { "stop" }
+        match self {
+            ElectionScript::Start => "start",
+            ElectionScript::Stop => "stop",
+        }
     }
 }
 

@@ -10,7 +10,7 @@ use crate::cli::interrupt;
 use crate::config::Flags;
 use crate::model::{Moment, Problem, Text, format_duration, problem};
 use crate::system::clock::Clock;
-use crate::system::shell::{Progress, ShellProcess, TERM_GRACE, shell_command};
+use crate::system::shell::{Output, ProcessGroup, Progress, ShellProcess, TERM_GRACE, shell_command};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::low_level::emulate_default_handler;
 use std::ffi::OsString;
@@ -72,7 +72,7 @@ impl<'a> RunCommand<'a> {
             let mut locked = running.lock();
             if let Some(process) = &mut *locked {
                 process.terminate(running.clock.now(), TERM_GRACE);
-                wait_for_exit(|| process.poll(running.clock.now(), false));
+                wait_for_exit(|| process.poll(running.clock.now(), Output::Closed));
             }
             if signal == SIGINT && watches {
                 std::process::exit(0);
@@ -144,13 +144,15 @@ impl SharedProcess {
             }
             let deadline = if timeout.is_zero() { Moment::NEVER } else { self.clock.now() + timeout };
             // On a terminal, the command stays in the foreground process group, so that it can ask for a password.
-            let has_own_group = !io::stdin().is_terminal();
-            let spawned =
-                ShellProcess::spawn(shell_command(text).stdin(Stdio::null()), has_own_group, deadline);
+            let group = if io::stdin().is_terminal() { ProcessGroup::Inherited } else { ProcessGroup::Own };
+            let spawned = ShellProcess::spawn(shell_command(text).stdin(Stdio::null()), group, deadline);
             *process = Some(spawned.map_err(Problem::new)?);
         }
-        let poll =
-            || self.lock().as_mut().map_or(Progress::Ended, |process| process.poll(self.clock.now(), false));
+        let poll = || {
+            self.lock()
+                .as_mut()
+                .map_or(Progress::Ended, |process| process.poll(self.clock.now(), Output::Closed))
+        };
         let has_timed_out = wait_for_exit(poll);
         match self.lock().as_ref().and_then(ShellProcess::exit_status) {
             _ if has_timed_out => Err(problem!("still running after {}; ended it", format_duration(timeout))),

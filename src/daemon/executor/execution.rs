@@ -18,7 +18,7 @@ use super::orphans::is_group_running;
 use super::output::{OutputTail, summarize_output};
 use crate::model::{Event, JobOutcome, JobResult, MAX_JOB_OUTPUT, Member, Moment, Text, format_duration};
 use crate::system::children::SERVICE_MANAGER_VARIABLES;
-use crate::system::shell::{Progress, ShellProcess, shell_command};
+use crate::system::shell::{Output, ProcessGroup, Progress, ShellProcess, shell_command};
 use crate::system::thread::spawn_named;
 use crate::tasks::{ElectionScript, ExecutionEnd, Launch, ScriptId};
 use crate::telemetry::{counters, metrics};
@@ -187,7 +187,7 @@ impl Execution {
             kind: "query",
             is_keeper: false,
             is_start_reported: false,
-            process: ShellProcess::spawn(&mut command, true, deadline)?,
+            process: ShellProcess::spawn(&mut command, ProcessGroup::Own, deadline)?,
             stdin,
             output: Some(output),
             tail: OutputTail::with_limit(MAX_JOB_OUTPUT),
@@ -233,7 +233,8 @@ impl Execution {
             log::warn!(target: "agent", "Script '{}' slow, execution exceeding {limit}", self.script);
         }
         if children || self.output.is_none() || now >= self.process.deadline() {
-            match self.process.poll(now, self.output.is_some()) {
+            let output = if self.output.is_some() { Output::Open } else { Output::Closed };
+            match self.process.poll(now, output) {
                 Progress::Ended => {
                     self.read_output(MAX_FINAL_OUTPUT);
                     let code = self.process.exit_status().and_then(|status| status.code());
