@@ -39,6 +39,7 @@ use crate::tasks::{Action, ExecutionEnd, Launch, ScriptConfig, ScriptId, ScriptI
 use crate::telemetry::{RateLimit, counters};
 use execution::{Execution, ExecutionContext, ExecutionProgress, PIPES};
 use fastrand::Rng;
+use job_files::RecordedJob;
 pub(crate) use job_files::{JobFiles, KEEPER_FLAG};
 pub(crate) use keeper::run_keeper;
 use mio::{Events, Poll, Token, Waker};
@@ -222,9 +223,9 @@ impl ExecutorActor {
         let Some(files) = &self.settings.job_files else { return };
         let jobs = files.read_jobs();
         let now = self.clock.now();
-        self.scripts.recover(files.read_drains(), jobs.iter().map(|(record, _)| record.clone()).collect());
-        for (record, parts) in jobs {
-            for (part, outcome) in parts.into_iter().enumerate() {
+        self.scripts.recover(files.read_drains(), jobs.iter().map(|job| job.record.clone()).collect());
+        for RecordedJob { record, outcomes } in jobs {
+            for (part, outcome) in outcomes.into_iter().enumerate() {
                 let id = ScriptId::Job(record.id, part);
                 let outcome = outcome.or_else(|| {
                     let command = files.waiting_command(record.id, part);

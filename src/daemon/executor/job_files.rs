@@ -34,6 +34,23 @@ const MAX_FINISHED_JOBS: usize = 16;
 const MAX_PARTS: usize = 1024;
 const MAX_FILE_SIZE: u64 = 256 * 1024;
 
+/// Job that an earlier agent has started.
+pub(super) struct RecordedJob {
+    pub(super) record: JobRecord,
+    /// Outcome of each handler, or `None` for a handler that is still running.
+    pub(super) outcomes: Vec<Option<JobOutcome>>,
+}
+
+/// Content of the file of a handler.
+struct JobFile {
+    /// `None` if the first line is damaged.
+    record: Option<JobRecord>,
+    /// Bytes from the end of the record's line on. They equal the output of the keeper.
+    rest: Vec<u8>,
+    /// Whether the keeper still holds its lock.
+    is_running: bool,
+}
+
 #[derive(Clone, Debug)]
 pub(crate) struct JobFiles {
     folder: PathBuf,
@@ -87,19 +104,21 @@ impl JobFiles {
         }
     }
 
-    /// Returns the recorded jobs, each with the outcomes of its handlers. A handler that is still running has none.
-    pub(super) fn read_jobs(&self) -> Vec<(JobRecord, Vec<Option<JobOutcome>>)> {
+    pub(super) fn read_jobs(&self) -> Vec<RecordedJob> {
         let mut jobs = BTreeMap::new();
         for path in list_job_files(&self.folder) {
-            let Ok((Some(record), rest, is_running)) = read_job_file(&path, false) else { continue };
+            let Ok(JobFile { record: Some(record), rest, is_running }) = read_job_file(&path) else {
+                continue;
+            };
             let parts = record.parts.min(MAX_PARTS);
             let missing = Some(JobFiles::decode_outcome(&[]));
             let is_this_file = |part: &usize| path.ends_with(file_name(record.id, *part));
             let Some(part) = (0..parts).find(is_this_file) else { continue };
-            let (_, outcomes) = jobs
-                .entry(record.id)
-                .or_insert_with(|| (JobRecord { parts, ..record }, vec![missing; parts]));
-            if let Some(outcome) = outcomes.get_mut(part) {
+            let job = jobs.entry(record.id).or_insert_with(|| RecordedJob {
+                record: JobRecord { parts, ..record },
+                outcomes: vec![missing; parts],
+            });
+            if let Some(outcome) = job.outcomes.get_mut(part) {
                 *outcome = (!is_running).then(|| JobFiles::decode_outcome(&rest));
             }
         }
@@ -118,11 +137,13 @@ impl JobFiles {
     /// Stores the drains. A failure is only logged, because a full disk must not prevent the deploy that repairs it.
     pub(crate) fn write_drains(&self, drains: &DrainMap) {
         let path = self.folder.join(DRAINS);
-        let written = match drains.is_empty() {
-            true if !path.exists() => Ok(()),
-            true => fs::remove_file(&path),
-            false => create_folder(&self.folder)
-                .and_then(|()| atomic_file::replace(&path, &serde_json::to_vec(drains)?)),
+        let written = if !drains.is_empty() {
+            create_folder(&self.folder)
+                .and_then(|()| atomic_file::replace(&path, &serde_json::to_vec(drains)?))
+        } else if path.exists() {
+            fs::remove_file(&path)
+        } else {
+            Ok(())
         };
         if let Err(why) = written {
             log::error!(target: "agent", "Failed to store the drained checks in {}: {why}", path.display());
@@ -150,17 +171,23 @@ fn list_job_files(folder: &Path) -> Vec<PathBuf> {
     files.into_iter().map(|(_, path)| path).collect()
 }
 
-/// Reads the file of a handler. Returns its record, the bytes from the end of the record's line on, and whether the
-/// handler is still running. If `waits` is set, first waits until the handler has ended.
-pub(super) fn read_job_file(path: &Path, waits: bool) -> io::Result<(Option<JobRecord>, Vec<u8>, bool)> {
+/// Reads the file of a handler, without waiting for its keeper.
+fn read_job_file(path: &Path) -> io::Result<JobFile> {
+    lock_and_read(path, FlockOperation::NonBlockingLockShared)
+}
+
+/// Waits until the keeper of a handler has ended, and returns the output of that keeper as it is in the file.
+pub(super) fn wait_for_keeper(path: &Path) -> io::Result<Vec<u8>> {
+    Ok(lock_and_read(path, FlockOperation::LockShared)?.rest)
+}
+
+fn lock_and_read(path: &Path, lock: FlockOperation) -> io::Result<JobFile> {
     let file = File::open(path)?;
     let mut bytes = Vec::new();
-    let is_running =
-        flock(&file, if waits { FlockOperation::LockShared } else { FlockOperation::NonBlockingLockShared })
-            == Err(rustix::io::Errno::WOULDBLOCK);
+    let is_running = flock(&file, lock) == Err(rustix::io::Errno::WOULDBLOCK);
     file.take(MAX_FILE_SIZE).read_to_end(&mut bytes)?;
     let rest = bytes.split_off(bytes.iter().position(|byte| *byte == b'\n').unwrap_or(bytes.len()));
-    Ok((serde_json::from_slice(&bytes).ok(), rest, is_running))
+    Ok(JobFile { record: serde_json::from_slice(&bytes).ok(), rest, is_running })
 }
 
 /// Creates and locks the file of a handler, and removes the files of old jobs. `record` is a line of JSON.
@@ -172,7 +199,7 @@ pub(super) fn create_job_file(path: &Path, record: &[u8]) -> io::Result<File> {
         let job = old.file_name().and_then(|name| name.as_encoded_bytes().get(..8)).map(<[u8]>::to_vec);
         if !recent.contains(&job) && recent.len() < MAX_FINISHED_JOBS {
             recent.push(job);
-        } else if !recent.contains(&job) && matches!(read_job_file(&old, false), Ok((_, _, false))) {
+        } else if !recent.contains(&job) && read_job_file(&old).is_ok_and(|file| !file.is_running) {
             // The keeper of another job may have removed the file already.
             let _ = fs::remove_file(old);
         }

@@ -5,7 +5,7 @@
 //! restarted meanwhile starts a second process, which waits for the keeper's file and prints the same.
 
 use super::execution::{Execution, ExecutionProgress};
-use super::job_files::{JobFiles, create_job_file, read_job_file};
+use super::job_files::{JobFiles, create_job_file, wait_for_keeper};
 use super::orphans::register_sigchld;
 use crate::daemon::signals::ignore_unused_signals;
 use crate::model::{JobId, JobOutcome, Text};
@@ -30,16 +30,11 @@ const DISK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Runs the keeper with the arguments after `--keep-job`: the file, the record, the time limit in milliseconds, and
 /// the script. With only the file, waits for the outcome of another keeper.
 pub(crate) fn run_keeper(arguments: &[OsString]) -> ExitCode {
-    // A shutdown sends SIGTERM to all processes. The keeper then has to record how the script has ended.
     ignore_unused_signals();
-    for signal in [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1].into_iter().filter(|_| arguments.len() > 1) {
-        let _ = signal_hook::flag::register(signal, Arc::default());
-    }
     let output = match arguments {
-        [path] => {
-            read_job_file(Path::new(path), true).map_or(JobFiles::STARTED.to_vec(), |(_, rest, _)| rest)
-        }
+        [path] => wait_for_keeper(Path::new(path)).unwrap_or_else(|_| JobFiles::STARTED.to_vec()),
         [path, record, millis, script] => {
+            survive_signals();
             let time = Duration::from_millis(millis.to_string_lossy().parse().unwrap_or_default());
             keep_job(path.into(), record.as_encoded_bytes().to_vec(), time, script.as_encoded_bytes().into())
         }
@@ -47,6 +42,15 @@ pub(crate) fn run_keeper(arguments: &[OsString]) -> ExitCode {
     };
     print(&output);
     ExitCode::SUCCESS
+}
+
+/// Catches the signals that the agent acts on. A shutdown sends SIGTERM to all processes, and the keeper then has to
+/// record how the script has ended.
+fn survive_signals() {
+    for signal in [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1] {
+        // Registering fails only for signals that cannot be caught.
+        let _ = signal_hook::flag::register(signal, Arc::default());
+    }
 }
 
 /// Writes to the agent. An error only means that the agent has ended.
