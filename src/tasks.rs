@@ -132,6 +132,11 @@ impl Scripts {
         self.jobs.shut_down();
     }
 
+    /// Drops the events that wait for a handler. They count as dropped, and queries among them get no response.
+    pub fn drop_queued_events(&mut self) {
+        self.handlers.drop_queued_events(&mut self.actions);
+    }
+
     pub fn handle_input(&mut self, input: ScriptInput, now: Moment) {
         match input {
             ScriptInput::Event(event) => self.handlers.enqueue_event(&event, now, &mut self.actions),

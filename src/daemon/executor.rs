@@ -198,8 +198,7 @@ impl Actor for ExecutorActor {
             self.update_config();
             self.enqueue_events();
             if !keep_running {
-                self.wait_for_scripts(&mut polled);
-                return self.shut_down(&mut polled);
+                return self.stop(&mut polled);
             }
             busy = self.poll_executions();
             busy |= self.advance_scripts();
@@ -387,16 +386,27 @@ impl ExecutorActor {
         Ok(())
     }
 
-    /// Gives event handlers time to finish, and starts those that still have queued events.
-    fn wait_for_scripts(&mut self, polled: &mut Events) {
-        let now = self.clock.now();
-        let give_up = now + STOP_TIMEOUT;
-        // Checks are ended at once, because their results are no longer announced.
+    /// Ends the work of the thread. Afterwards, each script has ended or continues without the agent, and each event
+    /// that no handler has received is counted as dropped.
+    fn stop(&mut self, polled: &mut Events) {
         self.scripts.shut_down();
         self.has_elections = false;
         for run in self.executions.iter_mut().filter(|run| !run.is_event_handler()) {
-            run.interrupt(now, STOP_GRACE);
+            run.interrupt(self.clock.now(), STOP_GRACE);
         }
+        self.wait_for_handlers(polled);
+        self.drop_pending_work();
+        self.executions =
+            std::mem::take(&mut self.executions).into_iter().filter_map(Execution::detach).collect();
+        self.executions.iter_mut().for_each(|run| run.interrupt(self.clock.now(), STOP_GRACE));
+        self.reap_interrupted_scripts(polled);
+        // More events may have arrived meanwhile, and the queries of the interrupted scripts have to be reported.
+        self.drop_pending_work();
+    }
+
+    /// Gives event handlers [`STOP_TIMEOUT`] to finish, and starts those that still have queued events.
+    fn wait_for_handlers(&mut self, polled: &mut Events) {
+        let give_up = self.clock.now() + STOP_TIMEOUT;
         let mut busy = self.advance_scripts();
         while (busy || !self.executions.iter().all(Execution::is_kept))
             && self.clock.now() < give_up
@@ -407,14 +417,17 @@ impl ExecutorActor {
         }
     }
 
-    /// Drops the queued events. Scripts that can run without the agent continue, and all others are ended and reaped.
-    fn shut_down(mut self, polled: &mut Events) {
-        let now = self.clock.now();
-        self.drop_queued_events();
-        self.executions =
-            std::mem::take(&mut self.executions).into_iter().filter_map(Execution::detach).collect();
-        self.executions.iter_mut().for_each(|run| run.interrupt(now, STOP_GRACE));
-        let give_up = now + STOP_GRACE + REAP_TIMEOUT;
+    /// Drops the events and the jobs that wait in the channel or in a queue, and reports that they get no response.
+    fn drop_pending_work(&mut self) {
+        self.enqueue_events();
+        // The channel may have brought a configuration or a job that would start a script again.
+        self.scripts.shut_down();
+        self.scripts.drop_queued_events();
+        self.advance_scripts();
+    }
+
+    fn reap_interrupted_scripts(&mut self, polled: &mut Events) {
+        let give_up = self.clock.now() + STOP_GRACE + REAP_TIMEOUT;
         let mut busy = true;
         while !self.executions.is_empty() {
             if self.clock.now() >= give_up || !self.wait_for_work(polled, busy, give_up) {
@@ -422,22 +435,6 @@ impl ExecutorActor {
             }
             busy = self.poll_executions();
         }
-    }
-
-    fn drop_queued_events(&mut self) {
-        self.scripts
-            .configure(&ScriptConfig { is_stopping: true, ..ScriptConfig::default() }, self.clock.now());
-        self.advance_scripts();
-    }
-}
-
-impl Drop for ExecutorActor {
-    /// Counts the events that were not delivered, and reports for each remaining query that there is no response.
-    fn drop(&mut self) {
-        self.scripts.configure(&self.config, self.clock.now());
-        self.enqueue_events();
-        self.scripts.shut_down();
-        self.drop_queued_events();
     }
 }
 

@@ -69,6 +69,15 @@ impl Queue {
         dropped
     }
 
+    /// Drops all queued events, and records that the script does not respond to them. Returns their number.
+    fn clear(&mut self, responses: &mut Responses, actions: &mut Vec<Action>) -> usize {
+        let count = self.waiting.len();
+        while let Some((position, _)) = self.pop_before(u64::MAX) {
+            responses.record(position, self.id, None, actions);
+        }
+        count
+    }
+
     fn has_event_before(&self, limit: u64) -> bool {
         self.waiting.front().is_some_and(|(position, _)| *position < limit)
     }
@@ -125,11 +134,15 @@ impl HandlerQueues {
             self.queues.push(Queue { is_removed: false, ..queue });
         }
         for mut queue in before {
-            while let Some((position, _)) = queue.pop_before(u64::MAX) {
-                self.dropped += 1;
-                self.responses.record(position, queue.id, None, actions);
-            }
+            self.dropped += queue.clear(&mut self.responses, actions);
             self.queues.extend(queue.running.map(|_| Queue { is_removed: true, ..queue }));
+        }
+    }
+
+    /// Drops the queued events of all handlers. Running scripts may finish.
+    pub(super) fn drop_queued_events(&mut self, actions: &mut Vec<Action>) {
+        for queue in &mut self.queues {
+            self.dropped += queue.clear(&mut self.responses, actions);
         }
     }
 
