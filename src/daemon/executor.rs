@@ -12,17 +12,31 @@
 //! Architecture invariant: the thread waits only for its poll, and never for a script or a disk.
 //!
 //! [`ExecutorSender`] sends an event to the thread, whose state is [`ExecutorActor`]. [`Scripts`] decides when each
-//! script runs, and `execution` manages the process of a script. `orphans` handles processes that scripts leave behind.
-//! If the agent has a snapshot, each script of `serf run` has a `keeper` process, which records its outcome in
-//! `job_files`. The thread also holds the floating addresses of elections, through `daemon/floating.rs`.
+//! script runs. The thread also holds the floating addresses of elections, through `daemon/floating.rs`.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `sender`, `status` | what other threads send to this one, and the results that they read |
+//! | `kind` | the kinds of executions, and the table of their rules |
+//! | `invocation`, `environment` | the command, the variables and the input of a script |
+//! | `running`, `orphans` | all child processes, and the processes that scripts leave behind |
+//! | `execution`, `pipes`, `output`, `guard` | one process, from its start to its outcome |
+//! | `report`, `exit_code` | the log lines and the summary about the end of a script |
+//! | `keeper`, `job_files` | with a snapshot, the process that lets a script of `serf run` outlive the agent |
 
 mod environment;
 mod execution;
 mod exit_code;
+mod guard;
+mod invocation;
 mod job_files;
 mod keeper;
+mod kind;
 mod orphans;
 mod output;
+mod pipes;
+mod report;
+mod running;
 mod sender;
 mod status;
 #[cfg(test)]
@@ -37,14 +51,13 @@ use crate::system::shell::REAP_TIMEOUT;
 use crate::system::thread::{Actor, Service, StopFlag, Thread, wait_for_events};
 use crate::tasks::{Action, ExecutionEnd, Launch, ScriptConfig, ScriptId, ScriptInput, Scripts};
 use crate::telemetry::{RateLimit, counters};
-use execution::{Execution, ExecutionContext, ExecutionProgress, PIPES};
 use fastrand::Rng;
+use invocation::{Invocation, LaunchContext};
 use job_files::RecordedJob;
 pub(crate) use job_files::{JobFiles, KEEPER_FLAG};
 pub(crate) use keeper::run_keeper;
 use mio::{Events, Poll, Token, Waker};
-use orphans::{SigchldSignals, register_sigchld};
-use output::MAX_OUTPUT;
+use running::{RunningScripts, SIGCHLD_TOKEN};
 pub(crate) use sender::ExecutorSender;
 #[cfg(test)]
 pub(super) use sender::MAX_EVENT_BYTES;
@@ -53,7 +66,6 @@ use status::ScriptResults;
 pub(crate) use status::ScriptStatus;
 use std::io;
 use std::path::Path;
-use std::process::Child;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -74,8 +86,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 /// File in memory that exists while systemd has a shutdown scheduled, as after `shutdown -r +1`.
 const SCHEDULED_SHUTDOWN: &str = "/run/systemd/shutdown/scheduled";
 
-const WAKER: Token = Token(PIPES.0 + 1);
-const SIGCHLD_TOKEN: Token = Token(PIPES.0 + 2);
+const WAKER: Token = Token(SIGCHLD_TOKEN.0 + 1);
 /// Key in the rate limiter for warnings that concern all scripts. The numbers of event handlers start at 1.
 const ALL_HANDLERS: usize = 0;
 
@@ -84,7 +95,7 @@ pub(crate) struct ExecutorSettings {
     /// handlers of queries may run until the deadline of the query, and others have no limit.
     pub(crate) timeout: Option<Duration>,
     /// Maximum size of a query response, in bytes. The output of a script is kept up to this size, but at least
-    /// [`MAX_OUTPUT`].
+    /// [`output::MAX_OUTPUT`].
     pub(crate) response_limit: usize,
     /// Receives the results of checks and the roles in elections.
     pub(crate) status: ScriptStatus,
@@ -119,12 +130,10 @@ pub(crate) fn spawn(
     let poll = Poll::new()?;
     let (sender, events) = channel(Waker::new(poll.registry(), WAKER)?, settings.status.clone());
     sender.configure(scripts);
-    let adopts_orphans = orphans::process_adopts_orphans();
-    let sigchld = adopts_orphans.then(|| register_sigchld(poll.registry(), SIGCHLD_TOKEN)).transpose()?;
+    let running = RunningScripts::new(poll.registry())?;
     let keeps_jobs = settings.job_files.as_ref().is_some_and(JobFiles::can_keep_jobs);
     let mut actor = ExecutorActor {
         poll,
-        sigchld,
         sender: sender.clone(),
         events,
         config: Arc::default(),
@@ -132,16 +141,13 @@ pub(crate) fn spawn(
             settings.timeout.filter(|timeout| !timeout.is_zero()),
             HostFacts { boot: settings.boot, keeps_jobs },
         ),
-        executions: Vec::new(),
-        hanging: Vec::new(),
-        guards: Vec::new(),
+        running,
         addresses: FloatingAddresses::new(clock),
         has_elections: false,
         settings,
         warning_limit: RateLimit::new(1, WARNING_INTERVAL),
         clock,
         rng: Rng::with_seed(getrandom::u64().unwrap_or_default()),
-        adopts_orphans,
     };
     // The member has to know the recovered jobs and the checks before it receives the first request of `serf run`.
     actor.recover_jobs();
@@ -156,19 +162,12 @@ pub(crate) fn spawn(
 /// State of the thread `serf-handlers`.
 pub(crate) struct ExecutorActor {
     poll: Poll,
-    /// Receiver of SIGCHLD. Unless this process adopts orphans, it is registered only when the first script starts,
-    /// because an agent without scripts does not need the file descriptors.
-    sigchld: Option<SigchldSignals>,
     sender: ExecutorSender,
     events: Receiver<ScriptInput>,
     /// Configuration that was last applied to `scripts`.
     config: Arc<ScriptConfig>,
     scripts: Scripts,
-    executions: Vec<Execution>,
-    /// Killed scripts of checks and elections whose processes still exist, for example because they hang in the kernel.
-    hanging: Vec<Execution>,
-    /// Guards of finished `start` scripts, until they have been reaped.
-    guards: Vec<Child>,
+    running: RunningScripts,
     addresses: FloatingAddresses,
     /// Whether `scripts` or `settings.elections` had an election after the last step.
     has_elections: bool,
@@ -177,8 +176,6 @@ pub(crate) struct ExecutorActor {
     warning_limit: RateLimit<usize>,
     clock: Clock,
     rng: Rng,
-    /// Whether orphaned processes become children of this process.
-    adopts_orphans: bool,
 }
 
 impl Actor for ExecutorActor {
@@ -200,7 +197,7 @@ impl Actor for ExecutorActor {
             if !keep_running {
                 return self.stop(&mut polled);
             }
-            busy = self.poll_executions();
+            busy = self.running.poll(&mut self.scripts, self.clock.now());
             busy |= self.advance_scripts();
             self.publish_results();
         }
@@ -210,8 +207,7 @@ impl Actor for ExecutorActor {
 impl ExecutorActor {
     /// Waits until a pipe, a signal or the waker is ready, or until the next deadline, but not longer than `limit`.
     fn wait_for_work(&mut self, polled: &mut Events, busy: bool, limit: Moment) -> bool {
-        let limit = limit.min(self.scripts.next_deadline());
-        let deadline = self.executions.iter().map(Execution::deadline).fold(limit, Moment::min);
+        let deadline = limit.min(self.scripts.next_deadline()).min(self.running.deadline());
         let timeout = if busy { Some(Duration::ZERO) } else { self.clock.time_until(deadline) };
         wait_for_events(Self::NAME, &mut self.poll, polled, timeout)
     }
@@ -226,22 +222,18 @@ impl ExecutorActor {
         for RecordedJob { record, outcomes } in jobs {
             for (part, outcome) in outcomes.into_iter().enumerate() {
                 let id = ScriptId::Job(record.id, part);
-                let outcome = outcome.or_else(|| {
-                    let command = files.waiting_command(record.id, part);
-                    let run = ensure_sigchld(&mut self.sigchld, &self.poll).and_then(|()| {
-                        let script = record.name.clone();
-                        let registry = self.poll.registry();
-                        let input = Vec::new();
-                        Execution::spawn(id.clone(), script, command, input, Moment::NEVER, registry, now)
-                    });
-                    let unknown =
-                        |why| JobResult::Lost.with_message(format!("the script cannot be followed: {why}"));
-                    run.map(|run| self.executions.push(run.into_keeper())).err().map(unknown)
-                });
-                if let Some(outcome) = outcome {
-                    let end = ExecutionEnd { outcome, ..ExecutionEnd::default() };
-                    self.scripts.finish_execution(&id, end, now);
-                }
+                let outcome = match outcome {
+                    Some(outcome) => outcome,
+                    None => {
+                        let waiter = Invocation::for_waiter(files, &record, part);
+                        let Err(why) = self.running.start(id.clone(), waiter, self.poll.registry(), now)
+                        else {
+                            continue;
+                        };
+                        JobResult::Lost.with_message(format!("the script cannot be followed: {why}"))
+                    }
+                };
+                self.scripts.finish_execution(&id, ExecutionEnd { outcome, ..ExecutionEnd::default() }, now);
             }
         }
     }
@@ -275,37 +267,6 @@ impl ExecutorActor {
         }
     }
 
-    /// Polls all running scripts and removes the finished ones. Returns whether a script has more work to do
-    /// immediately.
-    fn poll_executions(&mut self) -> bool {
-        let children = self.sigchld.as_mut().is_some_and(|children| children.pending().count() > 0);
-        let now = self.clock.now();
-        let mut busy = false;
-        let has_ended = |run: &mut Execution| {
-            let progress = run.poll(now, children);
-            busy |= progress == ExecutionProgress::Busy;
-            if let ScriptId::Job(job, _) = run.id
-                && progress != ExecutionProgress::Finished
-                && run.take_start()
-            {
-                self.scripts.confirm_start(job);
-            }
-            progress == ExecutionProgress::Finished
-        };
-        for mut run in self.executions.extract_if(.., has_ended).collect::<Vec<_>>() {
-            let end = run.finish(now);
-            self.scripts.finish_execution(&run.id, end, now);
-            self.guards.extend(run.dismiss_guard());
-            self.hanging.extend(Some(run).filter(Execution::may_be_hanging));
-            self.hanging.retain_mut(Execution::is_hanging);
-        }
-        self.guards.retain_mut(|guard| matches!(guard.try_wait(), Ok(None)));
-        if self.adopts_orphans {
-            busy |= orphans::reap_children(self.executions.iter_mut().map(|run| &mut run.process));
-        }
-        busy
-    }
-
     /// Starts and interrupts scripts as [`Scripts`] decides, and passes state between [`Scripts`] and the elections.
     /// Returns whether there is more to do immediately.
     fn advance_scripts(&mut self) -> bool {
@@ -323,7 +284,7 @@ impl ExecutorActor {
         let is_busy = !actions.is_empty();
         for action in actions {
             match action {
-                Action::Start(launch) => self.start_execution(launch),
+                Action::Start(launch) => self.start_execution(&launch),
                 Action::Respond(query, response) => (self.settings.on_response)(query, response),
                 Action::Report(update) => {
                     if matches!(update, JobUpdate::Host(_) | JobUpdate::Ended(..)) {
@@ -336,11 +297,7 @@ impl ExecutorActor {
                     let result = self.addresses.execute(&task, &self.settings.is_member_address);
                     self.scripts.finish_address_step(&task, result, self.clock.now());
                 }
-                Action::Interrupt(id) => {
-                    for run in self.executions.iter_mut().filter(|run| run.id == id) {
-                        run.interrupt(self.clock.now(), INTERRUPT_GRACE);
-                    }
-                }
+                Action::Interrupt(id) => self.running.interrupt(&id, self.clock.now(), INTERRUPT_GRACE),
             }
         }
         is_busy
@@ -356,34 +313,32 @@ impl ExecutorActor {
     }
 
     /// Starts a script. If this is impossible, the execution ends at once.
-    fn start_execution(&mut self, launch: Launch) {
-        let id = launch.id.clone();
-        let script = launch.command.clone();
+    fn start_execution(&mut self, launch: &Launch) {
         let now = self.clock.now();
         let Err(e) = self.try_start_execution(launch, now) else { return };
-        if let ScriptId::Handler(number) | ScriptId::Job(_, number) = id {
+        if let ScriptId::Handler(number) | ScriptId::Job(_, number) = launch.id {
             counters::HANDLERS_FAILED.inc();
             // The limit applies per script, because a script that fails to start usually fails for all events.
             if let Some(passed) = self.warning_limit.allow(number, "start", now) {
-                log::error!(target: "agent", "Error invoking script '{script}': {e}{passed}");
+                log::error!(target: "agent", "Error invoking script '{}': {e}{passed}", launch.command);
             }
         }
-        self.scripts.finish_execution(&id, ExecutionEnd::not_started(e.to_string()), now);
+        self.scripts.finish_execution(&launch.id, ExecutionEnd::not_started(e.to_string()), now);
     }
 
-    fn try_start_execution(&mut self, launch: Launch, now: Moment) -> io::Result<()> {
+    fn try_start_execution(&mut self, launch: &Launch, now: Moment) -> io::Result<()> {
         // Do not start a script whose previous execution still hangs, because hanging processes would accumulate.
-        if self.hanging.iter_mut().any(|run| run.is_same_script(&launch) && run.is_hanging()) {
+        if self.running.is_hanging(launch) {
             return Err(io::Error::other("its last run hangs and cannot be ended"));
         }
-        ensure_sigchld(&mut self.sigchld, &self.poll)?;
-        let registry = self.poll.registry();
-        let me = &(self.settings.local_member)();
-        let job_files = self.settings.job_files.as_ref().filter(|files| files.can_keep_jobs());
-        let output_limit = self.settings.response_limit.max(MAX_OUTPUT);
-        let context = ExecutionContext { registry, me, output_limit, job_files, now };
-        self.executions.push(Execution::start(launch, &context)?);
-        Ok(())
+        let context = LaunchContext {
+            me: &(self.settings.local_member)(),
+            response_limit: self.settings.response_limit,
+            job_files: self.settings.job_files.as_ref().filter(|files| files.can_keep_jobs()),
+            now,
+        };
+        let invocation = Invocation::for_launch(launch, &context);
+        self.running.start(launch.id.clone(), invocation, self.poll.registry(), now)
     }
 
     /// Ends the work of the thread. Afterwards, each script has ended or continues without the agent, and each event
@@ -391,14 +346,10 @@ impl ExecutorActor {
     fn stop(&mut self, polled: &mut Events) {
         self.scripts.shut_down();
         self.has_elections = false;
-        for run in self.executions.iter_mut().filter(|run| !run.is_event_handler()) {
-            run.interrupt(self.clock.now(), STOP_GRACE);
-        }
+        self.running.begin_exit(self.clock.now(), STOP_GRACE);
         self.wait_for_handlers(polled);
         self.drop_pending_work();
-        self.executions =
-            std::mem::take(&mut self.executions).into_iter().filter_map(Execution::detach).collect();
-        self.executions.iter_mut().for_each(|run| run.interrupt(self.clock.now(), STOP_GRACE));
+        self.running.detach_or_interrupt(self.clock.now(), STOP_GRACE);
         self.reap_interrupted_scripts(polled);
         // More events may have arrived meanwhile, and the queries of the interrupted scripts have to be reported.
         self.drop_pending_work();
@@ -408,11 +359,11 @@ impl ExecutorActor {
     fn wait_for_handlers(&mut self, polled: &mut Events) {
         let give_up = self.clock.now() + STOP_TIMEOUT;
         let mut busy = self.advance_scripts();
-        while (busy || !self.executions.iter().all(Execution::is_kept))
+        while (busy || self.running.delays_exit())
             && self.clock.now() < give_up
             && self.wait_for_work(polled, busy, give_up)
         {
-            busy = self.poll_executions();
+            busy = self.running.poll(&mut self.scripts, self.clock.now());
             busy |= self.advance_scripts();
         }
     }
@@ -429,18 +380,11 @@ impl ExecutorActor {
     fn reap_interrupted_scripts(&mut self, polled: &mut Events) {
         let give_up = self.clock.now() + STOP_GRACE + REAP_TIMEOUT;
         let mut busy = true;
-        while !self.executions.is_empty() {
+        while !self.running.is_empty() {
             if self.clock.now() >= give_up || !self.wait_for_work(polled, busy, give_up) {
                 return log::error!(target: "agent", "Scripts could not be ended; leaving them behind");
             }
-            busy = self.poll_executions();
+            busy = self.running.poll(&mut self.scripts, self.clock.now());
         }
     }
-}
-
-fn ensure_sigchld(sigchld: &mut Option<SigchldSignals>, poll: &Poll) -> io::Result<()> {
-    if sigchld.is_none() {
-        *sigchld = Some(register_sigchld(poll.registry(), SIGCHLD_TOKEN)?);
-    }
-    Ok(())
 }

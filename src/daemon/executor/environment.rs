@@ -3,7 +3,12 @@
 use crate::model::{Event, Member, Text};
 
 /// Value of `SERF_EVENT` for health checks and the scripts of elections.
-pub(super) const CHECK: &str = "check";
+const CHECK: &str = "check";
+
+/// Returns the value of `SERF_EVENT`.
+pub(super) fn event_type(event: Option<&Event>) -> &'static str {
+    event.map_or(CHECK, Event::kind)
+}
 
 /// Returns the environment variables that a script gets in addition to the agent's own. A name can occur more than
 /// once: for example, the tags `a-b` and `a.b` both become `SERF_TAG_A_B`. The last value wins.
@@ -11,7 +16,7 @@ pub(super) fn script_environment(me: &Member, event: Option<&Event>) -> Vec<(Str
     let tags = me.meta.tags();
     let role = tags.value("role").cloned().unwrap_or_default();
     let mut variables = vec![
-        ("SERF_EVENT".to_string(), event.map_or(CHECK, Event::kind).into()),
+        ("SERF_EVENT".to_string(), event_type(event).into()),
         ("SERF_SELF_NAME".to_string(), Text::from(&me.name)),
         ("SERF_SELF_ROLE".to_string(), role),
     ];

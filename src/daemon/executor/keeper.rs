@@ -4,17 +4,20 @@
 //! The keeper prints [`JobFiles::STARTED`] when the script has started, and then the encoded outcome. An agent that has
 //! restarted meanwhile starts a second process, which waits for the keeper's file and prints the same.
 
-use super::execution::{Execution, ExecutionProgress};
+use super::execution::{Children, Execution, ExecutionProgress};
+use super::invocation::Invocation;
 use super::job_files::{JobFiles, create_job_file, wait_for_keeper};
+use super::kind::Kind;
 use super::orphans::register_sigchld;
+use super::running::SIGCHLD_TOKEN;
 use crate::daemon::signals::ignore_unused_signals;
-use crate::model::{JobId, JobOutcome, Text};
+use crate::model::{JobOutcome, Text};
 use crate::system::clock::Clock;
 use crate::system::shell::shell_command;
 use crate::system::thread::{spawn_named, wait_for_events};
-use crate::tasks::{ExecutionEnd, ScriptId};
+use crate::tasks::ExecutionEnd;
 use crate::wire::payload::job::JobState;
-use mio::{Events, Poll, Token};
+use mio::{Events, Poll};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1};
 use std::ffi::OsString;
 use std::io::{self, Read, Write};
@@ -86,22 +89,29 @@ fn run_script(script: Text, time: Duration, agent: u32) -> io::Result<JobOutcome
     let mut poll = Poll::new()?;
     let mut input = Vec::new();
     io::stdin().read_to_end(&mut input)?;
-    let mut sigchld = register_sigchld(poll.registry(), Token(0))?;
+    let mut sigchld = register_sigchld(poll.registry(), SIGCHLD_TOKEN)?;
     // Scripts send signals to `$PPID` to reload or stop the agent. `command` keeps a shell going that refuses the
     // change.
     let prefix = format!("command eval PPID={agent} 2>/dev/null; ");
     let command = shell_command(&[prefix.as_bytes(), script.as_bytes()].concat().into());
-    let id = ScriptId::Job(JobId::default(), 0);
     let now = clock.now();
-    let mut run = Execution::spawn(id, script, command, input, now + time, poll.registry(), now)?;
+    let invocation = Invocation {
+        kind: Kind::KeptJob,
+        script,
+        command,
+        input,
+        deadline: now + time,
+        response_limit: None,
+    };
+    let mut execution = Execution::start(invocation, poll.registry(), now)?;
     print(JobFiles::STARTED);
     let mut events = Events::with_capacity(4);
     loop {
         sigchld.pending().count();
-        match run.poll(clock.now(), true) {
-            ExecutionProgress::Finished => return Ok(run.finish(clock.now()).outcome),
+        match execution.poll(clock.now(), Children::MayHaveEnded) {
+            ExecutionProgress::Finished => return Ok(execution.finish(clock.now()).outcome),
             ExecutionProgress::Waiting => {
-                wait_for_events("serf-job", &mut poll, &mut events, clock.time_until(run.deadline()));
+                wait_for_events("serf-job", &mut poll, &mut events, clock.time_until(execution.deadline()));
             }
             ExecutionProgress::Busy => {}
         }

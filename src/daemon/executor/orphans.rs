@@ -58,21 +58,21 @@ pub(super) fn is_group_running(group: Pid) -> bool {
     })
 }
 
-/// Reaps all child processes that have ended. If a child is one of the scripts in `runs`, records its exit status.
+/// Reaps all child processes that have ended. If a child is one of the scripts in `scripts`, records its exit status.
 /// Returns whether any script was reaped.
 ///
 /// Nothing is reaped while a script is between SIGTERM and SIGKILL. Reaping that script would let its process group id
 /// be reused before the SIGKILL, and no safe API shows which child has ended without also reaping it.
-pub(super) fn reap_children<'a>(runs: impl Iterator<Item = &'a mut ShellProcess>) -> bool {
-    let mut runs: Vec<&mut ShellProcess> = runs.collect();
-    let mut reaped_run = false;
-    while !runs.iter().any(|run| run.is_terminating())
+pub(super) fn reap_children<'a>(scripts: impl Iterator<Item = &'a mut ShellProcess>) -> bool {
+    let mut scripts: Vec<&mut ShellProcess> = scripts.collect();
+    let mut has_reaped_script = false;
+    while !scripts.iter().any(|script| script.is_terminating())
         && let Ok(Some((pid, status))) = process::wait(WaitOptions::NOHANG)
     {
-        if let Some(run) = runs.iter_mut().find(|run| run.pid() == pid) {
-            run.record_exit(ExitStatus::from_raw(status.as_raw()));
-            reaped_run = true;
+        if let Some(script) = scripts.iter_mut().find(|script| script.pid() == pid) {
+            script.record_exit(ExitStatus::from_raw(status.as_raw()));
+            has_reaped_script = true;
         }
     }
-    reaped_run
+    has_reaped_script
 }

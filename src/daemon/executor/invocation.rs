@@ -1,0 +1,93 @@
+//! Decides how the agent runs a script: the kind of its execution, the command, its environment and its input.
+
+use super::environment::{event_type, script_environment, script_input};
+use super::guard::Guard;
+use super::job_files::JobFiles;
+use super::kind::Kind;
+use crate::model::{JobRecord, Member, Moment, Text};
+use crate::system::children::SERVICE_MANAGER_VARIABLES;
+use crate::system::shell::shell_command;
+use crate::tasks::{ElectionScript, Launch, ScriptId};
+use std::process::Command;
+use std::time::Duration;
+
+/// Time after the deadline of a job at which the agent ends its keeper, which should have ended the job by then.
+const KEEPER_GRACE: Duration = Duration::from_secs(10);
+
+/// Everything that is needed to start an execution.
+pub(super) struct Invocation {
+    pub(super) kind: Kind,
+    /// Name of the execution in the log: the script as it is configured, or for a waiter the name of the job.
+    pub(super) script: Text,
+    pub(super) command: Command,
+    pub(super) input: Vec<u8>,
+    /// Time at which the process is ended if it is still running.
+    pub(super) deadline: Moment,
+    /// Maximum size of a query response, in bytes. `None` for waiters and inside keepers, which never respond.
+    pub(super) response_limit: Option<usize>,
+}
+
+/// Values that [`Invocation::for_launch`] needs in addition to the [`Launch`] of the script.
+pub(super) struct LaunchContext<'a> {
+    pub(super) me: &'a Member,
+    /// Maximum size of a query response, in bytes.
+    pub(super) response_limit: usize,
+    /// Place for the records of jobs, if jobs have keepers.
+    pub(super) job_files: Option<&'a JobFiles>,
+    pub(super) now: Moment,
+}
+
+impl Invocation {
+    pub(super) fn for_launch(launch: &Launch, context: &LaunchContext<'_>) -> Invocation {
+        let event = launch.event.as_deref();
+        let keeper = context.job_files.and_then(|files| files.keeper_command(launch, context.now));
+        let kind = match &launch.id {
+            ScriptId::Handler(_) => Kind::Handler(event_type(event)),
+            ScriptId::Job(..) if keeper.is_some() => Kind::Keeper,
+            ScriptId::Job(..) => Kind::Job,
+            ScriptId::Check(_) => Kind::Check,
+            ScriptId::Election(_, ElectionScript::Start) => Kind::Start,
+            ScriptId::Election(_, ElectionScript::Stop) => Kind::Stop,
+        };
+        let deadline = if keeper.is_some() { launch.deadline + KEEPER_GRACE } else { launch.deadline };
+        let mut command = match keeper {
+            Some(keeper) => keeper,
+            None if kind.rules().is_guarded => Guard::guarded_command(&launch.command),
+            None => shell_command(&launch.command),
+        };
+        set_environment(&mut command, launch, context);
+        Invocation {
+            kind,
+            script: launch.command.clone(),
+            command,
+            input: event.map(script_input).unwrap_or_default(),
+            deadline,
+            response_limit: Some(context.response_limit),
+        }
+    }
+
+    /// Returns the invocation of a waiter for one handler of a job that an earlier agent has started. It needs no time
+    /// limit, because the keeper enforces the one of the job.
+    pub(super) fn for_waiter(files: &JobFiles, job: &JobRecord, part: usize) -> Invocation {
+        Invocation {
+            kind: Kind::Waiter,
+            script: job.name.clone(),
+            command: files.waiting_command(job.id, part),
+            input: Vec::new(),
+            deadline: Moment::NEVER,
+            response_limit: None,
+        }
+    }
+}
+
+fn set_environment(command: &mut Command, launch: &Launch, context: &LaunchContext<'_>) {
+    if let Some(held_until) = launch.held_until {
+        command.env("SERF_LEASE_MS", held_until.since(context.now).as_millis().to_string());
+    }
+    for name in SERVICE_MANAGER_VARIABLES {
+        command.env_remove(name);
+    }
+    for (name, value) in script_environment(context.me, launch.event.as_deref()) {
+        command.env(name, value.as_os_str());
+    }
+}

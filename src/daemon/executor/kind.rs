@@ -1,0 +1,198 @@
+//! The kinds of executions, and the one table of the rules in which they differ.
+
+use super::output::MAX_OUTPUT;
+use crate::model::MAX_JOB_OUTPUT;
+
+/// Type of event that a script of `serf run` receives.
+const JOB_EVENT: &str = "query";
+
+/// Maximum output of a keeper or a waiter, in bytes: the output of the script, and room for the rest of its outcome.
+const MAX_KEEPER_OUTPUT: usize = 2 * MAX_JOB_OUTPUT;
+
+/// Purpose of a child process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// Event handler, with the type of its event.
+    Handler(&'static str),
+    /// Script of `serf run` that the agent runs itself, because it has no keepers.
+    Job,
+    /// Process that runs a script of `serf run` for the agent, and prints its outcome.
+    Keeper,
+    /// Script of `serf run` that a keeper runs. Only a keeper has an execution of this kind.
+    KeptJob,
+    /// Process that prints the outcome that the keeper of an earlier agent records.
+    Waiter,
+    /// Health check.
+    Check,
+    /// Script `start` of an election.
+    Start,
+    /// Script `stop` of an election.
+    Stop,
+}
+
+/// Row of the table in [`Kind::rules`].
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Rules {
+    pub(super) output_limit: OutputLimit,
+    pub(super) late_output: LateOutput,
+    pub(super) outcome: OutcomeSource,
+    /// Whether the script gets a [`Guard`](super::guard::Guard), and waits for it.
+    pub(super) is_guarded: bool,
+    /// Whether the start counts as a run of an event handler, which is logged if it is slow.
+    pub(super) starts_handler: bool,
+    pub(super) reporting: Reporting,
+    pub(super) if_hanging: IfHanging,
+    pub(super) at_exit: AtExit,
+}
+
+/// Amount of output that is kept, counted from its end.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum OutputLimit {
+    /// Enough for a query response, and at least [`MAX_OUTPUT`].
+    Response,
+    Bytes(usize),
+}
+
+impl OutputLimit {
+    /// Returns the limit in bytes, given the maximum size of a query response, if there is one.
+    pub(super) fn bytes(self, response_limit: Option<usize>) -> usize {
+        match self {
+            OutputLimit::Response => response_limit.map_or(MAX_OUTPUT, |limit| limit.max(MAX_OUTPUT)),
+            OutputLimit::Bytes(bytes) => bytes,
+        }
+    }
+}
+
+/// Treatment of the output that background processes write after the end of the script.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LateOutput {
+    /// The pipe is closed, so that a process that writes to it receives SIGPIPE.
+    Refused,
+    /// The output is read and dropped, because the background process of a job is often the server that the job has
+    /// deployed.
+    Discarded,
+}
+
+/// Source from which the start and the outcome of the script are known.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum OutcomeSource {
+    /// The process is the script itself.
+    ExitStatus,
+    /// The process prints a mark when the script has started, and then the encoded outcome.
+    KeeperOutput,
+}
+
+/// Way in which an operator learns how a script has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Reporting {
+    /// The timeout and the end are logged, with this type of event, and counted in the metrics of event handlers.
+    Log(&'static str),
+    /// The end has a summary of one line, which the check or the election shows.
+    Summary,
+    /// There is only the outcome, which the agent logs when it receives it from the keeper.
+    OutcomeOnly,
+}
+
+/// Reaction to a process that survives SIGKILL, because it is blocked in the kernel.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum IfHanging {
+    /// The execution lasts as long as the process, so that the handler's next event keeps waiting.
+    Wait,
+    /// The execution ends, because the check or the election needs a result. The script is not started again while the
+    /// process exists.
+    GiveUp,
+}
+
+/// Fate of a running execution when the agent stops.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum AtExit {
+    /// The script is interrupted at once, because its result is no longer announced.
+    Interrupt,
+    /// The script gets time to finish. Afterwards it continues alone, unless it has a time limit, which only the agent
+    /// can enforce.
+    DetachIfUnlimited,
+    /// The script gets time to finish. Afterwards it continues alone, even with a time limit: it may be the upgrade
+    /// that restarts the agent, and must not be left half done.
+    Detach,
+    /// The agent does not wait, because the next agent finds the outcome in the file of the job.
+    HandOver,
+}
+
+impl Kind {
+    /// Returns the rules for this kind. No row takes defaults from another, so that a new rule has to be decided for
+    /// each kind.
+    pub(super) fn rules(self) -> Rules {
+        match self {
+            Kind::Handler(event) => Rules {
+                output_limit: OutputLimit::Response,
+                late_output: LateOutput::Refused,
+                outcome: OutcomeSource::ExitStatus,
+                is_guarded: false,
+                starts_handler: true,
+                reporting: Reporting::Log(event),
+                if_hanging: IfHanging::Wait,
+                at_exit: AtExit::DetachIfUnlimited,
+            },
+            Kind::Job => Rules {
+                output_limit: OutputLimit::Bytes(MAX_JOB_OUTPUT),
+                late_output: LateOutput::Discarded,
+                outcome: OutcomeSource::ExitStatus,
+                is_guarded: false,
+                starts_handler: true,
+                reporting: Reporting::Log(JOB_EVENT),
+                if_hanging: IfHanging::Wait,
+                at_exit: AtExit::Detach,
+            },
+            Kind::Keeper => Rules {
+                output_limit: OutputLimit::Bytes(MAX_KEEPER_OUTPUT),
+                late_output: LateOutput::Refused,
+                outcome: OutcomeSource::KeeperOutput,
+                is_guarded: false,
+                starts_handler: true,
+                reporting: Reporting::Log(JOB_EVENT),
+                if_hanging: IfHanging::Wait,
+                at_exit: AtExit::HandOver,
+            },
+            Kind::KeptJob => Rules {
+                output_limit: OutputLimit::Bytes(MAX_JOB_OUTPUT),
+                late_output: LateOutput::Discarded,
+                outcome: OutcomeSource::ExitStatus,
+                is_guarded: false,
+                starts_handler: false,
+                reporting: Reporting::OutcomeOnly,
+                if_hanging: IfHanging::Wait,
+                at_exit: AtExit::HandOver,
+            },
+            Kind::Waiter => Rules {
+                output_limit: OutputLimit::Bytes(MAX_KEEPER_OUTPUT),
+                late_output: LateOutput::Refused,
+                outcome: OutcomeSource::KeeperOutput,
+                is_guarded: false,
+                starts_handler: false,
+                reporting: Reporting::Log(JOB_EVENT),
+                if_hanging: IfHanging::Wait,
+                at_exit: AtExit::HandOver,
+            },
+            Kind::Check | Kind::Stop => Rules {
+                output_limit: OutputLimit::Response,
+                late_output: LateOutput::Refused,
+                outcome: OutcomeSource::ExitStatus,
+                is_guarded: false,
+                starts_handler: false,
+                reporting: Reporting::Summary,
+                if_hanging: IfHanging::GiveUp,
+                at_exit: AtExit::Interrupt,
+            },
+            Kind::Start => Rules {
+                output_limit: OutputLimit::Response,
+                late_output: LateOutput::Refused,
+                outcome: OutcomeSource::ExitStatus,
+                is_guarded: true,
+                starts_handler: false,
+                reporting: Reporting::Summary,
+                if_hanging: IfHanging::GiveUp,
+                at_exit: AtExit::Interrupt,
+            },
+        }
+    }
+}
