@@ -1,8 +1,9 @@
 //! `serf run`: the selection of the targets, their results, and the report. `rollouts` tests batches, checks and
-//! drains, and `restarts` the scripts that restart their agent or host.
+//! drains, `restarts` the scripts that restart their agent or host, and `signals` how a script finds its agent.
 
 mod restarts;
 mod rollouts;
+mod signals;
 
 use crate::harness::netns::Hosts;
 use crate::harness::notes::skip;

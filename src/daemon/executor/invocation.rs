@@ -14,6 +14,9 @@ use std::time::Duration;
 /// Time after the deadline of a job at which the agent ends its keeper, which should have ended the job by then.
 const KEEPER_GRACE: Duration = Duration::from_secs(10);
 
+/// Variable with the process id of the agent. Only jobs get it, because only their parent can be another process.
+const AGENT_PID: &str = "SERF_AGENT_PID";
+
 /// Everything that is needed to start an execution.
 pub(super) struct Invocation {
     pub(super) kind: Kind,
@@ -83,6 +86,12 @@ impl Invocation {
 fn set_environment(command: &mut Command, launch: &Launch, context: &LaunchContext<'_>) {
     if let Some(held_until) = launch.held_until {
         command.env("SERF_LEASE_MS", held_until.since(context.now).as_millis().to_string());
+    }
+    if launch.job.is_some() {
+        command.env(AGENT_PID, std::process::id().to_string());
+    } else {
+        // An agent that a job has started has inherited the process id of its predecessor.
+        command.env_remove(AGENT_PID);
     }
     for name in SERVICE_MANAGER_VARIABLES {
         command.env_remove(name);

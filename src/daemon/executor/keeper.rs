@@ -84,15 +84,38 @@ fn keep_job(path: PathBuf, record: Vec<u8>, time: Duration, script: Text) -> Vec
     encoded
 }
 
+/// Returns the shell commands that make `kill $PPID` in a script reach the agent, as it does without a keeper.
+///
+/// Most shells let the script change `PPID`. In bash it is read-only, and `command` keeps the shell going. A function
+/// then replaces the keeper with the agent in the arguments of `kill`. It names the agent only once, because a second
+/// signal would cut a graceful leave short, and `kill $(pidof /usr/bin/serf)` names both processes.
+///
+/// The keeper cannot forward signals instead: it cannot catch SIGKILL, and cannot tell whether the agent has received
+/// the same signal.
+fn ppid_prefix(agent: u32) -> String {
+    // The commands are on one line, so that the shell's error messages have the line numbers of the script.
+    format!(
+        "command eval PPID={agent} 2>/dev/null || kill() {{ \
+             serf_has_agent=; \
+             for serf_word do \
+                 shift; \
+                 case $serf_word in \
+                     \"$PPID\" | {agent}) [ -n \"$serf_has_agent\" ] || set -- \"$@\" {agent}; serf_has_agent=1;; \
+                     *) set -- \"$@\" \"$serf_word\";; \
+                 esac; \
+             done; \
+             command kill \"$@\"; \
+         }}; "
+    )
+}
+
 fn run_script(script: Text, time: Duration, agent: u32) -> io::Result<JobOutcome> {
     let clock = Clock::start();
     let mut poll = Poll::new()?;
     let mut input = Vec::new();
     io::stdin().read_to_end(&mut input)?;
     let mut sigchld = register_sigchld(poll.registry(), SIGCHLD_TOKEN)?;
-    // Scripts send signals to `$PPID` to reload or stop the agent. `command` keeps a shell going that refuses the
-    // change.
-    let prefix = format!("command eval PPID={agent} 2>/dev/null; ");
+    let prefix = ppid_prefix(agent);
     let command = shell_command(&[prefix.as_bytes(), script.as_bytes()].concat().into());
     let now = clock.now();
     let invocation = Invocation {
