@@ -7,7 +7,7 @@ use super::*;
 use crate::config::EventScript;
 use crate::election::Elections;
 use crate::model::{Event, Moment, QueryKey};
-use crate::tasks::{MAX_QUEUED_EVENTS, RESPONSE_MARGIN};
+use crate::tasks::{Check, MAX_QUEUED_EVENTS, RESPONSE_MARGIN};
 use crate::telemetry::counters;
 use rustix::process::{Pid, Signal, kill_process};
 use samples::{join, member, query, user};
@@ -344,6 +344,42 @@ fn scripts_with_time_limit_end_when_agent_stops() {
     assert_eq!(sender.num_dropped_events(), 3, "queued events count as dropped");
     assert!(!sender.send(&Arc::new(user("x", ""))), "the thread has ended");
     assert_eq!(sender.num_dropped_events(), 4);
+}
+
+#[test]
+fn query_that_arrives_while_agent_stops_is_dropped_and_reported() {
+    let handlers = ["user=echo > $DIR/began; until [ -e $DIR/go ]; do sleep 0.01; done", "query=echo ran"];
+    let mut bench = Bench::start(&handlers);
+    let dir = bench.dir.clone();
+    // The check is interrupted as soon as the thread begins to stop.
+    let script = "trap 'echo > stopping; exit' TERM; echo > checking; while :; do sleep 0.01; done";
+    let check = Check {
+        name: "web".into(),
+        script: format!("cd {}; {script}", dir.display()).into(),
+        interval: TIMEOUT,
+        timeout: TIMEOUT,
+        failures: 1,
+        successes: 1,
+    };
+    bench.sender.configure(ScriptConfig {
+        handlers: parse(&dir, &handlers),
+        checks: vec![check],
+        ..ScriptConfig::default()
+    });
+    bench.send(user("x", ""));
+    wait("both run", || dir.join("began").exists() && dir.join("checking").exists());
+    let sender = bench.sender.clone();
+    let late = Arc::new(query("late", Moment::NEVER));
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            wait("the thread begins to stop", || dir.join("stopping").exists());
+            assert!(sender.send(&late));
+            fs::write(dir.join("go"), "").unwrap();
+        });
+        bench.stop();
+    });
+    assert_eq!(bench.next_response(), None);
+    assert_eq!(bench.dropped(), 1);
 }
 
 #[test]
