@@ -195,3 +195,25 @@ impl fmt::Display for JobOutcome {
         if self.message.is_empty() { Ok(()) } else { write!(f, " ({})", self.message) }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn record_of_a_job_keeps_its_released_form() {
+        let stored =
+            r#"{"id":4,"name":"deploy","caller":"a","parts":2,"reboot":true,"is_rollout":false,"boot":7}"#;
+        let record = JobRecord {
+            id: JobId(4),
+            name: "deploy".into(),
+            caller: "a".into(),
+            parts: 2,
+            reboot: true,
+            is_rollout: false,
+            boot: Some(7),
+        };
+        assert_eq!(serde_json::to_string(&record).unwrap(), stored);
+        assert_eq!(serde_json::from_str::<JobRecord>(stored).unwrap(), record);
+    }
+}

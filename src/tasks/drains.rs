@@ -62,3 +62,22 @@ impl Successes {
         });
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_drains_keep_their_released_form() {
+        for (awaits, stored) in [
+            (Awaits::Job, r#"{"web":{"handler":"deploy","job":4,"awaits":"job"}}"#),
+            (Awaits::Check, r#"{"web":{"handler":"deploy","job":4,"awaits":"check"}}"#),
+            (Awaits::Repair, r#"{"web":{"handler":"deploy","job":4,"awaits":"repair"}}"#),
+        ] {
+            let drain = Drain { handler: "deploy".into(), job: JobId(4), awaits };
+            let drains = DrainMap::from([("web".into(), drain)]);
+            assert_eq!(serde_json::to_string(&drains).unwrap(), stored);
+            assert_eq!(serde_json::from_str::<DrainMap>(stored).unwrap(), drains);
+        }
+    }
+}

@@ -3,12 +3,12 @@
 
 use super::turn::Subject;
 use super::*;
-use crate::membership::tests::{MS, S, TestMember, addr, name};
+use crate::membership::tests::{MS, S, TestMember, addr, alive, name};
 use crate::messaging::event_filter::EventFilter;
 use crate::model::{
-    CheckFacts, HostFacts, JobId, JobOutcome, JobRecord, JobResult, JobUpdate, LamportTime, Moment,
+    CheckFacts, HostFacts, JobId, JobOutcome, JobRecord, JobResult, JobUpdate, LamportTime, Moment, Tags,
 };
-use crate::wire::message::{Query, QueryResponse, ResponseKind, Source};
+use crate::wire::message::{Alive, Query, QueryResponse, ResponseKind, Source};
 use crate::wire::payload::job::{Answer, JobRequest, JobState, Purpose, Question, RunMessage, Ticket};
 use fastrand::Rng;
 use std::time::Duration;
@@ -20,18 +20,24 @@ struct Caller {
     now: Moment,
     /// Batches, results and the end that were reported since the last call of [`Caller::take_reports`].
     reports: Vec<String>,
+    /// Payloads of all queries that the run has sent.
+    sent: Vec<RunMessage>,
 }
 
 impl Caller {
     fn start(targets: &str, change: impl FnOnce(&mut RunParams)) -> Caller {
+        let mut caller = Caller::before_first_tick(targets, change);
+        caller.wait(Duration::ZERO);
+        caller
+    }
+
+    fn before_first_tick(targets: &str, change: impl FnOnce(&mut RunParams)) -> Caller {
         let table = TestMember::with(&["a", "b", "c"]);
         let targets = targets.split(' ').map(name).collect();
         let mut params = RunParams { name: "deploy".into(), targets, timeout: S(60), ..RunParams::default() };
         change(&mut params);
         let rollout = Rollout::new(params, 8, 1024, &table.members).unwrap();
-        let mut caller = Caller { table, rollout, now: Moment::ZERO + S(100), reports: Vec::new() };
-        caller.wait(Duration::ZERO);
-        caller
+        Caller { table, rollout, now: Moment::ZERO + S(100), reports: Vec::new(), sent: Vec::new() }
     }
 
     /// Starts a run with `-reboot` on `a`, which is in its first boot.
@@ -49,11 +55,12 @@ impl Caller {
             &mut self.rollout,
             &mut RunContext { members, now: self.now, ltime: LamportTime(1), out: &mut out },
         );
+        self.sent.extend(out.queries.iter().filter_map(|(_, query)| RunMessage::decode(&query.payload)));
         let list = |names: Vec<_>| names.iter().map(ToString::to_string).collect::<Vec<String>>().join(" ");
         self.reports.extend(out.progress.into_iter().filter_map(|progress| match progress {
             RunProgress::Batch(names) => Some(format!("batch {}", list(names))),
             RunProgress::Result(names, outcome) => Some(format!("{}: {outcome}", list(names))),
-            RunProgress::Done(error) => error,
+            RunProgress::Done(error) => error.map(|why| why.to_string()),
             RunProgress::Started(_) | RunProgress::Output { .. } | RunProgress::Stopping(_) => None,
         }));
     }
@@ -195,6 +202,120 @@ fn release_1_1_0_takes_part_in_rollouts_unless_they_drain() {
         let reports = caller.take_reports();
         assert!(reports.starts_with(expected), "{reports}");
     }
+}
+
+#[test]
+fn member_of_release_1_1_0_in_maintenance_goes_first_and_does_not_count_as_sick() {
+    for (tag, expected) in [
+        ("web=maintenance", "batch b; b: ok; batch a"),
+        ("web=excluded", "batch b; b: ok; batch a"),
+        ("web=critical", "batch b; b: ok"),
+    ] {
+        let mut caller = Caller::start("a b", |params| {
+            params.batch = Some(BatchSize::Members(1));
+            params.check = Some("web".into());
+        });
+        let meta = Tags::from_pairs([tag]).unwrap().encode().unwrap();
+        caller.table.receive_message(Alive { meta, ..alive("b", 2) }.into());
+        caller.answer("a", true);
+        caller.respond("b", Subject::Question, JobState::Restarted);
+        for subject in [Subject::Script, Subject::Check] {
+            caller.respond("b", subject, ready(1, 1));
+            caller.respond("b", subject, JobState::ended(JobOutcome::default()));
+        }
+        caller.answer("a", true);
+        caller.respond("b", Subject::Question, JobState::Restarted);
+        assert_eq!(caller.take_reports(), expected, "{tag}");
+    }
+}
+
+#[test]
+fn only_a_rollout_reserves_handlers_and_a_dry_run_requests_no_job() {
+    let one_by_one = Some(BatchSize::Members(1));
+    for (batch, is_dry, purposes, has_job, reports) in [
+        (None, false, &[][..], true, "batch a; a: ok"),
+        (one_by_one, false, &[Purpose::Claim, Purpose::Release], true, "batch a; a: ok"),
+        (None, true, &[Purpose::Look], false, "batch a; a: skipped (dry run)"),
+        (one_by_one, true, &[Purpose::Look], false, "batch a; a: skipped (dry run)"),
+    ] {
+        let mut caller = Caller::start("a", |params| {
+            params.batch = batch;
+            params.is_dry = is_dry;
+        });
+        caller.answer("a", true);
+        caller.respond("a", Subject::Script, ready(1, 1));
+        caller.respond("a", Subject::Script, JobState::ended(JobOutcome::default()));
+        caller.wait(S(3));
+        assert!(caller.rollout.is_done());
+        assert_eq!(caller.take_reports(), reports);
+        assert_eq!(caller.sent.iter().any(|message| matches!(message, RunMessage::Job(_))), has_job);
+        let mut asked = Vec::new();
+        for message in &caller.sent {
+            if let RunMessage::Question(question) = message {
+                asked.push(question.purpose);
+            }
+        }
+        asked.dedup();
+        assert_eq!(asked, purposes);
+    }
+}
+
+#[test]
+fn local_member_goes_last_if_its_script_can_end_the_run() {
+    for (batch, reboot, expected) in [
+        (None, false, "batch a me; a me: skipped (dry run)"),
+        (None, true, "batch a; batch me; a me: skipped (dry run)"),
+        (Some(BatchSize::Percent(100)), false, "batch a; batch me; a me: skipped (dry run)"),
+    ] {
+        let mut caller = Caller::start("a me", |params| {
+            params.batch = batch;
+            params.reboot = reboot;
+            params.is_dry = true;
+        });
+        caller.answer("a", true);
+        caller.answer("me", true);
+        assert_eq!(caller.take_reports(), expected);
+    }
+}
+
+#[test]
+fn resumed_turn_asks_for_the_outcome_without_a_valid_ticket() {
+    let ended_in = |successor| JobState::Ended {
+        outcome: JobOutcome::default(),
+        output_follows: false,
+        time_left: Duration::ZERO,
+        successor,
+    };
+    for (reboot, state, expected) in [
+        (false, ended_in(Some(2)), "me: ok"),
+        (false, killed_by(11), "me: failed with signal 11"),
+        (false, JobState::Restarted, "me: lost (the agent has restarted)"),
+        (true, ended_in(Some(2)), "me: ok"),
+        (true, ended_in(None), "me: lost (the agent has not restarted yet)"),
+    ] {
+        let mut caller = Caller::start("me", |params| {
+            params.resume = Some(JobId(8));
+            params.reboot = reboot;
+        });
+        caller.respond("me", Subject::Script, ready(2, 1));
+        caller.wait(S(1));
+        assert!(!caller.sent.is_empty());
+        for message in &caller.sent {
+            assert!(matches!(message, RunMessage::Job(job) if job.ticket.process == 0), "{message:?}");
+        }
+        caller.respond("me", Subject::Script, state);
+        caller.wait(S(10));
+        caller.respond("me", Subject::Reboot, ready(2, 1));
+        assert_eq!(caller.take_reports(), expected);
+    }
+}
+
+#[test]
+fn resumed_turn_is_not_skipped_if_the_run_is_cancelled_at_once() {
+    let mut caller = Caller::before_first_tick("me", |params| params.resume = Some(JobId(8)));
+    caller.step(Rollout::cancel);
+    caller.respond("me", Subject::Script, running(true));
+    assert_eq!(caller.take_reports(), "me: lost (interrupted: the script is still running)");
 }
 
 /// Target with the handlers `x` and `y`.
