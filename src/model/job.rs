@@ -69,13 +69,6 @@ pub struct HostFacts {
     pub keeps_jobs: bool,
 }
 
-impl HostFacts {
-    /// Returns whether the host is known to have booted since `earlier_boot`.
-    pub fn has_booted_since(&self, earlier_boot: Option<u64>) -> bool {
-        self.boot.zip(earlier_boot).is_some_and(|(now, before)| now != before)
-    }
-}
-
 /// State of a health check, as far as it matters for a rollout.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CheckFacts {
@@ -181,6 +174,31 @@ impl JobOutcome {
         let is_signalled = matches!(self.signal, Some(1 | 15)) || matches!(self.exit_status, Some(129 | 143));
         self.result == JobResult::Lost || self.result == JobResult::Failed && is_signalled
     }
+
+    /// Returns whether this outcome of a script says more against the success of its job than `other` does.
+    pub fn is_worse_than(&self, other: &JobOutcome) -> bool {
+        self.severity() > other.severity()
+    }
+
+    fn severity(&self) -> Severity {
+        if self.result == JobResult::Ok {
+            Severity::Success
+        } else if self.may_be_cut_off_by_shutdown() {
+            Severity::CutOff
+        } else {
+            Severity::Failure
+        }
+    }
+}
+
+/// Class of the outcome of a script. The variants are ordered from the best to the worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Severity {
+    Success,
+    /// The shutdown of the host may have ended the script.
+    CutOff,
+    /// The script has failed in a way that no reboot explains.
+    Failure,
 }
 
 /// Writes everything except the output, for example `failed with status 2`.
@@ -196,9 +214,118 @@ impl fmt::Display for JobOutcome {
     }
 }
 
+/// Facts that show whether the target of `serf run -reboot` has restarted since its script began.
+#[derive(Clone, Copy, Debug)]
+pub struct RebootEvidence {
+    /// Boot of the host in which the script has started, if it is known.
+    pub script_boot: Option<u64>,
+    /// Latest known boot of the host.
+    pub latest_boot: Option<u64>,
+    /// Whether the agent has restarted, and no reboot is expected to follow. Only the caller watches the target long
+    /// enough to decide this.
+    pub is_restart_final: bool,
+}
+
+impl RebootEvidence {
+    /// Returns the evidence on the target itself, whose job has started in `script_boot`.
+    pub fn on_target(script_boot: Option<u64>, host: HostFacts) -> RebootEvidence {
+        RebootEvidence { script_boot, latest_boot: host.boot, is_restart_final: false }
+    }
+
+    /// Returns whether the host is known to have booted since the script began.
+    pub fn has_booted(self) -> bool {
+        self.script_boot.zip(self.latest_boot).is_some_and(|(before, now)| before != now)
+    }
+}
+
+/// Decision about a job whose script has to reboot its host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RebootVerdict {
+    Succeeded,
+    /// No later restart can turn the job into a success.
+    Failed,
+    /// The job may still succeed, if the host restarts.
+    AwaitsBoot,
+}
+
+/// Decides whether a job of `serf run -reboot` has succeeded, given the outcome of its script.
+///
+/// The caller continues its rollout after this verdict, and the target ends its drain. If their rules differed, a host
+/// could return to service although the caller reports a failure, or stay drained after a success.
+pub fn judge_reboot(script: &JobOutcome, evidence: RebootEvidence) -> RebootVerdict {
+    match script.severity() {
+        Severity::Success if evidence.has_booted() || evidence.is_restart_final => RebootVerdict::Succeeded,
+        Severity::Success => RebootVerdict::AwaitsBoot,
+        // A restart of the agent alone does not explain why the script has ended. Only a new boot does.
+        Severity::CutOff if evidence.has_booted() => RebootVerdict::Succeeded,
+        Severity::CutOff if evidence.script_boot.is_some() => RebootVerdict::AwaitsBoot,
+        Severity::CutOff | Severity::Failure => RebootVerdict::Failed,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn exited_with(status: u8) -> JobOutcome {
+        JobOutcome { exit_status: Some(status), ..JobResult::Failed.with_message("") }
+    }
+
+    fn killed_by(signal: u8) -> JobOutcome {
+        JobOutcome { signal: Some(signal), ..JobResult::Failed.with_message("") }
+    }
+
+    #[test]
+    fn verdict_on_a_reboot_follows_from_the_outcome_and_the_evidence() {
+        use RebootVerdict::{AwaitsBoot, Failed, Succeeded};
+        let successes = [JobOutcome::default()];
+        let cut_offs = [
+            JobResult::Lost.with_message(""),
+            killed_by(1),
+            killed_by(15),
+            exited_with(129),
+            exited_with(143),
+        ];
+        let failures = [
+            exited_with(1),
+            killed_by(9),
+            JobOutcome { signal: Some(15), ..JobResult::Timeout.with_message("") },
+            JobResult::Skipped.with_message(""),
+            JobResult::NoHandler.with_message(""),
+            JobResult::Down.with_message(""),
+        ];
+        for (script_boot, latest_boot, is_restart_final, after_success, after_cut_off) in [
+            (Some(1), Some(2), false, Succeeded, Succeeded),
+            (Some(1), Some(2), true, Succeeded, Succeeded),
+            (Some(1), Some(1), false, AwaitsBoot, AwaitsBoot),
+            (Some(1), Some(1), true, Succeeded, AwaitsBoot),
+            (Some(1), None, false, AwaitsBoot, AwaitsBoot),
+            (Some(1), None, true, Succeeded, AwaitsBoot),
+            (None, Some(2), false, AwaitsBoot, Failed),
+            (None, Some(2), true, Succeeded, Failed),
+            (None, None, false, AwaitsBoot, Failed),
+            (None, None, true, Succeeded, Failed),
+        ] {
+            let evidence = RebootEvidence { script_boot, latest_boot, is_restart_final };
+            for (outcomes, expected) in
+                [(&successes[..], after_success), (&cut_offs[..], after_cut_off), (&failures[..], Failed)]
+            {
+                for outcome in outcomes {
+                    assert_eq!(judge_reboot(outcome, evidence), expected, "{outcome}, {evidence:?}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn failure_is_worse_than_a_shutdown_and_a_shutdown_is_worse_than_a_success() {
+        let best_first = [JobOutcome::default(), killed_by(15), exited_with(1)];
+        for (rank, outcome) in best_first.iter().enumerate() {
+            for (other_rank, other) in best_first.iter().enumerate() {
+                assert_eq!(outcome.is_worse_than(other), rank > other_rank, "{outcome}, {other}");
+            }
+        }
+    }
 
     #[test]
     fn record_of_a_job_keeps_its_released_form() {

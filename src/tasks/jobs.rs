@@ -6,7 +6,8 @@ use super::drains::{Awaits, Drain, DrainMap, Successes};
 use super::execution::{Action, Launch, ScriptId};
 use super::handlers::{EventScript, HandlerQueues};
 use crate::model::{
-    Event, HostFacts, Job, JobId, JobOutcome, JobRecord, JobResult, JobUpdate, MAX_JOB_OUTPUT, Moment, Text,
+    Event, HostFacts, Job, JobId, JobOutcome, JobRecord, JobResult, JobUpdate, MAX_JOB_OUTPUT, Moment,
+    RebootEvidence, RebootVerdict, Text, judge_reboot,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -112,7 +113,8 @@ impl ScriptJobs {
     }
 
     pub(super) fn await_check(&mut self, id: JobId, check: Text, deadline: Moment, now: Moment) {
-        // The caller asks for the check only after it has seen the script and the reboot succeed.
+        // The caller asks for the check only after it has seen the script and the reboot succeed. This member may not
+        // know that yet: it has no record of the job, or its verdict was `AwaitsBoot` because only the agent restarted.
         self.successes.record(&mut self.drains, id.run(), now);
         // The execution of the check that ends a drain also ends this job. Otherwise, a host could be back and yet
         // fail.
@@ -279,7 +281,8 @@ impl ScriptJobs {
         let RunningJob { record, outcomes, .. } = self.running.remove(at);
         let Some(outcome) = outcomes.into_iter().flatten().reduce(combine_outcomes) else { return };
         let has_succeeded = if record.reboot {
-            self.host.has_booted_since(record.boot) && severity(&outcome) < 2
+            judge_reboot(&outcome, RebootEvidence::on_target(record.boot, self.host))
+                == RebootVerdict::Succeeded
         } else {
             outcome.result == JobResult::Ok
         };
@@ -323,15 +326,11 @@ impl ScriptJobs {
     }
 }
 
-/// Returns 0 for a success, 1 for an outcome that a reboot may explain, and 2 for any other.
-fn severity(outcome: &JobOutcome) -> u8 {
-    u8::from(outcome.result != JobResult::Ok) * (2 - u8::from(outcome.may_be_cut_off_by_shutdown()))
-}
-
 /// Returns the worse outcome of two handlers, or the first if they are equally bad, with the output of both.
 fn combine_outcomes(first: JobOutcome, second: JobOutcome) -> JobOutcome {
     let mut output = [first.output.as_slice(), &second.output].concat();
     let excess = output.drain(..output.len().saturating_sub(MAX_JOB_OUTPUT)).len();
     let is_truncated = first.is_truncated || second.is_truncated || excess > 0;
-    JobOutcome { output, is_truncated, ..if severity(&second) > severity(&first) { second } else { first } }
+    let worse = if second.is_worse_than(&first) { second } else { first };
+    JobOutcome { output, is_truncated, ..worse }
 }

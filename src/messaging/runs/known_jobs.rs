@@ -6,7 +6,7 @@ use super::turn::Subject;
 use crate::messaging::event_filter::EventFilter;
 use crate::model::{
     CheckFacts, HostFacts, Job, JobEvent, JobId, JobOutcome, JobRecord, JobResult, JobUpdate, Moment,
-    QueryEvent, QueryKey, Text, decode_utf8_lossy,
+    QueryEvent, QueryKey, RebootEvidence, RebootVerdict, Text, decode_utf8_lossy, judge_reboot,
 };
 use crate::wire::message::{Query, Source};
 use crate::wire::payload::job::{Answer, JobRequest, JobState, Purpose, Question, RunMessage};
@@ -209,15 +209,18 @@ impl Jobs {
         let sender = Some((query.key(), query.source.clone()));
         if let Some(job) = self.jobs.iter_mut().find(|job| job.record.id == id) {
             // Release 1.1.0 takes `Restarted` as the end of a reboot. If it waits for none, it needs the outcome first.
-            let outcome = if let JobStage::Ended { outcome, .. } = &job.stage { Some(outcome) } else { None };
-            let outcome = outcome.filter(|_| request.is_legacy && job.is_recovered);
-            if outcome.is_some_and(JobOutcome::may_be_cut_off_by_shutdown)
-                && self.host.has_booted_since(job.record.boot)
+            let mut restarted = None;
+            if let JobStage::Ended { outcome, .. } = &job.stage
+                && request.is_legacy
+                && job.is_recovered
             {
-                return Some(JobState::Restarted);
+                let evidence = RebootEvidence::on_target(job.record.boot, self.host);
+                if outcome.result == JobResult::Ok {
+                    restarted = Some(JobState::Restarted);
+                } else if judge_reboot(outcome, evidence) == RebootVerdict::Succeeded {
+                    return Some(JobState::Restarted);
+                }
             }
-            let restarted =
-                outcome.filter(|outcome| outcome.result == JobResult::Ok).map(|_| JobState::Restarted);
             job.request = sender;
             job.abandoned_at = job.abandoned_at.map(|_| now + MAX_SILENCE);
             if request.is_withdrawal && job.abandoned_at.take().is_some() {

@@ -3,7 +3,10 @@
 
 use super::params::{OUTPUT_GRACE, RunParams};
 use crate::membership::Row;
-use crate::model::{HostFacts, JobOptions, JobOutcome, JobResult, Moment, Status, Text};
+use crate::model::{
+    HostFacts, JobOptions, JobOutcome, JobResult, Moment, RebootEvidence, RebootVerdict, Status, Text,
+    judge_reboot,
+};
 use crate::wire::payload::job::{JobRequest, JobState, RunMessage, Ticket};
 use std::time::Duration;
 
@@ -54,15 +57,14 @@ enum Step {
     /// The member does not support jobs, and gets an ordinary query. The field is how many more times it may be sent.
     Plain(u8),
     Script,
-    /// The script has succeeded. The step ends when a process other than this one responds, or the same one still
-    /// responds at this time.
-    Restart {
-        process: u64,
-        settled_at: Moment,
+    /// The script has ended with this outcome. The step lasts while the verdict on the reboot is `AwaitsBoot`.
+    Reboot {
+        script: JobOutcome,
+        /// Process that has reported the outcome. A response from another process shows a restart of the agent.
+        reporter: Option<u64>,
+        /// Time from which no reboot is expected any more, if the agent had restarted before the script ended.
+        settled_at: Option<Moment>,
     },
-    /// The script has started, but has no exit status of its own. Only a new boot ends the step with success, and
-    /// otherwise this is the outcome.
-    Boot(JobOutcome),
     Check,
     Done(JobOutcome),
 }
@@ -159,9 +161,7 @@ impl Turn {
                 };
                 Poll::Job(Subject::Script, RunMessage::Job(request))
             }
-            (Step::Restart { .. } | Step::Boot(_), _) => {
-                Poll::Job(Subject::Reboot, RunMessage::TicketRequest)
-            }
+            (Step::Reboot { .. }, _) => Poll::Job(Subject::Reboot, RunMessage::TicketRequest),
             (Step::Check, None) => Poll::Job(Subject::Check, RunMessage::TicketRequest),
             (Step::Check, Some(ticket)) => {
                 let name = ctx.params.check.clone()?;
@@ -192,11 +192,9 @@ impl Turn {
                 Lost.with_message("the agent no longer responds")
             }
             Step::Script if is_over => Timeout.with_message("the agent has not returned"),
-            Step::Boot(outcome) if is_late && is_up => outcome.clone(),
-            Step::Restart { .. } if is_late && is_up => Timeout.with_message("the agent has not restarted"),
-            Step::Restart { .. } | Step::Boot(_) if is_late => {
-                Timeout.with_message("the agent has not returned")
-            }
+            Step::Reboot { .. } if is_late && !is_up => Timeout.with_message("the agent has not returned"),
+            Step::Reboot { script, .. } if is_late && script.result != JobResult::Ok => script.clone(),
+            Step::Reboot { .. } if is_late => Timeout.with_message("the agent has not restarted"),
             Step::Check if is_over || is_late && !has_ticket => {
                 Timeout.with_message("the check has no result")
             }
@@ -266,8 +264,11 @@ impl Turn {
             }
             (Subject::Script, Step::Script, JobState::Restarted) => {
                 let outcome = JobResult::Lost.with_message("the agent has restarted");
-                let awaits_boot = self.has_started == Some(true) && self.can_await_boot(ctx);
-                self.step = if awaits_boot { Step::Boot(outcome) } else { Step::Done(outcome) };
+                if self.has_started == Some(true) {
+                    self.handle_script_end(outcome, None, ctx);
+                } else {
+                    self.step = Step::Done(outcome);
+                }
             }
             (Subject::Script, Step::Script, JobState::Expired) => {
                 self.step = Step::Done(JobResult::Lost.with_message("the request has expired"));
@@ -294,45 +295,71 @@ impl Turn {
         self.deadline = self.deadline.max(latest.min(ctx.now + time_left));
     }
 
-    fn can_await_boot(&self, ctx: TurnContext) -> bool {
-        ctx.params.reboot && self.host.is_some_and(|host| host.boot.is_some())
+    /// Moves on to the step that follows the script. `successor` is the process that has reported the outcome, if an
+    /// earlier process has started the script.
+    fn handle_script_end(&mut self, outcome: JobOutcome, successor: Option<u64>, ctx: TurnContext) {
+        if ctx.params.reboot {
+            self.start_reboot(outcome, successor, ctx);
+        } else if outcome.result == JobResult::Ok {
+            self.start_check(outcome, ctx);
+        } else {
+            self.step = Step::Done(outcome);
+        }
     }
 
-    fn handle_script_end(&mut self, outcome: JobOutcome, successor: Option<u64>, ctx: TurnContext) {
-        if outcome.result != JobResult::Ok {
-            let awaits_boot = outcome.may_be_cut_off_by_shutdown() && self.can_await_boot(ctx);
-            self.step = if awaits_boot { Step::Boot(outcome) } else { Step::Done(outcome) };
-        } else if ctx.params.reboot && self.ticket == Some(Ticket::default()) && successor.is_none() {
-            self.step = Step::Done(JobResult::Lost.with_message("the agent has not restarted yet"));
-        } else if ctx.params.reboot {
-            let process = successor.or(self.ticket.map(|ticket| ticket.process)).unwrap_or_default();
-            let settled_at = successor.map_or(Moment::NEVER, |_| ctx.now + SETTLE_TIME);
-            self.deadline += successor.map_or(Duration::ZERO, |_| SETTLE_TIME);
-            self.step = Step::Restart { process, settled_at };
-        } else {
-            self.start_check(outcome, ctx);
+    /// Starts waiting for the reboot, unless no reboot can turn the outcome of the script into a success.
+    fn start_reboot(&mut self, script: JobOutcome, successor: Option<u64>, ctx: TurnContext) {
+        let evidence =
+            RebootEvidence { script_boot: self.script_boot(), latest_boot: None, is_restart_final: false };
+        if judge_reboot(&script, evidence) == RebootVerdict::Failed {
+            self.step = Step::Done(script);
+            return;
         }
+        if self.ticket == Some(Ticket::default()) && successor.is_none() {
+            self.step = Step::Done(JobResult::Lost.with_message("the agent has not restarted yet"));
+            return;
+        }
+        let mut settled_at = None;
+        if successor.is_some() && script.result == JobResult::Ok {
+            settled_at = Some(ctx.now + SETTLE_TIME);
+            self.deadline += SETTLE_TIME;
+        }
+        let reporter = successor.or(self.ticket.map(|ticket| ticket.process));
+        self.step = Step::Reboot { script, reporter, settled_at };
+    }
+
+    /// Returns the boot of the host in which the script has started, if it is known.
+    fn script_boot(&self) -> Option<u64> {
+        self.host.and_then(|host| host.boot)
     }
 
     /// Handles the response of a target that has to reboot.
     fn handle_return(&mut self, responder: u64, host: Option<HostFacts>, ctx: TurnContext) {
-        let has_booted = host.is_some_and(|host| host.has_booted_since(self.host.and_then(|host| host.boot)));
-        let note = match self.step {
-            Step::Restart { process, .. } if has_booted || responder != process => "",
-            Step::Restart { settled_at, .. } if ctx.now >= settled_at => {
-                // A resumed turn does not know the earlier boot.
-                self.host.map_or("", |_| "the script has only restarted the agent")
-            }
-            Step::Boot(_) if has_booted => "the host has rebooted before the script ended",
-            _ => return,
+        let Step::Reboot { script, reporter, settled_at } = &self.step else { return };
+        let is_new_process = Some(responder) != *reporter;
+        let evidence = RebootEvidence {
+            script_boot: self.script_boot(),
+            latest_boot: host.and_then(|host| host.boot),
+            is_restart_final: is_new_process || settled_at.is_some_and(|at| ctx.now >= at),
         };
-        if ctx.row.is_some_and(|row| row.is_alive() && row.status() == Status::Alive) {
-            if responder != self.ticket.map_or(0, |ticket| ticket.process) {
-                // The process that had the output may be gone.
-                self.output_due = self.output_due.map(|due| due.min(ctx.now + RESULT_GRACE));
-            }
-            self.start_check(JobResult::Ok.with_message(note), ctx);
+        let is_alive = ctx.row.is_some_and(|row| row.is_alive() && row.status() == Status::Alive);
+        if judge_reboot(script, evidence) != RebootVerdict::Succeeded || !is_alive {
+            return;
         }
+        // Without the facts about the host, as in a resumed turn, the first restart may have been the reboot.
+        let may_have_booted = evidence.has_booted() || is_new_process || self.host.is_none();
+        let note = if script.result != JobResult::Ok {
+            "the host has rebooted before the script ended"
+        } else if may_have_booted {
+            ""
+        } else {
+            "the script has only restarted the agent"
+        };
+        if Some(responder) != self.ticket.map(|ticket| ticket.process) {
+            // The process that had the output may be gone.
+            self.output_due = self.output_due.map(|due| due.min(ctx.now + RESULT_GRACE));
+        }
+        self.start_check(JobResult::Ok.with_message(note), ctx);
     }
 
     /// Starts waiting for the health check. If the run has none, the turn ends with `outcome`.
@@ -360,7 +387,7 @@ impl Turn {
             Step::Script if self.has_started != Some(true) && !is_final => return,
             Step::Script if self.has_started != Some(true) => "the script may be running, or may still start",
             Step::Script | Step::Plain(_) => "the script is still running",
-            Step::Restart { .. } | Step::Boot(_) => "the agent has not restarted yet",
+            Step::Reboot { .. } => "the agent has not restarted yet",
             Step::Check => "the check has not passed yet",
             Step::Done(_) => "",
         };
