@@ -35,6 +35,13 @@ pub struct JobOptions {
     pub is_rollout: bool,
 }
 
+impl JobOptions {
+    /// Returns the check whose tag the job drains.
+    pub fn drained_check(&self) -> Option<&Text> {
+        self.check.as_ref().filter(|_| !self.drain.is_zero())
+    }
+}
+
 /// Request to run the event handlers whose filter has exactly the name of the query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Job {

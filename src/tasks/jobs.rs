@@ -39,7 +39,7 @@ struct Draining {
 impl WaitingJob {
     /// Returns the check whose tag the job drains.
     fn drained_check(&self) -> Option<&Text> {
-        self.job.options.check.as_ref().filter(|_| !self.job.options.drain.is_zero())
+        self.job.options.drained_check()
     }
 
     /// Returns the time at which the job starts or gives up.

@@ -4,7 +4,9 @@ use super::{Choices, Liar};
 use serf::messaging::runs::RUN_QUERY;
 use serf::model::{CheckFacts, HostFacts, JobOptions, JobOutcome, JobResult, Moment};
 use serf::wire::message::{Query, QueryFilter};
-use serf::wire::payload::job::{Answer, JobRequest, JobState, Purpose, Question, RunMessage, Ticket};
+use serf::wire::payload::job::{
+    Answer, JobKind, JobRequest, JobState, Purpose, Question, RunMessage, Ticket,
+};
 use std::time::Duration;
 
 impl<C: Choices> Liar<'_, C> {
@@ -45,8 +47,11 @@ impl<C: Choices> Liar<'_, C> {
         JobRequest {
             user: self.coin().then(|| "root\n".into()),
             ticket: Ticket { process: self.process(), issued, deadline },
-            is_check: self.choices.below(4) == 1,
-            name: self.text(),
+            kind: if self.choices.below(4) == 1 {
+                JobKind::Check(self.text())
+            } else {
+                JobKind::Script(self.text())
+            },
             payload: self.bytes(40),
             options: JobOptions { check, drain, reboot: self.coin(), is_rollout: self.coin() },
             is_withdrawal: self.choices.below(4) == 1,

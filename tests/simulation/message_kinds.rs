@@ -12,7 +12,7 @@ use serf::wire::message::{
     Ack, Digests, DisseminationMessage, MembershipMessage, Message, PeerState, ProbeMessage, Query,
     QueryFilter, ResponseKind, SerfMessage,
 };
-use serf::wire::payload::job::{Answer, JobRequest, JobState, Purpose, RunMessage};
+use serf::wire::payload::job::{Answer, JobKind, JobRequest, JobState, Purpose, RunMessage};
 use serf::wire::payload::keys::{read_key_request, read_key_response};
 use serf::wire::payload::read_conflict_response;
 use serf::wire::stream::StreamMessage;
@@ -103,7 +103,7 @@ impl Coverage {
     }
 
     fn record_job_request(&mut self, request: &JobRequest) {
-        cover!(self, request.is_check, true, false);
+        cover!(self, request.kind, JobKind::Script(_), JobKind::Check(_));
         cover!(self, request.is_withdrawal, true, false);
         cover!(self, request.is_legacy, true, false);
         cover!(self, request.options.check, Some(_), None);

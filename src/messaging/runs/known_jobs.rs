@@ -5,11 +5,11 @@ use super::params::{MAX_TIMEOUT, OUTPUT_GRACE};
 use super::turn::Subject;
 use crate::messaging::event_filter::EventFilter;
 use crate::model::{
-    CheckFacts, HostFacts, Job, JobEvent, JobId, JobOutcome, JobRecord, JobResult, JobUpdate, Moment,
-    QueryEvent, QueryKey, RebootEvidence, RebootVerdict, Text, decode_utf8_lossy, judge_reboot,
+    CheckFacts, HostFacts, Job, JobEvent, JobId, JobOptions, JobOutcome, JobRecord, JobResult, JobUpdate,
+    Moment, QueryEvent, QueryKey, RebootEvidence, RebootVerdict, Text, decode_utf8_lossy, judge_reboot,
 };
 use crate::wire::message::{Query, Source};
-use crate::wire::payload::job::{Answer, JobRequest, JobState, Purpose, Question, RunMessage};
+use crate::wire::payload::job::{Answer, JobKind, JobRequest, JobState, Purpose, Question, RunMessage};
 use fastrand::Rng;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -35,12 +35,22 @@ enum JobStage {
     },
 }
 
+/// Process of the agent that has accepted a job.
+#[derive(Clone, Copy, Debug, Default)]
+enum JobOrigin {
+    #[default]
+    ThisProcess,
+    /// An earlier process has started the script, in this boot of the host.
+    EarlierProcess { boot: Option<u64> },
+}
+
 #[derive(Debug, Default)]
 struct KnownJob {
-    record: JobRecord,
-    is_check: bool,
-    /// Whether an earlier process has started the job.
-    is_recovered: bool,
+    id: JobId,
+    kind: JobKind,
+    caller: Text,
+    reboot: bool,
+    origin: JobOrigin,
     /// Key and sender of the latest request. `None` for a recovered job that nobody has asked for.
     request: Option<(QueryKey, Source)>,
     /// Time at which the job is withdrawn unless its caller repeats the request. `None` if it cannot be withdrawn.
@@ -53,9 +63,29 @@ struct KnownJob {
 }
 
 impl KnownJob {
+    fn recovered(record: JobRecord) -> KnownJob {
+        KnownJob {
+            id: record.id,
+            kind: JobKind::Script(record.name),
+            caller: record.caller,
+            reboot: record.reboot,
+            origin: JobOrigin::EarlierProcess { boot: record.boot },
+            claims_until: if record.is_rollout { Moment::NEVER } else { Moment::ZERO },
+            stage: JobStage::Started,
+            ..KnownJob::default()
+        }
+    }
+
     fn label(&self) -> String {
-        let what = if self.is_check { "Wait for check" } else { "Run" };
-        format!("{what} '{:.128}' for {}", self.record.name, self.record.caller)
+        match &self.kind {
+            JobKind::Script(handler) => format!("Run '{handler:.128}' for {}", self.caller),
+            JobKind::Check(check) => format!("Wait for check '{check:.128}' for {}", self.caller),
+        }
+    }
+
+    /// Returns whether the job keeps other rollouts of this handler from starting.
+    fn claims_handler(&self, handler: &Text, now: Moment) -> bool {
+        now < self.claims_until && matches!(&self.kind, JobKind::Script(name) if name == handler)
     }
 
     fn has_ended(&self) -> bool {
@@ -66,7 +96,10 @@ impl KnownJob {
     fn respond(&mut self, process: Option<u64>, now: Moment, out: &mut JobOutput) {
         let Some((key, to)) = self.request.clone() else { return };
         let time_left = self.deadline.since(now);
-        let successor = process.filter(|_| self.is_recovered);
+        let successor = match self.origin {
+            JobOrigin::ThisProcess => None,
+            JobOrigin::EarlierProcess { .. } => process,
+        };
         let state = match &self.stage {
             JobStage::Ended { outcome, output_follows } => JobState::Ended {
                 outcome: outcome.clone(),
@@ -134,7 +167,6 @@ impl Jobs {
         out: &mut JobOutput,
     ) {
         let process = *self.process.get_or_insert_with(|| rng.u64(1..));
-        let has_handler = |name: &Text| handlers.iter().any(|filter| filter.matches_job(name));
         let state = match RunMessage::decode(&query.payload) {
             None => None,
             // A member that is about to end must not count as healthy, or as back from its reboot.
@@ -147,11 +179,9 @@ impl Jobs {
             }
             Some(RunMessage::TicketRequest) => Some(JobState::Ready { process, now, host: Some(self.host) }),
             Some(RunMessage::Question(question)) => {
-                self.answer(query, has_handler(&question.name), question, now, out).map(JobState::Answer)
+                self.answer(query, handlers, question, now, out).map(JobState::Answer)
             }
-            Some(RunMessage::Job(request)) => {
-                self.handle_job(query, has_handler(&request.name), request, now, out)
-            }
+            Some(RunMessage::Job(request)) => self.handle_job(query, handlers, request, now, out),
         };
         let Some(state) = state else { return };
         let key = query.key();
@@ -161,24 +191,20 @@ impl Jobs {
 
     /// Returns the caller of another run that stands in the way of `run`.
     fn rival(&self, run: JobId, needs: &Needs, now: Moment) -> Option<Text> {
-        let is_rival = |job: &&KnownJob| {
-            now < job.claims_until && job.record.id != run && job.record.name == needs.handler
-        };
-        self.claims
-            .rival(run, needs, now)
-            .or(self.jobs.iter().find(is_rival).map(|job| &job.record.caller))
-            .cloned()
+        let job = self.jobs.iter().find(|job| job.id != run && job.claims_handler(&needs.handler, now));
+        self.claims.rival(run, needs, now).or(job.map(|job| &job.caller)).cloned()
     }
 
     fn answer(
         &mut self,
         query: &Query,
-        has_handler: bool,
+        handlers: &[EventFilter],
         Question { purpose, sent, name, check, drains }: Question,
         now: Moment,
         out: &mut JobOutput,
     ) -> Option<Answer> {
         let run = JobId(query.id).run();
+        let has_handler = has_handler(handlers, &name);
         let is_released = purpose == Purpose::Release;
         let needs = Needs { handler: name, drained: check.clone().filter(|_| drains) };
         let rival = self.rival(run, &needs, now);
@@ -198,30 +224,28 @@ impl Jobs {
     fn handle_job(
         &mut self,
         query: &Query,
-        has_handler: bool,
+        handlers: &[EventFilter],
         request: JobRequest,
         now: Moment,
         out: &mut JobOutput,
     ) -> Option<JobState> {
         let id = JobId(query.id);
         let ticket = request.ticket;
-        let caller = Text::from(&query.source.node);
-        let sender = Some((query.key(), query.source.clone()));
-        if let Some(job) = self.jobs.iter_mut().find(|job| job.record.id == id) {
+        if let Some(job) = self.jobs.iter_mut().find(|job| job.id == id) {
             // Release 1.1.0 takes `Restarted` as the end of a reboot. If it waits for none, it needs the outcome first.
             let mut restarted = None;
             if let JobStage::Ended { outcome, .. } = &job.stage
+                && let JobOrigin::EarlierProcess { boot } = job.origin
                 && request.is_legacy
-                && job.is_recovered
             {
-                let evidence = RebootEvidence::on_target(job.record.boot, self.host);
+                let evidence = RebootEvidence::on_target(boot, self.host);
                 if outcome.result == JobResult::Ok {
                     restarted = Some(JobState::Restarted);
                 } else if judge_reboot(outcome, evidence) == RebootVerdict::Succeeded {
                     return Some(JobState::Restarted);
                 }
             }
-            job.request = sender;
+            job.request = Some((query.key(), query.source.clone()));
             job.abandoned_at = job.abandoned_at.map(|_| now + MAX_SILENCE);
             if request.is_withdrawal && job.abandoned_at.take().is_some() {
                 out.events.push(JobEvent::Withdraw(id));
@@ -240,98 +264,121 @@ impl Jobs {
             let oldest = self.jobs.iter().position(KnownJob::has_ended)?;
             self.forgotten = self.forgotten.max(self.jobs.remove(oldest).map(|job| job.issued));
         }
-        let refusal = self.find_refusal(id, has_handler, &request, now);
-        let needs = needs_of(&request);
-        let JobRequest { is_check, name, payload, mut options, user, .. } = request;
+        self.accept_job(query, handlers, request, now, out);
+        None
+    }
+
+    /// Records a new job, and passes it to the scripts unless it must not start.
+    fn accept_job(
+        &mut self,
+        query: &Query,
+        handlers: &[EventFilter],
+        request: JobRequest,
+        now: Moment,
+        out: &mut JobOutput,
+    ) {
+        let id = JobId(query.id);
+        let refusal = self.find_refusal(id, handlers, &request, now);
+        let JobRequest { ticket, kind, payload, mut options, user, .. } = request;
+        let caller = Text::from(&query.source.node);
         let time = ticket.deadline.since(ticket.issued).min(MAX_TIMEOUT);
-        let reboot = options.reboot;
-        let is_rollout = options.is_rollout;
-        let issued = ticket.issued.min(now);
         let deadline = ticket.issued + time;
         let job = KnownJob {
-            record: JobRecord {
-                id,
-                name: name.clone(),
-                caller: caller.clone(),
-                reboot,
-                ..JobRecord::default()
+            id,
+            kind: kind.clone(),
+            caller: caller.clone(),
+            reboot: options.reboot,
+            origin: JobOrigin::ThisProcess,
+            request: Some((query.key(), query.source.clone())),
+            abandoned_at: match kind {
+                JobKind::Script(_) => Some(now + MAX_SILENCE),
+                JobKind::Check(_) => None,
             },
-            is_check,
-            request: sender,
-            abandoned_at: (!is_check).then_some(now + MAX_SILENCE),
-            issued,
+            issued: ticket.issued.min(now),
             deadline,
-            claims_until: if is_rollout { Moment::NEVER } else { Moment::ZERO },
-            ..KnownJob::default()
+            claims_until: if options.is_rollout { Moment::NEVER } else { Moment::ZERO },
+            stage: JobStage::Waiting,
         };
         let user = user.map(|user| format!(" for the user '{user:.64}'")).unwrap_or_default();
         log::info!(target: "agent", "{} ({}) begins{user}, with the text {:?}", job.label(), query.source.addr, decode_utf8_lossy(&payload));
         self.jobs.push_back(job);
         if let Some(outcome) = refusal {
-            self.handle_update(JobUpdate::Ended(id, outcome), now, out);
-        } else if is_check {
-            out.events.push(JobEvent::AwaitCheck { id, check: name, deadline });
-        } else {
-            self.claims.overtake_others(id, &needs, &caller);
-            options.drain = options.drain.min(MAX_TIMEOUT);
-            let query =
-                QueryEvent { key: query.key(), sender: query.source.node.clone(), name, payload, deadline };
-            out.events.push(JobEvent::Run(Box::new(Job { query, time, caller, options })));
+            return self.handle_update(JobUpdate::Ended(id, outcome), now, out);
         }
-        None
+        match kind {
+            JobKind::Check(check) => out.events.push(JobEvent::AwaitCheck { id, check, deadline }),
+            JobKind::Script(name) => {
+                self.claims.overtake_others(id, &needs_of(&name, &options), &caller);
+                options.drain = options.drain.min(MAX_TIMEOUT);
+                let sender = query.source.node.clone();
+                let query = QueryEvent { key: query.key(), sender, name, payload, deadline };
+                out.events.push(JobEvent::Run(Box::new(Job { query, time, caller, options })));
+            }
+        }
     }
 
     /// Returns the outcome of a new job that must not start.
     fn find_refusal(
         &self,
         id: JobId,
-        has_handler: bool,
+        handlers: &[EventFilter],
         request: &JobRequest,
         now: Moment,
     ) -> Option<JobOutcome> {
-        let JobRequest { name, options, is_check, .. } = request;
-        let check = if *is_check { Some(name) } else { options.check.as_ref() };
         // A withdrawal can overtake its request. The recorded outcome then keeps the request from starting the job.
         if request.is_withdrawal {
-            Some(JobResult::Skipped.with_message(""))
-        } else if !is_check && !has_handler {
-            Some(JobResult::NoHandler.with_message(""))
-        } else if let Some(check) = check.filter(|check| !self.checks.contains_key(*check)) {
-            let note = if *is_check { "" } else { "; the script has not run" };
-            Some(JobResult::Failed.with_message(format!("there is no check '{check}'{note}")))
-        } else {
-            let rival = self.rival(id, &needs_of(request), now).filter(|_| options.is_rollout)?;
-            Some(JobResult::Skipped.with_message(describe_rival(&rival)))
+            return Some(JobResult::Skipped.with_message(""));
+        }
+        let options = &request.options;
+        match &request.kind {
+            JobKind::Check(check) if self.checks.contains_key(check) => None,
+            JobKind::Check(check) => {
+                Some(JobResult::Failed.with_message(format!("there is no check '{check}'")))
+            }
+            JobKind::Script(name) if !has_handler(handlers, name) => {
+                Some(JobResult::NoHandler.with_message(""))
+            }
+            JobKind::Script(name) => {
+                if let Some(check) = options.check.as_ref().filter(|check| !self.checks.contains_key(*check))
+                {
+                    let why = format!("there is no check '{check}'; the script has not run");
+                    return Some(JobResult::Failed.with_message(why));
+                }
+                let rival = self.rival(id, &needs_of(name, options), now).filter(|_| options.is_rollout)?;
+                Some(JobResult::Skipped.with_message(describe_rival(&rival)))
+            }
         }
     }
 
     /// Handles a report of the scripts, and passes the progress of a job on to its caller.
     pub fn handle_update(&mut self, update: JobUpdate, now: Moment, out: &mut JobOutput) {
-        let (id, stage, deadline) = match update {
-            JobUpdate::Host(host) => return self.host = host,
-            JobUpdate::ShutdownScheduled(is_scheduled) => return self.is_shutdown_scheduled = is_scheduled,
-            JobUpdate::Checks(checks) => return self.checks = checks,
-            JobUpdate::Recovered(record) => {
-                let claims_until = if record.is_rollout { Moment::NEVER } else { Moment::ZERO };
-                let is_recovered = true;
-                let stage = JobStage::Started;
-                return self.jobs.push_back(KnownJob {
-                    record,
-                    is_recovered,
-                    claims_until,
-                    stage,
-                    ..KnownJob::default()
-                });
+        match update {
+            JobUpdate::Host(host) => self.host = host,
+            JobUpdate::ShutdownScheduled(is_scheduled) => self.is_shutdown_scheduled = is_scheduled,
+            JobUpdate::Checks(checks) => self.checks = checks,
+            JobUpdate::Recovered(record) => self.jobs.push_back(KnownJob::recovered(record)),
+            JobUpdate::Draining(id, deadline) => {
+                self.set_stage(id, JobStage::Waiting, Some(deadline), now, out)
             }
-            JobUpdate::Draining(id, deadline) => (id, JobStage::Waiting, deadline),
-            JobUpdate::Started(id, deadline) => (id, JobStage::Started, deadline),
+            JobUpdate::Started(id, deadline) => {
+                self.set_stage(id, JobStage::Started, Some(deadline), now, out)
+            }
             JobUpdate::Ended(id, outcome) => {
-                (id, JobStage::Ended { outcome, output_follows: false }, Moment::ZERO)
+                self.set_stage(id, JobStage::Ended { outcome, output_follows: false }, None, now, out)
             }
-        };
-        let Some(job) = self.jobs.iter_mut().find(|job| job.record.id == id && !job.has_ended()) else {
-            return;
-        };
+        }
+    }
+
+    /// Records the progress of a job, and sends it to the caller. `deadline` can only extend the time of the job.
+    fn set_stage(
+        &mut self,
+        id: JobId,
+        stage: JobStage,
+        deadline: Option<Moment>,
+        now: Moment,
+        out: &mut JobOutput,
+    ) {
+        let Some(job) = self.jobs.iter_mut().find(|job| job.id == id && !job.has_ended()) else { return };
         if let JobStage::Ended { outcome, .. } = &stage {
             // Each start of the agent recovers the same finished jobs again, and nobody asks for most of them.
             let level = match outcome.result {
@@ -340,14 +387,18 @@ impl Jobs {
                 _ => log::Level::Warn,
             };
             log::log!(target: "agent", level, "{} has ended: {outcome}", job.label());
-            let will_reboot = job.record.reboot && outcome.result == JobResult::Ok;
+            let will_reboot = job.reboot && outcome.result == JobResult::Ok;
             let claim_end =
                 if will_reboot { job.deadline.min(now + REBOOT_CLAIM_TIME) } else { Moment::ZERO };
             job.claims_until = job.claims_until.min(claim_end);
         }
-        job.abandoned_at = job.abandoned_at.filter(|_| matches!(stage, JobStage::Waiting));
+        if !matches!(stage, JobStage::Waiting) {
+            job.abandoned_at = None;
+        }
         job.stage = stage;
-        job.deadline = job.deadline.max(deadline);
+        if let Some(deadline) = deadline {
+            job.deadline = job.deadline.max(deadline);
+        }
         job.respond(self.process, now, out);
     }
 
@@ -359,12 +410,17 @@ impl Jobs {
     /// Withdraws the waiting jobs whose callers have disappeared.
     pub fn tick(&mut self, now: Moment, out: &mut JobOutput) {
         for job in &mut self.jobs {
-            out.events
-                .extend(job.abandoned_at.take_if(|at| *at <= now).map(|_| JobEvent::Withdraw(job.record.id)));
+            if job.abandoned_at.take_if(|at| *at <= now).is_some() {
+                out.events.push(JobEvent::Withdraw(job.id));
+            }
         }
     }
 }
 
-fn needs_of(JobRequest { name, options, .. }: &JobRequest) -> Needs {
-    Needs { handler: name.clone(), drained: options.check.clone().filter(|_| !options.drain.is_zero()) }
+fn has_handler(handlers: &[EventFilter], name: &Text) -> bool {
+    handlers.iter().any(|filter| filter.matches_job(name))
+}
+
+fn needs_of(handler: &Text, options: &JobOptions) -> Needs {
+    Needs { handler: handler.clone(), drained: options.drained_check().cloned() }
 }

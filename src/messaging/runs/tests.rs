@@ -9,7 +9,9 @@ use crate::model::{
     CheckFacts, HostFacts, JobId, JobOutcome, JobRecord, JobResult, JobUpdate, LamportTime, Moment, Tags,
 };
 use crate::wire::message::{Alive, Query, QueryResponse, ResponseKind, Source};
-use crate::wire::payload::job::{Answer, JobRequest, JobState, Purpose, Question, RunMessage, Ticket};
+use crate::wire::payload::job::{
+    Answer, JobKind, JobRequest, JobState, Purpose, Question, RunMessage, Ticket,
+};
 use fastrand::Rng;
 use std::time::Duration;
 
@@ -359,7 +361,7 @@ impl Target {
         };
         JobRequest {
             ticket: Ticket { process, issued, deadline: issued + S(3600) },
-            name: "x".into(),
+            kind: JobKind::Script("x".into()),
             ..JobRequest::default()
         }
     }
@@ -398,7 +400,7 @@ fn copies_of_a_request_start_nothing_even_after_the_job_is_forgotten() {
     assert!(target.send_request(256, 1000).1);
     assert_eq!(target.send_request(5, 1000), (Some(JobState::Expired), false));
     assert_eq!(target.send_request(900, 4500), (Some(JobState::Expired), false));
-    let foreign = JobRequest { name: "x".into(), ..JobRequest::default() };
+    let foreign = JobRequest { kind: JobKind::Script("x".into()), ..JobRequest::default() };
     assert_eq!(target.receive(900, RunMessage::Job(foreign), 1000), (Some(JobState::Restarted), false));
 }
 

@@ -7,7 +7,7 @@ use crate::model::{
     HostFacts, JobOptions, JobOutcome, JobResult, Moment, RebootEvidence, RebootVerdict, Status, Text,
     judge_reboot,
 };
-use crate::wire::payload::job::{JobRequest, JobState, RunMessage, Ticket};
+use crate::wire::payload::job::{JobKind, JobRequest, JobState, RunMessage, Ticket};
 use std::time::Duration;
 
 /// Grace period after the deadline, so that a member can stop its script (SIGTERM, then SIGKILL) and report the result.
@@ -129,7 +129,7 @@ impl Turn {
             JobOptions { check: check.clone(), drain: *drain, reboot: *reboot, is_rollout: batch.is_some() };
         JobRequest {
             ticket,
-            name: name.clone(),
+            kind: JobKind::Script(name.clone()),
             payload: payload.clone(),
             user: params.user.clone(),
             options,
@@ -164,8 +164,8 @@ impl Turn {
             (Step::Reboot { .. }, _) => Poll::Job(Subject::Reboot, RunMessage::TicketRequest),
             (Step::Check, None) => Poll::Job(Subject::Check, RunMessage::TicketRequest),
             (Step::Check, Some(ticket)) => {
-                let name = ctx.params.check.clone()?;
-                let request = JobRequest { ticket, is_check: true, name, ..JobRequest::default() };
+                let kind = JobKind::Check(ctx.params.check.clone()?);
+                let request = JobRequest { ticket, kind, ..JobRequest::default() };
                 Poll::Job(Subject::Check, RunMessage::Job(request))
             }
             (Step::Done(_), _) => return None,

@@ -47,13 +47,27 @@ pub enum RunMessage {
     Question(Question),
 }
 
+/// Work that a job does.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum JobKind {
+    /// The job runs the event handlers with this name.
+    Script(Text),
+    /// The job waits until a new execution of the health check with this name has passed.
+    Check(Text),
+}
+
+impl Default for JobKind {
+    /// Returns the kind of a request without fields.
+    fn default() -> JobKind {
+        JobKind::Script(Text::default())
+    }
+}
+
 /// Asks a member to start a job, or to report the job's state if the member has it already.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct JobRequest {
     pub ticket: Ticket,
-    /// Whether the job waits for the health check `name`, instead of running the handlers `name`.
-    pub is_check: bool,
-    pub name: Text,
+    pub kind: JobKind,
     /// Standard input of the script.
     pub payload: Vec<u8>,
     pub options: JobOptions,
@@ -194,6 +208,45 @@ fn optional_name(name: &Option<Text>) -> Value<'_> {
     Value::Bytes(name.as_ref().map_or(&[], Text::as_bytes))
 }
 
+impl JobRequest {
+    fn encode(&self) -> Vec<u8> {
+        let (JobKind::Script(name) | JobKind::Check(name)) = &self.kind;
+        encode(
+            REQUEST,
+            &[
+                ("Process", number(Some(self.ticket.process))),
+                ("Issued", moment(self.ticket.issued)),
+                ("Deadline", moment(self.ticket.deadline)),
+                ("IsCheck", Value::Switch(matches!(self.kind, JobKind::Check(_)))),
+                ("Check", optional_name(&self.options.check)),
+                ("Name", Value::Bytes(name.as_bytes())),
+                ("Payload", Value::Bytes(&self.payload)),
+                ("Flags", number(self.flags())),
+                ("Drain", duration(self.options.drain)),
+                ("User", optional_name(&self.user)),
+            ],
+        )
+    }
+
+    /// Returns the value of the field `Flags`, which a request of release 1.1.0 does not have.
+    fn flags(&self) -> Option<u8> {
+        if self.is_legacy {
+            return None;
+        }
+        let mut flags = HAS_FLAGS;
+        if self.options.reboot {
+            flags |= IS_REBOOT;
+        }
+        if self.options.is_rollout {
+            flags |= IS_ROLLOUT;
+        }
+        if self.is_withdrawal {
+            flags |= IS_WITHDRAWAL;
+        }
+        Some(flags)
+    }
+}
+
 impl RunMessage {
     pub fn encode(&self) -> Vec<u8> {
         match self {
@@ -208,27 +261,7 @@ impl RunMessage {
                     ("Drains", Value::Switch(*drains)),
                 ],
             ),
-            RunMessage::Job(request @ JobRequest { ticket, options, .. }) => {
-                let flags = HAS_FLAGS
-                    + IS_REBOOT * u8::from(options.reboot)
-                    + IS_ROLLOUT * u8::from(options.is_rollout)
-                    + IS_WITHDRAWAL * u8::from(request.is_withdrawal);
-                encode(
-                    REQUEST,
-                    &[
-                        ("Process", number(Some(ticket.process))),
-                        ("Issued", moment(ticket.issued)),
-                        ("Deadline", moment(ticket.deadline)),
-                        ("IsCheck", Value::Switch(request.is_check)),
-                        ("Check", optional_name(&options.check)),
-                        ("Name", Value::Bytes(request.name.as_bytes())),
-                        ("Payload", Value::Bytes(&request.payload)),
-                        ("Flags", number(Some(flags).filter(|_| !request.is_legacy))),
-                        ("Drain", duration(options.drain)),
-                        ("User", optional_name(&request.user)),
-                    ],
-                )
-            }
+            RunMessage::Job(request) => request.encode(),
         }
     }
 
@@ -249,12 +282,14 @@ impl RunMessage {
             }
             let issued = read_moment(r, "Issued")?;
             let deadline = read_moment(r, "Deadline")?;
-            let (flags, drain): (u8, _) = (r.field("Flags").read_int()?, read_duration(r, "Drain")?);
+            let drain = read_duration(r, "Drain")?;
+            let kind =
+                if r.field("IsCheck").read_bool()? { JobKind::Check(name) } else { JobKind::Script(name) };
+            let flags: u8 = r.field("Flags").read_int()?;
             let has = |bit: u8| flags & bit != 0;
             Ok(RunMessage::Job(JobRequest {
                 ticket: Ticket { process: r.field("Process").read_int()?, issued, deadline },
-                is_check: r.field("IsCheck").read_bool()?,
-                name,
+                kind,
                 payload: r.field("Payload").read_bytes()?.to_vec(),
                 options: JobOptions { check, drain, reboot: has(IS_REBOOT), is_rollout: has(IS_ROLLOUT) },
                 user: read_name(r, "User")?,
@@ -384,8 +419,8 @@ mod tests {
     #[test]
     fn requests_keep_their_released_bytes() {
         let ticket = Ticket { process: 7, issued: at_nanos(8), deadline: at_nanos(9) };
-        let script = JobRequest { ticket, name: "deploy".into(), ..JobRequest::default() };
-        let check = JobRequest { ticket, is_check: true, name: "web".into(), ..JobRequest::default() };
+        let script = JobRequest { ticket, kind: JobKind::Script("deploy".into()), ..JobRequest::default() };
+        let check = JobRequest { ticket, kind: JobKind::Check("web".into()), ..JobRequest::default() };
         let rollout = JobRequest {
             payload: b"v2".to_vec(),
             options: JobOptions {
@@ -514,9 +549,9 @@ mod tests {
             }
             let ticket = Ticket { process: u64::MAX, issued: Moment::ZERO, deadline: Moment::NEVER };
             let options = JobOptions { check: check.clone(), drain: time_left, reboot: true, is_rollout: true };
-            let request = JobRequest { ticket, name: "deploy".into(), payload: vec![0xff], ..JobRequest::default() };
+            let request = JobRequest { ticket, kind: JobKind::Script("deploy".into()), payload: vec![0xff], ..JobRequest::default() };
             for message in [
-                RunMessage::Job(JobRequest { is_legacy: true, is_check: true, ..request.clone() }),
+                RunMessage::Job(JobRequest { is_legacy: true, kind: JobKind::Check("web".into()), ..request.clone() }),
                 RunMessage::Job(JobRequest { options, is_withdrawal: true, ..request }),
                 RunMessage::Question(Question { purpose: Purpose::Release, sent, name: "deploy".into(), check, drains: true }),
             ] {
