@@ -46,6 +46,13 @@ pub struct RunParams {
     pub finished: Vec<NodeName>,
 }
 
+impl RunParams {
+    /// Returns whether each target is taken out of the check's tag before its script starts.
+    pub(super) fn drains(&self) -> bool {
+        !self.drain.is_zero()
+    }
+}
+
 impl Footprint for RunParams {
     fn heap_size(&self) -> usize {
         // Count only the pointers to the target names, because the names themselves are shared with the membership

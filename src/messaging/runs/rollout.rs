@@ -7,7 +7,7 @@ use super::turn::{NO_STATUS, Poll, Subject, Turn, TurnContext};
 use crate::membership::{Members, Row};
 use crate::model::{JobId, JobOutcome, JobResult, LamportTime, Moment, NodeName, QueryKey, Status};
 use crate::wire::datagram::max_broadcast_size;
-use crate::wire::message::{Query, QueryFilter, QueryResponse, ResponseKind};
+use crate::wire::message::{Query, QueryFilter, QueryResponse};
 use crate::wire::payload::job::{JobState, Purpose, Question, RunMessage, Ticket};
 use crate::wire::serf_encoded_size;
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,6 +50,8 @@ pub struct RunContext<'a> {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RolloutPhase {
+    /// The run continues one of an earlier process. The first tick takes up the turn of this member.
+    Resuming,
     /// The run waits for the turns of the current batch. Before the first batch, there are none.
     Batch,
     /// The run waits for the answers of all targets, until this time.
@@ -100,12 +102,13 @@ impl Rollout {
             Some(BatchSize::Percent(percent)) => (targets.len() * percent / 100).max(1),
         };
         let asks = params.is_dry || params.batch.is_some();
+        let phase = if params.resume.is_some() { RolloutPhase::Resuming } else { RolloutPhase::Batch };
         let mut rollout = Rollout {
             id: params.resume.unwrap_or(JobId(id)).run(),
             params,
             ltime: LamportTime(u64::MAX),
             batch_size,
-            phase: RolloutPhase::Batch,
+            phase,
             group: if asks { Targets::new(&targets) } else { Targets::default() },
             waiting: targets.into_iter().collect(),
             turns: BTreeMap::new(),
@@ -170,8 +173,13 @@ impl Rollout {
 
     /// Returns when [`Rollout::tick`] has to be called next.
     pub fn next_deadline(&self) -> Moment {
-        let is_complete =
-            self.turns.is_empty() && (self.phase == RolloutPhase::Batch || self.group.missing().is_empty());
+        let is_complete = match self.phase {
+            RolloutPhase::Resuming => true,
+            RolloutPhase::Batch => self.turns.is_empty(),
+            RolloutPhase::Asking(_) | RolloutPhase::Closing(_) | RolloutPhase::Done => {
+                self.turns.is_empty() && self.group.missing().is_empty()
+            }
+        };
         if is_complete { Moment::ZERO } else { self.next_poll }
     }
 
@@ -183,11 +191,8 @@ impl Rollout {
         if self.num_batches == 0 {
             self.ltime = ctx.ltime;
         }
-        if self.params.resume.take().is_some() && self.phase == RolloutPhase::Batch {
-            let local = ctx.members.local_name();
-            self.turns.insert(local.clone(), Turn::resumed(turn_context(&self.params, local, ctx)));
-            self.group.set_stage(local, TargetStage::Other, Moment::ZERO);
-            self.waiting.remove(local);
+        if self.phase == RolloutPhase::Resuming {
+            self.resume_own_turn(ctx);
         }
         if self.phase == RolloutPhase::Batch && self.turns.is_empty() {
             self.end_batch(ctx);
@@ -196,7 +201,7 @@ impl Rollout {
             self.check_answers(until, ctx);
         }
         for name in self.turns.keys().cloned().collect::<Vec<_>>() {
-            self.poll_turn(&name, true, ctx);
+            self.poll_turn(&name, ctx);
         }
         self.ask_targets(ctx);
         let is_closed = |until| ctx.now >= until || self.group.missing().is_empty();
@@ -208,6 +213,14 @@ impl Rollout {
         let deadlines = self.turns.values().map(Turn::deadline).filter(|deadline| *deadline > ctx.now);
         self.next_poll = deadlines.fold(next_poll, Moment::min);
         self.interval = (self.interval * 2).min(MAX_INTERVAL);
+    }
+
+    fn resume_own_turn(&mut self, ctx: &mut RunContext) {
+        let local = ctx.members.local_name();
+        self.turns.insert(local.clone(), Turn::resumed(turn_context(&self.params, local, ctx)));
+        self.group.set_stage(local, TargetStage::Other, Moment::ZERO);
+        self.waiting.remove(local);
+        self.phase = RolloutPhase::Batch;
     }
 
     fn has_failure(&self) -> bool {
@@ -343,7 +356,7 @@ impl Rollout {
     /// Cancels the run. Scripts that have started keep running, and all others are withdrawn.
     pub fn cancel(&mut self, ctx: &mut RunContext) {
         // The script of a resumed turn has started, so it must not be reported as skipped.
-        if self.params.resume.is_some() {
+        if self.phase == RolloutPhase::Resuming {
             self.tick(ctx);
         }
         if !std::mem::replace(&mut self.is_cancelled, true) && !matches!(self.phase, RolloutPhase::Closing(_))
@@ -444,23 +457,31 @@ impl Rollout {
         }
     }
 
-    /// Sends a target the query for its step if `sends` is set, and reports its result if its turn has ended.
-    fn poll_turn(&mut self, name: &NodeName, sends: bool, ctx: &mut RunContext) {
+    /// Sends a target the query for its step, or reports its result if its turn has ended.
+    fn poll_turn(&mut self, name: &NodeName, ctx: &mut RunContext) {
         let Some(turn) = self.turns.get_mut(name) else { return };
-        let poll = if sends { turn.poll(turn_context(&self.params, name, ctx)) } else { None };
-        if let RolloutPhase::Closing(until) = self.phase {
-            turn.abandon(ctx.now >= until);
-        }
-        if let Some(outcome) = turn.result() {
-            if outcome.result == JobResult::Ok {
-                let returns_by = if turn.keeps_jobs() { ctx.now + RESTART_TIME } else { Moment::ZERO };
-                self.group.set_stage(name, TargetStage::Finished(ctx.now), returns_by);
-            }
-            self.turns.remove(name);
-            self.report_result(vec![name.clone()], outcome, ctx);
-        } else if let Some(poll) = poll {
+        let poll = turn.poll(turn_context(&self.params, name, ctx));
+        self.end_turn_if_done(name, ctx);
+        if let Some(poll) = poll
+            && self.turns.contains_key(name)
+        {
             ctx.out.queries.push((name.clone(), self.build_query(name, poll, ctx.members, ctx.now)));
         }
+    }
+
+    /// Removes the turn of a target and reports its result, if it has one.
+    fn end_turn_if_done(&mut self, name: &NodeName, ctx: &mut RunContext) {
+        let Some(turn) = self.turns.get_mut(name) else { return };
+        if let RolloutPhase::Closing(until) = self.phase {
+            turn.abandon(until, ctx.now);
+        }
+        let Some(outcome) = turn.result() else { return };
+        if outcome.result == JobResult::Ok {
+            let returns_by = if turn.keeps_jobs() { ctx.now + RESTART_TIME } else { Moment::ZERO };
+            self.group.set_stage(name, TargetStage::Finished(ctx.now), returns_by);
+        }
+        self.turns.remove(name);
+        self.report_result(vec![name.clone()], outcome, ctx);
     }
 
     fn build_query(&self, to: &NodeName, poll: Poll, members: &Members, now: Moment) -> Query {
@@ -485,28 +506,27 @@ impl Rollout {
     }
 
     pub fn handle_response(&mut self, response: QueryResponse, ctx: &mut RunContext) {
-        let subject = Subject::from_query_id(response.id);
-        let name = response.from;
-        if subject == Subject::Question {
-            return JobState::decode(&response.payload)
-                .map_or((), |state| self.handle_answer(&name, state, ctx));
+        let name = response.from.clone();
+        if Subject::from_query_id(response.id) == Subject::Question {
+            if let Some(state) = JobState::decode(&response.payload) {
+                self.handle_answer(&name, state, ctx);
+            }
+            return;
         }
         let Some(turn) = self.turns.get_mut(&name) else { return };
-        let (output, has_moved) = if !turn.end_plain_copies() {
-            let Some(state) = JobState::decode(&response.payload) else { return };
-            turn.handle_state(subject, state, turn_context(&self.params, &name, ctx))
-        } else if response.kind == ResponseKind::Ack {
+        let Some(reaction) = turn.handle_response(response, turn_context(&self.params, &name, ctx)) else {
             return;
-        } else {
-            let payload = (response.kind == ResponseKind::Payload).then_some(response.payload);
-            (turn.handle_plain_response(payload), false)
         };
-        if let Some(JobOutcome { output, is_truncated, .. }) =
-            output.filter(|outcome| !outcome.output.is_empty())
+        if let Some(JobOutcome { output, is_truncated, .. }) = reaction.output
+            && !output.is_empty()
         {
             ctx.out.progress.push(RunProgress::Output { from: name.clone(), output, is_truncated });
         }
-        self.poll_turn(&name, has_moved, ctx);
+        if reaction.has_advanced {
+            self.poll_turn(&name, ctx);
+        } else {
+            self.end_turn_if_done(&name, ctx);
+        }
     }
 }
 

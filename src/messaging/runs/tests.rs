@@ -303,7 +303,7 @@ fn resumed_turn_asks_for_the_outcome_without_a_valid_ticket() {
         caller.wait(S(1));
         assert!(!caller.sent.is_empty());
         for message in &caller.sent {
-            assert!(matches!(message, RunMessage::Job(job) if job.ticket.process == 0), "{message:?}");
+            assert!(matches!(message, RunMessage::Job(job) if job.ticket == Ticket::INVALID), "{message:?}");
         }
         caller.respond("me", Subject::Script, state);
         caller.wait(S(10));

@@ -7,7 +7,9 @@ use crate::model::{
     HostFacts, JobOptions, JobOutcome, JobResult, Moment, RebootEvidence, RebootVerdict, Status, Text,
     judge_reboot,
 };
+use crate::wire::message::{QueryResponse, ResponseKind};
 use crate::wire::payload::job::{JobKind, JobRequest, JobState, RunMessage, Ticket};
+use std::mem::discriminant;
 use std::time::Duration;
 
 /// Grace period after the deadline, so that a member can stop its script (SIGTERM, then SIGKILL) and report the result.
@@ -56,7 +58,13 @@ pub(super) enum Poll {
 enum Step {
     /// The member does not support jobs, and gets an ordinary query. The field is how many more times it may be sent.
     Plain(u8),
-    Script,
+    /// The caller asks for a ticket, without which the script cannot start.
+    ScriptTicket,
+    /// The caller requests the script with this ticket, until the outcome arrives.
+    Script(Ticket),
+    /// An earlier process of the caller has requested the script on its own host. This process asks for the outcome,
+    /// but has no ticket, so that the script cannot start again.
+    Resumed,
     /// The script has ended with this outcome. The step lasts while the verdict on the reboot is `AwaitsBoot`.
     Reboot {
         script: JobOutcome,
@@ -65,8 +73,30 @@ enum Step {
         /// Time from which no reboot is expected any more, if the agent had restarted before the script ended.
         settled_at: Option<Moment>,
     },
-    Check,
+    /// The caller asks for a ticket for the job that waits for the check.
+    CheckTicket,
+    Check(Ticket),
     Done(JobOutcome),
+}
+
+impl Step {
+    /// Returns whether the caller waits for the outcome of the job that runs the script.
+    fn awaits_script(&self) -> bool {
+        matches!(self, Step::ScriptTicket | Step::Script(_) | Step::Resumed)
+    }
+
+    fn awaits_check(&self) -> bool {
+        matches!(self, Step::CheckTicket | Step::Check(_))
+    }
+}
+
+/// Consequences of a response for the rollout.
+#[derive(Debug, Default)]
+pub(super) struct Reaction {
+    /// Outcome with the output of the script, if the response contains the output.
+    pub(super) output: Option<JobOutcome>,
+    /// Whether the turn has advanced to another step, whose query is due at once.
+    pub(super) has_advanced: bool,
 }
 
 /// Facts that each step of a turn needs.
@@ -81,8 +111,9 @@ pub(super) struct TurnContext<'a> {
 #[derive(Debug)]
 pub(super) struct Turn {
     step: Step,
-    ticket: Option<Ticket>,
-    /// Facts from the ticket for the script. `None` before it arrives, and for release 1.1.0.
+    /// Process of the target that has issued the latest ticket.
+    issuer: Option<u64>,
+    /// Facts from the latest ticket. `None` before a ticket arrives, and for release 1.1.0.
     host: Option<HostFacts>,
     began: Moment,
     deadline: Moment,
@@ -103,8 +134,8 @@ impl Turn {
         let is_plain =
             row.is_some_and(|row| !row.versions.supports_jobs()) && !params.reboot && params.check.is_none();
         Turn {
-            step: if is_plain { Step::Plain(PLAIN_COPIES) } else { Step::Script },
-            ticket: None,
+            step: if is_plain { Step::Plain(PLAIN_COPIES) } else { Step::ScriptTicket },
+            issuer: None,
             host: None,
             began: now,
             deadline: now + params.timeout,
@@ -116,10 +147,9 @@ impl Turn {
         }
     }
 
-    /// Continues the turn of this member after a restart of its agent. The invalid ticket cannot start the script
-    /// again.
+    /// Continues the turn of this member after a restart of its agent.
     pub(super) fn resumed(ctx: TurnContext) -> Turn {
-        Turn { ticket: Some(Ticket::default()), ..Turn::new(ctx) }
+        Turn { step: Step::Resumed, ..Turn::new(ctx) }
     }
 
     /// Returns the request for the script.
@@ -146,123 +176,142 @@ impl Turn {
         if let Some(outcome) = self.outcome_if_abandoned(is_up, ctx) {
             self.step = Step::Done(outcome);
         }
-        Some(match (&mut self.step, self.ticket) {
-            (Step::Plain(copies), _) => {
-                *copies = copies.checked_sub(1).filter(|_| ctx.now < self.began + PLAIN_COPY_TIME)?;
+        Some(match self.step {
+            Step::Plain(copies) => {
+                if copies == 0 || ctx.now >= self.began + PLAIN_COPY_TIME {
+                    return None;
+                }
+                self.step = Step::Plain(copies - 1);
                 Poll::Plain(self.deadline)
             }
-            (Step::Script, None) => Poll::Job(Subject::Script, RunMessage::TicketRequest),
-            (Step::Script, Some(mut ticket)) => {
-                // Release 1.1.0 would take a withdrawal for a request. With an expired ticket, it starts nothing.
-                ticket.deadline = if self.is_withdrawn { ticket.issued } else { ticket.deadline };
-                let request = JobRequest {
-                    is_withdrawal: self.is_withdrawn,
-                    ..Turn::script_request(ctx.params, ticket)
-                };
-                Poll::Job(Subject::Script, RunMessage::Job(request))
-            }
-            (Step::Reboot { .. }, _) => Poll::Job(Subject::Reboot, RunMessage::TicketRequest),
-            (Step::Check, None) => Poll::Job(Subject::Check, RunMessage::TicketRequest),
-            (Step::Check, Some(ticket)) => {
+            Step::ScriptTicket => Poll::Job(Subject::Script, RunMessage::TicketRequest),
+            Step::Script(ticket) => self.poll_script(ticket, ctx.params),
+            Step::Resumed => self.poll_script(Ticket::INVALID, ctx.params),
+            Step::Reboot { .. } => Poll::Job(Subject::Reboot, RunMessage::TicketRequest),
+            Step::CheckTicket => Poll::Job(Subject::Check, RunMessage::TicketRequest),
+            Step::Check(ticket) => {
                 let kind = JobKind::Check(ctx.params.check.clone()?);
-                let request = JobRequest { ticket, kind, ..JobRequest::default() };
-                Poll::Job(Subject::Check, RunMessage::Job(request))
+                Poll::Job(
+                    Subject::Check,
+                    RunMessage::Job(JobRequest { ticket, kind, ..JobRequest::default() }),
+                )
             }
-            (Step::Done(_), _) => return None,
+            Step::Done(_) => return None,
         })
+    }
+
+    /// Returns the query that requests the script, or withdraws it.
+    fn poll_script(&self, ticket: Ticket, params: &RunParams) -> Poll {
+        let mut request = Turn::script_request(params, ticket);
+        if self.is_withdrawn {
+            request.is_withdrawal = true;
+            // Release 1.1.0 would take a withdrawal for a request. With an expired ticket, it starts nothing.
+            request.ticket.deadline = ticket.issued;
+        }
+        Poll::Job(Subject::Script, RunMessage::Job(request))
     }
 
     fn outcome_if_abandoned(&self, is_up: bool, ctx: TurnContext) -> Option<JobOutcome> {
         use JobResult::{Down, Lost, Timeout};
         let is_late = ctx.now >= self.deadline;
         let is_over = ctx.now >= self.deadline + RESULT_GRACE;
-        let has_ticket = self.ticket.is_some();
         let may_return = ctx.params.reboot || self.keeps_jobs();
         Some(match &self.step {
             Step::Plain(_) if is_late || !is_up => Lost.with_message(format!("no response from {NO_STATUS}")),
-            Step::Script if !has_ticket && !is_up => Down.with_message(""),
-            Step::Script if !has_ticket && is_late => Lost.with_message("the agent does not respond"),
-            Step::Script | Step::Check if !is_up && !may_return => {
+            Step::ScriptTicket if !is_up => Down.with_message(""),
+            Step::ScriptTicket if is_late => Lost.with_message("the agent does not respond"),
+            Step::Script(_) | Step::Resumed | Step::CheckTicket | Step::Check(_) if !is_up && !may_return => {
                 Lost.with_message("the member has failed or left")
             }
-            Step::Script if is_over && self.running_at >= self.deadline => {
-                Timeout.with_message("the script waits for an earlier event, or cannot be ended")
+            Step::Script(_) | Step::Resumed if is_over => {
+                if self.running_at >= self.deadline {
+                    Timeout.with_message("the script waits for an earlier event, or cannot be ended")
+                } else if ctx.params.reboot {
+                    Timeout.with_message("the agent has not returned")
+                } else {
+                    Lost.with_message("the agent no longer responds")
+                }
             }
-            Step::Script if is_over && !ctx.params.reboot => {
-                Lost.with_message("the agent no longer responds")
-            }
-            Step::Script if is_over => Timeout.with_message("the agent has not returned"),
             Step::Reboot { .. } if is_late && !is_up => Timeout.with_message("the agent has not returned"),
             Step::Reboot { script, .. } if is_late && script.result != JobResult::Ok => script.clone(),
             Step::Reboot { .. } if is_late => Timeout.with_message("the agent has not restarted"),
-            Step::Check if is_over || is_late && !has_ticket => {
-                Timeout.with_message("the check has no result")
-            }
+            Step::CheckTicket if is_late => Timeout.with_message("the check has no result"),
+            Step::Check(_) if is_over => Timeout.with_message("the check has no result"),
             _ => return None,
         })
     }
 
-    /// Handles the response to an ordinary query: `None` if the member has declined it.
-    pub(super) fn handle_plain_response(&mut self, payload: Option<Vec<u8>>) -> Option<JobOutcome> {
-        self.step = Step::Done(match payload {
-            Some(_) => JobResult::Ok.with_message(format!("a response from {NO_STATUS}")),
-            None => JobResult::Lost.with_message(format!("no response from {NO_STATUS}")),
-        });
-        payload.map(|output| JobOutcome { output, ..JobOutcome::default() })
-    }
-
-    /// Stops repeating an ordinary query. Returns false if the member has not received such a query.
-    pub(super) fn end_plain_copies(&mut self) -> bool {
-        let Step::Plain(copies) = &mut self.step else { return false };
-        *copies = 0;
-        true
-    }
-
-    /// Handles a response. Returns an outcome with the script's output if the response contains it, and whether the
-    /// next query is due at once.
-    pub(super) fn handle_state(
-        &mut self,
-        subject: Subject,
-        state: JobState,
-        ctx: TurnContext,
-    ) -> (Option<JobOutcome>, bool) {
-        let before = (std::mem::discriminant(&self.step), self.ticket);
+    /// Handles a response of the target to any query of this turn. Returns `None` if the response is of no use.
+    pub(super) fn handle_response(&mut self, response: QueryResponse, ctx: TurnContext) -> Option<Reaction> {
+        if matches!(self.step, Step::Plain(_)) {
+            return self.handle_plain_response(response);
+        }
+        let state = JobState::decode(&response.payload)?;
+        let step_before = discriminant(&self.step);
         let mut output = None;
-        match (subject, &self.step, state) {
-            (Subject::Script, Step::Script, JobState::Ready { host: None, .. })
-                if !ctx.params.drain.is_zero() =>
-            {
+        match Subject::from_query_id(response.id) {
+            Subject::Script if self.step.awaits_script() => output = self.handle_script_state(state, ctx),
+            Subject::Script => output = self.handle_late_output(state),
+            Subject::Reboot => self.handle_return(state, ctx),
+            Subject::Check if self.step.awaits_check() && state == JobState::Restarted => {
+                // Waiting for a check has no side effects, so the next poll asks for a new ticket.
+                self.step = Step::CheckTicket;
+                return Some(Reaction::default());
+            }
+            Subject::Check if self.step.awaits_check() => self.handle_check_state(state, ctx),
+            Subject::Check | Subject::Question => {}
+        }
+        Some(Reaction { output, has_advanced: discriminant(&self.step) != step_before })
+    }
+
+    /// Handles a response to an ordinary query. Every kind of response ends the repetitions of the query.
+    fn handle_plain_response(&mut self, response: QueryResponse) -> Option<Reaction> {
+        self.end_plain_copies();
+        if response.kind == ResponseKind::Ack {
+            return None;
+        }
+        let mut reaction = Reaction::default();
+        if response.kind == ResponseKind::Payload {
+            self.step = Step::Done(JobResult::Ok.with_message(format!("a response from {NO_STATUS}")));
+            reaction.output = Some(JobOutcome { output: response.payload, ..JobOutcome::default() });
+        } else {
+            self.step = Step::Done(JobResult::Lost.with_message(format!("no response from {NO_STATUS}")));
+        }
+        Some(reaction)
+    }
+
+    fn end_plain_copies(&mut self) {
+        if let Step::Plain(copies) = &mut self.step {
+            *copies = 0;
+        }
+    }
+
+    /// Handles the state of the job that runs the script. Returns its outcome with the output, if it has ended.
+    fn handle_script_state(&mut self, state: JobState, ctx: TurnContext) -> Option<JobOutcome> {
+        match state {
+            JobState::Ready { host: None, .. } if ctx.params.drains() => {
                 self.step =
                     Step::Done(JobResult::Failed.with_message(format!("the member runs {CANNOT_DRAIN}")));
             }
-            (Subject::Script, Step::Script, JobState::Ready { process, now: issued, host })
-            | (Subject::Check, Step::Check, JobState::Ready { process, now: issued, host })
-                if self.ticket.is_none() && ctx.now < self.deadline =>
-            {
-                self.ticket =
-                    Some(Ticket { process, issued, deadline: issued + self.deadline.since(ctx.now) });
-                self.host = host;
+            JobState::Ready { process, now: issued, host } => {
+                if matches!(self.step, Step::ScriptTicket) && ctx.now < self.deadline {
+                    self.step = Step::Script(self.accept_ticket(process, issued, host, ctx.now));
+                }
             }
-            (Subject::Script, Step::Script, JobState::Running { has_started, time_left }) => {
+            JobState::Running { has_started, time_left } => {
                 self.has_started = self.has_started.max(has_started);
                 self.running_at = ctx.now;
                 self.extend_deadline(time_left, ctx);
             }
-            (
-                Subject::Script,
-                Step::Script,
-                JobState::Ended { mut outcome, output_follows, time_left, successor },
-            ) => {
+            JobState::Ended { mut outcome, output_follows, time_left, successor } => {
                 self.extend_deadline(time_left, ctx);
                 self.output_due = output_follows
                     .then(|| self.deadline.clamp(ctx.now, ctx.now + MAX_OUTPUT_DELAY) + OUTPUT_GRACE);
-                output = Some(JobOutcome { output: std::mem::take(&mut outcome.output), ..outcome.clone() });
-                self.handle_script_end(outcome, successor, ctx);
+                let output = std::mem::take(&mut outcome.output);
+                self.handle_script_end(outcome.clone(), successor, ctx);
+                return Some(JobOutcome { output, ..outcome });
             }
-            (Subject::Script, _, JobState::Ended { outcome, output_follows: false, .. }) => {
-                output = self.output_due.take().map(|_| outcome);
-            }
-            (Subject::Script, Step::Script, JobState::Restarted) => {
+            JobState::Restarted => {
                 let outcome = JobResult::Lost.with_message("the agent has restarted");
                 if self.has_started == Some(true) {
                     self.handle_script_end(outcome, None, ctx);
@@ -270,23 +319,47 @@ impl Turn {
                     self.step = Step::Done(outcome);
                 }
             }
-            (Subject::Script, Step::Script, JobState::Expired) => {
-                self.step = Step::Done(JobResult::Lost.with_message("the request has expired"));
+            JobState::Expired => {
+                self.step = Step::Done(JobResult::Lost.with_message("the request has expired"))
             }
-            (Subject::Reboot, _, JobState::Ready { process, host, .. }) => {
-                self.handle_return(process, host, ctx)
+            JobState::Answer(_) => {}
+        }
+        None
+    }
+
+    /// Returns the complete outcome of the script if this state has it, and the turn still waits for the output.
+    fn handle_late_output(&mut self, state: JobState) -> Option<JobOutcome> {
+        let JobState::Ended { outcome, output_follows: false, .. } = state else { return None };
+        self.output_due.take().map(|_| outcome)
+    }
+
+    fn handle_check_state(&mut self, state: JobState, ctx: TurnContext) {
+        match state {
+            JobState::Ready { process, now: issued, host }
+                if matches!(self.step, Step::CheckTicket) && ctx.now < self.deadline =>
+            {
+                self.step = Step::Check(self.accept_ticket(process, issued, host, ctx.now));
             }
-            (Subject::Check, Step::Check, JobState::Ended { outcome, .. }) => {
-                let exit_status = Some(0).filter(|_| !ctx.params.reboot);
+            JobState::Ended { outcome, .. } => {
+                // The script has exited with 0, unless a reboot may have ended it.
+                let exit_status = if ctx.params.reboot { None } else { Some(0) };
                 self.step = Step::Done(JobOutcome { exit_status, output: Vec::new(), ..outcome });
             }
-            // Waiting for a check has no side effects, so the request is repeated with a new ticket.
-            (Subject::Check, Step::Check, JobState::Restarted) => self.ticket = None,
             _ => {}
         }
-        let has_moved =
-            before.0 != std::mem::discriminant(&self.step) || before.1.is_none() && self.ticket.is_some();
-        (output, has_moved)
+    }
+
+    /// Records who has issued a ticket. Returns the ticket, which is valid for the rest of the turn.
+    fn accept_ticket(
+        &mut self,
+        process: u64,
+        issued: Moment,
+        host: Option<HostFacts>,
+        now: Moment,
+    ) -> Ticket {
+        self.issuer = Some(process);
+        self.host = host;
+        Ticket { process, issued, deadline: issued + self.deadline.since(now) }
     }
 
     /// Moves the deadline for a job that has had to wait, because it gets its whole time after its start.
@@ -315,7 +388,8 @@ impl Turn {
             self.step = Step::Done(script);
             return;
         }
-        if self.ticket == Some(Ticket::default()) && successor.is_none() {
+        if matches!(self.step, Step::Resumed) && successor.is_none() {
+            // The process that has started the script is this one: the client has only lost its connection.
             self.step = Step::Done(JobResult::Lost.with_message("the agent has not restarted yet"));
             return;
         }
@@ -324,7 +398,7 @@ impl Turn {
             settled_at = Some(ctx.now + SETTLE_TIME);
             self.deadline += SETTLE_TIME;
         }
-        let reporter = successor.or(self.ticket.map(|ticket| ticket.process));
+        let reporter = successor.or(self.issuer);
         self.step = Step::Reboot { script, reporter, settled_at };
     }
 
@@ -334,7 +408,8 @@ impl Turn {
     }
 
     /// Handles the response of a target that has to reboot.
-    fn handle_return(&mut self, responder: u64, host: Option<HostFacts>, ctx: TurnContext) {
+    fn handle_return(&mut self, state: JobState, ctx: TurnContext) {
+        let JobState::Ready { process: responder, host, .. } = state else { return };
         let Step::Reboot { script, reporter, settled_at } = &self.step else { return };
         let is_new_process = Some(responder) != *reporter;
         let evidence = RebootEvidence {
@@ -355,7 +430,7 @@ impl Turn {
         } else {
             "the script has only restarted the agent"
         };
-        if Some(responder) != self.ticket.map(|ticket| ticket.process) {
+        if Some(responder) != self.issuer {
             // The process that had the output may be gone.
             self.output_due = self.output_due.map(|due| due.min(ctx.now + RESULT_GRACE));
         }
@@ -364,42 +439,51 @@ impl Turn {
 
     /// Starts waiting for the health check. If the run has none, the turn ends with `outcome`.
     fn start_check(&mut self, outcome: JobOutcome, ctx: TurnContext) {
-        if ctx.params.check.is_none() {
-            return self.step = Step::Done(outcome);
+        if ctx.params.check.is_some() {
+            self.notes.push(outcome.message);
+            self.step = Step::CheckTicket;
+        } else {
+            self.step = Step::Done(outcome);
         }
-        self.notes.push(outcome.message);
-        self.step = Step::Check;
-        self.ticket = None;
     }
 
     /// Keeps the script from starting, if it has not started yet.
     pub(super) fn withdraw(&mut self) {
         self.end_plain_copies();
         self.is_withdrawn = true;
-        if matches!(self.step, Step::Script) && self.ticket.is_none() {
+        if matches!(self.step, Step::ScriptTicket) {
             self.step = Step::Done(JobResult::Skipped.with_message(""));
         }
     }
 
-    /// Ends the turn of a run that was cancelled. Unless `is_final` is set, waits for the response to a withdrawal.
-    pub(super) fn abandon(&mut self, is_final: bool) {
-        let what = match self.step {
-            Step::Script if self.has_started != Some(true) && !is_final => return,
-            Step::Script if self.has_started != Some(true) => "the script may be running, or may still start",
-            Step::Script | Step::Plain(_) => "the script is still running",
-            Step::Reboot { .. } => "the agent has not restarted yet",
-            Step::Check => "the check has not passed yet",
-            Step::Done(_) => "",
-        };
-        self.notes.extend(self.output_due.take().map(|_| "the output has not arrived".into()));
-        if !what.is_empty() {
-            self.step = Step::Done(JobResult::Lost.with_message(format!("interrupted: {what}")));
+    /// Ends the turn of a run that was cancelled. If the script may not have started, the turn waits for the response
+    /// to its withdrawal, at most until `deadline`.
+    pub(super) fn abandon(&mut self, deadline: Moment, now: Moment) {
+        let is_start_unknown = self.step.awaits_script() && self.has_started != Some(true);
+        if is_start_unknown && now < deadline {
+            return;
         }
+        if self.output_due.take().is_some() {
+            self.notes.push("the output has not arrived".into());
+        }
+        let what = match self.step {
+            _ if is_start_unknown => "the script may be running, or may still start",
+            Step::Plain(_) | Step::ScriptTicket | Step::Script(_) | Step::Resumed => {
+                "the script is still running"
+            }
+            Step::Reboot { .. } => "the agent has not restarted yet",
+            Step::CheckTicket | Step::Check(_) => "the check has not passed yet",
+            Step::Done(_) => return,
+        };
+        self.step = Step::Done(JobResult::Lost.with_message(format!("interrupted: {what}")));
     }
 
     /// Returns the result if the turn has ended, with the notes on earlier steps in its message.
     pub(super) fn result(&self) -> Option<JobOutcome> {
-        let (Step::Done(outcome), None) = (&self.step, self.output_due) else { return None };
+        let Step::Done(outcome) = &self.step else { return None };
+        if self.output_due.is_some() {
+            return None;
+        }
         let notes = self.notes.iter().chain([&outcome.message]).map(Text::as_bytes);
         let notes: Vec<&[u8]> = notes.filter(|note| !note.is_empty()).collect();
         Some(JobOutcome { message: notes.join(&b"; "[..]).into(), ..outcome.clone() })

@@ -28,7 +28,7 @@ const MAX_MESSAGE_BYTES: usize = 320;
 const UNKNOWN_VALUE: DecodeError = DecodeError::UnexpectedType("known value");
 
 /// Permission to start a job on a target member. The ticket is valid only for the agent process that issued it, and its
-/// times refer to the clock of that process. The default ticket is valid for no process.
+/// times refer to the clock of that process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Ticket {
     /// Random number that identifies the process.
@@ -36,6 +36,11 @@ pub struct Ticket {
     pub issued: Moment,
     /// Time after which the job does not start.
     pub deadline: Moment,
+}
+
+impl Ticket {
+    /// Ticket that no process has issued. A request with it can get the state of a job, but never starts one.
+    pub const INVALID: Ticket = Ticket { process: 0, issued: Moment::ZERO, deadline: Moment::ZERO };
 }
 
 /// Payload of `_serf_run`.
@@ -460,7 +465,7 @@ mod tests {
                 b"\x40\x84\xa7Process\x07\xa6Issued\x08\xa8Deadline\x09\xa4Name\xa6deploy",
             ),
             (
-                RunMessage::Job(JobRequest { ticket: Ticket::default(), ..script }),
+                RunMessage::Job(JobRequest { ticket: Ticket::INVALID, ..script }),
                 b"\x40\x85\xa7Process\x00\xa6Issued\x00\xa8Deadline\x00\xa4Name\xa6deploy\xa5Flags\x01",
             ),
             (
