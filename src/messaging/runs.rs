@@ -15,7 +15,8 @@
 //!
 //! | file | content |
 //! | --- | --- |
-//! | `rollout` | the caller's order of batches, and when it stops |
+//! | `rollout` | the caller's phases: when the next batch starts, and when the run stops |
+//! | `mode` | the differences between a run on all targets at once, in batches and a dry run; the order of the targets |
 //! | `group` | the caller's questions to all targets, and what follows from the answers |
 //! | `turn` | the caller's steps for one target: script, reboot and check |
 //! | `known_jobs`, `claims` | the target's jobs, and the reservations of its handlers |
@@ -23,6 +24,7 @@
 mod claims;
 mod group;
 mod known_jobs;
+mod mode;
 mod params;
 mod rollout;
 #[cfg(test)]

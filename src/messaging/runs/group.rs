@@ -7,7 +7,7 @@ use super::turn::CANNOT_DRAIN;
 use crate::membership::{Members, Row};
 use crate::model::compact::CollectMap;
 use crate::model::{CheckFacts, JobOutcome, JobResult, Moment, NodeName, ResultTag, Status};
-use crate::wire::payload::job::{Answer, Purpose};
+use crate::wire::payload::job::Answer;
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -16,8 +16,27 @@ pub(super) enum TargetStage {
     Waiting,
     /// The target is in the current batch, or its result is a failure.
     Other,
-    /// The target has succeeded at this time.
-    Finished(Moment),
+    /// The target has succeeded.
+    Finished {
+        at: Moment,
+        /// Time until which the target may be down, because its script may have restarted the agent.
+        returns_by: Moment,
+    },
+}
+
+/// Targets that get a question.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Recipients {
+    All,
+    /// The targets whose answers are missing in the current round.
+    Missing,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum AnswerSource {
+    Target,
+    /// The target cannot be asked, so the answer is derived from its tags.
+    Tags,
 }
 
 #[derive(Debug, Default)]
@@ -27,8 +46,6 @@ struct Target {
     confirmed: Option<Moment>,
     /// Whether the target's check does not pass, or the target is out of service for another reason.
     is_out: bool,
-    /// Time until which the target may be down, because its script may have restarted the agent.
-    returns_by: Moment,
 }
 
 /// Reason why a rollout must not go on.
@@ -72,8 +89,8 @@ impl Targets {
         self.round_from
     }
 
-    pub(super) fn missing(&self) -> &BTreeSet<NodeName> {
-        &self.missing
+    pub(super) fn num_missing(&self) -> usize {
+        self.missing.len()
     }
 
     /// Stops waiting for the answer of a target in this round.
@@ -81,43 +98,57 @@ impl Targets {
         self.missing.remove(name);
     }
 
-    /// Returns the targets to ask, each with the purpose of its question: all of them, or only those that are missing.
-    pub(super) fn questions(&self, asks_all: bool, is_dry: bool) -> Vec<(NodeName, Purpose)> {
-        let purpose = |name: &NodeName| match self.targets.get(name).map(|target| target.stage) {
-            _ if is_dry => Purpose::Look,
-            Some(TargetStage::Finished(_)) => Purpose::Watch,
-            _ => Purpose::Claim,
-        };
-        let names: Vec<&NodeName> =
-            if asks_all { self.targets.keys().collect() } else { self.missing.iter().collect() };
-        names.into_iter().map(|name| (name.clone(), purpose(name))).collect()
+    pub(super) fn names(&self, recipients: Recipients) -> Vec<&NodeName> {
+        match recipients {
+            Recipients::All => self.targets.keys().collect(),
+            Recipients::Missing => self.missing.iter().collect(),
+        }
     }
 
-    pub(super) fn set_stage(&mut self, name: &NodeName, stage: TargetStage, returns_by: Moment) {
+    /// Moves a target to another stage, in which its earlier answers do not count.
+    pub(super) fn set_stage(&mut self, name: &NodeName, stage: TargetStage) {
         if let Some(target) = self.targets.get_mut(name) {
-            *target = Target { stage, returns_by, ..Target::default() };
+            *target = Target { stage, ..Target::default() };
         }
+    }
+
+    pub(super) fn has_finished(&self, name: &NodeName) -> bool {
+        self.targets.get(name).is_some_and(|target| matches!(target.stage, TargetStage::Finished { .. }))
     }
 
     pub(super) fn is_out(&self, name: &NodeName) -> bool {
         self.targets.get(name).is_some_and(|target| target.is_out)
     }
 
-    /// Handles the answer of a target. `None` stands for a member that cannot be asked, whose tags replace the answer.
     pub(super) fn handle_answer(
         &mut self,
         row: &Row,
-        answer: Option<Answer>,
+        answer: Answer,
         params: &RunParams,
-        now: Moment,
+    ) -> Option<Objection> {
+        self.judge(row, answer, AnswerSource::Target, params)
+    }
+
+    /// Takes the tags of a target that cannot be asked as its answer.
+    pub(super) fn judge_by_tags(&mut self, row: &Row, params: &RunParams, now: Moment) -> Option<Objection> {
+        self.judge(row, answer_from_tags(row, params, now), AnswerSource::Tags, params)
+    }
+
+    /// Returns the objection against a target that cannot be asked, in a run for which its tags are not enough.
+    pub(super) fn reject_earlier_release(&self, name: &NodeName) -> Option<Objection> {
+        self.targets.contains_key(name).then(|| Objection::Stop(format!("'{name}' runs {CANNOT_DRAIN}")))
+    }
+
+    /// Returns the objection that follows from an answer. An answer without one may confirm the target for this round.
+    fn judge(
+        &mut self,
+        row: &Row,
+        answer: Answer,
+        source: AnswerSource,
+        params: &RunParams,
     ) -> Option<Objection> {
         let name = &row.name;
-        let target = self.targets.get_mut(&row.name)?;
-        if answer.is_none() && (params.is_dry || !params.drain.is_zero()) {
-            return Some(Objection::Stop(format!("'{name}' runs {CANNOT_DRAIN}")));
-        }
-        let is_from_tags = answer.is_none();
-        let answer = answer.unwrap_or_else(|| answer_from_tags(row, params, now));
+        let target = self.targets.get_mut(name)?;
         if let Some(rival) = &answer.rival {
             return Some(Objection::Stop(describe_rival(rival)));
         }
@@ -135,13 +166,14 @@ impl Targets {
                 let why = format!("there is no check '{check}'; the script has not run");
                 return Some(Objection::Result(JobResult::Failed.with_message(why)));
             }
-            TargetStage::Finished(at) if answer.sent < at => return None,
-            TargetStage::Finished(_) if params.check.is_some() && facts.is_passing != Some(true) => {
+            TargetStage::Finished { at, .. } if answer.sent < at => return None,
+            TargetStage::Finished { .. } if params.check.is_some() && facts.is_passing != Some(true) => {
                 // Tags can be outdated, and a check has no result just after a restart. The round waits for both.
-                let is_certain = !is_from_tags && (answer.check.is_none() || facts.is_passing.is_some());
+                let is_certain =
+                    source == AnswerSource::Target && (answer.check.is_none() || facts.is_passing.is_some());
                 return is_certain.then(|| Objection::Stop(describe_sick(name, params)));
             }
-            TargetStage::Waiting | TargetStage::Other | TargetStage::Finished(_) => {}
+            TargetStage::Waiting | TargetStage::Other | TargetStage::Finished { .. } => {}
         }
         // A member that has restarted can answer before the table lists it as alive.
         if row.status() == Status::Alive && target.confirmed <= Some(answer.sent) {
@@ -167,24 +199,26 @@ impl Targets {
         let objection = |(name, target): (&NodeName, &Target)| {
             let status = members.row(name).map(Row::status);
             let is_silent = is_over && self.missing.contains(name);
-            let is_down = status != Some(Status::Alive) && (is_over || now >= target.returns_by);
+            let may_return =
+                matches!(target.stage, TargetStage::Finished { returns_by, .. } if now < returns_by);
+            let is_down = status != Some(Status::Alive) && (is_over || !may_return);
             let objection = match target.stage {
                 TargetStage::Waiting if is_down => Objection::Result(JobResult::Down.with_message("")),
                 TargetStage::Waiting if is_silent => {
                     Objection::Result(JobResult::Lost.with_message("the agent does not respond"))
                 }
                 // A deployment that crashes hosts or shuts them down after a delay must not spread to all hosts.
-                TargetStage::Finished(_) if is_down => {
+                TargetStage::Finished { .. } if is_down => {
                     let what = if status == Some(Status::Failed) { "failed" } else { "left" };
                     Objection::Stop(format!("'{name}' has {what} after its turn"))
                 }
-                TargetStage::Finished(_) if is_silent && params.check.is_some() => {
+                TargetStage::Finished { .. } if is_silent && params.check.is_some() => {
                     Objection::Stop(describe_sick(name, params))
                 }
-                TargetStage::Finished(_) if is_silent => {
+                TargetStage::Finished { .. } if is_silent => {
                     Objection::Stop(format!("'{name}' does not respond after its turn"))
                 }
-                TargetStage::Waiting | TargetStage::Other | TargetStage::Finished(_) => return None,
+                TargetStage::Waiting | TargetStage::Other | TargetStage::Finished { .. } => return None,
             };
             Some((name.clone(), objection))
         };

@@ -51,6 +51,12 @@ impl RunParams {
     pub(super) fn drains(&self) -> bool {
         !self.drain.is_zero()
     }
+
+    /// Returns the size of the batches if the run is a rollout. A run that drains is always a rollout, because only a
+    /// rollout asks whether all targets can drain.
+    pub(super) fn batch_size(&self) -> Option<BatchSize> {
+        self.batch.or(self.drains().then_some(BatchSize::Percent(100)))
+    }
 }
 
 impl Footprint for RunParams {

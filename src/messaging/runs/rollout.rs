@@ -1,14 +1,15 @@
-//! Coordination of `serf run` in the calling agent: divides the targets into batches, and decides when to stop.
+//! Coordination of `serf run` in the calling agent: starts one batch after the other, and decides when to stop.
 
 use super::claims::CLAIM_TIME;
-use super::group::{Objection, TargetStage, Targets};
-use super::params::{BatchSize, RUN_QUERY, RunParams, RunProgress};
+use super::group::{Objection, Recipients, TargetStage};
+use super::mode::Mode;
+use super::params::{RUN_QUERY, RunParams, RunProgress};
 use super::turn::{NO_STATUS, Poll, Subject, Turn, TurnContext};
 use crate::membership::{Members, Row};
 use crate::model::{JobId, JobOutcome, JobResult, LamportTime, Moment, NodeName, QueryKey, Status};
 use crate::wire::datagram::max_broadcast_size;
 use crate::wire::message::{Query, QueryFilter, QueryResponse};
-use crate::wire::payload::job::{JobState, Purpose, Question, RunMessage, Ticket};
+use crate::wire::payload::job::{Answer, JobState, Purpose, Question, RunMessage, Ticket};
 use crate::wire::serf_encoded_size;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -67,12 +68,10 @@ pub struct Rollout {
     id: JobId,
     /// Lamport time of the queries of the current batch.
     ltime: LamportTime,
-    batch_size: usize,
+    mode: Mode,
     phase: RolloutPhase,
     waiting: BTreeSet<NodeName>,
     turns: BTreeMap<NodeName, Turn>,
-    /// All targets, if the run asks them. Otherwise empty.
-    group: Targets,
     num_batches: usize,
     /// Number of targets with each result.
     results: BTreeMap<JobResult, usize>,
@@ -94,22 +93,14 @@ impl Rollout {
     ) -> Result<Rollout, String> {
         let targets = std::mem::take(&mut params.targets);
         check_targets(&params, &targets, members)?;
-        // Only a rollout asks whether all targets can drain.
-        params.batch = params.batch.or((!params.drain.is_zero()).then_some(BatchSize::Percent(100)));
-        let batch_size = match params.batch {
-            None => usize::MAX,
-            Some(BatchSize::Members(count)) => count.max(1),
-            Some(BatchSize::Percent(percent)) => (targets.len() * percent / 100).max(1),
-        };
-        let asks = params.is_dry || params.batch.is_some();
+        let mode = Mode::new(&params, &targets);
         let phase = if params.resume.is_some() { RolloutPhase::Resuming } else { RolloutPhase::Batch };
         let mut rollout = Rollout {
             id: params.resume.unwrap_or(JobId(id)).run(),
             params,
             ltime: LamportTime(u64::MAX),
-            batch_size,
+            mode,
             phase,
-            group: if asks { Targets::new(&targets) } else { Targets::default() },
             waiting: targets.into_iter().collect(),
             turns: BTreeMap::new(),
             num_batches: 0,
@@ -121,11 +112,17 @@ impl Rollout {
             next_renewal: Moment::ZERO,
         };
         for name in std::mem::take(&mut rollout.params.finished) {
-            rollout.group.set_stage(&name, TargetStage::Finished(Moment::ZERO), Moment::ZERO);
+            // These targets have succeeded before the clock of this process started.
+            rollout
+                .mode
+                .set_stage(&name, TargetStage::Finished { at: Moment::ZERO, returns_by: Moment::ZERO });
             rollout.waiting.remove(&name);
         }
         rollout.check_size(size_limit, members)?;
-        let what = if rollout.params.is_dry { "only asks" } else { "begins on" };
+        let what = match rollout.mode {
+            Mode::AllAtOnce | Mode::Batches { .. } => "begins on",
+            Mode::DryRun { .. } => "only asks",
+        };
         log::info!(target: "agent", "{} {what} {}", rollout.label(), format_names(rollout.waiting.iter()));
         Ok(rollout)
     }
@@ -177,7 +174,7 @@ impl Rollout {
             RolloutPhase::Resuming => true,
             RolloutPhase::Batch => self.turns.is_empty(),
             RolloutPhase::Asking(_) | RolloutPhase::Closing(_) | RolloutPhase::Done => {
-                self.turns.is_empty() && self.group.missing().is_empty()
+                self.turns.is_empty() && self.mode.num_missing() == 0
             }
         };
         if is_complete { Moment::ZERO } else { self.next_poll }
@@ -204,12 +201,13 @@ impl Rollout {
             self.poll_turn(&name, ctx);
         }
         self.ask_targets(ctx);
-        let is_closed = |until| ctx.now >= until || self.group.missing().is_empty();
-        if matches!(self.phase, RolloutPhase::Closing(until) if is_closed(until)) && self.turns.is_empty() {
+        if let RolloutPhase::Closing(until) = self.phase
+            && self.turns.is_empty()
+            && (ctx.now >= until || self.mode.num_missing() == 0)
+        {
             return self.finish(ctx);
         }
-        let next_poll =
-            ctx.now + self.interval + added_interval(self.turns.len() + self.group.missing().len());
+        let next_poll = ctx.now + self.interval + added_interval(self.turns.len() + self.mode.num_missing());
         let deadlines = self.turns.values().map(Turn::deadline).filter(|deadline| *deadline > ctx.now);
         self.next_poll = deadlines.fold(next_poll, Moment::min);
         self.interval = (self.interval * 2).min(MAX_INTERVAL);
@@ -218,7 +216,7 @@ impl Rollout {
     fn resume_own_turn(&mut self, ctx: &mut RunContext) {
         let local = ctx.members.local_name();
         self.turns.insert(local.clone(), Turn::resumed(turn_context(&self.params, local, ctx)));
-        self.group.set_stage(local, TargetStage::Other, Moment::ZERO);
+        self.mode.set_stage(local, TargetStage::Other);
         self.waiting.remove(local);
         self.phase = RolloutPhase::Batch;
     }
@@ -229,67 +227,84 @@ impl Rollout {
 
     /// Decides what follows a batch, or the start of the run.
     fn end_batch(&mut self, ctx: &mut RunContext) {
-        // Without batches, only this member's own reboot follows the first batch. A failure cancels that too.
-        let needs_answers = !self.waiting.is_empty() || self.params.check.is_some();
-        if self.has_failure() || !needs_answers || self.waiting.is_empty() && self.group.len() == 0 {
-            self.close(ctx);
-        } else if self.group.len() == 0 {
-            let is_down = |name: &&NodeName| !ctx.members.row(*name).is_some_and(Row::is_active);
-            let down = self.waiting.iter().filter(is_down).cloned().collect();
-            self.report_result(down, JobResult::Down.with_message(""), ctx);
-            self.start_batch(ctx);
-        } else {
-            // In a large group, recent answers count again, so that the questions keep to their rate.
-            let age = added_interval(self.group.len()).min(ctx.now.since_start());
-            self.group.begin_round(Moment::from_start(ctx.now.since_start() - age));
-            self.phase = RolloutPhase::Asking(ctx.now + self.params.timeout.min(MAX_ROUND_TIME));
-            self.interval = FIRST_INTERVAL;
+        // With `-check`, the targets of a rollout have to confirm once more after the last batch that they are healthy.
+        let has_last_round = self.params.check.is_some() && self.mode.group().is_some();
+        // In a run on all targets at once, only this member's own reboot follows the first batch. A failure cancels
+        // that too.
+        if self.has_failure() || self.waiting.is_empty() && !has_last_round {
+            return self.close(ctx);
+        }
+        match &mut self.mode {
+            Mode::AllAtOnce => {
+                let is_down = |name: &&NodeName| !ctx.members.row(*name).is_some_and(Row::is_active);
+                let down = self.waiting.iter().filter(is_down).cloned().collect();
+                self.report_result(down, JobResult::Down.with_message(""), ctx);
+                self.start_batch(ctx);
+            }
+            Mode::Batches { group, .. } | Mode::DryRun { group, .. } => {
+                // In a large group, recent answers count again, so that the questions keep to their rate.
+                let age = added_interval(group.len()).min(ctx.now.since_start());
+                group.begin_round(Moment::from_start(ctx.now.since_start() - age));
+                self.phase = RolloutPhase::Asking(ctx.now + self.params.timeout.min(MAX_ROUND_TIME));
+                self.interval = FIRST_INTERVAL;
+            }
         }
     }
 
     /// Starts the next batch if all targets have answered without an objection.
     fn check_answers(&mut self, until: Moment, ctx: &mut RunContext) {
-        for (name, objection) in self.group.find_absent(ctx.members, &self.params, until, ctx.now) {
-            self.handle_objection(&name, objection, ctx);
-        }
+        self.handle_absent_targets(until, ctx);
         if ctx.members.is_leaving_for_good() {
             self.error.get_or_insert_with(|| "the local agent is leaving".into());
         }
         if self.error.is_some() {
             return self.close(ctx);
         }
-        if !self.group.missing().is_empty() {
+        if self.mode.num_missing() > 0 {
             return;
         }
         if self.has_failure() || self.waiting.is_empty() {
-            self.close(ctx);
-        } else if ctx.now.since(self.group.round_from()) > CLAIM_TIME / 2 {
+            return self.close(ctx);
+        }
+        if let Some(group) = self.mode.group_mut()
+            && ctx.now.since(group.round_from()) > CLAIM_TIME / 2
+        {
             // The reservations of the targets that answered first may expire soon.
-            self.group.begin_round(ctx.now);
-        } else if self.params.reboot && self.waiting.len() > 1 && self.is_local_out(ctx.members) {
+            return group.begin_round(ctx.now);
+        }
+        if self.params.reboot && self.is_local_out(ctx.members) {
             self.error = Some(
                 "this host is out of service, but has to reboot last; run the command on another host".into(),
             );
-            self.close(ctx);
-        } else if self.params.is_dry {
-            self.report_planned_batches(ctx);
-        } else {
-            self.start_batch(ctx);
+            return self.close(ctx);
+        }
+        match self.mode {
+            Mode::AllAtOnce | Mode::Batches { .. } => self.start_batch(ctx),
+            Mode::DryRun { .. } => self.report_planned_batches(ctx),
         }
     }
 
+    /// Returns whether this member waits for its turn and is out of service, while another waiting target serves.
     fn is_local_out(&self, members: &Members) -> bool {
-        let is_serving = |name: &NodeName| !self.group.is_out(name);
+        let Some(group) = self.mode.group() else { return false };
         self.waiting.contains(members.local_name())
-            && !is_serving(members.local_name())
-            && self.waiting.iter().any(is_serving)
+            && group.is_out(members.local_name())
+            && self.waiting.iter().any(|name| !group.is_out(name))
+    }
+
+    /// Handles the objections against the targets that are down, or have not answered by `deadline`.
+    fn handle_absent_targets(&mut self, deadline: Moment, ctx: &mut RunContext) {
+        let Some(group) = self.mode.group() else { return };
+        for (name, objection) in group.find_absent(ctx.members, &self.params, deadline, ctx.now) {
+            self.handle_objection(&name, objection, ctx);
+        }
     }
 
     fn handle_objection(&mut self, name: &NodeName, objection: Objection, ctx: &mut RunContext) {
         match objection {
             Objection::Result(outcome) => {
-                self.group.set_stage(name, TargetStage::Other, Moment::ZERO);
-                self.group.excuse(name);
+                self.mode.set_stage(name, TargetStage::Other);
+                self.mode.excuse(name);
                 self.report_result(vec![name.clone()], outcome, ctx);
             }
             Objection::Stop(why) => {
@@ -301,40 +316,14 @@ impl Rollout {
         self.turns.values_mut().for_each(Turn::withdraw);
     }
 
-    /// Removes the next batch from the waiting targets. Targets that are out of service go first, and not together with
-    /// others, so that the rollout takes no capacity away until they work again.
-    fn take_batch(&mut self, members: &Members) -> Vec<NodeName> {
-        // This member coordinates the run. If its script restarts the agent, the results of others would be lost.
-        let is_last = |name: &NodeName| {
-            name == members.local_name() && (self.params.reboot || self.params.batch.is_some())
-        };
-        let rank = |name: &NodeName| {
-            (
-                self.params.reboot && is_last(name),
-                self.params.batch.is_some() && !self.group.is_out(name),
-                is_last(name),
-            )
-        };
-        let first = self.waiting.iter().map(rank).min();
-        let batch: Vec<NodeName> = self
-            .waiting
-            .iter()
-            .filter(|name| Some(rank(name)) == first)
-            .take(self.batch_size)
-            .cloned()
-            .collect();
-        batch.iter().for_each(|name| drop(self.waiting.take(name)));
-        batch
-    }
-
     fn start_batch(&mut self, ctx: &mut RunContext) {
-        let batch = self.take_batch(ctx.members);
+        let batch = self.mode.take_batch(&mut self.waiting, ctx.members.local_name(), &self.params);
         self.phase = RolloutPhase::Batch;
         self.ltime = ctx.ltime;
         self.interval = FIRST_INTERVAL;
         self.num_batches += 1;
         for name in &batch {
-            self.group.set_stage(name, TargetStage::Other, Moment::ZERO);
+            self.mode.set_stage(name, TargetStage::Other);
             self.turns.insert(name.clone(), Turn::new(turn_context(&self.params, name, ctx)));
         }
         if !batch.is_empty() {
@@ -346,7 +335,7 @@ impl Rollout {
     fn report_planned_batches(&mut self, ctx: &mut RunContext) {
         let all = self.waiting.iter().cloned().collect();
         while !self.waiting.is_empty() {
-            let batch = self.take_batch(ctx.members);
+            let batch = self.mode.take_batch(&mut self.waiting, ctx.members.local_name(), &self.params);
             ctx.out.progress.push(RunProgress::Batch(batch));
         }
         self.report_result(all, JobResult::Skipped.with_message("dry run"), ctx);
@@ -376,10 +365,7 @@ impl Rollout {
         let skipped = self.waiting.iter().cloned().collect();
         let outcome = JobResult::Skipped.with_message(self.error.clone().unwrap_or_default());
         self.report_result(skipped, outcome, ctx);
-        if self.params.is_dry {
-            self.group = Targets::default();
-        }
-        self.group.begin_round(Moment::NEVER);
+        self.mode.begin_release();
         self.phase = RolloutPhase::Closing(ctx.now + CLOSING_TIME);
         self.interval = FIRST_INTERVAL;
         self.next_poll = ctx.now;
@@ -388,8 +374,10 @@ impl Rollout {
     fn finish(&mut self, ctx: &mut RunContext) {
         let counts = self.results.iter().map(|(result, count)| format!("{count} {}", result.as_str()));
         let reason = self.error.clone().or(self.is_cancelled.then(|| "it was cancelled".into()));
-        let level =
-            if self.has_failure() && !self.params.is_dry { log::Level::Warn } else { log::Level::Info };
+        let level = match self.mode {
+            Mode::AllAtOnce | Mode::Batches { .. } if self.has_failure() => log::Level::Warn,
+            Mode::AllAtOnce | Mode::Batches { .. } | Mode::DryRun { .. } => log::Level::Info,
+        };
         log::log!(target: "agent", level, "{} has ended: {}", self.label(), counts.chain(reason).collect::<Vec<_>>().join(", "));
         ctx.out.progress.push(RunProgress::Done(self.error.take()));
         self.phase = RolloutPhase::Done;
@@ -405,53 +393,44 @@ impl Rollout {
 
     /// Sends the questions that are due.
     fn ask_targets(&mut self, ctx: &mut RunContext) {
+        let Some(group) = self.mode.group() else { return };
         let is_closing = matches!(self.phase, RolloutPhase::Closing(_));
-        let asks_all = !is_closing && ctx.now >= self.next_renewal;
-        if asks_all {
-            self.next_renewal = ctx.now + RENEWAL_INTERVAL + added_interval(self.group.len());
+        let mut recipients = Recipients::Missing;
+        if !is_closing && ctx.now >= self.next_renewal {
+            recipients = Recipients::All;
+            self.next_renewal = ctx.now + RENEWAL_INTERVAL + added_interval(group.len());
             // A rollout also stops in the middle of a batch, so that hosts that are still draining keep their version.
-            for (name, objection) in self.group.find_absent(ctx.members, &self.params, Moment::NEVER, ctx.now)
-            {
-                self.handle_objection(&name, objection, ctx);
-            }
+            self.handle_absent_targets(Moment::NEVER, ctx);
         }
-        for (name, purpose) in self.group.questions(asks_all, self.params.is_dry) {
+        for (name, purpose) in self.mode.questions(recipients) {
             match ctx.members.row(&name).filter(|row| row.is_active()) {
                 Some(row) if row.versions.supports_jobs() => {
-                    let purpose = if is_closing { Purpose::Release } else { purpose };
-                    let handler = self.params.name.clone();
-                    let check = self.params.check.clone();
-                    let drains = !self.params.drain.is_zero();
                     let question = RunMessage::Question(Question {
-                        purpose,
+                        purpose: if is_closing { Purpose::Release } else { purpose },
                         sent: ctx.now,
-                        name: handler,
-                        check,
-                        drains,
+                        name: self.params.name.clone(),
+                        check: self.params.check.clone(),
+                        drains: self.params.drains(),
                     });
                     let query =
                         self.build_query(&name, Poll::Job(Subject::Question, question), ctx.members, ctx.now);
                     ctx.out.queries.push((name, query));
                 }
-                _ if is_closing => self.group.excuse(&name),
-                Some(_) => self.handle_answer(&name, JobState::Restarted, ctx),
+                _ if is_closing => self.mode.excuse(&name),
+                Some(_) => self.handle_answer(&name, None, ctx),
                 None => {}
             }
         }
     }
 
-    fn handle_answer(&mut self, name: &NodeName, state: JobState, ctx: &mut RunContext) {
-        let answer = match state {
-            JobState::Answer(answer) => Some(answer),
-            JobState::Restarted => None,
-            _ => return,
-        };
+    /// Handles the answer of a target. `None` stands for a member of an earlier release, which cannot be asked.
+    fn handle_answer(&mut self, name: &NodeName, answer: Option<Answer>, ctx: &mut RunContext) {
         if matches!(self.phase, RolloutPhase::Closing(_)) {
             if answer.is_none_or(|answer| answer.is_released) {
-                self.group.excuse(name);
+                self.mode.excuse(name);
             }
         } else if let Some(row) = ctx.members.row(name)
-            && let Some(objection) = self.group.handle_answer(row, answer, &self.params, ctx.now)
+            && let Some(objection) = self.mode.handle_answer(row, answer, &self.params, ctx.now)
         {
             self.handle_objection(name, objection, ctx);
         }
@@ -477,8 +456,8 @@ impl Rollout {
         }
         let Some(outcome) = turn.result() else { return };
         if outcome.result == JobResult::Ok {
-            let returns_by = if turn.keeps_jobs() { ctx.now + RESTART_TIME } else { Moment::ZERO };
-            self.group.set_stage(name, TargetStage::Finished(ctx.now), returns_by);
+            let returns_by = if turn.keeps_jobs() { ctx.now + RESTART_TIME } else { ctx.now };
+            self.mode.set_stage(name, TargetStage::Finished { at: ctx.now, returns_by });
         }
         self.turns.remove(name);
         self.report_result(vec![name.clone()], outcome, ctx);
@@ -508,8 +487,11 @@ impl Rollout {
     pub fn handle_response(&mut self, response: QueryResponse, ctx: &mut RunContext) {
         let name = response.from.clone();
         if Subject::from_query_id(response.id) == Subject::Question {
-            if let Some(state) = JobState::decode(&response.payload) {
-                self.handle_answer(&name, state, ctx);
+            match JobState::decode(&response.payload) {
+                Some(JobState::Answer(answer)) => self.handle_answer(&name, Some(answer), ctx),
+                // Release 1.1.0 takes the question for a request with an invalid ticket.
+                Some(JobState::Restarted) => self.handle_answer(&name, None, ctx),
+                _ => {}
             }
             return;
         }

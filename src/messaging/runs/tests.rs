@@ -281,6 +281,19 @@ fn local_member_goes_last_if_its_script_can_end_the_run() {
 }
 
 #[test]
+fn local_member_that_is_out_of_service_goes_after_other_such_targets_and_before_healthy_ones() {
+    let mut caller = Caller::start("a b me", |params| {
+        params.batch = Some(BatchSize::Percent(100));
+        params.check = Some("web".into());
+        params.is_dry = true;
+    });
+    caller.answer("a", true);
+    caller.answer("b", false);
+    caller.answer("me", false);
+    assert_eq!(caller.take_reports(), "batch b; batch me; batch a; a b me: skipped (dry run)");
+}
+
+#[test]
 fn resumed_turn_asks_for_the_outcome_without_a_valid_ticket() {
     let ended_in = |successor| JobState::Ended {
         outcome: JobOutcome::default(),

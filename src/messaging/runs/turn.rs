@@ -154,13 +154,16 @@ impl Turn {
 
     /// Returns the request for the script.
     pub(super) fn script_request(params: &RunParams, ticket: Ticket) -> JobRequest {
-        let RunParams { name, payload, check, drain, reboot, batch, .. } = params;
-        let options =
-            JobOptions { check: check.clone(), drain: *drain, reboot: *reboot, is_rollout: batch.is_some() };
+        let options = JobOptions {
+            check: params.check.clone(),
+            drain: params.drain,
+            reboot: params.reboot,
+            is_rollout: params.batch_size().is_some(),
+        };
         JobRequest {
             ticket,
-            kind: JobKind::Script(name.clone()),
-            payload: payload.clone(),
+            kind: JobKind::Script(params.name.clone()),
+            payload: params.payload.clone(),
             user: params.user.clone(),
             options,
             ..JobRequest::default()

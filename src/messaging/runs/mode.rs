@@ -1,0 +1,147 @@
+//! The three modes of a run. The mode decides whether the targets get questions, and how they form batches.
+
+use super::group::{Objection, Recipients, TargetStage, Targets};
+use super::params::{BatchSize, RunParams};
+use crate::membership::Row;
+use crate::model::{Moment, NodeName};
+use crate::wire::payload::job::{Answer, Purpose};
+use std::collections::BTreeSet;
+
+#[derive(Debug)]
+pub(super) enum Mode {
+    /// The script starts on all targets at once. The targets get no questions, and are not reserved.
+    AllAtOnce,
+    /// A rollout. All targets are reserved, and have to answer before each batch of at most `size` targets.
+    Batches { size: usize, group: Targets },
+    /// All targets have to answer once, but are not reserved. The run only reports the batches of a real run, which
+    /// have at most `size` targets if the real run would be a rollout.
+    DryRun { size: Option<usize>, group: Targets },
+}
+
+/// Place of a target in the order of the batches. A batch has only targets of one rank.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    /// The target is out of service. It goes first, so that a rollout takes no capacity away until it works again.
+    OutOfService,
+    LocalOutOfService,
+    Ordinary,
+    /// This member coordinates the run. If its script restarts the agent, the results of others would be lost.
+    Local,
+}
+
+impl Mode {
+    pub(super) fn new(params: &RunParams, targets: &[NodeName]) -> Mode {
+        let size = params.batch_size().map(|size| match size {
+            BatchSize::Members(count) => count.max(1),
+            BatchSize::Percent(percent) => (targets.len() * percent / 100).max(1),
+        });
+        match size {
+            _ if params.is_dry => Mode::DryRun { size, group: Targets::new(targets) },
+            Some(size) => Mode::Batches { size, group: Targets::new(targets) },
+            None => Mode::AllAtOnce,
+        }
+    }
+
+    /// Returns the targets that get questions, if the mode has questions.
+    pub(super) fn group(&self) -> Option<&Targets> {
+        match self {
+            Mode::AllAtOnce => None,
+            Mode::Batches { group, .. } | Mode::DryRun { group, .. } => Some(group),
+        }
+    }
+
+    pub(super) fn group_mut(&mut self) -> Option<&mut Targets> {
+        match self {
+            Mode::AllAtOnce => None,
+            Mode::Batches { group, .. } | Mode::DryRun { group, .. } => Some(group),
+        }
+    }
+
+    /// Returns the number of targets whose answers are missing in the current round of questions.
+    pub(super) fn num_missing(&self) -> usize {
+        self.group().map_or(0, Targets::num_missing)
+    }
+
+    pub(super) fn set_stage(&mut self, name: &NodeName, stage: TargetStage) {
+        if let Some(group) = self.group_mut() {
+            group.set_stage(name, stage);
+        }
+    }
+
+    /// Stops waiting for the answer of a target in the current round.
+    pub(super) fn excuse(&mut self, name: &NodeName) {
+        if let Some(group) = self.group_mut() {
+            group.excuse(name);
+        }
+    }
+
+    /// Returns the targets to ask, each with the purpose of its question.
+    pub(super) fn questions(&self, recipients: Recipients) -> Vec<(NodeName, Purpose)> {
+        let Some(group) = self.group() else { return Vec::new() };
+        let purpose = |name: &NodeName| match self {
+            Mode::AllAtOnce | Mode::DryRun { .. } => Purpose::Look,
+            Mode::Batches { .. } if group.has_finished(name) => Purpose::Watch,
+            Mode::Batches { .. } => Purpose::Claim,
+        };
+        group.names(recipients).into_iter().map(|name| (name.clone(), purpose(name))).collect()
+    }
+
+    /// Handles the answer of a target. `None` stands for a member of an earlier release, which cannot be asked.
+    pub(super) fn handle_answer(
+        &mut self,
+        row: &Row,
+        answer: Option<Answer>,
+        params: &RunParams,
+        now: Moment,
+    ) -> Option<Objection> {
+        match (self, answer) {
+            (Mode::AllAtOnce, _) => None,
+            (Mode::Batches { group, .. } | Mode::DryRun { group, .. }, Some(answer)) => {
+                group.handle_answer(row, answer, params)
+            }
+            (Mode::Batches { group, .. }, None) if !params.drains() => group.judge_by_tags(row, params, now),
+            (Mode::Batches { group, .. } | Mode::DryRun { group, .. }, None) => {
+                group.reject_earlier_release(&row.name)
+            }
+        }
+    }
+
+    /// Begins the last round of questions, in which the targets confirm that their reservations have ended.
+    pub(super) fn begin_release(&mut self) {
+        match self {
+            Mode::AllAtOnce => {}
+            Mode::Batches { group, .. } => group.begin_round(Moment::NEVER),
+            // A dry run has reserved nothing, so no target gets another question.
+            Mode::DryRun { group, .. } => *group = Targets::default(),
+        }
+    }
+
+    /// Removes the next batch from the waiting targets. `local` is the name of this member.
+    pub(super) fn take_batch(
+        &self,
+        waiting: &mut BTreeSet<NodeName>,
+        local: &NodeName,
+        params: &RunParams,
+    ) -> Vec<NodeName> {
+        let rollout = match self {
+            Mode::AllAtOnce | Mode::DryRun { size: None, .. } => None,
+            Mode::Batches { size, group } | Mode::DryRun { size: Some(size), group } => Some((*size, group)),
+        };
+        let rank = |name: &NodeName| match rollout {
+            _ if name == local && params.reboot => Rank::Local,
+            None => Rank::Ordinary,
+            Some((_, group)) if name == local && group.is_out(name) => Rank::LocalOutOfService,
+            Some(_) if name == local => Rank::Local,
+            Some((_, group)) if group.is_out(name) => Rank::OutOfService,
+            Some(_) => Rank::Ordinary,
+        };
+        let size = rollout.map_or(waiting.len(), |(size, _)| size);
+        let first = waiting.iter().map(rank).min();
+        let batch: Vec<NodeName> =
+            waiting.iter().filter(|name| Some(rank(name)) == first).take(size).cloned().collect();
+        for name in &batch {
+            waiting.remove(name);
+        }
+        batch
+    }
+}
