@@ -92,11 +92,15 @@ impl Scripts {
     /// Creates the state with no scripts configured. `handler_timeout` is the maximum run time of event handlers. If it
     /// is `None`, a query handler may run until the query's deadline, and other handlers have no limit.
     pub fn new(handler_timeout: Option<Duration>, host: HostFacts) -> Scripts {
-        let (checks, elections, maintenance, reported_checks) = Default::default();
-        let handlers = HandlerQueues::new(handler_timeout);
-        let jobs = ScriptJobs::new(handler_timeout, host);
-        let actions = vec![Action::Report(JobUpdate::Host(host))];
-        Scripts { handlers, jobs, checks, elections, maintenance, reported_checks, actions }
+        Scripts {
+            handlers: HandlerQueues::new(handler_timeout),
+            jobs: ScriptJobs::new(handler_timeout, host),
+            checks: BTreeMap::new(),
+            elections: BTreeMap::new(),
+            maintenance: BTreeSet::new(),
+            reported_checks: BTreeMap::new(),
+            actions: vec![Action::Report(JobUpdate::Host(host))],
+        }
     }
 
     /// Takes over the drains and the jobs of earlier agents on this host. For each handler of these jobs, the owner
@@ -146,7 +150,9 @@ impl Scripts {
             }
             ScriptInput::Job(JobEvent::Withdraw(id)) => self.jobs.withdraw(id, &mut self.actions),
             ScriptInput::Job(JobEvent::WatchCheck(name)) => {
-                self.checks.get_mut(&name).map_or((), |check| check.watch(now))
+                if let Some(check) = self.checks.get_mut(&name) {
+                    check.watch(now);
+                }
             }
             ScriptInput::DrainsPublished(drains) => self.jobs.handle_drains_published(&drains, now),
             ScriptInput::EndDrain(check) => self.jobs.end_drain(&check),

@@ -31,6 +31,17 @@ pub struct Check {
     pub successes: u32,
 }
 
+/// Result of a check, as far as only the executions since a certain time count.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum RecentResult {
+    /// No execution that counts has ended yet.
+    Pending,
+    Passing,
+    NotPassing {
+        output: String,
+    },
+}
+
 #[derive(Debug, Default)]
 pub(super) struct CheckSchedule {
     /// Configuration, or `None` if the check was removed and its last execution has not ended yet.
@@ -93,7 +104,8 @@ impl CheckSchedule {
         if !self.execution.finish() {
             return;
         }
-        let (Some(check), Some(due)) = (&self.config, &mut self.due) else { return };
+        let Some(check) = &self.config else { return };
+        let Some(due) = &mut self.due else { return };
         let Some(state) = end.check_state() else { return };
         if now >= self.timeout_at {
             *due = (now + PAUSE_AFTER_TIMEOUT).max(*due);
@@ -104,31 +116,36 @@ impl CheckSchedule {
         self.output = end.summary;
         self.last_result = Some((self.started, now));
         let needed = if is_good { check.successes } else { check.failures };
-        if self.streak >= needed && self.state.replace(state) != Some(state) {
+        if self.streak >= needed && self.state != Some(state) {
+            self.state = Some(state);
             let level = if is_good { log::Level::Info } else { log::Level::Warn };
             log::log!(target: "agent", level, "Check '{}' is {}: {}", check.name, state.as_str(), self.output);
         }
     }
 
-    /// Returns `Ok` if the check passes, or `Err` with its output if it does not. Returns `None` until an execution
-    /// that began at or after `since` has ended. While the check is not passing, also schedules its next execution
-    /// early.
-    pub(super) fn poll_result_since(&mut self, since: Moment) -> Option<Result<(), String>> {
+    /// Returns the result of the executions that began at or after `since`. While the check is not passing, also
+    /// schedules its next execution early.
+    pub(super) fn poll_result_since(&mut self, since: Moment) -> RecentResult {
         let ended = self.last_result.filter(|(started, _)| *started >= since).map(|(_, ended)| ended);
         if ended.is_some() && self.is_good && self.state == Some(CheckState::Passing) {
-            return Some(Ok(()));
+            return RecentResult::Passing;
         }
         if self.execution == ExecutionState::None {
             self.due = self.due.min(Some(ended.map_or(since, |ended| ended + MAX_INTERVAL_DURING_JOB)));
         }
-        ended.map(|_| Err(self.output.clone()))
+        if ended.is_some() {
+            RecentResult::NotPassing { output: self.output.clone() }
+        } else {
+            RecentResult::Pending
+        }
     }
 
     /// Makes the check run often for the next seconds, so that a rollout notices soon if it stops passing.
     pub(super) fn watch(&mut self, now: Moment) {
-        if now >= std::mem::replace(&mut self.watched_until, now + WATCH_TIME) {
+        if now >= self.watched_until {
             self.due = self.due.min(Some(self.started + MAX_INTERVAL_DURING_JOB));
         }
+        self.watched_until = now + WATCH_TIME;
     }
 
     pub(super) fn is_configured(&self) -> bool {

@@ -1,25 +1,25 @@
 //! Checks whose tags `serf run -drain` has set to `drained`. A drain ends when its job has
 //! succeeded and the check passes. After a failure, it lasts until a later job succeeds or an operator ends it.
 
-use super::checks::CheckSchedule;
 use crate::model::{JobId, Moment, Text};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// Reason why a host is out of the tag of a check. It is stored as JSON, beside the snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Drain {
     /// Name of the handlers for which the host was drained.
-    pub(super) handler: Text,
+    handler: Text,
     /// Job whose success ends the drain.
-    pub(super) job: JobId,
-    pub(super) awaits: Awaits,
+    job: JobId,
+    awaits: Awaits,
 }
 
 /// Next event that a drain waits for before it ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Awaits {
+enum Awaits {
     /// The job has to succeed, including its reboot.
     Job,
     /// An execution of the check has to pass that began after the success of the job.
@@ -31,41 +31,334 @@ pub(super) enum Awaits {
 /// Drains by the name of their check.
 pub type DrainMap = BTreeMap<Text, Drain>;
 
-/// For each check, the last job that has succeeded while the check was drained, and the time of its success.
-#[derive(Debug, Default)]
-pub(super) struct Successes(BTreeMap<Text, (JobId, Moment)>);
+/// Request of a job to drain a check before its script starts.
+#[derive(Debug)]
+pub(super) struct DrainRequest {
+    pub(super) job: JobId,
+    pub(super) handler: Text,
+    pub(super) check: Text,
+    /// Time between the announcement of the drain and the start of the script.
+    pub(super) time: Duration,
+}
 
-impl Successes {
-    /// Records that a job has succeeded, including its reboot.
-    pub(super) fn record(&mut self, drains: &mut DrainMap, job: JobId, now: Moment) {
-        for (check, drain) in drains.iter_mut().filter(|(_, it)| it.job == job && it.awaits == Awaits::Job) {
-            drain.awaits = Awaits::Check;
-            self.0.insert(check.clone(), (job, now));
+/// Progress of the drain of a job whose script has not started.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum DrainProgress {
+    NotBegun,
+    /// The agent has not announced and stored the drain yet, so its time does not count.
+    Unpublished,
+    /// The script may start at this time.
+    Until(Moment),
+    /// A reload has removed the check, and with it the drain.
+    CheckRemoved,
+}
+
+/// Drain whose job has not started its script, and can still be withdrawn.
+#[derive(Debug)]
+struct Preparation {
+    request: DrainRequest,
+    /// Time at which the script may start. `None` until the drain has been published.
+    until: Option<Moment>,
+    /// Drain of an earlier job, which applies again if this job is withdrawn.
+    previous: Option<Drain>,
+}
+
+/// Last job that has succeeded while a check was drained for it.
+#[derive(Clone, Copy, Debug)]
+struct Success {
+    job: JobId,
+    at: Moment,
+}
+
+/// All drains of this host.
+///
+/// A drain that belongs to a waiting or running job must not end or pass to another job, because the host would then
+/// serve while its script runs. The methods for which this matters get these jobs as `unfinished`.
+#[derive(Debug, Default)]
+pub(super) struct Drains {
+    /// Part of the state that the agent announces, and stores for its successor.
+    current: DrainMap,
+    preparations: Vec<Preparation>,
+    /// Successes by the name of the check. A success outlasts its drain, because the caller may ask for the check later.
+    successes: BTreeMap<Text, Success>,
+}
+
+impl Drains {
+    /// Takes over the drains that an earlier agent has stored.
+    pub(super) fn recover(&mut self, stored: DrainMap) {
+        self.current = stored;
+    }
+
+    pub(super) fn current(&self) -> &DrainMap {
+        &self.current
+    }
+
+    /// Returns whether a check is drained for one of the unfinished jobs.
+    pub(super) fn is_held(&self, check: &Text, unfinished: &[JobId]) -> bool {
+        self.current.get(check).is_some_and(|drain| unfinished.contains(&drain.job))
+    }
+
+    pub(super) fn progress(&self, job: JobId) -> DrainProgress {
+        let Some(preparation) = self.preparations.iter().find(|it| it.request.job == job) else {
+            return DrainProgress::NotBegun;
+        };
+        if !self.current.contains_key(&preparation.request.check) {
+            return DrainProgress::CheckRemoved;
         }
+        preparation.until.map_or(DrainProgress::Unpublished, DrainProgress::Until)
     }
 
     /// Returns the time at which a job that has drained this check has succeeded, if that was in this process.
-    pub(super) fn time_of(&self, check: &Text, job: JobId) -> Option<Moment> {
-        self.0.get(check).filter(|(last, _)| *last == job).map(|(_, at)| *at)
+    pub(super) fn time_of_success(&self, check: &Text, job: JobId) -> Option<Moment> {
+        self.successes.get(check).filter(|success| success.job == job).map(|success| success.at)
     }
 
-    /// Ends the drains whose checks have passed since their jobs succeeded.
-    pub(super) fn end_passing(&self, drains: &mut DrainMap, checks: &mut BTreeMap<Text, CheckSchedule>) {
-        drains.retain(|name, drain| {
-            let since = self.time_of(name, drain.job).unwrap_or(Moment::ZERO);
-            let check = checks.get_mut(name).filter(|_| drain.awaits == Awaits::Check);
-            let has_passed = check.is_some_and(|check| check.poll_result_since(since) == Some(Ok(())));
-            if has_passed {
-                log::info!(target: "agent", "Check '{name}' passes, and is no longer drained");
+    /// Takes the host out of the tag of a check. The drain must not be held by another job.
+    pub(super) fn begin(&mut self, request: DrainRequest) {
+        log::info!(target: "agent", "Check '{}' is drained for the run of '{:.128}'", request.check, request.handler);
+        let drain = Drain { handler: request.handler.clone(), job: request.job, awaits: Awaits::Job };
+        let previous = self.current.insert(request.check.clone(), drain);
+        self.preparations.push(Preparation { request, until: None, previous });
+    }
+
+    /// Starts the time of the drains that the agent has announced and stored.
+    pub(super) fn confirm_published(&mut self, published: &DrainMap, now: Moment) {
+        for Preparation { request, until, .. } in &mut self.preparations {
+            if until.is_none() && published.values().any(|drain| drain.job == request.job) {
+                *until = Some(now + request.time);
             }
-            !has_passed
-        });
+        }
+    }
+
+    /// Undoes [`Drains::begin`] for a job whose script will not start.
+    pub(super) fn withdraw(&mut self, job: JobId) {
+        let Some(Preparation { request, previous, .. }) = self.take_preparation(job) else { return };
+        // If a reload has removed the check, the earlier drain must not return either.
+        if self.current.remove(&request.check).is_some()
+            && let Some(previous) = previous
+        {
+            self.current.insert(request.check, previous);
+        }
+    }
+
+    /// Records that the script of a job starts. From now on, the job decides about the drains that earlier runs of its
+    /// handler or with its check have left, so that a rollback returns the host to service.
+    pub(super) fn adopt(&mut self, job: JobId, handler: &Text, check: Option<&Text>, unfinished: &[JobId]) {
+        self.take_preparation(job);
+        for (name, drain) in &mut self.current {
+            let is_related = drain.handler == *handler || check == Some(name);
+            if is_related && !unfinished.contains(&drain.job) {
+                drain.job = job;
+                drain.awaits = Awaits::Job;
+            }
+        }
+    }
+
+    /// Records that a job has succeeded, including its reboot. Its drains then wait for their checks.
+    pub(super) fn succeed(&mut self, job: JobId, now: Moment) {
+        for (check, drain) in &mut self.current {
+            if drain.job == job && drain.awaits == Awaits::Job {
+                drain.awaits = Awaits::Check;
+                self.successes.insert(check.clone(), Success { job, at: now });
+            }
+        }
+    }
+
+    /// Records that the check has not passed in time after a job. Its drains stay even if the check passes later.
+    pub(super) fn fail(&mut self, job: JobId) {
+        for drain in self.current.values_mut().filter(|drain| drain.job == job) {
+            drain.awaits = Awaits::Repair;
+        }
+    }
+
+    /// Ends the drains whose checks have passed since their jobs succeeded. `has_passed_since` gets the name of a
+    /// check, and the earliest start of an execution that counts.
+    pub(super) fn end_passing(&mut self, mut has_passed_since: impl FnMut(&Text, Moment) -> bool) {
+        let mut passing = Vec::new();
+        for (check, drain) in self.current.iter().filter(|(_, drain)| drain.awaits == Awaits::Check) {
+            // If the job has succeeded in an earlier process, every execution of this process counts.
+            let since = self.time_of_success(check, drain.job).unwrap_or(Moment::ZERO);
+            if has_passed_since(check, since) {
+                passing.push(check.clone());
+            }
+        }
+        for check in passing {
+            self.current.remove(&check);
+            log::info!(target: "agent", "Check '{check}' passes, and is no longer drained");
+        }
+    }
+
+    /// Ends a drain whose tag an operator has deleted, unless its job is unfinished.
+    pub(super) fn end_for_operator(&mut self, check: &Text, unfinished: &[JobId]) {
+        if !self.is_held(check, unfinished) && self.current.remove(check).is_some() {
+            log::info!(target: "agent", "Check '{check}' is no longer drained, because its tag was deleted");
+        }
+    }
+
+    /// Ends the drains of the checks that a reload has removed.
+    pub(super) fn retain_checks(&mut self, is_configured: impl Fn(&Text) -> bool) {
+        self.current.retain(|check, _| is_configured(check));
+    }
+
+    fn take_preparation(&mut self, job: JobId) -> Option<Preparation> {
+        let at = self.preparations.iter().position(|it| it.request.job == job)?;
+        Some(self.preparations.remove(at))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::membership::tests::S;
+
+    const FIRST: JobId = JobId(4);
+    const SECOND: JobId = JobId(8);
+
+    fn at(second: u64) -> Moment {
+        Moment::ZERO + S(second)
+    }
+
+    fn web() -> Text {
+        "web".into()
+    }
+
+    /// Returns the request of a job of the handler `deploy` to drain `web` for five seconds.
+    fn request(job: JobId) -> DrainRequest {
+        DrainRequest { job, handler: "deploy".into(), check: web(), time: S(5) }
+    }
+
+    /// Returns the drains after the job `FIRST` has drained `web`, and has started its script.
+    fn after_start() -> Drains {
+        let mut drains = Drains::default();
+        drains.begin(request(FIRST));
+        drains.adopt(FIRST, &"deploy".into(), Some(&web()), &[]);
+        drains
+    }
+
+    /// Returns the job to which the drain of `web` belongs, and what the drain waits for.
+    fn state(drains: &Drains) -> Option<(JobId, Awaits)> {
+        drains.current().get(&web()).map(|drain| (drain.job, drain.awaits))
+    }
+
+    /// Reports that the latest passing execution of each check has begun at this time.
+    fn pass_check(drains: &mut Drains, began: Moment) {
+        drains.end_passing(|_, since| began >= since);
+    }
+
+    #[test]
+    fn time_of_a_drain_counts_from_its_first_publication() {
+        let mut drains = after_start();
+        let outdated = drains.current().clone();
+        assert_eq!(drains.progress(SECOND), DrainProgress::NotBegun);
+        drains.begin(request(SECOND));
+        drains.confirm_published(&outdated, at(1));
+        assert_eq!(drains.progress(SECOND), DrainProgress::Unpublished);
+        let published = drains.current().clone();
+        drains.confirm_published(&published, at(2));
+        drains.confirm_published(&published, at(3));
+        assert_eq!(drains.progress(SECOND), DrainProgress::Until(at(7)));
+    }
+
+    #[test]
+    fn withdrawal_puts_the_host_back_as_it_was() {
+        let mut drains = Drains::default();
+        drains.begin(request(FIRST));
+        drains.withdraw(SECOND);
+        assert_eq!(state(&drains), Some((FIRST, Awaits::Job)));
+        drains.withdraw(FIRST);
+        assert_eq!(state(&drains), None);
+        assert_eq!(drains.progress(FIRST), DrainProgress::NotBegun);
+
+        let mut drains = after_start();
+        drains.fail(FIRST);
+        drains.begin(request(SECOND));
+        assert_eq!(state(&drains), Some((SECOND, Awaits::Job)));
+        drains.withdraw(SECOND);
+        assert_eq!(state(&drains), Some((FIRST, Awaits::Repair)));
+    }
+
+    #[test]
+    fn drain_cannot_be_withdrawn_after_its_script_has_started() {
+        let mut drains = after_start();
+        drains.withdraw(FIRST);
+        assert_eq!(state(&drains), Some((FIRST, Awaits::Job)));
+    }
+
+    #[test]
+    fn removed_check_has_no_drain_even_after_a_withdrawal() {
+        let mut drains = after_start();
+        drains.begin(request(SECOND));
+        drains.retain_checks(|check| *check == "db");
+        assert_eq!(drains.progress(SECOND), DrainProgress::CheckRemoved);
+        drains.withdraw(SECOND);
+        assert_eq!(state(&drains), None);
+    }
+
+    #[test]
+    fn drain_ends_only_if_its_check_passes_after_the_success_of_its_job() {
+        let mut drains = after_start();
+        drains.succeed(SECOND, at(1));
+        pass_check(&mut drains, at(2));
+        assert_eq!(state(&drains), Some((FIRST, Awaits::Job)));
+        drains.succeed(FIRST, at(10));
+        drains.succeed(FIRST, at(20));
+        pass_check(&mut drains, at(9));
+        assert_eq!(state(&drains), Some((FIRST, Awaits::Check)));
+        pass_check(&mut drains, at(10));
+        assert_eq!(state(&drains), None);
+        assert_eq!(drains.time_of_success(&web(), FIRST), Some(at(10)));
+        assert_eq!(drains.time_of_success(&web(), SECOND), None);
+    }
+
+    #[test]
+    fn after_a_restart_the_first_passing_execution_ends_the_drain_of_a_successful_job() {
+        let mut earlier = after_start();
+        earlier.succeed(FIRST, at(10));
+        let mut drains = Drains::default();
+        drains.recover(earlier.current().clone());
+        assert_eq!(state(&drains), Some((FIRST, Awaits::Check)));
+        pass_check(&mut drains, at(0));
+        assert_eq!(state(&drains), None);
+    }
+
+    #[test]
+    fn after_a_failure_only_a_later_job_ends_the_drain() {
+        let mut drains = after_start();
+        drains.succeed(FIRST, at(1));
+        drains.fail(FIRST);
+        drains.succeed(FIRST, at(2));
+        pass_check(&mut drains, at(3));
+        assert_eq!(state(&drains), Some((FIRST, Awaits::Repair)));
+        drains.adopt(SECOND, &"deploy".into(), None, &[]);
+        drains.fail(FIRST);
+        drains.succeed(SECOND, at(4));
+        pass_check(&mut drains, at(5));
+        assert_eq!(state(&drains), None);
+    }
+
+    #[test]
+    fn job_adopts_the_drains_of_finished_jobs_with_its_handler_or_its_check() {
+        for (handler, check, unfinished, owner) in [
+            ("deploy", None, &[][..], SECOND),
+            ("repair", Some("web"), &[], SECOND),
+            ("repair", Some("db"), &[], FIRST),
+            ("repair", None, &[], FIRST),
+            ("deploy", Some("web"), &[FIRST], FIRST),
+        ] {
+            let mut drains = after_start();
+            drains.adopt(SECOND, &handler.into(), check.map(Text::from).as_ref(), unfinished);
+            assert_eq!(state(&drains), Some((owner, Awaits::Job)), "{handler}, {check:?}, {unfinished:?}");
+        }
+    }
+
+    #[test]
+    fn operator_cannot_end_the_drain_of_an_unfinished_job() {
+        let mut drains = after_start();
+        drains.end_for_operator(&web(), &[FIRST]);
+        assert_eq!(state(&drains), Some((FIRST, Awaits::Job)));
+        drains.end_for_operator(&web(), &[SECOND]);
+        assert_eq!(state(&drains), None);
+    }
 
     #[test]
     fn stored_drains_keep_their_released_form() {

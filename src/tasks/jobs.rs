@@ -1,8 +1,8 @@
 //! Jobs of `serf run`. A job runs all handlers with its name at once, after their earlier events and before their later
 //! ones. Other jobs wait until a new execution of a health check has passed.
 
-use super::checks::{Check, CheckSchedule};
-use super::drains::{Awaits, Drain, DrainMap, Successes};
+use super::checks::{Check, CheckSchedule, RecentResult};
+use super::drains::{DrainMap, DrainProgress, DrainRequest, Drains};
 use super::execution::{Action, Launch, ScriptId};
 use super::handlers::{EventScript, HandlerQueues};
 use crate::model::{
@@ -24,28 +24,17 @@ struct WaitingJob {
     job: Job,
     /// Position among the events of the handlers.
     position: u64,
-    /// Set once the job has taken its host out of service.
-    draining: Option<Draining>,
 }
 
+/// Next step of a waiting job.
 #[derive(Debug)]
-struct Draining {
-    /// Time at which the handlers start. `None` until the drain has been announced.
-    until: Option<Moment>,
-    /// Drain of an earlier job, which applies again if this job is withdrawn.
-    previous: Option<Drain>,
-}
-
-impl WaitingJob {
-    /// Returns the check whose tag the job drains.
-    fn drained_check(&self) -> Option<&Text> {
-        self.job.options.drained_check()
-    }
-
-    /// Returns the time at which the job starts or gives up.
-    fn deadline(&self) -> Moment {
-        self.draining.as_ref().and_then(|draining| draining.until).unwrap_or(self.job.query.deadline)
-    }
+enum NextStep {
+    Wait,
+    /// The job takes its host out of the tag of this check.
+    Drain(Text),
+    /// The job starts the handlers with these commands.
+    Start(Vec<Text>),
+    GiveUp(JobOutcome),
 }
 
 #[derive(Debug)]
@@ -73,8 +62,7 @@ pub(super) struct ScriptJobs {
     waiting: Vec<WaitingJob>,
     running: Vec<RunningJob>,
     check_jobs: Vec<CheckJob>,
-    drains: DrainMap,
-    successes: Successes,
+    drains: Drains,
 }
 
 impl ScriptJobs {
@@ -83,7 +71,7 @@ impl ScriptJobs {
     }
 
     pub(super) fn recover(&mut self, drains: DrainMap, jobs: Vec<JobRecord>, actions: &mut Vec<Action>) {
-        self.drains = drains;
+        self.drains.recover(drains);
         for record in jobs {
             actions.push(Action::Report(JobUpdate::Recovered(record.clone())));
             self.running.push(RunningJob {
@@ -96,7 +84,7 @@ impl ScriptJobs {
 
     pub(super) fn configure(&mut self, checks: &[Check], is_stopping: bool) {
         self.is_stopping = is_stopping;
-        self.drains.retain(|name, _| checks.iter().any(|check| check.name == *name));
+        self.drains.retain_checks(|name| checks.iter().any(|check| check.name == *name));
     }
 
     pub(super) fn shut_down(&mut self) {
@@ -105,20 +93,20 @@ impl ScriptJobs {
     }
 
     pub(super) fn drains(&self) -> &DrainMap {
-        &self.drains
+        self.drains.current()
     }
 
     pub(super) fn enqueue(&mut self, job: Job, position: u64) {
-        self.waiting.push(WaitingJob { id: JobId(job.query.key.id), job, position, draining: None });
+        self.waiting.push(WaitingJob { id: JobId(job.query.key.id), job, position });
     }
 
     pub(super) fn await_check(&mut self, id: JobId, check: Text, deadline: Moment, now: Moment) {
         // The caller asks for the check only after it has seen the script and the reboot succeed. This member may not
         // know that yet: it has no record of the job, or its verdict was `AwaitsBoot` because only the agent restarted.
-        self.successes.record(&mut self.drains, id.run(), now);
+        self.drains.succeed(id.run(), now);
         // The execution of the check that ends a drain also ends this job. Otherwise, a host could be back and yet
         // fail.
-        let since = self.successes.time_of(&check, id.run()).unwrap_or(now);
+        let since = self.drains.time_of_success(&check, id.run()).unwrap_or(now);
         self.check_jobs.push(CheckJob { id, check, since, deadline });
     }
 
@@ -131,35 +119,22 @@ impl ScriptJobs {
     /// Ends a waiting job, and puts its host back as it was.
     fn give_up(&mut self, at: usize, outcome: JobOutcome, actions: &mut Vec<Action>) {
         let job = self.waiting.remove(at);
-        if let (Some(check), Some(Draining { previous, .. })) = (job.drained_check(), &job.draining)
-            && self.drains.remove(check).is_some()
-        {
-            self.drains.extend(previous.clone().map(|previous| (check.clone(), previous)));
-        }
+        self.drains.withdraw(job.id);
         actions.push(Action::Report(JobUpdate::Ended(job.id, outcome)));
     }
 
     pub(super) fn handle_drains_published(&mut self, published: &DrainMap, now: Moment) {
-        for WaitingJob { id, job, draining, .. } in &mut self.waiting {
-            if let Some(draining) =
-                draining.as_mut().filter(|_| published.values().any(|drain| drain.job == *id))
-            {
-                draining.until.get_or_insert(now + job.options.drain);
-            }
-        }
+        self.drains.confirm_published(published, now);
     }
 
     /// Ends a drain for an operator, unless its job is still at work.
     pub(super) fn end_drain(&mut self, check: &Text) {
-        if !self.is_drained_by_unfinished_job(check) && self.drains.remove(check).is_some() {
-            log::info!(target: "agent", "Check '{check}' is no longer drained, because its tag was deleted");
-        }
+        self.drains.end_for_operator(check, &self.unfinished_jobs());
     }
 
-    fn is_drained_by_unfinished_job(&self, check: &Text) -> bool {
-        let mut unfinished =
-            self.waiting.iter().map(|job| job.id).chain(self.running.iter().map(|job| job.record.id));
-        self.drains.get(check).is_some_and(|drain| unfinished.any(|id| id == drain.job))
+    /// Returns the jobs whose handlers wait or run.
+    fn unfinished_jobs(&self) -> Vec<JobId> {
+        self.waiting.iter().map(|job| job.id).chain(self.running.iter().map(|job| job.record.id)).collect()
     }
 
     /// Returns the position of the first job for this handler. The handler's later events wait for the job.
@@ -173,66 +148,72 @@ impl ScriptJobs {
     pub(super) fn tick(&mut self, handlers: &HandlerQueues, now: Moment, actions: &mut Vec<Action>) {
         let mut at = 0;
         while let Some(waiting) = self.waiting.get(at) {
-            let name = &waiting.job.query.name;
-            let commands = handlers.commands_of_job(name);
-            let is_free = !self.running.iter().any(|job| job.record.name == *name)
-                && handlers.is_free_for_job(name, waiting.position, |script| self.first_position(script));
-            let outcome = match (&waiting.draining, waiting.drained_check()) {
-                _ if self.is_stopping => JobResult::Down.with_message("the agent is stopping"),
-                _ if commands.is_empty() => JobResult::NoHandler.with_message(""),
-                (Some(_), Some(check)) if !self.drains.contains_key(check) => JobResult::Failed
-                    .with_message(format!("there is no check '{check}'; the script has not run")),
-                (Some(Draining { until: Some(until), .. }), _) if now > *until + MAX_START_DELAY => {
-                    JobResult::Timeout
-                        .with_message("the agent was paused during the drain; the script has not run")
-                }
-                (Some(Draining { until: Some(until), .. }), _) if now >= *until && is_free => {
-                    self.start(at, commands, now, actions);
-                    continue;
-                }
-                (Some(Draining { until: None, .. }), _) if now >= waiting.deadline() => JobResult::Timeout
-                    .with_message("the drain could not be announced and stored; the script has not run"),
-                _ if now >= waiting.deadline() => JobResult::Timeout
-                    .with_message("the handler was busy with an earlier event; the script has not run"),
-                (None, None) if is_free => {
-                    self.start(at, commands, now, actions);
-                    continue;
-                }
-                (None, Some(check)) if is_free && !self.is_drained_by_unfinished_job(check) => {
-                    self.begin_drain(at, check.clone(), now, actions);
-                    continue;
-                }
-                _ => {
-                    at += 1;
-                    continue;
-                }
-            };
-            self.give_up(at, outcome, actions);
+            match self.next_step(waiting, handlers, now) {
+                NextStep::Wait => at += 1,
+                NextStep::Drain(check) => self.begin_drain(at, check, now, actions),
+                NextStep::Start(commands) => self.start(at, commands, now, actions),
+                NextStep::GiveUp(outcome) => self.give_up(at, outcome, actions),
+            }
+        }
+    }
+
+    fn next_step(&self, waiting: &WaitingJob, handlers: &HandlerQueues, now: Moment) -> NextStep {
+        if self.is_stopping {
+            return NextStep::GiveUp(JobResult::Down.with_message("the agent is stopping"));
+        }
+        let name = &waiting.job.query.name;
+        let commands = handlers.commands_of_job(name);
+        if commands.is_empty() {
+            return NextStep::GiveUp(JobResult::NoHandler.with_message(""));
+        }
+        let is_free = !self.running.iter().any(|job| job.record.name == *name)
+            && handlers.is_free_for_job(name, waiting.position, |script| self.first_position(script));
+        let is_due = now >= self.deadline_of(waiting);
+        let give_up = |result: JobResult, why: &str| {
+            NextStep::GiveUp(result.with_message(format!("{why}; the script has not run")))
+        };
+        match (self.drains.progress(waiting.id), waiting.job.options.drained_check()) {
+            (DrainProgress::CheckRemoved, Some(check)) => {
+                give_up(JobResult::Failed, &format!("there is no check '{check}'"))
+            }
+            (DrainProgress::Until(until), _) if now > until + MAX_START_DELAY => {
+                give_up(JobResult::Timeout, "the agent was paused during the drain")
+            }
+            (DrainProgress::Until(_), _) if is_due && is_free => NextStep::Start(commands),
+            (DrainProgress::Unpublished, _) if is_due => {
+                give_up(JobResult::Timeout, "the drain could not be announced and stored")
+            }
+            _ if is_due => give_up(JobResult::Timeout, "the handler was busy with an earlier event"),
+            (DrainProgress::NotBegun, None) if is_free => NextStep::Start(commands),
+            (DrainProgress::NotBegun, Some(check))
+                if is_free && !self.drains.is_held(check, &self.unfinished_jobs()) =>
+            {
+                NextStep::Drain(check.clone())
+            }
+            _ => NextStep::Wait,
+        }
+    }
+
+    /// Returns the time at which a waiting job starts or gives up.
+    fn deadline_of(&self, waiting: &WaitingJob) -> Moment {
+        match self.drains.progress(waiting.id) {
+            DrainProgress::Until(until) => until,
+            DrainProgress::NotBegun | DrainProgress::Unpublished => waiting.job.query.deadline,
+            DrainProgress::CheckRemoved => Moment::ZERO,
         }
     }
 
     fn begin_drain(&mut self, at: usize, check: Text, now: Moment, actions: &mut Vec<Action>) {
-        let Some(WaitingJob { id, job, draining, .. }) = self.waiting.get_mut(at) else { return };
-        log::info!(target: "agent", "Check '{check}' is drained for the run of '{:.128}'", job.query.name);
-        let drain = Drain { handler: job.query.name.clone(), job: *id, awaits: Awaits::Job };
-        let previous = self.drains.insert(check, drain);
-        *draining = Some(Draining { until: None, previous });
+        let Some(WaitingJob { id, job, .. }) = self.waiting.get_mut(at) else { return };
+        let handler = job.query.name.clone();
+        self.drains.begin(DrainRequest { job: *id, handler, check, time: job.options.drain });
         job.query.deadline = now + job.time;
         actions.push(Action::Report(JobUpdate::Draining(*id, now + job.options.drain + job.time)));
     }
 
     fn start(&mut self, at: usize, commands: Vec<Text>, now: Moment, actions: &mut Vec<Action>) {
         let WaitingJob { id, job: Job { query, time, caller, options }, .. } = self.waiting.remove(at);
-        // From now on, this job decides about the drains that earlier runs of its handler or with its check have left.
-        for check in self.drains.keys().cloned().collect::<Vec<_>>() {
-            if !self.is_drained_by_unfinished_job(&check)
-                && let Some(drain) = self.drains.get_mut(&check)
-                && (drain.handler == query.name || options.check == Some(check))
-            {
-                drain.job = id;
-                drain.awaits = Awaits::Job;
-            }
-        }
+        self.drains.adopt(id, &query.name, options.check.as_ref(), &self.unfinished_jobs());
         let name = query.name.clone();
         let parts = commands.len();
         let boot = self.host.boot;
@@ -287,7 +268,7 @@ impl ScriptJobs {
             outcome.result == JobResult::Ok
         };
         if has_succeeded {
-            self.successes.record(&mut self.drains, id, now);
+            self.drains.succeed(id, now);
         }
         actions.push(Action::Report(JobUpdate::Ended(id, outcome)));
     }
@@ -299,20 +280,24 @@ impl ScriptJobs {
         checks: &mut BTreeMap<Text, CheckSchedule>,
         now: Moment,
     ) -> Vec<Action> {
-        self.successes.end_passing(&mut self.drains, checks);
+        let mut poll = |name: &Text, since: Moment| {
+            checks.get_mut(name).map_or(RecentResult::Pending, |check| check.poll_result_since(since))
+        };
+        self.drains.end_passing(|name, since| poll(name, since) == RecentResult::Passing);
         let mut reports = Vec::new();
         self.check_jobs.retain(|CheckJob { id, check: name, since, deadline }| {
-            let outcome = match checks.get_mut(name).and_then(|check| check.poll_result_since(*since)) {
-                Some(Ok(())) => JobResult::Ok.with_message(""),
+            let outcome = match poll(name, *since) {
+                RecentResult::Passing => JobResult::Ok.with_message(""),
                 _ if now < *deadline => return true,
-                Some(Err(why)) => {
-                    JobResult::Failed.with_message(format!("check '{name}' does not pass: {why}"))
+                RecentResult::NotPassing { output } => {
+                    JobResult::Failed.with_message(format!("check '{name}' does not pass: {output}"))
                 }
-                None => JobResult::Timeout.with_message(format!("check '{name}' has no result")),
+                RecentResult::Pending => {
+                    JobResult::Timeout.with_message(format!("check '{name}' has no result"))
+                }
             };
             if outcome.result != JobResult::Ok {
-                let drains = self.drains.values_mut().filter(|drain| drain.job == id.run());
-                drains.for_each(|drain| drain.awaits = Awaits::Repair);
+                self.drains.fail(id.run());
             }
             reports.push(Action::Report(JobUpdate::Ended(*id, outcome)));
             false
@@ -322,7 +307,7 @@ impl ScriptJobs {
 
     pub(super) fn next_deadline(&self) -> Moment {
         let checks = self.check_jobs.iter().map(|job| job.deadline);
-        self.waiting.iter().map(WaitingJob::deadline).chain(checks).min().unwrap_or(Moment::NEVER)
+        self.waiting.iter().map(|job| self.deadline_of(job)).chain(checks).min().unwrap_or(Moment::NEVER)
     }
 }
 
