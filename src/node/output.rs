@@ -112,7 +112,8 @@ pub struct StartedQuery {
 }
 
 /// Reply to a request.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
+#[cfg_attr(test, derive(PartialEq, Eq))]
 pub enum EventReply {
     /// Result of sending a user event.
     EventSent(Result<(), EventTooLarge>),

@@ -6,7 +6,9 @@ use super::params::RunParams;
 use super::turn::CANNOT_DRAIN;
 use crate::membership::{Members, Row};
 use crate::model::compact::CollectMap;
-use crate::model::{CheckFacts, JobOutcome, JobResult, Moment, NodeName, ResultTag, Status};
+use crate::model::{
+    CheckFacts, JobOutcome, JobResult, Moment, NodeName, Problem, ResultTag, Status, problem,
+};
 use crate::wire::payload::job::Answer;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -54,7 +56,7 @@ pub(super) enum Objection {
     /// The target cannot take its turn, and gets this result.
     Result(JobOutcome),
     /// The rollout has failed for this reason.
-    Stop(String),
+    Stop(Problem),
 }
 
 #[derive(Debug, Default)]
@@ -136,7 +138,7 @@ impl Targets {
 
     /// Returns the objection against a target that cannot be asked, in a run for which its tags are not enough.
     pub(super) fn reject_earlier_release(&self, name: &NodeName) -> Option<Objection> {
-        self.targets.contains_key(name).then(|| Objection::Stop(format!("'{name}' runs {CANNOT_DRAIN}")))
+        self.targets.contains_key(name).then(|| Objection::Stop(problem!("'{name}' runs {CANNOT_DRAIN}")))
     }
 
     /// Returns the objection that follows from an answer. An answer without one may confirm the target for this round.
@@ -150,7 +152,7 @@ impl Targets {
         let name = &row.name;
         let target = self.targets.get_mut(name)?;
         if let Some(rival) = &answer.rival {
-            return Some(Objection::Stop(describe_rival(rival)));
+            return Some(Objection::Stop(describe_rival(rival).into()));
         }
         let check = params.check.clone().unwrap_or_default();
         let facts = answer.check.unwrap_or_default();
@@ -210,13 +212,13 @@ impl Targets {
                 // A deployment that crashes hosts or shuts them down after a delay must not spread to all hosts.
                 TargetStage::Finished { .. } if is_down => {
                     let what = if status == Some(Status::Failed) { "failed" } else { "left" };
-                    Objection::Stop(format!("'{name}' has {what} after its turn"))
+                    Objection::Stop(problem!("'{name}' has {what} after its turn"))
                 }
                 TargetStage::Finished { .. } if is_silent && params.check.is_some() => {
                     Objection::Stop(describe_sick(name, params))
                 }
                 TargetStage::Finished { .. } if is_silent => {
-                    Objection::Stop(format!("'{name}' does not respond after its turn"))
+                    Objection::Stop(problem!("'{name}' does not respond after its turn"))
                 }
                 TargetStage::Waiting | TargetStage::Other | TargetStage::Finished { .. } => return None,
             };
@@ -226,9 +228,9 @@ impl Targets {
     }
 }
 
-fn describe_sick(name: &NodeName, params: &RunParams) -> String {
+fn describe_sick(name: &NodeName, params: &RunParams) -> Problem {
     let check = params.check.clone().unwrap_or_default();
-    format!("check '{check}' no longer passes on '{name}' after its turn")
+    problem!("check '{check}' no longer passes on '{name}' after its turn")
 }
 
 /// Returns what the table says about a member of an earlier release. Whether it has the handler and the check shows

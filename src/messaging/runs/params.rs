@@ -1,6 +1,6 @@
 //! Parameters, limits and progress reports of `serf run`.
 
-use crate::model::{Footprint, JobId, JobOutcome, NodeName, Text};
+use crate::model::{Footprint, JobId, JobOutcome, NodeName, Problem, Text};
 use std::time::Duration;
 
 /// Name of the internal query that carries the jobs of `serf run`.
@@ -68,10 +68,11 @@ impl Footprint for RunParams {
 }
 
 /// Progress of a run, as reported to the client. Each target is listed in exactly one [`RunProgress::Result`].
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
+#[cfg_attr(test, derive(PartialEq, Eq))]
 pub enum RunProgress {
     /// The first report: the id of the run and its targets, or the reason why the run does not start.
-    Started(Result<(JobId, Vec<NodeName>), String>),
+    Started(Result<(JobId, Vec<NodeName>), Problem>),
     /// The next batch starts, with these members.
     Batch(Vec<NodeName>),
     /// Output of a target's script. It is reported ahead of the result, so that this agent need not store it while
@@ -80,9 +81,9 @@ pub enum RunProgress {
     /// Result for these members, without the output.
     Result(Vec<NodeName>, JobOutcome),
     /// The rollout starts no further script, for the reason that [`RunProgress::Done`] will repeat.
-    Stopping(String),
+    Stopping(Problem),
     /// The last report. Contains the reason if the run has failed for a reason that no single result shows.
-    Done(Option<String>),
+    Done(Option<Problem>),
 }
 
 impl RunProgress {

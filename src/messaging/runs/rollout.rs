@@ -6,7 +6,9 @@ use super::mode::Mode;
 use super::params::{RUN_QUERY, RunParams, RunProgress};
 use super::turn::{NO_STATUS, Poll, Subject, Turn, TurnContext};
 use crate::membership::{Members, Row};
-use crate::model::{JobId, JobOutcome, JobResult, LamportTime, Moment, NodeName, QueryKey, Status};
+use crate::model::{
+    JobId, JobOutcome, JobResult, LamportTime, Moment, NodeName, Problem, QueryKey, Status, problem,
+};
 use crate::wire::datagram::max_broadcast_size;
 use crate::wire::message::{Query, QueryFilter, QueryResponse};
 use crate::wire::payload::job::{Answer, JobState, Purpose, Question, RunMessage, Ticket};
@@ -76,7 +78,7 @@ pub struct Rollout {
     /// Number of targets with each result.
     results: BTreeMap<JobResult, usize>,
     /// Reason for the end of the run that no single result shows.
-    error: Option<String>,
+    error: Option<Problem>,
     is_cancelled: bool,
     interval: Duration,
     next_poll: Moment,
@@ -90,7 +92,7 @@ impl Rollout {
         id: u32,
         size_limit: usize,
         members: &Members,
-    ) -> Result<Rollout, String> {
+    ) -> Result<Rollout, Problem> {
         let targets = std::mem::take(&mut params.targets);
         check_targets(&params, &targets, members)?;
         let mode = Mode::new(&params, &targets);
@@ -127,7 +129,7 @@ impl Rollout {
         Ok(rollout)
     }
 
-    fn check_size(&self, size_limit: usize, members: &Members) -> Result<(), String> {
+    fn check_size(&self, size_limit: usize, members: &Members) -> Result<(), Problem> {
         let ticket = Ticket { process: u64::MAX, issued: Moment::NEVER, deadline: Moment::NEVER };
         let poll = Poll::Job(Subject::Script, RunMessage::Job(Turn::script_request(&self.params, ticket)));
         let longest =
@@ -137,7 +139,7 @@ impl Rollout {
         let room = if is_local { usize::MAX } else { max_broadcast_size(members.config().datagram_budget) };
         for (limit, what) in [(size_limit, "query_size_limit"), (room, "a datagram")] {
             if size > limit {
-                return Err(format!(
+                return Err(problem!(
                     "the text is {} bytes too long for {what} ({limit} bytes)",
                     size - limit
                 ));
@@ -363,7 +365,8 @@ impl Rollout {
     /// Skips the waiting targets, and begins to release the handlers.
     fn close(&mut self, ctx: &mut RunContext) {
         let skipped = self.waiting.iter().cloned().collect();
-        let outcome = JobResult::Skipped.with_message(self.error.clone().unwrap_or_default());
+        let outcome =
+            JobResult::Skipped.with_message(self.error.as_ref().map(Problem::to_string).unwrap_or_default());
         self.report_result(skipped, outcome, ctx);
         self.mode.begin_release();
         self.phase = RolloutPhase::Closing(ctx.now + CLOSING_TIME);
@@ -373,7 +376,11 @@ impl Rollout {
 
     fn finish(&mut self, ctx: &mut RunContext) {
         let counts = self.results.iter().map(|(result, count)| format!("{count} {}", result.as_str()));
-        let reason = self.error.clone().or(self.is_cancelled.then(|| "it was cancelled".into()));
+        let reason = self
+            .error
+            .as_ref()
+            .map(Problem::to_string)
+            .or(self.is_cancelled.then(|| "it was cancelled".into()));
         let level = match self.mode {
             Mode::AllAtOnce | Mode::Batches { .. } if self.has_failure() => log::Level::Warn,
             Mode::AllAtOnce | Mode::Batches { .. } | Mode::DryRun { .. } => log::Level::Info,
@@ -513,12 +520,12 @@ impl Rollout {
 }
 
 /// Returns an error if the run must not start with these targets.
-fn check_targets(params: &RunParams, targets: &[NodeName], members: &Members) -> Result<(), String> {
+fn check_targets(params: &RunParams, targets: &[NodeName], members: &Members) -> Result<(), Problem> {
     let rows = || targets.iter().filter_map(|name| members.row(name));
     let alive = rows().filter(|row| row.status() == Status::Alive).count();
     let expected = params.expect;
     if alive < expected {
-        return Err(format!("only {alive} of the {expected} expected members are alive"));
+        return Err(problem!("only {alive} of the {expected} expected members are alive"));
     }
     let has_own_turn =
         targets.contains(members.local_name()) && !params.finished.contains(members.local_name());
@@ -527,9 +534,9 @@ fn check_targets(params: &RunParams, targets: &[NodeName], members: &Members) ->
     }
     match rows().find(|row| row.is_active() && !row.versions.supports_jobs()) {
         Some(old) if params.reboot || params.check.is_some() => {
-            Err(format!("cannot wait for a check or a reboot: '{}' runs {NO_STATUS}", old.name))
+            Err(problem!("cannot wait for a check or a reboot: '{}' runs {NO_STATUS}", old.name))
         }
-        Some(old) if params.is_dry => Err(format!("cannot ask '{}': it runs {NO_STATUS}", old.name)),
+        Some(old) if params.is_dry => Err(problem!("cannot ask '{}': it runs {NO_STATUS}", old.name)),
         _ => Ok(()),
     }
 }

@@ -6,7 +6,7 @@ use crate::membership::{StreamRequest, Target, Transmit};
 use crate::messaging::runs::{
     JobOutput, JobResponse, RUN_QUERY, Rollout, RolloutOutput, RunContext, RunParams, RunProgress,
 };
-use crate::model::{JobId, JobUpdate, QueryKey};
+use crate::model::{JobId, JobUpdate, QueryKey, problem};
 use crate::node::inputs::RequestId;
 use crate::telemetry::counters;
 use crate::wire::message::{Message, Query, QueryFilter, QueryResponse, ResponseKind};
@@ -23,7 +23,7 @@ impl EventProtocol {
         let rollout = if self.rollouts.len() < MAX_RUNS && targets + params.targets.len() <= MAX_TARGETS {
             Rollout::new(params, ctx.rng.u32(..), self.queries.limits().query, ctx.members)
         } else {
-            Err(format!("too many runs at a time (limit is {MAX_RUNS}, with {MAX_TARGETS} targets)"))
+            Err(problem!("too many runs at a time (limit is {MAX_RUNS}, with {MAX_TARGETS} targets)"))
         };
         let targets = rollout
             .as_ref()

@@ -136,11 +136,12 @@ impl RunRecord {
                 ..about(RunRecord::RESULT, &names)
             },
             RunProgress::Stopping(why) => {
-                RunRecord { message: why.into(), ..about(RunRecord::STOPPING, &[]) }
+                RunRecord { message: why.to_string().into(), ..about(RunRecord::STOPPING, &[]) }
             }
-            RunProgress::Done(error) => {
-                RunRecord { message: error.unwrap_or_default().into(), ..about(RunRecord::DONE, &[]) }
-            }
+            RunProgress::Done(error) => RunRecord {
+                message: error.map(|why| why.to_string()).unwrap_or_default().into(),
+                ..about(RunRecord::DONE, &[])
+            },
         })
     }
 }

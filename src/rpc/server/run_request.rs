@@ -3,7 +3,7 @@
 use super::filter::MemberFilter;
 use crate::messaging::runs::{BatchSize, MAX_TIMEOUT, RunParams};
 use crate::model::compact::CollectMap;
-use crate::model::{JobId, Member, NodeName, Status, Text, format_duration};
+use crate::model::{JobId, Member, NodeName, Problem, Status, Text, format_duration, problem};
 use crate::rpc::record::{MembersFilteredCall, RunCall};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -25,9 +25,9 @@ pub struct RunRequest {
 
 impl RunRequest {
     /// Validates a `run` request of this user.
-    pub(super) fn new(call: RunCall, user: Option<Text>) -> Result<RunRequest, String> {
+    pub(super) fn new(call: RunCall, user: Option<Text>) -> Result<RunRequest, Problem> {
         if call.name.is_empty() || call.name.starts_with("_serf_") || call.name.as_bytes().contains(&0) {
-            return Err(format!("{:?} cannot be the name of a handler", call.name));
+            return Err(problem!("{:?} cannot be the name of a handler", call.name));
         }
         let timeout = match parse_time("timeout", call.timeout)? {
             Duration::ZERO => DEFAULT_TIMEOUT,
@@ -38,7 +38,7 @@ impl RunRequest {
         }
         let drain = parse_time("drain time", call.drain)?;
         if let Some((key, _)) = call.filter_tags.iter().find(|(_, expression)| expression.is_empty()) {
-            return Err(format!("the expression for the tag '{key}' is empty"));
+            return Err(problem!("the expression for the tag '{key}' is empty"));
         }
         // The filter adds `^` and `$` to each expression. Without parentheses, `web|db` would then mean "begins with
         // web, or ends with db".
@@ -93,7 +93,7 @@ impl RunRequest {
     pub(crate) fn select_targets(
         mut self,
         members: impl Iterator<Item = Member>,
-    ) -> Result<RunParams, String> {
+    ) -> Result<RunParams, Problem> {
         for member in members {
             self.nodes.remove(member.name.as_bytes());
             if self.matches(&member) {
@@ -101,25 +101,27 @@ impl RunRequest {
             }
         }
         match self.nodes.first() {
-            Some(unknown) => Err(format!("there is no member '{unknown}'")),
+            Some(unknown) => Err(problem!("there is no member '{unknown}'")),
             None => Ok(self.params),
         }
     }
 }
 
 /// Converts nanoseconds to a duration of at most [`MAX_TIMEOUT`]. `what` names the value in the error.
-fn parse_time(what: &str, nanos: i64) -> Result<Duration, String> {
+fn parse_time(what: &str, nanos: i64) -> Result<Duration, Problem> {
     let time = u64::try_from(nanos).ok().map(Duration::from_nanos).filter(|time| *time <= MAX_TIMEOUT);
-    time.ok_or_else(|| format!("the {what} must be between 0 and {}", format_duration(MAX_TIMEOUT)))
+    time.ok_or_else(|| problem!("the {what} must be between 0 and {}", format_duration(MAX_TIMEOUT)))
 }
 
-fn parse_batch_size(text: &str) -> Result<Option<BatchSize>, String> {
-    match (text.parse(), text.strip_suffix('%').map(str::parse)) {
-        _ if text.is_empty() => Ok(None),
-        (Ok(count @ 1..), _) => Ok(Some(BatchSize::Members(count))),
-        (_, Some(Ok(percent @ 1..=100))) => Ok(Some(BatchSize::Percent(percent))),
-        _ => {
-            Err(format!("invalid batch size '{text:.64}': use a number such as 2, or a part from 1% to 100%"))
-        }
+fn parse_batch_size(text: &str) -> Result<Option<BatchSize>, Problem> {
+    if text.is_empty() {
+        return Ok(None);
     }
+    if let Ok(count @ 1..) = text.parse::<usize>() {
+        return Ok(Some(BatchSize::Members(count)));
+    }
+    if let Some(Ok(percent @ 1..=100)) = text.strip_suffix('%').map(str::parse::<usize>) {
+        return Ok(Some(BatchSize::Percent(percent)));
+    }
+    Err(problem!("invalid batch size '{text:.64}': use a number such as 2, or a part from 1% to 100%"))
 }

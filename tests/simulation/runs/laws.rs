@@ -273,6 +273,7 @@ impl Trial {
             RunProgress::Done(error) => {
                 let targets: BTreeSet<_> = run.params.targets.iter().collect();
                 assert!(run.results.keys().eq(targets), "{:?}", run.results);
+                let error = error.map(|why| why.to_string());
                 let has_met_rival = error.as_ref().is_some_and(|why| why.contains("another run"));
                 self.world.tally.add("rollouts that met another", has_met_rival.into());
                 run.end = Some(error.map_or(Ok(()), Err));

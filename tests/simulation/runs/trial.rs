@@ -157,7 +157,7 @@ impl Trial {
         let Some((_, RunProgress::Started(started))) = self.world.processes[pid].run_progress.pop() else {
             panic!("the first report is missing");
         };
-        (pid, request, started.map(|(id, _)| id))
+        (pid, request, started.map(|(id, _)| id).map_err(|why| why.to_string()))
     }
 
     /// Starts a run, and returns its index in `runs`.

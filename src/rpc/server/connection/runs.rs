@@ -2,6 +2,7 @@
 
 use super::state::{Connection, ConnectionPhase};
 use crate::messaging::runs::RunProgress;
+use crate::model::Problem;
 use crate::rpc::codec::encode;
 use crate::rpc::record::{RunCall, RunRecord, RunReply};
 use crate::rpc::server::call_id::CallId;
@@ -9,7 +10,7 @@ use crate::rpc::server::exchange::{AgentRequest, RpcReply};
 use crate::rpc::server::run_request::RunRequest;
 
 impl Connection {
-    pub(super) fn handle_run(&mut self, seq: u64, call: RunCall) -> Result<AgentRequest, String> {
+    pub(super) fn handle_run(&mut self, seq: u64, call: RunCall) -> Result<AgentRequest, Problem> {
         if self.runs.contains_key(&seq) {
             return Err("Run with given sequence exists".into());
         }
