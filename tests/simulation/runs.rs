@@ -191,7 +191,9 @@ fn run_with_faults(seed: u64) -> (Tally, Duration) {
     let start = |trial: &mut Trial, caller: usize| {
         let mut params = with_options(trial, &options);
         let release = trial.world.hosts[caller].release;
-        params.drain *= u32::from(release == Release::Current);
+        if release != Release::Current {
+            params.drain = Duration::ZERO;
+        }
         if trial.world.is_running(caller) && !release.is_plain() {
             trial.start_run(caller, params);
         }

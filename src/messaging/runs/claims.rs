@@ -54,38 +54,36 @@ impl Claims {
         self.0.iter().any(|claim| claim.run == run && claim.is_released)
     }
 
-    /// Reserves a handler or renews the reservation, or releases it for good. Returns false if there is no room.
-    pub(super) fn update(
-        &mut self,
-        run: JobId,
-        needs: &Needs,
-        caller: Text,
-        releases: bool,
-        now: Moment,
-    ) -> bool {
-        if !releases {
-            self.overtake_others(run, needs, &caller);
-        }
-        if !self.0.iter().any(|claim| claim.run == run) {
-            if self.0.len() >= MAX_CLAIMS {
-                let Some(oldest) = self.0.iter().position(|claim| claim.until <= now) else { return false };
-                self.0.remove(oldest);
-            }
-            let needs = needs.clone();
-            self.0.push_back(Claim {
-                run,
-                needs,
-                caller,
-                until: now,
-                is_released: false,
-                overtaken_by: None,
-            });
-        }
-        for claim in self.0.iter_mut().filter(|claim| claim.run == run) {
-            claim.is_released |= releases;
-            claim.until = if claim.is_released { Moment::ZERO } else { now + CLAIM_TIME };
+    /// Reserves a handler, or renews the reservation unless it was released. Returns false if there is no room.
+    pub(super) fn renew(&mut self, run: JobId, needs: &Needs, caller: Text, now: Moment) -> bool {
+        self.overtake_others(run, needs, &caller);
+        let Some(claim) = self.find_or_add(run, needs, caller, now) else { return false };
+        if !claim.is_released {
+            claim.until = now + CLAIM_TIME;
         }
         true
+    }
+
+    /// Releases a handler for good. Returns false if there is no room to record that.
+    pub(super) fn release(&mut self, run: JobId, needs: &Needs, caller: Text, now: Moment) -> bool {
+        let Some(claim) = self.find_or_add(run, needs, caller, now) else { return false };
+        claim.is_released = true;
+        claim.until = Moment::ZERO;
+        true
+    }
+
+    /// Returns the reservation of a run, or a new one that has already ended. Returns `None` if there is no room.
+    fn find_or_add(&mut self, run: JobId, needs: &Needs, caller: Text, now: Moment) -> Option<&mut Claim> {
+        if let Some(at) = self.0.iter().position(|claim| claim.run == run) {
+            return self.0.get_mut(at);
+        }
+        if self.0.len() >= MAX_CLAIMS {
+            let oldest = self.0.iter().position(|claim| claim.until <= now)?;
+            self.0.remove(oldest);
+        }
+        let needs = needs.clone();
+        self.0.push_back(Claim { run, needs, caller, until: now, is_released: false, overtaken_by: None });
+        self.0.back_mut()
     }
 
     /// Records that a run has reserved the handler or runs it. That is a run without batches, or a rollout after the

@@ -205,18 +205,24 @@ impl Jobs {
     ) -> Option<Answer> {
         let run = JobId(query.id).run();
         let has_handler = has_handler(handlers, &name);
-        let is_released = purpose == Purpose::Release;
         let needs = Needs { handler: name, drained: check.clone().filter(|_| drains) };
         let rival = self.rival(run, &needs, now);
-        let changes_claim = has_handler && (is_released || purpose != Purpose::Look && rival.is_none());
-        if changes_claim && !self.claims.update(run, &needs, Text::from(&query.source.node), is_released, now)
-        {
+        let caller = Text::from(&query.source.node);
+        let has_room = match purpose {
+            Purpose::Claim | Purpose::Watch if has_handler && rival.is_none() => {
+                self.claims.renew(run, &needs, caller, now)
+            }
+            Purpose::Release if has_handler => self.claims.release(run, &needs, caller, now),
+            Purpose::Look | Purpose::Claim | Purpose::Watch | Purpose::Release => true,
+        };
+        if !has_room {
             return None;
         }
         let facts = check.as_ref().and_then(|check| self.checks.get(check)).copied();
-        out.events
-            .extend(check.filter(|_| purpose == Purpose::Watch && facts.is_some()).map(JobEvent::WatchCheck));
-        let is_released = is_released || self.claims.is_released(run);
+        if purpose == Purpose::Watch && facts.is_some() {
+            out.events.extend(check.map(JobEvent::WatchCheck));
+        }
+        let is_released = purpose == Purpose::Release || self.claims.is_released(run);
         Some(Answer { sent, has_handler, check: facts, rival, is_released })
     }
 
@@ -246,7 +252,9 @@ impl Jobs {
                 }
             }
             job.request = Some((query.key(), query.source.clone()));
-            job.abandoned_at = job.abandoned_at.map(|_| now + MAX_SILENCE);
+            if job.abandoned_at.is_some() {
+                job.abandoned_at = Some(now + MAX_SILENCE);
+            }
             if request.is_withdrawal && job.abandoned_at.take().is_some() {
                 out.events.push(JobEvent::Withdraw(id));
             }

@@ -7,7 +7,7 @@ use super::params::{RUN_QUERY, RunParams, RunProgress};
 use super::turn::{NO_STATUS, Poll, Subject, Turn, TurnContext};
 use crate::membership::{Members, Row};
 use crate::model::{
-    JobId, JobOutcome, JobResult, LamportTime, Moment, NodeName, Problem, QueryKey, Status, problem,
+    JobId, JobOutcome, JobResult, LamportTime, Moment, NodeName, Problem, QueryKey, Status, Text, problem,
 };
 use crate::wire::datagram::max_broadcast_size;
 use crate::wire::message::{Query, QueryFilter, QueryResponse};
@@ -310,8 +310,10 @@ impl Rollout {
                 self.report_result(vec![name.clone()], outcome, ctx);
             }
             Objection::Stop(why) => {
-                ctx.out.progress.extend(self.error.is_none().then(|| RunProgress::Stopping(why.clone())));
-                self.error.get_or_insert(why);
+                if self.error.is_none() {
+                    ctx.out.progress.push(RunProgress::Stopping(why.clone()));
+                    self.error = Some(why);
+                }
                 self.next_poll = ctx.now;
             }
         }
@@ -350,8 +352,8 @@ impl Rollout {
         if self.phase == RolloutPhase::Resuming {
             self.tick(ctx);
         }
-        if !std::mem::replace(&mut self.is_cancelled, true) && !matches!(self.phase, RolloutPhase::Closing(_))
-        {
+        self.is_cancelled = true;
+        if !matches!(self.phase, RolloutPhase::Closing(_) | RolloutPhase::Done) {
             self.turns.values_mut().for_each(Turn::withdraw);
             // With `-check`, the last round of questions is part of the result.
             if self.unfinished_targets().next().is_none() && self.params.check.is_some() {
@@ -392,7 +394,9 @@ impl Rollout {
 
     fn report_result(&mut self, names: Vec<NodeName>, outcome: JobOutcome, ctx: &mut RunContext) {
         if !names.is_empty() {
-            names.iter().for_each(|name| drop(self.waiting.take(name)));
+            for name in &names {
+                self.waiting.remove(name);
+            }
             *self.results.entry(outcome.result).or_default() += names.len();
             ctx.out.progress.push(RunProgress::Result(names, outcome));
         }
@@ -471,23 +475,25 @@ impl Rollout {
     }
 
     fn build_query(&self, to: &NodeName, poll: Poll, members: &Members, now: Moment) -> Query {
-        let (subject, name, payload, timeout) = match &poll {
-            Poll::Plain(deadline) => {
-                (Subject::Script, self.params.name.clone(), self.params.payload.clone(), deadline.since(now))
-            }
-            Poll::Job(subject, message) => (*subject, RUN_QUERY.into(), message.encode(), CLAIM_TIME),
-        };
-        Query {
+        let query = |subject: Subject, name: Text, payload: Vec<u8>, timeout: Duration| Query {
             ltime: self.ltime,
-            id: self.id.0 + subject as u32,
+            id: subject.query_id(self.id),
             source: members.local_source(),
             filters: vec![QueryFilter::Nodes(vec![to.clone()])],
-            ack: matches!(poll, Poll::Plain(_)),
+            ack: false,
             no_broadcast: true,
             relay_factor: 0,
             timeout_ms: timeout.as_millis().max(1) as u64,
             name,
             payload,
+        };
+        match poll {
+            Poll::Plain(deadline) => {
+                let name = self.params.name.clone();
+                let payload = self.params.payload.clone();
+                Query { ack: true, ..query(Subject::Script, name, payload, deadline.since(now)) }
+            }
+            Poll::Job(subject, message) => query(subject, RUN_QUERY.into(), message.encode(), CLAIM_TIME),
         }
     }
 

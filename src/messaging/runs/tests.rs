@@ -140,7 +140,8 @@ fn reboot_without_a_result_needs_a_started_script_and_a_new_boot() {
 #[test]
 fn restart_before_the_end_of_the_script_counts_only_if_the_host_stays_up() {
     let mut caller = Caller::rebooting();
-    let (outcome, time_left) = Default::default();
+    let outcome = JobOutcome::default();
+    let time_left = Duration::ZERO;
     caller.respond(
         "a",
         Subject::Script,

@@ -4,7 +4,7 @@
 use super::params::{OUTPUT_GRACE, RunParams};
 use crate::membership::Row;
 use crate::model::{
-    HostFacts, JobOptions, JobOutcome, JobResult, Moment, RebootEvidence, RebootVerdict, Status, Text,
+    HostFacts, JobId, JobOptions, JobOutcome, JobResult, Moment, RebootEvidence, RebootVerdict, Status, Text,
     judge_reboot,
 };
 use crate::wire::message::{QueryResponse, ResponseKind};
@@ -41,6 +41,10 @@ pub(super) enum Subject {
 }
 
 impl Subject {
+    pub(super) fn query_id(self, run: JobId) -> u32 {
+        run.0 + self as u32
+    }
+
     pub(super) fn from_query_id(id: u32) -> Subject {
         [Subject::Script, Subject::Check, Subject::Reboot, Subject::Question][id as usize % 4]
     }

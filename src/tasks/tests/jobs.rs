@@ -43,12 +43,11 @@ fn job_keeps_its_place_among_events_and_does_not_overlap_after_a_reload() {
     assert_eq!([(); 3].map(|()| bench.finish(Passing)), ["second", "old", "4 ok,third"]);
     assert_eq!(bench.request(8, JobOptions::default()), "");
     bench.reload(|config| config.handlers[0].script = "new".into());
-    assert_eq!((bench.tick(), bench.finish(Passing)), (String::new(), "new".into()));
+    assert_eq!(bench.tick(), "");
+    assert_eq!(bench.finish(Passing), "new");
     bench.reload(|config| config.handlers[0].script = "newer".into());
-    assert_eq!(
-        (bench.request(12, JobOptions::default()), bench.finish(Critical)),
-        (String::new(), "8 failed,newer".into())
-    );
+    assert_eq!(bench.request(12, JobOptions::default()), "");
+    assert_eq!(bench.finish(Critical), "8 failed,newer");
 }
 
 #[test]
@@ -77,43 +76,39 @@ fn drain_counts_from_its_announcement_and_a_withdrawal_undoes_it() {
         config.checks[0].interval = S(1 << 30);
         config.checks[0].successes = 1;
     });
-    assert_eq!(
-        (bench.tick(), bench.finish(Passing), bench.tags()),
-        ("check".into(), String::new(), "web=passing".into())
-    );
+    assert_eq!(bench.tick(), "check");
+    assert_eq!(bench.finish(Passing), "");
+    assert_eq!(bench.tags(), "web=passing");
     let drain = || JobOptions { check: Some("web".into()), drain: S(5), ..JobOptions::default() };
-    assert_eq!((bench.request(4, drain()), bench.tags()), (String::new(), "web=drained".into()));
+    assert_eq!(bench.request(4, drain()), "");
+    assert_eq!(bench.tags(), "web=drained");
     bench.input(ScriptInput::Job(JobEvent::Withdraw(JobId(4))));
     assert_eq!(bench.tags(), "web=passing");
 
     bench.request(6, drain());
     bench.input(ScriptInput::DrainsPublished(bench.scripts.drains().clone()));
     bench.now += S(9);
-    assert_eq!(
-        (bench.tick(), bench.tags()),
-        ("6 timeout".into(), "web=passing".into()),
-        "the agent was frozen"
-    );
+    assert_eq!(bench.tick(), "6 timeout", "the agent was frozen");
+    assert_eq!(bench.tags(), "web=passing", "the agent was frozen");
 
     bench.request(8, drain());
     bench.now += S(10);
     assert_eq!(bench.input(ScriptInput::DrainsPublished(bench.scripts.drains().clone())), "");
     let announced = bench.now;
-    assert_eq!((bench.wait(), bench.now), ("old".into(), announced + S(5)));
+    assert_eq!(bench.wait(), "old");
+    assert_eq!(bench.now, announced + S(5));
     bench.input(ScriptInput::EndDrain("web".into()));
-    assert_eq!((bench.finish(Critical), bench.tags()), ("8 failed".into(), "web=drained".into()));
+    assert_eq!(bench.finish(Critical), "8 failed");
+    assert_eq!(bench.tags(), "web=drained");
 
     bench.request(12, drain());
     bench.input(ScriptInput::Job(JobEvent::Withdraw(JobId(12))));
     assert_eq!(bench.tags(), "web=drained", "the drain of the failed job stays");
-    assert_eq!(
-        (bench.request(16, JobOptions::default()), bench.finish(Passing)),
-        ("old".into(), "16 ok,check".into())
-    );
-    assert_eq!(
-        (bench.tags(), bench.finish(Passing), bench.tags()),
-        ("web=drained".into(), String::new(), "web=passing".into())
-    );
+    assert_eq!(bench.request(16, JobOptions::default()), "old");
+    assert_eq!(bench.finish(Passing), "16 ok,check");
+    assert_eq!(bench.tags(), "web=drained");
+    assert_eq!(bench.finish(Passing), "");
+    assert_eq!(bench.tags(), "web=passing");
 }
 
 impl Bench {
@@ -129,7 +124,8 @@ impl Bench {
         bench.finish(Passing);
         bench.request(4, JobOptions { check: Some("web".into()), drain: S(5), ..JobOptions::default() });
         bench.input(ScriptInput::DrainsPublished(bench.scripts.drains().clone()));
-        assert_eq!((bench.wait(), bench.finish(Passing)), ("old".into(), "4 ok,check".into()));
+        assert_eq!(bench.wait(), "old");
+        assert_eq!(bench.finish(Passing), "4 ok,check");
         bench
     }
 
@@ -143,7 +139,8 @@ impl Bench {
 fn drain_stays_if_the_check_has_not_passed_in_time_even_after_a_restart() {
     let mut bench = Bench::after_drained_job();
     assert_eq!(bench.await_check(S(0)), "5 timeout");
-    assert_eq!((bench.finish(Passing), bench.tags()), (String::new(), "web=drained".into()));
+    assert_eq!(bench.finish(Passing), "");
+    assert_eq!(bench.tags(), "web=drained");
 
     let stored = serde_json::to_string(bench.scripts.drains()).unwrap();
     assert_eq!(stored, r#"{"web":{"handler":"deploy","job":4,"awaits":"repair"}}"#);
@@ -158,7 +155,8 @@ fn drain_stays_if_the_check_has_not_passed_in_time_even_after_a_restart() {
 #[test]
 fn run_of_the_check_that_ends_a_drain_also_counts_for_the_caller() {
     let mut bench = Bench::after_drained_job();
-    assert_eq!((bench.finish(Passing), bench.tags()), (String::new(), "web=passing".into()));
+    assert_eq!(bench.finish(Passing), "");
+    assert_eq!(bench.tags(), "web=passing");
     bench.now += S(1);
     assert_eq!(bench.await_check(S(60)), "5 ok");
 }
@@ -167,11 +165,11 @@ fn run_of_the_check_that_ends_a_drain_also_counts_for_the_caller() {
 fn rollback_ends_the_drain_although_the_earlier_run_still_waits_for_the_check() {
     let mut bench = Bench::after_drained_job();
     bench.await_check(S(1));
-    assert_eq!(
-        (bench.finish(Critical), bench.request(8, JobOptions::default())),
-        (String::new(), "old".into())
-    );
+    assert_eq!(bench.finish(Critical), "");
+    assert_eq!(bench.request(8, JobOptions::default()), "old");
     bench.now += S(1);
-    assert_eq!((bench.tick(), bench.finish(Passing)), ("5 failed,check".into(), "8 ok".into()));
-    assert_eq!((bench.finish(Passing), bench.tags()), (String::new(), "web=passing".into()));
+    assert_eq!(bench.tick(), "5 failed,check");
+    assert_eq!(bench.finish(Passing), "8 ok");
+    assert_eq!(bench.finish(Passing), "");
+    assert_eq!(bench.tags(), "web=passing");
 }

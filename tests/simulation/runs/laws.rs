@@ -125,7 +125,9 @@ impl Trial {
         match fact {
             Fact::Queued(_) => truth.queued = time,
             Fact::Withdrawn(_) => {
-                self.world.tally.add("withdrawals of waiting jobs", truth.is_waiting().into());
+                if truth.is_waiting() {
+                    self.world.tally.count("withdrawals of waiting jobs");
+                }
                 truth.is_withdrawn = true;
             }
             Fact::Closed(_) => truth.draining = None,
@@ -188,7 +190,9 @@ impl Trial {
         );
 
         let has_waited = script.is_job() && !truth.has_drained && started > truth.queued;
-        self.world.tally.add("scripts that waited", has_waited.into());
+        if has_waited {
+            self.world.tally.count("scripts that waited");
+        }
         self.world.tally.count(if script.is_job() { "jobs" } else { "ordinary queries" });
         let truth = &mut self.runs[index].truth[at];
         truth.script = Some(script);
@@ -275,7 +279,9 @@ impl Trial {
                 assert!(run.results.keys().eq(targets), "{:?}", run.results);
                 let error = error.map(|why| why.to_string());
                 let has_met_rival = error.as_ref().is_some_and(|why| why.contains("another run"));
-                self.world.tally.add("rollouts that met another", has_met_rival.into());
+                if has_met_rival {
+                    self.world.tally.count("rollouts that met another");
+                }
                 run.end = Some(error.map_or(Ok(()), Err));
             }
         }

@@ -163,7 +163,6 @@ impl Trial {
     /// Starts a run, and returns its index in `runs`.
     pub(super) fn start_run(&mut self, caller: HostId, params: RunParams) -> usize {
         let (pid, request, id) = self.send_request(caller, params.clone());
-        let (batches, outputs, results) = Default::default();
         let n = self.world.hosts.len();
         let end = id.clone().err().map(Err);
         let truth = vec![Truth::default(); n];
@@ -175,9 +174,9 @@ impl Trial {
             params,
             id,
             deadline,
-            batches,
-            outputs,
-            results,
+            batches: Vec::new(),
+            outputs: BTreeMap::new(),
+            results: BTreeMap::new(),
             end,
             truth,
         });
@@ -288,7 +287,9 @@ impl Trial {
         }
         for index in 0..self.runs.len() {
             let run = &mut self.runs[index];
-            run.deadline += STEP * u32::from(!self.world.is_running(run.caller));
+            if !self.world.is_running(run.caller) {
+                run.deadline += STEP;
+            }
             assert!(now < run.deadline || !self.is_open(index), "the run does not end");
         }
     }
