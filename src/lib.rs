@@ -81,6 +81,8 @@ mod daemon;
 mod embed;
 #[cfg(feature = "programs")]
 mod manual;
+#[cfg(feature = "programs")]
+mod newcomer;
 pub mod rpc;
 mod system;
 

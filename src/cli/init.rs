@@ -3,8 +3,8 @@
 //! All checks come first. Then the command creates the keyring, writes its own configuration file with the settings
 //! that the user's files lack, and restarts the service. If the agent does not work, the old files are restored.
 
+mod address;
 mod host;
-mod network;
 mod plan;
 mod token;
 
@@ -12,11 +12,11 @@ use super::console::{Console, Failure};
 use crate::config::options::{CommandSpec, Flag, Operands, SettingKind, option};
 use crate::config::{AgentConfig, Flags};
 use crate::model::{NodeName, Text};
+use crate::newcomer::Newcomer;
 use crate::rpc::record::MemberInfo;
 use crate::system::service::{self, CONFIG_FOLDER};
 use crate::wire::message::Source;
 use host::{RunningAgent, ask_agent, check_is_not_excluded, check_is_reachable, load_config, load_keys};
-use network::Newcomer;
 use plan::{OWN_FILE, Plan};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use std::collections::BTreeSet;
@@ -127,7 +127,7 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     }
     console.print_line(format!("Wrote {OWN_FILE}"))?;
     let addr = announced_address(&config);
-    if addr != config.bind && !network::is_reachable_address(addr.ip()) {
+    if addr != config.bind && !address::is_reachable_address(addr.ip()) {
         console.print_error_line(format!(
             "Warning: the setting 'advertise' announces {addr}, which is not an address of this host."
         ));

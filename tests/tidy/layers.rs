@@ -19,6 +19,7 @@ const LAYERS: &[&str] = &[
     "system",
     "config",
     "rpc",
+    "newcomer",
     "agent",
     "embed",
     "daemon",

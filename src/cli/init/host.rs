@@ -1,10 +1,10 @@
 //! Reads the configuration of this host and the state of its agent, and checks how other members treat that agent.
 
-use super::network::{Newcomer, OTHER_KEYS_ADVICE};
 use crate::agent::{KeyringStore, resolve_addr};
 use crate::cli::connection::has_no_listener;
 use crate::config::{AgentConfig, Flags, KeySource};
 use crate::model::Status;
+use crate::newcomer::{Newcomer, OTHER_KEYS_ADVICE};
 use crate::rpc::record::{MemberInfo, MembersFilteredCall};
 use crate::rpc::{Client, ClientConfig, ClientError, KeyAction};
 use crate::system::service::CONFIG_FOLDER;

@@ -1,13 +1,14 @@
 //! Decides which files `serf init` writes, writes them, and takes them back.
 
+use super::address;
 use super::host::{RunningAgent, find_agent, load_config, load_keys, read_former_peers};
-use super::network::{self, Newcomer};
 use super::token::Token;
 use crate::agent::keys::encode_keyring;
 use crate::cli::keygen::random_key;
 use crate::config::options::SettingKind;
 use crate::config::{AgentConfig, KeySource, parse_listen_address};
 use crate::model::{ResultTag, Text};
+use crate::newcomer::Newcomer;
 use crate::rpc::record::MemberInfo;
 use crate::system::accounts::Accounts;
 use crate::system::service::{self, CONFIG_FOLDER};
@@ -291,11 +292,11 @@ fn choose_bind(
         // The user has configured how the agent finds its address.
         None if config.bind.ip().is_unspecified() && config.advertise.is_some() => return Ok(config.bind),
         None => SocketAddr::new(
-            network::choose_address(token.map_or(&[], |token| &token.seeds), config.interface.as_deref())?,
+            address::choose_address(token.map_or(&[], |token| &token.seeds), config.interface.as_deref())?,
             config.bind.port(),
         ),
     };
-    let is_usable = network::is_reachable_address(bind.ip()) || given.is_none() && is_unset(config.bind);
+    let is_usable = address::is_reachable_address(bind.ip()) || given.is_none() && is_unset(config.bind);
     if is_usable && bind.port() != 0 {
         return Ok(bind);
     }

@@ -3,6 +3,7 @@
 //! After the prefix follows base64 of a CRC-32 and three lines: the keys in base64, the addresses, and the label.
 
 use crate::model::Label;
+use crate::newcomer::parse_addresses;
 use crate::wire::base64_text;
 use crate::wire::seal::{Key, Keyring};
 use std::net::SocketAddr;
@@ -16,10 +17,6 @@ pub(super) struct Token {
     pub(super) keys: Keyring,
     pub(super) label: Label,
     pub(super) seeds: Vec<SocketAddr>,
-}
-
-pub(super) fn parse_addresses(text: &str) -> Option<Vec<SocketAddr>> {
-    text.split(' ').map(|word| word.parse().ok()).collect()
 }
 
 impl Token {

@@ -1,8 +1,7 @@
-//! Chooses the address of this host, and checks that it and a member reach each other over TCP and UDP. The member's
-//! side is `node/stream_protocol/call_back.rs`.
+//! A host that is not a member yet. It checks that it and a member reach each other over TCP and UDP. The member's side
+//! is `node/stream_protocol/call_back.rs`.
+#![allow(clippy::disallowed_methods, reason = "this layer does I/O")]
 
-use super::token::parse_addresses;
-use crate::agent::Host;
 use crate::model::{Label, NodeName};
 use crate::node::stream_protocol::CALL_BACK;
 use crate::wire::envelope::{Envelope, Side};
@@ -20,48 +19,16 @@ const TIMEOUT: Duration = Duration::from_secs(4);
 /// Number of attempts for each check, because datagrams can be lost, and the time for each.
 const ATTEMPTS: (usize, Duration) = (4, Duration::from_secs(1));
 /// End of the message about a member with other keys, for a host that joins.
-pub(super) const OTHER_KEYS_ADVICE: &str = " than the token, or than the keyring of this host. Finish any change of the key \
+pub(crate) const OTHER_KEYS_ADVICE: &str = " than the token, or than the keyring of this host. Finish any change of the key \
                                             (see 'serf keys -list'), and get a new token.";
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Returns the address from which this host would reach a seed. Otherwise the host, or the configured interface, must
-/// have only one address.
-pub(super) fn choose_address(seeds: &[SocketAddr], interface: Option<&str>) -> Result<IpAddr, String> {
-    if let Some(first) = seeds.first().filter(|_| interface.is_none()) {
-        let source_for = |seed: &SocketAddr| {
-            let socket = UdpSocket::bind((if seed.is_ipv4() { "0.0.0.0" } else { "::" }, 0)).ok()?;
-            socket.connect(seed).and_then(|()| socket.local_addr()).ok()
-        };
-        let source =
-            seeds.iter().find_map(source_for).ok_or(format!("This host has no route to {first}."))?;
-        return Ok(source.ip());
-    }
-    let host = Host::detect().map_err(|why| format!("Error reading the addresses of this host: {why}"))?;
-    let mut usable: Vec<_> = host.addrs.iter().filter(|addr| addr.is_reachable()).collect();
-    usable.retain(|addr| interface.is_none_or(|name| name == addr.interface));
-    if usable.iter().any(|addr| addr.ip.is_ipv4()) {
-        usable.retain(|addr| addr.ip.is_ipv4());
-    }
-    let join = if seeds.is_empty() { "" } else { " -join" };
-    let choices: String = usable
-        .iter()
-        .map(|addr| format!("\n    serf init{join} -bind={}    ({})", addr.ip, addr.interface))
-        .collect();
-    match usable[..] {
-        [] => Err("This host has no network address. Configure one, or pass -bind.".into()),
-        [only] => Ok(only.ip),
-        _ => Err(format!(
-            "This host has several addresses. Choose the one that the other hosts reach:{choices}"
-        )),
-    }
-}
-
-pub(super) fn is_reachable_address(ip: IpAddr) -> bool {
-    Host::detect().is_ok_and(|host| host.addrs.iter().any(|addr| addr.ip == ip && addr.is_reachable()))
+pub(crate) fn parse_addresses(text: &str) -> Option<Vec<SocketAddr>> {
+    text.split(' ').map(|word| word.parse().ok()).collect()
 }
 
 /// This host as a future member.
-pub(super) struct Newcomer {
+pub(crate) struct Newcomer {
     envelope: Envelope,
     keys_checksum: u32,
     source: Source,
@@ -70,7 +37,7 @@ pub(super) struct Newcomer {
 
 impl Newcomer {
     /// Takes the keys that the agent of this host will have.
-    pub(super) fn new(keys: Keyring, label: Label, source: Source, bind: SocketAddr) -> Newcomer {
+    pub(crate) fn new(keys: Keyring, label: Label, source: Source, bind: SocketAddr) -> Newcomer {
         let keys_checksum = keys.checksum();
         let envelope = Envelope { label, keyring: Some(SharedKeyring::new(keys)), ..Envelope::default() };
         Newcomer { envelope, keys_checksum, source, bind }
@@ -78,7 +45,7 @@ impl Newcomer {
 
     /// Checks the name and the keys, and then the network with the first seed that responds. Returns the addresses of
     /// some members.
-    pub(super) fn check(&self, seeds: &[SocketAddr]) -> Result<Vec<SocketAddr>, String> {
+    pub(crate) fn check(&self, seeds: &[SocketAddr]) -> Result<Vec<SocketAddr>, String> {
         let listen = || io::Result::Ok((UdpSocket::bind(self.bind)?, TcpListener::bind(self.bind)?));
         let (udp, tcp) = listen().map_err(|why| match why.kind() {
             ErrorKind::AddrInUse => {
@@ -92,12 +59,12 @@ impl Newcomer {
     }
 
     /// Checks only the name and the keys, with all seeds, for a host whose agent already occupies the ports.
-    pub(super) fn check_as_member(&self, seeds: &[SocketAddr]) -> Result<Vec<SocketAddr>, String> {
+    pub(crate) fn check_as_member(&self, seeds: &[SocketAddr]) -> Result<Vec<SocketAddr>, String> {
         self.ask_seeds(seeds, seeds.len())?.map(|(_, members)| members)
     }
 
     /// Like [`Newcomer::check_as_member`], but succeeds if no seed responds.
-    pub(super) fn check_is_not_refused(&self, seeds: &[SocketAddr]) -> Result<(), String> {
+    pub(crate) fn check_is_not_refused(&self, seeds: &[SocketAddr]) -> Result<(), String> {
         self.ask_seeds(seeds, 1).map(drop)
     }
 
