@@ -3,7 +3,7 @@
 #![allow(clippy::disallowed_methods, reason = "this layer does I/O")]
 
 use crate::model::{Label, NodeName};
-use crate::node::stream_protocol::CALL_BACK;
+use crate::wire::call_back::CALL_BACK;
 use crate::wire::envelope::{Envelope, Side};
 use crate::wire::message::{Ack, Message, Ping, ProbeMessage, Source};
 use crate::wire::seal::{Keyring, SharedKeyring};

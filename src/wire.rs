@@ -7,7 +7,7 @@
 //! * [`datagram`]: encoding and decoding of datagrams with one or more messages, with a checksum and a size limit. An
 //!   [`EncodedMessage`] is encoded once for all receivers.
 //! * [`compression`]: memberlist's compression.
-//! * [`stream`]: messages over TCP; [`delta`]: messages of a delta sync.
+//! * [`stream`]: messages over TCP; [`delta`]: messages of a delta sync; [`call_back`]: those of `serf init -join`.
 //! * [`coordinate`]: network coordinates in acks.
 //! * [`envelope`]: cluster label and encryption of datagrams and streams; [`seal`]: encryption and keyrings.
 //! * `msgpack`: MessagePack, for HashiCorp's messages, tags and RPC; [`frame`]: the end of a value in a stream.
@@ -21,6 +21,7 @@
 pub mod ballot;
 pub mod base64_text;
 mod bounded;
+pub mod call_back;
 pub mod compression;
 pub mod coordinate;
 pub mod datagram;

@@ -17,7 +17,6 @@ mod table_changes;
 #[cfg(test)]
 mod tests;
 
-pub use call_back::CALL_BACK;
 #[cfg(feature = "internals")]
 pub use effects::MAX_SESSION_BYTES;
 pub use effects::{
@@ -38,6 +37,7 @@ use crate::membership::{
 use crate::model::{Moment, NodeName};
 use crate::node::inputs::{DatagramInput, HistorySource};
 use crate::telemetry::{LogPermit, RateLimit, counters};
+use crate::wire::call_back::{CALL_BACK, write_reply};
 use crate::wire::delta::DeltaMessage;
 use crate::wire::message::{
     Ack, EventHistory, MembershipMessage, Message, PeerRow, PeerState, Ping, PushPull, SerfMessage,
@@ -156,10 +156,10 @@ impl StreamProtocol {
             }
             StreamMessage::Ping(ping) if ping.node.as_bytes() == CALL_BACK.as_bytes() => {
                 let keys = self.keyring.as_ref().map_or(0, |keys| keys.load().checksum());
-                let response = change_table(ctx, |members, rng, effects| {
-                    call_back::respond(&ping, peer, keys, members, rng, effects)
+                let reply = change_table(ctx, |members, rng, effects| {
+                    call_back::handle_request(&ping.source, peer, keys, members, rng, effects)
                 });
-                ctx.effects.push(StreamEffect::Response(stream, response));
+                ctx.effects.push(StreamEffect::Response(stream, write_reply(&ping, &reply)));
             }
             StreamMessage::Ping(ping) => {
                 let response = tcp_ping_response(&ping, &ctx.table.members);

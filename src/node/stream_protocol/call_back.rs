@@ -1,49 +1,35 @@
 //! Helps `serf init -join` on another host to check the network before that host becomes a member.
 //!
-//! The request is a TCP ping for the name [`CALL_BACK`], whose source is the future member. Earlier releases refuse it
-//! like any ping for another name. This agent checks that the name is free, and pings the source over both UDP and TCP,
-//! as a firewall would see it later. The ack contains the checksum of the keyring and the addresses of some members.
-//! The table does not change.
+//! This agent checks that the name is free, and pings the source of the request over both UDP and TCP, as a firewall
+//! would see it later. The table does not change. `wire/call_back.rs` has the messages, and `newcomer.rs` is the side
+//! that asks.
 
 use crate::membership::{Effects, Members, Row, StreamRequest, Target};
 use crate::model::Versions;
-use crate::wire::message::{Ack, Message, Ping, Source};
-use crate::wire::stream::StreamMessage;
+use crate::wire::call_back::CallBackReply;
+use crate::wire::message::{Message, Ping, Source};
 use fastrand::Rng;
 use std::net::SocketAddr;
 
-pub const CALL_BACK: &str = "_serf_call_back";
-/// Maximum number of other members in the ack.
+/// Maximum number of other members in the reply.
 const MAX_SEEDS: usize = 7;
 
-pub(super) fn respond(
-    ping: &Ping,
+pub(super) fn handle_request(
+    source: &Source,
     peer: SocketAddr,
     keys_checksum: u32,
     members: &Members,
     rng: &mut Rng,
     effects: &mut Effects,
-) -> StreamMessage {
-    let Source { node, addr } = &ping.source;
+) -> CallBackReply {
+    let Source { node, addr } = source;
     // This check also keeps the pings from reaching a host that has not asked for them.
     if addr.ip() != peer.ip() {
-        return StreamMessage::Error(format!(
-            "the connection comes from {}, not from {}; set -bind",
-            peer.ip(),
-            addr.ip()
-        ));
+        return CallBackReply::WrongSource { seen: peer.ip() };
     }
     // A member that is down may only be rebooting.
     if let Some(row) = members.row(node).filter(|row| row.addr != *addr) {
-        let prune = if row.is_active() {
-            ""
-        } else {
-            ". If that member is gone for good, run 'serf force-leave -prune' for it"
-        };
-        return StreamMessage::Error(format!(
-            "the name '{node}' belongs to the member at {}; change the host name, or set node_name{prune}",
-            row.addr
-        ));
+        return CallBackReply::NameTaken { at: row.addr, is_active: row.is_active() };
     }
     let to = Target::for_member(*addr, &Versions::OURS);
     let call = Ping { seq_no: rng.u32(..), node: node.clone(), source: members.local_source() };
@@ -53,8 +39,6 @@ pub(super) fn respond(
     // A member that is down misses the join, so the new host needs the address of that member.
     let is_down = |row: &Row| !row.is_alive() && row.addr != *addr;
     others.extend(members.random_rows(MAX_SEEDS - others.len(), rng, is_down));
-    let seeds: Vec<String> =
-        [members.local_row()].into_iter().chain(others).map(|row| row.addr.to_string()).collect();
-    let payload = format!("{keys_checksum} {}", seeds.join(" ")).into_bytes();
-    StreamMessage::Ack(Ack { seq_no: ping.seq_no, digest: None, payload })
+    let seeds = [members.local_row()].into_iter().chain(others).map(|row| row.addr).collect();
+    CallBackReply::Accepted { keys_checksum, seeds }
 }

@@ -1,0 +1,133 @@
+//! Messages of the call back, with which a host checks its name, its keys and the network before it becomes a member.
+//!
+//! The request is a TCP ping for the name [`CALL_BACK`], whose source is the future member. The reply is an ack whose
+//! payload is a [`CallBackReply`] in the native encoding. Release 1.2.0 sends the same request with another sequence
+//! number, and expects and sends replies as text. `text_form` has everything that concerns earlier releases.
+
+mod text_form;
+
+use super::message::{Ack, Ping, Source};
+use super::native;
+use super::stream_message::StreamMessage;
+use crate::model::NodeName;
+use serde::{Deserialize, Serialize};
+use std::net::{IpAddr, SocketAddr};
+
+/// Name that a ping has to be addressed to in order to request a call back.
+pub const CALL_BACK: &str = "_serf_call_back";
+/// Sequence number of a request. It differs from that of release 1.2.0, which tells the member to reply with a type.
+const REQUEST_SEQ_NO: u32 = 2;
+
+/// Reply of a member. The order of the variants and of their fields is part of the protocol.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CallBackReply {
+    /// The name is free, and the member sends its pings.
+    Accepted {
+        /// Checksum of the member's keyring. A host that can decrypt the reply may still lack one of the keys.
+        keys_checksum: u32,
+        /// Addresses of some members, beginning with the one that replies.
+        seeds: Vec<SocketAddr>,
+    },
+    /// A member at another address has the name.
+    NameTaken {
+        at: SocketAddr,
+        /// Whether that member has neither failed nor left.
+        is_active: bool,
+    },
+    /// The request names another IP address than the one that its connection comes from.
+    WrongSource { seen: IpAddr },
+}
+
+/// Meaning of the message with which an agent responds to a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CallBackResponse {
+    Reply(CallBackReply),
+    /// The agent lacks the key with which the request was encrypted.
+    CannotDecrypt,
+    /// The agent does not support the call back.
+    TooOld,
+    /// The agent has rejected the stream for another reason, such as its label. The text is only for the user.
+    Rejected(String),
+    UnknownFormat,
+}
+
+/// Returns the request of the future member `source`.
+pub fn request(source: Source) -> StreamMessage {
+    let node = NodeName::new(CALL_BACK).unwrap_or_else(|_| unreachable!("it is a valid name"));
+    StreamMessage::Ping(Ping { seq_no: REQUEST_SEQ_NO, node, source })
+}
+
+/// Returns the reply in the form that the sender of the request can read.
+pub fn write_reply(request: &Ping, reply: &CallBackReply) -> StreamMessage {
+    if text_form::is_expected_by(request) {
+        return text_form::write_reply(request, reply);
+    }
+    let mut payload = Vec::new();
+    native::write_body(&mut payload, reply);
+    StreamMessage::Ack(Ack { seq_no: request.seq_no, digest: None, payload })
+}
+
+/// Decodes the response of an agent of any release.
+pub fn read_response(message: StreamMessage) -> CallBackResponse {
+    match message {
+        // The text form begins with a digit, which is not the number of any variant.
+        StreamMessage::Ack(ack) => native::read_body("call back", &ack.payload)
+            .ok()
+            .or_else(|| text_form::read_acceptance(&ack.payload))
+            .map_or(CallBackResponse::UnknownFormat, CallBackResponse::Reply),
+        StreamMessage::Error(text) => {
+            text_form::read_error(&text).unwrap_or(CallBackResponse::Rejected(text))
+        }
+        StreamMessage::PushPull(_)
+        | StreamMessage::Ping(_)
+        | StreamMessage::Delta(_)
+        | StreamMessage::User(_) => CallBackResponse::UnknownFormat,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    fn ack(payload: &[u8]) -> StreamMessage {
+        StreamMessage::Ack(Ack { seq_no: REQUEST_SEQ_NO, digest: None, payload: payload.to_vec() })
+    }
+
+    #[test]
+    fn replies_keep_their_encoding() {
+        let addr: SocketAddr = "10.0.0.1:7946".parse().unwrap();
+        let StreamMessage::Ping(ping) = request(Source { node: NodeName::new("a").unwrap(), addr }) else {
+            panic!("the request is a ping");
+        };
+        for (reply, payload) in [
+            (
+                CallBackReply::Accepted { keys_checksum: 7, seeds: vec![addr] },
+                &b"\x00\x07\x01\x00\x0a\x00\x00\x01\xfb\x0a\x1f"[..],
+            ),
+            (
+                CallBackReply::NameTaken { at: addr, is_active: true },
+                b"\x01\x00\x0a\x00\x00\x01\xfb\x0a\x1f\x01",
+            ),
+            (CallBackReply::WrongSource { seen: addr.ip() }, b"\x02\x00\x0a\x00\x00\x01"),
+        ] {
+            assert_eq!(write_reply(&ping, &reply), ack(payload));
+            assert_eq!(read_response(ack(payload)), CallBackResponse::Reply(reply));
+        }
+    }
+
+    #[test]
+    fn other_payloads_have_an_unknown_format() {
+        for payload in [&b""[..], b"\x03", b"\x00\x07\x01", b"7", b"7 web-1", b"seven 10.0.0.1:7946"] {
+            assert_eq!(read_response(ack(payload)), CallBackResponse::UnknownFormat, "{payload:?}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn arbitrary_responses_never_panic(payload: Vec<u8>, text: String) {
+            read_response(ack(&payload));
+            read_response(StreamMessage::Error(text));
+        }
+    }
+}
