@@ -2,31 +2,46 @@
 //!
 //! All checks come first. Then the command creates the keyring, writes its own configuration file with the settings
 //! that the user's files lack, and restarts the service. If the agent does not work, the old files are restored.
+//!
+//! | file | step |
+//! | --- | --- |
+//! | `host` | reads the facts about this host |
+//! | `decision`, `address`, `settings` | decide without I/O what to do, and refuse what would harm the host |
+//! | `plan` | asks the cluster of the `token`, through `newcomer/` |
+//! | `files` | writes the files, and restores them |
+//! | `restart`, `exclusion` | restart the service, and confirm that the agent works |
 
 mod address;
+mod decision;
+mod exclusion;
+mod files;
 mod host;
 mod plan;
+mod restart;
+mod settings;
 mod token;
 
 use super::console::{Console, Failure};
 use crate::config::options::{CommandSpec, Flag, Operands, SettingKind, option};
-use crate::config::{AgentConfig, Flags};
-use crate::model::{NodeName, Text};
-use crate::newcomer::Newcomer;
+use crate::config::{AgentConfig, Flags, parse_listen_address};
+use crate::model::{Context, Problem, Text, problem};
 use crate::rpc::record::MemberInfo;
 use crate::system::service::{self, CONFIG_FOLDER};
-use crate::wire::message::Source;
-use host::{RunningAgent, ask_agent, check_is_not_excluded, check_is_reachable, load_config, load_keys};
-use plan::{OWN_FILE, Plan};
+use address::announced_address;
+use decision::{Action, Request, decide};
+use exclusion::check_is_not_excluded;
+use files::FileChange;
+use host::{HostFacts, RunningAgent, ask_agent, load_config, load_keys};
+use plan::Plan;
+use restart::Restart;
+use settings::OWN_FILE;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use std::collections::BTreeSet;
 use std::io::{self, BufRead, IsTerminal, Read};
-use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::time::{Duration, Instant};
-use token::Token;
+use std::sync::atomic::AtomicBool;
+use token::{Token, TokenError};
 
 pub(super) const COMMAND: CommandSpec = CommandSpec {
     name: "init",
@@ -66,19 +81,17 @@ const TOKEN: Flag<bool> = option(
 const MAX_SEEDS: usize = 4;
 /// Maximum size of the input that is searched for the token, in bytes.
 const MAX_INPUT_BYTES: u64 = 64 * 1024;
-/// Maximum time for the restarted agent to respond, and to join.
-const START_TIMEOUT: Duration = Duration::from_secs(45);
-const SEE_LOG: &str = "The log of the agent shows the reason; under systemd, run 'journalctl -u serf'. \
-                       'serf agent -check-config -config-dir=/etc/serf' finds files that it cannot read.";
 
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
     if !flags.rest.is_empty() {
         let why = "init takes only flags. -join reads the token from standard input, where other users cannot see it";
         return Err(Failure::Misuse(why.into()));
-    } else if flags.is_enabled(&TOKEN) && flags.num_given() > 1 {
+    }
+    if flags.is_enabled(&TOKEN) && flags.num_given() > 1 {
         return Err(Failure::Misuse("-token takes no other flags".into()));
-    } else if flags.is_enabled(&TOKEN) {
-        let token = create_token().map_err(Failure::Message)?;
+    }
+    if flags.is_enabled(&TOKEN) {
+        let token = create_token().map_err(failure)?;
         console.print_error_line(
             "This token contains the key of the cluster. Keep it as secret as a root password.",
         );
@@ -86,134 +99,106 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     }
     let folder = Path::new(CONFIG_FOLDER).ancestors().find(|folder| folder.exists());
     if folder.is_none_or(|folder| rustix::fs::access(folder, rustix::fs::Access::WRITE_OK).is_err()) {
-        return Err(Failure::Message(format!("Cannot write to {CONFIG_FOLDER}. Run this command as root.")));
+        return Err(failure(problem!("Cannot write to {CONFIG_FOLDER}. Run this command as root.")));
     }
-    let token = flags.is_enabled(&JOIN).then(|| read_token(console)).transpose().map_err(Failure::Message)?;
-    let unchanged = |why| Failure::Message(format!("{why}\nNothing has been changed."));
-    let plan = Plan::new(flags.text_value(&BIND), token.as_ref()).map_err(unchanged)?;
+    let token = if flags.is_enabled(&JOIN) {
+        Some(read_token(console).map_err(|why| failure(Problem::new(why)))?)
+    } else {
+        None
+    };
+    set_up_host(flags.text_value(&BIND), token.as_ref(), console)
+}
+
+fn failure(problem: Problem) -> Failure {
+    Failure::Message(problem.to_string())
+}
+
+fn set_up_host(bind: Option<&Text>, token: Option<&Token>, console: &mut Console<'_>) -> Result<(), Failure> {
+    let unchanged = |why: Problem| failure(problem!("{why}\nNothing has been changed."));
+    let facts = HostFacts::collect(token.map_or(&[], |token| &token.seeds)).map_err(unchanged)?;
+    let plan = make_plan(&facts, bind, token).map_err(unchanged)?;
     // From here on, a signal ends only the waiting, so that the files are restored.
     let is_interrupted = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM, SIGHUP] {
         signal_hook::flag::register(signal, Arc::clone(&is_interrupted))
-            .map_err(|why| unchanged(why.to_string()))?;
+            .map_err(|why| unchanged(Problem::new(why)))?;
     }
-    let _lock = plan.lock_and_save_key().map_err(unchanged)?;
-    let undo = |why: String| match plan.undo() {
-        Ok(()) => format!("{why}\nThe previous files have been restored."),
-        Err(error) => format!("{why}\nThe previous files could not be restored: {error}"),
-    };
-    let config = plan.apply().map_err(|why| Failure::Message(undo(why)))?;
-    // The uptime distinguishes the old agent from the new one, but counts only whole seconds.
-    if ask_agent(&config).is_ok_and(|agent| agent.uptime.is_zero()) {
-        std::thread::sleep(Duration::from_secs(1));
-    }
+    let change = FileChange::begin(&facts, &plan).map_err(unchanged)?;
+    let config = change
+        .write_settings()
+        .map_err(|why| failure(problem!("{why}\n{}", describe_restoration(change.undo()))))?;
     // The restart is needed even if no file has changed, because an earlier call may have been interrupted before it.
-    let restarted_at = Instant::now();
-    let started = service::restart().map(|restarted| {
-        let cause = if is_interrupted.load(Relaxed) { "Interrupted." } else { SEE_LOG };
-        restarted.map_err(|why| format!("{why}\n{cause}"))?;
-        confirm(&plan, &config, token.as_ref(), restarted_at, &is_interrupted)
-    });
-    let started = started.transpose().map_err(|why| {
-        let why = undo(why);
-        Failure::Message(match service::restart() {
-            Some(Err(error)) => format!("{why}\nThe agent has not started with them either: {error}"),
-            _ => format!("{why}\nThe service has been told to restart. Check it with 'serf members'."),
-        })
-    })?;
-    if let Some((path, _)) = &plan.keyring {
-        let what = if token.is_some() { "Saved the key" } else { "Created a new cluster, with its key" };
-        console.print_line(format!("{what} in {}", path.display()))?;
+    let restart = Restart {
+        config: &config,
+        expected_members: &plan.expected_members,
+        token,
+        is_interrupted: &is_interrupted,
+    };
+    let agent = restart.run().map_err(|why| failure(problem!("{why}\n{}", roll_back(&change))))?;
+    print_changes(&facts, &plan, &config, console)?;
+    let Some(agent) = agent else {
+        return console.print_line(format!(
+            "The service 'serf' is not set up on this host. Start or restart the agent yourself, as the owner of {}:\n\n    \
+             serf agent -config-dir={CONFIG_FOLDER}",
+            facts.state_folder.display()
+        ));
+    };
+    warn_of_lost_tags(&facts, &agent, console);
+    print_next_steps(&config, &agent, console)
+}
+
+fn make_plan(facts: &HostFacts, bind: Option<&Text>, token: Option<&Token>) -> Result<Plan, Problem> {
+    let kind = SettingKind::Listen(Some(facts.config.bind.port()));
+    let bind = bind.map(|text| parse_listen_address("bind", &text.to_lossy(), kind)).transpose()?;
+    let decision = decide(facts, Request { bind, token }).map_err(Problem::new)?;
+    Plan::new(facts, decision, token)
+}
+
+/// Restores the files after a restart that has failed, and restarts the service with them. Returns a report for the user.
+fn roll_back(change: &FileChange<'_>) -> String {
+    let restoration = describe_restoration(change.undo());
+    if let Some(Err(why)) = service::restart() {
+        return format!("{restoration}\nThe agent has not started with them either: {why}");
+    }
+    format!("{restoration}\nThe service has been told to restart. Check it with 'serf members'.")
+}
+
+fn describe_restoration(result: io::Result<()>) -> String {
+    match result {
+        Ok(()) => "The previous files have been restored.".into(),
+        Err(why) => format!("The previous files could not be restored: {why}"),
+    }
+}
+
+fn print_changes(
+    facts: &HostFacts,
+    plan: &Plan,
+    config: &AgentConfig,
+    console: &mut Console<'_>,
+) -> Result<(), Failure> {
+    if let Some(keyring) = &plan.new_keyring {
+        let what = if plan.action == Action::Create {
+            "Created a new cluster, with its key"
+        } else {
+            "Saved the key"
+        };
+        console.print_line(format!("{what} in {}", keyring.path.display()))?;
     }
     console.print_line(format!("Wrote {OWN_FILE}"))?;
-    let addr = announced_address(&config);
-    if addr != config.bind && !address::is_reachable_address(addr.ip()) {
+    let addr = announced_address(config);
+    if addr != config.bind && !facts.network.has_address(addr.ip()) {
         console.print_error_line(format!(
             "Warning: the setting 'advertise' announces {addr}, which is not an address of this host."
         ));
     }
-    let Some(agent) = started else {
-        return console.print_line(format!(
-            "The service 'serf' is not set up on this host. Start or restart the agent yourself, as the owner of {}:\n\n    \
-             serf agent -config-dir={CONFIG_FOLDER}",
-            service::state_folder().display()
-        ));
-    };
-    let is_lost = |name: &&Text| agent.members.first().is_some_and(|own| !own.tags.contains_key(*name));
-    for name in plan.old_tags.keys().filter(is_lost) {
+    Ok(())
+}
+
+fn warn_of_lost_tags(facts: &HostFacts, agent: &RunningAgent, console: &mut Console<'_>) {
+    let Some(before) = facts.agent.as_ref().and_then(RunningAgent::own_member) else { return };
+    let Some(after) = agent.own_member() else { return };
+    for name in before.tags.keys().filter(|name| !after.tags.contains_key(*name)) {
         console.print_error_line(format!("Warning: the restart has removed the tag '{name}'."));
-    }
-    print_next_steps(&config, &agent, console)
-}
-
-/// Checks that the restarted agent works, and that other members reach it under its name and address.
-fn confirm(
-    plan: &Plan,
-    config: &AgentConfig,
-    token: Option<&Token>,
-    restarted_at: Instant,
-    is_interrupted: &AtomicBool,
-) -> Result<RunningAgent, String> {
-    let agent =
-        wait_for_agent(config, restarted_at, plan, is_interrupted).map_err(|why| format!("{why}\n{SEE_LOG}"));
-    // The flags of the service can override the configured name.
-    let name =
-        agent.as_ref().ok().and_then(|agent| NodeName::new(agent.members.first()?.name.as_bytes()).ok());
-    let agent = agent.and_then(|agent| match agent.members.len() {
-        1 => check_is_not_excluded(config, &agent).map(|()| agent),
-        _ => check_is_reachable(config).map(|()| agent),
-    });
-    // Since the first check, another host can have taken the name, or the keys can have changed. That would also
-    // explain the other errors.
-    if let (Some(token), Some(keys)) = (token, load_keys(&config.keys)?) {
-        let me = Source { node: name.unwrap_or(config.node_name.clone()), addr: announced_address(config) };
-        Newcomer::new(keys, token.label.clone(), me, config.bind).check_as_member(&token.seeds)?;
-    }
-    agent
-}
-
-fn announced_address(config: &AgentConfig) -> SocketAddr {
-    config.advertise.filter(|addr| !addr.ip().is_unspecified()).unwrap_or(config.bind)
-}
-
-/// Waits until the agent runs with this configuration, and has found the members that the plan expects. An init script
-/// can succeed although an agent from before `restarted_at` keeps the ports.
-fn wait_for_agent(
-    config: &AgentConfig,
-    restarted_at: Instant,
-    plan: &Plan,
-    is_interrupted: &AtomicBool,
-) -> Result<RunningAgent, String> {
-    let start = Instant::now();
-    let expected = announced_address(config);
-    let has_address =
-        |agent: &RunningAgent| agent.members.first().is_some_and(|own| own.gossip_addr() == expected);
-    loop {
-        let problem = match ask_agent(config) {
-            Ok(agent) if agent.uptime > restarted_at.elapsed() => {
-                "An agent is running that the service has not restarted. Stop it first.".into()
-            }
-            Ok(agent) if !agent.is_encrypted || !agent.has_rpc_users || !has_address(&agent) => {
-                return Err(format!("The agent does not use the settings in {CONFIG_FOLDER}."));
-            }
-            Ok(agent)
-                if !plan.others.is_empty()
-                    && !agent.members.iter().any(|it| plan.others.contains(&it.gossip_addr())) =>
-            {
-                "The agent is running, but has not joined the cluster.".into()
-            }
-            Ok(agent) if plan.expects_members && agent.members.len() == 1 => format!(
-                "The agent finds no other member. To change its address while none is running, edit {OWN_FILE} yourself."
-            ),
-            Ok(agent) => return Ok(agent),
-            Err(why) => format!("The agent has not started: {why}"),
-        };
-        if is_interrupted.load(Relaxed) {
-            return Err(format!("Interrupted. {problem}"));
-        } else if start.elapsed() > START_TIMEOUT {
-            return Err(problem);
-        }
-        std::thread::sleep(Duration::from_millis(100));
     }
 }
 
@@ -222,7 +207,7 @@ fn print_next_steps(
     agent: &RunningAgent,
     console: &mut Console<'_>,
 ) -> Result<(), Failure> {
-    let name = agent.members.first().map(|own| own.name.clone()).unwrap_or_default();
+    let name = agent.own_member().map(|own| own.name.clone()).unwrap_or_default();
     let addr = announced_address(config);
     let count = agent.members.len();
     let ports: BTreeSet<String> =
@@ -237,14 +222,14 @@ fn print_next_steps(
     ))
 }
 
-fn create_token() -> Result<Token, String> {
+fn create_token() -> Result<Token, Problem> {
     let is_root = rustix::process::geteuid().is_root();
-    let as_root = |why| if is_root { why } else { format!("{why}\nRun this command as root.") };
+    let as_root = |why: Problem| if is_root { why } else { problem!("{why}\nRun this command as root.") };
     let config = load_config().map_err(as_root)?;
     let keys =
         load_keys(&config.keys).map_err(as_root)?.ok_or("This host has no key. Run 'serf init' first.")?;
-    let agent = ask_agent(&config).map_err(|why| format!("The agent has to be running: {why}"))?;
-    if !agent.is_encrypted {
+    let agent = ask_agent(&config).context("The agent has to be running")?;
+    if !agent.stats.is_encrypted {
         return Err("The running agent does not use the key yet. Restart it.".into());
     }
     check_is_not_excluded(&config, &agent)?;
@@ -256,19 +241,19 @@ fn create_token() -> Result<Token, String> {
 }
 
 /// Reads lines until one contains a token. Others can come from `ssh` or `sudo`.
-fn read_token(console: &mut Console<'_>) -> Result<Token, String> {
+fn read_token(console: &mut Console<'_>) -> Result<Token, TokenError> {
     let is_pasted = io::stdin().is_terminal();
     if is_pasted {
         console
             .print_error_line("Paste the token from 'sudo serf init -token' on a member, and press Enter:");
     }
-    let mut token = Token::decode("");
     for line in io::stdin().lock().take(MAX_INPUT_BYTES).split(b'\n').map_while(Result::ok) {
         let line = String::from_utf8_lossy(&line);
-        token = Token::decode(&line);
-        if token != Token::decode("") || is_pasted && !line.trim().is_empty() {
-            break;
+        match Token::decode(&line) {
+            // At a terminal, the user should see at once that the pasted text is wrong.
+            Err(TokenError::Missing) if !is_pasted || line.trim().is_empty() => {}
+            result => return result,
         }
     }
-    Ok(token?)
+    Err(TokenError::Missing)
 }

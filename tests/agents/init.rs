@@ -125,6 +125,29 @@ fn host_that_has_missed_a_key_change_gives_no_token() {
 }
 
 #[test]
+fn lone_host_whose_seeds_cannot_be_resolved_gives_no_token() {
+    let Some(hosts) = Hosts::claim(1) else { return };
+    let [machine] = &install(&hosts);
+    machine.run("serf init");
+    machine.write("etc/serf/seeds.json", r#"{"retry_join": ["seed.invalid"]}"#);
+    assert!(machine.try_run("serf init -token").unwrap_err().contains("none of its seeds can be resolved"));
+    // A first host may be its own seed.
+    machine.run("echo 10.99.0.1 seed.invalid >> /etc/hosts; serf init -token");
+}
+
+#[test]
+fn name_conflict_is_reported_as_such_whatever_the_name_is() {
+    let Some(hosts) = Hosts::claim(2) else { return };
+    let [first, second] = &install(&hosts);
+    for machine in [first, second] {
+        machine.run("hostname decrypt-1");
+    }
+    first.run("serf init");
+    let why = join(second, &first.run("serf init -token")).unwrap_err();
+    assert!(why.contains("the name 'decrypt-1' belongs to the member at 10.99.0.1:7946"), "{why}");
+}
+
+#[test]
 fn first_host_with_a_new_address_finds_the_others_after_a_restart_of_all() {
     let Some(hosts) = Hosts::claim(2) else { return };
     let [first, second] = &install(&hosts);

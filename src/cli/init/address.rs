@@ -1,40 +1,126 @@
-//! Chooses the address of this host.
+//! Chooses the address of the agent among those of this host. This module does no I/O.
 
-use crate::agent::Host;
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use crate::config::AgentConfig;
+use crate::model::Problem;
+use std::fmt;
+use std::net::{IpAddr, SocketAddr};
 
-/// Returns the address from which this host would reach a seed. Otherwise the host, or the configured interface, must
-/// have only one address.
-pub(super) fn choose_address(seeds: &[SocketAddr], interface: Option<&str>) -> Result<IpAddr, String> {
-    if let Some(first) = seeds.first().filter(|_| interface.is_none()) {
-        let source_for = |seed: &SocketAddr| {
-            let socket = UdpSocket::bind((if seed.is_ipv4() { "0.0.0.0" } else { "::" }, 0)).ok()?;
-            socket.connect(seed).and_then(|()| socket.local_addr()).ok()
-        };
-        let source =
-            seeds.iter().find_map(source_for).ok_or(format!("This host has no route to {first}."))?;
-        return Ok(source.ip());
-    }
-    let host = Host::detect().map_err(|why| format!("Error reading the addresses of this host: {why}"))?;
-    let mut usable: Vec<_> = host.addrs.iter().filter(|addr| addr.is_reachable()).collect();
-    usable.retain(|addr| interface.is_none_or(|name| name == addr.interface));
-    if usable.iter().any(|addr| addr.ip.is_ipv4()) {
-        usable.retain(|addr| addr.ip.is_ipv4());
-    }
-    let join = if seeds.is_empty() { "" } else { " -join" };
-    let choices: String = usable
-        .iter()
-        .map(|addr| format!("\n    serf init{join} -bind={}    ({})", addr.ip, addr.interface))
-        .collect();
-    match usable[..] {
-        [] => Err("This host has no network address. Configure one, or pass -bind.".into()),
-        [only] => Ok(only.ip),
-        _ => Err(format!(
-            "This host has several addresses. Choose the one that the other hosts reach:{choices}"
-        )),
+/// Address of this host that other hosts can reach.
+#[derive(Clone, Debug)]
+#[cfg_attr(test, derive(PartialEq))]
+pub(super) struct HostAddress {
+    pub(super) ip: IpAddr,
+    pub(super) interface: String,
+}
+
+/// Way from this host to the seeds of a token.
+#[derive(Clone, Copy)]
+pub(super) enum Route {
+    /// There is no token, so this is the first host.
+    NoSeeds,
+    /// Connections to the seeds would come from this address.
+    From(IpAddr),
+    /// This host has no route to any seed. The address is that of the first one.
+    Missing(SocketAddr),
+}
+
+/// Facts about the network of this host.
+pub(super) struct HostNetwork {
+    /// Reachable addresses. An error matters only if the choice depends on them.
+    pub(super) addresses: Result<Vec<HostAddress>, Problem>,
+    pub(super) route: Route,
+}
+
+/// Reason why no address can be chosen.
+#[derive(thiserror::Error, Debug)]
+#[cfg_attr(test, derive(PartialEq))]
+pub(super) enum AddressError {
+    #[error("This host has no route to {0}.")]
+    NoRoute(SocketAddr),
+    #[error("Error reading the addresses of this host: {0}")]
+    Unknown(Problem),
+    #[error("This host has no network address. Configure one, or pass -bind.")]
+    NoAddress,
+    #[error("This host has several addresses. Choose the one that the other hosts reach:{0}")]
+    Several(Choices),
+    #[error("{0} is not an address of this host that others can reach. Pass the right one with -bind.")]
+    Unreachable(SocketAddr),
+}
+
+/// Addresses among which the user has to choose.
+#[derive(Debug)]
+#[cfg_attr(test, derive(PartialEq))]
+pub(super) struct Choices {
+    /// Command that the user has to repeat with `-bind`.
+    pub(super) command: &'static str,
+    pub(super) addresses: Vec<HostAddress>,
+}
+
+impl fmt::Display for Choices {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for HostAddress { ip, interface } in &self.addresses {
+            write!(f, "\n    {} -bind={ip}    ({interface})", self.command)?;
+        }
+        Ok(())
     }
 }
 
-pub(super) fn is_reachable_address(ip: IpAddr) -> bool {
-    Host::detect().is_ok_and(|host| host.addrs.iter().any(|addr| addr.ip == ip && addr.is_reachable()))
+impl HostNetwork {
+    pub(super) fn has_address(&self, ip: IpAddr) -> bool {
+        self.addresses.iter().flatten().any(|address| address.ip == ip)
+    }
+
+    /// Returns the address to bind: the one from the flag, else the configured one, else one of this host.
+    pub(super) fn choose_bind(
+        &self,
+        config: &AgentConfig,
+        given: Option<SocketAddr>,
+    ) -> Result<SocketAddr, AddressError> {
+        let stated = given.or(Some(config.bind).filter(|bind| !is_unset(*bind)));
+        let bind = match stated {
+            Some(bind) if !self.has_address(bind.ip()) => return Err(AddressError::Unreachable(bind)),
+            Some(bind) => bind,
+            // The user has configured how the agent finds its address.
+            None if config.bind.ip().is_unspecified() && config.advertise.is_some() => return Ok(config.bind),
+            None => SocketAddr::new(self.choose_ip(config.interface.as_deref())?, config.bind.port()),
+        };
+        // With port 0, the agent would have another address after each start.
+        if bind.port() == 0 { Err(AddressError::Unreachable(bind)) } else { Ok(bind) }
+    }
+
+    /// Returns the address from which this host would reach a seed. Without seeds, or with a configured interface, there
+    /// must be only one address to choose from.
+    fn choose_ip(&self, interface: Option<&str>) -> Result<IpAddr, AddressError> {
+        let command = match self.route {
+            Route::From(ip) if interface.is_none() => return Ok(ip),
+            Route::Missing(seed) if interface.is_none() => return Err(AddressError::NoRoute(seed)),
+            Route::From(_) | Route::Missing(_) => "serf init -join",
+            Route::NoSeeds => "serf init",
+        };
+        let mut addresses = self.addresses.clone().map_err(AddressError::Unknown)?;
+        addresses.retain(|address| interface.is_none_or(|name| name == address.interface));
+        if addresses.iter().any(|address| address.ip.is_ipv4()) {
+            addresses.retain(|address| address.ip.is_ipv4());
+        }
+        match &addresses[..] {
+            [] => Err(AddressError::NoAddress),
+            [only] => Ok(only.ip),
+            _ => Err(AddressError::Several(Choices { command, addresses })),
+        }
+    }
+}
+
+/// Returns whether `bind` names no address at which other hosts would reach the agent.
+pub(super) fn is_unset(bind: SocketAddr) -> bool {
+    bind.ip().is_loopback() || bind.ip().is_unspecified()
+}
+
+/// Returns the setting `advertise`, unless it leaves the IP address open.
+pub(super) fn advertised_address(config: &AgentConfig) -> Option<SocketAddr> {
+    config.advertise.filter(|addr| !addr.ip().is_unspecified())
+}
+
+/// Returns the address under which other members list an agent with this configuration.
+pub(super) fn announced_address(config: &AgentConfig) -> SocketAddr {
+    advertised_address(config).unwrap_or(config.bind)
 }

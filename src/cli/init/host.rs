@@ -1,128 +1,210 @@
-//! Reads the configuration of this host and the state of its agent, and checks how other members treat that agent.
+//! Reads the facts about this host: its configuration, its files, its addresses, and the state of its agent.
 
-use crate::agent::{KeyringStore, resolve_addr};
+use super::address::{HostAddress, HostNetwork, Route};
+use super::settings::{OWN_FILE, OwnSettings};
+use crate::agent::{Host, KeyringStore};
 use crate::cli::connection::has_no_listener;
 use crate::config::{AgentConfig, Flags, KeySource};
-use crate::model::Status;
-use crate::newcomer::{Newcomer, OTHER_KEYS_ADVICE};
+use crate::model::{Context, NodeName, Problem, Status, Text, problem};
+use crate::node::snapshot::Line;
 use crate::rpc::record::{MemberInfo, MembersFilteredCall};
-use crate::rpc::{Client, ClientConfig, ClientError, KeyAction};
-use crate::system::service::CONFIG_FOLDER;
-use crate::wire::message::Source;
+use crate::rpc::{Client, ClientConfig, ClientError};
+use crate::system::service::{self, CONFIG_FOLDER};
 use crate::wire::seal::Keyring;
-use std::net::SocketAddr;
-use std::path::Path;
+use std::fs;
+use std::net::{SocketAddr, UdpSocket};
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Maximum number of known members that are asked why an agent is alone. Each can take seconds.
-const MAX_ASKED_PEERS: usize = 4;
+/// State of this host before `serf init` changes it.
+pub(super) struct HostFacts {
+    pub(super) config: AgentConfig,
+    /// Content of [`OWN_FILE`], if that file exists.
+    pub(super) own_file: Option<Vec<u8>>,
+    pub(super) own_settings: OwnSettings,
+    pub(super) state_folder: &'static Path,
+    pub(super) keys: StoredKeys,
+    /// Whether `SERF_ENCRYPT_KEY` is set for this command.
+    pub(super) has_key_variable: bool,
+    pub(super) agent: Option<RunningAgent>,
+    /// Other members that the snapshot has ever listed as alive, the latest first.
+    pub(super) former_peers: Vec<SocketAddr>,
+    pub(super) network: HostNetwork,
+}
 
-pub(super) fn load_config() -> Result<AgentConfig, String> {
+/// Keys in the configuration, or else in the keyring file of the state folder.
+pub(super) enum StoredKeys {
+    Present(Keyring),
+    /// This host has no keys. They belong in this file.
+    Missing(PathBuf),
+}
+
+impl HostFacts {
+    /// Reads the facts. `seeds` are those of the token, if there is one.
+    pub(super) fn collect(seeds: &[SocketAddr]) -> Result<HostFacts, Problem> {
+        let config = load_config()?;
+        let agent = find_agent(&config)?;
+        let own_file = fs::read(OWN_FILE).ok();
+        let own_settings = match &own_file {
+            Some(content) => OwnSettings::parse(content).context(format_args!("Error in {OWN_FILE}"))?,
+            None => OwnSettings::default(),
+        };
+        let state_folder = service::state_folder();
+        Ok(HostFacts {
+            keys: read_stored_keys(&config.keys, state_folder)?,
+            has_key_variable: std::env::var_os("SERF_ENCRYPT_KEY").is_some(),
+            former_peers: read_former_peers(&config),
+            network: HostNetwork { addresses: read_addresses(), route: find_route(seeds) },
+            config,
+            own_file,
+            own_settings,
+            state_folder,
+            agent,
+        })
+    }
+}
+
+pub(super) fn load_config() -> Result<AgentConfig, Problem> {
     let flags = if Path::new(CONFIG_FOLDER).exists() {
         Flags::for_config_folder(CONFIG_FOLDER)
     } else {
         Flags::default()
     };
-    AgentConfig::load(&flags, true).map(|(config, _)| config).map_err(String::from)
+    let (config, _warnings) = AgentConfig::load(&flags, true)?;
+    Ok(config)
 }
 
-pub(super) fn load_keys(source: &KeySource) -> Result<Option<Keyring>, String> {
-    let store = KeyringStore::load(source, drop).map_err(|why| why.to_string())?;
+pub(super) fn load_keys(source: &KeySource) -> Result<Option<Keyring>, Problem> {
+    let store = KeyringStore::load(source, drop).map_err(Problem::new)?;
     Ok(store.map(|store| Keyring::clone(&store.keyring().load())))
+}
+
+/// Returns the keyring file of a host whose configuration names no keys.
+pub(super) fn default_keyring_file(state_folder: &Path) -> PathBuf {
+    state_folder.join("keyring")
+}
+
+fn read_stored_keys(source: &KeySource, state_folder: &Path) -> Result<StoredKeys, Problem> {
+    let path = match source {
+        KeySource::Key(keys) => return Ok(StoredKeys::Present(keys.clone())),
+        KeySource::File(path) => path.clone(),
+        KeySource::None => default_keyring_file(state_folder),
+    };
+    let keys = if path.exists() { load_keys(&KeySource::File(path.clone()))? } else { None };
+    Ok(keys.map_or(StoredKeys::Missing(path), StoredKeys::Present))
+}
+
+/// Returns the addresses of the other members that the snapshot has ever listed as alive, the latest first.
+pub(super) fn read_former_peers(config: &AgentConfig) -> Vec<SocketAddr> {
+    let snapshot = config.snapshot_path.as_ref().and_then(|path| fs::read(path).ok()).unwrap_or_default();
+    find_former_peers(&snapshot, &config.node_name)
+}
+
+fn find_former_peers(snapshot: &[u8], own_name: &NodeName) -> Vec<SocketAddr> {
+    let mut peers = Vec::new();
+    // A last line without a line feed is torn, and may end in the middle of the port.
+    for line in snapshot.split_inclusive(|byte| *byte == b'\n').filter(|line| line.ends_with(b"\n")) {
+        if let Ok(Some(Line::Alive(name, addr))) = Line::parse(line.trim_ascii_end())
+            && name != *own_name
+        {
+            peers.push(addr);
+        }
+    }
+    peers.reverse();
+    peers
+}
+
+fn read_addresses() -> Result<Vec<HostAddress>, Problem> {
+    let host = Host::detect().map_err(Problem::new)?;
+    let reachable = host.addrs.into_iter().filter(|addr| addr.is_reachable());
+    Ok(reachable.map(|addr| HostAddress { ip: addr.ip, interface: addr.interface }).collect())
+}
+
+fn find_route(seeds: &[SocketAddr]) -> Route {
+    let Some(first) = seeds.first() else { return Route::NoSeeds };
+    // Connecting a UDP socket sends nothing, but makes the kernel choose the source address.
+    let source_for = |seed: &SocketAddr| {
+        let socket = UdpSocket::bind((if seed.is_ipv4() { "0.0.0.0" } else { "::" }, 0)).ok()?;
+        socket.connect(seed).and_then(|()| socket.local_addr()).ok()
+    };
+    seeds.iter().find_map(source_for).map_or(Route::Missing(*first), |source| Route::From(source.ip()))
 }
 
 /// State of the running agent.
 pub(super) struct RunningAgent {
-    pub(super) is_encrypted: bool,
-    pub(super) has_rpc_users: bool,
-    /// Time since the start, rounded down to seconds.
-    pub(super) uptime: Duration,
+    pub(super) stats: AgentStats,
     /// Members that are alive, beginning with the agent itself.
     pub(super) members: Vec<MemberInfo>,
 }
 
-fn connect(config: &AgentConfig) -> Result<Client, ClientError> {
+impl RunningAgent {
+    pub(super) fn own_member(&self) -> Option<&MemberInfo> {
+        self.members.first()
+    }
+
+    pub(super) fn has_other_members(&self) -> bool {
+        self.members.len() > 1
+    }
+}
+
+/// The part of an agent's `stats` that `serf init` needs.
+#[derive(Default)]
+pub(super) struct AgentStats {
+    pub(super) name: Option<Text>,
+    pub(super) is_encrypted: bool,
+    pub(super) has_rpc_users: bool,
+    /// Time since the start, rounded down to seconds. Not all agents report it.
+    pub(super) uptime: Option<Duration>,
+}
+
+fn read_stats(client: &mut Client) -> Result<AgentStats, ClientError> {
+    let stats = client.stats()?;
+    let entry = |group: &str, key: &str| stats.get(group)?.get(key.as_bytes());
+    let is_set = |key| entry("serf", key).is_some_and(|it| *it == "true");
+    Ok(AgentStats {
+        name: entry("agent", "name").cloned(),
+        is_encrypted: is_set("encrypted"),
+        has_rpc_users: is_set("has_rpc_users"),
+        uptime: entry("serf", "uptime").and_then(|it| it.to_lossy().parse().ok()).map(Duration::from_secs),
+    })
+}
+
+pub(super) fn connect(config: &AgentConfig) -> Result<Client, ClientError> {
     let auth_key = config.rpc_auth.clone().unwrap_or_default().into();
     Client::connect(&ClientConfig { auth_key, ..ClientConfig::new(config.rpc_addr.to_string()) })
 }
 
-/// Checks that an agent is not alone because its cluster refuses it, for example after it has missed a change of the
-/// key. Hosts that join it would form a second cluster.
-pub(super) fn check_is_not_excluded(config: &AgentConfig, agent: &RunningAgent) -> Result<(), String> {
-    let ([own], Some(keys)) = (&agent.members[..], load_keys(&config.keys)?) else { return Ok(()) };
-    let resolve = |seed: &String| resolve_addr(seed, config.bind.port()).unwrap_or_default();
-    let seeds: Vec<SocketAddr> = config.retry_join.iter().flat_map(resolve).collect();
-    // The seeds take precedence, because the snapshot still lists members of the previous cluster after a move.
-    let known = if seeds.is_empty() { read_former_peers(config) } else { seeds };
-    let mut peers = Vec::new();
-    for peer in known {
-        if peers.len() < MAX_ASKED_PEERS && !peers.contains(&peer) {
-            peers.push(peer);
-        }
+pub(super) fn ask_agent(config: &AgentConfig) -> Result<RunningAgent, ClientError> {
+    let mut client = connect(config)?;
+    let stats = read_stats(&mut client)?;
+    let alive =
+        MembersFilteredCall { status: Status::Alive.as_str().into(), ..MembersFilteredCall::default() };
+    let mut members = client.members_filtered(&alive)?;
+    if let Some(own) = members.iter().position(|member| Some(&member.name) == stats.name.as_ref()) {
+        members.rotate_left(own);
     }
-    let me = Source { node: config.node_name.clone(), addr: own.gossip_addr() };
-    Newcomer::new(keys, config.label.clone(), me, config.bind).check_is_not_refused(&peers).map_err(|why| {
-        format!(
-            "This host is alone, because a member that it knows refuses it: {}.\nIf this host has missed a change of \
-                 the key, join it again. If that member has left for good, stop the agent, and remove its seeds and its \
-                 snapshot.",
-                why.replace(OTHER_KEYS_ADVICE, "").trim_end_matches('.')
-        )
-    })
-}
-
-/// Checks that another member responds to a query, which proves that it reaches the address of the agent.
-pub(super) fn check_is_reachable(config: &AgentConfig) -> Result<(), String> {
-    // A datagram can be lost.
-    for _ in 0..2 {
-        let listed = connect(config).and_then(|mut client| client.manage_keys(KeyAction::List, ""));
-        if listed.map_err(|why| format!("Error asking the members: {why}"))?.response.num_resp > 1 {
-            return Ok(());
-        }
-    }
-    Err("No other member reaches this host. Check that its name is unique, that the firewalls allow UDP, and the \
-         setting 'advertise'.".into())
+    Ok(RunningAgent { stats, members })
 }
 
 /// Returns `None` if no agent is running. An agent that cannot be asked is an error, because its state is unknown.
-pub(super) fn find_agent(config: &AgentConfig) -> Result<Option<RunningAgent>, String> {
+fn find_agent(config: &AgentConfig) -> Result<Option<RunningAgent>, Problem> {
     if connect(config).is_err_and(|why| has_no_listener(&why)) {
         return Ok(None);
     }
     ask_agent(config)
         .map(Some)
-        .map_err(|why| format!("Error asking the running agent: {why}. Restart or stop it first."))
+        .map_err(|why| problem!("Error asking the running agent: {why}. Restart or stop it first."))
 }
 
-pub(super) fn ask_agent(config: &AgentConfig) -> Result<RunningAgent, String> {
-    let ask = || {
-        let mut client = connect(config)?;
-        let alive =
-            MembersFilteredCall { status: Status::Alive.as_str().into(), ..MembersFilteredCall::default() };
-        Ok((client.stats()?, client.members_filtered(&alive)?))
-    };
-    let (stats, mut members) = ask().map_err(|why: ClientError| why.to_string())?;
-    let entry = |group: &str, key: &str| stats.get(group)?.get(key.as_bytes());
-    let own = members.iter().position(|member| Some(&member.name) == entry("agent", "name"));
-    members.rotate_left(own.unwrap_or(0));
-    let is_set = |key| entry("serf", key).is_some_and(|it| *it == "true");
-    let seconds = entry("serf", "uptime").and_then(|it| it.to_lossy().parse().ok());
-    let uptime = seconds.map_or(Duration::MAX, Duration::from_secs);
-    Ok(RunningAgent {
-        is_encrypted: is_set("encrypted"),
-        has_rpc_users: is_set("has_rpc_users"),
-        uptime,
-        members,
-    })
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-/// Returns the addresses of the other members that the snapshot has ever listed as alive, the latest first.
-pub(super) fn read_former_peers(config: &AgentConfig) -> Vec<SocketAddr> {
-    let snapshot =
-        config.snapshot_path.as_ref().and_then(|path| std::fs::read(path).ok()).unwrap_or_default();
-    let parse = |line: &str| {
-        let (name, addr) = line.strip_prefix("alive: ")?.rsplit_once(' ')?;
-        addr.parse().ok().filter(|_| name.as_bytes() != config.node_name.as_bytes())
-    };
-    String::from_utf8_lossy(&snapshot).lines().rev().filter_map(parse).collect()
+    #[test]
+    fn former_peers_include_failed_members_but_no_torn_line() {
+        let snapshot = b"alive: me 10.0.0.1:7946\nalive: web 2 10.0.0.2:7946\r\nnot-alive: web 2\n\
+                         alive: c 10.0.0.3:7946\nleave\nalive: d 10.0.0.4:79";
+        let expected: [SocketAddr; 2] = ["10.0.0.3:7946", "10.0.0.2:7946"].map(|addr| addr.parse().unwrap());
+        assert_eq!(find_former_peers(snapshot, &NodeName::new("me").unwrap()), expected);
+    }
 }

@@ -3,7 +3,6 @@
 //! After the prefix follows base64 of a CRC-32 and three lines: the keys in base64, the addresses, and the label.
 
 use crate::model::Label;
-use crate::newcomer::parse_addresses;
 use crate::wire::base64_text;
 use crate::wire::seal::{Key, Keyring};
 use std::net::SocketAddr;
@@ -19,6 +18,19 @@ pub(super) struct Token {
     pub(super) seeds: Vec<SocketAddr>,
 }
 
+/// Reason why a line is not a token. The messages do not repeat the line, which may be secret.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum TokenError {
+    #[error("The input contains no token. 'sudo serf init -token' on a member prints it.")]
+    Missing,
+    #[error("The token is incomplete or damaged. Copy it again, as one line.")]
+    Damaged,
+}
+
+fn parse_addresses(text: &str) -> Option<Vec<SocketAddr>> {
+    text.split(' ').map(|word| word.parse().ok()).collect()
+}
+
 impl Token {
     pub(super) fn encode(&self) -> String {
         let seeds: Vec<String> = self.seeds.iter().map(SocketAddr::to_string).collect();
@@ -30,11 +42,9 @@ impl Token {
         format!("{PREFIX}{}", base64_text::encode(&checked).as_str())
     }
 
-    /// Finds the token in a line. The error does not repeat the text, which may be secret.
-    pub(super) fn decode(line: &str) -> Result<Token, &'static str> {
-        let (_, text) = line
-            .split_once(PREFIX)
-            .ok_or("The input contains no token. 'sudo serf init -token' on a member prints it.")?;
+    /// Finds the token in a line.
+    pub(super) fn decode(line: &str) -> Result<Token, TokenError> {
+        let (_, text) = line.split_once(PREFIX).ok_or(TokenError::Missing)?;
         let parse = || {
             let bytes = base64_text::decode(text.trim()).ok()?;
             let (_, lines) = bytes
@@ -47,7 +57,7 @@ impl Token {
             let seeds = parse_addresses(lines.next()?)?;
             Some(Token { keys, seeds, label: Label::new(lines.next()?)? })
         };
-        parse().ok_or("The token is incomplete or damaged. Copy it again, as one line.")
+        parse().ok_or(TokenError::Damaged)
     }
 }
 

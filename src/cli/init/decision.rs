@@ -1,0 +1,271 @@
+//! Decides what `serf init` does with a host, from the facts about that host. This module does no I/O.
+
+#[cfg(test)]
+mod tests;
+
+use super::address::{AddressError, advertised_address, is_unset};
+use super::host::{HostFacts, RunningAgent, StoredKeys, default_keyring_file};
+use super::settings::{OWN_FILE, OwnSettings};
+use super::token::Token;
+use crate::config::KeySource;
+use crate::model::{ResultTag, Text};
+use crate::rpc::record::MemberInfo;
+use crate::system::service::CONFIG_FOLDER;
+use serde_json::Value;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+/// Name of the tags file. With `.json`, the agent would read it as configuration on OpenWrt.
+const TAGS_FILE: &str = "tags";
+
+/// What the user has passed to the command.
+#[derive(Clone, Copy)]
+pub(super) struct Request<'a> {
+    pub(super) bind: Option<SocketAddr>,
+    pub(super) token: Option<&'a Token>,
+}
+
+/// What the command does with the host.
+#[derive(Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(test, derive(Debug))]
+pub(super) enum Action {
+    /// The host gets a new key, and becomes the first member of a cluster.
+    Create,
+    /// The host joins the cluster of the token, with the keys of the token unless it has them already.
+    Join,
+    /// The host keeps its keys and its cluster, and gets the settings that it lacks. With a token, its agent is running
+    /// in a cluster at the right address.
+    Repeat,
+    /// The host has been set up before, and gets another address in its cluster.
+    Move,
+}
+
+/// Result for a host that has passed all checks that need no other member.
+pub(super) struct Decision {
+    pub(super) action: Action,
+    pub(super) bind: SocketAddr,
+    /// New content of [`OWN_FILE`], still without the members that the seeds of a token will name.
+    pub(super) settings: OwnSettings,
+    /// Whether the restarted agent has to find another member, which also confirms a new address.
+    pub(super) expects_members: bool,
+}
+
+/// Reason why the command leaves the host as it is.
+#[derive(thiserror::Error, Debug)]
+#[cfg_attr(test, derive(PartialEq))]
+pub(super) enum Refusal {
+    #[error("The service would not get the key in SERF_ENCRYPT_KEY. Unset that variable.")]
+    KeyInEnvironment,
+    #[error("The service may run in another folder. Give 'keyring_file' an absolute path.")]
+    RelativeKeyringFile,
+    #[error(
+        "The agent would work without the key. Remove the settings encrypt_verify_incoming and \
+         encrypt_verify_outgoing."
+    )]
+    OptionalEncryption,
+    #[error(
+        "This host belongs to a cluster, but {0} is missing. Get the key with 'serf init -join'. To start a new \
+         cluster instead, stop the agent, and remove its seeds and its snapshot."
+    )]
+    LostKeyring(PathBuf),
+    #[error("The running agent has a key that is not in {CONFIG_FOLDER}. Move it to a keyring file first.")]
+    KeyOnlyInAgent,
+    #[error(
+        "This host belongs to a cluster without encryption. 'serf help security' shows how to turn it on. To start \
+         a new cluster instead, stop the agent, and remove its seeds and its snapshot."
+    )]
+    UnencryptedCluster,
+    #[error(
+        "The agent has no tags_file yet, so its restart would end the maintenance of '{0}'. Finish the maintenance \
+         first, or stop the agent."
+    )]
+    EndsMaintenance(Text),
+    #[error(
+        "This host already has another key, and 'serf init' never replaces a key. If the token is outdated, get a new \
+         one. If this host has missed a change of the key, or moves to another cluster, stop the agent, move {} aside, \
+         and repeat this command.",
+        .keyring_file.as_deref().map_or("that setting".into(), Path::to_string_lossy)
+    )]
+    OtherKey {
+        /// File with the key, or `None` if the key is a setting.
+        keyring_file: Option<PathBuf>,
+    },
+    #[error(transparent)]
+    Address(#[from] AddressError),
+    #[error(
+        "The setting 'advertise' still announces {0}. Correct it first. If it is right, as behind NAT, change 'bind' \
+         in {OWN_FILE} yourself."
+    )]
+    OutdatedAdvertise(SocketAddr),
+    #[error("The setting 'label' of this host differs from that of the cluster.")]
+    OtherLabel,
+}
+
+pub(super) fn decide(facts: &HostFacts, request: Request<'_>) -> Result<Decision, Refusal> {
+    check_key_is_enforced(facts)?;
+    check_host_is_not_cut_off(facts, request)?;
+    check_maintenance_is_kept(facts)?;
+    if let Some(token) = request.token {
+        check_key_matches(facts, token)?;
+    }
+    let bind = facts.network.choose_bind(&facts.config, request.bind)?;
+    if let Some(advertise) = advertised_address(&facts.config)
+        && advertise != bind
+        && is_move(facts, bind)
+    {
+        return Err(Refusal::OutdatedAdvertise(advertise));
+    }
+    let mut settings = complete_settings(facts, bind);
+    match request.token {
+        Some(token) => adopt_cluster(&mut settings, facts, token)?,
+        None => keep_peers(&mut settings, facts, bind),
+    }
+    let has_seeds = facts.config.has_seeds() || settings.has_seeds();
+    let expects_members = has_other_members(facts) || (is_move(facts, bind) && has_seeds);
+    Ok(Decision { action: choose_action(facts, request, bind), bind, settings, expects_members })
+}
+
+fn choose_action(facts: &HostFacts, request: Request<'_>, bind: SocketAddr) -> Action {
+    let is_member = bind == facts.config.bind && is_agent_encrypted(facts) && has_other_members(facts);
+    match (&facts.keys, request.token) {
+        (StoredKeys::Missing(_), None) => Action::Create,
+        (StoredKeys::Present(_), Some(_)) if is_member => Action::Repeat,
+        (_, Some(_)) => Action::Join,
+        (StoredKeys::Present(_), None) if is_move(facts, bind) => Action::Move,
+        (StoredKeys::Present(_), None) => Action::Repeat,
+    }
+}
+
+/// Returns whether `bind` replaces an address that this command or the user has set up for an encrypted cluster.
+fn is_move(facts: &HostFacts, bind: SocketAddr) -> bool {
+    let is_set_up_by_hand = facts.config.keys != KeySource::None && !is_unset(facts.config.bind);
+    bind != facts.config.bind && (facts.own_file.is_some() || is_set_up_by_hand)
+}
+
+fn has_other_members(facts: &HostFacts) -> bool {
+    facts.agent.as_ref().is_some_and(RunningAgent::has_other_members)
+}
+
+fn is_agent_encrypted(facts: &HostFacts) -> bool {
+    facts.agent.as_ref().is_some_and(|agent| agent.stats.is_encrypted)
+}
+
+/// Checks that the service will find the key, and will insist on encryption.
+fn check_key_is_enforced(facts: &HostFacts) -> Result<(), Refusal> {
+    let config = &facts.config;
+    if facts.has_key_variable {
+        return Err(Refusal::KeyInEnvironment);
+    }
+    if matches!(&config.keys, KeySource::File(path) if path.is_relative()) {
+        return Err(Refusal::RelativeKeyringFile);
+    }
+    if !config.encrypt_verify_incoming || !config.encrypt_verify_outgoing {
+        return Err(Refusal::OptionalEncryption);
+    }
+    Ok(())
+}
+
+/// Checks that a new key would not cut this host off from a cluster.
+fn check_host_is_not_cut_off(facts: &HostFacts, request: Request<'_>) -> Result<(), Refusal> {
+    let config = &facts.config;
+    let had_peers = config.has_seeds() || !facts.former_peers.is_empty();
+    if config.keys != KeySource::None {
+        if let StoredKeys::Missing(path) = &facts.keys
+            && request.token.is_none()
+            && (had_peers || is_agent_encrypted(facts))
+        {
+            return Err(Refusal::LostKeyring(path.clone()));
+        }
+        return Ok(());
+    }
+    if is_agent_encrypted(facts) {
+        return Err(Refusal::KeyOnlyInAgent);
+    }
+    let would_lose_peers = had_peers && request.token.is_none() && !config.bind.ip().is_loopback();
+    if has_other_members(facts) || would_lose_peers {
+        return Err(Refusal::UnencryptedCluster);
+    }
+    Ok(())
+}
+
+/// Checks that the restart of the agent would not end a maintenance.
+fn check_maintenance_is_kept(facts: &HostFacts) -> Result<(), Refusal> {
+    let Some(own) = facts.agent.as_ref().and_then(RunningAgent::own_member) else { return Ok(()) };
+    for (name, value) in &own.tags {
+        let is_kept = facts.config.tags_file.is_some() || facts.config.tags.0.get(name) == Some(value);
+        if ResultTag::parse(value) == Some(ResultTag::Maintenance) && !is_kept {
+            return Err(Refusal::EndsMaintenance(name.clone()));
+        }
+    }
+    Ok(())
+}
+
+/// Checks that the keys of this host, if it has any, include the primary key of the token.
+fn check_key_matches(facts: &HostFacts, token: &Token) -> Result<(), Refusal> {
+    let StoredKeys::Present(keys) = &facts.keys else { return Ok(()) };
+    if keys.keys().any(|key| key == token.keys.primary()) {
+        return Ok(());
+    }
+    let keyring_file = match &facts.config.keys {
+        KeySource::None => Some(default_keyring_file(facts.state_folder)),
+        KeySource::File(path) => Some(path.clone()),
+        KeySource::Key(_) => None,
+    };
+    Err(Refusal::OtherKey { keyring_file })
+}
+
+/// Returns the content of [`OWN_FILE`], with the settings that the configuration lacks.
+fn complete_settings(facts: &HostFacts, bind: SocketAddr) -> OwnSettings {
+    let config = &facts.config;
+    let path_value = |path: PathBuf| Value::from(path.to_string_lossy());
+    let mut settings = facts.own_settings.clone();
+    if config.keys == KeySource::None {
+        settings.set("keyring_file", path_value(default_keyring_file(facts.state_folder)));
+    }
+    if config.snapshot_path.is_none() {
+        settings.set("snapshot_path", path_value(facts.state_folder.join("snapshot")));
+    }
+    if config.tags_file.is_none() {
+        settings.set("tags_file", path_value(facts.state_folder.join(TAGS_FILE)));
+    }
+    if !config.rejoin_after_leave {
+        settings.set("rejoin_after_leave", true.into());
+    }
+    // Lists add up. Without this one, the removal of a file with users would open the agent to all.
+    if !settings.contains("rpc_users") {
+        settings.set("rpc_users", Value::Array(Vec::new()));
+    }
+    if bind != config.bind {
+        settings.set("bind", bind.to_string().into());
+    }
+    settings
+}
+
+/// Sets the label of the token. The label and the seeds that go with an earlier key belong to another cluster, and are
+/// replaced if they are in [`OWN_FILE`].
+fn adopt_cluster(settings: &mut OwnSettings, facts: &HostFacts, token: &Token) -> Result<(), Refusal> {
+    let gets_new_keys = matches!(facts.keys, StoredKeys::Missing(_));
+    if facts.config.label != token.label {
+        let is_replaceable = facts.config.label.is_empty() || (gets_new_keys && settings.contains("label"));
+        if !is_replaceable {
+            return Err(Refusal::OtherLabel);
+        }
+        settings.set("label", String::from_utf8_lossy(token.label.as_bytes()).into());
+    }
+    if gets_new_keys {
+        settings.remove_seeds();
+    }
+    Ok(())
+}
+
+/// Adds the known members as seeds if the restarted agent might not meet them again otherwise: their seeds may name the
+/// old address of this host, and an agent without a snapshot forgets them.
+fn keep_peers(settings: &mut OwnSettings, facts: &HostFacts, bind: SocketAddr) {
+    if bind == facts.config.bind && facts.config.snapshot_path.is_some() {
+        return;
+    }
+    let alive = facts.agent.iter().flat_map(|agent| agent.members.iter().skip(1));
+    let mut peers: Vec<SocketAddr> = alive.map(MemberInfo::gossip_addr).collect();
+    peers.extend(&facts.former_peers);
+    settings.add_seeds(&peers);
+}

@@ -1,0 +1,94 @@
+//! Checks that an agent is not alone because its cluster refuses it, for example after it has missed a change of the
+//! key. Hosts that join such an agent would form a second cluster.
+
+use super::host::{RunningAgent, load_keys, read_former_peers};
+use crate::agent::resolve_addr;
+use crate::config::AgentConfig;
+use crate::model::{Context, Problem, problem};
+use crate::newcomer::{AskUntil, Newcomer, SeedsError};
+use crate::wire::message::Source;
+use std::net::SocketAddr;
+
+/// Maximum number of known members that are asked why an agent is alone. Each can take seconds.
+const MAX_ASKED_PEERS: usize = 4;
+
+/// Addresses of one seed, or the reason why they are unknown.
+type SeedLookup = Result<Vec<SocketAddr>, Problem>;
+
+pub(super) fn check_is_not_excluded(config: &AgentConfig, agent: &RunningAgent) -> Result<(), Problem> {
+    let [own] = &agent.members[..] else { return Ok(()) };
+    let Some(keys) = load_keys(&config.keys)? else { return Ok(()) };
+    let look_up = |seed: &String| resolve_addr(seed, config.bind.port()).context(seed);
+    let seeds: Vec<SeedLookup> = config.retry_join.iter().map(look_up).collect();
+    let peers = choose_peers(own.gossip_addr(), &seeds, &read_former_peers(config)).map_err(|why| {
+        problem!(
+            "This host is alone, and cannot ask whether its cluster still accepts it, because none of its seeds can be \
+             resolved ({why}).\nRepeat this command when the names can be resolved. If this is the first host, add its \
+             own address to 'retry_join'."
+        )
+    })?;
+    let source = Source { node: config.node_name.clone(), addr: own.gossip_addr() };
+    let newcomer = Newcomer::new(keys, config.label.clone(), source, config.bind);
+    match newcomer.ask_seeds(&peers, AskUntil::FirstAcceptance) {
+        // The other hosts may be down, or may not have been set up yet.
+        Ok(_) | Err(SeedsError::Unanswered(_)) => Ok(()),
+        Err(SeedsError::Refused { seed, reason }) => Err(problem!(
+            "This host is alone, because a member that it knows refuses it: {seed} {reason}.\nIf this host has missed a \
+             change of the key, join it again. If that member has left for good, stop the agent, and remove its seeds \
+             and its snapshot."
+        )),
+    }
+}
+
+/// Returns the members to ask. Fails with the error of the first seed if no seed has an address, and there is nobody
+/// else to ask.
+fn choose_peers(
+    own_addr: SocketAddr,
+    seeds: &[SeedLookup],
+    former_peers: &[SocketAddr],
+) -> Result<Vec<SocketAddr>, Problem> {
+    let resolved: Vec<SocketAddr> = seeds.iter().flatten().flatten().copied().collect();
+    // The seeds take precedence, because the snapshot still lists members of the previous cluster after a move.
+    let known = if resolved.iter().any(|addr| *addr != own_addr) { &resolved } else { former_peers };
+    let mut peers = Vec::new();
+    for peer in known {
+        if peers.len() < MAX_ASKED_PEERS && *peer != own_addr && !peers.contains(peer) {
+            peers.push(*peer);
+        }
+    }
+    if peers.is_empty()
+        && resolved.is_empty()
+        && let Some(why) = seeds.iter().find_map(|seed| seed.as_ref().err())
+    {
+        return Err(why.clone());
+    }
+    Ok(peers)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn somebody_is_asked_unless_this_is_the_first_host() {
+        let hosts = |numbers: &[u8]| -> Vec<SocketAddr> {
+            numbers.iter().map(|number| SocketAddr::from(([10, 0, 0, *number], 7946))).collect()
+        };
+        let found = |numbers: &[u8]| -> SeedLookup { Ok(hosts(numbers)) };
+        let unknown = || -> SeedLookup { Err("no such name".into()) };
+        let own_addr = hosts(&[1])[0];
+        for (case, seeds, former_peers, expected) in [
+            ("first host without seeds", vec![], hosts(&[]), found(&[])),
+            ("first host that is its own seed", vec![found(&[1])], hosts(&[]), found(&[])),
+            ("first host before the others have names", vec![found(&[1]), unknown()], hosts(&[]), found(&[])),
+            ("seeds before the snapshot", vec![unknown(), found(&[1, 2])], hosts(&[3]), found(&[2])),
+            ("no seeds", vec![], hosts(&[3]), found(&[3])),
+            ("no other seed than itself", vec![found(&[1])], hosts(&[3]), found(&[3])),
+            ("unknown seeds with a snapshot", vec![unknown()], hosts(&[3]), found(&[3])),
+            ("unknown seeds without a snapshot", vec![unknown()], hosts(&[]), unknown()),
+            ("many peers", vec![], hosts(&[2, 2, 1, 3, 4, 5, 6]), found(&[2, 3, 4, 5])),
+        ] {
+            assert_eq!(choose_peers(own_addr, &seeds, &former_peers), expected, "{case}");
+        }
+    }
+}

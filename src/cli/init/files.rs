@@ -1,0 +1,115 @@
+//! Writes the files of a plan, and takes them back.
+
+use super::host::{HostFacts, load_config};
+use super::plan::{NewKeyring, Plan};
+use super::settings::OWN_FILE;
+use crate::agent::keys::encode_keyring;
+use crate::config::AgentConfig;
+use crate::model::{Context, Problem, problem};
+use crate::system::accounts::Accounts;
+use crate::system::service::{self, CONFIG_FOLDER};
+use crate::system::{atomic_file, with_context};
+use crate::wire::seal::Keyring;
+use rustix::fs::{FlockOperation, flock};
+use rustix::io::Errno;
+use std::fs::{self, File, Permissions};
+use std::io::{self, Write};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, fchown};
+use std::path::Path;
+
+/// Change of the files that has begun, and that can be undone.
+pub(super) struct FileChange<'a> {
+    plan: &'a Plan,
+    /// Content of [`OWN_FILE`] before the change.
+    old_file: Option<&'a [u8]>,
+    /// Lock against other calls of `serf init`, released on drop.
+    _lock: File,
+}
+
+impl<'a> FileChange<'a> {
+    /// Creates the folders and the keyring. Of two commands that run at once, one fails here, before it has changed a
+    /// file.
+    pub(super) fn begin(facts: &'a HostFacts, plan: &'a Plan) -> Result<FileChange<'a>, Problem> {
+        create_folders().map_err(Problem::new)?;
+        let folder = service::state_folder();
+        let lock = File::open(folder).context(format_args!("Error opening {}", folder.display()))?;
+        if flock(&lock, FlockOperation::NonBlockingLockExclusive) == Err(Errno::WOULDBLOCK)
+            || fs::read(OWN_FILE).ok() != facts.own_file
+        {
+            return Err("Another 'serf init' is running on this host. Repeat this command afterwards.".into());
+        }
+        if let Some(NewKeyring { path, keys }) = &plan.new_keyring {
+            create_keyring(path, keys).context(format_args!("Error creating {}", path.display()))?;
+        }
+        Ok(FileChange { plan, old_file: facts.own_file.as_deref(), _lock: lock })
+    }
+
+    /// Writes the settings, and returns the resulting configuration. After an error, call [`FileChange::undo`].
+    pub(super) fn write_settings(&self) -> Result<AgentConfig, Problem> {
+        write_own_file(self.plan.settings.encode().as_bytes()).map_err(Problem::new)?;
+        let config = load_config()?;
+        let overridden =
+            |key| problem!("Another file in {CONFIG_FOLDER} overrides '{key}'. Remove that setting.");
+        if config.bind != self.plan.bind {
+            return Err(overridden("bind"));
+        }
+        if !config.rejoin_after_leave {
+            return Err(overridden("rejoin_after_leave"));
+        }
+        Ok(config)
+    }
+
+    /// Restores the settings, and removes a new keyring.
+    pub(super) fn undo(&self) -> io::Result<()> {
+        match self.old_file {
+            Some(content) => write_own_file(content)?,
+            None => remove_if_present(Path::new(OWN_FILE))?,
+        }
+        if let Some(keyring) = &self.plan.new_keyring {
+            remove_if_present(&keyring.path)?;
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn remove_if_present(path: &Path) -> io::Result<()> {
+    if path.exists() { fs::remove_file(path) } else { Ok(()) }
+}
+
+fn create_folders() -> io::Result<()> {
+    let owner = Accounts::read().ids(service::USER);
+    for (folder, mode, owner) in
+        [(Path::new(CONFIG_FOLDER), 0o755, None), (service::state_folder(), 0o750, owner)]
+    {
+        if !folder.exists() {
+            let (uid, gid) = owner.unzip();
+            fs::create_dir_all(folder)
+                .and_then(|()| fs::set_permissions(folder, Permissions::from_mode(mode)))
+                .and_then(|()| chown(folder, uid, gid))
+                .map_err(with_context(&format!("Error creating {}", folder.display())))?;
+        }
+    }
+    Ok(())
+}
+
+/// Replaces [`OWN_FILE`]. A new file is readable for all, whatever the umask is, because it contains no secret.
+fn write_own_file(content: &[u8]) -> io::Result<()> {
+    let path = Path::new(OWN_FILE);
+    let is_new = !Path::new(OWN_FILE).exists();
+    atomic_file::replace_keeping_permissions(path, content)
+        .and_then(|()| if is_new { fs::set_permissions(path, Permissions::from_mode(0o644)) } else { Ok(()) })
+        .map_err(with_context(&format!("Error writing {OWN_FILE}")))
+}
+
+/// Creates a keyring that belongs to the owner of the state folder, who is the user of the service.
+fn create_keyring(path: &Path, keys: &Keyring) -> io::Result<()> {
+    let folder = fs::metadata(service::state_folder())?;
+    // OpenRC, runit and s6 give the folder to the user `serf` only when the agent starts.
+    let user = Accounts::read().ids(service::USER).filter(|_| folder.uid() == 0);
+    let (uid, gid) = user.unwrap_or((folder.uid(), folder.gid()));
+    let mut file = atomic_file::create_private_file(path)?;
+    fchown(&file, Some(uid), Some(gid))
+        .and_then(|()| writeln!(file, "{}", encode_keyring(keys).as_str()))
+        .and_then(|()| file.sync_all())
+        .inspect_err(|_| drop(fs::remove_file(path)))
+}

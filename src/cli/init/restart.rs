@@ -1,0 +1,138 @@
+//! Restarts the service, and confirms that the agent works with the new files.
+
+use super::address::announced_address;
+use super::exclusion::check_is_not_excluded;
+use super::host::{RunningAgent, ask_agent, connect, load_keys};
+use super::plan::ExpectedMembers;
+use super::settings::OWN_FILE;
+use super::token::Token;
+use crate::config::AgentConfig;
+use crate::model::{Context, NodeName, Problem, problem};
+use crate::newcomer::{AskUntil, Newcomer};
+use crate::rpc::KeyAction;
+use crate::system::service::{self, CONFIG_FOLDER};
+use crate::wire::message::Source;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+/// Maximum time for the restarted agent to respond, and to join.
+const START_TIMEOUT: Duration = Duration::from_secs(45);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const SEE_LOG: &str = "The log of the agent shows the reason; under systemd, run 'journalctl -u serf'. \
+                       'serf agent -check-config -config-dir=/etc/serf' finds files that it cannot read.";
+
+/// Restart of the service, with all that the agent has to fulfil afterwards.
+pub(super) struct Restart<'a> {
+    /// Configuration that the new files result in.
+    pub(super) config: &'a AgentConfig,
+    pub(super) expected_members: &'a ExpectedMembers,
+    pub(super) token: Option<&'a Token>,
+    /// Flag that a signal sets, and that ends the waiting.
+    pub(super) is_interrupted: &'a AtomicBool,
+}
+
+impl Restart<'_> {
+    /// Restarts the service, and returns its agent. Returns `None` if this host has no service.
+    pub(super) fn run(&self) -> Result<Option<RunningAgent>, Problem> {
+        // The uptime distinguishes the old agent from the new one, but counts only whole seconds.
+        if ask_agent(self.config).is_ok_and(|agent| agent.stats.uptime == Some(Duration::ZERO)) {
+            std::thread::sleep(Duration::from_secs(1));
+        }
+        let restarted_at = Instant::now();
+        match service::restart() {
+            None => Ok(None),
+            Some(Ok(())) => self.confirm(restarted_at).map(Some),
+            Some(Err(why)) if self.is_interrupted.load(Relaxed) => Err(problem!("{why}\nInterrupted.")),
+            Some(Err(why)) => Err(problem!("{why}\n{SEE_LOG}")),
+        }
+    }
+
+    /// Checks that the restarted agent works, and that other members reach it under its name and address.
+    fn confirm(&self, restarted_at: Instant) -> Result<RunningAgent, Problem> {
+        let agent = self.wait_for_agent(restarted_at).map_err(|why| problem!("{why}\n{SEE_LOG}"));
+        // The flags of the service can override the configured name.
+        let name =
+            agent.as_ref().ok().and_then(|agent| NodeName::new(agent.own_member()?.name.as_bytes()).ok());
+        let agent = agent.and_then(|agent| {
+            if agent.has_other_members() {
+                check_is_reachable(self.config)?;
+            } else {
+                check_is_not_excluded(self.config, &agent)?;
+            }
+            Ok(agent)
+        });
+        // Since the first check, another host can have taken the name, or the keys can have changed. That would also
+        // explain the other errors.
+        if let Some(token) = self.token
+            && let Some(keys) = load_keys(&self.config.keys)?
+        {
+            let node = name.unwrap_or(self.config.node_name.clone());
+            let source = Source { node, addr: announced_address(self.config) };
+            let newcomer = Newcomer::new(keys, token.label.clone(), source, self.config.bind);
+            newcomer.ask_seeds(&token.seeds, AskUntil::LastSeed).map_err(Problem::new)?;
+        }
+        agent
+    }
+
+    /// Waits until the agent runs with the new configuration, and has found the expected members. An init script can
+    /// succeed although an agent from before `restarted_at` keeps the ports.
+    fn wait_for_agent(&self, restarted_at: Instant) -> Result<RunningAgent, Problem> {
+        let start = Instant::now();
+        loop {
+            let problem = match ask_agent(self.config) {
+                Ok(agent) if agent.stats.uptime.is_none_or(|uptime| uptime > restarted_at.elapsed()) => {
+                    "An agent is running that the service has not restarted. Stop it first.".into()
+                }
+                Ok(agent) if !self.is_config_used_by(&agent) => {
+                    return Err(problem!("The agent does not use the settings in {CONFIG_FOLDER}."));
+                }
+                Ok(agent) => match self.check_members(&agent) {
+                    Ok(()) => return Ok(agent),
+                    Err(problem) => problem,
+                },
+                Err(why) => problem!("The agent has not started: {why}"),
+            };
+            if self.is_interrupted.load(Relaxed) {
+                return Err(problem!("Interrupted. {problem}"));
+            }
+            if start.elapsed() > START_TIMEOUT {
+                return Err(problem);
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+    }
+
+    fn is_config_used_by(&self, agent: &RunningAgent) -> bool {
+        let has_address =
+            agent.own_member().is_some_and(|own| own.gossip_addr() == announced_address(self.config));
+        agent.stats.is_encrypted && agent.stats.has_rpc_users && has_address
+    }
+
+    fn check_members(&self, agent: &RunningAgent) -> Result<(), Problem> {
+        match self.expected_members {
+            ExpectedMembers::OneOf(addrs)
+                if !agent.members.iter().any(|it| addrs.contains(&it.gossip_addr())) =>
+            {
+                Err("The agent is running, but has not joined the cluster.".into())
+            }
+            ExpectedMembers::Any if !agent.has_other_members() => Err(problem!(
+                "The agent finds no other member. To change its address while none is running, edit {OWN_FILE} yourself."
+            )),
+            ExpectedMembers::None | ExpectedMembers::Any | ExpectedMembers::OneOf(_) => Ok(()),
+        }
+    }
+}
+
+/// Checks that another member responds to a query, which proves that it reaches the address of the agent.
+fn check_is_reachable(config: &AgentConfig) -> Result<(), Problem> {
+    // A datagram can be lost.
+    for _ in 0..2 {
+        let listed = connect(config).and_then(|mut client| client.manage_keys(KeyAction::List, ""));
+        if listed.context("Error asking the members")?.response.num_resp > 1 {
+            return Ok(());
+        }
+    }
+    Err("No other member reaches this host. Check that its name is unique, that the firewalls allow UDP, and the \
+         setting 'advertise'."
+        .into())
+}

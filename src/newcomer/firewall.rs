@@ -1,0 +1,128 @@
+//! Checks that this host and a member reach each other over TCP and UDP.
+
+use super::Newcomer;
+use super::answer::firewall_rule;
+use crate::model::{NodeName, Problem, problem};
+use crate::wire::message::{Message, Ping, ProbeMessage, Source};
+use crate::wire::{Dialect, decode_datagram, encode};
+use std::io::{self, ErrorKind};
+use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::time::{Duration, Instant};
+
+/// Maximum number of attempts for each direction, because datagrams can be lost.
+const MAX_ATTEMPTS: usize = 4;
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Sockets at the address of the future agent, which receive the pings of a member.
+pub(crate) struct GossipPorts {
+    udp: UdpSocket,
+    tcp: TcpListener,
+}
+
+impl GossipPorts {
+    fn open(bind: SocketAddr) -> io::Result<GossipPorts> {
+        let udp = UdpSocket::bind(bind)?;
+        let tcp = TcpListener::bind(bind)?;
+        udp.set_read_timeout(Some(POLL_INTERVAL))?;
+        tcp.set_nonblocking(true)?;
+        Ok(GossipPorts { udp, tcp })
+    }
+}
+
+impl Newcomer {
+    /// Opens the ports of the future agent. Call this before [`Newcomer::ask_seeds`], because a seed sends its pings at
+    /// once.
+    pub(crate) fn listen(&self) -> Result<GossipPorts, Problem> {
+        GossipPorts::open(self.bind).map_err(|why| match why.kind() {
+            ErrorKind::AddrInUse => {
+                problem!("{} is in use. If an agent is running there, stop it first.", self.bind)
+            }
+            _ => problem!("Cannot listen on {}: {why}", self.bind),
+        })
+    }
+
+    /// Waits for the pings of a seed that has accepted this host, and then pings the seed. In the opposite order, a
+    /// firewall would let the datagram of the seed pass as a response.
+    pub(crate) fn check_firewalls(&self, seed: SocketAddr, ports: &GossipPorts) -> Result<(), Problem> {
+        let seed_name = self.wait_for_pings(seed, ports)?;
+        if self.responds_to_ping(seed, seed_name).map_err(Problem::new)? {
+            return Ok(());
+        }
+        Err(problem!(
+            "This host does not reach {seed} by UDP. Allow it on that host, for example with {}.",
+            firewall_rule(self.source.addr.ip(), seed, "udp")
+        ))
+    }
+
+    /// Returns the name of the seed as soon as both its connection and its datagram have arrived.
+    fn wait_for_pings(&self, seed: SocketAddr, ports: &GossipPorts) -> Result<NodeName, Problem> {
+        let mut has_connection = false;
+        let mut seed_name = None;
+        retry(&|| drop(self.ask(seed)), &mut || {
+            has_connection |= ports.tcp.accept().is_ok();
+            if let Some(ProbeMessage::Ping(ping)) = self.receive(&ports.udp) {
+                seed_name = Some(ping.source.node);
+            }
+            has_connection && seed_name.is_some()
+        });
+        let explain = |protocol: &str| {
+            problem!(
+                "{seed} does not reach this host by {}. Allow it on this host, for example with {}.",
+                protocol.to_uppercase(),
+                firewall_rule(seed.ip(), self.source.addr, protocol)
+            )
+        };
+        match seed_name {
+            Some(name) if has_connection => Ok(name),
+            Some(_) => Err(explain("tcp")),
+            None if has_connection => Err(explain("udp")),
+            None => Err(problem!("{}\n{}", explain("tcp"), explain("udp"))),
+        }
+    }
+
+    /// Pings the seed over UDP. Returns whether an ack has arrived.
+    fn responds_to_ping(&self, seed: SocketAddr, seed_name: NodeName) -> io::Result<bool> {
+        // This socket has another port, for which the member's firewall has seen no traffic yet. With the gossip
+        // address as the source, a member that still lists this host would send its ack there.
+        let udp = UdpSocket::bind((self.bind.ip(), 0))?;
+        udp.set_read_timeout(Some(POLL_INTERVAL))?;
+        let source = Source { addr: udp.local_addr()?, ..self.source.clone() };
+        let ping = encode(Dialect::Native, &Message::from(Ping { seq_no: 2, node: seed_name, source }));
+        let ping = self.envelope.wrap_datagram(&ping).map_err(|why| io::Error::other(why.to_string()))?;
+        let send = || drop(udp.send_to(&ping, seed));
+        send();
+        Ok(retry(&send, &mut || matches!(self.receive(&udp), Some(ProbeMessage::Ack(_)))))
+    }
+
+    /// Waits briefly for a ping or an ack.
+    fn receive(&self, udp: &UdpSocket) -> Option<ProbeMessage> {
+        let mut datagram = vec![0; 65_536];
+        let mut found = None;
+        let length = udp.recv(&mut datagram).ok()?;
+        let content = self.envelope.unwrap_datagram(&mut datagram[..length]).ok()?;
+        let keep_probe = |message, _: &[u8]| {
+            if let Message::Probe(probe) = message {
+                found = Some(probe);
+            }
+        };
+        decode_datagram(content, None, keep_probe).ok().and(found)
+    }
+}
+
+/// Polls until `has_arrived` returns true, and calls `repeat` before each attempt but the first. Returns false if all
+/// attempts have timed out.
+fn retry(repeat: &dyn Fn(), has_arrived: &mut dyn FnMut() -> bool) -> bool {
+    for attempt in 0..MAX_ATTEMPTS {
+        if attempt > 0 {
+            repeat();
+        }
+        let start = Instant::now();
+        while start.elapsed() < ATTEMPT_TIMEOUT {
+            if has_arrived() {
+                return true;
+            }
+        }
+    }
+    false
+}
