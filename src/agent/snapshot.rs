@@ -19,6 +19,7 @@ mod sender;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use lock::is_snapshot_in_use;
 pub(crate) use sender::SnapshotSender;
 
 use super::table::SharedTable;

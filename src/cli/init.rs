@@ -8,7 +8,7 @@
 //! | `host` | reads the facts about this host |
 //! | `decision`, `address`, `settings` | decide without I/O what to do, and refuse what would harm the host |
 //! | `plan` | asks the cluster of the `token`, through `newcomer/` |
-//! | `files` | writes the files, and restores them |
+//! | `files`, `snapshot_backup` | write the files, and restore them |
 //! | `restart`, `exclusion` | restart the service, and confirm that the agent works |
 
 mod address;
@@ -19,6 +19,7 @@ mod host;
 mod plan;
 mod restart;
 mod settings;
+mod snapshot_backup;
 mod token;
 
 use super::console::{Console, Failure};
@@ -36,6 +37,7 @@ use plan::Plan;
 use restart::Restart;
 use settings::OWN_FILE;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use snapshot_backup::SnapshotBackup;
 use std::collections::BTreeSet;
 use std::io::{self, BufRead, IsTerminal, Read};
 use std::path::Path;
@@ -127,6 +129,9 @@ fn set_up_host(bind: Option<&Text>, token: Option<&Token>, console: &mut Console
     let config = change
         .write_settings()
         .map_err(|why| failure(problem!("{why}\n{}", describe_restoration(change.undo()))))?;
+    // Only a join adds members of another cluster to the snapshot.
+    let snapshot =
+        config.snapshot_path.as_deref().filter(|_| plan.action == Action::Join).map(SnapshotBackup::save);
     // The restart is needed even if no file has changed, because an earlier call may have been interrupted before it.
     let restart = Restart {
         config: &config,
@@ -134,7 +139,7 @@ fn set_up_host(bind: Option<&Text>, token: Option<&Token>, console: &mut Console
         token,
         is_interrupted: &is_interrupted,
     };
-    let agent = restart.run().map_err(|why| failure(problem!("{why}\n{}", roll_back(&change))))?;
+    let agent = restart.run().map_err(|why| failure(problem!("{why}\n{}", roll_back(&change, snapshot))))?;
     print_changes(&facts, &plan, &config, console)?;
     let Some(agent) = agent else {
         return console.print_line(format!(
@@ -155,8 +160,9 @@ fn make_plan(facts: &HostFacts, bind: Option<&Text>, token: Option<&Token>) -> R
 }
 
 /// Restores the files after a restart that has failed, and restarts the service with them. Returns a report for the user.
-fn roll_back(change: &FileChange<'_>) -> String {
-    let restoration = describe_restoration(change.undo());
+fn roll_back(change: &FileChange<'_>, snapshot: Option<SnapshotBackup<'_>>) -> String {
+    let snapshot_result = snapshot.map_or(Ok(()), SnapshotBackup::stop_agent_and_restore);
+    let restoration = describe_restoration(change.undo().and(snapshot_result));
     if let Some(Err(why)) = service::restart() {
         return format!("{restoration}\nThe agent has not started with them either: {why}");
     }

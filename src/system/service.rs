@@ -11,11 +11,30 @@ use std::process::{Command, Stdio};
 /// User that the packages create for the service.
 pub(crate) const USER: &str = "serf";
 pub(crate) const CONFIG_FOLDER: &str = "/etc/serf";
-/// For each service manager besides systemd: a path that exists if it has the service, and the command for a restart.
-const OTHER_MANAGERS: [(&str, &str); 3] = [
-    ("/etc/sv/serf/supervise", "sv -w 30 restart /etc/sv/serf"),
-    ("/etc/s6/serf/supervise", "s6-svc -ru /etc/s6/serf"),
-    ("/etc/init.d/serf", "/etc/init.d/serf restart"),
+/// Service manager besides systemd.
+struct OtherManager {
+    /// Path that exists if this manager has the service.
+    marker: &'static str,
+    restart: &'static str,
+    stop: &'static str,
+}
+
+const OTHER_MANAGERS: [OtherManager; 3] = [
+    OtherManager {
+        marker: "/etc/sv/serf/supervise",
+        restart: "sv -w 30 restart /etc/sv/serf",
+        stop: "sv -w 30 stop /etc/sv/serf",
+    },
+    OtherManager {
+        marker: "/etc/s6/serf/supervise",
+        restart: "s6-svc -ru /etc/s6/serf",
+        stop: "s6-svc -wD -T 30000 -d /etc/s6/serf",
+    },
+    OtherManager {
+        marker: "/etc/init.d/serf",
+        restart: "/etc/init.d/serf restart",
+        stop: "/etc/init.d/serf stop",
+    },
 ];
 /// Folder for files that change the settings of the service under systemd.
 pub(crate) const DROP_IN_FOLDER: &str = "/etc/systemd/system/serf.service.d";
@@ -31,12 +50,21 @@ pub(crate) fn state_folder() -> &'static Path {
     Path::new(if Path::new("/etc/openwrt_release").exists() { CONFIG_FOLDER } else { "/var/lib/serf" })
 }
 
-/// Restarts the service. Returns `None` if there is none.
+/// Restarts the service, or starts it if it is stopped. Returns `None` if there is none.
 pub(crate) fn restart() -> Option<io::Result<()>> {
+    control("restart", |manager| manager.restart)
+}
+
+/// Stops the service. Returns `None` if there is none.
+pub(crate) fn stop() -> Option<io::Result<()>> {
+    control("stop", |manager| manager.stop)
+}
+
+fn control(systemctl_verb: &str, other_command: fn(&OtherManager) -> &str) -> Option<io::Result<()>> {
     if is_installed() {
-        return Some(systemctl(&["restart", "serf.service"]).map(drop));
+        return Some(systemctl(&[systemctl_verb, "serf.service"]).map(drop));
     }
-    let (_, command) = OTHER_MANAGERS.iter().find(|(path, _)| Path::new(path).exists())?;
+    let command = other_command(OTHER_MANAGERS.iter().find(|manager| Path::new(manager.marker).exists())?);
     // An init script may pass its output on to the agent, so nothing must wait for the end of that output.
     let status = Command::new(SHELL).args(["-c", command]).stdin(Stdio::null()).status();
     let failure = || io::Error::other(format!("'{command}' has failed"));

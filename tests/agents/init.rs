@@ -184,6 +184,34 @@ fn of_two_hosts_that_join_with_one_name_only_one_succeeds() {
 }
 
 #[test]
+fn failed_join_restores_the_snapshot() {
+    let Some(hosts) = Hosts::claim(3) else { return };
+    let [first, with_snapshot, without_snapshot] = &install(&hosts);
+    first.run("serf init");
+    with_snapshot.run("echo '# earlier content' >> /var/lib/serf/snapshot");
+    without_snapshot.write("etc/serf/agent.json", r#"{"bind": "127.0.0.1"}"#);
+    without_snapshot.run("/etc/init.d/serf restart; rm /var/lib/serf/snapshot");
+    wait_for_members(without_snapshot, "", "n3");
+    // The next restart fails, but only after the agent has joined.
+    let failing_script = r#"#!/bin/sh
+        /etc/init.d/working "$1"
+        rm /etc/fails 2> /dev/null || exit 0
+        until grep -qs 'alive: n1' /var/lib/serf/snapshot; do sleep 0.1; done
+        exit 1"#;
+    for machine in [with_snapshot, without_snapshot] {
+        machine.run("cp -p /etc/init.d/serf /etc/init.d/working; touch /etc/fails");
+        machine.write("etc/init.d/serf", failing_script);
+        let why = join(machine, &first.run("serf init -token")).unwrap_err();
+        assert!(why.contains("The previous files have been restored"), "{why}");
+        wait_for_members(machine, "", &machine.name);
+    }
+    let snapshot = with_snapshot.run("cat /var/lib/serf/snapshot");
+    assert!(snapshot.contains("# earlier content") && !snapshot.contains("n1"), "{snapshot}");
+    without_snapshot.run("test ! -e /var/lib/serf/snapshot");
+    assert!(with_snapshot.run("serf init").contains("Created a new cluster"));
+}
+
+#[test]
 fn new_address_that_the_others_cannot_reach_is_taken_back() {
     let (Some(_), Some(hosts)) = (tool("nft"), Hosts::claim(2)) else { return };
     let [first, second] = &install(&hosts);

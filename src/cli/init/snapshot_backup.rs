@@ -1,0 +1,115 @@
+//! Restores the snapshot after a join that has failed. Otherwise the snapshot would name members of a cluster whose key
+//! this host no longer has, and a later `serf init` would take this host for an excluded member.
+
+use super::files::remove_if_present;
+use crate::agent::is_snapshot_in_use;
+use crate::system::{service, with_context};
+use rustix::fs::{Mode, OFlags};
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Read, Write};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+/// Maximum time for the agent to exit. Not all service managers wait for that.
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Snapshot as it was before the agent was restarted.
+pub(super) struct SnapshotBackup<'a> {
+    path: &'a Path,
+    /// The file, or `None` if there was none. An error matters only if the join fails.
+    saved: io::Result<Option<SavedFile>>,
+}
+
+struct SavedFile {
+    content: Vec<u8>,
+    owner: u32,
+}
+
+impl SnapshotBackup<'_> {
+    pub(super) fn save(path: &Path) -> SnapshotBackup<'_> {
+        let is_absent = fs::symlink_metadata(path).is_err_and(|why| why.kind() == ErrorKind::NotFound);
+        let saved = if is_absent { Ok(None) } else { SavedFile::read(path).map(Some) };
+        SnapshotBackup { path, saved }
+    }
+
+    /// Stops the service, whose agent would write its members again, and restores the snapshot.
+    pub(super) fn stop_agent_and_restore(self) -> io::Result<()> {
+        let path = self.path;
+        let restore = || {
+            let saved = self.saved?;
+            stop_agent(path)?;
+            match saved {
+                Some(file) => file.write_back(path),
+                None => remove_if_present(path),
+            }
+        };
+        restore().map_err(with_context(&path.display().to_string()))
+    }
+}
+
+/// Stops the service, and waits until no agent uses the snapshot.
+fn stop_agent(snapshot: &Path) -> io::Result<()> {
+    // The result proves nothing: stopping can fail because the agent has not even started.
+    drop(service::stop());
+    let start = Instant::now();
+    while is_snapshot_in_use(snapshot) {
+        if start.elapsed() > STOP_TIMEOUT {
+            return Err(io::Error::other("an agent still uses it"));
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    Ok(())
+}
+
+impl SavedFile {
+    fn read(path: &Path) -> io::Result<SavedFile> {
+        let file = open(path, OFlags::RDONLY)?;
+        let metadata = file.metadata()?;
+        let mut content = Vec::new();
+        file.take(metadata.len()).read_to_end(&mut content)?;
+        Ok(SavedFile { content, owner: metadata.uid() })
+    }
+
+    /// Overwrites the file in place, so that it keeps its owner and its permissions.
+    fn write_back(&self, path: &Path) -> io::Result<()> {
+        let mut file = open(path, OFlags::WRONLY)?;
+        let metadata = file.metadata()?;
+        // The agent's user owns the folder, and could have replaced the snapshot with a link to a file of root.
+        if metadata.uid() != self.owner {
+            return Err(io::Error::other("its owner has changed"));
+        }
+        // `/dev/null` stands for no snapshot.
+        if !metadata.is_file() {
+            return Ok(());
+        }
+        file.set_len(0)?;
+        file.write_all(&self.content)?;
+        file.sync_all()
+    }
+}
+
+/// Opens an existing file. Does not block if it is a named pipe.
+fn open(path: &Path, access: OFlags) -> io::Result<File> {
+    Ok(rustix::fs::open(path, access | OFlags::NONBLOCK | OFlags::CLOEXEC, Mode::empty())?.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn content_is_written_only_to_a_file_of_the_same_owner() {
+        let path = std::env::temp_dir().join(format!("serf-snapshot-backup-{}", std::process::id()));
+        fs::write(&path, "old").unwrap();
+        let saved = SavedFile::read(&path).unwrap();
+        fs::write(&path, "new and longer").unwrap();
+        let of_another_user = SavedFile { content: Vec::new(), owner: saved.owner + 1 };
+        assert!(of_another_user.write_back(&path).is_err());
+        assert_eq!(fs::read(&path).unwrap(), b"new and longer");
+        saved.write_back(&path).unwrap();
+        assert_eq!(fs::read(&path).unwrap(), b"old");
+        fs::remove_file(path).unwrap();
+    }
+}
