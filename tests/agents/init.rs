@@ -1,5 +1,7 @@
 //! `serf init` on virtual hosts, whose service is an init script.
 
+mod release;
+
 use crate::harness::netns::Hosts;
 use crate::harness::peers::tool;
 use crate::harness::virtual_host::{Machine, boot};

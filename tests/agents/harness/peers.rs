@@ -9,15 +9,26 @@ use std::process::Command;
 
 /// Returns HashiCorp's `serf` (Debian package `serf`), or the program that `SERF_TEST_PEER` names.
 pub(crate) fn hashicorp_serf() -> Option<PathBuf> {
-    // Our own program is installed under the same names. Only HashiCorp's contains the runtime of Go.
-    let is_go = |path: &&str| {
-        Command::new("grep").args(["-qsF", "runtime.goexit", path]).status().is_ok_and(|it| it.success())
-    };
     let found = match std::env::var_os("SERF_TEST_PEER") {
         Some(path) => Some(PathBuf::from(path)).filter(|path| path.is_file()),
-        None => ["/usr/bin/serf", "/usr/local/bin/serf"].into_iter().find(is_go).map(PathBuf::from),
+        None => ["/usr/bin/serf", "/usr/local/bin/serf"]
+            .into_iter()
+            .map(PathBuf::from)
+            .find(|path| is_hashicorps(path)),
     };
     found.or_else(|| skip("HashiCorp's serf is not installed (Debian package `serf`)"))
+}
+
+/// Returns the program that `SERF_TEST_PEER` names, if it is an earlier release of this project.
+pub(crate) fn earlier_release() -> Option<PathBuf> {
+    let found = std::env::var_os("SERF_TEST_PEER").and_then(|path| std::fs::canonicalize(path).ok());
+    let found = found.filter(|path| path.is_file() && !is_hashicorps(path));
+    found.or_else(|| skip("SERF_TEST_PEER names no earlier release (scripts/test released)"))
+}
+
+/// Our own program is installed under the same names. Only HashiCorp's contains the runtime of Go.
+fn is_hashicorps(program: &Path) -> bool {
+    Command::new("grep").args(["-qsF", "runtime.goexit"]).arg(program).status().is_ok_and(|it| it.success())
 }
 
 /// Returns the Python interpreter of the virtual environment in `SERF_TEST_VENV`, which has `serfclient` and `serfio`
