@@ -4,52 +4,20 @@
 //! payload is a [`CallBackReply`] in the native encoding. Release 1.2.0 sends the same request with another sequence
 //! number, and expects and sends replies as text. `text_form` has everything that concerns earlier releases.
 
+mod reply;
 mod text_form;
+
+pub use reply::{CallBackReply, CallBackResponse};
 
 use super::message::{Ack, Ping, Source};
 use super::native;
 use super::stream_message::StreamMessage;
 use crate::model::NodeName;
-use serde::{Deserialize, Serialize};
-use std::net::{IpAddr, SocketAddr};
 
 /// Name that a ping has to be addressed to in order to request a call back.
 pub const CALL_BACK: &str = "_serf_call_back";
 /// Sequence number of a request. It differs from that of release 1.2.0, which tells the member to reply with a type.
 const REQUEST_SEQ_NO: u32 = 2;
-
-/// Reply of a member. The order of the variants and of their fields is part of the protocol.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum CallBackReply {
-    /// The name is free, and the member sends its pings.
-    Accepted {
-        /// Checksum of the member's keyring. A host that can decrypt the reply may still lack one of the keys.
-        keys_checksum: u32,
-        /// Addresses of some members, beginning with the one that replies.
-        seeds: Vec<SocketAddr>,
-    },
-    /// A member at another address has the name.
-    NameTaken {
-        at: SocketAddr,
-        /// Whether that member has neither failed nor left.
-        is_active: bool,
-    },
-    /// The request names another IP address than the one that its connection comes from.
-    WrongSource { seen: IpAddr },
-}
-
-/// Meaning of the message with which an agent responds to a request.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum CallBackResponse {
-    Reply(CallBackReply),
-    /// The agent lacks the key with which the request was encrypted.
-    CannotDecrypt,
-    /// The agent does not support the call back.
-    TooOld,
-    /// The agent has rejected the stream for another reason, such as its label. The text is only for the user.
-    Rejected(String),
-    UnknownFormat,
-}
 
 /// Returns the request of the future member `source`.
 pub fn request(source: Source) -> StreamMessage {
@@ -89,6 +57,7 @@ pub fn read_response(message: StreamMessage) -> CallBackResponse {
 mod tests {
     use super::*;
     use proptest::prelude::*;
+    use std::net::SocketAddr;
 
     fn ack(payload: &[u8]) -> StreamMessage {
         StreamMessage::Ack(Ack { seq_no: REQUEST_SEQ_NO, digest: None, payload: payload.to_vec() })

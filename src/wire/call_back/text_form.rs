@@ -2,7 +2,7 @@
 //!
 //! The sentences in this file are a protocol. Never reword them, and do not use them in messages for users.
 
-use super::{CallBackReply, CallBackResponse};
+use super::reply::{CallBackReply, CallBackResponse};
 use crate::wire::message::{Ack, Ping};
 use crate::wire::stream_message::StreamMessage;
 use std::net::SocketAddr;
