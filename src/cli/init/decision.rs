@@ -46,7 +46,8 @@ pub(super) struct Decision {
     pub(super) bind: SocketAddr,
     /// New content of [`OWN_FILE`], still without the members that the seeds of a token will name.
     pub(super) settings: OwnSettings,
-    /// Whether the restarted agent has to find another member, which also confirms a new address.
+    /// Whether the restarted agent has to find another member, which also confirms a new address. With a token,
+    /// the agent always has to find a member of that cluster.
     pub(super) expects_members: bool,
 }
 
@@ -120,9 +121,10 @@ pub(super) fn decide(facts: &HostFacts, request: Request<'_>) -> Result<Decision
         Some(token) => adopt_cluster(&mut settings, facts, token)?,
         None => keep_peers(&mut settings, facts, bind),
     }
+    let action = choose_action(facts, request, bind);
     let has_seeds = facts.config.has_seeds() || settings.has_seeds();
-    let expects_members = has_other_members(facts) || (is_move(facts, bind) && has_seeds);
-    Ok(Decision { action: choose_action(facts, request, bind), bind, settings, expects_members })
+    let expects_members = has_other_members(facts) || (action == Action::Move && has_seeds);
+    Ok(Decision { action, bind, settings, expects_members })
 }
 
 fn choose_action(facts: &HostFacts, request: Request<'_>, bind: SocketAddr) -> Action {
