@@ -51,7 +51,8 @@ impl Newcomer {
         Newcomer { envelope, keys_checksum, source, bind }
     }
 
-    /// Asks the seeds whether they accept the name, the address and the keys of this host. Returns the first acceptance.
+    /// Asks the seeds whether they accept the name, the address and the keys of this host. Returns the first
+    /// acceptance.
     pub(crate) fn ask_seeds(&self, seeds: &[SocketAddr], until: AskUntil) -> Result<Acceptance, SeedsError> {
         let mut first_acceptance = None;
         let mut problems = Vec::new();

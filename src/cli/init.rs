@@ -159,7 +159,7 @@ fn make_plan(facts: &HostFacts, bind: Option<&Text>, token: Option<&Token>) -> R
     Plan::new(facts, decision, token)
 }
 
-/// Restores the files after a restart that has failed, and restarts the service with them. Returns a report for the user.
+/// Restores the files after a restart that has failed, and restarts the service with them. Returns a report.
 fn roll_back(change: &FileChange<'_>, snapshot: Option<SnapshotBackup<'_>>) -> String {
     let snapshot_result = snapshot.map_or(Ok(()), SnapshotBackup::stop_agent_and_restore);
     let restoration = describe_restoration(change.undo().and(snapshot_result));

@@ -88,8 +88,8 @@ impl HostNetwork {
         if bind.port() == 0 { Err(AddressError::Unreachable(bind)) } else { Ok(bind) }
     }
 
-    /// Returns the address from which this host would reach a seed. Without seeds, or with a configured interface, there
-    /// must be only one address to choose from.
+    /// Returns the address from which this host would reach a seed. Without seeds, or with a configured interface,
+    /// there must be only one address to choose from.
     fn choose_ip(&self, interface: Option<&str>) -> Result<IpAddr, AddressError> {
         let command = match self.route {
             Route::From(ip) if interface.is_none() => return Ok(ip),

@@ -33,8 +33,8 @@ pub(super) fn check_is_not_excluded(config: &AgentConfig, agent: &RunningAgent) 
         // The other hosts may be down, or may not have been set up yet.
         Ok(_) | Err(SeedsError::Unanswered(_)) => Ok(()),
         Err(SeedsError::Refused { seed, reason }) => Err(problem!(
-            "This host is alone, because a member that it knows refuses it: {seed} {reason}.\nIf this host has missed a \
-             change of the key, join it again. If that member has left for good, stop the agent, and remove its seeds \
+            "This host is alone, because a member that it knows refuses it: {seed} {reason}.\nIf this host has missed \
+             a change of the key, join it again. If that member has left for good, stop the agent, and remove its seeds \
              and its snapshot."
         )),
     }

@@ -1,4 +1,4 @@
-//! The call back as release 1.2.0 sends and reads it: an ack with the text `CHECKSUM ADDR ADDR…`, or an error message.
+//! The call back as release 1.2.0 sends and reads it: an ack with the text `CHECKSUM ADDR ADDR…`, or an error.
 //!
 //! The sentences in this file are a protocol. Never reword them, and do not use them in messages for users.
 
