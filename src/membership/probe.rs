@@ -11,10 +11,18 @@
 //!
 //! Hosts often fail together. A probe that fails or is refused therefore starts a *roll call*: simultaneous probes of
 //! the next members on the repair ring, whose usual prober may have failed as well.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `round` | the state and the deadlines of one probe |
+//! | `relay` | the indirect pings that this agent sends for other members |
+//! | `digests` | the sync that follows if the digests in acks keep differing |
 
+mod digests;
+mod relay;
 mod round;
 
-use super::effects::{Effects, Target, TcpPingResult, Transmit};
+use super::effects::{Effects, TcpPingResult, Transmit};
 use super::push_pull::random_duration;
 use super::reconnect::LeaveVerifier;
 use super::row::{Row, State};
@@ -22,14 +30,15 @@ use super::table::{LocalStatus, Members};
 use crate::model::{Moment, NodeName};
 use crate::telemetry::{counters, metrics};
 use crate::wire::message::{Ack, IndirectPing, Message, Nack, Ping, Suspect};
+use digests::gossip_convergence_time;
 use fastrand::Rng;
+#[cfg(test)]
+pub(crate) use relay::MAX_INDIRECT_PINGS;
+use relay::PendingIndirectPing;
 use round::{IndirectPeer, ProbeKind, ProbeRound};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
-
-/// Maximum number of simultaneous indirect pings for other members.
-pub(crate) const MAX_INDIRECT_PINGS: usize = 1024;
 
 /// Minimum memberlist protocol version of members that send nacks.
 const NACK_PROTOCOL: u8 = 4;
@@ -92,18 +101,6 @@ pub struct Prober {
     digest_differs_since: Option<(Moment, u64)>,
     /// Time for which the digests have to differ before this agent requests a sync.
     digest_sync_delay: Duration,
-}
-
-#[derive(Debug)]
-struct PendingIndirectPing {
-    /// Member to ping.
-    node: NodeName,
-    requester: Target,
-    seq_no: u32,
-    /// Time at which to send a nack if no ack has arrived.
-    nack_at: Option<Moment>,
-    /// Time after which an ack is no longer forwarded.
-    deadline: Moment,
 }
 
 impl Prober {
@@ -518,55 +515,6 @@ impl Prober {
         self.record_contact(members);
     }
 
-    /// Pings a member on behalf of another one.
-    pub fn handle_indirect_ping(
-        &mut self,
-        msg: &IndirectPing,
-        members: &Members,
-        now: Moment,
-        rng: &mut Rng,
-        effects: &mut Effects,
-    ) {
-        let requester_row = members.row_at(&msg.source.node, msg.source.addr);
-        let target = members.row_at(&msg.node, msg.target);
-        let (Some(requester_row), Some(target)) = (requester_row, target) else {
-            log::debug!(
-                target: "memberlist",
-                "Refusing to ping '{}' at {} for '{}' at {}: not the addresses of known members",
-                msg.node, msg.target, msg.source.node, msg.source.addr
-            );
-            counters::REFUSED_UNKNOWN_SENDER.inc();
-            // The target is not in the table, which does not indicate a network problem. Send a nack, so that the
-            // requesting member does not count a missing nack against its own health.
-            if let Some(requester_row) = requester_row.filter(|_| msg.nack) {
-                effects.send(requester_row.target(), Message::from(Nack { seq_no: msg.seq_no }));
-            }
-            return;
-        };
-        if self.indirect_pings.len() >= MAX_INDIRECT_PINGS {
-            counters::MESSAGES_DROPPED.inc();
-            return;
-        }
-        let seq_no = self.random_seq_no(rng);
-        // The requesting member accepts a nack only until its probe interval ends, and has already waited for the probe
-        // timeout. memberlist waits for another full probe timeout before the nack, which is too late if the requesting
-        // member is healthy. Send the nack after four fifths of the time, as in Lifeguard (§IV-A).
-        let config = members.config();
-        let response_time = config.probe_interval.saturating_sub(config.probe_timeout);
-        let nack_at = msg.nack.then(|| now + response_time.min(config.probe_timeout) * 4 / 5);
-        let deadline = now + config.probe_timeout;
-        let pending = PendingIndirectPing {
-            node: target.name.clone(),
-            requester: requester_row.target(),
-            seq_no: msg.seq_no,
-            nack_at,
-            deadline,
-        };
-        self.indirect_pings.insert(seq_no, pending);
-        let ping = Ping { seq_no, node: target.name.clone(), source: members.local_source() };
-        effects.send(target.target(), Message::from(ping));
-    }
-
     /// Handles an ack for a probe of this agent, or forwards an ack for an indirect ping.
     pub fn handle_ack(
         &mut self,
@@ -619,57 +567,9 @@ impl Prober {
             self.record_contact(members);
         }
     }
-
-    /// Requests a sync if the digest of another member differs from this agent's digest for longer than gossip needs to
-    /// spread a change. This waiting time doubles with each sync, up to the push/pull interval, because the difference
-    /// is permanent if one of the two members rejects a row of the other.
-    fn compare_digest(
-        &mut self,
-        theirs: u64,
-        node: &NodeName,
-        members: &Members,
-        now: Moment,
-        effects: &mut Effects,
-    ) {
-        let mine = members.digest();
-        if theirs == mine {
-            self.digest_differs_since = None;
-            self.digest_sync_delay = gossip_convergence_time(members);
-            return;
-        }
-        // Restart the wait whenever this agent's own digest changes, because gossip may still remove the difference.
-        match self.digest_differs_since.filter(|(_, digest)| *digest == mine) {
-            None => self.digest_differs_since = Some((now, mine)),
-            Some((since, _)) if now.since(since) < self.digest_sync_delay => {}
-            Some(_) => {
-                self.digest_differs_since = None;
-                self.digest_sync_delay =
-                    (self.digest_sync_delay * 2).min(members.config().push_pull_interval);
-                if let Some(row) = members.row(node).filter(|r| r.is_alive()) {
-                    log::debug!(target: "memberlist", "Digest differs from that of {node}; starting a push/pull");
-                    effects.streams.push(row.push_pull_request());
-                }
-            }
-        }
-    }
-
-    fn expire_indirect_pings(&mut self, now: Moment, effects: &mut Effects) {
-        self.indirect_pings.retain(|_, pending| {
-            if pending.nack_at.take_if(|at| *at <= now).is_some() {
-                // An ack that arrives after the nack is still forwarded.
-                effects.send(pending.requester, Message::from(Nack { seq_no: pending.seq_no }));
-            }
-            now < pending.deadline
-        });
-    }
 }
 
 /// Converts a number of probe intervals to a duration, counting each as at most [`MAX_STALL_INTERVAL`].
 fn stall_intervals_to_duration(intervals: u32, members: &Members) -> Duration {
     members.config().probe_interval.min(MAX_STALL_INTERVAL) * intervals
-}
-
-/// Returns the time in which gossip normally spreads a change to all members.
-fn gossip_convergence_time(members: &Members) -> Duration {
-    members.config().gossip_interval * 5
 }

@@ -1,0 +1,85 @@
+//! Indirect pings for other members: this agent pings the target, and forwards its ack or sends a nack.
+
+use super::Prober;
+use crate::membership::effects::{Effects, Target};
+use crate::membership::table::Members;
+use crate::model::{Moment, NodeName};
+use crate::telemetry::counters;
+use crate::wire::message::{IndirectPing, Message, Nack, Ping};
+use fastrand::Rng;
+
+/// Maximum number of simultaneous indirect pings for other members.
+pub(crate) const MAX_INDIRECT_PINGS: usize = 1024;
+
+#[derive(Debug)]
+pub(super) struct PendingIndirectPing {
+    /// Member to ping.
+    pub(super) node: NodeName,
+    pub(super) requester: Target,
+    pub(super) seq_no: u32,
+    /// Time at which to send a nack if no ack has arrived.
+    pub(super) nack_at: Option<Moment>,
+    /// Time after which an ack is no longer forwarded.
+    pub(super) deadline: Moment,
+}
+
+impl Prober {
+    /// Pings a member on behalf of another one.
+    pub fn handle_indirect_ping(
+        &mut self,
+        msg: &IndirectPing,
+        members: &Members,
+        now: Moment,
+        rng: &mut Rng,
+        effects: &mut Effects,
+    ) {
+        let requester_row = members.row_at(&msg.source.node, msg.source.addr);
+        let target = members.row_at(&msg.node, msg.target);
+        let (Some(requester_row), Some(target)) = (requester_row, target) else {
+            log::debug!(
+                target: "memberlist",
+                "Refusing to ping '{}' at {} for '{}' at {}: not the addresses of known members",
+                msg.node, msg.target, msg.source.node, msg.source.addr
+            );
+            counters::REFUSED_UNKNOWN_SENDER.inc();
+            // The target is not in the table, which does not indicate a network problem. Send a nack, so that the
+            // requesting member does not count a missing nack against its own health.
+            if let Some(requester_row) = requester_row.filter(|_| msg.nack) {
+                effects.send(requester_row.target(), Message::from(Nack { seq_no: msg.seq_no }));
+            }
+            return;
+        };
+        if self.indirect_pings.len() >= MAX_INDIRECT_PINGS {
+            counters::MESSAGES_DROPPED.inc();
+            return;
+        }
+        let seq_no = self.random_seq_no(rng);
+        // The requesting member accepts a nack only until its probe interval ends, and has already waited for the probe
+        // timeout. memberlist waits for another full probe timeout before the nack, which is too late if the requesting
+        // member is healthy. Send the nack after four fifths of the time, as in Lifeguard (§IV-A).
+        let config = members.config();
+        let response_time = config.probe_interval.saturating_sub(config.probe_timeout);
+        let nack_at = msg.nack.then(|| now + response_time.min(config.probe_timeout) * 4 / 5);
+        let deadline = now + config.probe_timeout;
+        let pending = PendingIndirectPing {
+            node: target.name.clone(),
+            requester: requester_row.target(),
+            seq_no: msg.seq_no,
+            nack_at,
+            deadline,
+        };
+        self.indirect_pings.insert(seq_no, pending);
+        let ping = Ping { seq_no, node: target.name.clone(), source: members.local_source() };
+        effects.send(target.target(), Message::from(ping));
+    }
+
+    pub(super) fn expire_indirect_pings(&mut self, now: Moment, effects: &mut Effects) {
+        self.indirect_pings.retain(|_, pending| {
+            if pending.nack_at.take_if(|at| *at <= now).is_some() {
+                // An ack that arrives after the nack is still forwarded.
+                effects.send(pending.requester, Message::from(Nack { seq_no: pending.seq_no }));
+            }
+            now < pending.deadline
+        });
+    }
+}
