@@ -14,7 +14,7 @@
 //!
 //! | file | content |
 //! | --- | --- |
-//! | `round` | the state and the deadlines of one probe |
+//! | `round` | the kinds of probes, and the state of one probe |
 //! | `relay` | the indirect pings that this agent sends for other members |
 //! | `digests` | the sync that follows if the digests in acks keep differing |
 
@@ -150,17 +150,20 @@ impl Prober {
 
     /// Returns the time of the next action, which may be in the past.
     pub fn next_deadline(&self, members: &Members) -> Moment {
-        let next_round = if self.has_probe(false) { Moment::NEVER } else { self.next_round };
+        let next_round = if self.has_regular_probe() { Moment::NEVER } else { self.next_round };
         let round = self.rounds.iter().map(ProbeRound::next_deadline).fold(next_round, Moment::min);
-        let pending = self.indirect_pings.values().map(|r| r.nack_at.unwrap_or(r.deadline)).min();
-        let pending = pending.unwrap_or(Moment::NEVER);
+        let pending = self.next_relay_deadline();
         let rest = members.next_deadline().min(self.leave_verifier.next_deadline(members));
         round.min(pending).min(rest)
     }
 
-    /// Returns whether a probe of a roll call is in progress, or else a regular probe.
-    fn has_probe(&self, of_roll_call: bool) -> bool {
-        self.rounds.iter().any(|round| (round.kind == ProbeKind::RollCall) == of_roll_call)
+    /// Returns whether a regular probe or its retry is in progress.
+    fn has_regular_probe(&self) -> bool {
+        self.rounds.iter().any(|round| !round.kind.is_roll_call())
+    }
+
+    fn has_roll_call(&self) -> bool {
+        self.rounds.iter().any(|round| round.kind.is_roll_call())
     }
 
     /// Performs the actions that are due. The caller has to process all received datagrams first, so that acks in the
@@ -183,12 +186,16 @@ impl Prober {
             members.awareness.apply_delta(1);
             self.indirect_pings.clear();
             for mut round in std::mem::take(&mut self.rounds) {
-                if round.kind == ProbeKind::Retry {
-                    round.extend_deadlines(lateness + extension);
-                    self.rounds.push(round);
-                } else if round.kind == ProbeKind::Regular {
-                    counters::PROBES_DISCARDED.inc();
-                    self.probe_member(&round.node, ProbeKind::Retry, members, now, rng, effects);
+                match round.kind {
+                    ProbeKind::Retry => {
+                        round.extend_deadlines(lateness + extension);
+                        self.rounds.push(round);
+                    }
+                    ProbeKind::Regular => {
+                        counters::PROBES_DISCARDED.inc();
+                        self.probe_member(&round.node, ProbeKind::Retry, members, now, rng, effects);
+                    }
+                    ProbeKind::RollCall => {}
                 }
             }
         }
@@ -210,7 +217,7 @@ impl Prober {
                 self.fail_probe(&round, members, now, rng, effects);
             }
         }
-        if !self.has_probe(true)
+        if !self.has_roll_call()
             && let Some(cause) = self.roll_call_cause.take()
             && !self.has_stalled_recently(now)
             // Forged members would cause one roll call after the other.
@@ -218,7 +225,7 @@ impl Prober {
         {
             self.start_roll_call(cause, members, now, rng, effects);
         }
-        if !self.has_probe(false) && now >= self.next_round {
+        if !self.has_regular_probe() && now >= self.next_round {
             self.start_probe_round(members, now, rng, effects);
         }
     }
@@ -300,17 +307,10 @@ impl Prober {
     ) {
         let Some(row) = members.row(node) else { return };
         let config = members.config();
-        let interval = config.probe_interval;
         let timeout = config.probe_timeout;
-        let length = members.awareness().scale_timeout(interval);
-        let length = match kind {
-            ProbeKind::Regular => length,
-            ProbeKind::Retry => length.max(self.probe_retry_timeout),
-            // This agent was healthy before the probe that has caused the roll call.
-            ProbeKind::RollCall => interval,
-        };
+        let length = kind.duration(members, self.probe_retry_timeout);
         let source = members.local_source();
-        let degraded = members.awareness().score() > 0 && kind != ProbeKind::RollCall;
+        let degraded = members.awareness().score() > 0 && kind.uses_local_health();
         // If this agent is unhealthy, it may be overloaded, so it sends the TCP ping only after the probe timeout.
         let delays_tcp_ping = degraded || config.crash_patience.is_zero();
         let tcp_ping_delay = if delays_tcp_ping { timeout } else { config.tcp_ping_delay() };
@@ -329,7 +329,9 @@ impl Prober {
             allow_piggyback: true,
         });
         counters::PROBES_SENT.inc();
-        counters::PROBES_DEGRADED.add(usize::from(degraded));
+        if degraded {
+            counters::PROBES_DEGRADED.inc();
+        }
         self.rounds.push(ProbeRound {
             node: row.name.clone(),
             incarnation: row.incarnation,
@@ -356,8 +358,7 @@ impl Prober {
         rng: &mut Rng,
         effects: &mut Effects,
     ) {
-        // Members that have not responded to their own probes yet would probably not help.
-        let probed: Vec<NodeName> = self.rounds.iter().map(|round| round.node.clone()).collect();
+        let excluded = self.rounds[at].kind.excluded_peers(&self.rounds);
         let round = &mut self.rounds[at];
         round.indirect_pings_sent = true;
         // If the requests are sent late, extend the deadline, so that the indirect pings still have their full time.
@@ -367,10 +368,8 @@ impl Prober {
         log::debug!(target: "memberlist", "Failed UDP ping: {} (timeout reached)", round.node);
         let source = members.local_source();
         let k = members.config().indirect_checks;
-        let is_roll_call = round.kind == ProbeKind::RollCall;
-        let is_eligible = |row: &Row| {
-            row.is_alive() && row.name != round.node && !(is_roll_call && probed.contains(&row.name))
-        };
+        let is_eligible =
+            |row: &Row| row.is_alive() && row.name != round.node && !excluded.contains(&row.name);
         for peer in members.random_peers(k, rng, &is_eligible) {
             let is_other_host = round.indirect_peers.iter().all(|other| other.addr.ip() != peer.addr.ip());
             let nack = is_other_host && peer.versions.protocol_max >= NACK_PROTOCOL;
@@ -423,20 +422,20 @@ impl Prober {
         members.update_probe_record(&round.node, |r| r.tcp_failed = r.tcp_failed.saturating_add(1));
         // Missing nacks suggest that this agent's own messages are being lost, so each one raises the local health
         // score by one. Each received nack cancels one missing nack. If no nacks were requested, the score rises by
-        // one. A refused connection shows that the network works, and a roll call must not count one fault many times.
+        // one. A refused connection shows that the network works.
         let expected = round.indirect_peers.iter().filter(|peer| peer.nacks).count();
         let nacked: Vec<&IndirectPeer> = round.indirect_peers.iter().filter(|peer| peer.has_nacked).collect();
         let missing = if expected > 0 { expected.saturating_sub(2 * nacked.len()) as i32 } else { 1 };
-        let was_healthy = members.awareness.score() == 0;
-        let is_roll_call = round.kind == ProbeKind::RollCall;
-        members.awareness.apply_delta(if refused || is_roll_call { 0 } else { missing });
+        let health_score = members.awareness.score();
+        if round.kind.uses_local_health() && !refused {
+            members.awareness.apply_delta(missing);
+        }
         let Some(row) = members.row(&round.node) else { return };
-        // If nobody responds to a roll call, this agent is probably cut off itself.
-        if !row.is_active() || row.incarnation > round.incarnation || is_roll_call && !round.has_contact {
+        let may_be_cut_off = round.kind.needs_contact() && !round.has_contact;
+        if !row.is_active() || row.incarnation > round.incarnation || may_be_cut_off {
             return;
         }
-        // A roll call that finds further failures continues with the members behind them.
-        if is_roll_call && row.is_alive() || !is_roll_call && was_healthy {
+        if round.kind.failure_starts_roll_call(row, health_score) {
             self.roll_call_cause = Some(round.node.clone());
         }
         if self.has_stalled_recently(now) && round.kind == ProbeKind::Regular {
@@ -524,12 +523,7 @@ impl Prober {
         now: Moment,
         effects: &mut Effects,
     ) -> Option<ProbeOutcome> {
-        if let Some(pending) = self.indirect_pings.get(&msg.seq_no)
-            && members.is_plausible_sender(&pending.node, from)
-        {
-            let ack = Ack { seq_no: pending.seq_no, digest: None, payload: Vec::new() };
-            effects.send(pending.requester, Message::from(ack));
-            self.indirect_pings.remove(&msg.seq_no);
+        if self.forward_ack(&msg, from, members, effects) {
             return None;
         }
         let is_acked =

@@ -5,8 +5,9 @@ use crate::membership::effects::{Effects, Target};
 use crate::membership::table::Members;
 use crate::model::{Moment, NodeName};
 use crate::telemetry::counters;
-use crate::wire::message::{IndirectPing, Message, Nack, Ping};
+use crate::wire::message::{Ack, IndirectPing, Message, Nack, Ping};
 use fastrand::Rng;
+use std::net::SocketAddr;
 
 /// Maximum number of simultaneous indirect pings for other members.
 pub(crate) const MAX_INDIRECT_PINGS: usize = 1024;
@@ -14,13 +15,13 @@ pub(crate) const MAX_INDIRECT_PINGS: usize = 1024;
 #[derive(Debug)]
 pub(super) struct PendingIndirectPing {
     /// Member to ping.
-    pub(super) node: NodeName,
-    pub(super) requester: Target,
-    pub(super) seq_no: u32,
+    node: NodeName,
+    requester: Target,
+    seq_no: u32,
     /// Time at which to send a nack if no ack has arrived.
-    pub(super) nack_at: Option<Moment>,
+    nack_at: Option<Moment>,
     /// Time after which an ack is no longer forwarded.
-    pub(super) deadline: Moment,
+    deadline: Moment,
 }
 
 impl Prober {
@@ -71,6 +72,31 @@ impl Prober {
         self.indirect_pings.insert(seq_no, pending);
         let ping = Ping { seq_no, node: target.name.clone(), source: members.local_source() };
         effects.send(target.target(), Message::from(ping));
+    }
+
+    /// Forwards an ack to the member that has requested the ping. Returns whether the ack belongs to such a ping.
+    pub(super) fn forward_ack(
+        &mut self,
+        msg: &Ack,
+        from: SocketAddr,
+        members: &Members,
+        effects: &mut Effects,
+    ) -> bool {
+        let Some(pending) = self.indirect_pings.get(&msg.seq_no) else { return false };
+        if !members.is_plausible_sender(&pending.node, from) {
+            return false;
+        }
+        let ack = Ack { seq_no: pending.seq_no, digest: None, payload: Vec::new() };
+        effects.send(pending.requester, Message::from(ack));
+        self.indirect_pings.remove(&msg.seq_no);
+        true
+    }
+
+    /// Returns the time at which the next nack is due, or the next indirect ping expires.
+    pub(super) fn next_relay_deadline(&self) -> Moment {
+        let deadlines =
+            self.indirect_pings.values().map(|pending| pending.nack_at.unwrap_or(pending.deadline));
+        deadlines.min().unwrap_or(Moment::NEVER)
     }
 
     pub(super) fn expire_indirect_pings(&mut self, now: Moment, effects: &mut Effects) {

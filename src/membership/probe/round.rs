@@ -1,6 +1,7 @@
-//! State and deadlines of a probe in progress.
+//! The kinds of probes, and the state and deadlines of a probe in progress.
 
 use crate::membership::effects::{Effects, StreamRequest, TcpPingResult};
+use crate::membership::row::Row;
 use crate::membership::table::Members;
 use crate::model::{Incarnation, Moment, NodeName};
 use crate::wire::message::Ping;
@@ -12,7 +13,56 @@ pub(super) enum ProbeKind {
     Regular,
     /// A second probe, which is made only after this process has stalled.
     Retry,
+    /// One of the simultaneous probes that follow a failed or refused probe.
     RollCall,
+}
+
+impl ProbeKind {
+    pub(super) fn is_roll_call(self) -> bool {
+        self == ProbeKind::RollCall
+    }
+
+    /// Returns the time for which a probe waits for an ack. A retry lasts at least `retry_timeout`.
+    pub(super) fn duration(self, members: &Members, retry_timeout: Duration) -> Duration {
+        let interval = members.config().probe_interval;
+        match self {
+            ProbeKind::Regular => members.awareness().scale_timeout(interval),
+            ProbeKind::Retry => members.awareness().scale_timeout(interval).max(retry_timeout),
+            // This agent was healthy before the probe that has caused the roll call.
+            ProbeKind::RollCall => interval,
+        }
+    }
+
+    /// Returns whether a bad local health delays the TCP ping, and whether a failure of the probe worsens the local
+    /// health. A roll call would count one fault many times.
+    pub(super) fn uses_local_health(self) -> bool {
+        !self.is_roll_call()
+    }
+
+    /// Returns the members that are not asked for indirect pings. In a roll call, the members that have not responded
+    /// to their own probes yet would probably not help.
+    pub(super) fn excluded_peers(self, in_progress: &[ProbeRound]) -> Vec<NodeName> {
+        match self {
+            ProbeKind::Regular | ProbeKind::Retry => Vec::new(),
+            ProbeKind::RollCall => in_progress.iter().map(|round| round.node.clone()).collect(),
+        }
+    }
+
+    /// Returns whether a failed probe counts only if some host has responded in the meantime. If nobody responds to a
+    /// roll call, this agent is probably cut off itself.
+    pub(super) fn needs_contact(self) -> bool {
+        self.is_roll_call()
+    }
+
+    /// Returns whether a failed probe of the member `probed` causes a roll call. `health_score` is the local health
+    /// score from before the failure.
+    pub(super) fn failure_starts_roll_call(self, probed: &Row, health_score: u32) -> bool {
+        match self {
+            ProbeKind::Regular | ProbeKind::Retry => health_score == 0,
+            // A roll call that finds further failures continues with the members behind them.
+            ProbeKind::RollCall => probed.is_alive(),
+        }
+    }
 }
 
 #[derive(Debug)]
