@@ -1,8 +1,18 @@
-//! Rights of a client if `rpc_users` is set.
+//! Rights of a client, which follow from the settings `rpc_auth` and `rpc_users`.
 
 use super::state::{ClientUser, Connection};
 use crate::rpc::commands::Command;
 use std::sync::Arc;
+
+/// What a client may do. Each variant includes the rights of those before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Rights {
+    /// The client has to send the auth key first.
+    None,
+    /// The client may send the commands for which [`Command::is_for_readers`] is true.
+    Read,
+    Command,
+}
 
 impl Command {
     /// Returns whether users outside `rpc_users` may send this command. Their streams may contain only member events,
@@ -21,19 +31,28 @@ impl Connection {
         if user.is_none() && self.user.is_none() {
             return true;
         }
-        let could_read = self.authenticated;
-        let could_command = self.may_command();
+        let old_rights = self.rights();
         self.has_auth_key &= self.auth_key == *auth_key;
         self.auth_key = Arc::clone(auth_key);
-        let is_named = user.as_ref().is_some_and(|user| user.may_command);
-        self.authenticated = self.auth_key.is_empty() || self.has_auth_key || is_named;
         self.user = user;
-        !self.handshaken || (self.authenticated || !could_read) && (self.may_command() || !could_command)
+        !self.handshaken || self.rights() >= old_rights
+    }
+
+    pub(super) fn rights(&self) -> Rights {
+        if self.user.as_ref().is_some_and(|user| user.may_command) {
+            Rights::Command
+        } else if !self.auth_key.is_empty() {
+            if self.has_auth_key { Rights::Command } else { Rights::None }
+        } else if self.user.is_some() {
+            Rights::Read
+        } else {
+            // Neither `rpc_auth` nor `rpc_users` is set.
+            Rights::Command
+        }
     }
 
     pub(crate) fn may_command(&self) -> bool {
-        self.authenticated
-            && (!self.auth_key.is_empty() || self.user.as_ref().is_none_or(|user| user.may_command))
+        self.rights() == Rights::Command
     }
 
     /// Returns the user for a message, if `rpc_users` is set.
@@ -50,5 +69,61 @@ impl Connection {
         };
         let user = self.describe_user().unwrap_or_default();
         format!("Permission denied: {user} may only read from this agent. {remedy}")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::Moment;
+
+    const ANYONE: Option<ClientUser> = None;
+    const LISTED: Option<ClientUser> = Some(ClientUser { name: None, may_command: true });
+    const UNLISTED: Option<ClientUser> = Some(ClientUser { name: None, may_command: false });
+
+    /// Returns a connection after its handshake. `sent_key` is the auth key that the client has sent.
+    fn connect(user: Option<ClientUser>, auth_key: &str, sent_key: Option<&str>) -> Connection {
+        let mut connection = Connection::new(1, auth_key.into(), Moment::ZERO);
+        assert!(connection.set_access(user, &auth_key.into()));
+        connection.handshaken = true;
+        connection.has_auth_key = sent_key == Some(auth_key);
+        connection
+    }
+
+    #[test]
+    fn rights_follow_from_the_user_and_the_auth_key() {
+        for (user, auth_key, sent_key, rights) in [
+            (ANYONE, "", None, Rights::Command),
+            (ANYONE, "key", None, Rights::None),
+            (ANYONE, "key", Some("key"), Rights::Command),
+            (LISTED, "", None, Rights::Command),
+            (LISTED, "key", None, Rights::Command),
+            (UNLISTED, "", None, Rights::Read),
+            (UNLISTED, "", Some(""), Rights::Read),
+            (UNLISTED, "key", None, Rights::None),
+            (UNLISTED, "key", Some("key"), Rights::Command),
+        ] {
+            let connection = connect(user.clone(), auth_key, sent_key);
+            assert_eq!(connection.rights(), rights, "{user:?}, {auth_key:?}, {sent_key:?}");
+        }
+    }
+
+    #[test]
+    fn reload_disconnects_only_a_client_that_loses_rights() {
+        for (mut connection, user, auth_key, stays) in [
+            (connect(LISTED, "", None), UNLISTED, "", false),
+            (connect(ANYONE, "", None), UNLISTED, "", false),
+            (connect(UNLISTED, "", None), UNLISTED, "key", false),
+            (connect(UNLISTED, "", Some("")), UNLISTED, "key", false),
+            (connect(UNLISTED, "key", Some("key")), UNLISTED, "other", false),
+            (connect(UNLISTED, "key", Some("key")), UNLISTED, "", false),
+            (connect(UNLISTED, "key", Some("key")), UNLISTED, "key", true),
+            (connect(UNLISTED, "key", None), UNLISTED, "other", true),
+            (connect(UNLISTED, "", None), LISTED, "key", true),
+            (connect(ANYONE, "key", Some("key")), ANYONE, "other", true),
+        ] {
+            let case = format!("{:?}, {:?} to {user:?}, {auth_key:?}", connection.user, connection.auth_key);
+            assert_eq!(connection.set_access(user, &auth_key.into()), stays, "{case}");
+        }
     }
 }

@@ -1,6 +1,7 @@
 //! Decodes requests. Requests that affect only the connection are executed here, and all others are returned to the
 //! caller.
 
+use super::access::Rights;
 use super::limits::*;
 use super::state::{Connection, ConnectionPhase, Expected};
 use crate::messaging::QueryParams;
@@ -121,7 +122,8 @@ impl Connection {
             self.warning = Some(format!("command {:?} not recognized", truncate_for_log(&header.command)));
             return None;
         };
-        let lacks_key = !self.authenticated && !matches!(command, Command::Handshake | Command::Auth);
+        let lacks_key =
+            self.rights() == Rights::None && !matches!(command, Command::Handshake | Command::Auth);
         if lacks_key || !self.may_command() && !command.is_for_readers() {
             counters::RPC_UNAUTHENTICATED.inc();
             if lacks_key {
@@ -221,7 +223,6 @@ impl Connection {
         // The comparison takes the same time for all wrong auth keys of the same length, so that an attacker cannot
         // guess the auth key byte by byte.
         if bool::from(call.auth_key.as_bytes().ct_eq(self.auth_key.as_bytes())) {
-            self.authenticated = true;
             self.has_auth_key = true;
             return Ok(None);
         }

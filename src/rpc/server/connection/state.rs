@@ -1,5 +1,6 @@
 //! State of an RPC connection, and the functions that its submodules share: replies, errors and closing.
 
+use super::access::Rights;
 use super::limits::*;
 use crate::messaging::event_filter::EventFilter;
 use crate::model::{Moment, QueryKey, Text};
@@ -71,8 +72,7 @@ pub struct Connection {
     pub(super) stalled_since: Option<Moment>,
 
     pub(crate) handshaken: bool,
-    /// Whether the client has sent the correct auth key, or needs none.
-    pub(crate) authenticated: bool,
+    /// Whether the client has sent the current value of `auth_key`.
     pub(super) has_auth_key: bool,
     /// User of the client, if `rpc_users` is set.
     pub(super) user: Option<ClientUser>,
@@ -111,7 +111,7 @@ impl Connection {
     /// empty if no auth key is required. Later changes affect the connection only if `rpc_users` is set. `id` must be
     /// unique.
     pub fn new(id: u64, auth_key: Arc<str>, now: Moment) -> Connection {
-        Connection { id, authenticated: auth_key.is_empty(), auth_key, opened: now, ..Connection::default() }
+        Connection { id, auth_key, opened: now, ..Connection::default() }
     }
 
     /// Records that the client has closed its sending side. Earlier requests still get their replies.
@@ -291,7 +291,7 @@ impl Connection {
     }
 
     fn handshake_deadline(&self) -> Option<Moment> {
-        (!self.handshaken || !self.authenticated).then(|| self.opened + HANDSHAKE_TIMEOUT)
+        (!self.handshaken || self.rights() == Rights::None).then(|| self.opened + HANDSHAKE_TIMEOUT)
     }
 
     fn request_deadline(&self) -> Option<Moment> {
