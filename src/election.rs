@@ -23,6 +23,7 @@
 //! | `holds` | for how long the votes are held |
 //! | `older_agents` | the rule for agents that cannot vote |
 //! | `agreement` | warnings about settings that differ |
+//! | `reason` | why this member is not the leader |
 //! | `exchange`, `step` | types for the callers, and for all rules |
 //!
 //! This state machine runs no scripts and sets no tags. It receives a [`Candidacy`] for each election from
@@ -34,6 +35,7 @@ mod exchange;
 mod group;
 mod holds;
 mod older_agents;
+mod reason;
 mod step;
 mod voter;
 
@@ -44,13 +46,12 @@ use crate::wire::ballot::{Ballot, BallotKind, Precedence};
 use crate::wire::message::{Ack, Ping};
 use agreement::{SETTINGS_INTERVAL, own_settings, to_millis};
 use contest::{Election, Release};
-pub(crate) use exchange::NO_QUORUM;
 pub use exchange::{
-    ADDRESS_EXPIRY_DELAY, Candidacy, ElectionResult, ElectionStatus, HIGHER_PRIORITY, MAX_STOP_TIME,
-    Readiness, VotingRules,
+    ADDRESS_EXPIRY_DELAY, Candidacy, ElectionResult, ElectionStatus, MAX_STOP_TIME, Readiness, VotingRules,
 };
 use fastrand::Rng;
 use older_agents::Pings;
+pub use reason::{AddressObstacle, Reason};
 use std::cell::Cell;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -444,7 +445,7 @@ fn send_ballot(ballot: Ballot, to: &Row, effects: &mut Effects) {
 /// Ends the current round, and chooses the voter that should be the next candidate.
 fn begin_release(election: &mut Election, now: Moment) {
     let ends_term = matches!(election.stage, ContestStage::Leader | ContestStage::Resigning(_));
-    let has_yielded = election.stage == ContestStage::Resigning(HIGHER_PRIORITY);
+    let has_yielded = election.stage == ContestStage::Resigning(Reason::HigherPriority);
     // The responses to the latest requests may still be on their way.
     let since =
         Moment::from_start(election.last_requests.since_start().saturating_sub(election.result.lease / 3));

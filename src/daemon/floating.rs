@@ -2,6 +2,7 @@
 
 mod announcer;
 
+use crate::election::AddressObstacle;
 use crate::model::{Network, Text};
 use crate::system::clock::Clock;
 use crate::system::netlink::{InterfaceAddress, Netlink};
@@ -15,17 +16,6 @@ use std::time::Duration;
 
 /// Minimum interval between two errors of the same kind in the log.
 const ERROR_INTERVAL: Duration = Duration::from_secs(60);
-
-const NO_RIGHTS: &str =
-    "the agent lacks CAP_NET_ADMIN and CAP_NET_RAW; under systemd, run 'sudo serf leader -allow-addresses'";
-const NO_SOCKETS: &str = "the agent cannot use netlink and packet sockets";
-const NO_INTERFACE: &str = "the interface of the address does not exist";
-const NO_NETWORK: &str =
-    "no interface is in the network of the address; check \"address\", or set \"interface\"";
-const NO_LINK: &str = "the interface of the address has no link";
-const NO_IPV6: &str = "the sysctl disable_ipv6 is set for the interface of the address";
-const TAKEN: &str = "another program has put the address on this host; remove it with 'ip address del'";
-const OF_MEMBER: &str = "the address belongs to a member of the cluster; choose an unused one";
 
 /// Function that returns whether a running member has this address.
 pub(crate) type IsMemberAddress = Box<dyn Fn(IpAddr) -> bool + Send>;
@@ -65,7 +55,7 @@ impl FloatingAddresses {
         self.try_execute(task, is_member_address).unwrap_or_else(|why| {
             self.log_error(&task.election, "change", &why);
             if task.step == AddressStep::Inspect {
-                AddressResult::Unfit(NO_SOCKETS)
+                AddressResult::Unfit(AddressObstacle::NoSockets)
             } else {
                 AddressResult::Refused
             }
@@ -97,39 +87,27 @@ impl FloatingAddresses {
         }
         let announcer = match self.announcer.take() {
             Some(announcer) => announcer,
-            None if !netlink.may_change_addresses() => return Ok(AddressResult::Unfit(NO_RIGHTS)),
+            None if !netlink.may_change_addresses() => {
+                return Ok(AddressResult::Unfit(AddressObstacle::NoRights));
+            }
             None => match Announcer::open() {
                 Err(why) if why.kind() == io::ErrorKind::PermissionDenied => {
-                    return Ok(AddressResult::Unfit(NO_RIGHTS));
+                    return Ok(AddressResult::Unfit(AddressObstacle::NoRights));
                 }
                 opened => opened?,
             },
         };
         let announcer = self.announcer.insert(announcer);
-        // The user may have configured the host's own address by mistake. If it expired, the host would be cut off.
-        if present.iter().any(|found| !found.is_floating) {
-            return Ok(AddressResult::Unfit(TAKEN));
-        }
-        let is_missing = |address: &&Network| present.iter().all(|found| found.network.ip != address.ip);
-        if config.addresses.iter().filter(is_missing).any(|address| is_member_address(address.ip)) {
-            return Ok(AddressResult::Unfit(OF_MEMBER));
-        }
-        // Without `interface`, an IPv6 address needs another one in its network, which shows that IPv6 works.
-        let lacks_ipv6 = |name| {
-            std::fs::read(format!("/proc/sys/net/ipv6/conf/{name}/disable_ipv6")).is_ok_and(|it| it != b"0\n")
-        };
-        if config.addresses.iter().any(|address| address.ip.is_ipv6())
-            && config.interface.as_ref().is_some_and(lacks_ipv6)
-        {
-            return Ok(AddressResult::Unfit(NO_IPV6));
+        if let Some(obstacle) = find_obstacle(config, &present, is_member_address) {
+            return Ok(AddressResult::Unfit(obstacle));
         }
         let placements = match place_addresses(config, &all, netlink, announcer) {
             Ok(placements) => placements,
-            Err(problem) => return Ok(AddressResult::Unfit(problem)),
+            Err(obstacle) => return Ok(AddressResult::Unfit(obstacle)),
         };
         for Placement { interface, .. } in &placements {
             if !netlink.has_link(*interface)? {
-                return Ok(AddressResult::Unfit(NO_LINK));
+                return Ok(AddressResult::Unfit(AddressObstacle::NoLink));
             }
             announcer.prepare(*interface)?;
         }
@@ -167,6 +145,33 @@ impl FloatingAddresses {
     }
 }
 
+/// Returns why the addresses must not be added, whatever the state of the links is. `present` contains those that this
+/// host already has.
+fn find_obstacle(
+    config: &AddressConfig,
+    present: &[&InterfaceAddress],
+    is_member_address: &IsMemberAddress,
+) -> Option<AddressObstacle> {
+    // The user may have configured the host's own address by mistake. If it expired, the host would be cut off.
+    if present.iter().any(|found| !found.is_floating) {
+        return Some(AddressObstacle::TakenByProgram);
+    }
+    let is_missing = |address: &&Network| present.iter().all(|found| found.network.ip != address.ip);
+    if config.addresses.iter().filter(is_missing).any(|address| is_member_address(address.ip)) {
+        return Some(AddressObstacle::TakenByMember);
+    }
+    // Without `interface`, an IPv6 address needs another one in its network, which shows that IPv6 works.
+    let lacks_ipv6 = |name| {
+        std::fs::read(format!("/proc/sys/net/ipv6/conf/{name}/disable_ipv6")).is_ok_and(|it| it != b"0\n")
+    };
+    if config.addresses.iter().any(|address| address.ip.is_ipv6())
+        && config.interface.as_ref().is_some_and(lacks_ipv6)
+    {
+        return Some(AddressObstacle::NoIpv6);
+    }
+    None
+}
+
 fn is_near(own: &InterfaceAddress, address: &Network) -> bool {
     own.network.contains(address.ip) || address.contains(own.network.ip)
 }
@@ -186,8 +191,8 @@ fn place_addresses(
     all: &[InterfaceAddress],
     netlink: &mut Netlink,
     announcer: &Announcer,
-) -> Result<Vec<Placement>, &'static str> {
-    let find_interface = |name: &String| announcer.interface_index(name).ok_or(NO_INTERFACE);
+) -> Result<Vec<Placement>, AddressObstacle> {
+    let find_interface = |name: &String| announcer.interface_index(name).ok_or(AddressObstacle::NoInterface);
     let named = config.interface.as_ref().map(find_interface).transpose()?;
     let place = |address: &Network| {
         let own =
@@ -197,7 +202,7 @@ fn place_addresses(
             let has_link = netlink.has_link(own.interface).unwrap_or(false);
             (own.network.contains(address.ip), own.network.prefix_len, has_link)
         });
-        let interface = named.or(best.map(|own| own.interface)).ok_or(NO_NETWORK)?;
+        let interface = named.or(best.map(|own| own.interface)).ok_or(AddressObstacle::NoNetwork)?;
         let has_route = best.is_some_and(|own| own.network.contains(address.ip));
         Ok(Placement { address: *address, interface, has_route })
     };

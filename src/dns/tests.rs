@@ -535,7 +535,7 @@ fn silent_members_stay_only_in_replies_that_would_be_empty() {
 fn voter_names_the_leader_that_its_votes_confirm() {
     let mut agent = Agent::with(&["a 10.0.0.1 Job=active", "b 10.0.0.2 Job=changing port=2"]);
     let role = Role::Standby;
-    let reason = "";
+    let reason = None;
     let reachable = 3;
     let voters = 3;
     let confirmed = None;

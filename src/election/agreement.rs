@@ -59,9 +59,11 @@ pub(super) fn update_warnings(election: &mut Election, ctx: &StepContext<'_>) {
         (differs && !ctx.has_passed(at + SETTINGS_LIFETIME)).then_some((&peer.name, other))
     });
     if let Some((name, other)) = differing {
-        let difference = match (describe(other), describe(own)) {
-            (other, own) if other == own => "another \"address\" than this member".to_string(),
-            (other, own) => format!("{other}, but this member has {own}"),
+        let differs_only_in_address = SharedSettings { address_digest: own.address_digest, ..other } == own;
+        let difference = if differs_only_in_address {
+            "another \"address\" than this member".to_string()
+        } else {
+            format!("{}, but this member has {}", describe(other), describe(own))
         };
         warnings.push(format!("'{name}' has {difference}; configure all of them alike"));
     }

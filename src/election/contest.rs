@@ -1,9 +1,10 @@
 //! Rules for one election: when this member becomes the leader, stays the leader and steps down.
 
-use super::exchange::{Candidacy, ElectionResult, ElectionStatus, HIGHER_PRIORITY, NO_QUORUM, Readiness};
+use super::exchange::{Candidacy, ElectionResult, ElectionStatus, Readiness};
 use super::group::{Electorate, Peer, STEADY_TIME};
 use super::holds::Holds;
 use super::older_agents::{self, CLAIM_DELAY};
+use super::reason::Reason;
 use super::step::{ContestStage, StepContext};
 use super::voter::{Voter, startup_voting_delay};
 use crate::model::{Moment, NodeName, Role, Status};
@@ -25,10 +26,6 @@ const MIN_CANDIDACY_TIME: Duration = Duration::from_millis(250);
 /// early if a leader is elected. Without it, everyone would keep yielding to a high-priority member that cannot win,
 /// and no leader would be elected.
 const HANDOVER_INTERVAL: Duration = Duration::from_secs(30);
-
-const ANOTHER_LEADER: &str = "another member is the leader";
-const JUST_STARTED: &str = "the agent has just started";
-const WAITS_FOR_VOTES: &str = "waits for votes";
 
 /// Returns whether a member waits for its turn. The tag of a member that has just begun to vote may still be `starting`.
 fn is_waiting(peer: &Peer) -> bool {
@@ -56,7 +53,7 @@ pub(super) struct Election {
     pub(super) group: Electorate,
     pub(super) stage: ContestStage,
     /// Reason why this member is not the leader.
-    reason: &'static str,
+    reason: Reason,
     /// Number of the latest voting round in which this member was a candidate.
     pub(super) round: u32,
     /// Time at which the latest voting round began.
@@ -98,7 +95,7 @@ pub(super) struct Election {
     /// Time at which this member noticed a second leader that takes precedence over it.
     rival_since: Option<Moment>,
     /// Role and reason that were logged last, so that only changes are logged.
-    logged: Option<(Role, &'static str)>,
+    logged: Option<(Role, Option<Reason>)>,
     /// Result of the last step.
     pub(super) result: ElectionResult,
 }
@@ -111,7 +108,7 @@ impl Election {
             is_removed: false,
             group: Electorate::default(),
             stage: ContestStage::Standby,
-            reason: WAITS_FOR_VOTES,
+            reason: Reason::WaitsForVotes,
             round: 0,
             round_since: Moment::ZERO,
             term: 0,
@@ -309,7 +306,7 @@ impl Election {
     }
 
     /// Returns the reason why this member must not be a candidate, if there is one.
-    fn ineligibility_reason(&self, ctx: &StepContext<'_>, voter: &Voter) -> Option<&'static str> {
+    fn ineligibility_reason(&self, ctx: &StepContext<'_>, voter: &Voter) -> Option<Reason> {
         // If the leader was killed and has restarted, it has lost its votes. Still wait for it to run its `stop`
         // script.
         let last_vote = voter.latest_vote(&self.candidacy.name).filter(|vote| vote.released.is_none());
@@ -321,14 +318,14 @@ impl Election {
         if let Readiness::Excluded(reason) = self.candidacy.readiness {
             Some(reason)
         } else if self.is_removed || ctx.members.local_row().status() != Status::Alive {
-            Some("excluded")
+            Some(Reason::Excluded)
         } else if self.candidacy.rules.voters.is_none() && ctx.members.len() == 1 {
             // The agent has not joined its cluster yet, so the number of voters is unknown.
-            Some("no other member is known")
+            Some(Reason::NoOtherMember)
         } else {
             let blocks = |peer: &Peer| older_agents::may_lead(peer) || is_restarted(peer);
             (self.stage == ContestStage::Standby && self.group.leadership_claimants().any(blocks))
-                .then_some(ANOTHER_LEADER)
+                .then_some(Reason::AnotherLeader)
         }
     }
 
@@ -360,13 +357,13 @@ impl Election {
         let is_bound =
             vote.is_some_and(|vote| vote.holder != *ctx.members.local_name() && ctx.now < vote.until);
         self.reason = if is_bound && self.confirmed.is_some_and(|at| !ctx.has_passed(at + hold)) {
-            ANOTHER_LEADER
+            Reason::AnotherLeader
         } else if !self.can_vote {
-            JUST_STARTED
+            Reason::CannotVoteYet
         } else if self.group.num_alive() < self.majority_size() {
-            NO_QUORUM
+            Reason::NoQuorum
         } else {
-            WAITS_FOR_VOTES
+            Reason::WaitsForVotes
         };
         self.is_successor = vote.is_some_and(|vote| vote.released == Some(Precedence::First));
         let rank = self.candidate_rank(ctx, vote.map(|vote| &vote.holder));
@@ -424,7 +421,7 @@ impl Election {
         self.lease_until = self.lease_until.max(quorum_at.map_or(Moment::ZERO, |at| at + ctx.lease));
         self.holds.record_quorum(quorum_at, ctx.now);
         if ctx.has_passed(self.lease_until) {
-            return ContestStage::Resigning(NO_QUORUM);
+            return ContestStage::Resigning(Reason::NoQuorum);
         }
         if let Some(at) = quorum_at.filter(|_| self.is_active(ctx.now)) {
             self.record_leader(ctx.members.local_name(), at, ctx.lease);
@@ -435,9 +432,9 @@ impl Election {
         let has_rival = self.group.leadership_claimants().any(is_rival) && !self.has_majority_of_votes(ctx);
         self.rival_since = has_rival.then(|| self.rival_since.unwrap_or(ctx.now));
         if self.rival_since.is_some_and(|since| ctx.has_passed(since + CLAIM_DELAY)) {
-            ContestStage::Resigning(ANOTHER_LEADER)
+            ContestStage::Resigning(Reason::AnotherLeader)
         } else if self.is_active(ctx.now) && self.yields_to_higher_priority(ctx, true) {
-            ContestStage::Resigning(HIGHER_PRIORITY)
+            ContestStage::Resigning(Reason::HigherPriority)
         } else {
             ContestStage::Leader
         }
@@ -446,23 +443,26 @@ impl Election {
     // ---- status ----
 
     /// Returns the role of this member, and the reason why it is not the leader.
-    fn role_and_reason(&self, now: Moment) -> (Role, &'static str) {
+    fn role_and_reason(&self, now: Moment) -> (Role, Option<Reason>) {
+        if self.is_active(now) {
+            return (Role::Active, None);
+        }
         let own_reason = match self.candidacy.readiness {
             Readiness::Excluded(reason) => Some(reason),
             Readiness::Ready | Readiness::LastResort => None,
         };
-        match (self.stage, self.candidacy.role) {
-            _ if self.is_active(now) => (Role::Active, ""),
+        let (role, reason) = match (self.stage, self.candidacy.role) {
             (ContestStage::Resigning(reason), _) => (Role::Changing, reason),
-            (ContestStage::Leader, _) if now >= self.lease_until => (Role::Changing, NO_QUORUM),
+            (ContestStage::Leader, _) if now >= self.lease_until => (Role::Changing, Reason::NoQuorum),
             (ContestStage::Claiming(_) | ContestStage::Leader, _) => {
-                (Role::Changing, own_reason.unwrap_or("takes over"))
+                (Role::Changing, own_reason.unwrap_or(Reason::TakesOver))
             }
-            (_, Role::Active) => (Role::Changing, NO_QUORUM),
-            (_, Role::Standby | Role::Witness) if !self.can_vote => (Role::Starting, JUST_STARTED),
-            (_, Role::Standby) if self.reason == NO_QUORUM => (Role::Isolated, NO_QUORUM),
+            (_, Role::Active) => (Role::Changing, Reason::NoQuorum),
+            (_, Role::Standby | Role::Witness) if !self.can_vote => (Role::Starting, Reason::CannotVoteYet),
+            (_, Role::Standby) if self.reason == Reason::NoQuorum => (Role::Isolated, Reason::NoQuorum),
             (_, role) => (role, own_reason.unwrap_or(self.reason)),
-        }
+        };
+        (role, Some(reason))
     }
 
     pub(super) fn status(&self, lease: Duration, now: Moment) -> ElectionStatus {
@@ -487,9 +487,10 @@ impl Election {
 
     /// Logs the role and its reason if they have changed.
     pub(super) fn log_status(&mut self, lease: Duration, now: Moment) {
-        let status = self.role_and_reason(now);
-        if self.logged.replace(status) != Some(status) {
-            let level = if status.1 == NO_QUORUM { log::Level::Warn } else { log::Level::Info };
+        let (role, reason) = self.role_and_reason(now);
+        if self.logged != Some((role, reason)) {
+            self.logged = Some((role, reason));
+            let level = if reason == Some(Reason::NoQuorum) { log::Level::Warn } else { log::Level::Info };
             log::log!(target: "agent", level, "Election '{}': {}", self.candidacy.name, self.status(lease, now));
         }
     }

@@ -1,13 +1,8 @@
 //! The two messages that `Elections` and `Scripts` exchange, and the status for operators.
 
+use super::reason::Reason;
 use crate::model::{Moment, NodeName, Role, Text};
 use std::time::Duration;
-
-/// Reason that is shown if a member is not the leader because it reaches too few voters.
-pub(crate) const NO_QUORUM: &str = "no quorum";
-
-/// Reason that is shown while a leader steps down for another member.
-pub const HIGHER_PRIORITY: &str = "another member has a higher priority";
 
 /// Maximum value of the setting `stop_time`.
 pub const MAX_STOP_TIME: Duration = Duration::from_secs(120);
@@ -39,7 +34,7 @@ pub enum Readiness {
     /// The member has failed as the leader recently, so all other candidates get their turn first.
     LastResort,
     /// The member must not become the leader, for this reason.
-    Excluded(&'static str),
+    Excluded(Reason),
 }
 
 /// Message from `Scripts` to `Elections`: the state of this member in one election. It replaces the previous message.
@@ -96,8 +91,8 @@ impl ElectionResult {
 pub struct ElectionStatus {
     pub name: Text,
     pub role: Role,
-    /// Reason why this member is not the leader.
-    pub reason: &'static str,
+    /// Reason why this member is not the leader. `None` if it is the leader.
+    pub reason: Option<Reason>,
     /// Number of voters that this member reaches, including itself.
     pub reachable: usize,
     /// Size of the group.
@@ -114,7 +109,10 @@ impl std::fmt::Display for ElectionStatus {
     /// Describes the role and its reason.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let ElectionStatus { role, reason, reachable, voters, .. } = self;
-        let colon = if reason.is_empty() { "" } else { ": " };
-        write!(f, "{}: {reachable} of {voters} voters respond{colon}{reason}", role.as_str())
+        write!(f, "{}: {reachable} of {voters} voters respond", role.as_str())?;
+        match reason {
+            Some(reason) => write!(f, ": {reason}"),
+            None => Ok(()),
+        }
     }
 }

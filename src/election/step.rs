@@ -1,6 +1,7 @@
 //! The stages of an election, and the time and the membership table as all rules see them in one step.
 
 use super::group::Peer;
+use super::reason::Reason;
 use crate::membership::{Members, Row};
 use crate::model::Moment;
 use std::cell::Cell;
@@ -17,7 +18,7 @@ pub(super) enum ContestStage {
     Claiming(Option<Moment>),
     Leader,
     /// The leader's term has ended for the given reason. It keeps renewing its votes until its `stop` script has ended.
-    Resigning(&'static str),
+    Resigning(Reason),
 }
 
 /// Context of one step of the elections.

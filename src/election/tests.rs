@@ -319,7 +319,7 @@ fn check_is_no_voter_and_other_mistakes_cause_warnings() {
 #[test]
 fn voter_names_the_leader_that_the_votes_confirm() {
     let mut me = Candidate::with(Some(3), &[("a", "active"), ("b", "standby"), ("c", "standby")]);
-    me.candidacy.readiness = Readiness::Excluded("excluded");
+    me.candidacy.readiness = Readiness::Excluded(Reason::Excluded);
     me.run(S(10));
     let mut leader_after = |millis, from, confirmed_ms| {
         me.member.now += MS(millis);

@@ -3,7 +3,7 @@
 //! The leader adds them with a lifetime that ends before its votes do. So the kernel removes them before another member
 //! can take over, even if the agent is killed or frozen.
 
-use crate::election::{ADDRESS_EXPIRY_DELAY, ElectionResult};
+use crate::election::{ADDRESS_EXPIRY_DELAY, AddressObstacle, ElectionResult};
 use crate::model::{FNV_START, Moment, Network, Text, fnv1a};
 use std::sync::Arc;
 use std::time::Duration;
@@ -74,7 +74,7 @@ pub enum AddressResult {
         was_missing: bool,
     },
     /// This host cannot hold the addresses, for this reason.
-    Unfit(&'static str),
+    Unfit(AddressObstacle),
     /// The kernel has refused a change for a reason that an inspection would not find.
     Refused,
 }
@@ -103,7 +103,7 @@ pub(super) struct AddressSchedule {
     /// Time of the next call of [`AddressSchedule::tick`]. A renewal of the votes causes a call as well.
     pub(super) deadline: Moment,
     /// Reason why this host cannot hold the addresses.
-    pub(super) problem: Option<&'static str>,
+    pub(super) obstacle: Option<AddressObstacle>,
 }
 
 impl AddressSchedule {
@@ -153,7 +153,7 @@ impl AddressSchedule {
         }
         let Some(config) = config else {
             self.deadline = Moment::NEVER;
-            self.problem = None;
+            self.obstacle = None;
             return None;
         };
         if std::mem::replace(&mut self.reunions, votes.reunions) != votes.reunions {
@@ -194,14 +194,14 @@ impl AddressSchedule {
                     self.announcements = (now, now);
                 }
                 self.expires = Some(now + lifetime);
-                self.problem = None;
+                self.obstacle = None;
             }
-            (_, AddressResult::Unfit(problem)) => {
-                if self.problem.replace(problem) != Some(problem) {
-                    log::warn!(target: "agent", "Election '{}': this member cannot lead, because {problem}", task.election);
+            (_, AddressResult::Unfit(obstacle)) => {
+                if self.obstacle.replace(obstacle) != Some(obstacle) {
+                    log::warn!(target: "agent", "Election '{}': this member cannot lead, because {obstacle}", task.election);
                 }
             }
-            (AddressStep::Inspect, _) => self.problem = None,
+            (AddressStep::Inspect, _) => self.obstacle = None,
             (AddressStep::Hold { .. }, _) => {}
         }
     }

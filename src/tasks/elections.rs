@@ -3,7 +3,7 @@
 
 use super::addresses::{AddressConfig, AddressResult, AddressSchedule, AddressStep, AddressTask};
 use super::execution::{Action, ElectionScript, ExecutionEnd, ExecutionState, Launch, ScriptId};
-use crate::election::{Candidacy, ElectionResult, NO_QUORUM, Readiness, VotingRules};
+use crate::election::{Candidacy, ElectionResult, Readiness, Reason, VotingRules};
 use crate::model::{CheckState, Moment, Role, Text, format_duration};
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,10 +19,6 @@ const RENEWAL_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Interval between two attempts to launch the `stop` script.
 const STOP_RETRY_INTERVAL: Duration = Duration::from_millis(100);
-
-const START_FAILED: &str = "the script 'start' has failed";
-const ADDRESS_REFUSED: &str = "the address could not be added";
-const LATE_VOTES: &str = "the votes arrive too late";
 
 /// Configuration of an election on this member.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,9 +54,9 @@ enum TermPhase {
     Starting,
     Active,
     /// The `stop` script has to run, for the given reason.
-    Stopping(&'static str),
+    Stopping(Reason),
     /// The `stop` script has ended, and the addresses have to be removed.
-    Clearing(&'static str),
+    Clearing(Reason),
 }
 
 #[derive(Debug)]
@@ -89,7 +85,7 @@ pub(super) struct ElectionSchedule {
     /// `stop` script from before a reload, with its times. It still has to undo the effects of the old `start` script.
     old_stop: Option<(Text, VotingRules)>,
     /// Time and reason of this member's last failure as the leader. Cleared after [`FAILURE_PENALTY_TIME`].
-    failure: Option<(Moment, &'static str)>,
+    failure: Option<(Moment, Reason)>,
     /// Whether the `start` script failed on its last execution with this configuration. If so, this member's priority
     /// is treated as 0. Otherwise it would repeatedly displace a working leader and then fail again.
     has_start_failed: bool,
@@ -110,7 +106,7 @@ impl ElectionSchedule {
             phase: if config.is_witness {
                 TermPhase::Idle
             } else {
-                TermPhase::Stopping("the agent has started")
+                TermPhase::Stopping(Reason::AgentStarted)
             },
             address: AddressSchedule::new(config.address.clone()),
             election_result: ElectionResult::initial(config.name.clone(), config.is_witness),
@@ -128,7 +124,7 @@ impl ElectionSchedule {
             failure: None,
             has_start_failed: false,
             finished_term: 0,
-            condition: (Role::Witness, Readiness::Excluded("excluded")),
+            condition: (Role::Witness, Readiness::Excluded(Reason::Excluded)),
         }
     }
 
@@ -145,7 +141,7 @@ impl ElectionSchedule {
             self.old_stop.get_or_insert((old.stop, old.rules));
         }
         if self.phase == TermPhase::Idle && old.is_witness && !new.is_witness {
-            self.phase = TermPhase::Stopping("the configuration has changed");
+            self.phase = TermPhase::Stopping(Reason::ConfigChanged);
         }
         self.due = if new.start == old.start { self.due.min(now + new.interval) } else { now };
     }
@@ -199,19 +195,19 @@ impl ElectionSchedule {
         in_maintenance: bool,
         now: Moment,
     ) -> (Role, Readiness) {
-        match (check, self.address.problem, self.failure) {
-            _ if in_maintenance => (Role::Maintenance, Readiness::Excluded("excluded")),
+        match (check, self.address.obstacle, self.failure) {
+            _ if in_maintenance => (Role::Maintenance, Readiness::Excluded(Reason::Excluded)),
             _ if self.config.is_witness || self.is_removed => {
-                (Role::Witness, Readiness::Excluded("excluded"))
+                (Role::Witness, Readiness::Excluded(Reason::Excluded))
             }
-            (_, Some(problem), _) => (Role::Failed, Readiness::Excluded(problem)),
+            (_, Some(obstacle), _) => (Role::Failed, Readiness::Excluded(Reason::Address(obstacle))),
             (RequiredCheck::Result(CheckState::Warning | CheckState::Critical), ..) => {
-                (Role::Failed, Readiness::Excluded("the check is not passing"))
+                (Role::Failed, Readiness::Excluded(Reason::CheckNotPassing))
             }
             // Wait for the first result of the health check only if this member is not the leader. That way, a reload
             // that adds a check does not make the leader step down.
             (RequiredCheck::NoResultYet, ..) if self.phase == TermPhase::Idle => {
-                (Role::Standby, Readiness::Excluded("waits for the check"))
+                (Role::Standby, Readiness::Excluded(Reason::WaitsForCheck))
             }
             (.., Some((at, reason))) if now < at + RETRY_DELAY => (Role::Failed, Readiness::Excluded(reason)),
             (.., Some(_)) => (Role::Failed, Readiness::LastResort),
@@ -223,7 +219,7 @@ impl ElectionSchedule {
         let votes = &self.election_result;
         let reason_to_stop = match self.condition.1 {
             Readiness::Excluded(reason) => Some(reason),
-            _ => (now >= votes.lease_until).then_some(NO_QUORUM),
+            _ => (now >= votes.lease_until).then_some(Reason::NoQuorum),
         };
         match (self.phase, reason_to_stop) {
             (TermPhase::Idle, Some(_)) => self.finished_term = votes.term,
@@ -231,7 +227,7 @@ impl ElectionSchedule {
                 self.phase = TermPhase::Starting;
                 self.due = now;
                 self.postponed_since = None;
-                self.accepts_late_votes = self.failure.is_some_and(|(_, reason)| reason == LATE_VOTES);
+                self.accepts_late_votes = self.failure.is_some_and(|(_, reason)| reason == Reason::LateVotes);
                 self.has_warned_of_start = false;
             }
             (TermPhase::Starting | TermPhase::Active, Some(reason)) => {
@@ -242,11 +238,11 @@ impl ElectionSchedule {
             {
                 log::warn!(
                     target: "agent",
-                    "Election '{}': stepping down, because {LATE_VOTES}; check this host's network, or raise detection_time",
-                    self.config.name
+                    "Election '{}': stepping down, because {}; check this host's network, or raise detection_time",
+                    self.config.name, Reason::LateVotes
                 );
-                self.phase = TermPhase::Stopping(LATE_VOTES);
-                self.failure = Some((now, LATE_VOTES));
+                self.phase = TermPhase::Stopping(Reason::LateVotes);
+                self.failure = Some((now, Reason::LateVotes));
             }
             (TermPhase::Clearing(_), _) if self.address.is_clear() => {
                 self.phase = TermPhase::Idle;
@@ -369,12 +365,12 @@ impl ElectionSchedule {
                 self.failure = None;
                 self.has_start_failed = false;
             }
-            (ElectionScript::Start, _) => self.fail(START_FAILED, now),
+            (ElectionScript::Start, _) => self.fail(Reason::StartFailed, now),
         }
     }
 
     /// Ends the term, because this member could not take up the leader's task.
-    fn fail(&mut self, reason: &'static str, now: Moment) {
+    fn fail(&mut self, reason: Reason, now: Moment) {
         if matches!(self.phase, TermPhase::Starting | TermPhase::Active) {
             self.phase = TermPhase::Stopping(reason);
             self.failure = Some((now, reason));
@@ -385,7 +381,7 @@ impl ElectionSchedule {
     pub(super) fn finish_address_step(&mut self, task: &AddressTask, result: AddressResult, now: Moment) {
         self.address.finish_step(task, result, now);
         if result == AddressResult::Refused && matches!(task.step, AddressStep::Hold { .. }) {
-            self.fail(ADDRESS_REFUSED, now);
+            self.fail(Reason::AddressRefused, now);
         }
     }
 

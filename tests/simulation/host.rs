@@ -5,7 +5,7 @@ use crate::daemon::{Daemon, Signal};
 use crate::process::{Pid, ProcessClock};
 use crate::releases::Release;
 use crate::world::{Event, World};
-use serf::election::ADDRESS_EXPIRY_DELAY;
+use serf::election::{ADDRESS_EXPIRY_DELAY, AddressObstacle};
 use serf::membership::Config;
 use serf::model::{self, JobId, JobOutcome, JobRecord, JobResult, Moment, NodeName, Tags};
 use serf::tasks::{
@@ -173,7 +173,7 @@ impl Host {
     ) -> AddressResult {
         match step {
             AddressStep::Remove => self.address_until = Moment::ZERO,
-            _ if !self.has_link => return AddressResult::Unfit("no link"),
+            _ if !self.has_link => return AddressResult::Unfit(AddressObstacle::NoLink),
             AddressStep::Inspect => {}
             AddressStep::Hold { held_until, announces } => {
                 let lifetime = address_lifetime(held_until, clock.local(now));

@@ -7,6 +7,7 @@ use crate::host::Host;
 use crate::network::NetworkFaults;
 use crate::setup::{lan, percentiles};
 use contest::{Contest, MS, S, add_address, election};
+use serf::election::{AddressObstacle, Reason};
 use serf::membership::Config;
 use serf::model::{Moment, NodeName, Role, Versions};
 use serf::tasks::{ElectionConfig, ScriptId};
@@ -467,7 +468,7 @@ fn address_is_announced_after_a_takeover_and_a_partition_and_moves_with_the_link
     assert!(contest.leader() != leader && contest.vacant <= MS(100), "{}", contest.describe());
     assert_eq!(
         contest.status(leader).map(|status| (status.role, status.reason)),
-        Some((Role::Failed, "no link"))
+        Some((Role::Failed, Some(Reason::Address(AddressObstacle::NoLink))))
     );
 }
 

@@ -14,7 +14,7 @@ use crate::network::NetworkFaults;
 use crate::setup::{by_effort, lan};
 use crate::tally::Tally;
 use fastrand::Rng;
-use serf::election::HIGHER_PRIORITY;
+use serf::election::Reason;
 use serf::model::{Moment, Role, Status};
 use serf::tasks::ElectionConfig;
 use std::time::Duration;
@@ -223,7 +223,7 @@ impl Run {
         let contest = &self.contest;
         let world = &self.contest.world;
         let priority = |at: usize| world.hosts[at].election.as_ref().map(|election| election.rules.priority);
-        let find = |is_it: fn(Role, &str) -> bool| {
+        let find = |is_it: fn(Role, Option<Reason>) -> bool| {
             (0..world.hosts.len()).find(|at| contest.status(*at).is_some_and(|it| is_it(it.role, it.reason)))
         };
         // Loss, delays, pauses and scripts that fail are faults that go on.
@@ -237,9 +237,9 @@ impl Run {
                     && !world.processes[host.pid].paused
             });
         let Some((old, since)) = self.handover.filter(|_| is_calm) else {
-            let old =
-                find(|_, reason| reason == HIGHER_PRIORITY).filter(|_| is_calm && !self.was_handing_over);
-            self.was_handing_over = find(|_, reason| reason == HIGHER_PRIORITY).is_some();
+            let old = find(|_, reason| reason == Some(Reason::HigherPriority))
+                .filter(|_| is_calm && !self.was_handing_over);
+            self.was_handing_over = find(|_, reason| reason == Some(Reason::HigherPriority)).is_some();
             self.handover = old.map(|old| (old, world.now));
             return;
         };

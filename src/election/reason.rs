@@ -1,0 +1,96 @@
+//! Reasons why a member is not the leader.
+//!
+//! The rules decide by the variants. The texts appear in `serf info` and in the log, and commands of earlier releases
+//! read some of them.
+
+use std::fmt::{self, Display};
+
+/// Reason why this member is not the leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reason {
+    /// This member reaches too few voters.
+    NoQuorum,
+    HigherPriority,
+    AnotherLeader,
+    /// A vote of the previous process may not have expired yet.
+    CannotVoteYet,
+    WaitsForVotes,
+    /// This member has a majority, but its `start` script has not succeeded yet.
+    TakesOver,
+    /// The size of the group is unknown, because `voters` is not set and the agent has not joined a cluster.
+    NoOtherMember,
+    /// This member is a witness, is in maintenance or leaving, or no longer has the election in its configuration.
+    Excluded,
+    /// The `stop` script runs, because the previous process may have been killed while it was the leader.
+    AgentStarted,
+    /// The `stop` script runs, because a reload has turned a witness into a candidate.
+    ConfigChanged,
+    CheckNotPassing,
+    WaitsForCheck,
+    StartFailed,
+    /// The votes left too little time to run the `start` script or to add the address.
+    LateVotes,
+    /// The kernel has refused the address for a reason that an inspection would not find.
+    AddressRefused,
+    Address(AddressObstacle),
+}
+
+impl Display for Reason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Reason::NoQuorum => "no quorum",
+            Reason::HigherPriority => "another member has a higher priority",
+            Reason::AnotherLeader => "another member is the leader",
+            Reason::CannotVoteYet => "the agent has just started",
+            Reason::WaitsForVotes => "waits for votes",
+            Reason::TakesOver => "takes over",
+            Reason::NoOtherMember => "no other member is known",
+            Reason::Excluded => "excluded",
+            Reason::AgentStarted => "the agent has started",
+            Reason::ConfigChanged => "the configuration has changed",
+            Reason::CheckNotPassing => "the check is not passing",
+            Reason::WaitsForCheck => "waits for the check",
+            Reason::StartFailed => "the script 'start' has failed",
+            Reason::LateVotes => "the votes arrive too late",
+            Reason::AddressRefused => "the address could not be added",
+            Reason::Address(obstacle) => return obstacle.fmt(f),
+        })
+    }
+}
+
+/// Reason why this host cannot hold the floating addresses of an election.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AddressObstacle {
+    NoRights,
+    NoSockets,
+    NoInterface,
+    NoNetwork,
+    NoLink,
+    NoIpv6,
+    TakenByProgram,
+    TakenByMember,
+}
+
+impl Display for AddressObstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            AddressObstacle::NoRights => {
+                "the agent lacks CAP_NET_ADMIN and CAP_NET_RAW; under systemd, run \
+                 'sudo serf leader -allow-addresses'"
+            }
+            AddressObstacle::NoSockets => "the agent cannot use netlink and packet sockets",
+            AddressObstacle::NoInterface => "the interface of the address does not exist",
+            AddressObstacle::NoNetwork => {
+                "no interface is in the network of the address; check \"address\", or set \"interface\""
+            }
+            AddressObstacle::NoLink => "the interface of the address has no link",
+            AddressObstacle::NoIpv6 => "the sysctl disable_ipv6 is set for the interface of the address",
+            AddressObstacle::TakenByProgram => {
+                "another program has put the address on this host; remove it with 'ip address del'"
+            }
+            AddressObstacle::TakenByMember => {
+                "the address belongs to a member of the cluster; choose an unused one"
+            }
+        })
+    }
+}
