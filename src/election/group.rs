@@ -164,13 +164,18 @@ impl Electorate {
             record.responded = Some(sent);
             record.offer = offer;
         }
-        self.reunions = self.reunions.wrapping_add(has_returned.into());
+        if has_returned {
+            self.reunions = self.reunions.wrapping_add(1);
+        }
     }
 
     /// Forgets the votes of the previous round.
     pub(super) fn begin_round(&mut self) {
         self.own_vote = None;
-        self.peers.iter_mut().for_each(|peer| (peer.record.granted, peer.record.offer) = (None, None));
+        for peer in &mut self.peers {
+            peer.record.granted = None;
+            peer.record.offer = None;
+        }
     }
 
     /// Returns the peer that offers to lead with the highest priority, together with that priority. Only responses to

@@ -39,9 +39,15 @@ impl Candidate {
             role,
             finished_term: 0,
         };
-        let (incarnation, delay, responses) = Default::default();
-        let mut candidate =
-            Candidate { member, elections, candidacy, incarnation, connected, delay, responses };
+        let mut candidate = Candidate {
+            member,
+            elections,
+            candidacy,
+            incarnation: 0,
+            connected,
+            delay: Duration::ZERO,
+            responses: Vec::new(),
+        };
         others.iter().for_each(|(name, role)| candidate.see(name, role));
         candidate
     }
@@ -81,7 +87,8 @@ impl Candidate {
             let election_result = self.elections.election_results().remove(0);
             let leads = *now < election_result.lease_until;
             self.candidacy.role = if leads { Role::Active } else { Role::Standby };
-            self.candidacy.finished_term = election_result.term - u32::from(leads);
+            self.candidacy.finished_term =
+                if leads { election_result.term - 1 } else { election_result.term };
             let tag = format!("vip={}", election_result.role.as_str());
             members.set_tags(Tags::from_pairs([tag]).unwrap(), *now, &mut Effects::default()).unwrap();
             sent += effects.transmits.len();

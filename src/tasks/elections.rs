@@ -59,6 +59,21 @@ enum TermPhase {
     Clearing(Reason),
 }
 
+/// Role and readiness based on the configuration, the health check and recent failures. The role applies only in the
+/// idle phase.
+#[derive(Clone, Copy, Debug)]
+struct Condition {
+    role: Role,
+    readiness: Readiness,
+}
+
+impl Condition {
+    /// Returns the condition of a member that must not become the leader.
+    fn excluded(role: Role, reason: Reason) -> Condition {
+        Condition { role, readiness: Readiness::Excluded(reason) }
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct ElectionSchedule {
     config: ElectionConfig,
@@ -93,9 +108,7 @@ pub(super) struct ElectionSchedule {
     election_result: ElectionResult,
     /// Latest term that is completely over, which includes running the `stop` script.
     finished_term: u32,
-    /// Role and readiness based on the configuration, the health check and recent failures. They apply in the idle
-    /// phase.
-    condition: (Role, Readiness),
+    condition: Condition,
 }
 
 impl ElectionSchedule {
@@ -124,7 +137,7 @@ impl ElectionSchedule {
             failure: None,
             has_start_failed: false,
             finished_term: 0,
-            condition: (Role::Witness, Readiness::Excluded(Reason::Excluded)),
+            condition: Condition::excluded(Role::Witness, Reason::Excluded),
         }
     }
 
@@ -189,35 +202,30 @@ impl ElectionSchedule {
         }
     }
 
-    fn current_condition(
-        &self,
-        check: RequiredCheck,
-        in_maintenance: bool,
-        now: Moment,
-    ) -> (Role, Readiness) {
+    fn current_condition(&self, check: RequiredCheck, in_maintenance: bool, now: Moment) -> Condition {
         match (check, self.address.obstacle, self.failure) {
-            _ if in_maintenance => (Role::Maintenance, Readiness::Excluded(Reason::Excluded)),
+            _ if in_maintenance => Condition::excluded(Role::Maintenance, Reason::Excluded),
             _ if self.config.is_witness || self.is_removed => {
-                (Role::Witness, Readiness::Excluded(Reason::Excluded))
+                Condition::excluded(Role::Witness, Reason::Excluded)
             }
-            (_, Some(obstacle), _) => (Role::Failed, Readiness::Excluded(Reason::Address(obstacle))),
+            (_, Some(obstacle), _) => Condition::excluded(Role::Failed, Reason::Address(obstacle)),
             (RequiredCheck::Result(CheckState::Warning | CheckState::Critical), ..) => {
-                (Role::Failed, Readiness::Excluded(Reason::CheckNotPassing))
+                Condition::excluded(Role::Failed, Reason::CheckNotPassing)
             }
             // Wait for the first result of the health check only if this member is not the leader. That way, a reload
             // that adds a check does not make the leader step down.
             (RequiredCheck::NoResultYet, ..) if self.phase == TermPhase::Idle => {
-                (Role::Standby, Readiness::Excluded(Reason::WaitsForCheck))
+                Condition::excluded(Role::Standby, Reason::WaitsForCheck)
             }
-            (.., Some((at, reason))) if now < at + RETRY_DELAY => (Role::Failed, Readiness::Excluded(reason)),
-            (.., Some(_)) => (Role::Failed, Readiness::LastResort),
-            (.., None) => (Role::Standby, Readiness::Ready),
+            (.., Some((at, reason))) if now < at + RETRY_DELAY => Condition::excluded(Role::Failed, reason),
+            (.., Some(_)) => Condition { role: Role::Failed, readiness: Readiness::LastResort },
+            (.., None) => Condition { role: Role::Standby, readiness: Readiness::Ready },
         }
     }
 
     fn advance_phase(&mut self, now: Moment) {
         let votes = &self.election_result;
-        let reason_to_stop = match self.condition.1 {
+        let reason_to_stop = match self.condition.readiness {
             Readiness::Excluded(reason) => Some(reason),
             _ => (now >= votes.lease_until).then_some(Reason::NoQuorum),
         };
@@ -397,7 +405,9 @@ impl ElectionSchedule {
                 };
                 next.min(self.election_result.lease_until)
             }
-            (TermPhase::Idle, Some((at, reason))) if self.condition.1 == Readiness::Excluded(reason) => {
+            (TermPhase::Idle, Some((at, reason)))
+                if self.condition.readiness == Readiness::Excluded(reason) =>
+            {
                 at + RETRY_DELAY
             }
             (TermPhase::Idle, Some((at, _))) => at + FAILURE_PENALTY_TIME,
@@ -413,12 +423,12 @@ impl ElectionSchedule {
     }
 
     pub(super) fn candidacy(&self) -> Candidacy {
-        let (role, readiness) = match self.phase {
+        let Condition { role, readiness } = match self.phase {
             TermPhase::Idle => self.condition,
-            TermPhase::Starting => (Role::Changing, self.condition.1),
-            TermPhase::Active => (Role::Active, self.condition.1),
+            TermPhase::Starting => Condition { role: Role::Changing, ..self.condition },
+            TermPhase::Active => Condition { role: Role::Active, ..self.condition },
             TermPhase::Stopping(reason) | TermPhase::Clearing(reason) => {
-                (Role::Changing, Readiness::Excluded(reason))
+                Condition::excluded(Role::Changing, reason)
             }
         };
         let ElectionConfig { name, is_witness, address, .. } = &self.config;
