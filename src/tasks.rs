@@ -261,11 +261,12 @@ impl Scripts {
     }
 
     /// Returns the tags that publish the state of each health check and this member's role in each election.
-    pub fn tags(&self) -> BTreeMap<Text, Text> {
-        let checks = self.checks.iter().filter_map(|(name, check)| Some((name, check.state()?.as_str())));
-        let drains = self.drains().keys().map(|name| (name, ResultTag::Drained.as_str()));
-        let roles = self.elections.iter().map(|(name, election)| (name, election.published_role().as_str()));
-        checks.chain(drains).chain(roles).map(|(name, value)| (name.clone(), value.into())).collect_map()
+    pub fn tags(&self) -> BTreeMap<Text, ResultTag> {
+        let checks =
+            self.checks.iter().filter_map(|(name, check)| Some((name, ResultTag::Check(check.state()?))));
+        let drains = self.drains().keys().map(|name| (name, ResultTag::Drained));
+        let roles = self.elections.iter().map(|(name, election)| (name, election.published_role().into()));
+        checks.chain(drains).chain(roles).map(|(name, value)| (name.clone(), value)).collect_map()
     }
 
     /// Returns the checks whose tags are drained. When they change, the owner has to announce [`Scripts::tags`], store
@@ -284,9 +285,9 @@ impl Scripts {
 }
 
 /// Returns the election tags with which an agent starts.
-pub fn initial_tags(elections: &[ElectionConfig]) -> BTreeMap<Text, Text> {
+pub fn initial_tags(elections: &[ElectionConfig]) -> BTreeMap<Text, ResultTag> {
     let role = |config: &ElectionConfig| ElectionResult::initial(Text::default(), config.is_witness).role;
-    elections.iter().map(|config| (config.name.clone(), role(config).as_str().into())).collect_map()
+    elections.iter().map(|config| (config.name.clone(), role(config).into())).collect_map()
 }
 
 #[cfg(test)]

@@ -40,7 +40,7 @@ fn restore_tags(config: &AgentConfig, mut warn: impl FnMut(String)) -> io::Resul
     let tags = OwnTags::new(config.tags.clone(), stored);
     let place = config.tags_file.as_ref().map(|path| format!(" (with the tags in '{}')", path.display()));
     tags.with_config(config.tags.clone(), config.check_and_election_tags(), warn)
-        .map_err(|why| io::Error::other(why + &place.unwrap_or_default()))
+        .map_err(|why| io::Error::other(format!("{why}{}", place.unwrap_or_default())))
 }
 
 /// Starts the member and the other threads of the daemon.

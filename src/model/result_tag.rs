@@ -61,6 +61,11 @@ impl ResultTag {
         ResultTag::parse(value).is_some_and(|tag| tag.role().is_none())
     }
 
+    /// Returns whether the value marks the leader of an election, or a member that is beginning or ending its term.
+    pub fn claims_leadership(self) -> bool {
+        self.role().is_some_and(Role::claims_leadership)
+    }
+
     pub const fn as_str(self) -> &'static str {
         match self {
             ResultTag::Check(state) => state.as_str(),

@@ -9,11 +9,8 @@
 //! them.
 
 use crate::model::compact::CollectMap;
-use crate::model::{ResultTag, Role, Tags, Text};
+use crate::model::{Problem, ResultTag, Tags, Text, problem};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// Value that an operator can set for the tag of a health check or an election.
-const MAINTENANCE: &str = ResultTag::Maintenance.as_str();
 
 /// The current tags and their sources.
 #[derive(Clone, Debug, Default)]
@@ -25,14 +22,15 @@ pub struct OwnTags {
     is_stored: bool,
     /// Results of the configured health checks, and this member's roles in elections, by tag name. The value is `None`
     /// if a check has no result yet.
-    results: BTreeMap<Text, Option<Text>>,
+    results: BTreeMap<Text, Option<ResultTag>>,
     /// This member's roles in elections that were removed from the configuration, until their `stop` scripts end.
-    ending: BTreeMap<Text, Text>,
+    ending: BTreeMap<Text, ResultTag>,
 }
 
-/// Returns whether a tag value marks the leader of an election, or a member that is starting or ending its leadership.
-fn is_leader_role(result: &Text) -> bool {
-    ResultTag::parse_role(result).is_some_and(Role::claims_leadership)
+/// Returns whether an operator requests maintenance with this value. The short form does not count, because only the
+/// agent publishes it.
+fn requests_maintenance(value: &Text) -> bool {
+    *value == ResultTag::Maintenance.as_str()
 }
 
 impl OwnTags {
@@ -48,63 +46,70 @@ impl OwnTags {
 
     /// Returns the tags that are announced to the cluster.
     pub fn effective_tags(&self) -> Tags {
-        let shown = |name: &Text, maintenance: &str| match self.results.get(name).cloned().flatten() {
-            // A leader in maintenance keeps announcing its role until the election's `stop` script has ended.
-            result if self.is_in_maintenance(name) && !result.as_ref().is_some_and(is_leader_role) => {
-                Some(maintenance.into())
-            }
-            result => result,
-        };
-        let mut tags = self.tags_with_results(|name| shown(name, MAINTENANCE));
+        let mut tags = self.tags_with_results(|name| self.announced_result(name).map(ResultTag::as_str));
         if tags.encode().is_err() {
-            tags = self.tags_with_results(|name| shown(name, ResultTag::Maintenance.as_short_str()));
+            tags = self.tags_with_results(|name| {
+                let result = self.announced_result(name)?;
+                Some(if self.is_in_maintenance(name) { result.as_short_str() } else { result.as_str() })
+            });
         }
         // The tag of an election that is no longer configured is omitted if it exceeds the size limit. This is safe,
         // because a second leader would still need the votes of the other members.
-        let all = Tags(tags.0.clone().into_iter().chain(self.ending.clone()).collect_map());
+        let ending = self.ending.iter().map(|(name, role)| (name.clone(), role.as_str().into()));
+        let all = Tags(tags.0.clone().into_iter().chain(ending).collect_map());
         if all.encode().is_ok() { all } else { tags }
     }
 
+    /// Returns what the tag of a health check or an election shows, or `None` if the tag is omitted.
+    fn announced_result(&self, name: &Text) -> Option<ResultTag> {
+        let result = self.results.get(name).copied().flatten();
+        // A leader in maintenance keeps announcing its role until the election's `stop` script has ended.
+        if self.is_in_maintenance(name) && !result.is_some_and(ResultTag::claims_leadership) {
+            return Some(ResultTag::Maintenance);
+        }
+        result
+    }
+
     /// Returns this member's tags, calling `result` to get the value of each tag of a health check or an election.
-    fn tags_with_results(&self, result: impl Fn(&Text) -> Option<Text>) -> Tags {
+    fn tags_with_results(&self, result: impl Fn(&Text) -> Option<&'static str>) -> Tags {
         // Apply the run-time changes to the configured tags.
         let mut tags = self.configured.clone();
         tags.0.retain(|key, _| !self.deleted.contains(key));
         tags.0.extend(self.set.clone());
         for name in self.results.keys() {
             tags.0.remove(name);
-            tags.0.extend(result(name).map(|value| (name.clone(), value)));
+            tags.0.extend(result(name).map(|value| (name.clone(), value.into())));
         }
         tags
     }
 
     /// Returns whether an operator has set the tag of a check or an election to `maintenance`.
     pub fn is_in_maintenance(&self, name: &Text) -> bool {
-        self.set.get(name).is_some_and(|value| value.as_bytes() == MAINTENANCE.as_bytes())
+        self.set.get(name).is_some_and(requests_maintenance)
     }
 
     /// Returns an error if the tags would exceed the size limit with the longest possible results of all checks.
-    fn check_size(&self) -> Result<(), String> {
-        let tags = self.tags_with_results(|_| Some(ResultTag::LONGEST_OF_CHECK.as_str().into()));
-        tags.encode().map_err(|error| error.to_string())?;
+    fn check_size(&self) -> Result<(), Problem> {
+        let tags = self.tags_with_results(|_| Some(ResultTag::LONGEST_OF_CHECK.as_str()));
+        tags.encode().map_err(Problem::new)?;
         if !self.is_stored || self.deleted.is_empty() {
             return Ok(());
         }
         let after_restart = OwnTags { deleted: BTreeSet::new(), ..self.clone() }.check_size();
         after_restart.map_err(|why| {
-            format!("{why}, because deleted tags of the configuration return at the next start")
+            problem!("{why}, because deleted tags of the configuration return at the next start")
         })
     }
 
     /// Stores the results of the health checks and the roles in elections. Returns whether anything has changed.
-    pub fn update_results(&mut self, mut results: BTreeMap<Text, Text>) -> bool {
+    pub fn update_results(&mut self, mut results: BTreeMap<Text, ResultTag>) -> bool {
         let mut is_new = false;
         for (name, result) in &mut self.results {
             let found = results.remove(name);
             is_new |= *result != found;
             *result = found;
         }
-        results.retain(|_, result| is_leader_role(result));
+        results.retain(|_, result| result.claims_leadership());
         is_new |= self.ending != results;
         self.ending = results;
         is_new
@@ -112,7 +117,7 @@ impl OwnTags {
 
     /// Deletes tags, then sets others. Returns the tags to announce to the cluster. Deleting the tag of a health check
     /// takes the check out of maintenance.
-    pub fn set_and_delete(&mut self, set: BTreeMap<Text, Text>, delete: Vec<Text>) -> Result<Tags, String> {
+    pub fn set_and_delete(&mut self, set: BTreeMap<Text, Text>, delete: Vec<Text>) -> Result<Tags, Problem> {
         let mut new = self.clone();
         for key in delete {
             new.set.remove(&key);
@@ -121,13 +126,13 @@ impl OwnTags {
                 new.deleted.insert(key);
             }
         }
-        let is_result = |(key, value): &(&Text, &Text)| {
-            self.results.contains_key(*key) && value.as_bytes() != MAINTENANCE.as_bytes()
-        };
+        let is_result =
+            |(key, value): &(&Text, &Text)| self.results.contains_key(*key) && !requests_maintenance(value);
         if let Some((key, value)) = set.iter().find(is_result) {
-            return Err(format!(
+            return Err(problem!(
                 "tag '{key}' has the result of a check or election and cannot be set to '{value}'; it can be set to \
-                 '{MAINTENANCE}', until it is deleted"
+                 '{}', until it is deleted",
+                ResultTag::Maintenance.as_str()
             ));
         }
         for (key, value) in set {
@@ -147,10 +152,10 @@ impl OwnTags {
         configured: Tags,
         names: impl IntoIterator<Item = &'a Text>,
         mut warn: impl FnMut(String),
-    ) -> Result<OwnTags, String> {
+    ) -> Result<OwnTags, Problem> {
         let results = names.into_iter().map(|name| (name.clone(), None)).collect_map();
         let mut new = OwnTags { configured, results, ..self.clone() };
-        let known = self.results.iter().filter_map(|(name, result)| Some((name.clone(), result.clone()?)));
+        let known = self.results.iter().filter_map(|(name, result)| Some((name.clone(), (*result)?)));
         new.update_results(known.chain(self.ending.clone()).collect_map());
         new.check_size()?;
         for (name, value) in new.results.keys().filter_map(|name| new.set.get_key_value(name)) {
@@ -172,6 +177,7 @@ impl OwnTags {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model::{CheckState, Role};
 
     fn tags(pairs: &[&str]) -> Tags {
         Tags::from_pairs(pairs).unwrap()
@@ -179,7 +185,7 @@ mod tests {
 
     fn change(own: &mut OwnTags, set: &[&str], delete: &[&str]) -> Result<String, String> {
         let delete = delete.iter().map(|key| Text::from(*key)).collect();
-        own.set_and_delete(tags(set).0, delete).map(|t| t.to_string())
+        own.set_and_delete(tags(set).0, delete).map(|tags| tags.to_string()).map_err(|why| why.to_string())
     }
 
     #[test]
@@ -219,11 +225,12 @@ mod tests {
         let restore = |stored: Tags| OwnTags::new(Tags::default(), Some(stored.0));
         let check = Text::from("web");
         let mut own = OwnTags::default().with_config(Tags::default(), [&check], drop).unwrap();
-        let result = || BTreeMap::from([(Text::from("web"), Text::from("passing"))]);
+        let result = || BTreeMap::from([(Text::from("web"), ResultTag::PASSING)]);
         assert!(own.update_results(result()) && !own.update_results(result()));
         assert!(
             change(&mut own, &["a=b", "web=mine"], &[]).unwrap_err().contains("can be set to 'maintenance'")
         );
+        assert!(change(&mut own, &["web=excluded"], &[]).is_err(), "only the agent uses the short form");
         assert_eq!(change(&mut own, &["a=b"], &[]), Ok("a=b,web=passing".into()));
         let long = |length| format!("long={}", "x".repeat(length));
         let fits = |length: &usize| tags(&[&long(*length), "web=passing"]).encode().is_ok();
@@ -234,7 +241,7 @@ mod tests {
 
         // Maintenance survives a restart, and ends when the tag is deleted.
         assert_eq!(change(&mut own, &["web=maintenance"], &[]), Ok("a=b,web=maintenance".into()));
-        assert!(own.update_results(BTreeMap::from([("web".into(), "critical".into())])));
+        assert!(own.update_results(BTreeMap::from([("web".into(), ResultTag::Check(CheckState::Critical))])));
         let again = |stored: Tags, warnings: &mut Vec<String>| {
             restore(stored).with_config(Tags::default(), [&check], |why| warnings.push(why)).unwrap()
         };
@@ -254,26 +261,26 @@ mod tests {
 
     #[test]
     fn role_is_announced_if_the_tags_are_full_or_the_election_is_removed() {
-        let role = |role: &str| BTreeMap::from([(Text::from("vip"), Text::from(role))]);
+        let role = |role: Role| BTreeMap::from([(Text::from("vip"), ResultTag::from(role))]);
         let shown =
             |own: &OwnTags| own.effective_tags().value("vip").map(Text::to_string).unwrap_or_default();
         let mut own = OwnTags::default().with_config(Tags::default(), [&"vip".into()], drop).unwrap();
-        own.update_results(role("active"));
+        own.update_results(role(Role::Active));
         (0..512)
             .rev()
             .find(|length| change(&mut own, &[&format!("long={}", "x".repeat(*length))], &[]).is_ok());
         change(&mut own, &["vip=maintenance"], &[]).unwrap();
         assert_eq!(shown(&own), "active");
-        own.update_results(role("maintenance"));
+        own.update_results(role(Role::Maintenance));
         assert_eq!((shown(&own).as_str(), own.effective_tags().encode().is_ok()), ("excluded", true));
         change(&mut own, &[], &["long"]).unwrap();
         assert_eq!(shown(&own), "maintenance");
 
         change(&mut own, &[], &["vip"]).unwrap();
-        own.update_results(role("active"));
+        own.update_results(role(Role::Active));
         own = own.with_config(Tags::default(), &[], drop).unwrap();
         assert_eq!(shown(&own), "active");
-        assert!(own.update_results(role("changing")) && shown(&own) == "changing");
+        assert!(own.update_results(role(Role::Changing)) && shown(&own) == "changing");
         assert!(own.update_results(BTreeMap::new()) && shown(&own).is_empty());
     }
 }

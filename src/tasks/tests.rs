@@ -117,7 +117,8 @@ impl Bench {
     }
 
     fn tags(&self) -> String {
-        crate::model::Tags(self.scripts.tags()).to_string()
+        let tags = self.scripts.tags().into_iter().map(|(name, result)| (name, result.as_str().into()));
+        crate::model::Tags(tags.collect()).to_string()
     }
 
     fn send(&mut self, name: &str, size: usize) -> usize {

@@ -1,7 +1,7 @@
 //! State that the `serf-handlers` thread shares with other threads: the configuration of the scripts, and their
 //! results. The main thread announces the results as tags. They are also shown by `serf info` and the status page.
 
-use crate::model::Text;
+use crate::model::{ResultTag, Text};
 use crate::tasks::{DrainMap, ScriptConfig};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -33,7 +33,7 @@ impl Default for Inner {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ScriptResults {
     /// States of the checks, and roles in elections.
-    pub(crate) tags: BTreeMap<Text, Text>,
+    pub(crate) tags: BTreeMap<Text, ResultTag>,
     /// Checks whose tags `serf run` has drained.
     pub(crate) drains: DrainMap,
     /// Whether this member still takes part in any election. After an election is removed from the configuration, it
