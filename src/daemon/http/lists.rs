@@ -4,7 +4,7 @@ use super::response::BodyStream;
 use super::state::RecentEvent;
 use crate::agent::Handle;
 use crate::model::compact::CollectMap;
-use crate::model::{Member, Moment, Status, Text};
+use crate::model::{Member, Moment, Problem, Status, Text, problem};
 use crate::rpc::record::{MemberInfo, MembersFilteredCall};
 use crate::rpc::server::MemberList;
 use serde::Serialize;
@@ -20,7 +20,7 @@ const PIECE: usize = 8 * 1024;
 pub(super) fn parse_filter(
     parameters: &[(Text, Text)],
     mut other: impl FnMut(&Text, &Text) -> bool,
-) -> Result<MembersFilteredCall, String> {
+) -> Result<MembersFilteredCall, Problem> {
     let mut filter = MembersFilteredCall::default();
     for (key, value) in parameters {
         match key.as_bytes() {
@@ -29,7 +29,7 @@ pub(super) fn parse_filter(
             bytes => match bytes.strip_prefix(b"tag.") {
                 Some(tag) => drop(filter.tags.insert(tag.into(), value.clone())),
                 None if other(key, value) => {}
-                None => return Err(format!("The parameter '{key}' does not exist.\n")),
+                None => return Err(problem!("The parameter '{key}' does not exist.")),
             },
         }
     }

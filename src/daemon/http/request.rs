@@ -23,12 +23,26 @@ pub(super) struct Request {
     pub(super) bearer_token: Option<Vec<u8>>,
 }
 
-/// Response to an invalid request: the status and an explanation.
-pub(super) type BadRequest = (&'static str, &'static str);
+/// Reason why the head of a request is refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum BadRequest {
+    #[error("This is not a request.")]
+    Malformed,
+    #[error("The request needs exactly one valid Host header.")]
+    BadHost,
+    #[error("The request is too long.")]
+    TooLong,
+}
 
-const MALFORMED: BadRequest = ("400 Bad Request", "This is not a request.\n");
-const BAD_HOST: BadRequest = ("400 Bad Request", "The request needs exactly one valid Host header.\n");
-const TOO_LONG: BadRequest = ("431 Request Header Fields Too Large", "The request is too long.\n");
+impl BadRequest {
+    /// Returns the status code and the reason phrase of the response.
+    pub(super) fn status(self) -> &'static str {
+        match self {
+            BadRequest::Malformed | BadRequest::BadHost => "400 Bad Request",
+            BadRequest::TooLong => "431 Request Header Fields Too Large",
+        }
+    }
+}
 
 impl Request {
     /// Parses the head of a request. Returns `None` if the head is incomplete.
@@ -38,8 +52,8 @@ impl Request {
         match parsed.parse(bytes) {
             Ok(Status::Complete(_)) => {}
             Ok(Status::Partial) if bytes.len() < MAX_HEAD => return Ok(None),
-            Ok(Status::Partial) | Err(Error::TooManyHeaders) => return Err(TOO_LONG),
-            Err(_) => return Err(MALFORMED),
+            Ok(Status::Partial) | Err(Error::TooManyHeaders) => return Err(BadRequest::TooLong),
+            Err(_) => return Err(BadRequest::Malformed),
         }
         let (authority, target) = split_authority_and_path(parsed.path.unwrap_or_default())?;
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
@@ -50,12 +64,12 @@ impl Request {
         let mut hosts = headers("Host");
         let host = hosts.next();
         if hosts.next().is_some() || host.is_none() && parsed.version == Some(1) {
-            return Err(BAD_HOST);
+            return Err(BadRequest::BadHost);
         }
         // A host in the request target takes precedence over the `Host` header (RFC 9112, 3.2.2).
         let host = authority.or(host).filter(|host| !host.is_empty());
         if !host.unwrap_or_default().iter().all(|byte| is_host_byte(*byte)) {
-            return Err(BAD_HOST);
+            return Err(BadRequest::BadHost);
         }
         Ok(Some(Request {
             method: parsed.method.unwrap_or_default().to_string(),
@@ -76,9 +90,9 @@ fn split_authority_and_path(target: &str) -> Result<(Option<&[u8]>, &str), BadRe
         _ if target.starts_with('/') => return Ok((None, target)),
         _ => {}
     }
-    let (scheme, rest) = target.split_at_checked("http://".len()).ok_or(MALFORMED)?;
+    let (scheme, rest) = target.split_at_checked("http://".len()).ok_or(BadRequest::Malformed)?;
     if !scheme.eq_ignore_ascii_case("http://") {
-        return Err(MALFORMED);
+        return Err(BadRequest::Malformed);
     }
     let (host, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
     Ok((Some(host.as_bytes()), path))
@@ -139,13 +153,13 @@ mod tests {
             assert_eq!(Request::parse(&whole.as_bytes()[..length]), Ok(None), "{length}");
         }
         let long = format!("GET / HTTP/1.1\r\nX: {}", "x".repeat(MAX_HEAD));
-        assert_eq!(Request::parse(long.as_bytes()), Err(TOO_LONG));
+        assert_eq!(Request::parse(long.as_bytes()), Err(BadRequest::TooLong));
         let many = format!("GET / HTTP/1.1\r\n{}\r\n", "X: y\r\n".repeat(MAX_HEADERS + 1));
-        assert_eq!(Request::parse(many.as_bytes()), Err(TOO_LONG));
+        assert_eq!(Request::parse(many.as_bytes()), Err(BadRequest::TooLong));
         for nonsense in
             ["nonsense\r\n\r\n", "GET /\r\n\r\n", "GET / HTTP/2\r\n\r\n", "GET x HTTP/1.1\r\n\r\n"]
         {
-            assert_eq!(Request::parse(nonsense.as_bytes()), Err(MALFORMED), "{nonsense}");
+            assert_eq!(Request::parse(nonsense.as_bytes()), Err(BadRequest::Malformed), "{nonsense}");
         }
     }
 
@@ -174,7 +188,7 @@ mod tests {
             ("/", "1.1", "Host: n1/x\r\n"),
             ("http://a@n1/", "1.1", "Host: n1\r\n"),
         ] {
-            assert_eq!(read(target, version, headers), Err(BAD_HOST), "{target} {headers}");
+            assert_eq!(read(target, version, headers), Err(BadRequest::BadHost), "{target} {headers}");
         }
     }
 

@@ -40,8 +40,13 @@ impl Response {
         Response { headers: headers.into(), ..self }
     }
 
-    /// Returns the bytes of the response: the head, followed by the body unless `head_only` is set.
-    pub(super) fn into_stream(self, head_only: bool) -> BodyStream {
+    /// Returns the bytes of the response to a `HEAD` request, which has the length of the body but not the body.
+    pub(super) fn into_head(self) -> BodyStream {
+        Response { body: Box::new(std::iter::empty()), ..self }.into_stream()
+    }
+
+    /// Returns the bytes of the response: the head, followed by the body.
+    pub(super) fn into_stream(self) -> BodyStream {
         let Response { status, content_type, headers, length, body } = self;
         let length = length.map(|length| format!("Content-Length: {length}\r\n")).unwrap_or_default();
         let head = format!(
@@ -49,7 +54,6 @@ impl Response {
              X-Content-Type-Options: nosniff\r\nConnection: close\r\n\r\n",
             http_date(SystemTime::now())
         );
-        let head = std::iter::once(head.into());
-        if head_only { Box::new(head) } else { Box::new(head.chain(body)) }
+        Box::new(std::iter::once(head.into()).chain(body))
     }
 }

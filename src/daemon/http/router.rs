@@ -7,7 +7,7 @@ use super::state::HttpState;
 use crate::agent::Handle;
 use crate::daemon::gauges;
 use crate::membership::{Contact, LocalStatus};
-use crate::model::Text;
+use crate::model::{Problem, Text};
 use crate::rpc::record::MembersFilteredCall;
 use crate::rpc::server::filter::MemberFilter;
 use crate::rpc::server::{ListBudget, MemberList};
@@ -150,7 +150,7 @@ impl Router {
         }
     }
 
-    fn serve_prometheus_targets(&self, request: &Request) -> Result<Response, String> {
+    fn serve_prometheus_targets(&self, request: &Request) -> Result<Response, Problem> {
         let mut port = None;
         let is_port = |name: &Text, value: &Text| {
             let is_port = name.as_bytes() == b"port";
@@ -161,7 +161,7 @@ impl Router {
         };
         let mut filter = lists::parse_filter(&request.parameters, is_port)?;
         let port = port.ok_or(
-            "The parameter 'port' needs a number from 1 to 65535, for example /prometheus/sd?port=9100\n",
+            "The parameter 'port' needs a number from 1 to 65535, for example /prometheus/sd?port=9100",
         )?;
         if filter.status.is_empty() {
             filter.status = DEFAULT_SCRAPED_STATUSES.into();
@@ -169,12 +169,10 @@ impl Router {
         self.serve_member_list(&filter, |list| lists::prometheus_targets_json(list, port))
     }
 
-    fn serve_status_json(&self) -> Result<Response, String> {
+    fn serve_status_json(&self) -> Result<Response, Problem> {
         let now = self.handle.now();
-        let (me, score) = {
-            let members = self.handle.members();
-            (members.local_name().to_string(), members.awareness().score())
-        };
+        let me = self.handle.members().local_name().to_string();
+        let score = self.handle.members().awareness().score();
         let version = env!("CARGO_PKG_VERSION");
         let trouble = self.health_problem();
         let events = self.http_state.recent_events();
@@ -192,8 +190,8 @@ impl Router {
         &self,
         filter: &MembersFilteredCall,
         format_list: impl FnOnce(MemberList) -> BodyStream,
-    ) -> Result<Response, String> {
-        let filter = MemberFilter::compile(filter).map_err(|why| format!("{why}\n"))?;
+    ) -> Result<Response, Problem> {
+        let filter = MemberFilter::compile(filter).map_err(Problem::new)?;
         let members = self.handle.matching_members(|member| filter.matches(member));
         Ok(match MemberList::new(members, self.handle.now(), &self.lists) {
             Ok(list) => Response::with_stream("application/json", format_list(list)),
@@ -202,8 +200,8 @@ impl Router {
     }
 }
 
-fn bad_request(why: String) -> Response {
-    Response::plain_text("400 Bad Request", why)
+fn bad_request(why: Problem) -> Response {
+    Response::plain_text("400 Bad Request", format!("{why}\n"))
 }
 
 fn status_page() -> Response {

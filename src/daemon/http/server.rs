@@ -40,9 +40,17 @@ struct Client {
     deadline: Moment,
     /// Received part of the request.
     head: Vec<u8>,
-    /// Response being sent: the current piece, how many of its bytes have been sent, and the remaining pieces. `None`
-    /// until the request is complete.
-    outgoing: Option<(Cow<'static, str>, usize, BodyStream)>,
+    /// `None` until the request is complete.
+    outgoing: Option<Outgoing>,
+}
+
+/// Response that is being sent.
+struct Outgoing {
+    piece: Cow<'static, str>,
+    /// Number of bytes of `piece` that have been sent.
+    sent: usize,
+    /// Pieces that follow.
+    more: BodyStream,
 }
 
 impl HttpServer {
@@ -91,8 +99,13 @@ impl HttpServer {
                 if poll.registry().register(&mut stream, token, interest).is_err() {
                     continue;
                 }
-                let (head, outgoing) = Default::default();
-                let mut client = Client { stream, scope: *scope, deadline: now + TIMEOUT, head, outgoing };
+                let mut client = Client {
+                    stream,
+                    scope: *scope,
+                    deadline: now + TIMEOUT,
+                    head: Vec::new(),
+                    outgoing: None,
+                };
                 // Serve the client at once if its request has already arrived. Otherwise a newer client could evict the
                 // connection first.
                 if !client.serve_until_blocked(now, router) {
@@ -118,12 +131,13 @@ impl Client {
 
     fn serve_request(&mut self, now: Moment, router: &Router) -> io::Result<()> {
         if self.outgoing.is_none() {
-            let (response, head_only) = match self.read_request()? {
-                Ok(request) => (router.respond(self.scope, &request), request.method == "HEAD"),
-                Err((status, why)) => (Response::plain_text(status, why), false),
+            let more = match self.read_request()? {
+                Ok(request) if request.method == "HEAD" => router.respond(self.scope, &request).into_head(),
+                Ok(request) => router.respond(self.scope, &request).into_stream(),
+                Err(why) => Response::plain_text(why.status(), format!("{why}\n")).into_stream(),
             };
             self.head = Vec::new();
-            self.outgoing = Some(("".into(), 0, response.into_stream(head_only)));
+            self.outgoing = Some(Outgoing { piece: "".into(), sent: 0, more });
         }
         self.write_response(now)
     }
@@ -146,7 +160,7 @@ impl Client {
     /// Sends the response, then waits until the client closes the connection. If the agent closed the connection with
     /// unread bytes, the connection would be reset, and the client could lose the response.
     fn write_response(&mut self, now: Moment) -> io::Result<()> {
-        let Some((piece, sent, more)) = &mut self.outgoing else { return Ok(()) };
+        let Some(Outgoing { piece, sent, more }) = &mut self.outgoing else { return Ok(()) };
         loop {
             while *sent < piece.len() {
                 *sent += self.stream.write(&piece.as_bytes()[*sent..])?;
