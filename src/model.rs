@@ -45,7 +45,7 @@ pub use network::Network;
 pub use number::parse_number;
 pub(crate) use problem::problem;
 pub use problem::{Context, Problem};
-pub use result_tag::{CheckState, ResultTag, TagKind};
+pub use result_tag::{CheckState, ResultTag, TagKind, TagTally};
 pub use role::{Role, choose_leader};
 pub use tags::{MAX_META_LEN, Meta, Tags, TagsError};
 pub(crate) use text::split_pair;

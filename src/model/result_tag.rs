@@ -115,19 +115,57 @@ impl TagKind {
     /// Users can set the same words themselves. For example, `state=active` on all hosts is no election, because an
     /// election has only one leader, and `tier=critical` beside `tier=low` is no check.
     pub fn classify<'a>(values: impl IntoIterator<Item = &'a Text>) -> TagKind {
-        let values: Vec<Option<ResultTag>> = values.into_iter().map(ResultTag::parse).collect();
-        let count = |is_counted: fn(ResultTag) -> bool| {
-            values.iter().flatten().filter(|value| is_counted(**value)).count()
-        };
-        let num_passing = count(|value| value == ResultTag::PASSING);
-        let num_fitting_check = count(|value| !matches!(value, ResultTag::Role(_)));
-        if num_passing > 0 || num_fitting_check == values.len() {
+        let mut tally = TagTally::default();
+        values.into_iter().for_each(|value| tally.add(value));
+        tally.kind()
+    }
+}
+
+/// Numbers of the values of one tag. It gives the result of [`TagKind::classify`] without storing the values.
+#[derive(Debug, Default)]
+pub struct TagTally {
+    total: usize,
+    passing: usize,
+    /// Values that a check can publish.
+    of_checks: usize,
+    /// Values that an election can publish.
+    of_elections: usize,
+    leaders: usize,
+    /// Values that only an election can publish, other than that of the leader.
+    other_roles: usize,
+}
+
+impl TagTally {
+    /// Counts the value of one member.
+    pub fn add(&mut self, value: &Text) {
+        self.total += 1;
+        match ResultTag::parse(value) {
+            None => {}
+            Some(ResultTag::PASSING) => {
+                self.of_checks += 1;
+                self.passing += 1;
+            }
+            Some(ResultTag::Check(_) | ResultTag::Drained) => self.of_checks += 1,
+            Some(ResultTag::Maintenance) => {
+                self.of_checks += 1;
+                self.of_elections += 1;
+            }
+            Some(ResultTag::ACTIVE) => {
+                self.of_elections += 1;
+                self.leaders += 1;
+            }
+            Some(ResultTag::Role(_)) => {
+                self.of_elections += 1;
+                self.other_roles += 1;
+            }
+        }
+    }
+
+    pub fn kind(&self) -> TagKind {
+        if self.passing > 0 || self.of_checks == self.total {
             return TagKind::Check;
         }
-        let num_roles = count(|value| value.role().is_some());
-        let num_leaders = count(|value| value == ResultTag::ACTIVE);
-        let num_other_roles = count(|value| matches!(value, ResultTag::Role(role) if role != Role::Active));
-        if values.len() > 1 && num_roles == values.len() && (num_leaders == 1 || num_other_roles > 0) {
+        if self.total > 1 && self.of_elections == self.total && (self.leaders == 1 || self.other_roles > 0) {
             return TagKind::Election;
         }
         TagKind::Plain

@@ -278,6 +278,26 @@ fn status_page_escapes_member_names() {
 }
 
 #[test]
+fn data_of_the_status_page_names_failing_checks_and_leaders() {
+    let net = Network::claim();
+    let (n1, addr) = start_with_http(&net, "n1", 1);
+    n1.ctl(&["tags", "-set=web=critical", "-set=primary=active"]).expect_success();
+    net.agent("n2", 2).tag("web", "passing").tag("primary", "standby").join(net.gossip(1)).start().kill();
+    wait_until(within(60), "n2 has failed", || {
+        let data = json(addr, "/status");
+        if data["members"][1]["status"] == "failed" { Ok(()) } else { Err(data.to_string()) }
+    });
+    let data = json(addr, "/status");
+    assert_eq!(data["elections"], serde_json::json!(["primary"]));
+    assert_eq!(
+        data["members"][0]["highlights"],
+        serde_json::json!({ "primary": "leader", "web": "critical" })
+    );
+    assert_eq!(data["members"][1]["outdated"], serde_json::json!(["web"]));
+    assert_eq!(data["members"][1]["tags"]["web"], "passing", "the list of tags stays complete");
+}
+
+#[test]
 fn status_page_highlights_failing_checks_and_leaders() {
     let Some(chromium) = chromium() else { return };
     let net = Network::claim();

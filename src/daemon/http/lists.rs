@@ -1,5 +1,6 @@
 //! Lists of members as JSON. A list is created in pieces while the client reads it, which limits the memory use.
 
+use super::highlights::{ClassifiedTags, Highlight};
 use super::response::BodyStream;
 use super::state::RecentEvent;
 use crate::agent::Handle;
@@ -114,6 +115,12 @@ struct StatusRow<'a> {
     name: &'a str,
     addr: SocketAddr,
     tags: BTreeMap<Text, Text>,
+    /// Tags that show a failing check, or that the member is a leader.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    highlights: BTreeMap<Text, Highlight>,
+    /// Names of the tags that the page hides, because the member has failed or left.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    outdated: Vec<Text>,
     status: &'a str,
     /// Seconds since the member's status last changed.
     since: u64,
@@ -132,8 +139,13 @@ pub(super) fn status_page_json(
     handle: Handle,
     now: Moment,
 ) -> BodyStream {
-    let before = to_json(&overview);
-    let before = format!("{},\"members\":[", before.strip_suffix('}').unwrap_or_default());
+    // Reading from a clone leaves `list` at its first member.
+    let classified = ClassifiedTags::from_members(list.clone().next_members(usize::MAX));
+    let before = format!(
+        "{},\"elections\":{},\"members\":[",
+        to_json(&overview).strip_suffix('}').unwrap_or_default(),
+        to_json(&classified.elections())
+    );
     let row = move |member: &Member, since| {
         let (here, there) = {
             let members = handle.members();
@@ -142,10 +154,13 @@ pub(super) fn status_page_json(
         let is_other = member.status == Status::Alive && member.name.to_lossy() != overview.me;
         let rtt = here.zip(there).filter(|_| is_other);
         let micros = |seconds: &f64| (seconds * 1e6) as i32;
+        let tags = member.meta.tags();
         to_json(&StatusRow {
             name: &member.name.to_lossy(),
             addr: member.addr,
-            tags: member.meta.tags().0,
+            highlights: classified.highlights(member.status, &tags),
+            outdated: classified.outdated(member.status, &tags),
+            tags: tags.0,
             status: member.status.as_str(),
             since: now.since(since).as_secs(),
             rtt: rtt.map(|(here, there)| here.distance_to(&there).as_micros() as u64),

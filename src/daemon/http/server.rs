@@ -20,9 +20,10 @@ use std::time::Duration;
 /// closed, so that idle clients cannot block others.
 const MAX_CLIENTS: usize = 8;
 /// Maximum total size of buffered requests and responses, in bytes. The largest response contains the metrics, which
-/// are formatted in one piece.
+/// are formatted in one piece. The data of the status page also needs the classified tags.
 #[cfg(test)]
-pub(crate) const MAX_BUFFERED_BYTES: usize = MAX_CLIENTS * 24 * 1024;
+pub(crate) const MAX_BUFFERED_BYTES: usize =
+    MAX_CLIENTS * (24 * 1024 + super::highlights::MAX_CLASSIFIED_BYTES);
 /// Maximum time for a client to send its request, and to read each piece of the response.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Poll token of the first listener. The other listeners and the clients have higher tokens.
