@@ -48,10 +48,7 @@ impl OwnTags {
     pub fn effective_tags(&self) -> Tags {
         let mut tags = self.tags_with_results(|name| self.announced_result(name).map(ResultTag::as_str));
         if tags.encode().is_err() {
-            tags = self.tags_with_results(|name| {
-                let result = self.announced_result(name)?;
-                Some(if self.is_in_maintenance(name) { result.as_short_str() } else { result.as_str() })
-            });
+            tags = self.tags_with_results(|name| self.announced_result(name).map(ResultTag::as_short_str));
         }
         // The tag of an election that is no longer configured is omitted if it exceeds the size limit. This is safe,
         // because a second leader would still need the votes of the other members.
@@ -282,5 +279,18 @@ mod tests {
         assert_eq!(shown(&own), "active");
         assert!(own.update_results(role(Role::Changing)) && shown(&own) == "changing");
         assert!(own.update_results(BTreeMap::new()) && shown(&own).is_empty());
+    }
+
+    #[test]
+    fn maintenance_in_an_election_can_end_while_the_tags_are_full() {
+        let mut own = OwnTags::default().with_config(Tags::default(), [&"vip".into()], drop).unwrap();
+        let is_accepted =
+            |length: &usize| change(&mut own, &[&format!("long={}", "x".repeat(*length))], &[]).is_ok();
+        (0..512).rev().find(is_accepted).unwrap();
+        change(&mut own, &["vip=maintenance"], &[]).unwrap();
+        own.update_results(BTreeMap::from([("vip".into(), ResultTag::Maintenance)]));
+        // The role stays the same until the election has learned of the deletion.
+        let tags = own.set_and_delete(BTreeMap::new(), vec!["vip".into()]).unwrap();
+        assert_eq!(tags.encode().err(), None);
     }
 }
