@@ -1,18 +1,8 @@
 //! Rights of a client, which follow from the settings `rpc_auth` and `rpc_users`.
 
-use super::state::{ClientUser, Connection};
+use super::state::{ClientUser, Connection, Rights};
 use crate::rpc::commands::Command;
 use std::sync::Arc;
-
-/// What a client may do. Each variant includes the rights of those before it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Rights {
-    /// The client has to send the auth key first.
-    None,
-    /// The client may send the commands for which [`Command::is_for_readers`] is true.
-    Read,
-    Command,
-}
 
 impl Command {
     /// Returns whether users outside `rpc_users` may send this command. Their streams may contain only member events,

@@ -1,9 +1,8 @@
 //! Decodes requests. Requests that affect only the connection are executed here, and all others are returned to the
 //! caller.
 
-use super::access::Rights;
 use super::limits::*;
-use super::state::{Connection, ConnectionPhase, Expected};
+use super::state::{Connection, ConnectionPhase, Expected, Rights};
 use crate::messaging::QueryParams;
 use crate::messaging::event_filter::{EventFilter, MAX_EVENT_FILTERS};
 use crate::messaging::keys::{KeyCommand, KeyOperation};

@@ -1,6 +1,5 @@
 //! State of an RPC connection, and the functions that its submodules share: replies, errors and closing.
 
-use super::access::Rights;
 use super::limits::*;
 use crate::messaging::event_filter::EventFilter;
 use crate::model::{Moment, QueryKey, Text};
@@ -52,6 +51,16 @@ pub(crate) struct ClientUser {
     /// `None` if the client is on another host, or had already closed its socket.
     pub(crate) name: Option<Text>,
     pub(crate) may_command: bool,
+}
+
+/// What a client may do. Each variant includes the rights of those before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Rights {
+    /// The client has to send the auth key first.
+    None,
+    /// The client may send the commands for which [`Command::is_for_readers`] is true.
+    Read,
+    Command,
 }
 
 /// State of the connection to an RPC client. Converts received bytes into requests, and replies into bytes.
