@@ -30,13 +30,12 @@ use super::table::{LocalStatus, Members};
 use crate::model::{Moment, NodeName};
 use crate::telemetry::{counters, metrics};
 use crate::wire::message::{Ack, IndirectPing, Message, Nack, Ping, Suspect};
-use digests::gossip_convergence_time;
+use digests::DigestMonitor;
 use fastrand::Rng;
 #[cfg(test)]
 pub(crate) use relay::MAX_INDIRECT_PINGS;
-use relay::PendingIndirectPing;
+use relay::Relay;
 use round::{IndirectPeer, ProbeKind, ProbeRound};
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -82,8 +81,7 @@ pub struct Prober {
     rounds: Vec<ProbeRound>,
     /// Member whose probe has caused a roll call that has not begun yet.
     roll_call_cause: Option<NodeName>,
-    /// Indirect pings that other members have requested, keyed by the sequence number of the ping that this agent sent.
-    indirect_pings: BTreeMap<u32, PendingIndirectPing>,
+    relay: Relay,
     leave_verifier: LeaveVerifier,
     /// Whether the latest probe was meant for this agent's neighbour on the repair ring. Such probes alternate with
     /// probes of random members.
@@ -96,11 +94,7 @@ pub struct Prober {
     probe_retry_timeout: Duration,
     /// Time for which the next tick was scheduled.
     scheduled_tick: Moment,
-    /// Time since which the membership digests in received acks have differed from this agent's own digest, together
-    /// with the own digest at that time.
-    digest_differs_since: Option<(Moment, u64)>,
-    /// Time for which the digests have to differ before this agent requests a sync.
-    digest_sync_delay: Duration,
+    digests: DigestMonitor,
 }
 
 impl Prober {
@@ -111,26 +105,14 @@ impl Prober {
             next_round: now + random_duration(members.config().probe_interval, rng),
             rounds: Vec::new(),
             roll_call_cause: None,
-            indirect_pings: BTreeMap::new(),
+            relay: Relay::default(),
             is_neighbours_turn: false,
             next_random_probe: now,
             leave_verifier: LeaveVerifier::default(),
             stalled_until: None,
             probe_retry_timeout: stall_intervals_to_duration(MIN_RETRY_TIMEOUT, members),
             scheduled_tick: Moment::NEVER,
-            digest_differs_since: None,
-            digest_sync_delay: gossip_convergence_time(members),
-        }
-    }
-
-    /// Returns a random sequence number that is not in use. If an attacker could predict it, forged acks could keep a
-    /// failed member in the cluster.
-    fn random_seq_no(&self, rng: &mut Rng) -> u32 {
-        loop {
-            let seq_no = rng.u32(..);
-            if !self.indirect_pings.contains_key(&seq_no) {
-                return seq_no;
-            }
+            digests: DigestMonitor::new(members),
         }
     }
 
@@ -152,7 +134,7 @@ impl Prober {
     pub fn next_deadline(&self, members: &Members) -> Moment {
         let next_round = if self.has_regular_probe() { Moment::NEVER } else { self.next_round };
         let round = self.rounds.iter().map(ProbeRound::next_deadline).fold(next_round, Moment::min);
-        let pending = self.next_relay_deadline();
+        let pending = self.relay.next_deadline();
         let rest = members.next_deadline().min(self.leave_verifier.next_deadline(members));
         round.min(pending).min(rest)
     }
@@ -184,7 +166,7 @@ impl Prober {
             members.sync_after_stall(lateness, now, rng, effects);
             let extension = self.record_stall(members, now);
             members.awareness.apply_delta(1);
-            self.indirect_pings.clear();
+            self.relay.clear();
             for mut round in std::mem::take(&mut self.rounds) {
                 match round.kind {
                     ProbeKind::Retry => {
@@ -202,7 +184,7 @@ impl Prober {
         self.scheduled_tick = Moment::NEVER;
         members.tick(now, effects);
         self.leave_verifier.tick(members, now, rng, effects);
-        self.expire_indirect_pings(now, effects);
+        self.relay.tick(now, effects);
         // If the member has left or was declared failed, the result of the probe no longer matters.
         self.rounds.retain(|round| members.row(&round.node).is_some_and(Row::is_active));
         for at in (0..self.rounds.len()).rev() {
@@ -314,7 +296,7 @@ impl Prober {
         // If this agent is unhealthy, it may be overloaded, so it sends the TCP ping only after the probe timeout.
         let delays_tcp_ping = degraded || config.crash_patience.is_zero();
         let tcp_ping_delay = if delays_tcp_ping { timeout } else { config.tcp_ping_delay() };
-        let seq_no = self.random_seq_no(rng);
+        let seq_no = self.relay.random_seq_no(rng);
         let ping = Message::from(Ping { seq_no, node: row.name.clone(), source: source.clone() });
         let mut messages = vec![ping];
         if let State::Suspect(_) = row.state {
@@ -514,6 +496,18 @@ impl Prober {
         self.record_contact(members);
     }
 
+    /// Pings a member on behalf of another one.
+    pub fn handle_indirect_ping(
+        &mut self,
+        msg: &IndirectPing,
+        members: &Members,
+        now: Moment,
+        rng: &mut Rng,
+        effects: &mut Effects,
+    ) {
+        self.relay.handle_indirect_ping(msg, members, now, rng, effects);
+    }
+
     /// Handles an ack for a probe of this agent, or forwards an ack for an indirect ping.
     pub fn handle_ack(
         &mut self,
@@ -523,7 +517,7 @@ impl Prober {
         now: Moment,
         effects: &mut Effects,
     ) -> Option<ProbeOutcome> {
-        if self.forward_ack(&msg, from, members, effects) {
+        if self.relay.forward_ack(&msg, from, members, effects) {
             return None;
         }
         let is_acked =
@@ -542,7 +536,7 @@ impl Prober {
             });
         }
         if let Some(digest) = msg.digest {
-            self.compare_digest(digest, &round.node, members, now, effects);
+            self.digests.compare(digest, &round.node, members, now, effects);
         }
         // The round-trip time is valid only if the ack came directly from the member and was read in time.
         (!round.indirect_pings_sent && now < round.indirect_pings_at).then(|| ProbeOutcome {

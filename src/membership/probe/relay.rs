@@ -1,19 +1,19 @@
 //! Indirect pings for other members: this agent pings the target, and forwards its ack or sends a nack.
 
-use super::Prober;
 use crate::membership::effects::{Effects, Target};
 use crate::membership::table::Members;
 use crate::model::{Moment, NodeName};
 use crate::telemetry::counters;
 use crate::wire::message::{Ack, IndirectPing, Message, Nack, Ping};
 use fastrand::Rng;
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 /// Maximum number of simultaneous indirect pings for other members.
 pub(crate) const MAX_INDIRECT_PINGS: usize = 1024;
 
 #[derive(Debug)]
-pub(super) struct PendingIndirectPing {
+struct PendingIndirectPing {
     /// Member to ping.
     node: NodeName,
     requester: Target,
@@ -24,9 +24,26 @@ pub(super) struct PendingIndirectPing {
     deadline: Moment,
 }
 
-impl Prober {
+#[derive(Debug, Default)]
+pub(super) struct Relay {
+    /// Indirect pings that other members have requested, keyed by the sequence number of the ping that this agent sent.
+    indirect_pings: BTreeMap<u32, PendingIndirectPing>,
+}
+
+impl Relay {
+    /// Returns a random sequence number that no indirect ping uses. If an attacker could predict it, forged acks could
+    /// keep a failed member in the cluster.
+    pub(super) fn random_seq_no(&self, rng: &mut Rng) -> u32 {
+        loop {
+            let seq_no = rng.u32(..);
+            if !self.indirect_pings.contains_key(&seq_no) {
+                return seq_no;
+            }
+        }
+    }
+
     /// Pings a member on behalf of another one.
-    pub fn handle_indirect_ping(
+    pub(super) fn handle_indirect_ping(
         &mut self,
         msg: &IndirectPing,
         members: &Members,
@@ -93,13 +110,19 @@ impl Prober {
     }
 
     /// Returns the time at which the next nack is due, or the next indirect ping expires.
-    pub(super) fn next_relay_deadline(&self) -> Moment {
+    pub(super) fn next_deadline(&self) -> Moment {
         let deadlines =
             self.indirect_pings.values().map(|pending| pending.nack_at.unwrap_or(pending.deadline));
         deadlines.min().unwrap_or(Moment::NEVER)
     }
 
-    pub(super) fn expire_indirect_pings(&mut self, now: Moment, effects: &mut Effects) {
+    /// Drops all indirect pings without sending nacks.
+    pub(super) fn clear(&mut self) {
+        self.indirect_pings.clear();
+    }
+
+    /// Sends the nacks that are due, and drops the indirect pings that have expired.
+    pub(super) fn tick(&mut self, now: Moment, effects: &mut Effects) {
         self.indirect_pings.retain(|_, pending| {
             if pending.nack_at.take_if(|at| *at <= now).is_some() {
                 // An ack that arrives after the nack is still forwarded.
