@@ -235,7 +235,7 @@ fn create_token() -> Result<Token, Problem> {
     let keys =
         load_keys(&config.keys).map_err(as_root)?.ok_or("This host has no key. Run 'serf init' first.")?;
     let agent = ask_agent(&config).context("The agent has to be running")?;
-    if !agent.stats.is_encrypted {
+    if agent.info.is_encrypted != Some(true) {
         return Err("The running agent does not use the key yet. Restart it.".into());
     }
     check_is_not_excluded(&config, &agent)?;

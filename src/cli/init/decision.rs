@@ -149,7 +149,7 @@ fn has_other_members(facts: &HostFacts) -> bool {
 }
 
 fn is_agent_encrypted(facts: &HostFacts) -> bool {
-    facts.agent.as_ref().is_some_and(|agent| agent.stats.is_encrypted)
+    facts.agent.as_ref().is_some_and(|agent| agent.info.is_encrypted == Some(true))
 }
 
 /// Checks that the service will find the key, and will insist on encryption.

@@ -5,16 +5,15 @@ use super::settings::{OWN_FILE, OwnSettings};
 use crate::agent::{Host, KeyringStore};
 use crate::cli::connection::has_no_listener;
 use crate::config::{AgentConfig, Flags, KeySource};
-use crate::model::{Context, NodeName, Problem, Status, Text, problem};
+use crate::model::{Context, NodeName, Problem, Status, problem};
 use crate::node::snapshot::Line;
-use crate::rpc::record::{MemberInfo, MembersFilteredCall};
+use crate::rpc::record::{AgentInfo, MemberInfo, MembersFilteredCall};
 use crate::rpc::{Client, ClientConfig, ClientError};
 use crate::system::service::{self, CONFIG_FOLDER};
 use crate::wire::seal::Keyring;
 use std::fs;
 use std::net::{SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 /// State of this host before `serf init` changes it.
 pub(super) struct HostFacts {
@@ -132,7 +131,7 @@ fn find_route(seeds: &[SocketAddr]) -> Route {
 
 /// State of the running agent.
 pub(super) struct RunningAgent {
-    pub(super) stats: AgentStats,
+    pub(super) info: AgentInfo,
     /// Members that are alive, beginning with the agent itself.
     pub(super) members: Vec<MemberInfo>,
 }
@@ -147,28 +146,6 @@ impl RunningAgent {
     }
 }
 
-/// The part of an agent's `stats` that `serf init` needs.
-#[derive(Default)]
-pub(super) struct AgentStats {
-    pub(super) name: Option<Text>,
-    pub(super) is_encrypted: bool,
-    pub(super) has_rpc_users: bool,
-    /// Time since the start, rounded down to seconds. Not all agents report it.
-    pub(super) uptime: Option<Duration>,
-}
-
-fn read_stats(client: &mut Client) -> Result<AgentStats, ClientError> {
-    let stats = client.stats()?;
-    let entry = |group: &str, key: &str| stats.get(group)?.get(key.as_bytes());
-    let is_set = |key| entry("serf", key).is_some_and(|it| *it == "true");
-    Ok(AgentStats {
-        name: entry("agent", "name").cloned(),
-        is_encrypted: is_set("encrypted"),
-        has_rpc_users: is_set("has_rpc_users"),
-        uptime: entry("serf", "uptime").and_then(|it| it.to_lossy().parse().ok()).map(Duration::from_secs),
-    })
-}
-
 pub(super) fn connect(config: &AgentConfig) -> Result<Client, ClientError> {
     let auth_key = config.rpc_auth.clone().unwrap_or_default().into();
     Client::connect(&ClientConfig { auth_key, ..ClientConfig::new(config.rpc_addr.to_string()) })
@@ -176,14 +153,14 @@ pub(super) fn connect(config: &AgentConfig) -> Result<Client, ClientError> {
 
 pub(super) fn ask_agent(config: &AgentConfig) -> Result<RunningAgent, ClientError> {
     let mut client = connect(config)?;
-    let stats = read_stats(&mut client)?;
+    let info = client.agent_info()?;
     let alive =
         MembersFilteredCall { status: Status::Alive.as_str().into(), ..MembersFilteredCall::default() };
     let mut members = client.members_filtered(&alive)?;
-    if let Some(own) = members.iter().position(|member| Some(&member.name) == stats.name.as_ref()) {
+    if let Some(own) = members.iter().position(|member| Some(&member.name) == info.name.as_ref()) {
         members.rotate_left(own);
     }
-    Ok(RunningAgent { stats, members })
+    Ok(RunningAgent { info, members })
 }
 
 /// Returns `None` if no agent is running. An agent that cannot be asked is an error, because its state is unknown.

@@ -35,7 +35,7 @@ impl Restart<'_> {
     /// Restarts the service, and returns its agent. Returns `None` if this host has no service.
     pub(super) fn run(&self) -> Result<Option<RunningAgent>, Problem> {
         // The uptime distinguishes the old agent from the new one, but counts only whole seconds.
-        if ask_agent(self.config).is_ok_and(|agent| agent.stats.uptime == Some(Duration::ZERO)) {
+        if ask_agent(self.config).is_ok_and(|agent| agent.info.uptime == Some(Duration::ZERO)) {
             std::thread::sleep(Duration::from_secs(1));
         }
         let restarted_at = Instant::now();
@@ -80,7 +80,7 @@ impl Restart<'_> {
         let start = Instant::now();
         loop {
             let problem = match ask_agent(self.config) {
-                Ok(agent) if agent.stats.uptime.is_none_or(|uptime| uptime > restarted_at.elapsed()) => {
+                Ok(agent) if agent.info.uptime.is_none_or(|uptime| uptime > restarted_at.elapsed()) => {
                     "An agent is running that the service has not restarted. Stop it first.".into()
                 }
                 Ok(agent) if !self.is_config_used_by(&agent) => {
@@ -105,7 +105,7 @@ impl Restart<'_> {
     fn is_config_used_by(&self, agent: &RunningAgent) -> bool {
         let has_address =
             agent.own_member().is_some_and(|own| own.gossip_addr() == announced_address(self.config));
-        agent.stats.is_encrypted && agent.stats.has_rpc_users && has_address
+        agent.info.is_encrypted == Some(true) && agent.info.has_rpc_users == Some(true) && has_address
     }
 
     fn check_members(&self, agent: &RunningAgent) -> Result<(), Problem> {

@@ -1,10 +1,10 @@
 //! Tables of hosts, and of what `serf init` decides for them.
 
 use super::super::address::{Choices, HostAddress, HostNetwork, Route};
-use super::super::host::AgentStats;
 use super::*;
 use crate::config::AgentConfig;
 use crate::model::Label;
+use crate::rpc::record::AgentInfo;
 use crate::wire::seal::{Key, Keyring};
 use serde_json::json;
 
@@ -43,7 +43,10 @@ fn fresh() -> Case {
     let mut config = AgentConfig::from_settings([("bind", "bind", vec!["127.0.0.1:7946".into()])]).unwrap();
     config.snapshot_path = Some("/var/lib/serf/snapshot".into());
     let facts = HostFacts {
-        agent: Some(RunningAgent { stats: AgentStats::default(), members: vec![member(config.bind)] }),
+        agent: Some(RunningAgent {
+            info: AgentInfo::from_entries("serf.encrypted=false"),
+            members: vec![member(config.bind)],
+        }),
         config,
         own_file: None,
         own_settings: OwnSettings::default(),
@@ -98,7 +101,7 @@ impl Case {
     }
 
     fn with_encrypted_agent(self) -> Case {
-        self.with_agent(|agent| agent.stats.is_encrypted = true)
+        self.with_agent(|agent| agent.info.is_encrypted = Some(true))
     }
 
     fn with_seed(self) -> Case {
