@@ -19,7 +19,9 @@ struct Bench {
 
 impl Bench {
     fn new(change: impl FnOnce(&mut ScriptConfig)) -> Bench {
-        let (config, running, now) = Default::default();
+        let config = ScriptConfig::default();
+        let running = Default::default();
+        let now = Default::default();
         let election_result = ElectionResult { name: "vip".into(), ..ElectionResult::default() };
         let mut bench = Bench {
             scripts: Scripts::new(None, HostFacts::default()),

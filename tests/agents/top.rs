@@ -16,7 +16,8 @@ struct Terminal {
 impl Terminal {
     /// Opens a terminal with 80 columns and 24 rows. Returns `None` if tmux is not installed.
     fn open() -> Option<Terminal> {
-        let (tmux, scratch) = (tool("tmux")?, Scratch::new("tmux"));
+        let tmux = tool("tmux")?;
+        let scratch = Scratch::new("tmux");
         // With `-D`, the server stays in the process group of the tests, and ends with them if they are interrupted.
         let server = build_tmux_command(&tmux, &scratch, &["-f", "/dev/null", "-D"]).spawn();
         let terminal = Terminal { server: server.expect("tmux starts"), tmux, scratch };

@@ -128,8 +128,15 @@ impl DeliveryChecker {
                 }
             }
             DeliveredEvent::QueryStarted { key, deadline, acks } => {
-                let (acked, responded) = Default::default();
-                self.open.insert(*key, Open { deadline: *deadline, acks: *acks, acked, responded });
+                self.open.insert(
+                    *key,
+                    Open {
+                        deadline: *deadline,
+                        acks: *acks,
+                        acked: Default::default(),
+                        responded: Default::default(),
+                    },
+                );
             }
             DeliveredEvent::Progress(key, progress) => self.progress(*key, progress)?,
         }

@@ -145,8 +145,13 @@ fn query_results(world: &World, origin: Pid) -> BTreeMap<QueryKey, QueryResult> 
     for (at, _, delivered) in delivery_log(world).delivered.iter().filter(|(_, pid, _)| *pid == origin) {
         match delivered {
             DeliveredEvent::QueryStarted { key, deadline, .. } => {
-                let (acks, responses) = Default::default();
-                let result = QueryResult { asked: *at, deadline: *deadline, done: None, acks, responses };
+                let result = QueryResult {
+                    asked: *at,
+                    deadline: *deadline,
+                    done: None,
+                    acks: Default::default(),
+                    responses: Default::default(),
+                };
                 results.insert(*key, result);
             }
             DeliveredEvent::Progress(key, progress) => {

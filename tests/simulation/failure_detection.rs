@@ -39,7 +39,8 @@ fn suspected(world: &World) -> u64 {
 /// Ends a random process in clusters of `n` members. Returns for each run the times in milliseconds until the first
 /// and the last of the other members reported the failure.
 fn detection_times(n: usize, seeds: u64, end: impl Fn(&mut World, Pid)) -> (Vec<u128>, Vec<u128>) {
-    let (mut first, mut last): (Vec<u128>, Vec<u128>) = (Vec::new(), Vec::new());
+    let mut first: Vec<u128> = Vec::new();
+    let mut last: Vec<u128> = Vec::new();
     for seed in 0..seeds {
         let mut world = cluster(n, seed, lan());
         let pid = world.rng.usize(0..n);

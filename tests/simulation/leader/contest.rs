@@ -40,7 +40,9 @@ pub(super) fn add_address(config: &mut ElectionConfig, has_scripts: bool) {
     let addresses = vec![Network::single([10, 0, 0, 100].into())];
     config.address = Some(Arc::new(AddressConfig { addresses, interface: None }));
     if !has_scripts {
-        (config.start, config.stop, config.rules.stop_time) = Default::default();
+        config.start = Default::default();
+        config.stop = Default::default();
+        config.rules.stop_time = Default::default();
     }
 }
 

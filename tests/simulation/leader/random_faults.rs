@@ -75,7 +75,8 @@ impl Run {
                 host.stop_takes = pick(&mut rng, &[STEP, longest_stop, longest_stop]);
             });
         }
-        let (delays_end, vacancy) = Default::default();
+        let delays_end = Default::default();
+        let vacancy = Default::default();
         Run {
             contest,
             rng,
