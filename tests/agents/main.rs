@@ -47,6 +47,7 @@ mod leader;
 mod members_output;
 mod metrics;
 mod recipes;
+mod released_agents;
 mod released_client;
 mod released_library;
 mod reload;

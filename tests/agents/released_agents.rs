@@ -1,0 +1,145 @@
+//! A rollout and an election beside the real program of an earlier release. `scripts/test released` builds the programs,
+//! and runs these tests for the last two releases.
+
+use crate::harness::peers::earlier_release;
+use crate::harness::{
+    Agent, AgentSpec, Network, Scratch, Signal, check_statuses, check_throughout, serf, soon, wait_until,
+};
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+/// Uses the earlier release if the name of the member begins with `old`.
+fn spec(net: &Network, earlier: &Path, name: &str, host: u8) -> AgentSpec {
+    let spec = net.agent(name, host).flag("-detection-time=5s");
+    let spec = if name.starts_with("old") { spec.program(earlier) } else { spec };
+    if host == 1 { spec } else { spec.join(net.gossip(1)) }
+}
+
+fn wait_for_all(agents: &[Agent]) {
+    let expected: Vec<_> = agents.iter().map(|agent| (agent.name(), "alive")).collect();
+    wait_until(soon(), "all are alive", || check_statuses(&agents.iter().collect::<Vec<_>>(), &expected));
+}
+
+/// Returns the members that have run the script since the last call, in alphabetical order.
+fn take_steps(directory: &Scratch) -> Vec<String> {
+    let path = directory.path().join("steps");
+    let text = fs::read_to_string(&path).unwrap_or_default();
+    fs::write(path, "").unwrap();
+    let mut names: Vec<String> = text.lines().map(String::from).collect();
+    names.sort();
+    names
+}
+
+#[test]
+fn rollout_runs_on_one_member_at_a_time_whichever_release_calls_it() {
+    const NAMES: [&str; 4] = ["new1", "new2", "old1", "old2"];
+    let Some(earlier) = earlier_release() else { return };
+    let net = Network::claim();
+    let directory = Scratch::new("released-rollout");
+    let at = directory.path().display();
+    // `mkdir` fails if another member is still in its turn.
+    let step = format!(
+        "-event-handler=query:step=cd {at}; echo $SERF_SELF_NAME >> steps; \
+         mkdir turn && sleep 0.2 && rmdir turn && test ! -e fail-$SERF_SELF_NAME"
+    );
+    let settings = r#"{"checks": {"web": {"script": "true", "interval": "1s"}}}"#;
+    let start =
+        |(name, host)| spec(&net, &earlier, name, host).settings(&directory, settings).flag(&step).start();
+    let agents: Vec<Agent> = NAMES.into_iter().zip(1..).map(start).collect();
+    wait_for_all(&agents);
+    for agent in &agents {
+        wait_until(soon(), "all checks pass", || {
+            let passing = agent.ctl(&["members", "-tag=web=passing"]).stdout;
+            if passing.lines().count() == NAMES.len() { Ok(()) } else { Err(passing) }
+        });
+    }
+
+    let rollout = ["run", "-batch=1", "-check=web", "step"];
+    for (caller, command) in
+        [(&agents[0], serf()), (&agents[0], earlier.clone()), (&agents[2], earlier.clone())]
+    {
+        let report = caller.ctl_with(&command, &rollout);
+        assert!(report.expect_success().contains("4 of 4 members succeeded"), "{report}");
+        assert_eq!(take_steps(&directory), NAMES);
+    }
+
+    // A failure on a member of one release stops a rollout that an agent of the other release has begun.
+    for (caller, command, failing) in [(&agents[0], serf(), "old1"), (&agents[2], earlier.clone(), "new2")] {
+        let marker = directory.file(&format!("fail-{failing}"), "");
+        let report = caller.ctl_with(&command, &rollout).expect_failure();
+        assert!(report.contains(&format!("{failing}: failed with status 1")), "{report}");
+        let steps = take_steps(&directory);
+        assert!(steps.iter().any(|name| name == failing) && steps.len() < NAMES.len(), "{steps:?}");
+        fs::remove_file(marker).unwrap();
+    }
+
+    let drained = agents[0].ctl(&["run", "-batch=1", "-check=web", "-drain=200ms", "step"]);
+    if agents[2].info("runtime", "version").unwrap() == "1.1.0" {
+        assert!(drained.expect_failure().contains("runs release 1.1.0"), "{drained}");
+        assert_eq!(take_steps(&directory), [""; 0]);
+    } else {
+        assert!(drained.expect_success().contains("4 of 4 members succeeded"), "{drained}");
+        assert_eq!(take_steps(&directory), NAMES);
+    }
+}
+
+/// Returns the members whose script `start` is in effect. Panics if there are several.
+fn leader(directory: &Scratch) -> Option<String> {
+    let text = fs::read_to_string(directory.path().join("leaders")).unwrap_or_default();
+    let mut leader = None;
+    for line in text.lines() {
+        match line.split_once(' ') {
+            Some(("start", name)) => {
+                assert!(leader.is_none_or(|leader| leader == name), "two leaders:\n{text}");
+                leader = Some(name);
+            }
+            Some(("stop", name)) if leader == Some(name) => leader = None,
+            _ => {}
+        }
+    }
+    leader.map(String::from)
+}
+
+#[test]
+fn leadership_moves_between_the_releases() {
+    let Some(earlier) = earlier_release() else { return };
+    let net = Network::claim();
+    let directory = Scratch::new("released-election");
+    let log = directory.file("leaders", "");
+    let election = format!(
+        r#"{{"leader": {{"job": {{"voters": 3, "start": "echo start $SERF_SELF_NAME >> {log}",
+            "stop": "echo stop $SERF_SELF_NAME >> {log}"}}}}}}"#
+    );
+    let start = |(name, host)| spec(&net, &earlier, name, host).settings(&directory, &election).start();
+    let mut agents: Vec<Agent> = ["new1", "old1", "new2"].into_iter().zip(1..).map(start).collect();
+    wait_for_all(&agents);
+    let check_leader = |agents: &[Agent], expected: &str| {
+        let shown: Vec<String> = agents.iter().map(|agent| agent.ctl(&["leader", "job"]).stdout).collect();
+        match leader(&directory) {
+            Some(name) if name == expected && shown.iter().all(|name| name.trim() == expected) => Ok(()),
+            other => Err(format!("{other:?} leads, and the agents show {shown:?}")),
+        }
+    };
+    let make_leader = |agents: &[Agent], name: &str| {
+        let others = || agents.iter().filter(|agent| agent.name() != name);
+        for agent in others() {
+            agent.ctl(&["tags", "-set=job=maintenance"]).expect_success();
+        }
+        wait_until(soon(), &format!("{name} leads"), || check_leader(agents, name));
+        for agent in others() {
+            agent.ctl(&["tags", "-delete=job"]).expect_success();
+        }
+        check_throughout(Duration::from_secs(2), &format!("{name} stays"), || check_leader(agents, name));
+    };
+    make_leader(&agents, "new1");
+    make_leader(&agents, "old1");
+    make_leader(&agents, "new2");
+
+    // From here on, a majority needs the votes of both releases.
+    let mut stopped = agents.remove(2);
+    stopped.signal(Signal::Terminate);
+    stopped.wait_exit(soon());
+    make_leader(&agents, "old1");
+    make_leader(&agents, "new1");
+}
