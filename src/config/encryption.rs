@@ -79,7 +79,7 @@ fn read_key_file(path: &Path, raw: &mut RawConfig) -> Result<Key, Problem> {
     let text = Zeroizing::new(decode_utf8_lossy(&file.text).into_owned());
     parse_key(text.trim()).map_err(|what| {
         let line = 1 + text.lines().position(|line| !line.trim().is_empty()).unwrap_or_default();
-        file.error_message(FileProblem::on_line(line, what))
+        file.error_message(FileProblem::on_line(line, what.to_string()))
     })
 }
 
@@ -111,7 +111,7 @@ mod tests {
 
     /// Returns the error for a key in the environment variable.
     fn in_variable(why: &str) -> Result<(KeySource, Vec<String>), Problem> {
-        Err(format!("Error in SERF_ENCRYPT_KEY: {why}"))
+        Err(format!("Error in SERF_ENCRYPT_KEY: {why}").into())
     }
 
     fn ring(text: &str) -> KeySource {
@@ -180,7 +180,7 @@ mod tests {
         assert_eq!(source(&[("keyring_file", "/k")], Some(KEY)), in_variable(with_keyring));
         assert_eq!(source(&[("keyring_file", "/k")], Some("")), source(&[("keyring_file", "/k")], None));
         let two = source(&[("encrypt_key", KEY), ("encrypt_key_file", "/f")], None);
-        assert_eq!(two, Err("Only one of encrypt_key and encrypt_key_file is allowed".to_string()));
+        assert_eq!(two, Err("Only one of encrypt_key and encrypt_key_file is allowed".into()));
     }
 
     #[test]
@@ -188,12 +188,12 @@ mod tests {
         let size = "Invalid encryption key: key size must be 16, 24 or 32 bytes";
         let base64 = "Invalid encryption key: it is not base64 (see 'serf keygen')";
         for (text, why) in [("aHVzaA==", size), ("hush!", base64), ("enjTwAFRe4IE71bOFhirzQ", base64)] {
-            assert_eq!(source(&[("encrypt_key", text)], None), Err(why.to_string()));
+            assert_eq!(source(&[("encrypt_key", text)], None), Err(why.into()));
             assert_eq!(source(&[], Some(text)), in_variable(why));
             let file = KeyFile::new("bad-key", &format!("\n{text}"), 0o600);
             let why = why.strip_prefix("Invalid encryption key: ").unwrap();
             let refused = format!("Error in encryption key file '{}', line 2: {why}", file.path());
-            assert_eq!(source(&[("encrypt_key_file", file.path())], None), Err(refused));
+            assert_eq!(source(&[("encrypt_key_file", file.path())], None), Err(refused.into()));
         }
         let odd = KeyFile::new("odd-key", &format!("{OTHER}\u{200b}"), 0o600);
         let refused = source(&[("encrypt_key_file", odd.path())], None).unwrap_err();

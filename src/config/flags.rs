@@ -319,7 +319,7 @@ mod tests {
                     let given = match option.kind.syntax() {
                         Syntax::Switch => flags(command, &[&flag]),
                         _ => {
-                            assert_eq!(read(command, &[&flag]), Err(format!("flag -{name} needs a value")));
+                            assert_eq!(read(command, &[&flag]), Err(problem!("flag -{name} needs a value")));
                             flags(command, &[&flag, text])
                         }
                     };

@@ -66,10 +66,8 @@ impl Daemon {
     /// Changes this member's tags at the request of an RPC client. The new tags are announced even if the tags file
     /// cannot be written, because the client may be using them to report a fault on this host, such as a full disk.
     pub(super) fn change_tags(&mut self, call: TagsCall, call_id: CallId) {
-        let changed =
-            self.tags.set_and_delete(call.tags, call.delete_tags.clone()).map_err(|why| why.to_string());
-        let announced =
-            changed.map_err(Problem::new).and_then(|tags| self.handle.set_tags(tags).map_err(Problem::new));
+        let changed = self.tags.set_and_delete(call.tags, call.delete_tags.clone());
+        let announced = changed.and_then(|tags| self.handle.set_tags(tags).map_err(Problem::new));
         self.configure_scripts();
         let is_drained =
             |name: &Text| self.published_drains.as_ref().is_some_and(|drains| drains.contains_key(name));

@@ -145,7 +145,7 @@ mod tests {
         assert!(Coordinate::new(with(-10.0), 1.5, -10.0, 10.0).is_ok());
         for dimensions in [0, 7, 9, 1000] {
             let parts = Coordinate::<DIMENSIONS>::from_parts(&vec![0.0; dimensions], 1.0, 0.0, 0.1);
-            assert_eq!(parts, Err(problem!("{dimensions} dimensions instead of 8")));
+            assert_eq!(parts, Err(format!("{dimensions} dimensions instead of 8").into()));
         }
     }
 

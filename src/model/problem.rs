@@ -78,8 +78,3 @@ impl<T, E: Display> Context<T> for Result<T, E> {
         self.map_err(|cause| problem!("{what}: {cause}"))
     }
 }
-impl From<Problem> for String {
-    fn from(p: Problem) -> String {
-        p.0
-    }
-}

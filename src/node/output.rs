@@ -112,8 +112,7 @@ pub struct StartedQuery {
 }
 
 /// Reply to a request.
-#[derive(Clone, Debug)]
-#[cfg_attr(test, derive(PartialEq, Eq))]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EventReply {
     /// Result of sending a user event.
     EventSent(Result<(), EventTooLarge>),

@@ -6,7 +6,7 @@ use crate::world::{Via, World};
 use serf::messaging::QueryParams;
 use serf::messaging::event_filter::EventFilter;
 use serf::messaging::keys::{KeyChange, KeyCommand};
-use serf::model::{Event, QueryKey};
+use serf::model::{Event, Problem, QueryKey};
 use serf::node::event_protocol::EventReply;
 use serf::node::inputs::RequestId;
 use serf::node::inputs::{EventInput, EventRequest};
@@ -133,7 +133,7 @@ impl World {
         }
         self.check_keyring(pid);
         self.tally.count("changes of keyrings");
-        let result = result.map_err(|error| error.to_string());
+        let result = result.map_err(Problem::new);
         let input = EventInput::KeyChangeFinished { query, step: change.step, result };
         self.with_node(pid, |node, now, out| node.handle_event_input(input, now, out));
     }

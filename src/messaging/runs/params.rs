@@ -68,8 +68,7 @@ impl Footprint for RunParams {
 }
 
 /// Progress of a run, as reported to the client. Each target is listed in exactly one [`RunProgress::Result`].
-#[derive(Clone, Debug)]
-#[cfg_attr(test, derive(PartialEq, Eq))]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RunProgress {
     /// The first report: the id of the run and its targets, or the reason why the run does not start.
     Started(Result<(JobId, Vec<NodeName>), Problem>),

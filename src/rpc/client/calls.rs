@@ -54,8 +54,8 @@ impl fmt::Debug for ClientConfig {
     }
 }
 
-/// Stream number, paired with either the received record or the error message from the record's header.
-type ReceivedRecord = (u64, Result<Record, String>);
+/// Stream number, paired with either the received record or the error from the record's header.
+type ReceivedRecord = (u64, Result<Record, ClientError>);
 
 /// Connection to an agent.
 #[derive(Debug)]
@@ -180,7 +180,7 @@ impl Client {
         loop {
             let at = self.stored_records.iter().position(|(seq, _)| is_wanted(*seq));
             if let Some((seq, record)) = at.and_then(|at| self.stored_records.remove(at)) {
-                return record.map(|record| Some((seq, record))).map_err(ClientError::StreamEnded);
+                return record.map(|record| Some((seq, record)));
             }
             match self.read_header_or_record(timeout) {
                 // The client has either stored a record, or skipped the reply to an earlier request.
@@ -291,7 +291,7 @@ impl Client {
         if let Some((seq, kind, error)) = self.pending_header.take() {
             let record = match kind {
                 StreamKind::Discarded => return Ok(None),
-                _ if !error.is_empty() => Err(error),
+                _ if !error.is_empty() => Err(ClientError::StreamEnded(error)),
                 _ => Ok(kind.decode_record(&value)?),
             };
             let is_last = matches!(record, Ok(Record::Answer(QueryAnswer::Done)) | Err(_));

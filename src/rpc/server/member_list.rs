@@ -1,7 +1,7 @@
 //! Member list in an RPC reply. The list is encoded piece by piece while the client reads it. All lists share one
 //! memory limit.
 
-use crate::model::{Member, Moment};
+use crate::model::{Member, Moment, Problem};
 use crate::rpc::codec::{Field, write_list_head, write_map_head};
 use crate::rpc::record::MemberInfo;
 use std::sync::Arc;
@@ -48,7 +48,7 @@ impl MemberList {
         mut members: Vec<(Member, Moment)>,
         now: Moment,
         budget: &ListBudget,
-    ) -> Result<MemberList, &'static str> {
+    ) -> Result<MemberList, Problem> {
         members.shrink_to_fit();
         let bytes = members.capacity() * size_of::<(Member, Moment)>();
         let reservation = Arc::new(BudgetReservation { budget: budget.clone(), bytes });
@@ -56,7 +56,7 @@ impl MemberList {
         // remaining memory.
         let others = budget.0.fetch_add(bytes, Ordering::Relaxed);
         if others > 0 && others + bytes > MAX_LIST_BYTES {
-            return Err(TOO_MANY_LISTS);
+            return Err(TOO_MANY_LISTS.into());
         }
         Ok(MemberList { members: Arc::new(members), created: now, written: None, _reservation: reservation })
     }
