@@ -1,6 +1,6 @@
 //! Network addresses as users write them: `host`, `host:port`, `[v6]:port`.
 
-use crate::model::{Problem, problem};
+use super::problem::{Problem, problem};
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 

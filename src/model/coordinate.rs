@@ -4,7 +4,7 @@
 //! F. Dabek et al., "Vivaldi: A Decentralized Network Coordinate System", SIGCOMM 2004. `membership/vivaldi.rs`
 //! computes the coordinates.
 
-use crate::model::Problem;
+use super::problem::Problem;
 use std::time::Duration;
 
 /// Number of dimensions of the Euclidean part (Serf's `Dimensionality`). More dimensions do not improve the estimates

@@ -1,6 +1,6 @@
 //! Durations in Go's format (`300ms`, `1h15m`, `1.5s`), for flags and configuration files.
 
-use crate::model::{Problem, problem};
+use super::problem::{Problem, problem};
 use std::time::Duration;
 
 const UNITS: [(&str, u64); 8] = [

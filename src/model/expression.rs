@@ -11,7 +11,8 @@
 mod translate;
 mod unicode;
 
-use crate::model::{Problem, decode_utf8_lossy, problem};
+use super::problem::{Problem, problem};
+use super::text::decode_utf8_lossy;
 use regex_lite::{Regex, RegexBuilder};
 
 /// Maximum memory for a compiled expression, in bytes. All expressions of a query share this limit.

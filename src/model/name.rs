@@ -1,7 +1,7 @@
 //! Name of a member, which is unique in its cluster.
 
+use super::problem::{Problem, problem};
 use super::text::{Text, decode_utf8_lossy};
-use crate::model::{Problem, problem};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::borrow::{Borrow, Cow};
 use std::fmt;

@@ -13,7 +13,7 @@
 //! Error messages have the same text as in Go, if Go has a corresponding message.
 
 use super::unicode::{add_case_variants, case_variants, chars_in_category};
-use crate::model::{Problem, problem};
+use crate::model::problem::{Problem, problem};
 
 /// Maximum total number of Unicode classes and case-insensitive ranges in the expressions of one query. Each costs up
 /// to 13 kB of memory and 0.1 ms to compile.
