@@ -32,7 +32,7 @@ use address::announced_address;
 use decision::{Action, Request, decide};
 use exclusion::check_is_not_excluded;
 use files::FileChange;
-use host::{HostFacts, RunningAgent, ask_agent, load_config, load_keys};
+use host::{InitFacts, RunningAgent, ask_agent, load_config, load_keys};
 use plan::Plan;
 use restart::Restart;
 use settings::OWN_FILE;
@@ -117,7 +117,7 @@ fn failure(problem: Problem) -> Failure {
 
 fn set_up_host(bind: Option<&Text>, token: Option<&Token>, console: &mut Console<'_>) -> Result<(), Failure> {
     let unchanged = |why: Problem| failure(problem!("{why}\nNothing has been changed."));
-    let facts = HostFacts::collect(token.map_or(&[], |token| &token.seeds)).map_err(unchanged)?;
+    let facts = InitFacts::collect(token.map_or(&[], |token| &token.seeds)).map_err(unchanged)?;
     let plan = make_plan(&facts, bind, token).map_err(unchanged)?;
     // From here on, a signal ends only the waiting, so that the files are restored.
     let is_interrupted = Arc::new(AtomicBool::new(false));
@@ -152,7 +152,7 @@ fn set_up_host(bind: Option<&Text>, token: Option<&Token>, console: &mut Console
     print_next_steps(&config, &agent, console)
 }
 
-fn make_plan(facts: &HostFacts, bind: Option<&Text>, token: Option<&Token>) -> Result<Plan, Problem> {
+fn make_plan(facts: &InitFacts, bind: Option<&Text>, token: Option<&Token>) -> Result<Plan, Problem> {
     let kind = SettingKind::Listen(Some(facts.config.bind.port()));
     let bind = bind.map(|text| parse_listen_address("bind", &text.to_lossy(), kind)).transpose()?;
     let decision = decide(facts, Request { bind, token }).map_err(Problem::new)?;
@@ -177,7 +177,7 @@ fn describe_restoration(result: io::Result<()>) -> String {
 }
 
 fn print_changes(
-    facts: &HostFacts,
+    facts: &InitFacts,
     plan: &Plan,
     config: &AgentConfig,
     console: &mut Console<'_>,
@@ -200,7 +200,7 @@ fn print_changes(
     Ok(())
 }
 
-fn warn_of_lost_tags(facts: &HostFacts, agent: &RunningAgent, console: &mut Console<'_>) {
+fn warn_of_lost_tags(facts: &InitFacts, agent: &RunningAgent, console: &mut Console<'_>) {
     let Some(before) = facts.agent.as_ref().and_then(RunningAgent::own_member) else { return };
     let Some(after) = agent.own_member() else { return };
     for name in before.tags.keys().filter(|name| !after.tags.contains_key(*name)) {

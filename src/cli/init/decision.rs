@@ -4,7 +4,7 @@
 mod tests;
 
 use super::address::{AddressError, advertised_address, is_unset};
-use super::host::{HostFacts, RunningAgent, StoredKeys, default_keyring_file};
+use super::host::{InitFacts, RunningAgent, StoredKeys, default_keyring_file};
 use super::settings::{OWN_FILE, OwnSettings};
 use super::token::Token;
 use crate::config::KeySource;
@@ -54,7 +54,7 @@ pub(super) struct Decision {
 /// Reason why the command leaves the host as it is.
 #[derive(thiserror::Error, Debug)]
 #[cfg_attr(test, derive(PartialEq))]
-pub(super) enum Refusal {
+pub(super) enum InitRefusal {
     #[error("The service would not get the key in SERF_ENCRYPT_KEY. Unset that variable.")]
     KeyInEnvironment,
     #[error("The service may run in another folder. Give 'keyring_file' an absolute path.")]
@@ -102,7 +102,7 @@ pub(super) enum Refusal {
     OtherLabel,
 }
 
-pub(super) fn decide(facts: &HostFacts, request: Request<'_>) -> Result<Decision, Refusal> {
+pub(super) fn decide(facts: &InitFacts, request: Request<'_>) -> Result<Decision, InitRefusal> {
     check_key_is_enforced(facts)?;
     check_host_is_not_cut_off(facts, request)?;
     check_maintenance_is_kept(facts)?;
@@ -114,7 +114,7 @@ pub(super) fn decide(facts: &HostFacts, request: Request<'_>) -> Result<Decision
         && advertise != bind
         && is_move(facts, bind)
     {
-        return Err(Refusal::OutdatedAdvertise(advertise));
+        return Err(InitRefusal::OutdatedAdvertise(advertise));
     }
     let mut settings = complete_settings(facts, bind);
     match request.token {
@@ -127,7 +127,7 @@ pub(super) fn decide(facts: &HostFacts, request: Request<'_>) -> Result<Decision
     Ok(Decision { action, bind, settings, expects_members })
 }
 
-fn choose_action(facts: &HostFacts, request: Request<'_>, bind: SocketAddr) -> Action {
+fn choose_action(facts: &InitFacts, request: Request<'_>, bind: SocketAddr) -> Action {
     let is_member = bind == facts.config.bind && is_agent_encrypted(facts) && has_other_members(facts);
     match (&facts.keys, request.token) {
         (StoredKeys::Missing(_), None) => Action::Create,
@@ -139,36 +139,36 @@ fn choose_action(facts: &HostFacts, request: Request<'_>, bind: SocketAddr) -> A
 }
 
 /// Returns whether `bind` replaces an address that this command or the user has set up for an encrypted cluster.
-fn is_move(facts: &HostFacts, bind: SocketAddr) -> bool {
+fn is_move(facts: &InitFacts, bind: SocketAddr) -> bool {
     let is_set_up_by_hand = facts.config.keys != KeySource::None && !is_unset(facts.config.bind);
     bind != facts.config.bind && (facts.own_file.is_some() || is_set_up_by_hand)
 }
 
-fn has_other_members(facts: &HostFacts) -> bool {
+fn has_other_members(facts: &InitFacts) -> bool {
     facts.agent.as_ref().is_some_and(RunningAgent::has_other_members)
 }
 
-fn is_agent_encrypted(facts: &HostFacts) -> bool {
+fn is_agent_encrypted(facts: &InitFacts) -> bool {
     facts.agent.as_ref().is_some_and(|agent| agent.info.is_encrypted == Some(true))
 }
 
 /// Checks that the service will find the key, and will insist on encryption.
-fn check_key_is_enforced(facts: &HostFacts) -> Result<(), Refusal> {
+fn check_key_is_enforced(facts: &InitFacts) -> Result<(), InitRefusal> {
     let config = &facts.config;
     if facts.has_key_variable {
-        return Err(Refusal::KeyInEnvironment);
+        return Err(InitRefusal::KeyInEnvironment);
     }
     if matches!(&config.keys, KeySource::File(path) if path.is_relative()) {
-        return Err(Refusal::RelativeKeyringFile);
+        return Err(InitRefusal::RelativeKeyringFile);
     }
     if !config.encrypt_verify_incoming || !config.encrypt_verify_outgoing {
-        return Err(Refusal::OptionalEncryption);
+        return Err(InitRefusal::OptionalEncryption);
     }
     Ok(())
 }
 
 /// Checks that a new key would not cut this host off from a cluster.
-fn check_host_is_not_cut_off(facts: &HostFacts, request: Request<'_>) -> Result<(), Refusal> {
+fn check_host_is_not_cut_off(facts: &InitFacts, request: Request<'_>) -> Result<(), InitRefusal> {
     let config = &facts.config;
     let had_peers = config.has_seeds() || !facts.former_peers.is_empty();
     if config.keys != KeySource::None {
@@ -176,34 +176,34 @@ fn check_host_is_not_cut_off(facts: &HostFacts, request: Request<'_>) -> Result<
             && request.token.is_none()
             && (had_peers || is_agent_encrypted(facts))
         {
-            return Err(Refusal::LostKeyring(path.clone()));
+            return Err(InitRefusal::LostKeyring(path.clone()));
         }
         return Ok(());
     }
     if is_agent_encrypted(facts) {
-        return Err(Refusal::KeyOnlyInAgent);
+        return Err(InitRefusal::KeyOnlyInAgent);
     }
     let would_lose_peers = had_peers && request.token.is_none() && !config.bind.ip().is_loopback();
     if has_other_members(facts) || would_lose_peers {
-        return Err(Refusal::UnencryptedCluster);
+        return Err(InitRefusal::UnencryptedCluster);
     }
     Ok(())
 }
 
 /// Checks that the restart of the agent would not end a maintenance.
-fn check_maintenance_is_kept(facts: &HostFacts) -> Result<(), Refusal> {
+fn check_maintenance_is_kept(facts: &InitFacts) -> Result<(), InitRefusal> {
     let Some(own) = facts.agent.as_ref().and_then(RunningAgent::own_member) else { return Ok(()) };
     for (name, value) in &own.tags {
         let is_kept = facts.config.tags_file.is_some() || facts.config.tags.0.get(name) == Some(value);
         if ResultTag::parse(value) == Some(ResultTag::Maintenance) && !is_kept {
-            return Err(Refusal::EndsMaintenance(name.clone()));
+            return Err(InitRefusal::EndsMaintenance(name.clone()));
         }
     }
     Ok(())
 }
 
 /// Checks that the keys of this host, if it has any, include the primary key of the token.
-fn check_key_matches(facts: &HostFacts, token: &Token) -> Result<(), Refusal> {
+fn check_key_matches(facts: &InitFacts, token: &Token) -> Result<(), InitRefusal> {
     let StoredKeys::Present(keys) = &facts.keys else { return Ok(()) };
     if keys.keys().any(|key| key == token.keys.primary()) {
         return Ok(());
@@ -213,11 +213,11 @@ fn check_key_matches(facts: &HostFacts, token: &Token) -> Result<(), Refusal> {
         KeySource::File(path) => Some(path.clone()),
         KeySource::Key(_) => None,
     };
-    Err(Refusal::OtherKey { keyring_file })
+    Err(InitRefusal::OtherKey { keyring_file })
 }
 
 /// Returns the content of [`OWN_FILE`], with the settings that the configuration lacks.
-fn complete_settings(facts: &HostFacts, bind: SocketAddr) -> OwnSettings {
+fn complete_settings(facts: &InitFacts, bind: SocketAddr) -> OwnSettings {
     let config = &facts.config;
     let path_value = |path: PathBuf| Value::from(path.to_string_lossy());
     let mut settings = facts.own_settings.clone();
@@ -245,12 +245,12 @@ fn complete_settings(facts: &HostFacts, bind: SocketAddr) -> OwnSettings {
 
 /// Sets the label of the token. The label and the seeds that go with an earlier key belong to another cluster, and are
 /// replaced if they are in [`OWN_FILE`].
-fn adopt_cluster(settings: &mut OwnSettings, facts: &HostFacts, token: &Token) -> Result<(), Refusal> {
+fn adopt_cluster(settings: &mut OwnSettings, facts: &InitFacts, token: &Token) -> Result<(), InitRefusal> {
     let gets_new_keys = matches!(facts.keys, StoredKeys::Missing(_));
     if facts.config.label != token.label {
         let is_replaceable = facts.config.label.is_empty() || (gets_new_keys && settings.contains("label"));
         if !is_replaceable {
-            return Err(Refusal::OtherLabel);
+            return Err(InitRefusal::OtherLabel);
         }
         settings.set("label", String::from_utf8_lossy(token.label.as_bytes()).into());
     }
@@ -262,7 +262,7 @@ fn adopt_cluster(settings: &mut OwnSettings, facts: &HostFacts, token: &Token) -
 
 /// Adds the known members as seeds if the restarted agent might not meet them again otherwise: their seeds may name the
 /// old address of this host, and an agent without a snapshot forgets them.
-fn keep_peers(settings: &mut OwnSettings, facts: &HostFacts, bind: SocketAddr) {
+fn keep_peers(settings: &mut OwnSettings, facts: &InitFacts, bind: SocketAddr) {
     if bind == facts.config.bind && facts.config.snapshot_path.is_some() {
         return;
     }

@@ -1,6 +1,6 @@
 //! Writes the files of a plan, and takes them back.
 
-use super::host::{HostFacts, load_config};
+use super::host::{InitFacts, load_config};
 use super::plan::{NewKeyring, Plan};
 use super::settings::OWN_FILE;
 use crate::agent::keys::encode_keyring;
@@ -29,7 +29,7 @@ pub(super) struct FileChange<'a> {
 impl<'a> FileChange<'a> {
     /// Creates the folders and the keyring. Of two commands that run at once, one fails here, before it has changed a
     /// file.
-    pub(super) fn begin(facts: &'a HostFacts, plan: &'a Plan) -> Result<FileChange<'a>, Problem> {
+    pub(super) fn begin(facts: &'a InitFacts, plan: &'a Plan) -> Result<FileChange<'a>, Problem> {
         create_folders().map_err(Problem::new)?;
         let folder = service::state_folder();
         let lock = File::open(folder).context(format_args!("Error opening {}", folder.display()))?;

@@ -16,7 +16,7 @@ use std::net::{SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 
 /// State of this host before `serf init` changes it.
-pub(super) struct HostFacts {
+pub(super) struct InitFacts {
     pub(super) config: AgentConfig,
     /// Content of [`OWN_FILE`], if that file exists.
     pub(super) own_file: Option<Vec<u8>>,
@@ -38,9 +38,9 @@ pub(super) enum StoredKeys {
     Missing(PathBuf),
 }
 
-impl HostFacts {
+impl InitFacts {
     /// Reads the facts. `seeds` are those of the token, if there is one.
-    pub(super) fn collect(seeds: &[SocketAddr]) -> Result<HostFacts, Problem> {
+    pub(super) fn collect(seeds: &[SocketAddr]) -> Result<InitFacts, Problem> {
         let config = load_config()?;
         let agent = find_agent(&config)?;
         let own_file = fs::read(OWN_FILE).ok();
@@ -49,7 +49,7 @@ impl HostFacts {
             None => OwnSettings::default(),
         };
         let state_folder = service::state_folder();
-        Ok(HostFacts {
+        Ok(InitFacts {
             keys: read_stored_keys(&config.keys, state_folder)?,
             has_key_variable: std::env::var_os("SERF_ENCRYPT_KEY").is_some(),
             former_peers: read_former_peers(&config),

@@ -2,7 +2,7 @@
 
 use super::address::advertised_address;
 use super::decision::{Action, Decision};
-use super::host::{HostFacts, StoredKeys};
+use super::host::{InitFacts, StoredKeys};
 use super::settings::OwnSettings;
 use super::token::Token;
 use crate::cli::keygen::random_key;
@@ -39,7 +39,7 @@ pub(super) enum ExpectedMembers {
 }
 
 impl Plan {
-    pub(super) fn new(facts: &HostFacts, decision: Decision, token: Option<&Token>) -> Result<Plan, Problem> {
+    pub(super) fn new(facts: &InitFacts, decision: Decision, token: Option<&Token>) -> Result<Plan, Problem> {
         let new_keyring = match (&facts.keys, token) {
             (StoredKeys::Present(_), _) => None,
             (StoredKeys::Missing(path), Some(token)) => {
@@ -63,7 +63,7 @@ impl Plan {
 }
 
 /// Checks that the cluster of the token accepts this host. Returns the addresses of some members.
-fn ask_cluster(facts: &HostFacts, decision: &Decision, token: &Token) -> Result<Vec<SocketAddr>, Problem> {
+fn ask_cluster(facts: &InitFacts, decision: &Decision, token: &Token) -> Result<Vec<SocketAddr>, Problem> {
     let config = &facts.config;
     let keys = match &facts.keys {
         StoredKeys::Present(keys) => keys,

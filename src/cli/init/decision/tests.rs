@@ -33,7 +33,7 @@ fn member(gossip_addr: SocketAddr) -> MemberInfo {
 
 /// A host, and the command that runs on it.
 struct Case {
-    facts: HostFacts,
+    facts: InitFacts,
     bind: Option<SocketAddr>,
     token: Option<Token>,
 }
@@ -42,7 +42,7 @@ struct Case {
 fn fresh() -> Case {
     let mut config = AgentConfig::from_settings([("bind", "bind", vec!["127.0.0.1:7946".into()])]).unwrap();
     config.snapshot_path = Some("/var/lib/serf/snapshot".into());
-    let facts = HostFacts {
+    let facts = InitFacts {
         agent: Some(RunningAgent {
             info: AgentInfo::from_entries("serf.encrypted=false"),
             members: vec![member(config.bind)],
@@ -76,7 +76,7 @@ fn cluster_member() -> Case {
 }
 
 impl Case {
-    fn with(mut self, change: impl FnOnce(&mut HostFacts)) -> Case {
+    fn with(mut self, change: impl FnOnce(&mut InitFacts)) -> Case {
         change(&mut self.facts);
         self
     }
@@ -150,7 +150,7 @@ impl Case {
         self.with_address("10.0.0.22", "eth0").binding(NEW_ADDR)
     }
 
-    fn decide(&self) -> Result<Decision, Refusal> {
+    fn decide(&self) -> Result<Decision, InitRefusal> {
         decide(&self.facts, Request { bind: self.bind, token: self.token.as_ref() })
     }
 }
@@ -158,7 +158,7 @@ impl Case {
 #[test]
 fn action_follows_from_keys_token_and_address() {
     let has_key_setting = |config: &mut AgentConfig| config.keys = KeySource::Key(keys(1));
-    let has_keys = |facts: &mut HostFacts| facts.keys = StoredKeys::Present(keys(1));
+    let has_keys = |facts: &mut InitFacts| facts.keys = StoredKeys::Present(keys(1));
     for (name, case, expected) in [
         ("new installation", fresh(), Action::Create),
         ("new installation with seeds, still closed", fresh().with_seed(), Action::Create),
@@ -195,48 +195,56 @@ fn action_follows_from_keys_token_and_address() {
 fn hosts_that_would_be_harmed_are_refused() {
     let open = || fresh().with_config(|config| config.bind = addr(OWN_ADDR));
     let other_key = || first_host().with(|facts| facts.keys = StoredKeys::Present(keys(2))).joining();
-    let lost_keyring = || Refusal::LostKeyring(KEYRING.into());
+    let lost_keyring = || InitRefusal::LostKeyring(KEYRING.into());
     for (name, case, expected) in [
-        ("variable", fresh().with(|it| it.has_key_variable = true), Refusal::KeyInEnvironment),
+        ("variable", fresh().with(|it| it.has_key_variable = true), InitRefusal::KeyInEnvironment),
         (
             "relative path",
             fresh().with_config(|it| it.keys = KeySource::File("keyring".into())),
-            Refusal::RelativeKeyringFile,
+            InitRefusal::RelativeKeyringFile,
         ),
         (
             "incoming",
             fresh().with_config(|it| it.encrypt_verify_incoming = false),
-            Refusal::OptionalEncryption,
+            InitRefusal::OptionalEncryption,
         ),
         (
             "outgoing",
             fresh().with_config(|it| it.encrypt_verify_outgoing = false),
-            Refusal::OptionalEncryption,
+            InitRefusal::OptionalEncryption,
         ),
         ("agent with the lost key", first_host().without_keyring(), lost_keyring()),
         ("lost key and a snapshot", cluster_member().stopped().without_keyring(), lost_keyring()),
         ("lost key and seeds", first_host().stopped().with_seed().without_keyring(), lost_keyring()),
-        ("key from a flag", fresh().with_encrypted_agent(), Refusal::KeyOnlyInAgent),
-        ("members without a key", fresh().with_peer(), Refusal::UnencryptedCluster),
-        ("members without a key, and a token", fresh().with_peer().joining(), Refusal::UnencryptedCluster),
-        ("seeds without a key", open().stopped().with_seed(), Refusal::UnencryptedCluster),
-        ("maintenance", fresh().in_maintenance(), Refusal::EndsMaintenance("web".into())),
-        ("other keyring", other_key(), Refusal::OtherKey { keyring_file: Some(KEYRING.into()) }),
+        ("key from a flag", fresh().with_encrypted_agent(), InitRefusal::KeyOnlyInAgent),
+        ("members without a key", fresh().with_peer(), InitRefusal::UnencryptedCluster),
+        (
+            "members without a key, and a token",
+            fresh().with_peer().joining(),
+            InitRefusal::UnencryptedCluster,
+        ),
+        ("seeds without a key", open().stopped().with_seed(), InitRefusal::UnencryptedCluster),
+        ("maintenance", fresh().in_maintenance(), InitRefusal::EndsMaintenance("web".into())),
+        ("other keyring", other_key(), InitRefusal::OtherKey { keyring_file: Some(KEYRING.into()) }),
         (
             "other key setting",
             other_key().with_config(|it| it.keys = KeySource::Key(keys(2))),
-            Refusal::OtherKey { keyring_file: None },
+            InitRefusal::OtherKey { keyring_file: None },
         ),
         (
             "old address in advertise",
             cluster_member().with_config(|it| it.advertise = Some(addr(OWN_ADDR))).moving(),
-            Refusal::OutdatedAdvertise(addr(OWN_ADDR)),
+            InitRefusal::OutdatedAdvertise(addr(OWN_ADDR)),
         ),
-        ("label in a file of the user", fresh().with_label("red").joining_label("blue"), Refusal::OtherLabel),
+        (
+            "label in a file of the user",
+            fresh().with_label("red").joining_label("blue"),
+            InitRefusal::OtherLabel,
+        ),
         (
             "own label that goes with the key",
             first_host().with_own_file(json!({ "label": "red" })).with_label("red").joining_label("blue"),
-            Refusal::OtherLabel,
+            InitRefusal::OtherLabel,
         ),
     ] {
         assert_eq!(case.decide().err(), Some(expected), "{name}");
@@ -286,7 +294,7 @@ fn address_is_chosen_only_if_there_is_no_doubt() {
         ),
         ("port 0", fresh().binding("10.0.0.2:0"), unreachable("10.0.0.2:0")),
     ] {
-        let expected = expected.map(addr).map_err(Refusal::Address);
+        let expected = expected.map(addr).map_err(InitRefusal::Address);
         assert_eq!(case.decide().map(|decision| decision.bind), expected, "{name}");
     }
 }
