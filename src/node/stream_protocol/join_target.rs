@@ -50,3 +50,24 @@ impl JoinTarget {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::membership::tests::{TestMember, addr};
+
+    #[test]
+    fn seed_stands_for_both_guesses_until_a_member_is_known_at_one_of_them() {
+        let members = TestMember::with(&["a"]).members;
+        let known = addr("a");
+        let with_port = |port| SocketAddr::new(known.ip(), port);
+        let seed_addrs = |bound, advertised| {
+            let target = OwnPorts { bound, advertised }.target(&known.ip().to_string(), with_port(bound));
+            target.seed_addrs(&members)
+        };
+        assert_eq!(seed_addrs(known.port(), 2), [known]);
+        assert_eq!(seed_addrs(1, known.port()), [known]);
+        assert_eq!(seed_addrs(1, 2), [with_port(1), with_port(2)]);
+        assert_eq!(seed_addrs(1, 1), [with_port(1)]);
+    }
+}
