@@ -168,8 +168,10 @@ pub(crate) fn parse_arguments(command: &CommandSpec, arguments: Vec<OsString>) -
         // Text copied from a document may contain no-break spaces. The shell does not split arguments at them, so this
         // value may contain the next flag.
         let text = value.to_lossy();
-        let mut words =
-            text.split(|c: char| c.is_whitespace() && !c.is_ascii()).skip(inline.is_some().into());
+        let mut words = text.split(|c: char| c.is_whitespace() && !c.is_ascii());
+        if inline.is_some() {
+            words.next();
+        }
         if let Some(next) = words.find_map(|word| command.find_option(guess_flag_name(word)?)) {
             let next = next.name();
             return Err(problem!(

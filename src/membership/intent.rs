@@ -207,7 +207,10 @@ impl Members {
         self.local_status = LocalStatus::Leaving;
         let msg = LeaveIntent { ltime: self.clock.time(), node: self.me.clone(), prune: false };
         self.clock.increment();
-        self.change_local_row(|row| (row.status_ltime, row.leaving) = (msg.ltime, true));
+        self.change_local_row(|row| {
+            row.status_ltime = msg.ltime;
+            row.leaving = true;
+        });
         effects.broadcasts.push(Message::from(msg));
     }
 

@@ -79,7 +79,8 @@ impl Suspicion {
     /// Returns the number of confirmations that reduce the timeout to its minimum, given the members that can still
     /// confirm. If there are none, this agent may be cut off, unless the suspect's host refuses connections.
     fn attainable_confirmations(&self) -> u32 {
-        self.required_confirmations.min(self.witnesses.max(self.refused_since.is_none().into()))
+        let least = if self.refused_since.is_none() { 1 } else { 0 };
+        self.required_confirmations.min(self.witnesses.max(least))
     }
 
     /// Returns the number of independent confirmations, not counting the first accuser.

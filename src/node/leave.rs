@@ -95,7 +95,10 @@ impl GracefulLeave {
                 self.step = LeaveStep::Propagating;
                 self.deadline = now + delay;
             }
-            LeaveStep::Propagating => (self.step, self.deadline) = (LeaveStep::Finished, Moment::NEVER),
+            LeaveStep::Propagating => {
+                self.step = LeaveStep::Finished;
+                self.deadline = Moment::NEVER;
+            }
             LeaveStep::Finished => {}
         }
         Outgoing::default()
