@@ -43,10 +43,8 @@ fn new_agent_with_a_used_name_loses_the_vote_and_quits() {
                     "[ERR] serf: Name conflict for '{name}': this agent at {b} is in the minority [0 / *] against the one at {a} and quits. *"
                 ),
             ],
+            // HashiCorp's agent reports the conflict itself during its start, and can lose log lines of that time.
             Kind::Hashicorp => vec![
-                format!(
-                    "[ERR] serf: Node name conflicts with another node at {a}. Names must be unique! (Resolution enabled: true)"
-                ),
                 "[WARN] serf: minority in name conflict resolution, quitting [0 / *]".to_string(),
                 "[WARN] agent: Serf shutdown detected, quitting".to_string(),
             ],
