@@ -4,8 +4,8 @@ use std::fmt::{self, Display};
 
 /// An error that is only printed, logged, or passed on to a user.
 ///
-/// Its text cannot be searched, or compared with a string, so that rewording a message cannot change a decision. An error on which a caller
-/// decides is an enum instead.
+/// The text of a problem cannot be searched, or compared with a string. Rewording a message therefore cannot change a
+/// decision. An error on which a caller decides is an enum instead.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Problem(String);
 
