@@ -3,6 +3,7 @@
 pub mod coalesce;
 pub mod dissemination;
 pub mod event_filter;
+pub mod event_memory;
 mod gossip;
 pub mod internal_queries;
 pub mod keys;

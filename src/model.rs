@@ -20,6 +20,7 @@ mod number;
 pub(crate) mod problem;
 mod result_tag;
 mod role;
+mod stamp;
 mod tags;
 mod text;
 
@@ -30,7 +31,9 @@ pub use clocks::{Ceilings, Incarnation, LamportClock, LamportTime};
 pub use coordinate::MAX_EXTENT;
 pub use coordinate::{Coordinate, DIMENSIONS, MAX_ERROR, MIN_HEIGHT};
 pub use duration::{format_duration, parse_duration};
-pub use event::{Event, MemberEvent, MemberEventKind, MemberEvents, QueryEvent, QueryKey, UserEvent};
+pub use event::{
+    Event, EventKey, MemberEvent, MemberEventKind, MemberEvents, QueryEvent, QueryKey, UserEvent,
+};
 pub use fnv::{FNV_START, fnv1a};
 pub use footprint::{ALLOC_OVERHEAD, Footprint};
 pub use job::{
@@ -47,6 +50,7 @@ pub(crate) use problem::problem;
 pub use problem::{Context, Problem};
 pub use result_tag::{CheckState, ResultTag, TagKind, TagTally};
 pub use role::{Role, choose_leader};
+pub use stamp::{ClockReading, ClusterId, ClusterTime, ClusterView, MAX_CLUSTER_CLOCKS, Stamp, Standing};
 pub use tags::{MAX_META_LEN, Meta, Tags, TagsError};
 pub(crate) use text::split_pair;
 pub use text::{Text, decode_utf8_lossy, describe_lookalike, is_unsafe_to_print, lookalike_hint};

@@ -114,7 +114,7 @@ mod tests {
         let join = Event::Members(MemberEvents { kind: Join, members: vec![] });
         let user = |name: &str| {
             let ltime = LamportTime::default();
-            Event::User(UserEvent { ltime, name: name.into(), payload: vec![], coalesce: false })
+            Event::User(UserEvent { ltime, name: name.into(), payload: vec![], coalesce: false, stamp: None })
         };
         let matches =
             |text: &str, event: &Event| any_matches(&EventScript::parse(text).unwrap().filters, event);

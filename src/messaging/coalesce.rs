@@ -317,6 +317,7 @@ mod tests {
             name: "same".into(),
             payload: i.to_le_bytes().into(),
             coalesce: true,
+            stamp: None,
         };
         let mut delivered = 0;
         let mut max_bytes = 0;
@@ -336,6 +337,7 @@ mod tests {
             name: name.into(),
             payload: payload.into(),
             coalesce,
+            stamp: None,
         };
         assert_eq!(c.coalesce(e(1, "now", "", false), at(0)).len(), 1);
         for event in [e(5, "deploy", "x", true), e(6, "deploy", "y", true), e(4, "deploy", "w", true)] {

@@ -151,7 +151,7 @@ fn events_larger_than_a_datagram_do_not_block_smaller_ones() {
     let event = |name: &str, len: usize| {
         let ltime = crate::model::LamportTime(1);
         let name = name.to_string();
-        UserEvent { ltime, name: name.into(), payload: vec![0; len], coalesce: false }
+        UserEvent { ltime, name: name.into(), payload: vec![0; len], coalesce: false, stamp: None }
     };
     push(&mut g, &b, Message::from(event("small", 10)));
     // Newer broadcasts are sent first.

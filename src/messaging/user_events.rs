@@ -110,7 +110,7 @@ impl UserEvents {
     pub fn history(&self, query_ltime: LamportTime) -> EventHistory {
         let state = self.lock();
         let events = state.store.events.iter().map(|(_, event)| Arc::clone(event)).collect();
-        EventHistory { event_ltime: state.clock.time(), query_ltime, events }
+        EventHistory { event_ltime: state.clock.time(), query_ltime, events, cluster: None }
     }
 
     /// Returns the memory used by the stored events, in bytes.
@@ -130,7 +130,7 @@ impl UserEvents {
         if name.len() + payload.len() > state.size_limit {
             return Err(EventTooLarge::Text(state.size_limit));
         }
-        let event = UserEvent { ltime: state.clock.time(), name, payload, coalesce };
+        let event = UserEvent { ltime: state.clock.time(), name, payload, coalesce, stamp: None };
         if serf_encoded_size(&event.clone().into()) > state.size_limit {
             return Err(EventTooLarge::Encoded(state.size_limit));
         }
@@ -289,7 +289,13 @@ mod tests {
     const NOW: Moment = Moment::ZERO;
 
     fn event(ltime: u64, name: &str, payload: &str) -> UserEvent {
-        UserEvent { ltime: LamportTime(ltime), name: name.into(), payload: payload.into(), coalesce: false }
+        UserEvent {
+            ltime: LamportTime(ltime),
+            name: name.into(),
+            payload: payload.into(),
+            coalesce: false,
+            stamp: None,
+        }
     }
 
     /// Receives an event, and returns whether it has to be delivered.

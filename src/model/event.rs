@@ -5,9 +5,12 @@ use super::member::Member;
 use super::moment::Moment;
 use super::name::NodeName;
 use super::result_tag::ResultTag;
+use super::stamp::Stamp;
 use super::text::Text;
 use serde::{Deserialize, Serialize};
+use siphasher::sip::SipHasher24;
 use std::fmt;
+use std::hash::Hasher;
 
 /// Kind of a member event.
 ///
@@ -101,6 +104,28 @@ pub struct UserEvent {
     pub payload: Vec<u8>,
     /// Whether the event may be coalesced with others of the same name.
     pub coalesce: bool,
+    /// Date of the event. It is missing if an agent without stamps has sent or relayed the event. Such agents have to
+    /// read the other fields, so the stamp is encoded separately.
+    #[serde(skip)]
+    pub stamp: Option<Stamp>,
+}
+
+impl UserEvent {
+    pub fn key(&self) -> EventKey {
+        let mut hasher = SipHasher24::new();
+        hasher.write(&(self.name.len() as u64).to_le_bytes());
+        hasher.write(self.name.as_bytes());
+        hasher.write(&self.payload);
+        EventKey { ltime: self.ltime, hash: hasher.finish() }
+    }
+}
+
+/// Identifies a user event. It covers neither the stamp nor the flag for coalescing, because some copies lack them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct EventKey {
+    pub ltime: LamportTime,
+    /// Hash of the name and the payload. Snapshots contain it, so it has to be the same in all releases.
+    pub hash: u64,
 }
 
 /// Identifies a query by its Lamport time and a random id.

@@ -133,8 +133,13 @@ mod tests {
     #[test]
     fn oldest_broadcasts_are_dropped_above_the_size_limit() {
         let mut outbox = BroadcastOutbox::default();
-        let event =
-            |i| UserEvent { ltime: LamportTime(i), name: "e".into(), payload: vec![0; 400], coalesce: false };
+        let event = |i| UserEvent {
+            ltime: LamportTime(i),
+            name: "e".into(),
+            payload: vec![0; 400],
+            coalesce: false,
+            stamp: None,
+        };
         for i in 0..10_000 {
             outbox.push(event(i).into(), None);
         }

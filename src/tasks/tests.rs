@@ -124,8 +124,13 @@ impl Bench {
     }
 
     fn send(&mut self, name: &str, size: usize) -> usize {
-        let event =
-            UserEvent { ltime: LamportTime(1), name: name.into(), payload: vec![0; size], coalesce: false };
+        let event = UserEvent {
+            ltime: LamportTime(1),
+            name: name.into(),
+            payload: vec![0; size],
+            coalesce: false,
+            stamp: None,
+        };
         self.scripts.handle_input(ScriptInput::Event(Arc::new(Event::User(event))), self.now);
         self.scripts.take_dropped_count()
     }

@@ -98,7 +98,13 @@ mod tests {
 
     fn event(i: u32) -> UserEvent {
         let name = i.to_le_bytes().as_slice().into();
-        UserEvent { ltime: LamportTime(100 + u64::from(i % 200)), name, payload: Vec::new(), coalesce: false }
+        UserEvent {
+            ltime: LamportTime(100 + u64::from(i % 200)),
+            name,
+            payload: Vec::new(),
+            coalesce: false,
+            stamp: None,
+        }
     }
 
     fn row(i: u32) -> PeerRow {
@@ -126,6 +132,7 @@ mod tests {
                 event_ltime: LamportTime(301),
                 query_ltime: LamportTime(1),
                 events: (0..40_000).map(event).map(Arc::new).collect(),
+                cluster: None,
             },
             ..PushPull::default()
         };

@@ -58,7 +58,12 @@ pub struct Hello {
 impl Hello {
     /// Returns the sender's Lamport clocks for user events and queries, as a history without events.
     pub fn event_clocks(&self) -> EventHistory {
-        EventHistory { event_ltime: self.event_ltime, query_ltime: self.query_ltime, events: Vec::new() }
+        EventHistory {
+            event_ltime: self.event_ltime,
+            query_ltime: self.query_ltime,
+            events: Vec::new(),
+            cluster: None,
+        }
     }
 }
 

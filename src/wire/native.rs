@@ -260,7 +260,8 @@ pub(super) mod tests {
                     ltime,
                     name,
                     payload,
-                    coalesce
+                    coalesce,
+                    stamp: None
                 })
             ),
             query(ltime.clone()).prop_map(Message::from),

@@ -42,7 +42,8 @@ fn agents_derive_their_ceilings_from_the_wall_clock() {
     });
 
     let times @ [latest, too_late] = ceilings.map(|ceilings| ceilings.max_lamport_time(Moment::ZERO));
-    let event = |ltime| Arc::new(UserEvent { ltime, name: "e".into(), payload: vec![], coalesce: true });
+    let event =
+        |ltime| Arc::new(UserEvent { ltime, name: "e".into(), payload: vec![], coalesce: true, stamp: None });
     let intent = |status_ltime| PeerRow { status_ltime, ..row("n2", cluster.agents[1].gossip()) };
     let event_history = EventHistory { events: times.map(event).into(), ..EventHistory::default() };
     let state = PushPull { rows: times.map(intent).into(), event_history, ..PushPull::default() };

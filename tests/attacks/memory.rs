@@ -32,7 +32,7 @@ const MAX_RESPONSE_TIME: Duration = Duration::from_secs(30);
 fn tiny_event(number: u32, ltime: u32) -> UserEvent {
     let name = format!("{number:x}").into();
     let ltime = LamportTime(u64::from(ltime));
-    UserEvent { ltime, name, payload: vec![], coalesce: false }
+    UserEvent { ltime, name, payload: vec![], coalesce: false, stamp: None }
 }
 
 /// Returns a push/pull of the maximum size that contains tiny events.
@@ -43,7 +43,7 @@ fn push_pull_of_tiny_events(insider: &Insider, dialect: Dialect, round: u32) -> 
     let time = |number| 1 + 400 * round + 400 * number / count;
     let events = (0..count).map(|number| tiny_event(round * count + number, time(number)).into()).collect();
     let event_ltime = LamportTime(u64::from(time(count)));
-    let event_history = EventHistory { event_ltime, query_ltime: LamportTime(1), events };
+    let event_history = EventHistory { event_ltime, query_ltime: LamportTime(1), events, cluster: None };
     let state = PushPull { ltime: LamportTime(1), event_history, ..PushPull::default() };
     let state = StreamMessage::PushPull(state);
     // An agent decrypts an encrypted message once it is complete, and parses other messages while they arrive. The test

@@ -192,7 +192,7 @@ impl<C: Choices> Liar<'_, C> {
     fn event(&mut self) -> UserEvent {
         let ltime = self.time();
         let name = ["deploy", "restart", "", "\0"][self.choices.below(4)].into();
-        UserEvent { ltime, name, payload: self.bytes(40), coalesce: self.coin() }
+        UserEvent { ltime, name, payload: self.bytes(40), coalesce: self.coin(), stamp: None }
     }
 
     fn query(&mut self) -> Query {
@@ -409,7 +409,7 @@ impl<C: Choices> Liar<'_, C> {
 
     fn event_history(&mut self) -> EventHistory {
         let events = (0..self.choices.below(6)).map(|_| self.event().into()).collect();
-        EventHistory { event_ltime: self.time(), query_ltime: self.time(), events }
+        EventHistory { event_ltime: self.time(), query_ltime: self.time(), events, cluster: None }
     }
 
     // ---- values --------------------------------------------------------------------------

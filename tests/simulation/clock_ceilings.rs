@@ -67,7 +67,9 @@ fn raise_event_clocks(attacked: Range<Pid>) {
         println!("seed {seed}");
         let mut world = cluster(3, seed, lan());
         let ceiling = world.config.ceilings.max_lamport_time(world.now);
-        let event = |ltime| Arc::new(UserEvent { ltime, name: "e".into(), payload: vec![], coalesce: true });
+        let event = |ltime| {
+            Arc::new(UserEvent { ltime, name: "e".into(), payload: vec![], coalesce: true, stamp: None })
+        };
         for pid in attacked.clone() {
             let events = rising_times(ceiling).map(event).collect();
             let event_history = EventHistory { events, ..EventHistory::default() };

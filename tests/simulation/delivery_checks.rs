@@ -241,7 +241,7 @@ impl DeliveryChecker {
             let name = name.clone();
             let payload = payload.clone();
             return Err(DeliveryViolation::AheadOfClock {
-                event: UserEvent { ltime, name, payload, coalesce: false },
+                event: UserEvent { ltime, name, payload, coalesce: false, stamp: None },
                 clock,
             });
         }
@@ -365,7 +365,7 @@ mod tests {
         let name = "deploy".into();
         let payload = payload.into();
         DeliveredEvent::Event(
-            UserEvent { ltime: LamportTime(ltime), name, payload, coalesce: false },
+            UserEvent { ltime: LamportTime(ltime), name, payload, coalesce: false, stamp: None },
             Via::Gossip,
         )
     }
@@ -494,7 +494,7 @@ mod tests {
         let remembered = |times: usize, per_time: usize, len: usize| {
             let name = Text::default();
             let payload = vec![0; len];
-            let one = UserEvent { ltime: LamportTime(0), name, payload, coalesce: false };
+            let one = UserEvent { ltime: LamportTime(0), name, payload, coalesce: false, stamp: None };
             let events: Vec<UserEvent> = (0..times * per_time)
                 .map(|i| UserEvent { ltime: LamportTime((i / per_time) as u64), ..one.clone() })
                 .collect();

@@ -230,7 +230,7 @@ fn events_reach_all_members_during_many_joins() {
 /// Returns a forged datagram that asks its receiver to forward an event to all members of a ring.
 fn forged(world: &World, to: Pid, ring: u8, number: u64) -> Vec<u8> {
     let ltime = LamportTime(world.node(to).event_protocol.lamport_times().0.0 + number);
-    let event = UserEvent { ltime, name: "forged".into(), payload: vec![1], coalesce: false };
+    let event = UserEvent { ltime, name: "forged".into(), payload: vec![1], coalesce: false, stamp: None };
     let end = ring_position(&world.processes[to].name, ring);
     let mut packer = Packer::new(1400);
     for message in [DisseminationMessage::from(Forward { ring, end }).into(), Message::from(event)] {

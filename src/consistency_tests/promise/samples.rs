@@ -38,7 +38,13 @@ fn sample_versions() -> Versions {
 
 fn sample_event(ltime: u64) -> UserEvent {
     let payload = vec![0, 255, 10];
-    UserEvent { ltime: LamportTime(ltime), name: Text::from(&b"de\xffploy"[..]), payload, coalesce: true }
+    UserEvent {
+        ltime: LamportTime(ltime),
+        name: Text::from(&b"de\xffploy"[..]),
+        payload,
+        coalesce: true,
+        stamp: None,
+    }
 }
 
 fn sample_response() -> QueryResponse {
@@ -155,6 +161,7 @@ fn sample_stream_messages() -> Vec<(&'static str, StreamMessage)> {
         event_ltime: LamportTime(13),
         query_ltime: LamportTime(14),
         events: vec![sample_event(15).into(), sample_event(16).into()],
+        cluster: None,
     };
     let rows = vec![
         row("a", PeerState::Alive, true),

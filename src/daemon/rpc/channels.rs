@@ -295,8 +295,13 @@ mod tests {
     fn events_without_event_streams_are_neither_queued_nor_counted() {
         use crate::model::{Event, LamportTime, UserEvent};
         let (_poll, sender, receiver) = test_channel();
-        let event =
-            UserEvent { ltime: LamportTime(1), name: "x".into(), payload: Vec::new(), coalesce: false };
+        let event = UserEvent {
+            ltime: LamportTime(1),
+            name: "x".into(),
+            payload: Vec::new(),
+            coalesce: false,
+            stamp: None,
+        };
         let event = Arc::new(Event::User(event));
         for _ in 0..2 * CAPACITY {
             assert!(sender.send(RpcMessage::Event(Arc::clone(&event))));

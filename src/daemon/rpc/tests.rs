@@ -73,7 +73,7 @@ impl FakeAgent {
         let result = if payload.len() > 512 { Err("too large") } else { Ok(()) };
         self.sender.reply(call_id, RpcReply::from_result::<EventCall>(result));
         if result.is_ok() {
-            let event = UserEvent { ltime: LamportTime(7), name, payload, coalesce };
+            let event = UserEvent { ltime: LamportTime(7), name, payload, coalesce, stamp: None };
             self.sender.send(RpcMessage::Event(Arc::new(Event::User(event))));
         }
     }

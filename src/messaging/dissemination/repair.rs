@@ -337,7 +337,8 @@ impl Disseminator {
         let clocks = [clock(theirs.events), clock(theirs.queries)];
         if (0..2).any(|kind| is_far_behind(ctx.clocks[kind], clocks[kind])) {
             let [event_ltime, query_ltime] = clocks;
-            self.clocks_ahead = Some(EventHistory { event_ltime, query_ltime, events: Vec::new() });
+            self.clocks_ahead =
+                Some(EventHistory { event_ltime, query_ltime, events: Vec::new(), cluster: None });
         }
         let differs = |kind: LamportKind, digest: Option<BroadcastDigest>| {
             digest.is_some_and(|d| self.store.differs_from_digest(kind, &d))

@@ -101,7 +101,7 @@ fn messages(bytes: &[u8]) -> Vec<Message> {
 fn event(ltime: u64, payload: &str) -> Message {
     let name = "deploy".into();
     let payload = payload.into();
-    UserEvent { ltime: LamportTime(ltime), name, payload, coalesce: false }.into()
+    UserEvent { ltime: LamportTime(ltime), name, payload, coalesce: false, stamp: None }.into()
 }
 
 fn id(message: &Message) -> BroadcastId {

@@ -132,7 +132,13 @@ fn describe(output: &EventOutput) -> Vec<String> {
 }
 
 fn event(ltime: u64, name: &str) -> UserEvent {
-    UserEvent { ltime: LamportTime(ltime), name: name.into(), payload: Vec::new(), coalesce: false }
+    UserEvent {
+        ltime: LamportTime(ltime),
+        name: name.into(),
+        payload: Vec::new(),
+        coalesce: false,
+        stamp: None,
+    }
 }
 
 fn find_query(output: &EventOutput) -> Query {
@@ -163,6 +169,7 @@ fn merged_events_are_delivered_in_order_and_not_broadcast() {
         event_ltime: LamportTime(10),
         query_ltime: LamportTime(3),
         events: events.into_iter().map(Arc::new).collect(),
+        cluster: None,
     };
     let theirs = state(vec![event(9, "late"), event(4, "early")]);
     let merged = agent.run(|c, ctx| c.merge_event_history(theirs, HistorySource::Response, ctx));
@@ -417,8 +424,12 @@ fn requests_after_a_stall_wait_for_current_clocks_up_to_a_limit() {
     assert!(fire(&mut agent, "x").is_empty());
     let query = agent.start_query(QueryParams { name: "load".into(), ..QueryParams::default() });
     assert!(describe(&query).is_empty());
-    let theirs =
-        EventHistory { event_ltime: LamportTime(90), query_ltime: LamportTime(50), events: Vec::new() };
+    let theirs = EventHistory {
+        event_ltime: LamportTime(90),
+        query_ltime: LamportTime(50),
+        events: Vec::new(),
+        cluster: None,
+    };
     let sent = describe(&agent.run(|c, ctx| c.merge_event_history(theirs, HistorySource::Response, ctx)));
     assert_eq!(sent[..2], ["keep event-clock: 90", "keep query-clock: 50"]);
     assert_eq!(sent[2..4], ["broadcast x", "broadcast load"]);

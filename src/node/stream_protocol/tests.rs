@@ -228,7 +228,13 @@ fn respond_to_join(peer: &mut Peer, id: JoinId, from: &str, rows: &[&str]) -> Op
 #[test]
 fn rejoining_agent_delivers_only_the_events_of_its_former_cluster() {
     use HistorySource::{JoinWithReplay, OtherCluster, Request};
-    let event = UserEvent { ltime: LamportTime(1), name: "e".into(), payload: Vec::new(), coalesce: false };
+    let event = UserEvent {
+        ltime: LamportTime(1),
+        name: "e".into(),
+        payload: Vec::new(),
+        coalesce: false,
+        stamp: None,
+    };
     for (member, has_events, expected) in [
         ("former", true, [JoinWithReplay, Request]),
         ("stranger", true, [OtherCluster, OtherCluster]),

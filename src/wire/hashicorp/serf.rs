@@ -116,6 +116,7 @@ pub(crate) fn read_user_event(r: &Record) -> Result<UserEvent, DecodeError> {
         name: r.field("Name").read_bytes()?.into(),
         payload: r.field("Payload").read_bytes()?.to_vec(),
         coalesce: r.field("CC").read_bool()?,
+        stamp: None,
     })
 }
 

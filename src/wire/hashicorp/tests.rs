@@ -210,12 +210,14 @@ fn push_pull() -> impl Strategy<Value = PushPull> {
                 name: name.into(),
                 payload: payload.into(),
                 coalesce: false,
+                stamp: None,
             };
             let [ltime, event_ltime, query_ltime] = [times[0], times[1] % 400, times[2]].map(LamportTime);
             let serf = EventHistory {
                 event_ltime,
                 query_ltime,
                 events: events.into_iter().map(event).map(Arc::new).collect(),
+                cluster: None,
             };
             PushPull { join, ltime, rows, intents, event_history: serf, ..PushPull::default() }
         },

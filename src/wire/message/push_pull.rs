@@ -1,6 +1,8 @@
 //! Types for push/pull, in which two members exchange their membership tables over TCP.
 
-use crate::model::{ALLOC_OVERHEAD, Footprint, Incarnation, LamportTime, NodeName, UserEvent, Versions};
+use crate::model::{
+    ALLOC_OVERHEAD, ClusterView, Footprint, Incarnation, LamportTime, NodeName, UserEvent, Versions,
+};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -79,13 +81,16 @@ pub struct EventHistory {
     /// Recent user events, ordered by Lamport time. They are shared with the sender's history to avoid copies.
     #[serde(deserialize_with = "crate::wire::bounded::deserialize_events")]
     pub events: Vec<Arc<UserEvent>>,
+    /// Clocks of the sender's cluster. `None` if the sender or the receiver does not support stamps.
+    #[serde(skip)]
+    pub cluster: Option<ClusterView>,
 }
 
 impl EventHistory {
     /// Splits the history into chunks of up to `max_events` events, ordered by Lamport time. Returns at least one
     /// chunk, because the clocks are needed even without events.
     pub fn into_chunks(self, max_events: usize) -> impl Iterator<Item = EventHistory> {
-        let EventHistory { event_ltime, query_ltime, mut events } = self;
+        let EventHistory { event_ltime, query_ltime, mut events, cluster: _ } = self;
         events.sort_by_key(|event| event.ltime);
         let num_chunks = events.len().div_ceil(max_events.max(1)).max(1);
         let mut events = events.into_iter();
@@ -93,6 +98,7 @@ impl EventHistory {
             event_ltime,
             query_ltime,
             events: events.by_ref().take(max_events.max(1)).collect(),
+            cluster: None,
         })
     }
 }

@@ -82,7 +82,7 @@ fn table(rows: u32) -> Members {
 fn event(number: u64) -> Message {
     let name = "deploy".into();
     let payload = vec![7; 64];
-    UserEvent { ltime: LamportTime(number), name, payload, coalesce: false }.into()
+    UserEvent { ltime: LamportTime(number), name, payload, coalesce: false, stamp: None }.into()
 }
 
 fn codecs(c: &mut Criterion) {

@@ -256,7 +256,7 @@ impl Datagrams {
         let ltime = LamportTime(self.ltime);
         let name = "deploy".into();
         let payload = vec![7; 32];
-        let event = Message::from(UserEvent { ltime, name, payload, coalesce: false });
+        let event = Message::from(UserEvent { ltime, name, payload, coalesce: false, stamp: None });
         let mut end = ring_position(&NodeName::new(AGENT)?, TREE_RING);
         let steps = if self.ltime.is_multiple_of(8) { 8 } else { 1 };
         for _ in 0..steps {

@@ -25,7 +25,7 @@ pub(crate) fn join(names: &[&str]) -> Event {
 pub(crate) fn user(name: &str, payload: &str) -> Event {
     let name = name.to_string();
     let payload = payload.as_bytes().to_vec();
-    Event::User(UserEvent { ltime: LamportTime(7), name: name.into(), payload, coalesce: false })
+    Event::User(UserEvent { ltime: LamportTime(7), name: name.into(), payload, coalesce: false, stamp: None })
 }
 
 /// Returns a query with Lamport time 9 and the payload `name?`.

@@ -20,7 +20,7 @@ fn query(id: u32, deadline: Moment) -> Event {
 fn user(name: &str, payload: &[u8]) -> Event {
     let name = name.to_string();
     let payload = payload.to_vec();
-    Event::User(UserEvent { ltime: LamportTime(7), name: name.into(), payload, coalesce: true })
+    Event::User(UserEvent { ltime: LamportTime(7), name: name.into(), payload, coalesce: true, stamp: None })
 }
 
 fn request(name: &str) -> QueryCall {

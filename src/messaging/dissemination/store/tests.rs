@@ -6,7 +6,7 @@ use crate::wire::message::JoinIntent;
 
 fn event(ltime: u64, payload: u32) -> Message {
     let payload = payload.to_le_bytes().into();
-    UserEvent { ltime: LamportTime(ltime), name: "e".into(), payload, coalesce: false }.into()
+    UserEvent { ltime: LamportTime(ltime), name: "e".into(), payload, coalesce: false, stamp: None }.into()
 }
 
 #[test]

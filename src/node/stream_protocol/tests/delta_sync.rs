@@ -353,6 +353,7 @@ fn events_are_sent_to_the_member_that_lacks_them() {
         name: "deploy".into(),
         payload: vec![1],
         coalesce: false,
+        stamp: None,
     };
     a.event_history.events = vec![event(1).into()];
     b.event_history.events = vec![event(2).into()];

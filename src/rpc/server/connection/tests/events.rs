@@ -8,7 +8,13 @@ use crate::model::{LamportTime, QueryEvent, QueryKey, UserEvent};
 fn user(payload: &[u8]) -> Event {
     let ltime = LamportTime(1);
     let name = "n".to_string();
-    Event::User(UserEvent { ltime, name: name.into(), payload: payload.to_vec(), coalesce: false })
+    Event::User(UserEvent {
+        ltime,
+        name: name.into(),
+        payload: payload.to_vec(),
+        coalesce: false,
+        stamp: None,
+    })
 }
 
 fn query(id: u32, deadline: Moment) -> Event {

@@ -1,0 +1,185 @@
+//! Dates of user events. Many hosts have no wall clock, so an event is dated by a clock that counts the age of its
+//! cluster. `messaging/cluster_clocks.rs` has the rules for these clocks.
+
+use std::num::NonZeroU64;
+use std::time::Duration;
+
+const ID_BYTES: usize = 6;
+const TIME_BYTES: usize = 7;
+
+/// Random id of a cluster's clock, with 48 bits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ClusterId(NonZeroU64);
+
+impl ClusterId {
+    const MAX: u64 = (1 << (8 * ID_BYTES)) - 1;
+
+    /// Returns `None` if the number is 0 or has more than 48 bits.
+    pub fn new(number: u64) -> Option<ClusterId> {
+        NonZeroU64::new(number).filter(|_| number <= ClusterId::MAX).map(ClusterId)
+    }
+
+    pub fn random(rng: &mut fastrand::Rng) -> ClusterId {
+        ClusterId(NonZeroU64::MIN.saturating_add(rng.u64(..ClusterId::MAX)))
+    }
+
+    pub fn number(self) -> u64 {
+        self.0.get()
+    }
+}
+
+/// Time on a cluster's clock, in microseconds since the cluster was founded. It has 56 bits, which last 2,283 years.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ClusterTime(u64);
+
+impl ClusterTime {
+    pub const ZERO: ClusterTime = ClusterTime(0);
+    pub const MAX: ClusterTime = ClusterTime((1 << (8 * TIME_BYTES)) - 1);
+
+    /// Saturates at [`ClusterTime::MAX`].
+    pub const fn from_micros(micros: u64) -> ClusterTime {
+        if micros > ClusterTime::MAX.0 { ClusterTime::MAX } else { ClusterTime(micros) }
+    }
+
+    pub fn as_micros(self) -> u64 {
+        self.0
+    }
+
+    /// Returns a later time. Saturates at [`ClusterTime::MAX`].
+    pub fn plus(self, duration: Duration) -> ClusterTime {
+        ClusterTime::from_micros(self.0.saturating_add(whole_micros(duration)))
+    }
+
+    /// Returns an earlier time. Saturates at zero.
+    pub fn minus(self, duration: Duration) -> ClusterTime {
+        ClusterTime(self.0.saturating_sub(whole_micros(duration)))
+    }
+
+    /// Returns the duration from `earlier` to `self`, or zero if `earlier` is later.
+    pub fn since(self, earlier: ClusterTime) -> Duration {
+        Duration::from_micros(self.0.saturating_sub(earlier.0))
+    }
+
+    fn to_bytes(self) -> [u8; TIME_BYTES] {
+        let [low @ .., _] = self.0.to_le_bytes();
+        low
+    }
+}
+
+fn whole_micros(duration: Duration) -> u64 {
+    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
+}
+
+/// Decodes a little-endian number of up to eight bytes.
+fn read_number(bytes: &[u8]) -> u64 {
+    bytes.iter().rev().fold(0, |number, byte| number << 8 | u64::from(*byte))
+}
+
+/// Cluster in which an event was sent, and the time on that cluster's clock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Stamp {
+    pub cluster: ClusterId,
+    pub time: ClusterTime,
+}
+
+impl Stamp {
+    /// Size of the encoding, which is the same in all dialects and for clusters of any age.
+    pub const BYTES: usize = ID_BYTES + TIME_BYTES;
+
+    pub fn to_bytes(self) -> [u8; Stamp::BYTES] {
+        let mut bytes = [0; Stamp::BYTES];
+        let (id, time) = bytes.split_at_mut(ID_BYTES);
+        id.copy_from_slice(&self.cluster.number().to_le_bytes()[..ID_BYTES]);
+        time.copy_from_slice(&self.time.to_bytes());
+        bytes
+    }
+
+    /// Returns `None` if the length is wrong or the id is 0.
+    pub fn from_bytes(bytes: &[u8]) -> Option<Stamp> {
+        let bytes: &[u8; Stamp::BYTES] = bytes.try_into().ok()?;
+        let (id, time) = bytes.split_at(ID_BYTES);
+        Some(Stamp { cluster: ClusterId::new(read_number(id))?, time: ClusterTime(read_number(time)) })
+    }
+}
+
+/// Reading of one clock by one member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClockReading {
+    pub cluster: ClusterId,
+    pub time: ClusterTime,
+    /// Time at which the member joined the cluster.
+    pub joined: ClusterTime,
+}
+
+impl ClockReading {
+    pub const BYTES: usize = Stamp::BYTES + TIME_BYTES;
+
+    pub fn append_to(self, out: &mut Vec<u8>) {
+        out.extend(Stamp { cluster: self.cluster, time: self.time }.to_bytes());
+        out.extend(self.joined.to_bytes());
+    }
+
+    /// Returns `None` if the length is wrong or the id is 0.
+    pub fn from_bytes(bytes: &[u8]) -> Option<ClockReading> {
+        let bytes: &[u8; ClockReading::BYTES] = bytes.try_into().ok()?;
+        let (stamp, joined) = bytes.split_at(Stamp::BYTES);
+        let Stamp { cluster, time } = Stamp::from_bytes(stamp)?;
+        Some(ClockReading { cluster, time, joined: ClusterTime(read_number(joined)) })
+    }
+}
+
+/// Maximum number of clocks of a cluster. A cluster has several if it has resulted from merges.
+pub const MAX_CLUSTER_CLOCKS: usize = 8;
+
+/// Strength of a member's tie to its cluster. If members of two clusters meet, the one with the weaker tie changes
+/// sides.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Standing {
+    /// The member has never met another one.
+    Alone,
+    /// The member belongs to a cluster, but has met only agents that have no stamps, or has been such an agent.
+    Undated,
+    /// The member has the clocks from its snapshot. It may have been moved to another cluster since.
+    Resumed,
+    /// The member has compared its clocks with another member since its start.
+    Connected,
+}
+
+/// Clocks of a member's cluster, as the member reports them in a sync.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClusterView {
+    pub standing: Standing,
+    /// At most [`MAX_CLUSTER_CLOCKS`] readings.
+    pub clocks: Vec<ClockReading>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stamp_has_one_size_for_all_ids_and_times() {
+        let ten_years = ClusterTime::ZERO.plus(Duration::from_secs(10 * 366 * 86_400));
+        for time in [ClusterTime::ZERO, ten_years, ClusterTime::MAX] {
+            for number in [1, 0x0102_0304_0506, ClusterId::MAX] {
+                let stamp = Stamp { cluster: ClusterId::new(number).unwrap(), time };
+                assert_eq!(Stamp::from_bytes(&stamp.to_bytes()), Some(stamp));
+            }
+        }
+        assert_eq!(ten_years.since(ClusterTime::ZERO).as_secs(), 10 * 366 * 86_400);
+    }
+
+    #[test]
+    fn invalid_stamps_are_refused() {
+        assert_eq!(Stamp::from_bytes(&[0; Stamp::BYTES]), None);
+        assert_eq!(Stamp::from_bytes(&[1; Stamp::BYTES - 1]), None);
+        assert_eq!(Stamp::from_bytes(&[1; Stamp::BYTES + 1]), None);
+        assert_eq!(ClusterId::new(ClusterId::MAX + 1), None);
+    }
+
+    #[test]
+    fn time_saturates() {
+        assert_eq!(ClusterTime::MAX.plus(Duration::MAX), ClusterTime::MAX);
+        assert_eq!(ClusterTime::from_micros(5).minus(Duration::MAX), ClusterTime::ZERO);
+    }
+}
