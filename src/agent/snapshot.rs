@@ -23,6 +23,7 @@ pub(crate) use lock::is_snapshot_in_use;
 pub(crate) use sender::SnapshotSender;
 
 use super::table::SharedTable;
+use crate::messaging::event_memory::EventMemory;
 use crate::model::NodeName;
 use crate::node::snapshot::{Clocks, SnapshotState};
 use crate::system::atomic_file;
@@ -72,6 +73,11 @@ impl Snapshot {
     /// Returns the Lamport times in the snapshot.
     pub(crate) fn lamport_clocks(&self) -> Clocks {
         self.state.clocks()
+    }
+
+    /// Returns what the previous process remembered about user events.
+    pub(crate) fn event_memory(&self) -> EventMemory {
+        self.state.event_memory()
     }
 
     /// Returns the names and addresses of the members that were alive.

@@ -4,8 +4,10 @@
 //! This module does no I/O; `agent/snapshot` reads and writes the file.
 
 mod buffer;
+mod comment;
 pub mod line;
 pub mod reader;
+pub mod size;
 pub mod state;
 
 pub use buffer::{SnapshotBuffer, UPDATE_DELAY};
@@ -13,4 +15,5 @@ pub use buffer::{SnapshotBuffer, UPDATE_DELAY};
 pub use line::ClockKind;
 pub use line::{Clocks, Line};
 pub use reader::{ReplayedSnapshot, SnapshotReader};
+pub use size::FileSize;
 pub use state::SnapshotState;

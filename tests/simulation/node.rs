@@ -212,7 +212,7 @@ impl Node {
         }
         let time = self.table.members.lamport_time();
         self.snapshot_buffer.update_clock(time, now);
-        out.snapshot.extend(self.snapshot_buffer.take_lines());
+        out.snapshot.extend(self.snapshot_buffer.take_lines(now));
     }
 
     /// Sends one round of gossip from the broadcast queue.
@@ -371,7 +371,7 @@ impl Node {
         self.leave = Some(leave);
         self.execute_outgoing(outgoing, now, out);
         self.write_snapshot(&Line::Leave, now);
-        out.snapshot.extend(self.snapshot_buffer.take_lines());
+        out.snapshot.extend(self.snapshot_buffer.take_lines(now));
     }
 
     /// Sends the last alive message of a process that ends without leaving.

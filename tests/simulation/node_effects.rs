@@ -116,7 +116,7 @@ impl Node {
             name_lost,
         } = output;
         snapshot_lines.iter().for_each(|line| self.write_snapshot(line, now));
-        out.snapshot.extend(self.snapshot_buffer.take_lines());
+        out.snapshot.extend(self.snapshot_buffer.take_lines(now));
         datagram_inputs.into_iter().for_each(|input| self.process_batch(Vec::new(), vec![input], now, out));
         if hashicorp_joined {
             let members = &self.table.members;

@@ -35,12 +35,19 @@ impl Actor for SnapshotActor {
     /// Writes changes until the thread is stopped. A leave is synced to the disk at once, so that an agent that has
     /// left does not rejoin after a restart.
     fn run(mut self: Box<Self>, stop: &StopFlag) {
+        let mut is_leave_synced = false;
         loop {
             self.parked.wait(self.next_deadline(), |at| self.changes.clock.time_until(at));
             let stopping = stop.is_raised();
+            if stopping {
+                self.changes.lock().record_stop();
+            }
+            // The flag is read before the write, so that the sync covers the `leave` line.
+            let has_left = self.changes.lock().state().has_left();
             self.write_changes();
-            if stopping || self.changes.lock().state().has_left() {
+            if stopping || has_left && !is_leave_synced {
                 self.sync_to_disk();
+                is_leave_synced = self.file.is_open();
             }
             if stopping {
                 return;
@@ -83,9 +90,9 @@ impl SnapshotActor {
             }
             metrics::SNAPSHOT_APPEND_TIME.record_time(self.changes.clock.now().since(start));
         }
-        let (size, whole) = self.file.current_and_compacted_size();
-        metrics::SNAPSHOT_BYTES.set(usize::try_from(size).unwrap_or(usize::MAX));
-        if !self.file.is_open() || self.changes.lock().state().is_compaction_due(size, whole) {
+        metrics::SNAPSHOT_BYTES.set(usize::try_from(self.file.size().total()).unwrap_or(usize::MAX));
+        let num_members = self.changes.lock().state().num_members();
+        if !self.file.is_open() || self.file.is_compaction_due(num_members) {
             self.replace_file();
         }
     }
@@ -97,7 +104,7 @@ impl SnapshotActor {
         if start < self.retry_at {
             return;
         }
-        let content = self.changes.lock().state().to_bytes();
+        let content = self.changes.lock().compacted_content(start);
         match self.file.replace(&content) {
             Ok(()) => {
                 counters::SNAPSHOT_COMPACTIONS.inc();

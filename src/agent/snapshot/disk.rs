@@ -5,7 +5,7 @@
 //! after a rewrite, after a leave, and when the agent stops.
 
 use super::lock;
-use crate::node::snapshot::{ReplayedSnapshot, SnapshotReader};
+use crate::node::snapshot::{FileSize, ReplayedSnapshot, SnapshotReader};
 use crate::system::atomic_file;
 use crate::telemetry::counters;
 use std::fs::{self, File, FileType, OpenOptions, Permissions};
@@ -23,8 +23,8 @@ pub(super) struct SnapshotFile {
     /// Open file, or `None` after an error. After a failed write, the last line may be incomplete, so no more lines can
     /// be appended.
     file: Option<File>,
-    size: u64,
-    compacted_size: u64,
+    size: FileSize,
+    compacted_size: FileSize,
     /// Lock on the snapshot, released on drop. `None` if the file system does not support locks.
     _lock: Option<File>,
 }
@@ -42,8 +42,13 @@ impl SnapshotFile {
         check_snapshot_path(path)?;
         // Acquire the lock before the file is read, because another agent could still be replacing it.
         let lock = lock::acquire(path, owner)?;
-        let mut snapshot =
-            SnapshotFile { path: path.to_path_buf(), file: None, size: 0, compacted_size: 0, _lock: lock };
+        let mut snapshot = SnapshotFile {
+            path: path.to_path_buf(),
+            file: None,
+            size: FileSize::default(),
+            compacted_size: FileSize::default(),
+            _lock: lock,
+        };
         match fs::symlink_metadata(path) {
             Ok(_) => {
                 let file = open(path).map_err(with_context("open", path))?;
@@ -73,7 +78,7 @@ impl SnapshotFile {
             Some(file) => replay_file(file, rejoin).map_err(with_context("read", &self.path))?,
             None => SnapshotReader::new(rejoin).finish(),
         };
-        self.size = replayed.length;
+        self.size = replayed.size;
         if replayed.is_torn
             && let Some(file) = &self.file
             && let Err(e) = file.set_len(replayed.length)
@@ -102,9 +107,12 @@ impl SnapshotFile {
         self.file = None;
     }
 
-    /// Returns the current size of the file, and its size after the last rewrite, in bytes.
-    pub(crate) fn current_and_compacted_size(&self) -> (u64, u64) {
-        (self.size, self.compacted_size)
+    pub(crate) fn size(&self) -> FileSize {
+        self.size
+    }
+
+    pub(crate) fn is_compaction_due(&self, num_members: usize) -> bool {
+        self.size.is_compaction_due(self.compacted_size, num_members)
     }
 
     /// Appends complete lines. After an error, the file has to be replaced before more lines can be appended.
@@ -112,7 +120,7 @@ impl SnapshotFile {
         let Some(file) = &mut self.file else { return Err(io::Error::from(io::ErrorKind::BrokenPipe)) };
         let appended = file.write_all(lines);
         match appended {
-            Ok(()) => self.size += lines.len() as u64,
+            Ok(()) => self.size.add_lines(lines),
             Err(_) => self.file = None,
         }
         appended
@@ -123,7 +131,8 @@ impl SnapshotFile {
         match atomic_file::replace_and_open(&self.path, content) {
             Ok(file) => {
                 self.file = Some(file);
-                self.size = content.len() as u64;
+                self.size = FileSize::default();
+                self.size.add_lines(content);
                 self.compacted_size = self.size;
                 Ok(())
             }
@@ -143,8 +152,8 @@ impl SnapshotFile {
         file.set_len(0)?;
         file.sync_all()?;
         self.file = Some(file);
-        self.size = 0;
-        self.compacted_size = 0;
+        self.size = FileSize::default();
+        self.compacted_size = self.size;
         Ok(())
     }
 

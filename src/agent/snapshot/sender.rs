@@ -49,7 +49,7 @@ impl SnapshotSender {
         let now = self.clock.now();
         let mut buffer = self.lock();
         buffer.update_clock(time, now);
-        (buffer.take_lines(), buffer.take_overflow_flag())
+        (buffer.take_lines(now), buffer.take_overflow_flag())
     }
 
     /// Wakes the thread, so that it writes the changes at once.

@@ -3,7 +3,7 @@
 use super::*;
 use crate::membership::{Config, Effects, Members, Profile, SelfDescription};
 use crate::model::{LamportTime, MemberEvent, MemberEventKind, Moment, Status, Tags, Versions};
-use crate::node::snapshot::state::MIN_COMPACT_BYTES;
+use crate::node::snapshot::size::MIN_COMPACT_BYTES;
 use crate::node::snapshot::{ClockKind, Line};
 use crate::system::thread::{Actor, StopFlag};
 use crate::telemetry::counters;

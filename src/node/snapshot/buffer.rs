@@ -2,6 +2,7 @@
 
 use super::line::{ClockKind, Clocks, Line};
 use super::state::SnapshotState;
+use crate::messaging::event_memory::{Belonging, ClusterRecord, HandledEvents};
 use crate::model::{LamportTime, Moment};
 use crate::telemetry::counters;
 use std::time::Duration;
@@ -13,27 +14,58 @@ pub const UPDATE_DELAY: Duration = Duration::from_millis(200);
 /// Maximum total size of the lines that wait to be written, in bytes. The limit is reached only if the cluster changes
 /// faster than the disk can write.
 const MAX_WAITING_BYTES: usize = 64 * 1024;
+/// Interval after which the time of the cluster is written again, if other lines are written anyway.
+const CLUSTER_REFRESH_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Reason to write the cluster line.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ClusterWrite {
+    /// This process has not written the line yet. The line precedes all others, because members without a cluster line
+    /// would look like the work of an older program.
+    WithFirstLines,
+    /// The record has changed, or this agent has left.
+    Required,
+    /// Only the time has advanced. The line accompanies other lines from this moment on.
+    WithLinesFrom(Moment),
+    /// Only the time has advanced, but the process stops.
+    AtStop,
+}
 
 /// Current state of the snapshot, and the lines that have not been written yet.
 #[derive(Debug)]
 pub struct SnapshotBuffer {
     state: SnapshotState,
-    /// Unwritten lines that record member changes or this agent's own leave.
+    /// Unwritten lines that record member changes.
     lines: Vec<u8>,
     /// Lamport times that were last written to the file. The clocks can advance hundreds of times per second, so only
     /// their latest values are written.
     written_clocks: Clocks,
+    /// Unwritten events. They are encoded only when they are written, so that a burst cannot overflow `lines`.
+    unwritten_events: HandledEvents,
+    written_floor: LamportTime,
+    /// Latest record of the cluster, and the time at which it arrived. `None` until the first one arrives.
+    reported_cluster: Option<(ClusterRecord, Moment)>,
+    cluster_write: ClusterWrite,
+    /// Whether this process has written a line by which older programs recognize a snapshot.
+    is_recognizable: bool,
     update_at: Moment,
     /// Whether lines were dropped because too many were waiting. The whole file then has to be replaced.
     has_dropped_lines: bool,
 }
 
 impl SnapshotBuffer {
-    pub fn new(state: SnapshotState) -> SnapshotBuffer {
+    pub fn new(mut state: SnapshotState) -> SnapshotBuffer {
+        state.record_change(&Line::Cluster(state.cluster()));
         SnapshotBuffer {
             written_clocks: state.clocks(),
             state,
             lines: Vec::new(),
+            unwritten_events: HandledEvents::default(),
+            // The floor may have been derived from the clock of an older program, so it is written again.
+            written_floor: LamportTime::ZERO,
+            reported_cluster: None,
+            cluster_write: ClusterWrite::WithFirstLines,
+            is_recognizable: false,
             update_at: Moment::NEVER,
             has_dropped_lines: false,
         }
@@ -54,8 +86,20 @@ impl SnapshotBuffer {
         // latest clock value when it rejoins.
         self.update_clock(time, now);
         self.update_at = now + UPDATE_DELAY;
-        if self.state.record_change(line) && !matches!(line, Line::Clock(..)) {
-            self.lines.extend(line.to_bytes());
+        if self.state.has_left_permanently() {
+            return;
+        }
+        let has_changed = self.state.record_change(line);
+        match line {
+            Line::Cluster(record) => {
+                self.reported_cluster = Some((record.clone(), now));
+                self.cluster_write = ClusterWrite::Required;
+            }
+            _ if !has_changed => {}
+            Line::Alive(..) | Line::NotAlive(_) => self.lines.extend(line.to_bytes()),
+            Line::Handled(key) => drop(self.unwritten_events.insert(*key)),
+            Line::Leave => self.cluster_write = ClusterWrite::Required,
+            Line::Clock(..) | Line::HandledBefore(_) => {}
         }
         if self.lines.len() > MAX_WAITING_BYTES {
             let dropped = std::mem::take(&mut self.lines);
@@ -73,13 +117,99 @@ impl SnapshotBuffer {
         }
     }
 
-    /// Removes and returns the waiting lines, and a line for each clock that has advanced since the last call.
-    pub fn take_lines(&mut self) -> Vec<u8> {
+    /// Records that the process stops, so that the next [`SnapshotBuffer::take_lines`] returns the final time of the
+    /// cluster.
+    pub fn record_stop(&mut self) {
+        if matches!(self.cluster_write, ClusterWrite::WithLinesFrom(_)) && !self.state.has_left_permanently()
+        {
+            self.cluster_write = ClusterWrite::AtStop;
+        }
+    }
+
+    /// Removes and returns the lines for all changes since the last call.
+    ///
+    /// A crash can cut the text off anywhere. The order of the lines ensures that `event-clock` is never ahead of the
+    /// memory even then.
+    pub fn take_lines(&mut self, now: Moment) -> Vec<u8> {
         let clocks = self.state.clocks();
-        let written = std::mem::replace(&mut self.written_clocks, clocks).to_lines();
-        let advanced = clocks.to_lines().into_iter().filter(|line| !written.contains(line));
-        // Write the clock lines first. A `leave` line invalidates the lines before it, so it has to come last.
-        advanced.flat_map(|line| line.to_bytes()).chain(std::mem::take(&mut self.lines)).collect()
+        let written = std::mem::replace(&mut self.written_clocks, clocks);
+        let events = self.take_event_lines();
+        let has_lines = clocks != written || !events.is_empty() || !self.lines.is_empty();
+        // A compaction may have written another event clock for a record that has been replaced since.
+        let repeats_event_clock = self.cluster_write == ClusterWrite::Required;
+        let cluster = self.take_cluster_line(has_lines, now);
+
+        let mut text = Vec::new();
+        let mut append = |line: Line| text.extend(line.to_bytes());
+        let mut written_query = written.query;
+        if cluster.is_some() && !std::mem::replace(&mut self.is_recognizable, true) {
+            // Earlier releases refuse a file that has only comments and `clock` lines.
+            append(Line::Clock(ClockKind::Query, clocks.query));
+            written_query = clocks.query;
+        }
+        if clocks.event < written.event {
+            append(Line::Clock(ClockKind::Event, clocks.event));
+        }
+        cluster.into_iter().chain(events).for_each(&mut append);
+        if clocks.member != written.member {
+            append(Line::Clock(ClockKind::Member, clocks.member));
+        }
+        if clocks.event > written.event || repeats_event_clock {
+            append(Line::Clock(ClockKind::Event, clocks.event));
+        }
+        if clocks.query != written_query {
+            append(Line::Clock(ClockKind::Query, clocks.query));
+        }
+        text.append(&mut self.lines);
+        // A `leave` line invalidates only the lines before it, so it ends each write.
+        if self.state.has_left() && !text.is_empty() {
+            text.extend(Line::Leave.to_bytes());
+        }
+        text
+    }
+
+    /// Returns the lines for the floor, if it has risen, and for the unwritten events that are still above it.
+    fn take_event_lines(&mut self) -> Vec<Line> {
+        let floor = self.state.handled().floor();
+        let mut lines = Vec::new();
+        if std::mem::replace(&mut self.written_floor, floor) != floor {
+            lines.push(Line::HandledBefore(floor));
+        }
+        let unwritten = std::mem::take(&mut self.unwritten_events);
+        lines.extend(unwritten.keys().filter(|key| key.ltime >= floor).map(Line::Handled));
+        lines
+    }
+
+    /// Returns the cluster line if it has to be written now. `has_lines` tells whether other lines are written.
+    fn take_cluster_line(&mut self, has_lines: bool, now: Moment) -> Option<Line> {
+        let has_clocks =
+            matches!(&self.reported_cluster, Some((ClusterRecord { belonging: Belonging::Dated(_), .. }, _)));
+        let is_due = match self.cluster_write {
+            ClusterWrite::WithFirstLines => has_lines,
+            ClusterWrite::Required => true,
+            ClusterWrite::WithLinesFrom(due) => {
+                has_clocks && (has_lines && now >= due || !self.lines.is_empty())
+            }
+            ClusterWrite::AtStop => has_clocks,
+        };
+        if !is_due {
+            return None;
+        }
+        self.cluster_write = ClusterWrite::WithLinesFrom(now + CLUSTER_REFRESH_INTERVAL);
+        self.advance_cluster(now);
+        Some(Line::Cluster(self.state.cluster()))
+    }
+
+    fn advance_cluster(&mut self, now: Moment) {
+        if let Some((record, arrived_at)) = &self.reported_cluster {
+            self.state.record_change(&Line::Cluster(record.advanced(now.since(*arrived_at))));
+        }
+    }
+
+    /// Returns the content of a new file with only the current state.
+    pub fn compacted_content(&mut self, now: Moment) -> Vec<u8> {
+        self.advance_cluster(now);
+        self.state.to_bytes()
     }
 
     /// Returns whether lines were dropped since the last call. The file then lacks changes, and has to be replaced.

@@ -8,12 +8,14 @@
 //! query-clock: 7                  Lamport time of the last query
 //! leave                           all lines before this one are outdated
 //! coordinate: {…}                 written by old versions, ignored
-//! # a comment
+//! # a comment                     some have a meaning, see `comment`
 //! ```
 //!
 //! `reader` reads whole files, and `state` applies the lines.
 
-use crate::model::{LamportTime, MemberEvent, NodeName, canonical_addr, is_unicast};
+use super::comment;
+use crate::messaging::event_memory::ClusterRecord;
+use crate::model::{EventKey, LamportTime, MemberEvent, NodeName, canonical_addr, is_unicast};
 use std::net::SocketAddr;
 
 /// Maximum length of a line, in bytes. Longer lines are skipped. This agent writes lines of less than 600 bytes.
@@ -30,6 +32,12 @@ pub enum Line {
     Clock(ClockKind, LamportTime),
     /// This agent has left the cluster.
     Leave,
+    /// This agent belongs to this cluster.
+    Cluster(ClusterRecord),
+    /// The user event must not be delivered again.
+    Handled(EventKey),
+    /// Any user event before this Lamport time may have been handled.
+    HandledBefore(LamportTime),
 }
 
 impl Line {
@@ -43,10 +51,13 @@ impl Line {
         }
     }
 
-    /// Parses a line without its line feed. Returns `Ok(None)` for comments and other lines that are ignored on
+    /// Parses a line without its line feed. Returns `Ok(None)` for unknown comments and other lines that are ignored on
     /// purpose.
     pub fn parse(line: &[u8]) -> Result<Option<Line>, InvalidLine> {
-        if line.starts_with(b"#") || line.starts_with(b"coordinate: ") {
+        if line.starts_with(b"#") {
+            return comment::parse(line);
+        }
+        if line.starts_with(b"coordinate: ") {
             return Ok(None);
         }
         if line == b"leave" {
@@ -82,6 +93,9 @@ impl Line {
             Line::NotAlive(name) => [b"not-alive: ", name.as_bytes(), b"\n"].concat(),
             Line::Clock(kind, time) => format!("{}: {time}\n", kind.prefix()).into_bytes(),
             Line::Leave => b"leave\n".to_vec(),
+            Line::Cluster(record) => comment::encode_cluster(record).into_bytes(),
+            Line::Handled(key) => comment::encode_handled(*key).into_bytes(),
+            Line::HandledBefore(floor) => comment::encode_handled_before(*floor).into_bytes(),
         }
     }
 
@@ -89,7 +103,7 @@ impl Line {
     pub fn is_writable(&self) -> bool {
         match self {
             Line::Alive(name, _) | Line::NotAlive(name) => !contains_newline_or_nul(name.as_bytes()),
-            Line::Clock(..) | Line::Leave => true,
+            _ => true,
         }
     }
 }
@@ -104,7 +118,7 @@ fn contains_newline_or_nul(name: &[u8]) -> bool {
     name.iter().any(|byte| matches!(byte, b'\n' | 0))
 }
 
-fn parse_utf8(text: &[u8]) -> Result<&str, InvalidLine> {
+pub(super) fn parse_utf8(text: &[u8]) -> Result<&str, InvalidLine> {
     std::str::from_utf8(text).map_err(|_| InvalidLine)
 }
 
@@ -123,7 +137,7 @@ fn parse_address(text: &[u8]) -> Result<SocketAddr, InvalidLine> {
 
 /// Parses a Lamport time, which consists of digits only. Very large values are accepted here. The code that restores
 /// the clocks ignores them.
-fn parse_time(text: &[u8]) -> Result<LamportTime, InvalidLine> {
+pub(super) fn parse_time(text: &[u8]) -> Result<LamportTime, InvalidLine> {
     let text = parse_utf8(text)?;
     if !text.bytes().all(|b| b.is_ascii_digit()) {
         return Err(InvalidLine);
@@ -160,7 +174,7 @@ impl ClockKind {
 pub struct Clocks {
     /// Time of the latest join or leave.
     pub member: LamportTime,
-    /// Time of the latest user event that was delivered to event handlers and RPC streams.
+    /// Time of the latest user event that must not be delivered again.
     pub event: LamportTime,
     /// Time of the latest received query.
     pub query: LamportTime,

@@ -4,7 +4,9 @@
 //! leave behind. A file with unrecognized lines is treated as a snapshot only if at least one of its lines is specific
 //! to the snapshot format.
 
+use super::comment;
 use super::line::{InvalidLine, Line, MAX_LINE_BYTES};
+use super::size::FileSize;
 use super::state::SnapshotState;
 
 /// Prefixes of lines that occur only in snapshots.
@@ -21,8 +23,8 @@ pub struct SnapshotReader {
     /// too long.
     line: Vec<u8>,
     read: u64,
-    /// Total length of the complete lines, in bytes.
-    complete_bytes: u64,
+    /// Size of the complete lines.
+    size: FileSize,
     skipped: usize,
     /// Whether the file has a line that occurs only in snapshots.
     is_unique: bool,
@@ -40,6 +42,8 @@ pub struct ReplayedSnapshot {
     /// Length of the file up to the end of its last complete line, in bytes. Truncate the file to this length before
     /// appending. Otherwise new text would be joined to the incomplete line, and could corrupt its value.
     pub length: u64,
+    /// The same length, by kind of line.
+    pub size: FileSize,
     /// Whether the file ends with an incomplete line.
     pub is_torn: bool,
     /// Whether the file is a snapshot, possibly a damaged or empty one. If not, the configured path belongs to another
@@ -82,8 +86,8 @@ impl SnapshotReader {
         if !is_valid {
             self.skipped += 1;
         }
+        self.size.add_line(&self.line, self.read - self.size.total());
         self.line.clear();
-        self.complete_bytes = self.read;
     }
 
     /// Updates the flags that distinguish snapshots from other files. Blank lines and null bytes change neither flag,
@@ -94,16 +98,19 @@ impl SnapshotReader {
         let is_unique = UNIQUE_PREFIXES.iter().any(begins);
         let is_blank = line.iter().all(|byte| *byte == 0 || byte.is_ascii_whitespace());
         self.is_unique |= is_unique && !is_blank;
-        self.has_others |= !is_unique && !is_blank && !COMMON_PREFIXES.iter().any(begins);
+        let is_common = COMMON_PREFIXES.iter().chain(&comment::PREFIXES).any(begins);
+        self.has_others |= !is_unique && !is_blank && !is_common;
     }
 
     pub fn finish(mut self) -> ReplayedSnapshot {
         self.classify_line(true);
-        let is_torn = self.complete_bytes < self.read;
+        self.state.finish_replay();
+        let is_torn = self.size.total() < self.read;
         ReplayedSnapshot {
             state: self.state,
             skipped: if is_torn { self.skipped + 1 } else { self.skipped },
-            length: self.complete_bytes,
+            length: self.size.total(),
+            size: self.size,
             is_torn,
             is_snapshot: self.is_unique || !self.has_others,
         }
@@ -295,6 +302,7 @@ mod tests {
             let num_lines = text[..cut].iter().filter(|b| **b == b'\n').count();
             let mut expected_state = SnapshotState::new(false);
             lines.into_iter().take(num_lines).for_each(|line| { expected_state.replay_line(line); });
+            expected_state.finish_replay();
             prop_assert_eq!(snapshot.state, expected_state);
             prop_assert!(snapshot.skipped <= 1);
         }

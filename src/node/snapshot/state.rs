@@ -1,30 +1,27 @@
-//! State that a snapshot stores: the alive members and the Lamport clocks. Also decides which changes need a new line,
-//! and when to compact the file.
+//! State that a snapshot stores: the alive members, the Lamport clocks and the memory of user events. Also decides
+//! which changes need a new line.
 
-use super::line::{Clocks, Line};
+use super::line::{ClockKind, Clocks, Line};
 use crate::membership::MAX_ACTIVE;
-use crate::model::NodeName;
+use crate::messaging::event_memory::{Belonging, ClusterRecord, EventMemory, HandledEvents};
+use crate::model::{LamportTime, NodeName};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-/// File size below which the snapshot is never compacted, in bytes. Corresponds to `snapshotSizeLimit` in Serf.
-pub const MIN_COMPACT_BYTES: u64 = 128 * 1024;
-/// Expected size of the line for one member, in bytes. Corresponds to `snapshotBytesPerNode` in Serf.
-const BYTES_PER_MEMBER: u64 = 128;
-/// The file is compacted when it exceeds its expected size by this factor. Corresponds to `snapshotCompactionThreshold`
-/// in Serf.
-const COMPACTION_THRESHOLD: u64 = 2;
 /// Maximum number of stored members, equal to the maximum number of active members in the table.
 pub const MAX_STORED_MEMBERS: usize = MAX_ACTIVE;
 
-/// Alive members and Lamport clocks, as stored in a snapshot.
+/// Alive members, Lamport clocks and memory of user events, as stored in a snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotState {
     alive: BTreeMap<NodeName, SocketAddr>,
     clocks: Clocks,
+    /// `None` until a cluster line has been read or recorded.
+    cluster: Option<ClusterRecord>,
+    handled: HandledEvents,
     /// Whether the members are kept after a leave, because the agent is configured to rejoin (`rejoin_after_leave`).
     rejoin: bool,
-    /// Whether this agent has left the cluster. All later changes are ignored.
+    /// Whether this agent has left the cluster. Later changes of members and clocks are ignored.
     left: bool,
 }
 
@@ -42,9 +39,34 @@ impl SnapshotState {
         self.clocks
     }
 
+    pub fn event_memory(&self) -> EventMemory {
+        EventMemory { cluster: self.cluster(), handled: self.handled.clone() }
+    }
+
+    pub(super) fn cluster(&self) -> ClusterRecord {
+        self.cluster.clone().unwrap_or_default()
+    }
+
+    pub(super) fn handled(&self) -> &HandledEvents {
+        &self.handled
+    }
+
+    pub fn num_members(&self) -> usize {
+        self.alive.len()
+    }
+
+    /// Returns the `event-clock` that follows from the memory. Older programs ignore the memory, and repeat no event up
+    /// to this time.
+    fn derive_event_clock(&self) -> LamportTime {
+        let min_time = self.cluster.as_ref().map_or(LamportTime::ZERO, |cluster| cluster.min_time);
+        let latest = self.handled.keys().next_back().map_or(LamportTime::ZERO, |key| key.ltime);
+        latest.max(self.handled.floor().max(min_time).previous())
+    }
+
     /// Applies a line that was read from the file. Returns `false` if the maximum number of members is reached.
     ///
-    /// Unless `rejoin_after_leave` is set, a `leave` line also resets the Lamport clocks, as in Serf. The agent may
+    /// Unless `rejoin_after_leave` is set, a `leave` line also resets the memory and, as in Serf, the
+    /// Lamport clocks. The agent may
     /// next join a cluster with lower clocks. If it kept its old clocks, it would ignore that cluster's events as
     /// outdated.
     pub fn replay_line(&mut self, line: Line) -> bool {
@@ -55,17 +77,46 @@ impl SnapshotState {
             Line::Clock(kind, time) => *self.clocks.time_mut(kind) = time,
             Line::Leave if self.rejoin => {}
             Line::Leave => *self = SnapshotState::new(false),
+            Line::Cluster(record) => self.cluster = Some(record),
+            Line::Handled(key) => drop(self.handled.insert(key)),
+            Line::HandledBefore(floor) => drop(self.handled.raise_floor(floor)),
         }
         true
     }
 
+    /// Completes the state after the last line of the file.
+    ///
+    /// An older program advances `event-clock` without the memory, and drops the memory when it compacts the file. If
+    /// such a program wrote last, only the clock shows which events have run.
+    pub(super) fn finish_replay(&mut self) {
+        let clock = self.clocks.event;
+        let has_met_others = clock > LamportTime::ZERO || self.alive.len() > 1;
+        if clock > self.derive_event_clock() || self.cluster.is_none() && has_met_others {
+            let min_time = if clock == LamportTime::ZERO { clock } else { clock.next() };
+            self.cluster = Some(ClusterRecord { belonging: Belonging::Undated, min_time });
+            self.handled.raise_floor(min_time);
+        }
+        self.clocks.event = self.derive_event_clock();
+    }
+
     /// Applies a new change, and returns whether to append its line to the file. Returns false if the change is already
-    /// recorded or outdated, if the line cannot be encoded, or if this agent has left.
+    /// recorded or outdated, or if the line cannot be encoded.
+    ///
+    /// After a leave, only the memory still changes, and only if the agent will rejoin: handlers run until the process
+    /// exits, and the next process must not repeat their events.
     pub fn record_change(&mut self, line: &Line) -> bool {
-        if self.left || !line.is_writable() {
+        if self.has_left_permanently() || !line.is_writable() {
             return false;
         }
-        match line {
+        let has_changed = match line {
+            Line::Cluster(record) => self.cluster.replace(record.clone()).as_ref() != Some(record),
+            Line::Handled(key) => self.handled.insert(*key),
+            Line::HandledBefore(floor) => self.handled.raise_floor(*floor),
+            _ if self.left => false,
+            // An event clock that the memory does not explain would look like the work of an older program.
+            Line::Clock(ClockKind::Event, time) => {
+                *time > self.clocks.event && self.handled.raise_floor(time.next())
+            }
             Line::Alive(name, _) if self.lacks_room_for(name) => false,
             Line::Alive(name, addr) => self.alive.insert(name.clone(), *addr) != Some(*addr),
             Line::NotAlive(name) => self.alive.remove(name).is_some(),
@@ -82,7 +133,9 @@ impl SnapshotState {
                 }
                 true
             }
-        }
+        };
+        self.clocks.event = self.derive_event_clock();
+        has_changed
     }
 
     fn lacks_room_for(&self, name: &NodeName) -> bool {
@@ -102,25 +155,28 @@ impl SnapshotState {
 
     /// Returns the content of a new file with only the current state.
     pub fn to_bytes(&self) -> Vec<u8> {
-        let alive = self.alive.iter().map(|(name, addr)| Line::Alive(name.clone(), *addr));
-        let leave = self.left.then_some(Line::Leave);
-        alive.chain(self.clocks.to_lines()).chain(leave).flat_map(|line| line.to_bytes()).collect()
-    }
-
-    /// Returns whether a file of `size` bytes should be compacted. `compacted_size` is the size after the last
-    /// compaction. Taking it into account keeps a file that cannot shrink from being rewritten over and over.
-    pub fn is_compaction_due(&self, size: u64, compacted_size: u64) -> bool {
-        let expected = self.alive.len() as u64 * BYTES_PER_MEMBER;
-        size > (COMPACTION_THRESHOLD * expected.max(compacted_size)).max(MIN_COMPACT_BYTES)
+        let mut text = Vec::new();
+        let mut append = |line: Line| text.extend(line.to_bytes());
+        self.alive.iter().for_each(|(name, addr)| append(Line::Alive(name.clone(), *addr)));
+        if let Some(record) = &self.cluster {
+            append(Line::Cluster(record.clone()));
+        }
+        if self.handled.floor() > LamportTime::ZERO {
+            append(Line::HandledBefore(self.handled.floor()));
+        }
+        self.handled.keys().for_each(|key| append(Line::Handled(key)));
+        self.clocks.to_lines().into_iter().for_each(&mut append);
+        if self.left {
+            append(Line::Leave);
+        }
+        text
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::line::ClockKind;
     use super::super::reader::SnapshotReader;
     use super::*;
-    use crate::model::LamportTime;
     use proptest::prelude::*;
 
     fn name(text: &str) -> NodeName {
@@ -150,7 +206,7 @@ mod tests {
         assert!(state.record_change(&Line::NotAlive(name("a"))));
         assert!(!state.record_change(&Line::NotAlive(name("a"))));
         assert!(!state.record_change(&Line::Alive(name("x\nleave"), SocketAddr::from(([10, 0, 0, 1], 1)))));
-        assert_eq!(state.to_bytes(), b"clock: 0\nevent-clock: 5\nquery-clock: 0\n");
+        assert_eq!(state.to_bytes(), b"# handled-before: 6\nclock: 0\nevent-clock: 5\nquery-clock: 0\n");
     }
 
     #[test]
@@ -169,21 +225,6 @@ mod tests {
             );
             assert!(state.to_bytes().ends_with(b"leave\n"));
         }
-    }
-
-    #[test]
-    fn compaction_is_due_at_twice_the_expected_size() {
-        let mut state = SnapshotState::new(false);
-        assert!(
-            !state.is_compaction_due(MIN_COMPACT_BYTES, 0)
-                && state.is_compaction_due(MIN_COMPACT_BYTES + 1, 0)
-        );
-        for i in 0..1000 {
-            state.record_change(&alive(&i.to_string(), 1));
-        }
-        assert!(!state.is_compaction_due(256_000, 0) && state.is_compaction_due(256_001, 0));
-        // Long names: 1,000 lines of 300 bytes.
-        assert!(!state.is_compaction_due(600_000, 300_000) && state.is_compaction_due(600_001, 300_000));
     }
 
     fn any_change() -> impl Strategy<Value = Line> {

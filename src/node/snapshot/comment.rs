@@ -1,0 +1,108 @@
+//! Lines of a snapshot file that record what a member remembers about user events. They have the form of comments, so
+//! that HashiCorp's Serf and earlier releases ignore them.
+//!
+//! ```text
+//! # cluster: alone 0                   the number is `ClusterRecord::min_time`
+//! # cluster: undated 41
+//! # cluster: dated 41 9f3c:8200:150    for each clock: id (hexadecimal), time and time of the join (microseconds)
+//! # handled: 42 5be0c1d2a7f3e964       Lamport time and hash of an event
+//! # handled-before: 17                 any event before this Lamport time may have been handled
+//! ```
+
+use super::line::{InvalidLine, Line, parse_time, parse_utf8};
+use crate::messaging::event_memory::{Belonging, ClusterRecord};
+use crate::model::{ClockReading, ClusterId, ClusterTime, EventKey, LamportTime, MAX_CLUSTER_CLOCKS};
+
+const CLUSTER: &str = "# cluster: ";
+const HANDLED: &str = "# handled: ";
+const HANDLED_BEFORE: &str = "# handled-before: ";
+pub(super) const PREFIXES: [&[u8]; 3] = [CLUSTER.as_bytes(), HANDLED.as_bytes(), HANDLED_BEFORE.as_bytes()];
+
+/// Parses a comment. Returns `Ok(None)` if the comment has no meaning for this program.
+pub(super) fn parse(line: &[u8]) -> Result<Option<Line>, InvalidLine> {
+    let parsed = if let Some(value) = line.strip_prefix(CLUSTER.as_bytes()) {
+        Line::Cluster(parse_cluster(parse_utf8(value)?)?)
+    } else if let Some(value) = line.strip_prefix(HANDLED.as_bytes()) {
+        Line::Handled(parse_key(parse_utf8(value)?)?)
+    } else if let Some(value) = line.strip_prefix(HANDLED_BEFORE.as_bytes()) {
+        Line::HandledBefore(parse_time(value)?)
+    } else {
+        return Ok(None);
+    };
+    Ok(Some(parsed))
+}
+
+pub(super) fn encode_cluster(record: &ClusterRecord) -> String {
+    let (word, clocks) = match &record.belonging {
+        Belonging::Alone => ("alone", &[][..]),
+        Belonging::Undated => ("undated", &[][..]),
+        Belonging::Dated(clocks) => ("dated", &clocks[..]),
+    };
+    let mut text = format!("{CLUSTER}{word} {}", record.min_time);
+    for ClockReading { cluster, time, joined } in clocks {
+        text += &format!(" {:x}:{}:{}", cluster.number(), time.as_micros(), joined.as_micros());
+    }
+    text + "\n"
+}
+
+pub(super) fn encode_handled(key: EventKey) -> String {
+    format!("{HANDLED}{} {:016x}\n", key.ltime, key.hash)
+}
+
+pub(super) fn encode_handled_before(floor: LamportTime) -> String {
+    format!("{HANDLED_BEFORE}{floor}\n")
+}
+
+fn parse_cluster(text: &str) -> Result<ClusterRecord, InvalidLine> {
+    let mut words = text.split(' ');
+    let kind = words.next().ok_or(InvalidLine)?;
+    let min_time = parse_time(words.next().ok_or(InvalidLine)?.as_bytes())?;
+    let mut clocks = Vec::new();
+    for word in words {
+        clocks.push(parse_reading(word)?);
+    }
+    let belonging = match (kind, clocks.len()) {
+        ("alone", 0) => Belonging::Alone,
+        ("undated", 0) => Belonging::Undated,
+        ("dated", 1..=MAX_CLUSTER_CLOCKS) => Belonging::Dated(clocks),
+        _ => return Err(InvalidLine),
+    };
+    Ok(ClusterRecord { belonging, min_time })
+}
+
+fn parse_reading(text: &str) -> Result<ClockReading, InvalidLine> {
+    let (id, times) = text.split_once(':').ok_or(InvalidLine)?;
+    let (time, joined) = times.split_once(':').ok_or(InvalidLine)?;
+    Ok(ClockReading {
+        cluster: ClusterId::new(parse_number(id, 16)?).ok_or(InvalidLine)?,
+        time: parse_cluster_time(time)?,
+        joined: parse_cluster_time(joined)?,
+    })
+}
+
+fn parse_cluster_time(text: &str) -> Result<ClusterTime, InvalidLine> {
+    let micros = parse_number(text, 10)?;
+    if micros > ClusterTime::MAX.as_micros() {
+        Err(InvalidLine)
+    } else {
+        Ok(ClusterTime::from_micros(micros))
+    }
+}
+
+fn parse_key(text: &str) -> Result<EventKey, InvalidLine> {
+    let (ltime, hash) = text.split_once(' ').ok_or(InvalidLine)?;
+    Ok(EventKey { ltime: parse_time(ltime.as_bytes())?, hash: parse_hash(hash)? })
+}
+
+/// Parses a hash. A hash always has 16 digits, so a shorter one is damaged.
+fn parse_hash(text: &str) -> Result<u64, InvalidLine> {
+    if text.len() == 16 { parse_number(text, 16) } else { Err(InvalidLine) }
+}
+
+/// Parses a number that consists of digits only.
+fn parse_number(text: &str, radix: u32) -> Result<u64, InvalidLine> {
+    if text.starts_with('+') {
+        return Err(InvalidLine);
+    }
+    u64::from_str_radix(text, radix).map_err(|_| InvalidLine)
+}
