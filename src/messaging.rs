@@ -1,9 +1,11 @@
 //! Dissemination of messages: tree broadcast, gossip, user events and queries. The modules do no I/O.
 
+pub mod cluster_clocks;
 pub mod coalesce;
 pub mod dissemination;
 pub mod event_filter;
 pub mod event_memory;
+pub mod event_rule;
 mod gossip;
 pub mod internal_queries;
 pub mod keys;

@@ -9,6 +9,7 @@
 //! | --- | --- | --- |
 //! | `table` | membership table with its outboxes | shared by all threads, protected by a lock |
 //! | `datagram_protocol` | probes, broadcasts, and the order in which received datagrams are handled | `serf-probe` |
+//! | `clock_lookup` | syncs that fetch an unknown clock of the cluster | `serf-probe` |
 //! | `stream_protocol` | joins, push/pull, delta sync, reconnects to failed members and seeds, TCP pings | `serf-sync` |
 //! | `event_protocol` | user events, queries, event coalescing, key management, name conflicts | `serf-events` |
 //! | `leave`, `rejoin` | graceful leave; rejoin of the members in the snapshot | `serf-lifecycle` |
@@ -19,6 +20,7 @@
 //! Architecture invariant: all protocol decisions are made in this layer or a lower one. Examples are the response to a
 //! push/pull, the order of the steps of a leave, and the responses to internal queries.
 
+mod clock_lookup;
 pub mod datagram_protocol;
 pub mod event_protocol;
 pub mod inputs;

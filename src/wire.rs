@@ -11,6 +11,7 @@
 //! * [`coordinate`]: network coordinates in acks.
 //! * [`envelope`]: cluster label and encryption of datagrams and streams; [`seal`]: encryption and keyrings.
 //! * `msgpack`: MessagePack, for HashiCorp's messages, tags and RPC; [`frame`]: the end of a value in a stream.
+//! * `stamps`: the clocks of a cluster and the stamps of events in a sync.
 //! * `tags`: tags in alive messages.
 //! * [`base64_text`]: keys in base64.
 //! * [`payload`]: payloads of internal queries, which are the same in both dialects.
@@ -35,6 +36,7 @@ pub(crate) mod msgpack;
 mod native;
 pub mod payload;
 pub mod seal;
+mod stamps;
 pub mod stream;
 mod stream_message;
 mod tags;

@@ -25,13 +25,13 @@ use crate::channel::Mailbox;
 use crate::config::AgentConfig;
 use crate::membership::{Config, Effects, Members, SeedOrigin, SelfDescription};
 use crate::messaging::Gossip;
+use crate::messaging::event_rule::PastEvents;
 use crate::messaging::queries::QueryLimits;
-use crate::messaging::user_events::UserEvents;
+use crate::messaging::user_events::{UserEventSettings, UserEvents};
 use crate::model::{Ceilings, Moment, Tags};
 use crate::node::datagram_protocol::DatagramProtocol;
 use crate::node::event_protocol::EventSettings;
 use crate::node::inputs::RequestId;
-use crate::node::stream_protocol::OldEvents;
 use crate::node::{EventProtocol, Rejoin};
 use crate::system::clock::Clock;
 use crate::system::thread::{Actor, StopFlag, Thread};
@@ -91,7 +91,8 @@ impl<'a> PreparedMember<'a> {
         let rules = protocol_config(config, &envelope);
         let now = clock.now();
         let mut effects = Effects::default();
-        let user_events = UserEvents::new(config.user_event_size_limit, rules.ceilings);
+        let user_events =
+            UserEvents::new(user_event_settings(config, &rules, snapshot.as_ref()), now, &mut rng);
         let mut members = Members::new(rules.clone(), me, now, &mut effects).map_err(io::Error::other)?;
         members.restore_lamport_clock(restored_clocks.member, now);
         let datagram_protocol = DatagramProtocol::new(&members, user_events.clone(), now, &mut rng);
@@ -187,7 +188,7 @@ impl<'a> PreparedMember<'a> {
         };
         let gossip = spawn_actor(&channels.gossip, on_end, actor)?;
         let actor = SyncActor::new(SyncParts {
-            old_events: choose_old_events(config, rejoin.as_ref()),
+            former_addrs: rejoin.as_ref().map(Rejoin::former_addrs).unwrap_or_default(),
             poll: sync_poll,
             listener: tcp,
             shared: Arc::clone(&shared),
@@ -234,13 +235,16 @@ impl<'a> PreparedMember<'a> {
     }
 }
 
-fn choose_old_events(config: &AgentConfig, rejoin: Option<&Rejoin>) -> OldEvents {
-    match rejoin {
-        _ if config.replay_on_join => OldEvents::Delivered,
-        Some(rejoin) => rejoin.old_events(),
-        None if !config.start_join.is_empty() || !config.retry_join.is_empty() => OldEvents::IgnoredUntilJoin,
-        None if config.discover.is_some() => OldEvents::IgnoredInFirstSync,
-        None => OldEvents::IgnoredWithSeeds,
+fn user_event_settings(
+    config: &AgentConfig,
+    rules: &Config,
+    snapshot: Option<&Snapshot>,
+) -> UserEventSettings {
+    UserEventSettings {
+        size_limit: config.user_event_size_limit,
+        ceilings: rules.ceilings,
+        past_events: PastEvents::from_replay_flag(config.replay_on_join),
+        memory: snapshot.map(Snapshot::event_memory).unwrap_or_default(),
     }
 }
 

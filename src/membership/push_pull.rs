@@ -9,6 +9,7 @@ use crate::wire::message::{
     Dead, EventHistory, JoinIntent, LeaveIntent, PeerIntent, PeerRow, PeerState, PushPull, Suspect,
 };
 use fastrand::Rng;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 /// Minimum and maximum delay of an additional push/pull after a join. The join itself provides only the view of the
@@ -266,6 +267,14 @@ impl Members {
     /// Picks a random live member for a push/pull.
     pub fn random_push_pull_request(&self, rng: &mut Rng) -> Option<StreamRequest> {
         self.random_rows(1, rng, Row::is_alive).first().map(|row| row.push_pull_request())
+    }
+
+    /// Returns a sync with the member at `preferred` if it has the clocks of the cluster, or else with a random member
+    /// that has them.
+    pub fn clock_sync_request(&self, preferred: SocketAddr, rng: &mut Rng) -> Option<StreamRequest> {
+        let has_clocks = |row: &Row| row.is_alive() && row.name != self.me && row.versions.supports_stamps();
+        let row = self.active_row_at(preferred).filter(|row| has_clocks(row));
+        row.or_else(|| self.random_rows(1, rng, has_clocks).pop()).map(Row::push_pull_request)
     }
 
     /// Picks a member that is known to respond, to retry a push/pull that has failed. Returns `None` if the first

@@ -142,16 +142,25 @@ pub struct UserCoalescer {
     burst: Burst,
 }
 
+/// Result of adding a user event.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Coalesced {
+    /// Events to deliver immediately, such as an event that does not allow coalescing.
+    pub due: Vec<UserEvent>,
+    /// Events that are never delivered, because there is a later one with the same name.
+    pub replaced: Vec<UserEvent>,
+}
+
 impl UserCoalescer {
-    /// Adds an event. Returns the events to deliver immediately, such as an event that does not allow coalescing.
-    pub fn coalesce(&mut self, event: UserEvent, now: Moment) -> Vec<UserEvent> {
+    pub fn coalesce(&mut self, event: UserEvent, now: Moment) -> Coalesced {
         if !event.coalesce {
-            return vec![event];
+            return Coalesced { due: vec![event], replaced: Vec::new() };
         }
         let size = event.memory_size();
         let latest = self.pending.entry(event.name.clone()).or_default();
+        let mut replaced = Vec::new();
         match latest.first().map(|e| e.ltime) {
-            Some(known) if event.ltime < known => {}
+            Some(known) if event.ltime < known => replaced.push(event),
             Some(known) if event.ltime == known => {
                 self.bytes += size;
                 latest.push(event);
@@ -159,12 +168,13 @@ impl UserCoalescer {
             _ => {
                 self.bytes += size;
                 self.bytes -= latest.iter().map(Footprint::memory_size).sum::<usize>();
-                *latest = vec![event];
+                replaced = std::mem::replace(latest, vec![event]);
             }
         }
         self.burst.extend(now);
         let full = self.pending.len() >= MAX_PENDING || self.bytes > MAX_PENDING_BYTES;
-        if full { self.flush() } else { Vec::new() }
+        let due = if full { self.flush() } else { Vec::new() };
+        Coalesced { due, replaced }
     }
 
     /// Returns when [`UserCoalescer::tick`] has to be called next.
@@ -322,7 +332,7 @@ mod tests {
         let mut delivered = 0;
         let mut max_bytes = 0;
         for i in 0..20_000 {
-            delivered += c.coalesce(event(i), at(0)).len();
+            delivered += c.coalesce(event(i), at(0)).due.len();
             max_bytes = max_bytes.max(c.bytes);
         }
         assert!(max_bytes <= MAX_PENDING_BYTES, "{max_bytes}");
@@ -339,9 +349,9 @@ mod tests {
             coalesce,
             stamp: None,
         };
-        assert_eq!(c.coalesce(e(1, "now", "", false), at(0)).len(), 1);
+        assert_eq!(c.coalesce(e(1, "now", "", false), at(0)).due.len(), 1);
         for event in [e(5, "deploy", "x", true), e(6, "deploy", "y", true), e(4, "deploy", "w", true)] {
-            assert!(c.coalesce(event, at(0)).is_empty());
+            assert!(c.coalesce(event, at(0)).due.is_empty());
         }
         c.coalesce(e(6, "deploy", "z", true), at(100));
         c.coalesce(e(2, "gc", "", true), at(200));

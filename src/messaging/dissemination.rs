@@ -31,11 +31,11 @@ mod tree;
 use super::gossip::Datagram;
 use super::queue::NotifyId;
 use crate::membership::{Members, Row, State, TREE_RING, Target, ring_position};
-use crate::model::{LamportTime, Moment};
+use crate::model::{LamportTime, Moment, UserEvent};
 use crate::telemetry::{counters, metrics};
 use crate::wire::datagram::{self, Packer};
 use crate::wire::message::{
-    BroadcastId, DisseminationMessage, EventHistory, Forward, MembershipMessage, Message,
+    BroadcastId, DisseminationMessage, EventHistory, Forward, MembershipMessage, Message, SerfMessage,
 };
 use crate::wire::{Dialect, EncodedMessage, WireError, broadcast_id, decode, encode, may_be_broadcast};
 use fastrand::Rng;
@@ -322,7 +322,7 @@ impl Disseminator {
         // Broadcasts for the same range share datagrams, as they did when they arrived.
         let mut forwards: BTreeMap<u64, Vec<BroadcastId>> = BTreeMap::new();
         for (message, notify_id) in broadcasts {
-            let broadcast = EncodedMessage::new(message);
+            let broadcast = encode_to_fit(message, ctx.members);
             if !fits_in_datagram(&broadcast, ctx.members) {
                 counters::BROADCASTS_DROPPED.inc();
                 self.finished.extend(notify_id);
@@ -494,6 +494,18 @@ fn forward_range_end(messages: &[DisseminationMessage]) -> Option<u64> {
 fn fits_in_datagram(broadcast: &EncodedMessage, members: &Members) -> bool {
     broadcast.bytes_in(members.least_compact_dialect()).len()
         <= datagram::max_broadcast_size(members.config().datagram_budget)
+}
+
+/// Wraps a new broadcast. An event loses its stamp if it fits into a datagram only without it, because it would
+/// otherwise have to wait for syncs.
+fn encode_to_fit(message: Message, members: &Members) -> EncodedMessage {
+    let broadcast = EncodedMessage::new(message);
+    match broadcast.message() {
+        Message::Serf(SerfMessage::UserEvent(event)) if !fits_in_datagram(&broadcast, members) => {
+            EncodedMessage::new(UserEvent { stamp: None, ..event.clone() }.into())
+        }
+        _ => broadcast,
+    }
 }
 
 fn send_to_children(children: &[TreeChild], broadcasts: &[Transmission], ctx: &mut DisseminationContext) {

@@ -1,12 +1,16 @@
-//! User events: delivery of each event exactly once.
+//! The store of recent user events. It drops duplicates, and provides the events for syncs. `event_rule` decides which
+//! of the new events are delivered.
 //!
 //! HashiCorp agents store the last 512 Lamport times and drop older events, so that a burst of two thousand events is
 //! mostly lost. This agent stores all recent events, limited only by memory.
 
-use crate::model::{Ceilings, Footprint, LamportClock, LamportTime, Moment, Text, UserEvent};
+use super::event_memory::{ClusterRecord, EventMemory};
+use super::event_rule::{Encounter, EventRule, PastEvents, SkipReason};
+use crate::model::{Ceilings, Footprint, LamportClock, LamportTime, Moment, Stamp, Text, UserEvent};
 use crate::telemetry::counters;
 use crate::wire::message::EventHistory;
 use crate::wire::serf_encoded_size;
+use fastrand::Rng;
 use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -51,9 +55,20 @@ pub enum EventTooLarge {
     Encoded(usize),
 }
 
+/// Settings of [`UserEvents`].
+#[derive(Clone, Debug)]
+pub struct UserEventSettings {
+    /// Maximum size of the events that this agent sends, in bytes (see [`serf_encoded_size`]).
+    pub size_limit: usize,
+    pub ceilings: Ceilings,
+    pub past_events: PastEvents,
+    /// State from the snapshot of the previous process.
+    pub memory: EventMemory,
+}
+
 /// User events that this agent has received or sent, and their Lamport clock. Three threads share this state through
 /// clones: `serf-probe` adds events received in datagrams, `serf-events` adds local events and events received by
-/// push/pull, and `serf-sync` reads the events to send them to other members.
+/// push/pull, and `serf-sync` compares the clocks of the cluster and sends the events to other members.
 #[derive(Clone, Debug)]
 pub struct UserEvents(Arc<Mutex<State>>);
 
@@ -63,10 +78,9 @@ struct State {
     store: EventStore,
     /// Whether an event handler or an RPC stream receives user events.
     has_receivers: bool,
-    /// Minimum Lamport time of the events to deliver. Earlier events were either delivered before a restart, or predate
-    /// a join that did not ask for a replay. They are still stored, because other members may be unable to get them
+    /// Decides which events are delivered. The others are stored too, because other members may be unable to get them
     /// from anywhere else.
-    min_time: LamportTime,
+    rule: EventRule,
     size_limit: usize,
 }
 
@@ -82,16 +96,23 @@ struct EventStore {
 }
 
 impl UserEvents {
-    /// Creates an empty store. `size_limit` is the maximum size of events that this agent sends, in bytes (see
-    /// [`serf_encoded_size`]).
-    pub fn new(size_limit: usize, ceilings: Ceilings) -> Self {
+    /// Creates an empty store.
+    pub fn new(settings: UserEventSettings, now: Moment, rng: &mut Rng) -> Self {
+        let UserEventSettings { size_limit, ceilings, past_events, mut memory } = settings;
         let mut clock = LamportClock::new(ceilings);
         clock.increment();
+        // A damaged snapshot must not exclude all future events.
+        if !clock.is_within_ceiling(memory.handled.floor().previous(), now) {
+            memory.handled = Default::default();
+        }
+        if !clock.is_within_ceiling(memory.cluster.min_time.previous(), now) {
+            memory.cluster.min_time = LamportTime::ZERO;
+        }
         UserEvents(Arc::new(Mutex::new(State {
             clock,
             store: EventStore::default(),
             has_receivers: false,
-            min_time: LamportTime::ZERO,
+            rule: EventRule::new(memory, past_events, now, rng.fork()),
             size_limit: size_limit.min(EVENT_SIZE_CEILING),
         })))
     }
@@ -106,11 +127,12 @@ impl UserEvents {
         self.lock().clock.time()
     }
 
-    /// Returns the stored events and both Lamport clocks, to send to another member. `query_ltime` is the query clock.
-    pub fn history(&self, query_ltime: LamportTime) -> EventHistory {
-        let state = self.lock();
+    /// Returns the stored events and all clocks, to send to another member. `query_ltime` is the query clock.
+    pub fn history(&self, query_ltime: LamportTime, now: Moment) -> EventHistory {
+        let mut state = self.lock();
         let events = state.store.events.iter().map(|(_, event)| Arc::clone(event)).collect();
-        EventHistory { event_ltime: state.clock.time(), query_ltime, events, cluster: None }
+        let cluster = Some(state.rule.view(now));
+        EventHistory { event_ltime: state.clock.time(), query_ltime, events, cluster }
     }
 
     /// Returns the memory used by the stored events, in bytes.
@@ -130,12 +152,13 @@ impl UserEvents {
         if name.len() + payload.len() > state.size_limit {
             return Err(EventTooLarge::Text(state.size_limit));
         }
-        let event = UserEvent { ltime: state.clock.time(), name, payload, coalesce, stamp: None };
+        let stamp = state.rule.stamp(now);
+        let event = UserEvent { ltime: state.clock.time(), name, payload, coalesce, stamp };
         if serf_encoded_size(&event.clone().into()) > state.size_limit {
             return Err(EventTooLarge::Encoded(state.size_limit));
         }
         state.clock.increment();
-        state.store.insert(Cow::Borrowed(&event), now);
+        state.insert(Cow::Borrowed(&event), now);
         Ok(event)
     }
 
@@ -148,7 +171,7 @@ impl UserEvents {
             counters::REFUSED_OUT_OF_RANGE.inc();
             return None;
         }
-        state.store.insert(event, now)
+        state.insert(event, now)
     }
 
     /// Removes a new event that could not be delivered, so that a push/pull can deliver it later.
@@ -156,9 +179,39 @@ impl UserEvents {
         self.lock().store.remove(event);
     }
 
-    /// Returns whether a new event has to be delivered, or only stored for other members.
-    pub fn is_deliverable(&self, event: &UserEvent) -> bool {
-        event.ltime >= self.lock().min_time
+    /// Decides whether a new event has to be delivered, or only stored for other members.
+    pub fn judge(&self, event: &UserEvent, now: Moment) -> Result<(), SkipReason> {
+        self.lock().rule.judge(event, now)
+    }
+
+    /// Handles the clocks of another member at the start of a sync.
+    pub fn meet(&self, mut encounter: Encounter<'_>, now: Moment) {
+        let mut state = self.lock();
+        // The Lamport clock is advanced at once, because an event of this agent must not fall below the minimum time.
+        if !state.clock.witness(encounter.event_ltime.previous(), now) {
+            encounter.event_ltime = LamportTime::ZERO;
+        }
+        state.rule.meet(encounter, now);
+    }
+
+    /// Returns the present time on the clock of the cluster, if this agent stamps its events.
+    pub fn stamp(&self, now: Moment) -> Option<Stamp> {
+        self.lock().rule.stamp(now)
+    }
+
+    /// Returns whether this agent has the clock of a stamp.
+    pub fn can_date(&self, stamp: Stamp) -> bool {
+        self.lock().rule.can_date(stamp)
+    }
+
+    /// Updates the clock of the cluster with the time of another member.
+    pub fn witness_stamp(&self, stamp: Stamp, now: Moment) {
+        self.lock().rule.witness(stamp, now);
+    }
+
+    /// Returns the state for the snapshot, if it has changed since the last call.
+    pub fn take_cluster_record(&self, now: Moment) -> Option<ClusterRecord> {
+        self.lock().rule.take_record(now)
     }
 
     pub fn set_has_receivers(&self, has_receivers: bool) {
@@ -200,25 +253,14 @@ impl UserEvents {
             store.compact();
         }
     }
+}
 
-    /// Stops the delivery of events before `time`. Used when the agent joins a cluster without replaying past events.
-    /// Returns whether the minimum time has risen.
-    pub fn raise_min_time(&self, time: LamportTime, now: Moment) -> bool {
-        let mut state = self.lock();
-        // The clock of a member is one ahead of its last event.
-        let is_higher = time > state.min_time && state.clock.is_within_ceiling(time.previous(), now);
-        if is_higher {
-            state.min_time = time;
+impl State {
+    fn insert(&mut self, event: Cow<'_, UserEvent>, now: Moment) -> Option<Arc<UserEvent>> {
+        if let Some(stamp) = event.stamp {
+            self.rule.witness(stamp, now);
         }
-        is_higher
-    }
-
-    /// Restores the Lamport clock after a restart. Events up to the time `last` are not delivered again.
-    pub fn resume_from(&self, last: LamportTime, now: Moment) {
-        let mut state = self.lock();
-        if last > LamportTime::ZERO && state.clock.witness(last, now) {
-            state.min_time = state.min_time.max(last.next());
-        }
+        self.store.insert(event, now)
     }
 }
 
@@ -282,11 +324,30 @@ impl EventStore {
 }
 
 #[cfg(test)]
+impl UserEvents {
+    /// Creates the store of an agent that starts without a snapshot.
+    pub(crate) fn for_new_agent(size_limit: usize, rng: &mut Rng) -> UserEvents {
+        let settings = UserEventSettings {
+            size_limit,
+            ceilings: Ceilings::default(),
+            past_events: PastEvents::Skip,
+            memory: EventMemory::default(),
+        };
+        UserEvents::new(settings, Moment::ZERO, rng)
+    }
+}
+
+#[cfg(test)]
 mod tests {
     use super::*;
-    use proptest::prelude::*;
+    use crate::messaging::event_rule::Occasion;
+    use proptest::prelude::{prop_assert, prop_assert_eq, proptest};
 
     const NOW: Moment = Moment::ZERO;
+
+    fn new_store(size_limit: usize) -> UserEvents {
+        UserEvents::for_new_agent(size_limit, &mut Rng::with_seed(1))
+    }
 
     fn event(ltime: u64, name: &str, payload: &str) -> UserEvent {
         UserEvent {
@@ -300,17 +361,19 @@ mod tests {
 
     /// Receives an event, and returns whether it has to be delivered.
     fn is_delivered(events: &UserEvents, event: &UserEvent, now: Moment) -> bool {
-        events.store_received(Cow::Borrowed(event), now).is_some_and(|event| events.is_deliverable(&event))
+        events
+            .store_received(Cow::Borrowed(event), now)
+            .is_some_and(|event| events.judge(&event, now).is_ok())
     }
 
     /// Returns the number of stored events.
     fn stored(e: &UserEvents) -> usize {
-        e.history(LamportTime::ZERO).events.len()
+        e.history(LamportTime::ZERO, NOW).events.len()
     }
 
     #[test]
     fn each_event_is_delivered_once() {
-        let e = UserEvents::new(512, Ceilings::default());
+        let e = new_store(512);
         assert!(is_delivered(&e, &event(5, "deploy", "a"), NOW));
         assert!(!is_delivered(&e, &event(5, "deploy", "a"), NOW));
         assert!(
@@ -326,7 +389,7 @@ mod tests {
 
     #[test]
     fn forgotten_event_is_new_again() {
-        let e = UserEvents::new(512, Ceilings::default());
+        let e = new_store(512);
         let events = [(1, "a"), (2, "a"), (2, "b"), (3, "a")].map(|(time, name)| event(time, name, ""));
         let stored = events.each_ref().map(|event| e.store_received(Cow::Borrowed(event), NOW).unwrap());
         let bytes = e.memory_size();
@@ -339,7 +402,7 @@ mod tests {
 
     #[test]
     fn too_large_event_is_rejected_with_the_message_of_serf() {
-        let e = UserEvents::new(512, Ceilings::default());
+        let e = new_store(512);
         let error = e.create_event("n".repeat(12).into(), vec![0; 501], true, NOW).unwrap_err();
         assert_eq!(error.to_string(), "user event exceeds configured limit of 512 bytes before encoding");
         // HashiCorp agents have the same limit.
@@ -354,14 +417,14 @@ mod tests {
 
     #[test]
     fn burst_in_reverse_order_is_delivered_completely() {
-        let e = UserEvents::new(512, Ceilings::default());
+        let e = new_store(512);
         let delivered = (1..=2000).rev().filter(|t| is_delivered(&e, &event(*t, "e", ""), NOW)).count();
         assert_eq!(delivered, 2000);
     }
 
     #[test]
     fn expired_events_are_removed_and_never_delivered_again() {
-        let e = UserEvents::new(512, Ceilings::default());
+        let e = new_store(512);
         for t in 1..=2000 {
             is_delivered(&e, &event(t, "e", ""), NOW);
         }
@@ -376,7 +439,7 @@ mod tests {
 
     #[test]
     fn memory_for_large_events_is_limited() {
-        let e = UserEvents::new(9000, Ceilings::default());
+        let e = new_store(9000);
         for t in 1..=2000 {
             is_delivered(&e, &event(t, "e", &"x".repeat(8000)), NOW);
         }
@@ -391,7 +454,7 @@ mod tests {
 
     #[test]
     fn expired_events_get_less_memory() {
-        let e = UserEvents::new(9000, Ceilings::default());
+        let e = new_store(9000);
         for t in 1..=150 {
             is_delivered(&e, &event(t, "e", &"x".repeat(8000)), NOW);
         }
@@ -405,7 +468,7 @@ mod tests {
 
     #[test]
     fn memory_for_tiny_events_is_limited() {
-        let e = UserEvents::new(512, Ceilings::default());
+        let e = new_store(512);
         for i in 0..100_000 {
             is_delivered(&e, &event(1 + i / 500, &(i % 500).to_string(), ""), NOW);
         }
@@ -414,39 +477,45 @@ mod tests {
         assert!(kept > 9_000, "{kept}");
     }
 
-    #[test]
-    fn join_without_replay_delivers_only_new_events() {
-        let e = UserEvents::new(512, Ceilings::default());
-        e.raise_min_time(LamportTime(10), NOW);
-        assert!(!is_delivered(&e, &event(9, "old", ""), NOW));
-        assert!(is_delivered(&e, &event(10, "new", ""), NOW));
-        assert_eq!(stored(&e), 2, "undelivered events must be stored for other members");
-        // The highest clock that a member can have.
-        let latest = Ceilings::default().max_lamport_time(NOW);
-        e.raise_min_time(latest.next(), NOW);
-        assert!(!is_delivered(&e, &event(11, "old", ""), NOW));
+    fn join(events: &UserEvents, event_ltime: LamportTime) {
+        let encounter = Encounter {
+            cluster: None,
+            event_ltime,
+            known_for: Duration::ZERO,
+            occasion: Occasion::JoinOfStranger,
+            past_events: PastEvents::Skip,
+        };
+        events.meet(encounter, NOW);
     }
 
     #[test]
-    fn events_delivered_before_a_restart_are_not_delivered_again() {
-        let e = UserEvents::new(512, Ceilings::default());
-        e.resume_from(LamportTime(10), NOW);
-        assert_eq!(e.lamport_time(), LamportTime(11));
-        assert!(
-            !is_delivered(&e, &event(9, "old", ""), NOW) && !is_delivered(&e, &event(10, "old", ""), NOW)
-        );
-        assert!(is_delivered(&e, &event(11, "new", ""), NOW));
-        let fresh = UserEvents::new(512, Ceilings::default());
-        fresh.resume_from(LamportTime(u64::MAX), NOW);
-        fresh.resume_from(LamportTime::ZERO, NOW);
-        assert_eq!(fresh.lamport_time(), LamportTime(1));
-        assert!(is_delivered(&fresh, &event(0, "new", ""), NOW), "the first event was not delivered");
+    fn skipped_events_are_stored_for_other_members() {
+        let e = new_store(512);
+        join(&e, LamportTime(10));
+        assert!(!is_delivered(&e, &event(9, "old", ""), NOW));
+        assert!(is_delivered(&e, &event(10, "new", ""), NOW));
+        assert_eq!(stored(&e), 2);
+    }
+
+    #[test]
+    fn times_above_the_ceiling_exclude_no_events() {
+        let mut memory = EventMemory::default();
+        memory.cluster.min_time = LamportTime(u64::MAX);
+        memory.handled.raise_floor(LamportTime(u64::MAX));
+        let ceilings = Ceilings::default();
+        let settings = UserEventSettings { size_limit: 512, ceilings, past_events: PastEvents::Skip, memory };
+        let e = UserEvents::new(settings, NOW, &mut Rng::with_seed(1));
+        join(&e, LamportTime(u64::MAX));
+        assert!(is_delivered(&e, &event(1, "new", ""), NOW));
+        // The highest clock that a member can have.
+        join(&e, ceilings.max_lamport_time(NOW).next());
+        assert!(!is_delivered(&e, &event(2, "old", ""), NOW));
     }
 
     proptest! {
         #[test]
         fn events_in_any_order_with_duplicates_are_delivered_once(times in proptest::collection::vec((1u64..60, 0u8..3), 1..200)) {
-            let e = UserEvents::new(512, Ceilings::default());
+            let e = new_store(512);
             let mut delivered = std::collections::BTreeSet::new();
             for (t, which) in &times {
                 if is_delivered(&e, &event(*t, &which.to_string(), ""), NOW) {

@@ -80,6 +80,8 @@ impl Versions {
     pub const QUERY_AGES: u8 = Versions::NATIVE_BASE + 5;
     /// Minimum `protocol_max` of members that compare the settings of their elections (`election/agreement.rs`).
     pub const ELECTION_SETTINGS: u8 = Versions::NATIVE_BASE + 6;
+    /// Minimum `protocol_max` of members that date user events (`messaging/event_rule.rs`).
+    pub const STAMPS: u8 = Versions::NATIVE_BASE + 7;
     /// `protocol_max` encodes both a member's features and its failure detection time: this step is added once for each
     /// detection level (see [`Versions::DETECTION_TIMES`]). All members that announce a detection time support the
     /// features up to [`Versions::LARGE_RESPONSES`]. To test for a later feature, compare `protocol_max` modulo this
@@ -103,7 +105,7 @@ impl Versions {
 
     pub const OURS: Versions = Versions {
         protocol_min: 1,
-        protocol_max: Versions::ELECTION_SETTINGS,
+        protocol_max: Versions::STAMPS,
         protocol_cur: 2,
         delegate_min: Versions::SERF_PROTOCOL_MIN,
         delegate_max: Versions::SERF_PROTOCOL_MAX,
@@ -183,6 +185,10 @@ impl Versions {
 
     pub fn supports_election_settings(&self) -> bool {
         self.supports_native_dialect() && self.has_feature(Versions::ELECTION_SETTINGS)
+    }
+
+    pub fn supports_stamps(&self) -> bool {
+        self.has_feature(Versions::STAMPS)
     }
 
     /// Returns whether the member runs the jobs of `serf run`. Jobs were added in the same protocol version as query

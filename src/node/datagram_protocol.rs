@@ -1,5 +1,6 @@
 //! State machine for datagrams: probes, broadcasts, and the order in which received messages are handled.
 
+use super::clock_lookup::ClockLookup;
 use super::inputs::{DatagramInput, EventInput, HistorySource};
 use super::output::DatagramOutput;
 use super::table::Table;
@@ -8,11 +9,12 @@ use crate::membership::{Effects, Members, Prober, TcpPingResult, handle_batch, h
 use crate::messaging::dissemination::{DisseminationContext, Disseminator, ReceivedPacket};
 use crate::messaging::user_events::UserEvents;
 use crate::messaging::{Datagram, Gossip};
-use crate::model::{LamportTime, Moment, NodeName};
-use crate::wire::message::{Message, ProbeMessage, SerfMessage};
+use crate::model::{LamportTime, Moment, NodeName, UserEvent};
+use crate::wire::message::{ClusterClock, DisseminationMessage, Message, ProbeMessage, SerfMessage};
 use fastrand::Rng;
 use std::borrow::Cow;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 /// State machine for received datagrams. It combines failure detection, tree broadcast and leader elections.
 #[derive(Debug)]
@@ -21,6 +23,7 @@ pub struct DatagramProtocol {
     pub disseminator: Disseminator,
     pub elections: SharedElections,
     user_events: UserEvents,
+    clock_lookup: ClockLookup,
     /// Time by which [`DatagramProtocol::handle_inputs`] has to be called. If the call comes much later, the process
     /// was stalled.
     planned_tick: Moment,
@@ -57,6 +60,7 @@ impl DatagramProtocol {
             disseminator: Disseminator::new(now),
             elections: SharedElections::new(Elections::new(members.config().probe_interval, now)),
             user_events,
+            clock_lookup: ClockLookup::default(),
             planned_tick: Moment::NEVER,
         }
     }
@@ -66,6 +70,7 @@ impl DatagramProtocol {
         let elections = self.elections.lock().next_deadline(members);
         let deadline =
             self.prober.schedule_tick(members, now).min(self.disseminator.next_deadline()).min(elections);
+        let deadline = deadline.min(self.clock_lookup.next_deadline());
         self.planned_tick = deadline.max(now);
         deadline
     }
@@ -85,7 +90,8 @@ impl DatagramProtocol {
     ) -> PendingUpdates {
         let mut updates = PendingUpdates::default();
         let mut effects = Effects::default();
-        let mut elections = self.elections.lock();
+        let shared_elections = self.elections.clone();
+        let mut elections = shared_elections.lock();
         let now = context.now;
         self.disseminator.record_wake_up(std::mem::replace(&mut self.planned_tick, Moment::NEVER), now);
         let mut dissemination = dissemination_context(members, context, &mut output.datagrams);
@@ -108,10 +114,11 @@ impl DatagramProtocol {
             }
         }
         for (from, packet) in packets {
+            self.compare_cluster_clock(from, &packet, members, now);
             for message in self.disseminator.handle_packet(from, packet, &mut dissemination) {
                 match message {
                     Message::Serf(SerfMessage::UserEvent(event)) => {
-                        let event = self.user_events.store_received(Cow::Owned(event), now);
+                        let event = self.store_event(event, from, now);
                         output.event_inputs.extend(event.map(EventInput::UserEvent));
                     }
                     Message::Serf(SerfMessage::Query(query)) => {
@@ -146,8 +153,53 @@ impl DatagramProtocol {
         drop(elections);
         self.take_dissemination_output(members, output);
         self.attach_digests(members, context.clocks, &mut effects);
+        self.attach_cluster_clock(members, now, &mut effects);
         output.outgoing.transmits = effects.transmits;
+        output.outgoing.streams.extend(self.clock_lookup.tick(members, &self.user_events, now, context.rng));
         updates
+    }
+
+    /// Stores a broadcast event, and returns it if it is new and can be judged.
+    fn store_event(&mut self, event: UserEvent, from: SocketAddr, now: Moment) -> Option<Arc<UserEvent>> {
+        if let Some(stamp) = event.stamp.filter(|stamp| !self.user_events.can_date(*stamp)) {
+            self.clock_lookup.request(stamp, from);
+            return None;
+        }
+        self.user_events.store_received(Cow::Owned(event), now)
+    }
+
+    /// Handles the time that another member has added to an ack.
+    fn compare_cluster_clock(
+        &mut self,
+        from: SocketAddr,
+        packet: &ReceivedPacket,
+        members: &Members,
+        now: Moment,
+    ) {
+        let stamp = packet.control_messages.iter().find_map(|message| match message {
+            DisseminationMessage::ClusterClock(clock) => clock.stamp(),
+            _ => None,
+        });
+        let Some(stamp) = stamp.filter(|_| members.active_row_at(from).is_some()) else { return };
+        if self.user_events.can_date(stamp) {
+            self.user_events.witness_stamp(stamp, now);
+        } else {
+            self.clock_lookup.request(stamp, from);
+        }
+    }
+
+    /// Adds the time of the cluster to the acks for members that support stamps.
+    fn attach_cluster_clock(&self, members: &Members, now: Moment, effects: &mut Effects) {
+        for transmit in effects.transmits.iter_mut().filter(|transmit| transmit.allow_piggyback) {
+            let is_ack = |message: &Message| matches!(message, Message::Probe(ProbeMessage::Ack(_)));
+            if transmit.messages.iter().any(is_ack)
+                && members.active_row_at(transmit.to.addr).is_some_and(|row| row.versions.supports_stamps())
+            {
+                transmit
+                    .messages
+                    .extend(self.user_events.stamp(now).map(|stamp| ClusterClock::new(stamp).into()));
+            }
+        }
     }
 
     /// Handles all inputs that change the membership table, then executes the probes and timeouts that are due.

@@ -10,12 +10,13 @@ mod keys;
 mod queries;
 mod requests;
 mod runs;
+mod skipped;
 #[cfg(test)]
 mod tests;
 
 use crate::membership::Members;
-use crate::messaging::coalesce::{MemberCoalescer, UserCoalescer};
-use crate::messaging::event_filter::EventFilter;
+use crate::messaging::coalesce::{Coalesced, MemberCoalescer, UserCoalescer};
+use crate::messaging::event_filter::{EventFilter, any_matches};
 use crate::messaging::keys::{KeyOrder, KeyReport};
 use crate::messaging::name_vote::NameVote;
 use crate::messaging::queries::{Queries, QueryLimits};
@@ -27,11 +28,12 @@ use crate::model::{
 use crate::node::inputs::{DatagramInput, EventInput, EventRequest, HistorySource, RequestId};
 use crate::node::output::EventOutput;
 pub use crate::node::output::{EventReply, StartedQuery};
-use crate::node::snapshot::line::{ClockKind, Clocks, Line};
+use crate::node::snapshot::line::{Clocks, Line};
 use crate::telemetry::{RateLimit, counters, metrics};
 use crate::wire::message::{EventHistory, Message, Query};
 use crate::wire::seal::SharedKeyring;
 use fastrand::Rng;
+use skipped::SkippedEvents;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -99,12 +101,23 @@ struct QueryAdmission {
     early: Vec<(Moment, Query)>,
 }
 
+/// Component that records in the snapshot that a user event for an event handler was handled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum EventRecorder {
+    /// This state machine, when it delivers the event.
+    Protocol,
+    /// The owner of the scripts, when it starts them.
+    Scripts,
+}
+
 /// State of user events and queries.
 #[derive(Debug)]
 pub struct EventProtocol {
     member_coalescer: MemberCoalescer,
     user_coalescer: UserCoalescer,
     events: UserEvents,
+    skipped: SkippedEvents,
+    recorder: EventRecorder,
     queries: Queries,
     admission: QueryAdmission,
     pending: PendingRequests,
@@ -129,13 +142,15 @@ pub struct EventProtocol {
 impl EventProtocol {
     pub fn new(settings: EventSettings, now: Moment) -> Self {
         let events = settings.user_events;
-        events.resume_from(settings.restored_clocks.event, now);
+        events.witness_clock(settings.restored_clocks.event.next(), now);
         let mut queries = Queries::new(settings.query_limits, settings.ceilings);
         queries.resume_from(settings.restored_clocks.query, now);
         EventProtocol {
             member_coalescer: MemberCoalescer::default(),
             user_coalescer: UserCoalescer::default(),
             events,
+            skipped: SkippedEvents::default(),
+            recorder: EventRecorder::Protocol,
             queries,
             admission: QueryAdmission::default(),
             pending: PendingRequests::default(),
@@ -156,6 +171,12 @@ impl EventProtocol {
     pub fn set_handler_filters(&mut self, filters: Vec<EventFilter>) {
         self.handlers = filters;
         self.update_event_receivers();
+    }
+
+    /// Leaves it to the owner to record the user events that match the filters of the event handlers. An event that
+    /// waits for its handler must not count as handled yet.
+    pub fn let_scripts_record_user_events(&mut self) {
+        self.recorder = EventRecorder::Scripts;
     }
 
     /// Records whether any event handler or RPC stream receives user events. Call this function when the filters
@@ -184,6 +205,7 @@ impl EventProtocol {
         let coalesced = self.member_coalescer.next_deadline().min(self.user_coalescer.next_deadline());
         let waiting =
             self.events.next_deadline().min(self.pending.next_deadline()).min(self.jobs.next_deadline());
+        let waiting = waiting.min(self.skipped.next_deadline());
         let waiting = self.rollouts.values().map(Rollout::next_deadline).fold(waiting, Moment::min);
         coalesced.min(waiting).min(self.queries.next_deadline()).min(self.name_vote.next_deadline())
     }
@@ -194,8 +216,10 @@ impl EventProtocol {
             emit_event(Event::Members(events), ctx);
         }
         for event in self.user_coalescer.tick(ctx.now) {
-            emit_event(Event::User(event), ctx);
+            self.emit_user_event(event, ctx);
         }
+        self.skipped.tick(ctx.now);
+        self.record_cluster(ctx);
         self.events.tick(ctx.now);
         self.send_pending_requests(ctx);
         let finished = self.queries.tick(ctx.now);
@@ -210,8 +234,10 @@ impl EventProtocol {
             emit_event(Event::Members(events), ctx);
         }
         for event in self.user_coalescer.flush() {
-            emit_event(Event::User(event), ctx);
+            self.emit_user_event(event, ctx);
         }
+        self.skipped.flush();
+        self.record_cluster(ctx);
     }
 
     // ---- members -----------------------------------------------------------------------
@@ -224,6 +250,8 @@ impl EventProtocol {
         claimant: Option<SocketAddr>,
         ctx: &mut EventContext,
     ) {
+        // A snapshot with members but without this record would look like that of an earlier release.
+        self.record_cluster(ctx);
         if let Some(claimant) = claimant {
             self.name_vote.handle_conflict(claimant, ctx.members, ctx.now);
         }
@@ -291,21 +319,56 @@ impl EventProtocol {
         }
     }
 
-    /// Delivers a new user event of another member, unless the event was sent before this agent restarted, or before it
-    /// joined without replay.
+    /// Delivers a new user event, unless it has to be skipped.
     fn handle_user_event(&mut self, event: Arc<UserEvent>, ctx: &mut EventContext) {
-        if self.events.is_deliverable(&event) {
+        if self.admit_user_event(&event, ctx.now) {
             self.deliver_user_event(Arc::unwrap_or_clone(event), ctx);
         }
+    }
+
+    /// Returns whether a new user event has to be delivered. If not, reports it as skipped.
+    fn admit_user_event(&mut self, event: &UserEvent, now: Moment) -> bool {
+        let verdict = self.events.judge(event, now);
+        verdict.map_err(|reason| self.skipped.add(event, reason, now)).is_ok()
     }
 
     /// Delivers a new event, or adds it to the events that wait to be coalesced.
     fn deliver_user_event(&mut self, event: UserEvent, ctx: &mut EventContext) {
         counters::USER_EVENTS.inc();
         metrics::USER_EVENTS_BY_NAME.inc(&event.name.to_lossy());
-        for event in self.user_coalescer.coalesce(event, ctx.now) {
-            emit_event(Event::User(event), ctx);
+        let Coalesced { due, replaced } = self.user_coalescer.coalesce(event, ctx.now);
+        // Otherwise a sync after a restart would deliver the replaced events.
+        replaced.iter().for_each(|event| self.record_handled(event, ctx));
+        for event in due {
+            self.emit_user_event(event, ctx);
         }
+    }
+
+    fn emit_user_event(&self, event: UserEvent, ctx: &mut EventContext) {
+        let event = Event::User(event);
+        let is_left_to_scripts =
+            self.recorder == EventRecorder::Scripts && any_matches(&self.handlers, &event);
+        if let Event::User(event) = &event
+            && !is_left_to_scripts
+        {
+            self.record_handled(event, ctx);
+        }
+        emit_event(event, ctx);
+    }
+
+    fn record_handled(&self, event: &UserEvent, ctx: &mut EventContext) {
+        // Without receivers nobody can miss an event, so the snapshot is spared a line for each of them.
+        let line = if self.events.has_receivers() {
+            Line::Handled(event.key())
+        } else {
+            Line::HandledBefore(event.ltime.next())
+        };
+        ctx.output.snapshot_lines.push(line);
+    }
+
+    /// Passes the clocks of the cluster to the snapshot if they have changed.
+    fn record_cluster(&self, ctx: &mut EventContext) {
+        ctx.output.snapshot_lines.extend(self.events.take_cluster_record(ctx.now).map(Line::Cluster));
     }
 
     fn send_user_event(
@@ -330,16 +393,10 @@ impl EventProtocol {
         if source == HistorySource::Ping {
             return;
         }
-        let is_joining = matches!(source, HistorySource::JoinWithReplay | HistorySource::JoinWithoutReplay);
-        self.exclude_earlier_queries(theirs.query_ltime, is_joining, ctx);
+        self.record_cluster(ctx);
+        self.exclude_earlier_queries(theirs.query_ltime, source == HistorySource::Join, ctx);
         if source != HistorySource::Request {
             self.handle_clocks_received(ctx);
-        }
-        if source == HistorySource::JoinWithoutReplay
-            && self.events.raise_min_time(theirs.event_ltime, ctx.now)
-        {
-            // Otherwise a rejoin from the snapshot would deliver these events.
-            ctx.output.snapshot_lines.push(Line::Clock(ClockKind::Event, theirs.event_ltime.previous()));
         }
         // Deliver the events in the order of their Lamport times, even if the other member has sent them in another
         // order.
@@ -348,13 +405,8 @@ impl EventProtocol {
         let mut new_events = Vec::new();
         for event in events {
             if let Some(event) = self.events.store_received(Cow::Borrowed(&event), ctx.now)
-                && self.events.is_deliverable(&event)
+                && self.admit_user_event(&event, ctx.now)
             {
-                if source == HistorySource::OtherCluster {
-                    // The snapshot also has to exclude this event from a rejoin.
-                    ctx.output.snapshot_lines.push(Line::Clock(ClockKind::Event, event.ltime));
-                    continue;
-                }
                 new_events.push(Message::from(UserEvent::clone(&event)));
                 self.deliver_user_event(Arc::unwrap_or_clone(event), ctx);
             }
@@ -381,11 +433,7 @@ fn emit_event(event: Event, ctx: &mut EventContext) {
     }
     match &event {
         Event::Query(_) => counters::QUERIES_DELIVERED.inc(),
-        Event::Members(_) => counters::EVENTS_DELIVERED.inc(),
-        Event::User(user) => {
-            counters::EVENTS_DELIVERED.inc();
-            ctx.output.snapshot_lines.push(Line::Clock(ClockKind::Event, user.ltime));
-        }
+        Event::Members(_) | Event::User(_) => counters::EVENTS_DELIVERED.inc(),
     }
     ctx.output.events.push(event);
 }

@@ -150,7 +150,8 @@ impl EventInput {
     }
 }
 
-/// Situation in which another member has sent its event history. It determines which of the events are delivered.
+/// Situation in which another member has sent its event history. It determines whether the Lamport clocks in it
+/// are current, and which queries are handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HistorySource {
     /// The other member has started a push/pull or delta sync. If this process was stalled, the request may have waited
@@ -158,14 +159,8 @@ pub enum HistorySource {
     Request,
     /// The other member has responded to a push/pull or delta sync of this agent.
     Response,
-    /// This agent joins its first cluster with replay, so earlier events are delivered.
-    JoinWithReplay,
-    /// This agent joins its first cluster without replay. Events older than the other member's Lamport clock are not
-    /// delivered.
-    JoinWithoutReplay,
-    /// This agent belongs to a cluster or rejoins one, and meets a second one without replay. The second cluster's past
-    /// events are not delivered. Events that the agent has missed in its own cluster are still delivered.
-    OtherCluster,
+    /// The other member was unknown, and has responded to a join that this agent began while it was alone.
+    Join,
     /// The Lamport clocks come from a ping or an ack, which carries no events.
     Ping,
 }

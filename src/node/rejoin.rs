@@ -4,7 +4,6 @@
 //! most of the stored members no longer exist. If no member responds, some addresses are kept as seeds, to which the
 //! agent reconnects periodically while it is alone.
 
-use super::stream_protocol::OldEvents;
 use crate::model::NodeName;
 use fastrand::Rng;
 use std::collections::BTreeSet;
@@ -55,14 +54,14 @@ impl Rejoin {
         Some(Rejoin { untried: previous, trying, tried: Vec::new() })
     }
 
-    /// Returns the rule by which the agent delivers the user events that were sent while it was down. Older events are
-    /// not delivered again, because the clocks in the snapshot exclude them. Call this before the first attempt ends.
-    pub fn old_events(&self) -> OldEvents {
-        OldEvents::MissedFrom(self.untried.iter().chain(&self.trying).map(|(name, _)| name.clone()).collect())
+    /// Returns the addresses of all previous members. Call this before the first attempt ends.
+    pub fn former_addrs(&self) -> BTreeSet<SocketAddr> {
+        let mut addrs = BTreeSet::new();
+        addrs.extend(self.untried.iter().chain(&self.trying).map(|(_, addr)| *addr));
+        addrs
     }
 
-    /// Returns the addresses to join now. Join them with replay, because the cluster may have replaced all former
-    /// members with new ones at the same addresses.
+    /// Returns the addresses to join now.
     pub fn addresses_to_join(&self) -> Vec<SocketAddr> {
         for (name, addr) in &self.trying {
             log::info!(target: "serf", "Attempting re-join to previously known node: {name}: {addr}");

@@ -7,12 +7,12 @@ mod call_back;
 mod delta_dispatch;
 mod delta_session;
 mod effects;
+mod encounter;
 mod join_state;
 mod join_target;
 mod joining;
 mod large_responses;
 mod merge;
-mod old_events;
 mod table_changes;
 #[cfg(test)]
 mod tests;
@@ -28,15 +28,17 @@ pub use join_target::{JoinTarget, OwnPorts};
 #[cfg(test)]
 pub(crate) use large_responses::MAX_WAITING_BYTES;
 pub use large_responses::response_ack;
-pub use old_events::OldEvents;
 
 use crate::membership::{
     LocalStatus, Members, PARTIAL_PUSH_PULL_ROWS, ProbeRecord, PushPullSchedule, ReconnectSchedule, Row,
     Seeds, StreamRequest, Target, TcpPingResult,
 };
+use crate::messaging::event_rule::Occasion;
+use crate::messaging::user_events::UserEvents;
 use crate::model::{Moment, NodeName};
 use crate::node::inputs::{DatagramInput, HistorySource};
 use crate::telemetry::{LogPermit, RateLimit, counters};
+use crate::wire::Dialect;
 use crate::wire::call_back::{CALL_BACK, write_reply};
 use crate::wire::delta::DeltaMessage;
 use crate::wire::message::{
@@ -49,7 +51,7 @@ use delta_session::DeltaSession;
 use fastrand::Rng;
 use join_state::Join;
 use large_responses::LargeResponses;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 use table_changes::change_table;
@@ -71,11 +73,9 @@ pub struct StreamProtocol {
     pub keyring: Option<SharedKeyring>,
     joins: BTreeMap<JoinId, Join>,
     next_join: u64,
-    pub old_events: OldEvents,
-    /// Whether an address of a join has responded, or all addresses of a join have failed.
-    has_tried_join: bool,
-    /// Whether this process has received the state of another member.
-    has_synced: bool,
+    user_events: UserEvents,
+    /// Addresses of the members in the snapshot. A join to one of them is a return to the same cluster.
+    pub former_addrs: BTreeSet<SocketAddr>,
     sessions: BTreeMap<DeltaSessionId, DeltaSession>,
     next_session_id: u64,
     large_responses: LargeResponses,
@@ -83,7 +83,7 @@ pub struct StreamProtocol {
 }
 
 impl StreamProtocol {
-    pub fn new(members: &Members, now: Moment, rng: &mut Rng) -> Self {
+    pub fn new(members: &Members, user_events: UserEvents, now: Moment, rng: &mut Rng) -> Self {
         StreamProtocol {
             push_pull_schedule: PushPullSchedule::new(members, now, rng),
             reconnect: ReconnectSchedule::new(members, now, rng),
@@ -91,9 +91,8 @@ impl StreamProtocol {
             keyring: None,
             joins: BTreeMap::new(),
             next_join: 0,
-            old_events: OldEvents::Delivered,
-            has_tried_join: false,
-            has_synced: false,
+            user_events,
+            former_addrs: BTreeSet::new(),
             sessions: BTreeMap::new(),
             next_session_id: 0,
             large_responses: LargeResponses::default(),
@@ -112,9 +111,6 @@ impl StreamProtocol {
     /// Starts the syncs, reconnects and retries that are due.
     pub fn tick(&mut self, members: &Members, now: Moment, rng: &mut Rng, effects: &mut Vec<StreamEffect>) {
         let push_pull = self.push_pull_schedule.tick(members, now, rng);
-        if push_pull.is_some() && self.has_synced && self.joins.is_empty() {
-            self.old_events.forget_found_members(members);
-        }
         let failed = self.reconnect.tick(members, now, rng);
         let seed = self.seeds.tick(members, now, rng);
         for request in push_pull.into_iter().chain(failed) {
@@ -208,9 +204,13 @@ impl StreamProtocol {
         let is_present = |row: &&PeerRow| matches!(row.state, PeerState::Alive | PeerState::Suspect);
         let supports_delta_sync =
             remote_state.rows.iter().filter(is_present).all(|row| row.versions.supports_delta_sync());
-        let sync = PendingSync::Respond { stream, join: remote_state.join, supports_delta_sync };
+        // With `native_only`, the first message of a join has no clocks even if its sender supports them.
+        let supports_stamps = remote_state.event_history.cluster.is_some()
+            || remote_state.rows.iter().filter(is_present).all(|row| row.versions.supports_stamps());
+        let sync =
+            PendingSync::Respond { stream, join: remote_state.join, supports_delta_sync, supports_stamps };
         ctx.effects.push(StreamEffect::StartSync(sync));
-        self.merge_push_pull(remote_state, self.history_source(HistorySource::Request), ctx);
+        self.merge_push_pull(remote_state, HistorySource::Request, Occasion::Other, ctx);
     }
 
     /// Handles a message that is normally received in a datagram.
@@ -281,13 +281,16 @@ impl StreamProtocol {
     pub fn start_sync(
         &mut self,
         sync: PendingSync,
-        event_history: EventHistory,
+        mut event_history: EventHistory,
         members: &Members,
         rng: &mut Rng,
         effects: &mut Vec<StreamEffect>,
     ) {
+        if !sync.can_carry_stamps() {
+            event_history.cluster = None;
+        }
         effects.push(match sync {
-            PendingSync::Respond { stream, join, supports_delta_sync } => {
+            PendingSync::Respond { stream, join, supports_delta_sync, .. } => {
                 let state = if supports_delta_sync {
                     members.build_partial_push_pull(join, event_history, rng)
                 } else {
@@ -304,6 +307,11 @@ impl StreamProtocol {
                 return self.start_session((node, to), is_newcomer, event_history, members, rng, effects);
             }
             PendingSync::OpenPushPull { to, purpose } => {
+                let is_join = matches!(purpose, StreamPurpose::Join(_) | StreamPurpose::JoinAddress(_));
+                if is_join && to.dialect == Dialect::NativeWithoutStamps {
+                    // The receiver may support stamps after all, and should get the events with them in a later sync.
+                    event_history.events.clear();
+                }
                 let state = match purpose {
                     StreamPurpose::PushPull(_) => members.build_push_pull(false, event_history),
                     StreamPurpose::Join(_) => members.build_partial_push_pull(true, event_history, rng),
@@ -364,23 +372,23 @@ impl StreamProtocol {
         match (purpose, message) {
             (StreamPurpose::Join(id), StreamMessage::PushPull(remote_state)) => {
                 let join = self.joins.get(&id);
-                let source = join.map_or(HistorySource::Response, |join| {
-                    join.history_source(peer, &remote_state, &ctx.table.members, ctx.now)
-                });
+                let is_unknown = ctx.table.members.rows_at(peer).next().is_none();
+                let is_first = is_unknown && join.is_some_and(|join| join.began_alone);
+                let source = if is_first { HistorySource::Join } else { HistorySource::Response };
+                let occasion = self.classify_join(peer, &remote_state.rows, ctx);
                 let was_slow = join.is_some_and(|join| ctx.now.since(join.began) >= SLOW_JOIN_THRESHOLD);
                 let was_alone = ctx.table.members.num_active() <= 1;
                 let num_rows = remote_state.rows.len();
-                self.merge_push_pull(remote_state, source, ctx);
+                self.merge_push_pull(remote_state, source, occasion, ctx);
                 self.handle_address_joined(id, peer, ctx);
                 let other_addr = if was_slow && was_alone { pick_other_member_addr(peer, ctx) } else { None };
                 self.continue_with_delta_sync(other_addr.unwrap_or(peer), was_alone, num_rows, ctx);
             }
             (StreamPurpose::DeltaSync(id), StreamMessage::Delta(message)) => {
-                self.has_synced = true;
                 self.handle_sync_message(DeltaSessionId::Outbound(id), peer, message, ctx);
             }
             (StreamPurpose::PushPull(node), StreamMessage::PushPull(remote_state)) => {
-                self.merge_push_pull(remote_state, self.history_source(HistorySource::Response), ctx);
+                self.merge_push_pull(remote_state, HistorySource::Response, Occasion::Other, ctx);
                 ctx.table.members.record_sync_result(&node, true);
             }
             (StreamPurpose::VerifyState { node, since }, StreamMessage::PushPull(remote_state)) => {
@@ -389,14 +397,19 @@ impl StreamProtocol {
                 change_table(ctx, |members, _, effects| {
                     members.handle_verified_state(&node, since, response, now, effects)
                 });
-                self.merge_push_pull(remote_state, self.history_source(HistorySource::Response), ctx);
+                self.merge_push_pull(remote_state, HistorySource::Response, Occasion::Other, ctx);
             }
             (StreamPurpose::JoinAddress(display_name), StreamMessage::PushPull(remote_state)) => {
                 log::info!(target: "serf", "{display_name} ({peer}) responds");
                 let was_alone = ctx.table.members.num_active() <= 1;
                 let num_rows = remote_state.rows.len();
-                let source = self.seed_history_source(peer, &remote_state.rows, &ctx.table.members);
-                self.merge_push_pull(remote_state, source, ctx);
+                // A seed behind address translation is contacted again and again, although it is a member.
+                let occasion = if was_alone {
+                    self.classify_join(peer, &remote_state.rows, ctx)
+                } else {
+                    Occasion::Other
+                };
+                self.merge_push_pull(remote_state, HistorySource::Response, occasion, ctx);
                 self.continue_with_delta_sync(peer, was_alone, num_rows, ctx);
                 self.push_pull_schedule.schedule_after_join(ctx.now, ctx.rng);
             }

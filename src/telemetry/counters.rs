@@ -72,6 +72,7 @@ counters! {
     MESSAGES_DROPPED = "news_dropped" is loss, "Messages and events dropped because a thread or event stream did not process them fast enough.";
     ENTRIES_LEFT_OUT = "entries_left_out", "Entries of push/pull syncs ignored because the sync exceeded its memory limit.";
     EVENTS_DELIVERED = "events_delivered", "Events delivered to handlers and streams.";
+    EVENTS_SKIPPED = "events_skipped", "User events not delivered because they were sent before this agent joined, or handled before it restarted.";
     EVENTS_TOO_OLD = "events_too_old", "Events and queries ignored because they have expired, or are so old that this agent cannot check whether it has already delivered them.";
     QUERIES_DELIVERED = "queries_delivered", "Queries delivered to handlers and streams.";
     HANDLERS_RUN = "handlers_run", "Event handler scripts started.";

@@ -46,6 +46,9 @@ pub const MAX_DATAGRAM: usize = 65_507;
 pub enum Dialect {
     /// Dialect of native members: bincode with little-endian varints.
     Native,
+    /// Native dialect for receivers from before 1.3.0, which cannot read the stamps of events. A received message is
+    /// never classified as this dialect.
+    NativeWithoutStamps,
     /// Dialect of memberlist and Serf, based on MessagePack. Native members can read it as well.
     Hashicorp,
 }
@@ -55,7 +58,13 @@ impl Dialect {
     /// all members can read.
     pub fn for_receiver(versions: Option<&Versions>) -> Dialect {
         match versions {
-            Some(versions) if versions.supports_native_dialect() => Dialect::Native,
+            Some(versions) if versions.supports_native_dialect() => {
+                if versions.supports_stamps() {
+                    Dialect::Native
+                } else {
+                    Dialect::NativeWithoutStamps
+                }
+            }
             _ => Dialect::Hashicorp,
         }
     }
@@ -77,6 +86,7 @@ pub(super) fn check_dialect(bytes: &[u8], only: Option<Dialect>) -> Result<(), W
 pub fn encode(dialect: Dialect, message: &Message) -> Vec<u8> {
     match dialect {
         Dialect::Native => native::encode(message),
+        Dialect::NativeWithoutStamps => native::without_stamp(&native::encode(message)).to_vec(),
         Dialect::Hashicorp => hashicorp::encode(message),
     }
 }
@@ -86,7 +96,7 @@ pub fn encode(dialect: Dialect, message: &Message) -> Vec<u8> {
 pub fn decode(bytes: &[u8]) -> Result<Message, WireError> {
     let mut message = match bytes.first().map(|first| Dialect::from_first_byte(*first)) {
         None => Err(WireError::Empty),
-        Some(Dialect::Native) => native::decode(bytes),
+        Some(Dialect::Native | Dialect::NativeWithoutStamps) => native::decode(bytes),
         Some(Dialect::Hashicorp) => hashicorp::decode(bytes),
     }?;
     if let Message::Probe(ProbeMessage::Ack(ack)) = &mut message
@@ -106,8 +116,10 @@ pub fn may_be_broadcast(bytes: &[u8]) -> bool {
 /// Returns the id of a broadcast: a hash of its native encoding, which is the same on all hosts and in all versions.
 /// The hash has to resist forgery. If an attacker could send a different message with the id of a future broadcast, its
 /// receivers would later drop the real broadcast as a duplicate.
+///
+/// The stamp of an event is left out, because members without stamps relay the same event without it.
 pub fn broadcast_id(bytes: &[u8]) -> BroadcastId {
-    SipHasher24::new().hash(bytes)
+    SipHasher24::new().hash(native::without_stamp(bytes))
 }
 
 /// Selects which messages of a datagram are decoded.
@@ -219,6 +231,7 @@ impl EncodedMessage {
     pub fn bytes_in(&self, dialect: Dialect) -> &[u8] {
         let bytes = match dialect {
             Dialect::Native => &self.0.native,
+            Dialect::NativeWithoutStamps => return native::without_stamp(self.bytes_in(Dialect::Native)),
             Dialect::Hashicorp => &self.0.hashicorp,
         };
         bytes.get_or_init(|| encode(dialect, &self.0.message).into_boxed_slice())

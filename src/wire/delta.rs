@@ -17,7 +17,7 @@
 //! attacker from forging rows whose hashes cancel each other out.
 
 use super::message::{EventHistory, PeerRow};
-use crate::model::{LamportTime, NodeName};
+use crate::model::{ClusterView, LamportTime, NodeName};
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of buckets into which a delta sync divides the membership table. Large tables always use the maximum.
@@ -53,16 +53,19 @@ pub struct Hello {
     pub events_hash: u64,
     /// Hashed names of some members that the sender lists as failed. The receiver reports which of them have left.
     pub failed_hashes: Vec<u32>,
+    /// Clocks of the sender's cluster. `None` if the sender or the receiver does not support stamps.
+    #[serde(skip)]
+    pub cluster: Option<ClusterView>,
 }
 
 impl Hello {
-    /// Returns the sender's Lamport clocks for user events and queries, as a history without events.
+    /// Returns the sender's clocks, as a history without events.
     pub fn event_clocks(&self) -> EventHistory {
         EventHistory {
             event_ltime: self.event_ltime,
             query_ltime: self.query_ltime,
             events: Vec::new(),
-            cluster: None,
+            cluster: self.cluster.clone(),
         }
     }
 }

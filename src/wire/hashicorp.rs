@@ -2,7 +2,8 @@
 //! members and HashiCorp agents can form one cluster.
 //!
 //! A message consists of a type byte and a MessagePack map. Data that only native members support is omitted, for
-//! example the digest in an ack.
+//! example the digest in an ack. The stamps of events and the clocks of a cluster are the exception, because native
+//! members also use this dialect for joins and for suspects. They are additional fields, which other agents ignore.
 //!
 //! | file | content |
 //! | --- | --- |
@@ -34,9 +35,13 @@ pub(crate) fn encode(message: &Message) -> Vec<u8> {
 
 /// Returns the size of a user event, query or query response in HashiCorp's dialect, in bytes. As in Serf, memberlist's
 /// type byte is not counted. Size limits apply to this size in both dialects, so that all members accept the same
-/// messages.
+/// messages. The stamp of an event is not counted either.
 pub fn serf_encoded_size(message: &SerfMessage) -> usize {
-    serf::encode(message).len().saturating_sub(size_of_val(&serf::USER))
+    let bytes = match message {
+        SerfMessage::UserEvent(event) => serf::write_user_event(event, None),
+        _ => serf::encode(message),
+    };
+    bytes.len().saturating_sub(size_of_val(&serf::USER))
 }
 
 /// Returns whether `tag` is the type of a ping, an ack or a nack.

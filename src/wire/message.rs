@@ -12,7 +12,7 @@ pub use push_pull::{EventHistory, PeerIntent, PeerRow, PeerState, PushPull, Skip
 
 use super::ballot::Ballot;
 use crate::model::{
-    ALLOC_OVERHEAD, Footprint, Incarnation, LamportTime, NodeName, QueryKey, Text, UserEvent, Versions,
+    ALLOC_OVERHEAD, Footprint, Incarnation, LamportTime, NodeName, QueryKey, Stamp, Text, UserEvent, Versions,
 };
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
@@ -288,6 +288,22 @@ pub struct QueryAge {
     pub age_ms: u32,
 }
 
+/// Time on the clock with which the sender stamps its events. It accompanies acks, so that a clock that is behind or
+/// missing is corrected within seconds, and not only by the next sync.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterClock([u8; Stamp::BYTES]);
+
+impl ClusterClock {
+    pub fn new(stamp: Stamp) -> ClusterClock {
+        ClusterClock(stamp.to_bytes())
+    }
+
+    /// Returns `None` if the message is invalid.
+    pub fn stamp(self) -> Option<Stamp> {
+        Stamp::from_bytes(&self.0)
+    }
+}
+
 /// Digest of the user events or queries in a range of Lamport times. A digest with an empty range only announces the
 /// sender's current Lamport clock, in the field `from`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -374,7 +390,7 @@ kind_of_message! {
 
 kind_of_message! {
     /// Messages that control tree broadcasts and the recovery of missed broadcasts, handled by the disseminator.
-    DisseminationMessage, Dissemination: Forward IHave IWant IdRequest Digests QueryAge
+    DisseminationMessage, Dissemination: Forward IHave IWant IdRequest Digests QueryAge ClusterClock
 }
 
 impl Message {

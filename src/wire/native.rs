@@ -6,7 +6,7 @@
 use super::ballot::Ballot;
 use super::error::WireError;
 use super::message::*;
-use crate::model::UserEvent;
+use crate::model::{Stamp, UserEvent};
 use bincode::Options;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -18,17 +18,15 @@ macro_rules! messages {
     ($($variant:ident($kind:ident): { $($tag:ident = $byte:literal, $payload:ident, $what:literal;)* })*) => {
         $($(const $tag: u8 = $byte;)*)*
 
-        pub(crate) fn encode(message: &Message) -> Vec<u8> {
-            let mut out = Vec::with_capacity(64);
+        fn write_without_stamp(out: &mut Vec<u8>, message: &Message) {
             match message {
                 $(Message::$variant(message) => match message {
-                    $($kind::$payload(m) => write_tagged(&mut out, $tag, m),)*
+                    $($kind::$payload(m) => write_tagged(out, $tag, m),)*
                 },)*
             }
-            out
         }
 
-        pub(crate) fn decode(bytes: &[u8]) -> Result<Message, WireError> {
+        fn decode_without_stamp(bytes: &[u8]) -> Result<Message, WireError> {
             let (&tag, body) = bytes.split_first().ok_or(WireError::Empty)?;
             match tag {
                 $($($tag => read_body::<$payload>($what, body).map(Message::from),)*)*
@@ -45,7 +43,7 @@ pub(crate) fn is_probe_type(tag: u8) -> bool {
 
 /// Returns whether messages of this type can be broadcasts.
 pub(crate) fn may_be_broadcast(tag: u8) -> bool {
-    matches!(tag, SUSPECT | ALIVE | DEAD | JOIN_INTENT | LEAVE_INTENT | USER_EVENT | QUERY)
+    matches!(tag, SUSPECT | ALIVE | DEAD | JOIN_INTENT | LEAVE_INTENT | USER_EVENT | STAMPED | QUERY)
 }
 
 messages! {
@@ -78,6 +76,40 @@ messages! {
         ID_REQUEST = 0x93, IdRequest, "request for ids";
         DIGESTS = 0x94, Digests, "digests";
         QUERY_AGE = 0x95, QueryAge, "query age";
+        CLUSTER_CLOCK = 0x97, ClusterClock, "cluster clock";
+    }
+}
+
+/// Type of a prefix that contains the stamp of a user event. The event follows in the encoding of all releases, so one
+/// buffer serves receivers with and without stamps.
+const STAMPED: u8 = 0x96;
+
+pub(crate) fn encode(message: &Message) -> Vec<u8> {
+    let mut out = Vec::with_capacity(64);
+    if let Message::Serf(SerfMessage::UserEvent(UserEvent { stamp: Some(stamp), .. })) = message {
+        out.push(STAMPED);
+        out.extend(stamp.to_bytes());
+    }
+    write_without_stamp(&mut out, message);
+    out
+}
+
+pub(crate) fn decode(bytes: &[u8]) -> Result<Message, WireError> {
+    let [STAMPED, rest @ ..] = bytes else { return decode_without_stamp(bytes) };
+    let (stamp, rest) = rest.split_at_checked(Stamp::BYTES).ok_or(WireError::Truncated)?;
+    match (Stamp::from_bytes(stamp), decode_without_stamp(rest)?) {
+        (Some(stamp), Message::Serf(SerfMessage::UserEvent(event))) => {
+            Ok(UserEvent { stamp: Some(stamp), ..event }.into())
+        }
+        _ => Err(WireError::Malformed { what: "stamp", why: "it has no id or belongs to no event".into() }),
+    }
+}
+
+/// Returns an encoded message without its stamp, if it has one.
+pub(crate) fn without_stamp(bytes: &[u8]) -> &[u8] {
+    match bytes {
+        [STAMPED, rest @ ..] => rest.get(Stamp::BYTES..).unwrap_or_default(),
+        _ => bytes,
     }
 }
 

@@ -12,6 +12,7 @@ use super::datagram::{Dialect, check_dialect};
 use super::delta::DeltaMessage;
 use super::error::WireError;
 use super::message::{Message, SerfMessage};
+use super::stamps::{self, Prefix};
 use super::{hashicorp, native};
 
 pub use super::stream_message::{
@@ -28,6 +29,8 @@ const COMPARE: u8 = 0xa6;
 const IDS: u8 = 0xa7;
 const ROWS: u8 = 0xa8;
 const DONE: u8 = 0xa9;
+/// Bit in the type of a message whose body begins with the prefix of `stamps`.
+const WITH_STAMPS: u8 = 0x10;
 
 const HEADER: usize = 9;
 
@@ -36,11 +39,13 @@ const HEADER: usize = 9;
 pub const MAX_SEALED_FRAME: usize = HEADER + MAX_FRAME + super::seal::MAX_OVERHEAD;
 
 /// Encodes a message. Messages of a delta sync exist only in the native dialect, so `dialect` does not apply to them.
+/// A message of a sync has the stamps of its events if, and only if, it has the clocks of the sender's cluster.
 pub fn encode(dialect: Dialect, message: &StreamMessage) -> Vec<u8> {
     if dialect == Dialect::Hashicorp && !matches!(message, StreamMessage::Delta(_)) {
         return hashicorp::stream::encode(message);
     }
     let mut out = vec![0; HEADER];
+    let has_stamps = stamps::write_prefix(&mut out, message);
     let tag = match message {
         StreamMessage::PushPull(m) => write_body_returning_tag(&mut out, PUSH_PULL, m),
         StreamMessage::Ping(m) => write_body_returning_tag(&mut out, PING, m),
@@ -58,6 +63,7 @@ pub fn encode(dialect: Dialect, message: &StreamMessage) -> Vec<u8> {
             DeltaMessage::Done => DONE,
         },
     };
+    let tag = if has_stamps { tag | WITH_STAMPS } else { tag };
     // The body is always much smaller than 4 GiB, because the size of the membership table is limited.
     let len = (out.len() - HEADER) as u32;
     let crc = checksum(tag, &out[HEADER..]);
@@ -107,7 +113,7 @@ impl StreamReader {
         check_dialect(buffer, self.only)?;
         match self.dialect {
             None => Ok(None),
-            Some(Dialect::Native) => native_frame_len(buffer),
+            Some(Dialect::Native | Dialect::NativeWithoutStamps) => native_frame_len(buffer),
             Some(Dialect::Hashicorp) => self.scanner.frame_len(buffer),
         }
     }
@@ -135,9 +141,17 @@ pub fn decode(buffer: &[u8]) -> Result<Option<StreamMessage>, WireError> {
     StreamReader::default().read_message(buffer)
 }
 
+/// Returns the type that a message would have without stamps.
+fn base_type(tag: u8) -> u8 {
+    match tag & !WITH_STAMPS {
+        base @ (PUSH_PULL | HELLO | COMPARE | IDS | ROWS) => base,
+        _ => tag,
+    }
+}
+
 fn native_frame_len(buffer: &[u8]) -> Result<Option<usize>, WireError> {
     let Some(&tag) = buffer.first() else { return Ok(None) };
-    let limit = match tag {
+    let limit = match base_type(tag) {
         PUSH_PULL => MAX_FRAME,
         COMPARE | IDS | ROWS => MAX_DELTA_FRAME,
         USER => MAX_RESPONSE_FRAME,
@@ -160,6 +174,16 @@ fn decode_native(frame: &[u8]) -> Result<StreamMessage, WireError> {
     if checksum(tag, body) != crc {
         return Err(WireError::Checksum);
     }
+    if base_type(tag) == tag {
+        return decode_body(tag, body);
+    }
+    let (prefix, body) = Prefix::split_off(body)?;
+    let mut message = decode_body(base_type(tag), body)?;
+    prefix.apply_to(&mut message);
+    Ok(message)
+}
+
+fn decode_body(tag: u8, body: &[u8]) -> Result<StreamMessage, WireError> {
     Ok(match tag {
         PUSH_PULL => StreamMessage::PushPull(native::read_body("push/pull", body)?),
         PING => StreamMessage::Ping(native::read_body("ping", body)?),

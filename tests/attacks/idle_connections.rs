@@ -133,6 +133,7 @@ fn endless_delta_syncs_do_not_prevent_a_push_pull() {
         query_ltime: LamportTime(1),
         events_hash: 0,
         failed_hashes: vec![],
+        cluster: None,
     }));
     let empty_rows = delta_message(DeltaMessage::Rows(Rows::default()));
     let stop = AtomicBool::new(false);

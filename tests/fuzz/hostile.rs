@@ -391,6 +391,7 @@ impl<C: Choices> Liar<'_, C> {
             query_ltime: self.time(),
             events_hash: self.word(),
             failed_hashes: (0..self.choices.below(9)).map(|_| self.word() as u32).collect(),
+            cluster: None,
         }
     }
 

@@ -8,9 +8,10 @@ use super::simulated::Outbox;
 use serf::election::{Candidacy, Readiness, VotingRules};
 use serf::membership::{Config, Profile, SelfDescription};
 use serf::messaging::event_filter::EventFilter;
+use serf::messaging::event_rule::PastEvents;
 use serf::messaging::queries::QueryLimits;
 use serf::messaging::runs::{BatchSize, RunParams, RunProgress};
-use serf::messaging::user_events::UserEvents;
+use serf::messaging::user_events::{UserEventSettings, UserEvents};
 use serf::messaging::{BroadcastKind, QueryParams};
 use serf::model::Role;
 use serf::model::{
@@ -83,10 +84,16 @@ impl Environment {
     fn new() -> Environment {
         let names = ["me", "a", "b", "c", "d"].map(|name| NodeName::new(name).expect("a short name"));
         let me = SelfDescription { name: names[0].clone(), addr: addr(1), tags: Tags::default() };
+        let user_events = UserEventSettings {
+            size_limit: 512,
+            ceilings: Ceilings::default(),
+            past_events: PastEvents::Skip,
+            memory: Default::default(),
+        };
         let settings = NodeSettings {
             rules: Config::for_profile(Profile::Lan),
             events: EventSettings {
-                user_events: UserEvents::new(512, Ceilings::default()),
+                user_events: UserEvents::new(user_events, Moment::ZERO, &mut fastrand::Rng::with_seed(1)),
                 query_limits: QueryLimits::default(),
                 resolve_names: true,
                 keyring: None,

@@ -277,7 +277,7 @@ pub(crate) fn check_event_history<'a>(
 
 /// Checks the size of the event history.
 pub(crate) fn check_memory(node: &Node) -> Result<(), DeliveryViolation> {
-    check_event_history(node.event_history().events.iter().map(AsRef::as_ref))
+    check_event_history(node.event_history(serf::model::Moment::ZERO).events.iter().map(AsRef::as_ref))
 }
 
 /// Log of all deliveries and received query responses.

@@ -140,7 +140,7 @@ impl Node {
         members.restore_lamport_clock(known.clocks().member, now);
         let user_events = settings.events.user_events.clone();
         let datagram_protocol = DatagramProtocol::new(&members, user_events.clone(), now, &mut rng);
-        let stream_protocol = StreamProtocol::new(&members, now, &mut rng);
+        let stream_protocol = StreamProtocol::new(&members, user_events.clone(), now, &mut rng);
         let event_settings = EventSettings { restored_clocks: known.clocks(), ..settings.events };
         let rejoin = Rejoin::begin(previous, (&name, addr), &mut rng);
         let mut node = Node {
@@ -160,7 +160,7 @@ impl Node {
         let outgoing = node.table.queue_effects(effects, None);
         node.execute_outgoing(outgoing, now, out);
         if let Some(rejoin) = rejoin {
-            node.stream_protocol.old_events = rejoin.old_events();
+            node.stream_protocol.former_addrs = rejoin.former_addrs();
             node.start_rejoin(rejoin, now, out);
         }
         Ok(node)
@@ -356,8 +356,8 @@ impl Node {
     }
 
     /// Returns the Lamport clocks and recent user events, as they are sent to other members.
-    pub(crate) fn event_history(&self) -> EventHistory {
-        self.user_events.history(self.event_protocol.lamport_times().1)
+    pub(crate) fn event_history(&self, now: Moment) -> EventHistory {
+        self.user_events.history(self.event_protocol.lamport_times().1, now)
     }
 
     /// Starts a graceful leave. [`Node::tick`] completes it.

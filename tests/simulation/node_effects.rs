@@ -215,7 +215,7 @@ impl Node {
             match effect {
                 StreamEffect::StartSync(sync) => {
                     let mut effects = Vec::new();
-                    let history = self.event_history();
+                    let history = self.event_history(now);
                     let members = &self.table.members;
                     let rng = &mut self.rngs.streams;
                     self.stream_protocol.start_sync(sync, history, members, rng, &mut effects);
@@ -255,7 +255,7 @@ impl Node {
         let id = self.stream_protocol.next_join_id();
         let addrs = rejoin.addresses_to_join();
         self.rejoin = Some((id, rejoin));
-        self.run_stream_protocol(now, out, |protocol, ctx| protocol.join(id, addrs, Vec::new(), true, ctx));
+        self.run_stream_protocol(now, out, |protocol, ctx| protocol.join(id, addrs, Vec::new(), false, ctx));
     }
 
     fn handle_join_result(

@@ -67,7 +67,7 @@ fn restart_and_join(world: &mut World, pid: Pid) -> Pid {
     let name = world.processes[pid].name.clone();
     let addr = world.processes[pid].addr;
     let again = world.start(&name, addr, Tags::default());
-    world.join_at_start(again);
+    world.join_somewhere(again);
     world.settle_within(RECOVERY_TIME);
     again
 }

@@ -172,7 +172,7 @@ impl Scenario {
         let keyring = Some(self.key_operator.keyring.clone());
         let pid = world.start_with(name, addr, Start { tags, snapshot, keyring });
         random_events::set_random_behaviour(world, pid, &mut self.event_rng);
-        world.join_at_start(pid);
+        world.join_somewhere(pid);
     }
 
     /// Returns an address for a process: the previous one, the address of a process that has ended, or a new one.

@@ -182,7 +182,7 @@ impl World {
 
     /// Checks law 2 for the events that a process stores. It would never accept them again.
     pub(crate) fn check_stored_events(&mut self, pid: Pid) {
-        let events = self.node(pid).event_history().events;
+        let events = self.node(pid).event_history(self.now).events;
         let missing = self.undelivered(pid, &events);
         self.assert_law(pid, missing.is_none(), || format!("law 2: {missing:?} was discarded"));
     }
@@ -193,7 +193,7 @@ impl World {
         loop {
             let running = self.pick(|process| process.is_active());
             let mut held: Vec<_> =
-                running.iter().flat_map(|pid| self.node(*pid).event_history().events).collect();
+                running.iter().flat_map(|pid| self.node(*pid).event_history(self.now).events).collect();
             held.sort_by(|a, b| (a.ltime, &a.name, &a.payload).cmp(&(b.ltime, &b.name, &b.payload)));
             held.dedup();
             let missing = running.iter().find_map(|pid| Some((*pid, self.undelivered(*pid, &held)?)));

@@ -4,7 +4,7 @@ use crate::insiders::InterceptedPacket;
 use crate::process::Pid;
 use crate::world::{Event, Via, World};
 use serf::model::Moment;
-use serf::node::stream_protocol::{DeltaSessionId, OldEvents, StreamFailure, StreamId, StreamPurpose};
+use serf::node::stream_protocol::{DeltaSessionId, StreamFailure, StreamId, StreamPurpose};
 use serf::wire::Dialect;
 use serf::wire::delta::DeltaMessage;
 use serf::wire::stream::{self, StreamMessage};
@@ -54,21 +54,7 @@ impl World {
     /// Returns whether the process has started with a snapshot that lists other members.
     fn has_former_members(&self, pid: Pid) -> bool {
         let node = self.processes[pid].node.as_ref();
-        node.is_some_and(|node| matches!(node.stream_protocol.old_events, OldEvents::MissedFrom(_)))
-    }
-
-    /// Joins as an agent does that is started with `-join`. Without replay, it ignores user events from before the
-    /// join.
-    pub(crate) fn join_at_start(&mut self, pid: Pid) {
-        if !self.processes[pid].replay
-            && !self.has_former_members(pid)
-            && !self.pick(|p| p.joined && p.is_active()).is_empty()
-        {
-            self.with_node(pid, |node, _, _| {
-                node.stream_protocol.old_events = OldEvents::IgnoredUntilJoin;
-            });
-        }
-        self.join_somewhere(pid);
+        node.is_some_and(|node| !node.stream_protocol.former_addrs.is_empty())
     }
 
     /// Joins through a random member. Failed joins are retried.

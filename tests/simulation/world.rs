@@ -17,8 +17,9 @@ use crate::streams::{Stream, StreamEvent};
 use crate::tally::Tally;
 use fastrand::Rng;
 use serf::membership::{Config, SelfDescription};
+use serf::messaging::event_rule::PastEvents;
 use serf::messaging::queries::QueryLimits;
-use serf::messaging::user_events::UserEvents;
+use serf::messaging::user_events::{UserEventSettings, UserEvents};
 use serf::model::{Ceilings, Incarnation, MemberEventKind, Moment, NodeName, Tags};
 use serf::node::event_protocol::EventSettings;
 use serf::node::snapshot::{Clocks, SnapshotState};
@@ -193,11 +194,17 @@ impl World {
         pid
     }
 
-    fn settings(&self, process: &Process, known: SnapshotState) -> NodeSettings {
+    fn settings(&mut self, process: &Process, known: SnapshotState) -> NodeSettings {
+        let user_events = UserEventSettings {
+            size_limit: EVENT_SIZE_LIMIT,
+            ceilings: Ceilings::default(),
+            past_events: PastEvents::from_replay_flag(process.replay),
+            memory: known.event_memory(),
+        };
         NodeSettings {
             rules: self.config.clone(),
             events: EventSettings {
-                user_events: UserEvents::new(EVENT_SIZE_LIMIT, Ceilings::default()),
+                user_events: UserEvents::new(user_events, self.now, &mut self.rng),
                 query_limits: QueryLimits::default(),
                 resolve_names: true,
                 keyring: process.keyring.clone(),

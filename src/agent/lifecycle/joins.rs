@@ -62,7 +62,7 @@ impl LifecycleActor {
     pub(super) fn continue_rejoin(&self) {
         if let Some(rejoin) = &self.rejoin {
             let addrs = rejoin.addresses_to_join().iter().map(SocketAddr::to_string).collect();
-            self.start_join(addrs, true, ToLifecycle::RejoinFinished);
+            self.start_join(addrs, false, ToLifecycle::RejoinFinished);
         }
     }
 

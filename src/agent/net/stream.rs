@@ -304,7 +304,7 @@ fn encode(dialect: Dialect, compress: bool, message: &StreamMessage) -> Vec<u8> 
         metrics::LOCAL_STATE_BYTES.set(frame.len());
     }
     match dialect {
-        Dialect::Native => {
+        Dialect::Native | Dialect::NativeWithoutStamps => {
             counters::STREAMS_SENT_NATIVE.inc();
             frame
         }

@@ -15,7 +15,7 @@ use crate::model::Moment;
 use crate::node::inputs::EventInput;
 use crate::node::output::StreamOutput;
 use crate::node::stream_protocol::{
-    DeltaSessionId, JoinId, JoinTarget, OldEvents, OutboundSessionId, OwnPorts, PendingSync, StreamContext,
+    DeltaSessionId, JoinId, JoinTarget, OutboundSessionId, OwnPorts, PendingSync, StreamContext,
     StreamEffect, StreamFailure, StreamId, StreamProtocol, StreamPurpose, response_ack,
 };
 use crate::system::acceptor::Acceptor;
@@ -28,7 +28,7 @@ use crate::wire::stream::StreamMessage;
 use fastrand::Rng;
 use mio::net::TcpListener;
 use mio::{Events, Interest, Poll, Token};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -96,7 +96,8 @@ pub(crate) struct SyncParts {
     pub shared: Arc<SharedState>,
     pub messages: Receiver<ToSync>,
     pub options: StreamOptions,
-    pub old_events: OldEvents,
+    /// Addresses of the members in the snapshot.
+    pub former_addrs: BTreeSet<SocketAddr>,
     pub rng: Rng,
 }
 
@@ -145,9 +146,11 @@ impl Actor for SyncActor {
 impl SyncActor {
     pub(crate) fn new(mut parts: SyncParts) -> Self {
         let now = parts.shared.now();
-        let mut protocol = StreamProtocol::new(&parts.shared.table.read().members, now, &mut parts.rng);
+        let user_events = parts.shared.user_events.clone();
+        let mut protocol =
+            StreamProtocol::new(&parts.shared.table.read().members, user_events, now, &mut parts.rng);
         protocol.keyring = parts.options.envelope.keyring.clone();
-        protocol.old_events = parts.old_events;
+        protocol.former_addrs = parts.former_addrs;
         SyncActor {
             stream_protocol: protocol,
             poll: parts.poll,
@@ -269,7 +272,7 @@ impl SyncActor {
                 (None, _) => return,
             }
         }
-        let history = self.shared.user_events.history(self.shared.gauges.query_time());
+        let history = self.shared.user_events.history(self.shared.gauges.query_time(), self.shared.now());
         self.run_protocol_read_only(|protocol, members, rng, effects| {
             protocol.start_sync(sync, history, members, rng, effects)
         });

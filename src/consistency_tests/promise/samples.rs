@@ -179,6 +179,7 @@ fn sample_stream_messages() -> Vec<(&'static str, StreamMessage)> {
         query_ltime: LamportTime(25),
         events_hash: 26,
         failed_hashes: vec![27, 1 << 30],
+        cluster: None,
     };
     let push_pull = PushPull {
         join: true,

@@ -9,7 +9,7 @@ use crate::membership::rings::{Direction, REPAIR_RING, Rings, neighbours, ring_p
 use crate::membership::row::{Row, State};
 use crate::model::{LamportTime, Member, Moment, NodeName, Status, Versions};
 use crate::wire::Dialect;
-use crate::wire::message::{PeerRow, Source};
+use crate::wire::message::Source;
 use fastrand::Rng;
 use std::net::SocketAddr;
 use std::ops::Bound::{Excluded, Unbounded};
@@ -110,7 +110,8 @@ impl Members {
     /// Returns the target for an address that belongs to no known member. Messages to this address use HashiCorp's
     /// dialect, which all versions can read, unless only the native dialect is allowed.
     pub fn target_for_unknown_peer(&self, addr: SocketAddr) -> Target {
-        let versions = if self.config.native_only { Versions::OURS } else { Versions::default() };
+        let before_stamps = Versions { protocol_max: Versions::ELECTION_SETTINGS, ..Versions::OURS };
+        let versions = if self.config.native_only { before_stamps } else { Versions::default() };
         Target::for_member(addr, &versions)
     }
 
@@ -332,16 +333,6 @@ impl Members {
     /// Selects up to `k` different random rows for which `is_eligible` returns true, excluding this agent's own row.
     pub fn random_rows(&self, k: usize, rng: &mut Rng, is_eligible: impl Fn(&Row) -> bool) -> Vec<&Row> {
         self.rows.pick_random(k, rng, &|row| row.name != self.me && is_eligible(row))
-    }
-
-    /// Returns whether `peer` belongs to this agent's cluster, judging by the rows in its response to a join. This is
-    /// the case if the peer is a known member, or if it lists a member that this agent has recorded as failed, left or
-    /// reaped. Other active members prove nothing, because the peer has just received their rows from this agent.
-    pub fn is_own_cluster(&self, peer: SocketAddr, rows: &[PeerRow]) -> bool {
-        rows.iter().filter(|theirs| theirs.node != self.me).any(|theirs| match self.row(&theirs.node) {
-            Some(row) => theirs.addr == peer || !row.is_active(),
-            None => self.reaped_members.reaped_row(&theirs.node).is_some(),
-        })
     }
 
     /// Selects up to `k` random members that receive gossip and for which `is_eligible` returns true.

@@ -75,7 +75,7 @@ impl Transmission {
         if row.versions.supports_query_ages() || row.versions == Versions::STOPPED {
             // Messages to suspected and stopped members use HashiCorp's dialect, which cannot carry a query's age.
             // Repair delivers the query after the member has refuted the suspicion or restarted.
-            self.age.is_none() || row.target().dialect == Dialect::Native
+            self.age.is_none() || row.target().dialect != Dialect::Hashicorp
         } else {
             !self.is_expired
         }

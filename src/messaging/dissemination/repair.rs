@@ -246,7 +246,9 @@ impl Disseminator {
     ) {
         for message in messages {
             match message {
-                DisseminationMessage::Forward(_) | DisseminationMessage::QueryAge(_) => {}
+                DisseminationMessage::Forward(_)
+                | DisseminationMessage::QueryAge(_)
+                | DisseminationMessage::ClusterClock(_) => {}
                 DisseminationMessage::IHave(ihave) => self.handle_ihave(row, &ihave, ctx),
                 DisseminationMessage::IWant(iwant) => self.handle_iwant(row, &iwant, ctx),
                 DisseminationMessage::IdRequest(request) => {

@@ -38,7 +38,7 @@ impl TestEventProtocol {
 
     fn before_first_sync(others: &[&str], keyring: Option<SharedKeyring>) -> TestEventProtocol {
         let settings = EventSettings {
-            user_events: UserEvents::new(512, Ceilings::default()),
+            user_events: UserEvents::for_new_agent(512, &mut Rng::with_seed(1)),
             query_limits: QueryLimits::default(),
             resolve_names: true,
             keyring,
@@ -177,16 +177,23 @@ fn merged_events_are_delivered_in_order_and_not_broadcast() {
         describe(&merged),
         ["keep event-clock: 4", "keep event-clock: 9", "merged 2", "deliver early", "deliver late",]
     );
-    assert_eq!(agent.protocol.events.history(LamportTime::ZERO).events.len(), 2);
-    // A join without replay ignores the events of other members.
-    let mut agent = TestEventProtocol::with(&["a"], None);
-    let theirs = state(vec![event(4, "early")]);
-    let merged = agent.run(|c, ctx| c.merge_event_history(theirs, HistorySource::JoinWithoutReplay, ctx));
-    assert_eq!(describe(&merged), ["keep event-clock: 9"], "the snapshot excludes them from a rejoin");
+    assert_eq!(agent.protocol.events.history(LamportTime::ZERO, Moment::ZERO).events.len(), 2);
     assert!(agent.protocol.lamport_times().0 >= LamportTime(10));
-    let theirs = state(vec![event(12, "foreign")]);
-    let merged = agent.run(|c, ctx| c.merge_event_history(theirs, HistorySource::OtherCluster, ctx));
-    assert_eq!(describe(&merged), ["keep event-clock: 12"]);
+}
+
+#[test]
+fn event_is_recorded_at_delivery_unless_a_script_will_do_so() {
+    let mut agent = TestEventProtocol::with(&["a"], None);
+    agent.protocol.set_handler_filters(vec![EventFilter::User(Some("deploy".into()))]);
+    let handled = |event: UserEvent| vec![Line::Handled(event.key())];
+    assert_eq!(agent.receive(event(1, "deploy")).snapshot_lines, handled(event(1, "deploy")));
+    agent.protocol.let_scripts_record_user_events();
+    assert_eq!(agent.receive(event(2, "deploy")).snapshot_lines, []);
+    assert_eq!(agent.receive(event(3, "other")).snapshot_lines, handled(event(3, "other")));
+    let coalesced = |ltime| UserEvent { coalesce: true, ..event(ltime, "deploy") };
+    assert_eq!(agent.receive(coalesced(5)).snapshot_lines, []);
+    assert_eq!(agent.receive(coalesced(6)).snapshot_lines, handled(coalesced(5)));
+    assert_eq!(agent.receive(coalesced(4)).snapshot_lines, handled(coalesced(4)));
 }
 
 #[test]

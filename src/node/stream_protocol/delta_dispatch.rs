@@ -7,10 +7,11 @@ use super::effects::{
 };
 use super::{PendingSync, StreamProtocol};
 use crate::membership::{Members, Target};
+use crate::messaging::event_rule::Occasion;
 use crate::model::NodeName;
 use crate::node::inputs::{EventInput, HistorySource};
 use crate::telemetry::counters;
-use crate::wire::delta::{DeltaMessage, Hello};
+use crate::wire::delta::{Compare, DeltaMessage, Hello};
 use crate::wire::message::EventHistory;
 use crate::wire::stream::StreamMessage;
 use fastrand::Rng;
@@ -23,9 +24,9 @@ impl StreamProtocol {
     /// Handles the first message of a delta sync that another member has started.
     pub(super) fn handle_sync_hello(&mut self, stream: StreamId, hello: Hello, ctx: &mut StreamContext) {
         ctx.table.members.witness_time(hello.ltime, ctx.now);
-        let source = self.history_source(HistorySource::Request);
-        self.has_synced = true;
-        ctx.output.event_inputs.extend(EventInput::from_remote_history(hello.event_clocks(), source));
+        let clocks = hello.event_clocks();
+        self.meet(Some(&hello.node), &clocks, Occasion::Other, ctx);
+        ctx.output.event_inputs.extend(EventInput::from_remote_history(clocks, HistorySource::Request));
         ctx.effects
             .push(StreamEffect::StartSync(PendingSync::RespondToHello { stream, hello: Box::new(hello) }));
     }
@@ -41,8 +42,7 @@ impl StreamProtocol {
     ) {
         self.next_session_id += 1;
         let id = OutboundSessionId(self.next_session_id);
-        let (mut session, hello) = DeltaSession::open(node, is_newcomer, event_history, members, rng);
-        session.history_source = self.history_source(HistorySource::Response);
+        let (session, hello) = DeltaSession::open(node, is_newcomer, event_history, members, rng);
         self.sessions.insert(DeltaSessionId::Outbound(id), session);
         let message = StreamMessage::Delta(hello);
         let purpose = StreamPurpose::DeltaSync(id);
@@ -56,6 +56,11 @@ impl StreamProtocol {
         message: DeltaMessage,
         ctx: &mut StreamContext,
     ) {
+        if let (DeltaSessionId::Outbound(_), DeltaMessage::Compare(Compare { hello, .. })) =
+            (session_id, &message)
+        {
+            self.meet(Some(&hello.node), &hello.event_clocks(), Occasion::Other, ctx);
+        }
         let action = match self.sessions.get_mut(&session_id) {
             Some(session) => session.handle_message(message, ctx),
             None => SessionAction::Unexpected,

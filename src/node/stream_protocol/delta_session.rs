@@ -34,8 +34,6 @@ const MAX_CORRECTION_BYTES: usize = 512 * 1024;
 pub(super) struct DeltaSession {
     /// Name of the other member, if this agent has started the sync.
     pub remote_name: Option<NodeName>,
-    /// Determines how the event history of the other member is merged.
-    pub history_source: HistorySource,
     budget: RebroadcastBudget,
     /// Recent events of this agent. Emptied after they were sent, or if the other member has the same events.
     event_history: EventHistory,
@@ -130,11 +128,6 @@ impl DeltaSession {
         members: &Members,
     ) -> DeltaSession {
         DeltaSession {
-            history_source: if remote_name.is_some() {
-                HistorySource::Response
-            } else {
-                HistorySource::Request
-            },
             remote_name,
             budget: members.rebroadcast_budget(is_newcomer),
             events_hash: hash_events(&event_history.events),
@@ -163,6 +156,7 @@ impl DeltaSession {
             query_ltime: self.event_history.query_ltime,
             events_hash: self.events_hash,
             failed_hashes: members.sample_failed_hashes(rng),
+            cluster: self.event_history.cluster.clone(),
         }
     }
 
@@ -366,7 +360,9 @@ impl DeltaSession {
 
     fn forward_event_history(&self, event_history: Option<EventHistory>, ctx: &mut StreamContext) {
         if let Some(history) = event_history {
-            ctx.output.event_inputs.extend(EventInput::from_remote_history(history, self.history_source));
+            let is_outbound = self.remote_name.is_some();
+            let source = if is_outbound { HistorySource::Response } else { HistorySource::Request };
+            ctx.output.event_inputs.extend(EventInput::from_remote_history(history, source));
         }
     }
 }

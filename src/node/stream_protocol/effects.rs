@@ -6,10 +6,10 @@ use crate::model::{Moment, NodeName};
 pub use crate::node::inputs::StreamId;
 use crate::node::output::StreamOutput;
 use crate::node::table::YieldingTable;
-use crate::wire::WireError;
 use crate::wire::delta::{DeltaMessage, Hello};
 use crate::wire::message::QueryResponse;
 use crate::wire::stream::StreamMessage;
+use crate::wire::{Dialect, WireError};
 use fastrand::Rng;
 use std::borrow::Cow;
 
@@ -88,6 +88,7 @@ pub enum PendingSync {
         /// Whether the other member supports delta sync. If so, the response may contain only part of the table,
         /// because a later delta sync transfers the rest.
         supports_delta_sync: bool,
+        supports_stamps: bool,
     },
     /// Respond to a member that has started a delta sync.
     RespondToHello { stream: StreamId, hello: Box<Hello> },
@@ -109,6 +110,17 @@ impl PendingSync {
         match self {
             PendingSync::Respond { stream, .. } | PendingSync::RespondToHello { stream, .. } => Some(*stream),
             PendingSync::DeltaSync { .. } | PendingSync::OpenPushPull { .. } => None,
+        }
+    }
+
+    /// Returns whether the other member can read, or at least ignore, the clocks of the cluster and the stamps of events.
+    pub(super) fn can_carry_stamps(&self) -> bool {
+        match self {
+            PendingSync::Respond { supports_stamps, .. } => *supports_stamps,
+            PendingSync::RespondToHello { hello, .. } => hello.cluster.is_some(),
+            // A delta sync is always in the native dialect.
+            PendingSync::DeltaSync { to, .. } => to.dialect == Dialect::Native,
+            PendingSync::OpenPushPull { to, .. } => to.dialect != Dialect::NativeWithoutStamps,
         }
     }
 

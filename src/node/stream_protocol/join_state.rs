@@ -1,18 +1,10 @@
 //! State and result of a join.
 
 use super::join_target::JoinTarget;
-use crate::membership::Members;
 use crate::model::Moment;
 use crate::model::compact::CollectMap;
-use crate::node::inputs::HistorySource;
-use crate::wire::message::PushPull;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::time::Duration;
-
-/// Time after the first response to a join from which a further response can contain new events. Earlier responses may
-/// correct the first one, whose sender may have been joining itself.
-const LATE_RESPONSE: Duration = Duration::from_millis(100);
 
 /// Id of a join. Ids are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -53,13 +45,11 @@ pub(super) struct Join {
     /// Addresses that have not been tried yet, by the address whose failure they wait for.
     fallbacks: BTreeMap<SocketAddr, SocketAddr>,
     joined: usize,
-    /// Time of the first response.
-    joined_at: Option<Moment>,
     errors: Vec<String>,
     /// Whether to deliver user events that were sent before the join.
-    replay: bool,
-    /// Whether this agent already belonged to a cluster when the join began.
-    was_member: bool,
+    pub replay: bool,
+    /// Whether this agent had no other active member when the join began.
+    pub began_alone: bool,
 }
 
 impl Join {
@@ -68,49 +58,16 @@ impl Join {
         targets: &[JoinTarget],
         errors: Vec<String>,
         replay: bool,
-        was_member: bool,
+        began_alone: bool,
         began: Moment,
     ) -> Join {
         let fallbacks =
             targets.iter().filter_map(|target| Some((target.addr, target.fallback?))).collect_map();
-        Join {
-            began,
-            pending: targets.len(),
-            fallbacks,
-            joined: 0,
-            joined_at: None,
-            errors,
-            replay,
-            was_member,
-        }
-    }
-
-    /// Returns how the events in a response to this join are treated. A member that joins its own cluster again, for
-    /// example after a partition, delivers the events that it has missed.
-    pub(super) fn history_source(
-        &self,
-        peer: SocketAddr,
-        response: &PushPull,
-        members: &Members,
-        now: Moment,
-    ) -> HistorySource {
-        // If the first response has listed the peer, it has also contained the clock of the peer's cluster. Later
-        // events are therefore new.
-        let is_late = self.joined_at.is_some_and(|at| {
-            now.since(at) >= LATE_RESPONSE
-                && members.active_row_at(peer).is_some_and(|row| row.state_since <= at)
-        });
-        match (self.was_member || is_late, self.replay) {
-            (false, true) => HistorySource::JoinWithReplay,
-            (false, false) => HistorySource::JoinWithoutReplay,
-            (true, false) if !members.is_own_cluster(peer, &response.rows) => HistorySource::OtherCluster,
-            (true, _) => HistorySource::Response,
-        }
+        Join { began, pending: targets.len(), fallbacks, joined: 0, errors, replay, began_alone }
     }
 
     /// Records that an address was joined. Returns whether this is the first joined address.
-    pub(crate) fn record_success(&mut self, now: Moment) -> bool {
-        self.joined_at.get_or_insert(now);
+    pub(crate) fn record_success(&mut self) -> bool {
         self.pending -= 1;
         self.joined += 1;
         self.joined == 1

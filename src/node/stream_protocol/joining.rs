@@ -4,48 +4,14 @@ use super::StreamProtocol;
 use super::effects::{PendingSync, StreamContext, StreamEffect, StreamPurpose};
 use super::join_state::{Join, JoinError, JoinId};
 use super::join_target::JoinTarget;
-use super::old_events::OldEvents;
 use super::table_changes::change_table;
-use crate::membership::{Members, SeedOrigin};
-use crate::node::inputs::HistorySource;
-use crate::wire::message::PeerRow;
+use crate::membership::SeedOrigin;
 use std::net::SocketAddr;
 
 impl StreamProtocol {
     /// Adds seeds, given as host names or addresses.
     pub fn add_seeds(&mut self, seeds: Vec<String>, origin: SeedOrigin) {
-        if self.old_events == OldEvents::IgnoredWithSeeds && !seeds.is_empty() {
-            self.old_events = OldEvents::IgnoredInFirstSync;
-        }
         self.seeds.add(seeds, origin);
-    }
-
-    /// Returns [`HistorySource::JoinWithoutReplay`] while past user events are being ignored, and `normal_source`
-    /// otherwise.
-    pub(super) fn history_source(&self, normal_source: HistorySource) -> HistorySource {
-        if self.old_events.are_ignored() && !self.has_joined_cluster() {
-            HistorySource::JoinWithoutReplay
-        } else {
-            normal_source
-        }
-    }
-
-    /// Returns how the events in the response of a seed are treated. An agent that has lost all its peers joins
-    /// another cluster through the seed, unless the seed belongs to its own.
-    pub(super) fn seed_history_source(
-        &self,
-        peer: SocketAddr,
-        rows: &[PeerRow],
-        members: &Members,
-    ) -> HistorySource {
-        let is_joining = self.has_synced && members.num_active() <= 1 && !members.is_own_cluster(peer, rows);
-        let skips_events = is_joining && self.old_events != OldEvents::Delivered;
-        self.history_source(if skips_events { HistorySource::OtherCluster } else { HistorySource::Response })
-    }
-
-    /// Returns whether this agent has become part of a cluster. From then on, it has to deliver all events.
-    fn has_joined_cluster(&self) -> bool {
-        self.has_synced && (self.has_tried_join || self.old_events != OldEvents::IgnoredUntilJoin)
     }
 
     pub fn next_join_id(&mut self) -> JoinId {
@@ -70,7 +36,8 @@ impl StreamProtocol {
         let now = ctx.now;
         change_table(ctx, |members, _, effects| members.set_alive(now, effects));
         let targets: Vec<JoinTarget> = targets.into_iter().map(Into::into).collect();
-        self.joins.insert(id, Join::new(&targets, errors, replay, self.has_joined_cluster(), now));
+        let is_alone = ctx.table.members.num_active() <= 1;
+        self.joins.insert(id, Join::new(&targets, errors, replay, is_alone, now));
         for target in targets {
             contact_address(id, target.addr, ctx);
         }
@@ -84,9 +51,8 @@ impl StreamProtocol {
         if let Some(seed) = members.active_row_at(peer).map(|row| row.name.clone()) {
             members.record_sync_result(&seed, true);
         }
-        self.has_tried_join = true;
         let Some(join) = self.joins.get_mut(&id) else { return };
-        if join.record_success(now) && !ctx.table.members.is_leaving_for_good() {
+        if join.record_success() && !ctx.table.members.is_leaving_for_good() {
             change_table(ctx, |members, _, effects| members.announce_join(now, effects));
             self.push_pull_schedule.schedule_after_join(now, ctx.rng);
         }
@@ -115,7 +81,6 @@ impl StreamProtocol {
         if self.joins.get(&id).is_some_and(Join::is_complete)
             && let Some(join) = self.joins.remove(&id)
         {
-            self.has_tried_join = true;
             // The result counts this agent's own address as a success, and then contains no errors.
             if let Some(errors) =
                 join.errors_despite_success().filter(|_| ctx.table.members.num_active() <= 1)

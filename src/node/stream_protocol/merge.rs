@@ -3,19 +3,30 @@
 use super::StreamProtocol;
 use super::effects::StreamContext;
 use super::table_changes::{change_table, merge_in_chunks};
+use crate::messaging::event_rule::Occasion;
 use crate::node::inputs::{EventInput, HistorySource};
-use crate::wire::message::PushPull;
+use crate::wire::message::{PeerRow, PushPull};
 
 impl StreamProtocol {
     pub(super) fn merge_push_pull(
         &mut self,
         remote_state: PushPull,
         source: HistorySource,
+        occasion: Occasion,
         ctx: &mut StreamContext,
     ) {
         let now = ctx.now;
-        let source = self.old_events.correct_source(source, &remote_state, !self.has_synced);
         let PushPull { ltime, rows, intents, event_history, .. } = remote_state;
+        // An agent whose seed list contains its own address syncs with itself. That does not count as joining a
+        // cluster.
+        let me = ctx.table.members.local_row();
+        let is_own = |row: &PeerRow| row.node == me.name && row.addr == me.addr;
+        // An agent that has clocks sends its own row first.
+        let sender = rows.first().filter(|_| event_history.cluster.is_some());
+        let is_from_myself = sender.is_some_and(is_own) || matches!(&rows[..], [only] if is_own(only));
+        if !is_from_myself {
+            self.meet(sender.map(|row| &row.node), &event_history, occasion, ctx);
+        }
         ctx.table.members.witness_time(ltime, now);
         let mut budget = ctx.table.members.rebroadcast_budget(false);
         merge_in_chunks(&rows, ctx, |rows, ctx| {
@@ -26,11 +37,7 @@ impl StreamProtocol {
         merge_in_chunks(&intents, ctx, |intents, ctx| {
             change_table(ctx, |members, _, effects| members.merge_intents(intents, now, effects));
         });
-        // An agent whose seed list contains its own address syncs with itself. That does not count as joining a
-        // cluster.
-        let me = ctx.table.members.local_row();
-        if !matches!(&rows[..], [only] if only.node == me.name && only.addr == me.addr) {
-            self.has_synced = true;
+        if !is_from_myself {
             ctx.output.event_inputs.extend(EventInput::from_remote_history(event_history, source));
         }
     }

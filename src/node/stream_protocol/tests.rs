@@ -5,8 +5,8 @@ mod delta_sync;
 use super::table_changes::MERGE_CHUNK_ENTRIES;
 use super::*;
 use crate::membership::tests::{TestMember, addr, name, peer_row, push_pull};
-use crate::membership::{LocalStatus, SeedOrigin, Target};
-use crate::model::{LamportTime, UserEvent};
+use crate::membership::{LocalStatus, Target};
+use crate::model::LamportTime;
 use crate::node::inputs::EventInput;
 use crate::node::output::StreamOutput;
 use crate::node::table::{Table, YieldingTable};
@@ -25,7 +25,7 @@ struct Peer {
 impl Peer {
     fn with(others: &[&str]) -> Peer {
         let TestMember { members, now, mut rng, .. } = TestMember::with(others);
-        let protocol = StreamProtocol::new(&members, now, &mut rng);
+        let protocol = StreamProtocol::new(&members, UserEvents::for_new_agent(512, &mut rng), now, &mut rng);
         Peer { table: Table::new(members), protocol, now, rng, output: StreamOutput::default() }
     }
 
@@ -62,7 +62,15 @@ fn push_pull_response_contains_the_merged_state() {
         panic!("{effects:?}");
     };
     assert_eq!(peer.history_source(), Some(HistorySource::Request));
-    assert_eq!(*sync, PendingSync::Respond { stream: StreamId(5), join: false, supports_delta_sync: true });
+    assert_eq!(
+        *sync,
+        PendingSync::Respond {
+            stream: StreamId(5),
+            join: false,
+            supports_delta_sync: true,
+            supports_stamps: true
+        }
+    );
     let mut effects = Vec::new();
     let sync = sync.clone();
     let rng = &mut Rng::with_seed(1);
@@ -138,7 +146,7 @@ fn join_returns_number_of_joined_addresses_or_all_errors() {
     let state = StreamMessage::PushPull(push_pull(vec![peer_row("a", 1, PeerState::Alive)]));
     let effects = peer.run(|e, ctx| e.handle_response(StreamPurpose::Join(id), a, state, ctx));
     assert!(effects.is_empty(), "{effects:?}");
-    assert_eq!(peer.history_source(), Some(HistorySource::JoinWithoutReplay));
+    assert_eq!(peer.history_source(), Some(HistorySource::Join));
     let error = StreamFailure::Broken("timed out".into());
     let effects = peer.run(|e, ctx| e.handle_stream_failure(StreamPurpose::Join(id), b, &error, ctx));
     assert!(matches!(effects[..], [StreamEffect::Joined(joined, Ok(1))] if joined == id), "{effects:?}");
@@ -155,161 +163,37 @@ fn join_returns_number_of_joined_addresses_or_all_errors() {
 }
 
 #[test]
-fn old_events_are_ignored_until_a_join_without_replay_gets_a_response() {
-    let mut peer = Peer::with(&[]);
-    let a = addr("a");
-    let b = addr("b");
-    let rows = || push_pull(vec![peer_row("a", 1, PeerState::Alive)]);
-    let history_source = |peer: &mut Peer| {
-        peer.run(|e, ctx| e.handle_request(StreamId(1), a, StreamMessage::PushPull(rows()), ctx));
-        peer.history_source()
-    };
-    assert_eq!(history_source(&mut peer), Some(HistorySource::Request), "no join has started");
-    peer.protocol.old_events = OldEvents::IgnoredUntilJoin;
-    let id = peer.protocol.next_join_id();
-    peer.run(|e, ctx| e.join(id, vec![a, b], Vec::new(), false, ctx));
-    for _ in 0..2 {
-        assert_eq!(
-            history_source(&mut peer),
-            Some(HistorySource::JoinWithoutReplay),
-            "from a member that contacts this one before the join gets a response"
-        );
+fn join_is_a_return_if_the_table_or_the_snapshot_lists_the_cluster() {
+    let rows = [peer_row("a", 1, PeerState::Alive), peer_row("b", 1, PeerState::Alive)];
+    for (in_table, in_snapshot, expected) in [
+        (None, "x", Occasion::JoinOfStranger),
+        (Some("a"), "x", Occasion::Other),
+        (None, "a", Occasion::Other),
+        (None, "b", Occasion::Other),
+        // The response only repeats the row of this member.
+        (Some("b"), "b", Occasion::JoinOfStranger),
+    ] {
+        let mut peer = Peer::with(in_table.as_slice());
+        peer.protocol.former_addrs = [addr(in_snapshot)].into();
+        peer.run(|e, ctx| assert_eq!(e.classify_join(addr("a"), &rows, ctx), expected));
     }
-    peer.run(|e, ctx| e.handle_response(StreamPurpose::Join(id), a, StreamMessage::PushPull(rows()), ctx));
-    assert_eq!(
-        history_source(&mut peer),
-        Some(HistorySource::Request),
-        "though one address has not responded"
-    );
-
-    peer.protocol.old_events = OldEvents::IgnoredUntilJoin;
-    let error = StreamFailure::Broken("timed out".into());
-    peer.run(|e, ctx| e.handle_stream_failure(StreamPurpose::Join(id), b, &error, ctx));
-    assert_eq!(
-        history_source(&mut peer),
-        Some(HistorySource::Request),
-        "all addresses of the join have failed"
-    );
 }
 
 #[test]
-fn old_events_are_ignored_in_the_first_sync_after_seeds_were_added() {
-    let sync = |peer: &mut Peer| {
-        let state = StreamMessage::PushPull(push_pull(vec![peer_row("a", 1, PeerState::Alive)]));
-        peer.run(|e, ctx| e.handle_request(StreamId(1), addr("a"), state, ctx));
-        peer.history_source()
-    };
-    let ignored = Some(HistorySource::JoinWithoutReplay);
-    let delivered = Some(HistorySource::Request);
-    let seed = vec![addr("a").to_string()];
-    for (replays, seeds, first) in
-        [(false, &seed[..], ignored), (false, &[], delivered), (true, &seed, delivered)]
+fn clocks_are_sent_only_to_members_that_can_read_or_ignore_them() {
+    for (dialect, has_clocks) in
+        [(Dialect::Native, true), (Dialect::Hashicorp, true), (Dialect::NativeWithoutStamps, false)]
     {
-        let mut peer = Peer::with(&[]);
-        if !replays {
-            peer.protocol.old_events = OldEvents::IgnoredWithSeeds;
-        }
-        peer.protocol.add_seeds(seeds.to_vec(), SeedOrigin::Configured);
-        assert_eq!(sync(&mut peer), first, "replay: {replays}, seeds: {seeds:?}");
-        peer.protocol.add_seeds(seed.clone(), SeedOrigin::Configured);
-        assert_eq!(sync(&mut peer), delivered, "the agent belongs to a cluster");
-    }
-}
-
-/// Passes a member's response to a join, and returns how its events are treated.
-fn respond_to_join(peer: &mut Peer, id: JoinId, from: &str, rows: &[&str]) -> Option<HistorySource> {
-    let state = push_pull(rows.iter().map(|name| peer_row(name, 1, PeerState::Alive)).collect());
-    peer.run(|e, ctx| {
-        e.handle_response(StreamPurpose::Join(id), addr(from), StreamMessage::PushPull(state), ctx)
-    });
-    peer.history_source()
-}
-
-#[test]
-fn rejoining_agent_delivers_only_the_events_of_its_former_cluster() {
-    use HistorySource::{JoinWithReplay, OtherCluster, Request};
-    let event = UserEvent {
-        ltime: LamportTime(1),
-        name: "e".into(),
-        payload: Vec::new(),
-        coalesce: false,
-        stamp: None,
-    };
-    for (member, has_events, expected) in [
-        ("former", true, [JoinWithReplay, Request]),
-        ("stranger", true, [OtherCluster, OtherCluster]),
-        ("stranger", false, [JoinWithReplay, Request]),
-    ] {
-        let mut state = push_pull(["a", member].map(|name| peer_row(name, 1, PeerState::Alive)).into());
-        state.event_history.events.extend(has_events.then(|| event.clone().into()));
-        let sources = [true, false].map(|is_join| {
-            let mut peer = Peer::with(&[]);
-            let message = StreamMessage::PushPull(state.clone());
-            peer.protocol.old_events = OldEvents::MissedFrom([name("former")].into());
-            let id = peer.protocol.next_join_id();
-            peer.run(|e, ctx| e.join(id, vec![addr("a")], Vec::new(), false, ctx));
-            peer.run(|e, ctx| {
-                if is_join {
-                    e.handle_response(StreamPurpose::Join(id), addr("a"), message, ctx)
-                } else {
-                    e.handle_request(StreamId(1), addr("a"), message, ctx)
-                }
-            });
-            peer.history_source()
-        });
-        assert_eq!(sources, expected.map(Some), "{member}, events: {has_events}");
-    }
-}
-
-#[test]
-fn missed_events_are_delivered_if_two_restarted_agents_find_each_other_first() {
-    let mut peer = Peer::with(&[]);
-    peer.protocol.old_events = OldEvents::MissedFrom(["a", "b"].map(name).into());
-    for (member, expected) in [("a", HistorySource::JoinWithReplay), ("b", HistorySource::Response)] {
-        let id = peer.protocol.next_join_id();
-        peer.run(|e, ctx| e.join(id, vec![addr(member)], Vec::new(), false, ctx));
-        assert_eq!(respond_to_join(&mut peer, id, member, &[member]), Some(expected), "{member}");
-        peer.protocol.old_events.forget_found_members(&peer.table.members);
-    }
-    assert_eq!(peer.protocol.old_events, OldEvents::MissedFrom([].into()));
-}
-
-#[test]
-fn agent_that_has_lost_its_peers_skips_the_events_of_a_seed_in_another_cluster() {
-    for (old_events, member, expected) in [
-        (OldEvents::IgnoredInFirstSync, "stranger", HistorySource::OtherCluster),
-        (OldEvents::IgnoredInFirstSync, "former", HistorySource::Response),
-        (OldEvents::Delivered, "stranger", HistorySource::Response),
-    ] {
-        let mut peer = Peer::with(&["former"]);
-        peer.protocol.old_events = old_events;
-        let state = StreamMessage::PushPull(push_pull(vec![peer_row("former", 1, PeerState::Left)]));
-        peer.run(|e, ctx| e.handle_request(StreamId(1), addr("former"), state, ctx));
-        assert_eq!(peer.table.members.num_active(), 1);
-        let state = push_pull(["seed", member].map(|name| peer_row(name, 1, PeerState::Alive)).into());
-        let purpose = StreamPurpose::JoinAddress("seed".into());
-        peer.run(|e, ctx| e.handle_response(purpose, addr("seed"), StreamMessage::PushPull(state), ctx));
-        assert_eq!(peer.history_source(), Some(expected), "{member}");
-    }
-}
-
-#[test]
-fn late_response_to_a_join_delivers_new_events_only_from_the_joined_cluster() {
-    for (first_rows, delay_ms, expected) in [
-        (&["a", "b"][..], 1000, HistorySource::Response),
-        (&["a", "b"], 1, HistorySource::JoinWithoutReplay),
-        (&["a"], 1000, HistorySource::JoinWithoutReplay),
-    ] {
-        let mut peer = Peer::with(&[]);
-        let id = peer.protocol.next_join_id();
-        peer.run(|e, ctx| e.join(id, vec![addr("a"), addr("b")], Vec::new(), false, ctx));
-        assert_eq!(respond_to_join(&mut peer, id, "a", first_rows), Some(HistorySource::JoinWithoutReplay));
-        peer.now += Duration::from_millis(delay_ms);
-        assert_eq!(
-            respond_to_join(&mut peer, id, "b", &["b"]),
-            Some(expected),
-            "{first_rows:?}, {delay_ms} ms"
-        );
+        let mut peer = Peer::with(&["a"]);
+        let to = Target { addr: addr("a"), dialect, checksum: true, may_be_down: false };
+        let sync = PendingSync::OpenPushPull { to, purpose: StreamPurpose::PushPull(name("a")) };
+        let history = peer.protocol.user_events.history(LamportTime::ZERO, peer.now);
+        let mut effects = Vec::new();
+        peer.protocol.start_sync(sync, history, &peer.table.members, &mut peer.rng, &mut effects);
+        let [StreamEffect::Connect { message: StreamMessage::PushPull(sent), .. }] = &effects[..] else {
+            panic!("{effects:?}");
+        };
+        assert_eq!(sent.event_history.cluster.is_some(), has_clocks, "{dialect:?}");
     }
 }
 

@@ -10,12 +10,13 @@
 //! agent sends T unchanged, as HashiCorp agents do.
 
 use super::memberlist::read_alive;
-use super::serf::read_user_event;
+use super::serf::{read_user_event, write_stamp};
 use crate::model::{Footprint, LamportTime, NodeName, UserEvent};
 use crate::telemetry::counters;
 use crate::wire::bounded::{BoundedList, MAX_EVENT_BYTES, MAX_ROW_BYTES};
 use crate::wire::message::{Alive, PeerIntent, PeerRow, PeerState, PushPull, SkippedEntries};
 use crate::wire::msgpack::{DecodeError, Reader, Record, Writer};
+use crate::wire::stamps::{decode_view, encode_view};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -87,7 +88,11 @@ fn is_leaving(row: &PeerRow) -> bool {
 }
 
 fn write_serf_state(m: &PushPull) -> Vec<u8> {
-    let mut w = Writer::start_message(SERF_PART, 6);
+    let cluster = m.event_history.cluster.as_ref();
+    let mut w = Writer::start_message(SERF_PART, if cluster.is_some() { 7 } else { 6 });
+    if let Some(cluster) = cluster {
+        w.field("Cluster").write_bytes(&encode_view(cluster));
+    }
     w.field("EventLTime").write_uint(m.event_history.event_ltime.0);
     // Leave out old events, because HashiCorp agents would log a warning for each of them.
     let is_recent =
@@ -100,9 +105,11 @@ fn write_serf_state(m: &PushPull) -> Vec<u8> {
         w.write_map_len(2);
         w.field("Events").write_list_len(events.len());
         for event in events {
-            w.write_map_len(2);
+            let stamp = event.stamp.filter(|_| cluster.is_some());
+            w.write_map_len(if stamp.is_some() { 3 } else { 2 });
             w.field("Name").write_bytes(event.name.as_bytes());
             w.field("Payload").write_bytes(&event.payload);
+            write_stamp(&mut w, stamp);
         }
         w.field("LTime").write_uint(events.first().map_or(0, |event| event.ltime.0));
     }
@@ -193,6 +200,7 @@ fn read_serf_state(r: &mut Reader, names: usize, m: &mut PushPull) -> Result<(),
     m.ltime = LamportTime(r.field("LTime").read_int()?);
     m.event_history.event_ltime = LamportTime(r.field("EventLTime").read_int()?);
     m.event_history.query_ltime = LamportTime(r.field("QueryLTime").read_int()?);
+    m.event_history.cluster = r.field("Cluster").read_bytes().ok().and_then(decode_view);
     m.event_history.events = read_events(r.field("Events"), &mut m.skipped)?;
     let mut times = BTreeMap::new();
     let mut list = r.field("StatusLTimes");

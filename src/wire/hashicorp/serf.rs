@@ -2,7 +2,7 @@
 //! memberlist's user messages.
 
 use super::memberlist::{decode_message, read_source_fields};
-use crate::model::{LamportTime, NodeName, UserEvent};
+use crate::model::{LamportTime, NodeName, Stamp, UserEvent};
 use crate::wire::error::WireError;
 use crate::wire::message::{
     JoinIntent, LeaveIntent, Message, Query, QueryFilter, QueryResponse, Relay, ResponseKind, SerfMessage,
@@ -38,7 +38,7 @@ pub(super) const NANOSECONDS_PER_MS: u64 = 1_000_000;
 
 pub(crate) fn encode(message: &SerfMessage) -> Vec<u8> {
     match message {
-        SerfMessage::UserEvent(m) => write_user_event(m),
+        SerfMessage::UserEvent(m) => write_user_event(m, m.stamp),
         SerfMessage::Query(m) => write_query(m),
         SerfMessage::QueryResponse(m) => write_response(m),
         SerfMessage::Relay(m) => write_relay(m),
@@ -99,13 +99,21 @@ fn read_leave(r: &Record) -> Result<LeaveIntent, DecodeError> {
 // Empty payloads are encoded as empty strings and not as nil. Newer HashiCorp agents would forward nil to their
 // clients, some of which crash because of it.
 
-fn write_user_event(m: &UserEvent) -> Vec<u8> {
-    let mut w = user_message_writer(USER_EVENT, 4);
+pub(super) fn write_user_event(m: &UserEvent, stamp: Option<Stamp>) -> Vec<u8> {
+    let mut w = user_message_writer(USER_EVENT, if stamp.is_some() { 5 } else { 4 });
     w.field("CC").write_bool(m.coalesce);
     w.field("LTime").write_uint(m.ltime.0);
     w.field("Name").write_bytes(m.name.as_bytes());
     w.field("Payload").write_bytes(&m.payload);
+    write_stamp(&mut w, stamp);
     w.out
+}
+
+/// Adds the field with the stamp of an event, if there is a stamp. The short name keeps the field at 16 bytes.
+pub(super) fn write_stamp(w: &mut Writer, stamp: Option<Stamp>) {
+    if let Some(stamp) = stamp {
+        w.field("S").write_bytes(&stamp.to_bytes());
+    }
 }
 
 /// Decodes a user event. Events inside a push/pull lack the Lamport time and the coalesce flag, which then default to 0
@@ -116,7 +124,7 @@ pub(crate) fn read_user_event(r: &Record) -> Result<UserEvent, DecodeError> {
         name: r.field("Name").read_bytes()?.into(),
         payload: r.field("Payload").read_bytes()?.to_vec(),
         coalesce: r.field("CC").read_bool()?,
-        stamp: None,
+        stamp: r.field("S").read_bytes().ok().and_then(Stamp::from_bytes),
     })
 }
 

@@ -88,7 +88,7 @@ pub struct EventHistory {
 
 impl EventHistory {
     /// Splits the history into chunks of up to `max_events` events, ordered by Lamport time. Returns at least one
-    /// chunk, because the clocks are needed even without events.
+    /// chunk, because the Lamport clocks are needed even without events. The chunks lack the clocks of the cluster.
     pub fn into_chunks(self, max_events: usize) -> impl Iterator<Item = EventHistory> {
         let EventHistory { event_ltime, query_ltime, mut events, cluster: _ } = self;
         events.sort_by_key(|event| event.ltime);

@@ -31,7 +31,7 @@ impl Side {
         let now = Moment::ZERO + Duration::from_secs(100);
         let mut rng = Rng::with_seed(seed);
         let members = Members::new(config, me, now, &mut Effects::default()).unwrap();
-        let protocol = StreamProtocol::new(&members, now, &mut rng);
+        let protocol = StreamProtocol::new(&members, UserEvents::for_new_agent(512, &mut rng), now, &mut rng);
         Side { table: Table::new(members), protocol, event_history: EventHistory::default(), now, rng }
     }
 
@@ -437,6 +437,7 @@ fn hello_with_empty_table() -> Hello {
         query_ltime: LamportTime(1),
         events_hash: 1,
         failed_hashes: Vec::new(),
+        cluster: None,
     }
 }
 

@@ -1,0 +1,169 @@
+use super::*;
+
+const S: fn(u64) -> Duration = Duration::from_secs;
+
+fn at(seconds: u64) -> Moment {
+    Moment::ZERO + S(seconds)
+}
+
+/// Starts an agent without a snapshot. The time also seeds its id.
+fn found(seconds: u64) -> ClusterClocks {
+    ClusterClocks::new(&Belonging::Alone, at(seconds), Rng::with_seed(seconds))
+}
+
+fn restart(clocks: &ClusterClocks, stopped: u64, started: u64) -> ClusterClocks {
+    ClusterClocks::new(&clocks.belonging(at(stopped)), at(started), Rng::with_seed(started))
+}
+
+/// Runs a sync between two members that have listed each other for `known_for` seconds.
+fn sync_known(from: &mut ClusterClocks, to: &mut ClusterClocks, known_for: u64, seconds: u64) {
+    let now = at(seconds);
+    to.meet(&from.view(now), S(known_for), now);
+    from.meet(&to.view(now), S(known_for), now);
+}
+
+fn sync(from: &mut ClusterClocks, to: &mut ClusterClocks, seconds: u64) {
+    sync_known(from, to, 0, seconds);
+}
+
+/// Returns two members that have formed a cluster at this time.
+fn pair(seconds: u64) -> [ClusterClocks; 2] {
+    let mut first = found(seconds);
+    let mut second = found(seconds + 1);
+    sync(&mut second, &mut first, seconds + 1);
+    [first, second]
+}
+
+fn stamp(clocks: &mut ClusterClocks, seconds: u64) -> Stamp {
+    clocks.stamp(at(seconds)).unwrap()
+}
+
+fn is_due(clocks: &ClusterClocks, stamp: Stamp) -> bool {
+    matches!(clocks.date(stamp), Dating::AfterJoin | Dating::AfterJoinOfThisProcess)
+}
+
+#[test]
+fn new_host_takes_the_clock_of_the_cluster_whoever_starts_the_sync() {
+    for is_added in [false, true] {
+        // The new host is older than the cluster.
+        let mut new = found(0);
+        let [mut member, _] = pair(10);
+        let lone = stamp(&mut new, 20);
+        let past = stamp(&mut member, 20);
+        if is_added {
+            sync(&mut member, &mut new, 30);
+        } else {
+            sync(&mut new, &mut member, 30);
+        }
+        assert_eq!(new.date(past), Dating::BeforeJoin);
+        assert_eq!(member.date(lone), Dating::OtherCluster);
+        assert_eq!(stamp(&mut new, 31), stamp(&mut member, 31));
+        assert!(is_due(&new, stamp(&mut member, 31)));
+    }
+}
+
+#[test]
+fn restarted_member_keeps_its_join_time_unless_it_has_moved() {
+    let [mut member, stopped] = pair(0);
+    let [mut stranger, _] = pair(50);
+    let missed = stamp(&mut member, 150);
+    let foreign = stamp(&mut stranger, 150);
+    let mut returned = restart(&stopped, 100, 200);
+    sync(&mut member, &mut returned, 200);
+    assert_eq!(returned.date(missed), Dating::AfterJoin);
+    assert_eq!(stamp(&mut returned, 201), stamp(&mut member, 201));
+
+    let mut moved = restart(&stopped, 100, 200);
+    sync(&mut moved, &mut stranger, 200);
+    assert_eq!(moved.date(foreign), Dating::BeforeJoin);
+    assert_eq!(stranger.date(missed), Dating::OtherCluster);
+    assert_eq!(restart(&moved, 300, 300).date(missed), Dating::OtherCluster);
+}
+
+#[test]
+fn restarted_member_that_meets_new_hosts_first_still_runs_what_it_has_missed() {
+    let [mut member, stopped] = pair(0);
+    let missed = stamp(&mut member, 150);
+    let [mut new, _] = pair(190);
+    let mut returned = restart(&stopped, 100, 200);
+    sync(&mut returned, &mut new, 200);
+    sync(&mut returned, &mut member, 210);
+    sync(&mut new, &mut returned, 211);
+    assert!(is_due(&returned, missed) && !is_due(&new, missed));
+}
+
+#[test]
+fn members_that_learn_of_a_merge_later_date_their_join_back_to_it() {
+    let [mut old, mut other_old] = pair(0);
+    let [mut young, mut other_young] = pair(50);
+    let before = [stamp(&mut other_old, 99), stamp(&mut other_young, 99)];
+    sync(&mut young, &mut old, 100);
+    let after = [stamp(&mut other_old, 101), stamp(&mut other_young, 101)];
+    // One member was off, and has only the common clock. The other has listed its partner since the merge.
+    let mut returned = restart(&other_young, 90, 300);
+    sync(&mut returned, &mut young, 300);
+    sync_known(&mut other_old, &mut other_young, 205, 305);
+    for (clocks, foreign) in [(&returned, 0), (&other_young, 0), (&other_old, 1)] {
+        assert_eq!(clocks.date(before[foreign]), Dating::BeforeJoin);
+        assert!(after.iter().all(|stamp| is_due(clocks, *stamp)));
+    }
+    assert_eq!(stamp(&mut returned, 400), stamp(&mut old, 400), "all stamp with the older clock");
+}
+
+#[test]
+fn join_time_follows_a_clock_that_was_behind_but_not_a_suspended_host() {
+    let [mut member, stopped] = pair(0);
+    let past = stamp(&mut member, 500);
+    let mut cut_off = restart(&stopped, 100, 1000);
+    let mut new = found(1000);
+    sync(&mut new, &mut cut_off, 1001);
+    let due = stamp(&mut member, 1002);
+    sync(&mut new, &mut member, 1010);
+    assert!(!is_due(&new, past) && is_due(&new, due));
+
+    // The host sleeps for a day, an hour after its join.
+    let missed = stamp(&mut member, 5000);
+    new.witness(stamp(&mut member, 90_000), at(4600));
+    assert!(is_due(&new, missed));
+}
+
+#[test]
+fn clock_that_a_liar_has_advanced_is_replaced_before_it_stops() {
+    let [mut first, mut second] = pair(0);
+    let honest = stamp(&mut first, 10);
+    first.witness(Stamp { time: ClusterTime::MAX, ..honest }, at(10));
+    assert_eq!(stamp(&mut first, 10), honest);
+    first.witness(Stamp { time: MAX_AGE.minus(S(5)), ..honest }, at(10));
+    sync(&mut first, &mut second, 11);
+    sync_known(&mut first, &mut second, 20, 21);
+    let past = stamp(&mut first, 30);
+    assert!(past.time < ClusterTime::ZERO.plus(S(30)) && is_due(&second, past));
+    let mut new = found(40);
+    sync(&mut new, &mut second, 40);
+    assert!(!is_due(&new, past) && is_due(&new, stamp(&mut first, 41)));
+}
+
+#[test]
+fn number_of_clocks_is_limited_and_the_oldest_stays() {
+    let [mut member, _] = pair(0);
+    let own = stamp(&mut member, 5).cluster;
+    for group in 1..40 {
+        let [mut new, _] = pair(10 * group);
+        let due = stamp(&mut new, 10 * group + 6);
+        sync(&mut new, &mut member, 10 * group + 5);
+        assert!(is_due(&member, due));
+        assert_eq!(stamp(&mut new, 10 * group + 7).cluster, own);
+    }
+    assert_eq!((member.current.len(), member.given_up.len()), (MAX_CLUSTER_CLOCKS, MAX_GIVEN_UP));
+}
+
+#[test]
+fn only_a_new_clock_or_a_jump_changes_the_snapshot() {
+    let [mut first, mut second] = pair(0);
+    assert!(first.take_change() && second.take_change());
+    sync(&mut first, &mut second, 50);
+    assert!(!first.take_change() && !second.take_change());
+    let mut returned = restart(&second, 60, 70);
+    sync(&mut first, &mut returned, 70);
+    assert!(!first.take_change() && returned.take_change());
+}

@@ -1,0 +1,197 @@
+//! The one decision about user events: a member runs each event that was sent in its cluster after it joined, once.
+//!
+//! The stamp of an event states where and when it was sent, and [`ClusterClocks`] has the time of the join. The store
+//! in `user_events` drops the events that this process has received before, and [`HandledEvents`] lists those of
+//! earlier processes.
+//!
+//! HashiCorp's agents and releases before 1.3.0 send and relay events without stamps. For these events, HashiCorp's
+//! rule applies: joining a cluster excludes the events before that cluster's Lamport clock.
+
+#[cfg(test)]
+mod tests;
+
+use super::cluster_clocks::{ClusterClocks, Dating, Meeting, SETTLING_TIME};
+use super::event_memory::{ClusterRecord, EventMemory, HandledEvents};
+use crate::model::{ClusterView, LamportTime, Moment, Stamp, Standing, UserEvent};
+use fastrand::Rng;
+use std::fmt;
+use std::time::Duration;
+
+/// Reason why a member does not run an event that it has received.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum SkipReason {
+    BeforeJoin,
+    OtherCluster,
+    BeforeJoinByLamportTime,
+    Handled,
+    PossiblyHandled,
+}
+
+impl fmt::Display for SkipReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            SkipReason::BeforeJoin => "sent before this agent joined the cluster",
+            SkipReason::OtherCluster => "sent by an agent that was not in this cluster then",
+            SkipReason::BeforeJoinByLamportTime => {
+                "sent before this agent joined the cluster, judging by the Lamport time"
+            }
+            SkipReason::Handled => "handled before this agent restarted",
+            SkipReason::PossiblyHandled => {
+                "not newer than the events that this agent had before it restarted"
+            }
+        })
+    }
+}
+
+/// Whether the events from before a join are run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PastEvents {
+    Skip,
+    Replay,
+}
+
+impl PastEvents {
+    /// Converts the flag `replay` of the settings and of the RPC protocol.
+    pub fn from_replay_flag(replay: bool) -> PastEvents {
+        if replay { PastEvents::Replay } else { PastEvents::Skip }
+    }
+}
+
+/// Reason for a sync, as far as it matters for a member whose cluster has no common clock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Occasion {
+    /// This agent has joined an address that neither its table nor its snapshot lists.
+    JoinOfStranger,
+    Other,
+}
+
+/// Facts about a sync with another member.
+#[derive(Clone, Copy, Debug)]
+pub struct Encounter<'a> {
+    /// Clocks of the other member, or `None` if it has sent none.
+    pub cluster: Option<&'a ClusterView>,
+    /// Lamport clock of the other member.
+    pub event_ltime: LamportTime,
+    /// Time for which the membership table has listed the other member as active.
+    pub known_for: Duration,
+    pub occasion: Occasion,
+    /// Choice of the join to which the sync belongs.
+    pub past_events: PastEvents,
+}
+
+#[derive(Debug)]
+pub struct EventRule {
+    clocks: ClusterClocks,
+    /// Events of earlier processes.
+    handled: HandledEvents,
+    /// Minimum Lamport time of the events to run, among those that no stamp decides.
+    min_time: LamportTime,
+    is_min_time_recorded: bool,
+    /// Time until which Lamport times also decide about stamps from before the join. A member that was undated has
+    /// belonged to its cluster for longer than its clocks show.
+    undated_until: Moment,
+    /// Time until which past events are run. They arrive in several syncs, if there are many.
+    replay_until: Moment,
+    /// Setting of the agent, which applies to all joins.
+    past_events: PastEvents,
+}
+
+impl EventRule {
+    pub fn new(memory: EventMemory, past_events: PastEvents, now: Moment, rng: Rng) -> EventRule {
+        EventRule {
+            clocks: ClusterClocks::new(&memory.cluster.belonging, now, rng),
+            handled: memory.handled,
+            min_time: memory.cluster.min_time,
+            is_min_time_recorded: false,
+            undated_until: Moment::ZERO,
+            replay_until: Moment::ZERO,
+            past_events,
+        }
+    }
+
+    /// Decides whether to run an event that this process has received for the first time.
+    pub fn judge(&self, event: &UserEvent, now: Moment) -> Result<(), SkipReason> {
+        let dating = event.stamp.map(|stamp| self.clocks.date(stamp));
+        if dating == Some(Dating::AfterJoinOfThisProcess) {
+            return Ok(());
+        }
+        if event.ltime < self.handled.floor() {
+            return Err(SkipReason::PossiblyHandled);
+        }
+        // The comparison of the times spares hashing nearly all events.
+        if self.handled.keys().next_back().is_some_and(|latest| event.ltime <= latest.ltime)
+            && self.handled.contains(&event.key())
+        {
+            return Err(SkipReason::Handled);
+        }
+        match dating {
+            Some(Dating::AfterJoin | Dating::AfterJoinOfThisProcess) => Ok(()),
+            Some(Dating::BeforeJoin | Dating::OtherCluster) if now < self.replay_until => Ok(()),
+            Some(Dating::OtherCluster) => Err(SkipReason::OtherCluster),
+            Some(Dating::BeforeJoin) if now >= self.undated_until => Err(SkipReason::BeforeJoin),
+            Some(Dating::BeforeJoin) | None if event.ltime < self.min_time => {
+                Err(SkipReason::BeforeJoinByLamportTime)
+            }
+            Some(Dating::BeforeJoin) | None => Ok(()),
+        }
+    }
+
+    /// Handles the start of a sync. Call this before the events of the sync are judged.
+    pub fn meet(&mut self, encounter: Encounter<'_>, now: Moment) {
+        let standing = self.clocks.standing();
+        let meeting = match encounter.cluster {
+            Some(theirs) => self.clocks.meet(theirs, encounter.known_for, now),
+            None => {
+                self.clocks.meet_undated_member();
+                Meeting::default()
+            }
+        };
+        if standing == Standing::Undated {
+            self.undated_until = now + SETTLING_TIME;
+        }
+        let is_stranger = encounter.occasion == Occasion::JoinOfStranger;
+        if [encounter.past_events, self.past_events].contains(&PastEvents::Replay) {
+            if standing == Standing::Alone || is_stranger || meeting.has_changed_cluster {
+                self.replay_until = now + SETTLING_TIME;
+            }
+            return;
+        }
+        let has_changed_cluster = if encounter.cluster.is_none() || now < self.undated_until {
+            // A new clock proves nothing to a member that has belonged to its cluster without one.
+            standing == Standing::Alone
+        } else {
+            meeting.has_changed_cluster
+        };
+        let has_joined_cluster = has_changed_cluster || is_stranger && !meeting.had_common_clock;
+        if has_joined_cluster && encounter.event_ltime > self.min_time {
+            self.min_time = encounter.event_ltime;
+            self.is_min_time_recorded = false;
+        }
+    }
+
+    /// Returns the stamp for an event or an ack of this member.
+    pub fn stamp(&mut self, now: Moment) -> Option<Stamp> {
+        self.clocks.stamp(now)
+    }
+
+    /// Returns whether this member has the clock of a stamp.
+    pub fn can_date(&self, stamp: Stamp) -> bool {
+        self.clocks.date(stamp) != Dating::OtherCluster
+    }
+
+    /// Advances the clock past a stamp, so that a member that joins through this one afterwards joins later.
+    pub fn witness(&mut self, stamp: Stamp, now: Moment) {
+        self.clocks.witness(Stamp { time: stamp.time.plus(Duration::from_micros(1)), ..stamp }, now);
+    }
+
+    pub fn view(&mut self, now: Moment) -> ClusterView {
+        self.clocks.view(now)
+    }
+
+    /// Returns the state for the snapshot, if it has changed since the last call.
+    pub fn take_record(&mut self, now: Moment) -> Option<ClusterRecord> {
+        let was_recorded = std::mem::replace(&mut self.is_min_time_recorded, true);
+        let has_changed = self.clocks.take_change() || !was_recorded;
+        has_changed.then(|| ClusterRecord { belonging: self.clocks.belonging(now), min_time: self.min_time })
+    }
+}

@@ -1,0 +1,117 @@
+use super::*;
+use crate::messaging::event_memory::Belonging;
+
+fn at(seconds: u64) -> Moment {
+    Moment::ZERO + Duration::from_secs(seconds)
+}
+
+fn start(memory: EventMemory, seconds: u64) -> EventRule {
+    EventRule::new(memory, PastEvents::Skip, at(seconds), Rng::with_seed(seconds))
+}
+
+fn event(ltime: u64, stamp: Option<Stamp>) -> UserEvent {
+    UserEvent { ltime: LamportTime(ltime), name: "e".into(), payload: Vec::new(), coalesce: false, stamp }
+}
+
+fn encounter(cluster: Option<&ClusterView>, event_ltime: u64, occasion: Occasion) -> Encounter<'_> {
+    Encounter {
+        cluster,
+        event_ltime: LamportTime(event_ltime),
+        known_for: Duration::ZERO,
+        occasion,
+        past_events: PastEvents::Skip,
+    }
+}
+
+/// Returns a member of a cluster that was founded at the start of time.
+fn member() -> EventRule {
+    let mut founder = start(EventMemory::default(), 0);
+    let second = start(EventMemory::default(), 1).view(at(1));
+    founder.meet(encounter(Some(&second), 1, Occasion::Other), at(1));
+    founder
+}
+
+/// Returns the memory that a snapshot of an earlier release leaves, whose last event had the Lamport time 9.
+fn upgraded() -> EventMemory {
+    let mut handled = HandledEvents::default();
+    handled.raise_floor(LamportTime(10));
+    EventMemory {
+        cluster: ClusterRecord { belonging: Belonging::Undated, min_time: LamportTime(10) },
+        handled,
+    }
+}
+
+#[test]
+fn stamp_decides_whatever_the_lamport_time_is() {
+    let mut member = member();
+    let mut new = start(EventMemory::default(), 5);
+    let foreign = start(EventMemory::default(), 6).stamp(at(30));
+    new.meet(encounter(Some(&member.view(at(20))), 10, Occasion::Other), at(20));
+    let judge = |ltime, stamp| new.judge(&event(ltime, stamp), at(30));
+    assert_eq!(judge(99, member.stamp(at(19))), Err(SkipReason::BeforeJoin));
+    assert_eq!(judge(1, member.stamp(at(21))), Ok(()));
+    assert_eq!(judge(99, foreign), Err(SkipReason::OtherCluster));
+    assert_eq!(judge(9, None), Err(SkipReason::BeforeJoinByLamportTime));
+    assert_eq!(judge(10, None), Ok(()));
+}
+
+#[test]
+fn handled_event_is_skipped_with_and_without_its_stamp() {
+    let mut member = member();
+    let stamp = member.stamp(at(10));
+    let mut memory = EventMemory { cluster: member.take_record(at(20)).unwrap(), ..EventMemory::default() };
+    memory.handled.raise_floor(LamportTime(3));
+    memory.handled.insert(event(7, stamp).key());
+    let restarted = start(memory, 30);
+    for stamp in [stamp, None] {
+        let verdicts = [2, 6, 7, 8].map(|ltime| restarted.judge(&event(ltime, stamp), at(30)));
+        assert_eq!(verdicts, [Err(SkipReason::PossiblyHandled), Ok(()), Err(SkipReason::Handled), Ok(())]);
+    }
+}
+
+#[test]
+fn replay_runs_past_events_only_for_a_new_cluster() {
+    let mut member = member();
+    let past = event(1, member.stamp(at(10)));
+    let view = member.view(at(20));
+    let skipping = encounter(Some(&view), 10, Occasion::Other);
+    let replaying = Encounter { past_events: PastEvents::Replay, ..skipping };
+    let mut new = start(EventMemory::default(), 15);
+    new.meet(replaying, at(20));
+    assert_eq!([new.judge(&past, at(20)), new.judge(&event(1, None), at(20))], [Ok(()), Ok(())]);
+
+    let mut joined = start(EventMemory::default(), 15);
+    joined.meet(skipping, at(20));
+    joined.meet(replaying, at(21));
+    assert_eq!(joined.judge(&past, at(21)), Err(SkipReason::BeforeJoin));
+}
+
+#[test]
+fn without_clocks_only_the_first_sync_and_a_join_of_a_stranger_exclude_events() {
+    for (memory, occasion, first_due) in [
+        (EventMemory::default(), Occasion::Other, 20),
+        (upgraded(), Occasion::Other, 10),
+        (upgraded(), Occasion::JoinOfStranger, 20),
+    ] {
+        let mut rule = start(memory, 0);
+        rule.meet(encounter(None, 20, occasion), at(1));
+        rule.meet(encounter(None, 30, Occasion::Other), at(2));
+        assert_eq!((0..40).find(|ltime| rule.judge(&event(*ltime, None), at(3)).is_ok()), Some(first_due));
+        assert_eq!(rule.stamp(at(3)), None);
+        let record = ClusterRecord { belonging: Belonging::Undated, min_time: LamportTime(first_due) };
+        assert_eq!(rule.take_record(at(3)), Some(record));
+        assert_eq!(rule.take_record(at(3)), None);
+    }
+}
+
+#[test]
+fn upgraded_member_runs_the_stamped_events_that_it_has_missed_during_its_upgrade() {
+    let mut member = member();
+    let stamp = member.stamp(at(10));
+    let mut rule = start(upgraded(), 20);
+    rule.meet(encounter(Some(&member.view(at(20))), 15, Occasion::Other), at(20));
+    assert_eq!(rule.judge(&event(9, stamp), at(20)), Err(SkipReason::PossiblyHandled));
+    assert_eq!(rule.judge(&event(10, stamp), at(20)), Ok(()));
+    assert_eq!(rule.judge(&event(10, stamp), at(20) + SETTLING_TIME), Err(SkipReason::BeforeJoin));
+    assert_eq!(rule.stamp(at(21)), member.stamp(at(21)));
+}

@@ -1,0 +1,111 @@
+//! Encoding of the clocks of a cluster, and of the stamps of the events in a sync.
+//!
+//! A view is one byte for the standing, followed by the readings. In the native dialect, a message of a sync has a
+//! second type for receivers that support stamps. Its body begins with this prefix:
+//!
+//! ```text
+//! length of view, u8   view   number of stamps, u32 little-endian   one stamp for each event, or zeros
+//! ```
+
+use super::delta::{Compare, DeltaMessage, Ids, Rows};
+use super::error::WireError;
+use super::message::EventHistory;
+use super::stream_message::StreamMessage;
+use crate::model::{ClockReading, ClusterView, MAX_CLUSTER_CLOCKS, Stamp, Standing};
+use std::sync::Arc;
+
+/// Standings, indexed by their encoding.
+const STANDINGS: [Standing; 4] = [Standing::Alone, Standing::Undated, Standing::Resumed, Standing::Connected];
+
+pub(super) fn encode_view(view: &ClusterView) -> Vec<u8> {
+    let standing = STANDINGS.iter().position(|standing| *standing == view.standing).unwrap_or_default();
+    let mut bytes = vec![standing as u8];
+    view.clocks.iter().take(MAX_CLUSTER_CLOCKS).for_each(|clock| clock.append_to(&mut bytes));
+    bytes
+}
+
+/// Returns `None` if the bytes are not a valid view.
+pub(super) fn decode_view(bytes: &[u8]) -> Option<ClusterView> {
+    let (standing, readings) = bytes.split_first()?;
+    let standing = *STANDINGS.get(usize::from(*standing))?;
+    if readings.len() > MAX_CLUSTER_CLOCKS * ClockReading::BYTES {
+        return None;
+    }
+    let clocks = readings.chunks(ClockReading::BYTES).map(ClockReading::from_bytes).collect::<Option<_>>()?;
+    Some(ClusterView { standing, clocks })
+}
+
+/// Appends the prefix if the message has the clocks of its sender. Returns whether it was appended.
+pub(super) fn write_prefix(out: &mut Vec<u8>, message: &StreamMessage) -> bool {
+    let history = match message {
+        StreamMessage::PushPull(state) => Some(&state.event_history),
+        StreamMessage::Delta(
+            DeltaMessage::Compare(Compare { event_history, .. })
+            | DeltaMessage::Ids(Ids { event_history, .. })
+            | DeltaMessage::Rows(Rows { event_history, .. }),
+        ) => event_history.as_ref(),
+        _ => None,
+    };
+    let view = match message {
+        StreamMessage::Delta(DeltaMessage::Hello(hello) | DeltaMessage::Compare(Compare { hello, .. })) => {
+            hello.cluster.as_ref()
+        }
+        _ => history.and_then(|history| history.cluster.as_ref()),
+    };
+    let Some(view) = view.map(encode_view) else { return false };
+    let events = history.map_or(&[][..], |history| &history.events);
+    // The lengths fit, because the numbers of clocks and of stored events are limited.
+    out.push(view.len() as u8);
+    out.extend(view);
+    out.extend((events.len() as u32).to_le_bytes());
+    for event in events {
+        out.extend(event.stamp.map_or([0; Stamp::BYTES], Stamp::to_bytes));
+    }
+    true
+}
+
+/// Decoded prefix.
+pub(super) struct Prefix<'a> {
+    view: ClusterView,
+    stamps: &'a [u8],
+}
+
+impl<'a> Prefix<'a> {
+    /// Decodes the prefix of a body, and returns it with the rest of the body.
+    pub(super) fn split_off(body: &'a [u8]) -> Result<(Prefix<'a>, &'a [u8]), WireError> {
+        let split = || {
+            let (view_len, rest) = body.split_first()?;
+            let (view, rest) = rest.split_at_checked(usize::from(*view_len))?;
+            let (count, rest) = rest.split_first_chunk()?;
+            let count = usize::try_from(u32::from_le_bytes(*count)).ok()?;
+            let (stamps, rest) = rest.split_at_checked(count.checked_mul(Stamp::BYTES)?)?;
+            Some((Prefix { view: decode_view(view)?, stamps }, rest))
+        };
+        split().ok_or_else(|| WireError::Malformed { what: "sync", why: "its clocks are invalid".into() })
+    }
+
+    /// Adds the clocks and the stamps to the message that has followed the prefix.
+    pub(super) fn apply_to(&self, message: &mut StreamMessage) {
+        match message {
+            StreamMessage::PushPull(state) => self.apply_to_history(Some(&mut state.event_history)),
+            StreamMessage::Delta(DeltaMessage::Hello(hello)) => hello.cluster = Some(self.view.clone()),
+            StreamMessage::Delta(DeltaMessage::Compare(compare)) => {
+                compare.hello.cluster = Some(self.view.clone());
+                self.apply_to_history(compare.event_history.as_mut());
+            }
+            StreamMessage::Delta(
+                DeltaMessage::Ids(Ids { event_history, .. }) | DeltaMessage::Rows(Rows { event_history, .. }),
+            ) => self.apply_to_history(event_history.as_mut()),
+            _ => {}
+        }
+    }
+
+    fn apply_to_history(&self, history: Option<&mut EventHistory>) {
+        let Some(history) = history else { return };
+        history.cluster = Some(self.view.clone());
+        // If the list of events was too long, the decoder has kept its beginning.
+        for (event, stamp) in history.events.iter_mut().zip(self.stamps.chunks(Stamp::BYTES)) {
+            Arc::make_mut(event).stamp = Stamp::from_bytes(stamp);
+        }
+    }
+}
