@@ -162,6 +162,7 @@ impl DatagramProtocol {
     /// Stores a broadcast event, and returns it if it is new and can be judged.
     fn store_event(&mut self, event: UserEvent, from: SocketAddr, now: Moment) -> Option<Arc<UserEvent>> {
         if let Some(stamp) = event.stamp.filter(|stamp| !self.user_events.can_date(*stamp)) {
+            log::debug!(target: "serf", "The user event {} has to wait for a sync with {from}", event.name);
             self.clock_lookup.request(stamp, from);
             return None;
         }
