@@ -147,7 +147,7 @@ mod tests {
                 read.rows.len()
             );
             let events = &read.event_history.events;
-            assert!(events.len() > 10_000 && footprint(events) <= MAX_EVENT_BYTES, "{}", events.len());
+            assert!(events.len() > 9_000 && footprint(events) <= MAX_EVENT_BYTES, "{}", events.len());
             let num_skipped =
                 sent.rows.len() - read.rows.len() + sent.event_history.events.len() - events.len();
             assert!(num_skipped > 0 && counters::ENTRIES_LEFT_OUT.value() - before >= num_skipped as u64);

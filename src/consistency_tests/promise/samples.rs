@@ -7,7 +7,10 @@ use crate::config::{AgentConfig, Parsed, parse_arguments};
 use crate::consistency_tests::UPDATE;
 use crate::membership::ring_position;
 use crate::membership::tests::{TestMember, name};
-use crate::model::{Incarnation, LamportTime, Text, UserEvent, Versions};
+use crate::model::{
+    ClockReading, ClusterId, ClusterTime, ClusterView, Incarnation, LamportTime, Stamp, Standing, Text,
+    UserEvent, Versions,
+};
 use crate::node::snapshot::line::Clocks;
 use crate::node::snapshot::reader::SnapshotReader;
 use crate::wire::ballot::{Ballot, BallotKind, Offer, Precedence};
@@ -15,7 +18,7 @@ use crate::wire::datagram::Packer;
 use crate::wire::delta::{Compare, DeltaMessage, Hello, Ids, Rows};
 use crate::wire::message::*;
 use crate::wire::stream::{self, StreamMessage};
-use crate::wire::{Dialect, WireError, broadcast_id, decode, encode};
+use crate::wire::{Dialect, WireError, broadcast_id, decode, encode, serf_encoded_size};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
@@ -56,6 +59,14 @@ fn sample_response() -> QueryResponse {
         payload: b"0.25\n".to_vec(),
         is_relayed: false,
     }
+}
+
+fn sample_stamp() -> Stamp {
+    Stamp { cluster: ClusterId::new(0x0102_0304_0506).unwrap(), time: ClusterTime::from_micros(1 << 50) }
+}
+
+fn sample_stamped_event(ltime: u64) -> UserEvent {
+    UserEvent { stamp: Some(sample_stamp()), ..sample_event(ltime) }
 }
 
 fn sample_messages() -> Vec<(&'static str, Message)> {
@@ -121,6 +132,8 @@ fn sample_messages() -> Vec<(&'static str, Message)> {
         ("join-intent", JoinIntent { ltime: LamportTime(100), node: name("db") }.into()),
         ("leave-intent", LeaveIntent { ltime: LamportTime(101), node: name("db"), prune: true }.into()),
         ("user-event", sample_event(102).into()),
+        ("user-event-with-stamp", sample_stamped_event(102).into()),
+        ("cluster-clock", ClusterClock::new(sample_stamp()).into()),
         ("query", query.into()),
         ("response", sample_response().into()),
         (
@@ -197,7 +210,7 @@ fn sample_stream_messages() -> Vec<(&'static str, StreamMessage)> {
     };
     let ids = Ids { buckets: vec![(41, vec![[1, 2, 3, 4, 5]])], rows: rows.clone(), event_history: None };
     let last = Rows { rows, requested: vec![[5, 4, 3, 2, 1]], event_history: Some(serf()), last: true };
-    vec![
+    let mut messages = vec![
         ("stream-push-pull", StreamMessage::PushPull(push_pull)),
         ("stream-ping", StreamMessage::Ping(Ping { seq_no: 51, node: name("db"), source: sample_source() })),
         ("stream-ack", StreamMessage::Ack(Ack { seq_no: 52, digest: None, payload: vec![53] })),
@@ -208,7 +221,43 @@ fn sample_stream_messages() -> Vec<(&'static str, StreamMessage)> {
         ("stream-ids", StreamMessage::Delta(DeltaMessage::Ids(ids))),
         ("stream-rows", StreamMessage::Delta(DeltaMessage::Rows(last))),
         ("stream-done", StreamMessage::Delta(DeltaMessage::Done)),
-    ]
+    ];
+    messages.extend(messages.clone().into_iter().filter_map(|(_, message)| add_stamps(message)));
+    messages
+}
+
+/// Returns the sample as it is sent to members that support stamps, if it differs for them.
+fn add_stamps(mut message: StreamMessage) -> Option<(&'static str, StreamMessage)> {
+    let Stamp { cluster, time } = sample_stamp();
+    let clocks = vec![ClockReading { cluster, time, joined: ClusterTime::from_micros(61) }];
+    let view = Some(ClusterView { standing: Standing::Resumed, clocks });
+    let events = vec![sample_event(15).into(), sample_stamped_event(16).into()];
+    let history = EventHistory { events, cluster: view.clone(), ..EventHistory::default() };
+    let name = match &mut message {
+        StreamMessage::PushPull(state) => {
+            state.event_history = history;
+            "stream-push-pull-with-stamps"
+        }
+        StreamMessage::Delta(DeltaMessage::Hello(hello)) => {
+            hello.cluster = view;
+            "stream-hello-with-stamps"
+        }
+        StreamMessage::Delta(DeltaMessage::Compare(compare)) => {
+            compare.hello.cluster = view;
+            compare.event_history = Some(history);
+            "stream-compare-with-stamps"
+        }
+        StreamMessage::Delta(DeltaMessage::Ids(ids)) => {
+            ids.event_history = Some(history);
+            "stream-ids-with-stamps"
+        }
+        StreamMessage::Delta(DeltaMessage::Rows(rows)) => {
+            rows.event_history = Some(history);
+            "stream-rows-with-stamps"
+        }
+        _ => return None,
+    };
+    Some((name, message))
 }
 
 /// Returns hashes and ring positions that all members have to calculate in the same way. If their results differed,
@@ -228,6 +277,7 @@ fn sample_hashes() -> Vec<(String, u64)> {
     member.receive_message(alive.clone().into());
     let mut numbers = vec![
         ("id-of-news".to_string(), broadcast_id(&encode(Dialect::Native, &alive.into()))),
+        ("key-of-an-event".to_string(), sample_event(1).key().hash),
         ("digest-of-a-table".to_string(), member.members.digest()),
         ("sum-of-a-table".to_string(), member.members.full_digest()),
     ];
@@ -289,6 +339,22 @@ fn native_messages_are_compatible_with_released_versions() {
         assert_eq!(written.remove(name).as_deref(), Some(bytes), "{name}");
     }
     assert!(written.is_empty(), "not among the samples; {UPDATE}=1 adds them: {:?}", written.keys());
+}
+
+#[test]
+fn stamp_adds_at_most_16_bytes_and_changes_neither_the_id_nor_the_limited_size() {
+    let plain = sample_event(102);
+    let stamped = sample_stamped_event(102);
+    let bytes = |dialect, event: &UserEvent| encode(dialect, &event.clone().into());
+    for dialect in [Dialect::Native, Dialect::Hashicorp] {
+        assert!(bytes(dialect, &stamped).len() <= bytes(dialect, &plain).len() + 16);
+        assert_eq!(decode(&bytes(dialect, &stamped)), Ok(stamped.clone().into()));
+    }
+    let released = bytes(Dialect::Native, &plain);
+    assert_eq!(bytes(Dialect::NativeWithoutStamps, &stamped), released);
+    assert_eq!(broadcast_id(&bytes(Dialect::Native, &stamped)), broadcast_id(&released));
+    assert_eq!(stamped.key(), plain.key());
+    assert_eq!(serf_encoded_size(&stamped.into()), serf_encoded_size(&plain.into()));
 }
 
 #[test]

@@ -153,9 +153,12 @@ fn find_query(output: &EventOutput) -> Query {
 fn event_is_recorded_before_delivery_and_broadcast_by_its_sender() {
     let mut agent = TestEventProtocol::with(&["a"], None);
     let sent = agent.send_event("deploy", vec![1]);
-    assert_eq!(describe(&sent), ["keep event-clock: 1", "broadcast deploy", "fired true", "deliver deploy"]);
+    assert_eq!(
+        describe(&sent),
+        ["keep # handled-before: 2", "broadcast deploy", "fired true", "deliver deploy"]
+    );
     let received = agent.receive(event(5, "x"));
-    assert_eq!(describe(&received), ["keep event-clock: 5", "deliver x"]);
+    assert_eq!(describe(&received), ["keep # handled-before: 6", "deliver x"]);
     let again = agent.receive(event(5, "x"));
     assert!(describe(&again).is_empty(), "{:?}", describe(&again));
     let large = agent.send_event("x", vec![0; 600]);
@@ -175,7 +178,13 @@ fn merged_events_are_delivered_in_order_and_not_broadcast() {
     let merged = agent.run(|c, ctx| c.merge_event_history(theirs, HistorySource::Response, ctx));
     assert_eq!(
         describe(&merged),
-        ["keep event-clock: 4", "keep event-clock: 9", "merged 2", "deliver early", "deliver late",]
+        [
+            "keep # handled-before: 5",
+            "keep # handled-before: 10",
+            "merged 2",
+            "deliver early",
+            "deliver late",
+        ]
     );
     assert_eq!(agent.protocol.events.history(LamportTime::ZERO, Moment::ZERO).events.len(), 2);
     assert!(agent.protocol.lamport_times().0 >= LamportTime(10));
@@ -438,16 +447,16 @@ fn requests_after_a_stall_wait_for_current_clocks_up_to_a_limit() {
         cluster: None,
     };
     let sent = describe(&agent.run(|c, ctx| c.merge_event_history(theirs, HistorySource::Response, ctx)));
-    assert_eq!(sent[..2], ["keep event-clock: 90", "keep query-clock: 50"]);
+    assert_eq!(sent[..2], ["keep # handled-before: 91", "keep query-clock: 50"]);
     assert_eq!(sent[2..4], ["broadcast x", "broadcast load"]);
-    assert_eq!(fire(&mut agent, "y")[0], "keep event-clock: 91");
+    assert_eq!(fire(&mut agent, "y")[0], "keep # handled-before: 92");
 
     pause(&mut agent);
     assert!(fire(&mut agent, "z").is_empty());
     agent.member.now += Duration::from_secs(1);
     let late = describe(&agent.run(EventProtocol::tick));
-    assert!(late.contains(&"keep event-clock: 92".to_string()), "no member has responded: {late:?}");
-    assert_eq!(fire(&mut agent, "z")[0], "keep event-clock: 93");
+    assert!(late.contains(&"keep # handled-before: 93".to_string()), "no member has responded: {late:?}");
+    assert_eq!(fire(&mut agent, "z")[0], "keep # handled-before: 94");
 }
 
 fn remote_query(ltime: u64, params: QueryParams, timeout_ms: u64) -> Query {
