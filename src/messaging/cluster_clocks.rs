@@ -26,8 +26,8 @@ pub(super) const SETTLING_TIME: Duration = Duration::from_secs(600);
 /// Maximum age of a clock: a thousand years. Only false information can advance a clock that far. The members then
 /// replace the clock, so that it never stops at its maximum.
 const MAX_AGE: ClusterTime = ClusterTime::from_micros(1000 * 365 * 86_400 * 1_000_000);
-/// Minimum jump of a clock that the snapshot has to record. Smaller jumps only correct the delay of the network.
-const MIN_RECORDED_JUMP: Duration = Duration::from_millis(100);
+/// Minimum jump that shows that a clock was behind. Smaller jumps only correct the delay of the network.
+const MIN_LAG: Duration = Duration::from_millis(100);
 /// Maximum number of clocks that are remembered after they were given up.
 const MAX_GIVEN_UP: usize = 8;
 
@@ -73,12 +73,17 @@ impl Clock {
         }
         self.set_to = time;
         self.set_at = now.max(self.set_at);
-        // A jump soon after the join shows that the clock was already behind then. A later one means that this host was
-        // suspended, and has to run the events that it has missed.
-        if matches!(self.join_time, JoinTime::Measured(at) if now < at + SETTLING_TIME) {
+        if self.is_join_provisional(now) {
             self.joined = self.joined.plus(jump);
         }
         jump
+    }
+
+    /// Returns whether the time of the join moves with a jump of the clock. A jump soon after the join shows that the
+    /// clock was already behind then. A later one means that this host was suspended, and has to run the events that it
+    /// has missed.
+    fn is_join_provisional(&self, now: Moment) -> bool {
+        matches!(self.join_time, JoinTime::Measured(at) if now < at + SETTLING_TIME)
     }
 }
 
@@ -175,8 +180,20 @@ impl ClusterClocks {
         Some(Stamp { cluster: clock.id, time: clock.time(now) })
     }
 
+    fn find(&self, id: ClusterId) -> Option<&Clock> {
+        self.current.iter().chain(&self.given_up).find(|clock| clock.id == id)
+    }
+
+    /// Returns whether [`ClusterClocks::date`] is reliable for this stamp without a sync. It is not if the clock is
+    /// unknown, or if the stamp shows that the time of the join was read from a clock that was behind.
+    pub fn can_date(&self, stamp: Stamp, now: Moment) -> bool {
+        self.find(stamp.cluster).is_some_and(|clock| {
+            !clock.is_join_provisional(now) || stamp.time.since(clock.time(now)) < MIN_LAG
+        })
+    }
+
     pub fn date(&self, stamp: Stamp) -> Dating {
-        match self.current.iter().chain(&self.given_up).find(|clock| clock.id == stamp.cluster) {
+        match self.find(stamp.cluster) {
             None => Dating::OtherCluster,
             Some(clock) if stamp.time < clock.joined => Dating::BeforeJoin,
             Some(Clock { join_time: JoinTime::Given, .. }) => Dating::AfterJoin,
@@ -188,7 +205,7 @@ impl ClusterClocks {
     pub fn witness(&mut self, stamp: Stamp, now: Moment) {
         let mut clocks = self.current.iter_mut().chain(&mut self.given_up);
         if let Some(clock) = clocks.find(|clock| clock.id == stamp.cluster && stamp.time <= MAX_AGE) {
-            self.has_changed |= clock.advance_to(stamp.time, now) >= MIN_RECORDED_JUMP;
+            self.has_changed |= clock.advance_to(stamp.time, now) >= MIN_LAG;
         }
     }
 

@@ -174,9 +174,9 @@ impl EventRule {
         self.clocks.stamp(now)
     }
 
-    /// Returns whether this member has the clock of a stamp.
-    pub fn can_date(&self, stamp: Stamp) -> bool {
-        self.clocks.date(stamp) != Dating::OtherCluster
+    /// Returns whether an event with this stamp can be judged without a sync.
+    pub fn can_date(&self, stamp: Stamp, now: Moment) -> bool {
+        self.clocks.can_date(stamp, now)
     }
 
     /// Advances the clock past a stamp, so that a member that joins through this one afterwards joins later.

@@ -199,9 +199,9 @@ impl UserEvents {
         self.lock().rule.stamp(now)
     }
 
-    /// Returns whether this agent has the clock of a stamp.
-    pub fn can_date(&self, stamp: Stamp) -> bool {
-        self.lock().rule.can_date(stamp)
+    /// Returns whether an event with this stamp can be judged without a sync.
+    pub fn can_date(&self, stamp: Stamp, now: Moment) -> bool {
+        self.lock().rule.can_date(stamp, now)
     }
 
     /// Updates the clock of the cluster with the time of another member.

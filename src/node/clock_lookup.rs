@@ -1,5 +1,6 @@
 //! Syncs with a member that uses a clock which this agent lacks. Such a clock shows that two clusters have merged, or
-//! that a join of this agent is still under way.
+//! that a join of this agent is still under way. A sync also corrects a clock that a new member has received from a
+//! restarted one, and that is therefore behind.
 //!
 //! An event with such a stamp cannot be judged, so it is not stored. The sync delivers it again, together with the
 //! clock.
@@ -32,7 +33,7 @@ pub(super) struct ClockLookup {
 }
 
 impl ClockLookup {
-    /// Records a stamp of an unknown clock. One sync follows in any case, even if the clock arrives in the meantime.
+    /// Records a stamp that cannot be dated. One sync follows in any case, even if the clock arrives in the meantime.
     pub(super) fn request(&mut self, stamp: Stamp, sender: SocketAddr) {
         self.search = Some(Search { stamp, sender, attempts: 0 });
     }
@@ -50,7 +51,7 @@ impl ClockLookup {
         rng: &mut Rng,
     ) -> Option<StreamRequest> {
         let mut search = self.search.take_if(|_| now >= self.next_at)?;
-        if search.attempts > 0 && events.can_date(search.stamp) {
+        if search.attempts > 0 && events.can_date(search.stamp, now) {
             return None;
         }
         self.next_at = now + INTERVAL;

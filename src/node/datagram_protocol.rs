@@ -161,7 +161,7 @@ impl DatagramProtocol {
 
     /// Stores a broadcast event, and returns it if it is new and can be judged.
     fn store_event(&mut self, event: UserEvent, from: SocketAddr, now: Moment) -> Option<Arc<UserEvent>> {
-        if let Some(stamp) = event.stamp.filter(|stamp| !self.user_events.can_date(*stamp)) {
+        if let Some(stamp) = event.stamp.filter(|stamp| !self.user_events.can_date(*stamp, now)) {
             log::debug!(target: "serf", "The user event {} has to wait for a sync with {from}", event.name);
             self.clock_lookup.request(stamp, from);
             return None;
@@ -182,9 +182,8 @@ impl DatagramProtocol {
             _ => None,
         });
         let Some(stamp) = stamp.filter(|_| members.active_row_at(from).is_some()) else { return };
-        if self.user_events.can_date(stamp) {
-            self.user_events.witness_stamp(stamp, now);
-        } else {
+        self.user_events.witness_stamp(stamp, now);
+        if !self.user_events.can_date(stamp, now) {
             self.clock_lookup.request(stamp, from);
         }
     }

@@ -118,7 +118,9 @@ fn join_time_follows_a_clock_that_was_behind_but_not_a_suspended_host() {
     let mut new = found(1000);
     sync(&mut new, &mut cut_off, 1001);
     let due = stamp(&mut member, 1002);
+    assert!(!new.can_date(past, at(1005)));
     sync(&mut new, &mut member, 1010);
+    assert!(new.can_date(past, at(1010)));
     assert!(!is_due(&new, past) && is_due(&new, due));
 
     // The host sleeps for a day, an hour after its join.
