@@ -23,6 +23,7 @@ mod role;
 mod stamp;
 mod tags;
 mod text;
+mod waiting_event;
 
 pub use address::{HostPort, SeedAddress, canonical_addr, canonical_ip, is_unicast};
 pub(crate) use address::{invalid_host_error, is_dns_name, is_valid_host};
@@ -54,3 +55,4 @@ pub use stamp::{ClockReading, ClusterId, ClusterTime, ClusterView, MAX_CLUSTER_C
 pub use tags::{MAX_META_LEN, Meta, Tags, TagsError};
 pub(crate) use text::split_pair;
 pub use text::{Text, decode_utf8_lossy, describe_lookalike, is_unsafe_to_print, lookalike_hint};
+pub use waiting_event::{EventProgress, HandlerKey, WaitingEvent};

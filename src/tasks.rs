@@ -4,6 +4,7 @@
 //! | file | content |
 //! | --- | --- |
 //! | `handlers` | an [`EventScript`] runs for each matching event, in the order of the events |
+//! | `progress` | reports tell the snapshot which handlers a user event still waits for |
 //! | `responses` | the output of the first handler that succeeds is the response to a query |
 //! | `jobs` | a job of `serf run` runs the handlers with its name, or waits for a check |
 //! | `drains` | a job can take its host out of the tag of a check |
@@ -23,6 +24,7 @@ mod elections;
 mod execution;
 mod handlers;
 mod jobs;
+mod progress;
 mod responses;
 mod tags;
 
@@ -30,6 +32,7 @@ use crate::election::{Candidacy, ElectionResult};
 use crate::model::compact::CollectMap;
 use crate::model::{
     CheckFacts, CheckState, Event, HostFacts, JobEvent, JobId, JobRecord, JobUpdate, Moment, ResultTag, Text,
+    WaitingEvent,
 };
 pub use addresses::{AddressConfig, AddressResult, AddressStep, AddressTask, address_lifetime};
 pub use checks::Check;
@@ -136,6 +139,22 @@ impl Scripts {
         self.jobs.shut_down();
     }
 
+    /// Queues the user events that waited when the previous process ended. Call this after [`Scripts::configure`], and
+    /// before the first new event.
+    pub fn restore_user_events(&mut self, events: Vec<WaitingEvent>) {
+        self.handlers.restore_user_events(events);
+    }
+
+    pub fn has_queued_user_events(&self) -> bool {
+        self.handlers.has_queued_user_events()
+    }
+
+    /// Removes the user events from the queues when the agent stops, so that they stay in the snapshot for the next
+    /// process.
+    pub fn postpone_user_events(&mut self) {
+        self.handlers.postpone_user_events(&mut self.actions);
+    }
+
     /// Drops the events that wait for a handler. They count as dropped, and queries among them get no response.
     pub fn drop_queued_events(&mut self) {
         self.handlers.drop_queued_events(&mut self.actions);
@@ -231,6 +250,7 @@ impl Scripts {
             !check.has_ended()
         });
         self.handlers.tick(|script| self.jobs.first_position(script), now, &mut actions);
+        self.handlers.report_progress(&mut actions);
         actions
     }
 

@@ -13,6 +13,7 @@ use crate::node::EventProtocol;
 use crate::node::event_protocol::EventContext;
 use crate::node::inputs::{EventInput, RequestId};
 use crate::node::output::EventOutput;
+use crate::node::snapshot::Line;
 use crate::system::thread::{Actor, StopFlag};
 use fastrand::Rng;
 use std::collections::BTreeMap;
@@ -36,7 +37,7 @@ pub(crate) struct EventActor {
     pub snapshot: Option<SnapshotSender>,
     /// Time at which the thread wakes up to fetch events that are not urgent.
     pub next_event_fetch: Moment,
-    /// Number of times that user events were delivered to handlers or clients during the current batch of messages. The
+    /// Number of times that user events were delivered and recorded during the current batch of messages. The
     /// first delivery triggers a snapshot write at once. Later ones share one write at the end of the batch.
     pub user_events_in_batch: usize,
     pub rng: Rng,
@@ -172,11 +173,11 @@ impl EventActor {
         } = output;
         if let Some(snapshot) = &self.snapshot {
             snapshot_lines.iter().for_each(|line| snapshot.record_line(line));
-            // Write the Lamport time of a user event to the snapshot as its handler starts, so that a restart does not
-            // deliver the event again. Only the first event of a batch needs an immediate write. Later events wait for
-            // the first handler anyway, so one write at the end of the batch covers them.
+            // A stream or the embedding program acts on a user event at once, so a restart must not deliver the event
+            // again. The first event of a batch is written immediately, and the others together at the end of the batch.
             let is_user_event = |event: &Event| matches!(event, Event::User(_));
-            if events.iter().any(is_user_event) && self.shared.user_events.has_receivers() {
+            let is_handled = |line: &Line| matches!(line, Line::Handled(_));
+            if events.iter().any(is_user_event) && snapshot_lines.iter().any(is_handled) {
                 if self.user_events_in_batch == 0 {
                     snapshot.wake();
                 }

@@ -6,7 +6,9 @@ use super::shared_state::{SharedGauges, SharedState};
 use crate::election::SharedElections;
 use crate::membership::{ChangeFlag, Changes, Members};
 use crate::messaging::event_filter::EventFilter;
-use crate::model::{JobId, JobUpdate, LamportTime, Member, Moment, NodeName, QueryKey, Tags, TagsError};
+use crate::model::{
+    EventProgress, JobId, JobUpdate, LamportTime, Member, Moment, NodeName, QueryKey, Tags, TagsError,
+};
 use crate::node::inputs::{DatagramInput, EventInput, EventRequest};
 use crate::node::output::EventReply;
 use crate::node::{EventProtocol, Table};
@@ -193,6 +195,13 @@ impl Handle {
     /// the numbers of jobs and checks are limited.
     pub(crate) fn update_jobs(&self, update: JobUpdate) {
         self.0.channels.events.force_send(EventInput::JobUpdate(Box::new(update)).into());
+    }
+
+    /// Records in the snapshot which event handlers have not started for these user events yet.
+    pub(crate) fn record_event_progress(&self, reports: Vec<EventProgress>) {
+        if let Some(snapshot) = self.0.snapshot.get() {
+            snapshot.record_progress(reports);
+        }
     }
 
     /// Cancels a run of this member. The request bypasses the channel's limit, because it must not be lost.

@@ -19,15 +19,16 @@ pub(crate) struct RunningMember {
 }
 
 impl RunningMember {
-    /// Delivers the remaining events and writes the snapshot. The member delivers no further events, but still responds
-    /// to pings, so that it is not declared failed while the daemon waits for its scripts.
+    /// Delivers the remaining events, including those that are being coalesced. The member delivers no further events,
+    /// but still responds to pings, so that it is not declared failed while the daemon waits for its scripts.
     pub(crate) fn stop_event_delivery(&mut self) {
         self.shared.is_stopping.raise();
         self.lifecycle.stop();
         self.events.stop();
-        if self.snapshot.as_mut().is_some_and(|snapshot| !snapshot.stop()) {
-            log::error!(target: "serf", "The disk of the snapshot does not respond: its last lines may be missing");
-        }
+    }
+
+    pub(crate) fn has_snapshot(&self) -> bool {
+        self.snapshot.is_some()
     }
 
     /// Sends a final alive message before this member stops without leaving. The message makes other members fall back
@@ -37,9 +38,9 @@ impl RunningMember {
         self.shared.change_members(|members, now, effects| members.announce_shutdown(now, rng, effects));
     }
 
-    /// Stops all threads, and frees the ports and the snapshot. The network threads stop before `serf-events` and
-    /// `serf-snapshot`, so that no received message is lost.
-    pub(crate) fn stop(mut self) {
+    /// Stops all threads but `serf-snapshot`, and frees the ports. The network threads stop before `serf-events`, so that
+    /// no received message is lost.
+    pub(crate) fn stop_protocols(&mut self) {
         self.shared.is_stopping.raise();
         self.lifecycle.stop();
         self.probe.stop();
@@ -47,5 +48,13 @@ impl RunningMember {
         self.gossip.stop();
         self.stop_event_delivery();
         self.shared.sender.replace_socket(None);
+    }
+
+    /// Stops all threads, and frees the ports and the snapshot. The snapshot is written last, so that it has all events.
+    pub(crate) fn stop(mut self) {
+        self.stop_protocols();
+        if self.snapshot.as_mut().is_some_and(|snapshot| !snapshot.stop()) {
+            log::error!(target: "serf", "The disk of the snapshot does not respond: its last lines may be missing");
+        }
     }
 }

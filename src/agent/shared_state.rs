@@ -3,6 +3,7 @@
 
 use super::channels::{Channels, EVENT_FETCH_INTERVAL, ToEvents, ToProbe, ToSync};
 use super::net::datagrams::DatagramSender;
+use super::snapshot::SnapshotSender;
 use super::table::SharedTable;
 use crate::election::SharedElections;
 use crate::membership::{Effects, Members, Transmit};
@@ -15,10 +16,10 @@ use crate::system::thread::StopFlag;
 use crate::telemetry::counters;
 #[cfg(not(target_has_atomic = "64"))]
 use portable_atomic::AtomicU64;
-use std::sync::Mutex;
 #[cfg(target_has_atomic = "64")]
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Mutex, OnceLock};
 
 pub(crate) struct SharedState {
     pub(crate) table: SharedTable,
@@ -29,6 +30,8 @@ pub(crate) struct SharedState {
     pub(crate) gauges: SharedGauges,
     pub(crate) elections: SharedElections,
     pub(crate) sender: DatagramSender,
+    /// Sender to `serf-snapshot`. It is set when the member starts, if there is a snapshot.
+    pub(crate) snapshot: OnceLock<SnapshotSender>,
     pub(crate) clock: Clock,
     /// End of the current burst of user events. An event that this member sends before this time belongs to the burst.
     pub(crate) event_burst_end: Mutex<Moment>,

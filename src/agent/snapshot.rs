@@ -1,10 +1,10 @@
 //! The thread `serf-snapshot`, which writes the snapshot file. After a crash, the agent reads from this file which
 //! members were alive and what the Lamport times were.
 //!
-//! `serf-events` reports each change of a member, and reports the Lamport time of each user event and query before it
-//! delivers them. If a handler or client receives user events, their Lamport times are written at once, so that they
-//! are in the file at about the time when the handler starts. A steady flow of other changes is written in batches,
-//! five times per second.
+//! `serf-events` reports each change of a member, each query, and the user events that no script handles. The daemon's
+//! `serf-handlers` reports the other user events when it has queued them or has started their handlers. If anybody
+//! receives user events, they are written at once, so that a crash repeats as few as possible. A steady flow of other
+//! changes is written in batches, five times per second.
 //!
 //! Architecture invariant: no other thread waits for the disk. The other threads update the state in memory. If too
 //! many lines are waiting, they are dropped, and the file is replaced by one with the current state.
@@ -24,7 +24,7 @@ pub(crate) use sender::SnapshotSender;
 
 use super::table::SharedTable;
 use crate::messaging::event_memory::EventMemory;
-use crate::model::NodeName;
+use crate::model::{NodeName, WaitingEvent};
 use crate::node::snapshot::{Clocks, SnapshotState};
 use crate::system::atomic_file;
 use crate::system::clock::Clock;
@@ -78,6 +78,11 @@ impl Snapshot {
     /// Returns what the previous process remembered about user events.
     pub(crate) fn event_memory(&self) -> EventMemory {
         self.state.event_memory()
+    }
+
+    /// Returns the user events that still waited for event handlers when the previous process ended.
+    pub(crate) fn waiting_events(&self) -> Vec<WaitingEvent> {
+        self.state.waiting_events()
     }
 
     /// Returns the names and addresses of the members that were alive.

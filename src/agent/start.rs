@@ -28,7 +28,7 @@ use crate::messaging::Gossip;
 use crate::messaging::event_rule::PastEvents;
 use crate::messaging::queries::QueryLimits;
 use crate::messaging::user_events::{UserEventSettings, UserEvents};
-use crate::model::{Ceilings, Moment, Tags};
+use crate::model::{Ceilings, Moment, Tags, WaitingEvent};
 use crate::node::datagram_protocol::DatagramProtocol;
 use crate::node::event_protocol::EventSettings;
 use crate::node::inputs::RequestId;
@@ -118,6 +118,7 @@ impl<'a> PreparedMember<'a> {
             elections: datagram_protocol.elections.clone(),
             sender: DatagramSender::new(rules, envelope, clock),
             clock,
+            snapshot: Default::default(),
             event_burst_end: Default::default(),
             is_stopping: StopFlag::default(),
         };
@@ -147,6 +148,18 @@ impl<'a> PreparedMember<'a> {
     /// Returns whether the member will join members from its snapshot.
     pub(crate) fn will_rejoin(&self) -> bool {
         self.rejoin.is_some()
+    }
+
+    /// Returns the user events that still waited for event handlers when the previous process ended, or `None` if the
+    /// member has no snapshot.
+    pub(crate) fn waiting_events(&self) -> Option<Vec<WaitingEvent>> {
+        self.snapshot.as_ref().map(Snapshot::waiting_events)
+    }
+
+    /// Leaves it to the owner to record the user events that match the filters of the event handlers, with
+    /// [`Handle::record_event_progress`]. By default, each event is recorded when it is delivered.
+    pub(crate) fn let_scripts_record_user_events(&mut self) {
+        self.event_protocol.let_scripts_record_user_events();
     }
 
     /// Starts the threads, each consumer before its producers. If an error occurs, the threads that are already running
@@ -255,6 +268,7 @@ fn start_snapshot(
 ) -> io::Result<(Option<SnapshotSender>, Option<Thread>)> {
     let Some(snapshot) = snapshot else { return Ok((None, None)) };
     let service = snapshot.spawn_writer(shared.table.clone(), shared.clock, panic_callback(on_end))?;
+    shared.snapshot.get_or_init(|| service.sender.clone());
     Ok((Some(service.sender), Some(service.thread)))
 }
 

@@ -45,7 +45,7 @@ mod tests;
 use super::floating::{FloatingAddresses, IsMemberAddress};
 use crate::channel::Receiver;
 use crate::election::SharedElections;
-use crate::model::{HostFacts, JobResult, JobUpdate, Member, Moment, QueryKey};
+use crate::model::{EventProgress, HostFacts, JobResult, JobUpdate, Member, Moment, QueryKey, WaitingEvent};
 use crate::system::clock::Clock;
 use crate::system::shell::REAP_TIMEOUT;
 use crate::system::thread::{Actor, Service, StopFlag, Thread, wait_for_events};
@@ -73,6 +73,10 @@ use std::time::Duration;
 /// Maximum time for scripts to finish when the agent stops. After a graceful leave, the handlers for the agent's own
 /// leave event have only just started. HashiCorp's agent exits at once and leaves its scripts running.
 pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Minimum time for scripts to finish after the reply to `serf leave`. A handler that has run this command may have used
+/// up [`STOP_TIMEOUT`] while it waited for the reply.
+const LEAVE_REPLY_GRACE: Duration = Duration::from_millis(500);
 
 /// Time between SIGTERM and SIGKILL for scripts that still run when the agent stops.
 pub(crate) const STOP_GRACE: Duration = Duration::from_secs(1);
@@ -110,10 +114,20 @@ pub(crate) struct ExecutorSettings {
     pub(crate) boot: Option<u64>,
     /// Place for the records of jobs and drains. `None` without a snapshot.
     pub(crate) job_files: Option<JobFiles>,
+    /// Store for the user events that wait for handlers. `None` without a snapshot.
+    pub(crate) event_store: Option<EventStore>,
     /// Returns the current state of this member. The function is called on `serf-handlers` and must not block for long.
     pub(crate) local_member: Box<dyn Fn() -> Member + Send>,
     /// Called for each query that [`ExecutorSender::send`] has accepted.
     pub(crate) on_response: ResponseFn,
+}
+
+/// Access to the snapshot, in which user events that wait for handlers survive a restart.
+pub(crate) struct EventStore {
+    /// Events of the previous process that have not been queued again yet.
+    pub(crate) stored: Vec<WaitingEvent>,
+    /// Receives the progress of user events, after the handlers have started. It must not block.
+    pub(crate) on_progress: Box<dyn Fn(Vec<EventProgress>) + Send>,
 }
 
 /// Callback that receives the output of a successful script as a query response, or `None` if no script will respond.
@@ -121,7 +135,8 @@ pub(crate) struct ExecutorSettings {
 pub(crate) type ResponseFn = Box<dyn Fn(QueryKey, Option<Vec<u8>>) + Send>;
 
 /// Starts the thread with the initial configuration `scripts`. When the thread is stopped, it gives scripts time to
-/// finish, drops the remaining events, and then ends the running scripts or leaves them running.
+/// finish, drops the remaining events unless the snapshot keeps them, and then
+/// ends the running scripts or leaves them running.
 pub(crate) fn spawn(
     scripts: ScriptConfig,
     settings: ExecutorSettings,
@@ -144,6 +159,7 @@ pub(crate) fn spawn(
         running,
         addresses: FloatingAddresses::new(clock),
         has_elections: false,
+        stop_deadline: None,
         settings,
         warning_limit: RateLimit::new(1, WARNING_INTERVAL),
         clock,
@@ -171,6 +187,8 @@ pub(crate) struct ExecutorActor {
     addresses: FloatingAddresses,
     /// Whether `scripts` or `settings.elections` had an election after the last step.
     has_elections: bool,
+    /// End of the time that scripts get to finish. `None` until the agent begins to stop.
+    stop_deadline: Option<Moment>,
     settings: ExecutorSettings,
     /// Limits warnings per event handler.
     warning_limit: RateLimit<usize>,
@@ -192,6 +210,8 @@ impl Actor for ExecutorActor {
         let mut busy = false;
         loop {
             let keep_running = self.wait_for_work(&mut polled, busy, Moment::NEVER) && !stop.is_raised();
+            // The request is taken first, so that the channel has all events that were sent before it.
+            let finish_request = self.sender.take_finish_request();
             self.update_config();
             self.enqueue_events();
             if !keep_running {
@@ -200,6 +220,12 @@ impl Actor for ExecutorActor {
             busy = self.running.poll(&mut self.scripts, self.clock.now());
             busy |= self.advance_scripts();
             self.publish_results();
+            if let Some(request) = finish_request {
+                self.finish_user_events(&mut polled);
+                drop(request);
+                // The wait for the handlers may have consumed a wake-up.
+                busy = true;
+            }
         }
     }
 }
@@ -249,6 +275,13 @@ impl ExecutorActor {
     }
 
     fn enqueue_events(&mut self) {
+        if let Some(store) = self.settings.event_store.as_mut().filter(|store| !store.stored.is_empty()) {
+            // New events stay in the channel meanwhile, so that they do not overtake the stored ones.
+            if !self.sender.shared.has_member_started.load(Ordering::Acquire) {
+                return;
+            }
+            self.scripts.restore_user_events(std::mem::take(&mut store.stored));
+        }
         let refused = self.sender.shared.unreported_drops.swap(0, Ordering::Relaxed);
         if refused > 0
             && let Some(passed) = self.warning_limit.allow(ALL_HANDLERS, "refused", self.clock.now())
@@ -282,6 +315,7 @@ impl ExecutorActor {
         }
         self.sender.count_dropped(self.scripts.take_dropped_count());
         let is_busy = !actions.is_empty();
+        let mut reports = Vec::new();
         for action in actions {
             match action {
                 Action::Start(launch) => self.start_execution(&launch),
@@ -293,12 +327,16 @@ impl ExecutorActor {
                     }
                     (self.settings.on_job_update)(update);
                 }
+                Action::Progress(progress) => reports.push(progress),
                 Action::Address(task) => {
                     let result = self.addresses.execute(&task, &self.settings.is_member_address);
                     self.scripts.finish_address_step(&task, result, self.clock.now());
                 }
                 Action::Interrupt(id) => self.running.interrupt(&id, self.clock.now(), INTERRUPT_GRACE),
             }
+        }
+        if let Some(store) = self.settings.event_store.as_ref().filter(|_| !reports.is_empty()) {
+            (store.on_progress)(reports);
         }
         is_busy
     }
@@ -341,13 +379,29 @@ impl ExecutorActor {
         self.running.start(launch.id.clone(), invocation, self.poll.registry(), now)
     }
 
+    /// Gives event handlers [`STOP_TIMEOUT`] to start for all user events, and leaves the rest to the next process.
+    fn finish_user_events(&mut self, polled: &mut Events) {
+        let give_up = self.clock.now() + STOP_TIMEOUT;
+        self.wait_for_handlers(polled, give_up, Scripts::has_queued_user_events);
+        self.postpone_user_events();
+        self.advance_scripts();
+        self.stop_deadline = Some(give_up.max(self.clock.now() + LEAVE_REPLY_GRACE));
+    }
+
+    fn postpone_user_events(&mut self) {
+        if self.settings.event_store.is_some() {
+            self.scripts.postpone_user_events();
+        }
+    }
+
     /// Ends the work of the thread. Afterwards, each script has ended or continues without the agent, and each event
-    /// that no handler has received is counted as dropped.
+    /// that no handler has received is in the snapshot or is counted as dropped.
     fn stop(&mut self, polled: &mut Events) {
         self.scripts.shut_down();
         self.has_elections = false;
         self.running.begin_exit(self.clock.now(), STOP_GRACE);
-        self.wait_for_handlers(polled);
+        let give_up = self.stop_deadline.unwrap_or(self.clock.now() + STOP_TIMEOUT);
+        self.wait_for_handlers(polled, give_up, |_| true);
         self.drop_pending_work();
         self.running.detach_or_interrupt(self.clock.now(), STOP_GRACE);
         self.reap_interrupted_scripts(polled);
@@ -355,11 +409,12 @@ impl ExecutorActor {
         self.drop_pending_work();
     }
 
-    /// Gives event handlers [`STOP_TIMEOUT`] to finish, and starts those that still have queued events.
-    fn wait_for_handlers(&mut self, polled: &mut Events) {
-        let give_up = self.clock.now() + STOP_TIMEOUT;
+    /// Waits for the running event handlers and starts those that still have queued events, as long as `has_work` returns
+    /// true, but not beyond `give_up`.
+    fn wait_for_handlers(&mut self, polled: &mut Events, give_up: Moment, has_work: fn(&Scripts) -> bool) {
         let mut busy = self.advance_scripts();
         while (busy || self.running.delays_exit())
+            && has_work(&self.scripts)
             && self.clock.now() < give_up
             && self.wait_for_work(polled, busy, give_up)
         {
@@ -369,10 +424,12 @@ impl ExecutorActor {
     }
 
     /// Drops the events and the jobs that wait in the channel or in a queue, and reports that they get no response.
+    /// With a snapshot, user events are kept there instead.
     fn drop_pending_work(&mut self) {
         self.enqueue_events();
         // The channel may have brought a configuration or a job that would start a script again.
         self.scripts.shut_down();
+        self.postpone_user_events();
         self.scripts.drop_queued_events();
         self.advance_scripts();
     }

@@ -94,6 +94,17 @@ impl Daemon {
             self.running.stop_event_delivery();
             self.services.executor.thread.stop();
             self.running.announce_shutdown();
+        } else if self.running.has_snapshot() {
+            // The snapshot has to record each start of a handler, and has to be free before the reply to `serf leave`.
+            // The running handlers end only afterwards, because one of them may be waiting for that reply.
+            self.services.set_serving(false);
+            self.running.stop_protocols();
+            self.services.executor.sender.finish_user_events();
+            for message in self.messages.try_iter() {
+                if let ToMain::Leave(call_id) = message {
+                    self.leave_calls.push(call_id);
+                }
+            }
         }
         if self.handle.members().local_status() != LocalStatus::Left {
             self.leave_calls.clear();

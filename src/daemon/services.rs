@@ -1,7 +1,7 @@
 //! Starts and stops the daemon's service threads (RPC, event handlers, metrics and DNS) in the right order.
 
 use super::dns;
-use super::executor::{self, ExecutorSender, ExecutorSettings, JobFiles, ScriptStatus};
+use super::executor::{self, EventStore, ExecutorSender, ExecutorSettings, JobFiles, ScriptStatus};
 use super::http::HttpState;
 use super::messages::ToMain;
 use super::metrics;
@@ -74,7 +74,7 @@ impl Services {
         let rpc = server
             .spawn(Box::new(executor), handle.clock())
             .map_err(with_context("Error starting RPC listener"))?;
-        let executor = start_executor(config, handle, scripts, main.clone())?;
+        let executor = start_executor(config, member, scripts, main.clone())?;
         Ok(Services { optional: [metrics, http_thread, dns], http, rpc, executor })
     }
 
@@ -135,10 +135,13 @@ fn read_boot_id() -> Option<u64> {
 
 fn start_executor(
     config: &AgentConfig,
-    handle: &Handle,
+    member: &PreparedMember,
     status: ScriptStatus,
     main: Mailbox<ToMain>,
 ) -> io::Result<Service<ExecutorSender>> {
+    let handle = member.handle();
+    let for_events = handle.clone();
+    let on_progress = Box::new(move |reports| for_events.record_event_progress(reports));
     let [for_elections, for_member, for_queries, for_jobs, for_addresses] = [(); 5].map(|()| handle.clone());
     // The main thread adds the elections when the agent has started.
     let handlers = config.event_handlers.clone();
@@ -155,6 +158,7 @@ fn start_executor(
         on_job_update: Box::new(move |update| for_jobs.update_jobs(update)),
         boot: read_boot_id(),
         job_files: JobFiles::beside_snapshot(config),
+        event_store: member.waiting_events().map(|stored| EventStore { stored, on_progress }),
         timeout: config.handler_timeout,
         response_limit: config.query_response_size_limit,
         local_member: Box::new(move || for_member.members().local_row().to_member()),

@@ -57,7 +57,8 @@ pub(super) fn start(config: AgentConfig, flags: Flags, logger: &Logger) -> io::R
     let signals = Signals::register().map_err(with_context("Failed to handle signals"))?;
     let (mailbox, messages) = Mailbox::with_wake_fn(bounded(256), Signals::wake);
     limits::resource_limit_warnings().into_iter().for_each(log_warning);
-    let prepared = PreparedMember::new(&config, tags.effective_tags(), keys, sockets)?;
+    let mut prepared = PreparedMember::new(&config, tags.effective_tags(), keys, sockets)?;
+    prepared.let_scripts_record_user_events();
     let handle = prepared.handle().clone();
     let services = Services::start(&config, &prepared, &mailbox, logger)?;
     let main = mailbox.clone();
@@ -70,6 +71,7 @@ pub(super) fn start(config: AgentConfig, flags: Flags, logger: &Logger) -> io::R
             main.force_send(ToMain::Ended(ending))
         })
     })?;
+    services.executor.sender.notify_member_started();
     print_line(logger, "Serf agent running!");
     print_banner(&config, &endpoints, logger);
     let mut daemon = Daemon {

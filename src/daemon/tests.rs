@@ -27,6 +27,7 @@ const BUDGETS: &[(&str, usize)] = &[
     ("broadcasts on their way from the table", node::table::MAX_BROADCAST_BYTES),
     ("member events on their way from the table", MEMBER_EVENTS),
     ("events for handlers", executor::MAX_EVENT_BYTES + crate::tasks::MAX_QUEUED_BYTES),
+    ("waiting events in the snapshot", node::snapshot::waiting::MAX_STORED_BYTES),
     ("requests and unread output of RPC clients", rpc::actor::MAX_BUFFERED_BYTES),
     ("lists of members that RPC and HTTP clients read", member_list::MAX_LIST_BYTES),
     ("requests and responses of HTTP clients", http::MAX_BUFFERED_BYTES),

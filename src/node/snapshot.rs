@@ -1,5 +1,5 @@
-//! Format and content of the snapshot file. A restarted agent reads from this file which members to rejoin, and which
-//! user events and queries it has already received.
+//! Format and content of the snapshot file. A restarted agent reads from this file which members to rejoin, which user
+//! events and queries it has already received, and which user events still wait for event handlers.
 //!
 //! This module does no I/O; `agent/snapshot` reads and writes the file.
 
@@ -9,6 +9,10 @@ pub mod line;
 pub mod reader;
 pub mod size;
 pub mod state;
+#[cfg(test)]
+mod tests;
+pub mod waiting;
+mod waiting_lines;
 
 pub use buffer::{SnapshotBuffer, UPDATE_DELAY};
 #[cfg(test)]

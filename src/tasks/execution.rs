@@ -2,7 +2,8 @@
 
 use super::addresses::AddressTask;
 use crate::model::{
-    CheckState, Event, JobId, JobOutcome, JobRecord, JobResult, JobUpdate, Moment, QueryKey, Text,
+    CheckState, Event, EventProgress, JobId, JobOutcome, JobRecord, JobResult, JobUpdate, Moment, QueryKey,
+    Text,
 };
 use std::sync::Arc;
 
@@ -65,6 +66,8 @@ pub enum Action {
     Respond(QueryKey, Option<Vec<u8>>),
     /// Passes a report about jobs to the member.
     Report(JobUpdate),
+    /// Passes a report about a user event to the snapshot. It follows the starts of the handlers that it covers.
+    Progress(EventProgress),
     Address(AddressTask),
 }
 

@@ -1,10 +1,12 @@
 //! Event handlers. Each has a queue of its own, so that a slow script delays only its own events.
 
 use super::execution::{Action, Launch, ScriptId};
+use super::progress::{EventNames, UnreportedEvents, handler_key};
 use super::responses::Responses;
 use crate::messaging::event_filter::{EventFilter, any_matches};
-use crate::model::{Event, Footprint, JobOutcome, JobResult, Moment, Text};
+use crate::model::{Event, Footprint, HandlerKey, JobOutcome, JobResult, Moment, Text, WaitingEvent};
 use crate::telemetry::{RateLimit, counters};
+use log::Level;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,6 +20,9 @@ pub const MAX_QUEUED_BYTES: usize = 1024 * 1024;
 
 /// Minimum interval between two warnings of the same type about a script.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+
+/// End of the log line about the events of a handler that is no longer configured.
+const HANDLER_REMOVED: &str = "that waited for a handler that was changed or removed";
 
 /// Script that handles events.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,6 +43,7 @@ impl EventScript {
 #[derive(Debug)]
 struct Queue {
     id: usize,
+    key: HandlerKey,
     script: EventScript,
     /// Queued events, the oldest first, each with its position among all events and jobs.
     waiting: VecDeque<(u64, Arc<Event>)>,
@@ -56,11 +62,11 @@ impl Queue {
     /// keep a configuration file in sync with the member list, and need only the latest event for each member. If they
     /// missed that event, they would keep using members that have left. Likewise, the oldest query is the least likely
     /// to get a response before its deadline.
-    fn push(&mut self, position: u64, event: Arc<Event>) -> Vec<u64> {
+    fn push(&mut self, position: u64, event: Arc<Event>, unreported: &mut UnreportedEvents) -> Vec<u64> {
         let size = event.memory_size();
         let mut dropped = Vec::new();
         while (self.waiting.len() >= MAX_QUEUED_EVENTS || self.bytes + size > MAX_QUEUED_BYTES)
-            && let Some((oldest, _)) = self.pop_before(u64::MAX)
+            && let Some((oldest, _)) = self.pop_before(u64::MAX, unreported)
         {
             dropped.push(oldest);
         }
@@ -69,13 +75,8 @@ impl Queue {
         dropped
     }
 
-    /// Drops all queued events, and records that the script does not respond to them. Returns their number.
-    fn clear(&mut self, responses: &mut Responses, actions: &mut Vec<Action>) -> usize {
-        let count = self.waiting.len();
-        while let Some((position, _)) = self.pop_before(u64::MAX) {
-            responses.record(position, self.id, None, actions);
-        }
-        count
+    fn contains(&self, position: u64) -> bool {
+        self.waiting.binary_search_by_key(&position, |(position, _)| *position).is_ok()
     }
 
     fn has_event_before(&self, limit: u64) -> bool {
@@ -83,9 +84,10 @@ impl Queue {
     }
 
     /// Removes the oldest event from the queue if its position is less than `limit`.
-    fn pop_before(&mut self, limit: u64) -> Option<(u64, Arc<Event>)> {
+    fn pop_before(&mut self, limit: u64, unreported: &mut UnreportedEvents) -> Option<(u64, Arc<Event>)> {
         let (position, event) = self.has_event_before(limit).then(|| self.waiting.pop_front())??;
         self.bytes -= event.memory_size();
+        unreported.record_dequeued(position, &event);
         Some((position, event))
     }
 }
@@ -94,6 +96,7 @@ impl Queue {
 pub(super) struct HandlerQueues {
     queues: Vec<Queue>,
     responses: Responses,
+    unreported: UnreportedEvents,
     /// Number of the latest queue. The numbers start at 1.
     last_id: usize,
     last_position: u64,
@@ -111,6 +114,7 @@ impl HandlerQueues {
         HandlerQueues {
             queues: Vec::new(),
             responses,
+            unreported: UnreportedEvents::default(),
             last_id: 0,
             last_position: 0,
             timeout,
@@ -124,25 +128,104 @@ impl HandlerQueues {
     pub(super) fn configure(&mut self, scripts: &[EventScript], actions: &mut Vec<Action>) {
         let mut before = std::mem::take(&mut self.queues);
         for script in scripts {
+            let key = handler_key(script, self.queues.iter().filter(|queue| queue.script == *script).count());
             let known = before.iter().position(|queue| queue.script == *script).map(|at| before.remove(at));
             let queue = known.unwrap_or_else(|| {
                 self.last_id = self.last_id.wrapping_add(1);
                 let id = self.last_id;
                 let script = script.clone();
-                Queue { id, script, waiting: VecDeque::new(), bytes: 0, running: None, is_removed: false }
+                Queue {
+                    id,
+                    key,
+                    script,
+                    waiting: VecDeque::new(),
+                    bytes: 0,
+                    running: None,
+                    is_removed: false,
+                }
             });
-            self.queues.push(Queue { is_removed: false, ..queue });
+            self.queues.push(Queue { key, is_removed: false, ..queue });
         }
+        let mut names = EventNames::default();
         for mut queue in before {
-            self.dropped += queue.clear(&mut self.responses, actions);
+            self.clear_queue(&mut queue, &mut names, actions);
             self.queues.extend(queue.running.map(|_| Queue { is_removed: true, ..queue }));
+        }
+        names.log(Level::Warn, "Dropped", HANDLER_REMOVED);
+    }
+
+    /// Drops all events of a queue, and records that its script does not respond to them.
+    fn clear_queue(&mut self, queue: &mut Queue, names: &mut EventNames, actions: &mut Vec<Action>) {
+        while let Some((position, event)) = queue.pop_before(u64::MAX, &mut self.unreported) {
+            self.dropped += 1;
+            names.add(position, &event);
+            self.responses.record(position, queue.id, None, actions);
         }
     }
 
-    /// Drops the queued events of all handlers. Running scripts may finish.
+    /// Drops the queued events of all handlers when the agent stops. Running scripts may finish.
     pub(super) fn drop_queued_events(&mut self, actions: &mut Vec<Action>) {
+        let mut names = EventNames::default();
+        let mut queues = std::mem::take(&mut self.queues);
+        queues.iter_mut().for_each(|queue| self.clear_queue(queue, &mut names, actions));
+        self.queues = queues;
+        names.log(
+            Level::Warn,
+            "Dropped",
+            "that waited for a handler, because the agent stops without a snapshot",
+        );
+    }
+
+    /// Queues events of the previous process for the handlers that had not started for them.
+    pub(super) fn restore_user_events(&mut self, events: Vec<WaitingEvent>) {
+        let mut restored = EventNames::default();
+        let mut orphaned = EventNames::default();
+        for WaitingEvent { event, handlers } in events {
+            let position = self.next_position();
+            let event = Arc::new(Event::User(event));
+            for key in handlers {
+                if let Some(queue) =
+                    self.queues.iter_mut().find(|queue| queue.key == key && !queue.is_removed)
+                {
+                    self.dropped += queue.push(position, Arc::clone(&event), &mut self.unreported).len();
+                    restored.add(position, &event);
+                } else {
+                    self.dropped += 1;
+                    self.unreported.record_dequeued(position, &event);
+                    orphaned.add(position, &event);
+                }
+            }
+        }
+        restored.log(Level::Info, "Restored", "that waited for a handler before the restart");
+        orphaned.log(Level::Warn, "Dropped", HANDLER_REMOVED);
+    }
+
+    pub(super) fn has_queued_user_events(&self) -> bool {
+        self.queues
+            .iter()
+            .flat_map(|queue| &queue.waiting)
+            .any(|(_, event)| matches!(**event, Event::User(_)))
+    }
+
+    /// Removes the user events from the queues without reporting this, so that the snapshot keeps them.
+    pub(super) fn postpone_user_events(&mut self, actions: &mut Vec<Action>) {
+        self.report_progress(actions);
+        let mut names = EventNames::default();
         for queue in &mut self.queues {
-            self.dropped += queue.clear(&mut self.responses, actions);
+            queue.waiting.iter().for_each(|(position, event)| names.add(*position, event));
+            queue.waiting.retain(|(_, event)| !matches!(**event, Event::User(_)));
+            queue.bytes = queue.waiting.iter().map(|(_, event)| event.memory_size()).sum();
+        }
+        names.log(Level::Info, "Keeping", "in the snapshot until the next start");
+    }
+
+    /// Reports each user event that has entered or left a queue since the last call.
+    pub(super) fn report_progress(&mut self, actions: &mut Vec<Action>) {
+        let handlers_at = |position| {
+            self.queues.iter().filter(|queue| queue.contains(position)).map(|queue| queue.key).collect()
+        };
+        while let Some(progress) = self.unreported.pop_report(handlers_at) {
+            actions.push(Action::Progress(progress));
         }
     }
 
@@ -155,6 +238,7 @@ impl HandlerQueues {
     /// Queues an event for each handler whose filter matches.
     pub(super) fn enqueue_event(&mut self, event: &Arc<Event>, now: Moment, actions: &mut Vec<Action>) {
         let position = self.next_position();
+        self.unreported.record_queued(position, event);
         let is_valid = self.check_name(event, now);
         let matches =
             |queue: &Queue| is_valid && !queue.is_removed && any_matches(&queue.script.filters, event);
@@ -164,7 +248,7 @@ impl HandlerQueues {
             self.responses.expect(position, query, &queues, now, actions);
         }
         for queue in self.queues.iter_mut().filter(|queue| matches(queue)) {
-            let dropped = queue.push(position, Arc::clone(event));
+            let dropped = queue.push(position, Arc::clone(event), &mut self.unreported);
             self.dropped += dropped.len();
             dropped.iter().for_each(|position| self.responses.record(*position, queue.id, None, actions));
             if !dropped.is_empty()
@@ -230,7 +314,8 @@ impl HandlerQueues {
     ) {
         for queue in &mut self.queues {
             while queue.running.is_none()
-                && let Some((position, event)) = queue.pop_before(first_job(&queue.script))
+                && let Some((position, event)) =
+                    queue.pop_before(first_job(&queue.script), &mut self.unreported)
             {
                 let command = queue.script.script.clone();
                 let query_ends =
@@ -256,7 +341,7 @@ impl HandlerQueues {
     }
 
     pub(super) fn next_deadline(&self) -> Moment {
-        self.responses.next_deadline()
+        if self.unreported.is_empty() { self.responses.next_deadline() } else { Moment::ZERO }
     }
 
     /// Records the end of a handler. If it has succeeded and has printed something, that is its response to a query.

@@ -1,6 +1,7 @@
 //! Tests of the schedules of scripts. `tests/simulation/leader.rs` runs them together with the votes.
 
 mod jobs;
+mod progress;
 
 use super::*;
 use crate::election::VotingRules;
@@ -95,7 +96,7 @@ impl Bench {
             Action::Report(JobUpdate::Ended(id, outcome)) => {
                 Some(format!("{} {}", id.0, outcome.result.as_str()))
             }
-            Action::Respond(..) | Action::Report(_) | Action::Address(_) => None,
+            Action::Respond(..) | Action::Report(_) | Action::Progress(_) | Action::Address(_) => None,
         };
         actions.into_iter().filter_map(describe).collect::<Vec<_>>().join(",")
     }

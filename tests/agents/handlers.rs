@@ -325,6 +325,7 @@ fn stopping_agent_responds_to_probes_while_handlers_run() {
     });
     busy.ctl(&["event", "work"]).expect_success();
     wait_until(soon(), "the handler runs", || begun.exists().then_some(()).ok_or(busy.log()));
+    busy.ctl(&["event", "-coalesce=false", "work"]).expect_success();
     busy.signal(Signal::Terminate);
     wait_until(within(20), "the agent exits", || {
         // The log is read first, because it is correct to report a failure after the exit.
@@ -335,6 +336,10 @@ fn stopping_agent_responds_to_probes_while_handlers_run() {
         assert_eq!(failures, 0, "{}", n1.log());
         Err("the agent is still running".to_string())
     });
+    busy.wait_logged(
+        1,
+        "Dropped 1 user event that waited for a handler, because the agent stops without a snapshot: work",
+    );
 }
 
 #[test]

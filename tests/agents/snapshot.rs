@@ -5,6 +5,7 @@ mod hashicorps_file;
 mod kills;
 mod locking;
 mod restarts;
+mod waiting_events;
 
 use crate::harness::{Agent, AgentSpec, Scratch};
 use std::fs;
@@ -71,6 +72,9 @@ fn check_snapshot(path: &Path) -> Result<(), String> {
             "alive" => value.rsplit_once(' ').is_some_and(|(_, a)| a.parse::<std::net::SocketAddr>().is_ok()),
             "not-alive" => !value.is_empty(),
             "clock" | "event-clock" | "query-clock" => value.parse::<u64>().is_ok(),
+            "# cluster" | "# handled" | "# handled-before" | "# waiting" | "# more" | "# dequeued" => {
+                !value.is_empty()
+            }
             _ => false,
         };
         if !sound {

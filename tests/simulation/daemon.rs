@@ -276,6 +276,7 @@ impl World {
                 }
                 return self.calendar.enter(self.now + INTERRUPT_TIME, Event::Host(at));
             }
+            Action::Progress(_) => return,
             Action::Respond(query, response) => EventInput::HandlerResponse { query, response },
             Action::Report(update) => {
                 match update {

@@ -2,6 +2,7 @@
 
 use crate::agent::table::SharedTable;
 use crate::channel::{Mailbox, ParkedReceiver, bounded};
+use crate::model::EventProgress;
 use crate::node::snapshot::{Line, SnapshotBuffer, SnapshotState, UPDATE_DELAY};
 use crate::system::clock::Clock;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -40,6 +41,16 @@ impl SnapshotSender {
         let now = self.clock.now();
         self.lock().record_change(line, time, now);
         self.thread.ensure_awake_by(now + UPDATE_DELAY);
+    }
+
+    /// Records the progress of user events in the queues of the event handlers. `serf-snapshot` writes it at once,
+    /// because a handler may reboot the host.
+    pub(crate) fn record_progress(&self, reports: Vec<EventProgress>) {
+        let now = self.clock.now();
+        let mut buffer = self.lock();
+        reports.into_iter().for_each(|progress| buffer.record_progress(progress, now));
+        drop(buffer);
+        self.wake();
     }
 
     /// Adds the current membership Lamport time to the buffer, then takes all buffered lines. Also returns whether

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::membership::{Config, Effects, Members, Profile, SelfDescription};
-use crate::model::{LamportTime, MemberEvent, MemberEventKind, Moment, Status, Tags, Versions};
-use crate::node::snapshot::size::MIN_COMPACT_BYTES;
+use crate::model::{EventKey, LamportTime, MemberEvent, MemberEventKind, Moment, Status, Tags, Versions};
+use crate::node::snapshot::size::{MAX_COMMENT_GROWTH_BYTES, MIN_COMPACT_BYTES};
 use crate::node::snapshot::{ClockKind, Line};
 use crate::system::thread::{Actor, StopFlag};
 use crate::telemetry::counters;
@@ -141,7 +141,11 @@ fn only_the_latest_time_of_frequent_events_is_written() {
         times.for_each(|time| sender.record_line(&Line::Clock(ClockKind::Event, LamportTime(time))));
         actor.write_changes();
     }
-    assert!(fs::read_to_string(&path).unwrap().ends_with("event-clock: 1\nevent-clock: 50\n"));
+    assert!(
+        fs::read_to_string(&path)
+            .unwrap()
+            .ends_with("event-clock: 1\n# handled-before: 51\nevent-clock: 50\n")
+    );
 }
 
 #[test]
@@ -164,7 +168,7 @@ fn file_is_replaced_after_too_many_lines_were_waiting() {
     run(actor, &sender);
     assert_eq!(
         fs::read_to_string(&path).unwrap(),
-        "alive: moving 10.0.0.199:7946\nclock: 7\nevent-clock: 8\nquery-clock: 9\nleave\n"
+        "alive: moving 10.0.0.199:7946\n# cluster: alone 0\n# handled-before: 9\nclock: 7\nevent-clock: 8\nquery-clock: 9\nleave\n"
     );
 }
 
@@ -236,7 +240,9 @@ fn compaction_keeps_file_small_and_complete() {
         sender.record_line(&Line::Clock(ClockKind::Event, LamportTime(time)));
         sender.record_line(&Line::Alive(name(&time.to_string()), addr(1)));
         record_many_changes(&mut actor, &sender);
-        assert!(fs::metadata(&path).unwrap().len() <= MIN_COMPACT_BYTES);
+        let text = fs::read_to_string(&path).unwrap();
+        let plain = text.split_inclusive('\n').filter(|line| !line.starts_with('#'));
+        assert!(plain.map(str::len).sum::<usize>() as u64 <= MIN_COMPACT_BYTES);
     }
     run(actor, &sender);
     let reopened = open(&path, false);
@@ -250,6 +256,23 @@ fn compaction_keeps_file_small_and_complete() {
         2,
         "the directory contains more than snapshot and lock"
     );
+}
+
+#[test]
+fn handled_events_cause_a_compaction_only_at_their_own_limit() {
+    let scratch = Scratch::new();
+    let path = scratch.snapshot();
+    let (mut actor, sender) = actor(&path, false);
+    let mut largest = 0;
+    for batch in 0..40 {
+        for time in batch * 1000..(batch + 1) * 1000 {
+            sender.record_line(&Line::Handled(EventKey { ltime: LamportTime(time), hash: 0 }));
+        }
+        actor.write_changes();
+        largest = largest.max(fs::metadata(&path).unwrap().len());
+    }
+    assert!(largest.abs_diff(MAX_COMMENT_GROWTH_BYTES) < 50_000, "{largest}");
+    assert!(fs::metadata(&path).unwrap().len() < largest);
 }
 
 #[test]
@@ -267,7 +290,11 @@ fn incomplete_last_line_is_removed_before_appending() {
     );
     sender.record_line(&Line::Clock(ClockKind::Event, LamportTime(14)));
     run(actor, &sender);
-    assert!(fs::read_to_string(&path).unwrap().starts_with("event-clock: 12\nclock: 7\nevent-clock: 14\n"));
+    let text = fs::read_to_string(&path).unwrap();
+    assert!(
+        text.starts_with("event-clock: 12\nquery-clock: 0\n") && text.ends_with("\nevent-clock: 14\n"),
+        "{text}"
+    );
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! The handle through which other threads send events and configurations to `serf-handlers`.
 
+use super::STOP_TIMEOUT;
 use super::status::ScriptStatus;
 use crate::channel::{Mailbox, Receiver, bounded_with_byte_limit};
 use crate::messaging::event_filter::any_matches;
@@ -7,16 +8,23 @@ use crate::model::{Event, Footprint, JobEvent};
 use crate::tasks::{MAX_QUEUED_EVENTS, ScriptConfig, ScriptInput};
 use crate::telemetry::counters;
 use mio::Waker;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::convert::Infallible;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 /// Maximum number of events in the channel to `serf-handlers`. It equals the queue limit of a single script, because a
 /// whole burst can arrive while the thread starts a script.
 pub(super) const EVENTS_CAPACITY: usize = MAX_QUEUED_EVENTS;
 /// Maximum total size of the events in the channel to `serf-handlers`, in bytes.
 pub(in crate::daemon) const MAX_EVENT_BYTES: usize = 512 * 1024;
+/// Maximum time to wait for the thread in [`ExecutorSender::finish_user_events`].
+const FINISH_TIMEOUT: Duration = STOP_TIMEOUT.saturating_add(Duration::from_secs(1));
 
-/// Sends events to the thread. Clones are cheap, and no method blocks.
+/// Request to finish the user events. The thread drops the request to signal that it is done.
+pub(super) type FinishRequest = crossbeam_channel::Sender<Infallible>;
+
+/// Sends events to the thread. Clones are cheap, and only [`ExecutorSender::finish_user_events`] blocks.
 #[derive(Clone, Debug)]
 pub(crate) struct ExecutorSender {
     pub(super) events: Mailbox<ScriptInput>,
@@ -30,6 +38,8 @@ pub(super) struct SharedState {
     dropped_events: AtomicUsize,
     /// Number of events that were refused since the last warning, because the channel was full.
     pub(super) unreported_drops: AtomicUsize,
+    pub(super) has_member_started: AtomicBool,
+    finish_request: Mutex<Option<FinishRequest>>,
 }
 
 /// Creates the channel to the thread, which polls with `waker`.
@@ -80,6 +90,33 @@ impl ExecutorSender {
     /// Wakes `serf-handlers` because this member's state in an election has changed.
     pub(crate) fn notify_standings_changed(&self) {
         self.events.wake();
+    }
+
+    /// Reports that the member has started. Only then may handlers start for the events from the snapshot, because the
+    /// snapshot could not record this earlier.
+    pub(crate) fn notify_member_started(&self) {
+        self.shared.has_member_started.store(true, Ordering::Release);
+        self.events.wake();
+    }
+
+    /// Blocks until handlers have started for all user events, but at most for [`STOP_TIMEOUT`]. The remaining events
+    /// stay in the snapshot. Call this after the last event was sent.
+    ///
+    /// Unlike stopping the thread, this does not wait for the end of the running scripts.
+    pub(crate) fn finish_user_events(&self) {
+        let (request, finished) = crossbeam_channel::bounded(0);
+        *self.lock_finish_request() = Some(request);
+        self.events.wake();
+        // The channel carries no messages. If the thread hangs, this is logged when the thread is stopped.
+        let _ = finished.recv_timeout(FINISH_TIMEOUT);
+    }
+
+    pub(super) fn take_finish_request(&self) -> Option<FinishRequest> {
+        self.lock_finish_request().take()
+    }
+
+    fn lock_finish_request(&self) -> MutexGuard<'_, Option<FinishRequest>> {
+        self.shared.finish_request.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn count_dropped(&self, events: usize) {

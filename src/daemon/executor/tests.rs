@@ -52,6 +52,7 @@ impl Bench {
             on_job_update: Box::new(drop),
             boot: None,
             job_files: None,
+            event_store: None,
             local_member: Box::new(|| member("me", "10.0.0.1", &["role=web"])),
             // The receiver is gone if the test has already ended.
             on_response: Box::new(move |key, answer| drop(sender.send((key, answer)))),

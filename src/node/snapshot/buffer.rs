@@ -2,9 +2,10 @@
 
 use super::line::{ClockKind, Clocks, Line};
 use super::state::SnapshotState;
+use super::waiting::{Refusal, UnwrittenChanges};
 use crate::messaging::event_memory::{Belonging, ClusterRecord, HandledEvents};
-use crate::model::{LamportTime, Moment};
-use crate::telemetry::counters;
+use crate::model::{EventProgress, LamportTime, Moment};
+use crate::telemetry::{RateLimit, counters};
 use std::time::Duration;
 
 /// Delay after a change until the Lamport clock for joins and leaves is read again. A join or leave intent can advance
@@ -16,12 +17,14 @@ pub const UPDATE_DELAY: Duration = Duration::from_millis(200);
 const MAX_WAITING_BYTES: usize = 64 * 1024;
 /// Interval after which the time of the cluster is written again, if other lines are written anyway.
 const CLUSTER_REFRESH_INTERVAL: Duration = Duration::from_secs(60);
+/// Minimum interval between two warnings about events for which there is no room.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Reason to write the cluster line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ClusterWrite {
-    /// This process has not written the line yet. The line precedes all others, because members without a cluster line
-    /// would look like the work of an older program.
+    /// This process has not written the line yet. The line precedes those of members and events, which would
+    /// otherwise look like the work of an older program.
     WithFirstLines,
     /// The record has changed, or this agent has left.
     Required,
@@ -43,6 +46,8 @@ pub struct SnapshotBuffer {
     /// Unwritten events. They are encoded only when they are written, so that a burst cannot overflow `lines`.
     unwritten_events: HandledEvents,
     written_floor: LamportTime,
+    unwritten_waiting: UnwrittenChanges,
+    warning_limit: RateLimit<()>,
     /// Latest record of the cluster, and the time at which it arrived. `None` until the first one arrives.
     reported_cluster: Option<(ClusterRecord, Moment)>,
     cluster_write: ClusterWrite,
@@ -63,6 +68,8 @@ impl SnapshotBuffer {
             unwritten_events: HandledEvents::default(),
             // The floor may have been derived from the clock of an older program, so it is written again.
             written_floor: LamportTime::ZERO,
+            unwritten_waiting: UnwrittenChanges::default(),
+            warning_limit: RateLimit::new(1, WARNING_INTERVAL),
             reported_cluster: None,
             cluster_write: ClusterWrite::WithFirstLines,
             is_recognizable: false,
@@ -108,6 +115,37 @@ impl SnapshotBuffer {
         }
     }
 
+    /// Records the progress of a user event in the queues of the event handlers. The first report marks the event as
+    /// handled, because from then on the snapshot has what is still to do. Call [`SnapshotBuffer::take_lines`] soon.
+    pub fn record_progress(&mut self, progress: EventProgress, now: Moment) {
+        match progress {
+            EventProgress::Queued(waiting) => {
+                let key = waiting.event.key();
+                if self.state.record_change(&Line::Handled(key)) {
+                    self.unwritten_events.insert(key);
+                }
+                if !waiting.handlers.is_empty()
+                    && self.unwritten_waiting.queue(&mut self.state.waiting, key, waiting)
+                        == Err(Refusal::NoRoom)
+                    && let Some(passed) = self.warning_limit.allow((), "full", now)
+                {
+                    log::warn!(
+                        target: "serf",
+                        "The snapshot has no room for a user event that waits for a handler: a restart would drop \
+                         the event{passed}"
+                    );
+                }
+            }
+            EventProgress::Dequeued(waiting) => {
+                self.unwritten_waiting.dequeue(
+                    &mut self.state.waiting,
+                    waiting.event.key(),
+                    &waiting.handlers,
+                );
+            }
+        }
+    }
+
     /// Records the current value of the Lamport clock for joins and leaves.
     pub fn update_clock(&mut self, time: LamportTime, now: Moment) {
         // The clock holds the time for the next message, so subtract one to get the last time that was used.
@@ -129,24 +167,29 @@ impl SnapshotBuffer {
     /// Removes and returns the lines for all changes since the last call.
     ///
     /// A crash can cut the text off anywhere. The order of the lines ensures that `event-clock` is never ahead of the
-    /// memory even then.
+    /// memory even then, and that a waiting event is stored before it counts as handled.
     pub fn take_lines(&mut self, now: Moment) -> Vec<u8> {
         let clocks = self.state.clocks();
         let written = std::mem::replace(&mut self.written_clocks, clocks);
         let events = self.take_event_lines();
-        let has_lines = clocks != written || !events.is_empty() || !self.lines.is_empty();
+        let waiting = self.unwritten_waiting.take_lines(&self.state.waiting);
+        let has_lines =
+            clocks != written || !waiting.is_empty() || !events.is_empty() || !self.lines.is_empty();
         // A compaction may have written another event clock for a record that has been replaced since.
         let repeats_event_clock = self.cluster_write == ClusterWrite::Required;
         let cluster = self.take_cluster_line(has_lines, now);
 
         let mut text = Vec::new();
-        let mut append = |line: Line| text.extend(line.to_bytes());
         let mut written_query = written.query;
-        if cluster.is_some() && !std::mem::replace(&mut self.is_recognizable, true) {
-            // Earlier releases refuse a file that has only comments and `clock` lines.
-            append(Line::Clock(ClockKind::Query, clocks.query));
+        // Earlier releases refuse a file that has only comments and `clock` or `leave` lines. After a leave, the file may
+        // have been emptied.
+        if (has_lines || cluster.is_some()) && (!self.is_recognizable || self.state.has_left()) {
+            text.extend(Line::Clock(ClockKind::Query, clocks.query).to_bytes());
             written_query = clocks.query;
+            self.is_recognizable = true;
         }
+        text.extend(waiting);
+        let mut append = |line: Line| text.extend(line.to_bytes());
         if clocks.event < written.event {
             append(Line::Clock(ClockKind::Event, clocks.event));
         }
@@ -209,6 +252,7 @@ impl SnapshotBuffer {
     /// Returns the content of a new file with only the current state.
     pub fn compacted_content(&mut self, now: Moment) -> Vec<u8> {
         self.advance_cluster(now);
+        self.unwritten_waiting.record_compaction();
         self.state.to_bytes()
     }
 

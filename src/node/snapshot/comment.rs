@@ -89,13 +89,13 @@ fn parse_cluster_time(text: &str) -> Result<ClusterTime, InvalidLine> {
     }
 }
 
-fn parse_key(text: &str) -> Result<EventKey, InvalidLine> {
+pub(super) fn parse_key(text: &str) -> Result<EventKey, InvalidLine> {
     let (ltime, hash) = text.split_once(' ').ok_or(InvalidLine)?;
     Ok(EventKey { ltime: parse_time(ltime.as_bytes())?, hash: parse_hash(hash)? })
 }
 
 /// Parses a hash. A hash always has 16 digits, so a shorter one is damaged.
-fn parse_hash(text: &str) -> Result<u64, InvalidLine> {
+pub(super) fn parse_hash(text: &str) -> Result<u64, InvalidLine> {
     if text.len() == 16 { parse_number(text, 16) } else { Err(InvalidLine) }
 }
 

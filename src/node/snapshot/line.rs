@@ -8,7 +8,7 @@
 //! query-clock: 7                  Lamport time of the last query
 //! leave                           all lines before this one are outdated
 //! coordinate: {…}                 written by old versions, ignored
-//! # a comment                     some have a meaning, see `comment`
+//! # a comment                     some have a meaning, see `comment` and `waiting_lines`
 //! ```
 //!
 //! `reader` reads whole files, and `state` applies the lines.
@@ -18,7 +18,7 @@ use crate::messaging::event_memory::ClusterRecord;
 use crate::model::{EventKey, LamportTime, MemberEvent, NodeName, canonical_addr, is_unicast};
 use std::net::SocketAddr;
 
-/// Maximum length of a line, in bytes. Longer lines are skipped. This agent writes lines of less than 600 bytes.
+/// Maximum length of a line, in bytes. Longer lines are skipped with a warning, also by earlier releases.
 pub const MAX_LINE_BYTES: usize = 1024;
 
 /// Meaning of a line.

@@ -8,6 +8,7 @@ use super::comment;
 use super::line::{InvalidLine, Line, MAX_LINE_BYTES};
 use super::size::FileSize;
 use super::state::SnapshotState;
+use super::waiting_lines::{self, WaitingParser};
 
 /// Prefixes of lines that occur only in snapshots.
 const UNIQUE_PREFIXES: [&[u8]; 5] =
@@ -22,6 +23,7 @@ pub struct SnapshotReader {
     /// Line that is being read. At most [`MAX_LINE_BYTES`] + 1 bytes are kept, which is enough to detect that a line is
     /// too long.
     line: Vec<u8>,
+    waiting: WaitingParser,
     read: u64,
     /// Size of the complete lines.
     size: FileSize,
@@ -80,7 +82,7 @@ impl SnapshotReader {
         let is_valid = match Line::parse(line).or_else(|InvalidLine| Line::parse(line.trim_ascii_end())) {
             _ if self.line.len() > MAX_LINE_BYTES => false,
             Ok(Some(line)) => self.state.replay_line(line),
-            Ok(None) => true,
+            Ok(None) => self.waiting.replay_comment(line.trim_ascii_end(), &mut self.state.waiting).is_ok(),
             Err(InvalidLine) => false,
         };
         if !is_valid {
@@ -98,13 +100,15 @@ impl SnapshotReader {
         let is_unique = UNIQUE_PREFIXES.iter().any(begins);
         let is_blank = line.iter().all(|byte| *byte == 0 || byte.is_ascii_whitespace());
         self.is_unique |= is_unique && !is_blank;
-        let is_common = COMMON_PREFIXES.iter().chain(&comment::PREFIXES).any(begins);
+        let is_common =
+            COMMON_PREFIXES.iter().chain(&comment::PREFIXES).chain(&waiting_lines::PREFIXES).any(begins);
         self.has_others |= !is_unique && !is_blank && !is_common;
     }
 
     pub fn finish(mut self) -> ReplayedSnapshot {
         self.classify_line(true);
         self.state.finish_replay();
+        self.skipped += self.waiting.finish();
         let is_torn = self.size.total() < self.read;
         ReplayedSnapshot {
             state: self.state,

@@ -2,9 +2,10 @@
 //! which changes need a new line.
 
 use super::line::{ClockKind, Clocks, Line};
+use super::waiting::WaitingEvents;
 use crate::membership::MAX_ACTIVE;
 use crate::messaging::event_memory::{Belonging, ClusterRecord, EventMemory, HandledEvents};
-use crate::model::{LamportTime, NodeName};
+use crate::model::{LamportTime, NodeName, WaitingEvent};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
@@ -19,6 +20,8 @@ pub struct SnapshotState {
     /// `None` until a cluster line has been read or recorded.
     cluster: Option<ClusterRecord>,
     handled: HandledEvents,
+    /// Events that wait for handlers. They have been delivered, so they outlast a leave.
+    pub(super) waiting: WaitingEvents,
     /// Whether the members are kept after a leave, because the agent is configured to rejoin (`rejoin_after_leave`).
     rejoin: bool,
     /// Whether this agent has left the cluster. Later changes of members and clocks are ignored.
@@ -41,6 +44,11 @@ impl SnapshotState {
 
     pub fn event_memory(&self) -> EventMemory {
         EventMemory { cluster: self.cluster(), handled: self.handled.clone() }
+    }
+
+    /// Returns the user events that wait for event handlers, in the order in which they were queued.
+    pub fn waiting_events(&self) -> Vec<WaitingEvent> {
+        self.waiting.to_vec()
     }
 
     pub(super) fn cluster(&self) -> ClusterRecord {
@@ -76,7 +84,10 @@ impl SnapshotState {
             Line::NotAlive(name) => drop(self.alive.remove(&name)),
             Line::Clock(kind, time) => *self.clocks.time_mut(kind) = time,
             Line::Leave if self.rejoin => {}
-            Line::Leave => *self = SnapshotState::new(false),
+            Line::Leave => {
+                *self =
+                    SnapshotState { waiting: std::mem::take(&mut self.waiting), ..SnapshotState::new(false) }
+            }
             Line::Cluster(record) => self.cluster = Some(record),
             Line::Handled(key) => drop(self.handled.insert(key)),
             Line::HandledBefore(floor) => drop(self.handled.raise_floor(floor)),
@@ -148,7 +159,7 @@ impl SnapshotState {
     }
 
     /// Returns whether this agent has left the cluster and is not configured to rejoin. In this case, an empty snapshot
-    /// file has the same effect as a complete one.
+    /// file has the same effect as a complete one, except for the waiting events.
     pub fn has_left_permanently(&self) -> bool {
         self.left && !self.rejoin
     }
@@ -156,6 +167,7 @@ impl SnapshotState {
     /// Returns the content of a new file with only the current state.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut text = Vec::new();
+        self.waiting.append_lines(&mut text);
         let mut append = |line: Line| text.extend(line.to_bytes());
         self.alive.iter().for_each(|(name, addr)| append(Line::Alive(name.clone(), *addr)));
         if let Some(record) = &self.cluster {
@@ -217,7 +229,7 @@ mod tests {
             assert!(state.record_change(&Line::Leave));
             assert!(!state.record_change(&Line::Leave) && !state.record_change(&Line::NotAlive(name("a"))));
             assert!(
-                !state.record_change(&alive("b", 2)) && !state.record_change(&clock(ClockKind::Event, 5))
+                !state.record_change(&alive("b", 2)) && !state.record_change(&clock(ClockKind::Query, 5))
             );
             assert_eq!(
                 (state.alive_members().count(), state.has_left_permanently()),

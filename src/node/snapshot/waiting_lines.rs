@@ -1,0 +1,130 @@
+//! Lines of a snapshot file for the user events that wait for event handlers. Older programs take them for comments.
+//!
+//! ```text
+//! # waiting: 42 5be0c1d2a7f3e964 30 ZGVwbG95:djI=:0c1d2a7f3e9645be
+//! # more: …
+//! # dequeued: 42 5be0c1d2a7f3e964 0c1d2a7f3e9645be
+//! ```
+//!
+//! `waiting` has the Lamport time and the hash of an event, the length of its body, and the body. The body consists of
+//! the name and the payload in base64, and the keys of the handlers. A long body continues in `more` lines, because
+//! earlier releases warn about long lines. `dequeued` records that the event no longer waits for a handler.
+
+use super::comment::{parse_hash, parse_key};
+use super::line::{InvalidLine, parse_utf8};
+use super::waiting::{MAX_EVENT_BYTES, Refusal, WaitingEvents};
+use crate::model::{EventKey, HandlerKey, UserEvent, WaitingEvent};
+use crate::wire::base64_text;
+
+const WAITING: &str = "# waiting: ";
+const MORE: &str = "# more: ";
+const DEQUEUED: &str = "# dequeued: ";
+pub(super) const PREFIXES: [&[u8]; 3] = [WAITING.as_bytes(), MORE.as_bytes(), DEQUEUED.as_bytes()];
+
+/// Maximum length of the part of a body in one line, in bytes.
+const MAX_PART_BYTES: usize = 900;
+/// Maximum length of a body, in bytes. The keys of handlers grow most when they are encoded, from 8 to 17 bytes.
+const MAX_BODY_BYTES: usize = 3 * MAX_EVENT_BYTES;
+
+pub(super) fn encode_event(key: EventKey, waiting: &WaitingEvent, text: &mut Vec<u8>) {
+    let name = base64_text::encode(waiting.event.name.as_bytes());
+    let payload = base64_text::encode(&waiting.event.payload);
+    let mut body = format!("{}:{}", *name, *payload);
+    for HandlerKey(handler) in &waiting.handlers {
+        body += &format!(":{handler:016x}");
+    }
+    let header = format!("{WAITING}{} {:016x} {} ", key.ltime, key.hash, body.len());
+    let mut prefix = header.as_str();
+    for part in body.as_bytes().chunks(MAX_PART_BYTES) {
+        text.extend_from_slice(prefix.as_bytes());
+        text.extend_from_slice(part);
+        text.push(b'\n');
+        prefix = MORE;
+    }
+}
+
+pub(super) fn encode_dequeued(key: EventKey, handler: HandlerKey, text: &mut Vec<u8>) {
+    text.extend_from_slice(
+        format!("{DEQUEUED}{} {:016x} {:016x}\n", key.ltime, key.hash, handler.0).as_bytes(),
+    );
+}
+
+/// Event whose body has not been read completely.
+#[derive(Debug)]
+struct PartialEvent {
+    key: EventKey,
+    length: usize,
+    body: String,
+}
+
+/// Parser for the lines of waiting events.
+#[derive(Debug, Default)]
+pub(super) struct WaitingParser {
+    partial: Option<PartialEvent>,
+    /// Number of events whose last lines are missing.
+    num_incomplete: usize,
+}
+
+impl WaitingParser {
+    /// Applies a comment to `events`. Comments of other kinds are ignored.
+    pub(super) fn replay_comment(
+        &mut self,
+        line: &[u8],
+        events: &mut WaitingEvents,
+    ) -> Result<(), InvalidLine> {
+        if let Some(value) = line.strip_prefix(WAITING.as_bytes()) {
+            self.drop_partial_event();
+            self.partial = Some(parse_header(parse_utf8(value)?)?);
+        } else if let Some(value) = line.strip_prefix(MORE.as_bytes()) {
+            self.partial.as_mut().ok_or(InvalidLine)?.body += parse_utf8(value)?;
+        } else if let Some(value) = line.strip_prefix(DEQUEUED.as_bytes()) {
+            let (key, handler) = parse_utf8(value)?.rsplit_once(' ').ok_or(InvalidLine)?;
+            events.dequeue(parse_key(key)?, HandlerKey(parse_hash(handler)?));
+        }
+        let Some(complete) = self.partial.take_if(|partial| partial.body.len() >= partial.length) else {
+            return Ok(());
+        };
+        match events.insert(complete.key, parse_body(&complete)?) {
+            Ok(()) | Err(Refusal::AlreadyStored) => Ok(()),
+            Err(Refusal::NoRoom) => Err(InvalidLine),
+        }
+    }
+
+    fn drop_partial_event(&mut self) {
+        if self.partial.take().is_some() {
+            self.num_incomplete += 1;
+        }
+    }
+
+    /// Returns the number of events whose last lines are missing.
+    pub(super) fn finish(mut self) -> usize {
+        self.drop_partial_event();
+        self.num_incomplete
+    }
+}
+
+fn parse_header(text: &str) -> Result<PartialEvent, InvalidLine> {
+    let (text, body) = text.rsplit_once(' ').ok_or(InvalidLine)?;
+    let (key, length) = text.rsplit_once(' ').ok_or(InvalidLine)?;
+    let length = length.parse().ok().filter(|length| *length <= MAX_BODY_BYTES).ok_or(InvalidLine)?;
+    Ok(PartialEvent { key: parse_key(key)?, length, body: body.to_string() })
+}
+
+fn parse_body(complete: &PartialEvent) -> Result<WaitingEvent, InvalidLine> {
+    let mut fields = complete.body.split(':');
+    let name = decode_field(fields.next())?.as_slice().into();
+    let payload = decode_field(fields.next())?;
+    let mut handlers = Vec::new();
+    for field in fields {
+        handlers.push(HandlerKey(parse_hash(field)?));
+    }
+    // Handlers receive neither the flag for coalescing nor the stamp.
+    let event = UserEvent { ltime: complete.key.ltime, name, payload, coalesce: false, stamp: None };
+    // The hash keeps a handler from running with a damaged payload.
+    let is_intact = event.key() == complete.key && complete.body.len() == complete.length;
+    if is_intact && !handlers.is_empty() { Ok(WaitingEvent { event, handlers }) } else { Err(InvalidLine) }
+}
+
+fn decode_field(field: Option<&str>) -> Result<Vec<u8>, InvalidLine> {
+    base64_text::decode(field.ok_or(InvalidLine)?).map(|bytes| bytes.to_vec()).map_err(|_| InvalidLine)
+}

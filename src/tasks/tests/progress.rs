@@ -1,0 +1,148 @@
+//! Tests of the reports about user events, and of the queues that are restored from them.
+
+use super::*;
+use crate::model::{EventProgress, HandlerKey};
+use crate::tasks::progress::handler_key;
+
+fn handler(command: &str) -> EventScript {
+    EventScript { filters: vec![EventFilter::User(None)], script: command.into() }
+}
+
+fn key(command: &str) -> HandlerKey {
+    handler_key(&handler(command), 0)
+}
+
+fn with_handlers(commands: &[&str]) -> Bench {
+    Bench::new(|config| config.handlers = commands.iter().map(|command| handler(command)).collect())
+}
+
+fn waiting(name: &str, handlers: &[HandlerKey]) -> WaitingEvent {
+    let event = UserEvent {
+        ltime: LamportTime(1),
+        name: name.into(),
+        payload: Vec::new(),
+        coalesce: false,
+        stamp: None,
+    };
+    WaitingEvent { event, handlers: handlers.to_vec() }
+}
+
+fn deliver(bench: &mut Bench, name: &str) {
+    bench
+        .scripts
+        .handle_input(ScriptInput::Event(Arc::new(Event::User(waiting(name, &[]).event))), bench.now);
+}
+
+/// Starts and reports of one tick.
+#[derive(Debug, Default, PartialEq)]
+struct Tick {
+    /// Command and event name of each started handler.
+    starts: Vec<String>,
+    reports: Vec<EventProgress>,
+}
+
+fn tick(bench: &mut Bench) -> Tick {
+    let mut tick = Tick::default();
+    for action in bench.scripts.tick(&[], bench.now, &mut Rng::with_seed(1)) {
+        match action {
+            Action::Start(launch) => {
+                assert_eq!(tick.reports, [], "a report precedes a start");
+                let Some(Event::User(event)) = launch.event.as_deref() else { panic!("no user event") };
+                tick.starts.push(format!("{} {}", launch.command, event.name));
+            }
+            Action::Progress(progress) => tick.reports.push(progress),
+            _ => {}
+        }
+    }
+    tick
+}
+
+fn finish_handler(bench: &mut Bench, number: usize) {
+    bench.scripts.finish_execution(&ScriptId::Handler(number), ExecutionEnd::default(), bench.now);
+}
+
+#[test]
+fn reports_list_the_handlers_that_have_not_started() {
+    let mut bench = with_handlers(&["slow", "quick"]);
+    deliver(&mut bench, "a");
+    deliver(&mut bench, "b");
+    let both = [key("slow"), key("quick")];
+    assert_eq!(
+        tick(&mut bench).reports,
+        [EventProgress::Queued(waiting("a", &[])), EventProgress::Queued(waiting("b", &both))]
+    );
+    assert_eq!(tick(&mut bench), Tick::default());
+    finish_handler(&mut bench, 2);
+    assert_eq!(tick(&mut bench).reports, [EventProgress::Dequeued(waiting("b", &[key("slow")]))]);
+    bench.reload(|config| drop(config.handlers.remove(0)));
+    assert_eq!(bench.scripts.next_deadline(), Moment::ZERO);
+    assert_eq!(tick(&mut bench).reports, [EventProgress::Dequeued(waiting("b", &[]))]);
+}
+
+#[test]
+fn event_that_is_dropped_from_a_full_queue_is_reported() {
+    let mut bench = with_handlers(&["slow"]);
+    deliver(&mut bench, "running");
+    tick(&mut bench);
+    (0..MAX_QUEUED_EVENTS).for_each(|number| deliver(&mut bench, &number.to_string()));
+    tick(&mut bench);
+    deliver(&mut bench, "last");
+    assert_eq!(
+        tick(&mut bench).reports,
+        [EventProgress::Dequeued(waiting("0", &[])), EventProgress::Queued(waiting("last", &[key("slow")]))]
+    );
+}
+
+#[test]
+fn postponed_events_are_reported_as_waiting_and_do_not_start() {
+    let mut bench = with_handlers(&["idle"]);
+    deliver(&mut bench, "a");
+    assert!(bench.scripts.has_queued_user_events());
+    bench.scripts.postpone_user_events();
+    bench.scripts.drop_queued_events();
+    let reports = vec![EventProgress::Queued(waiting("a", &[key("idle")]))];
+    assert_eq!(tick(&mut bench), Tick { starts: Vec::new(), reports });
+    assert_eq!(bench.scripts.take_dropped_count(), 0);
+}
+
+#[test]
+fn restored_events_run_first_and_only_for_their_handlers() {
+    let mut bench = with_handlers(&["new", "old"]);
+    bench
+        .scripts
+        .restore_user_events(vec![waiting("a", &[key("old")]), waiting("b", &[key("gone"), key("old")])]);
+    deliver(&mut bench, "c");
+    let first = tick(&mut bench);
+    assert_eq!(first.starts, ["new c", "old a"]);
+    assert_eq!(first.reports[1], EventProgress::Dequeued(waiting("b", &[key("old")])));
+    assert_eq!(bench.scripts.take_dropped_count(), 1);
+    for start in ["old b", "old c"] {
+        finish_handler(&mut bench, 2);
+        assert_eq!(tick(&mut bench).starts, [start]);
+    }
+}
+
+#[test]
+fn equal_handlers_keep_separate_queues_across_a_restart() {
+    let mut bench = with_handlers(&["twin", "twin"]);
+    deliver(&mut bench, "a");
+    deliver(&mut bench, "b");
+    tick(&mut bench);
+    finish_handler(&mut bench, 1);
+    let Some(EventProgress::Dequeued(stored)) = tick(&mut bench).reports.pop() else { panic!("no report") };
+    let mut restarted = with_handlers(&["twin", "twin"]);
+    restarted.scripts.restore_user_events(vec![stored]);
+    deliver(&mut restarted, "c");
+    assert_eq!(tick(&mut restarted).starts, ["twin c", "twin b"]);
+}
+
+#[test]
+fn key_of_a_handler_is_stable_and_covers_the_filter() {
+    assert_eq!(
+        key("deploy.sh"),
+        HandlerKey(0xeede_8830_3093_dbc5),
+        "snapshots of earlier processes contain this key"
+    );
+    let named = EventScript { filters: vec![EventFilter::User(Some("x".into()))], ..handler("deploy.sh") };
+    assert_ne!(handler_key(&named, 0), key("deploy.sh"));
+}
