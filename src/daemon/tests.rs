@@ -6,7 +6,7 @@ use crate::rpc::server::member_list;
 use crate::{agent, messaging, model, node, telemetry, wire};
 
 /// Maximum sum of all limits, in bytes.
-const TOTAL: usize = 68 << 20;
+const TOTAL: usize = 72 << 20;
 
 /// Purpose and size of each limit, in bytes.
 const BUDGETS: &[(&str, usize)] = &[

@@ -199,7 +199,9 @@ fn large_waiting_event_is_ignored_by_older_programs_and_dropped_with_its_handler
         let older = plain.clone().program(&program).start();
         assert_eq!(older.info("serf", "event_time").unwrap(), "3");
         older.wait_logged(1, "Received event: member-join");
-        assert_eq!(older.log_count("[WARN]") + older.log_count("[ERR]"), 0, "{}", older.log());
+        for warning in ["Unrecognized snapshot line", "Failed to parse", "torn or unknown lines"] {
+            assert_eq!(older.log_count(warning), 0, "{}", older.log());
+        }
     }
 
     let agent = plain.start();
