@@ -9,6 +9,7 @@ use crate::rpc::record::MemberInfo;
 use crate::rpc::{Client, ClientConfig, ClientError, Record};
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::ffi::OsStringExt;
+use std::time::{Duration, Instant};
 
 pub(super) const RPC_ADDR: Flag<Text> = option(
     SettingKind::Text,
@@ -32,6 +33,11 @@ pub(super) const RPC_AUTH: Flag<Text> = option(
 
 /// RPC address of an agent with the default configuration.
 const DEFAULT_ADDR: &str = "127.0.0.1:7373";
+
+/// Maximum time for a starting agent to open its RPC port. If no agent runs, the error is delayed by this time.
+const LISTENER_TIMEOUT: Duration = Duration::from_millis(500);
+/// Interval at which a command checks whether a starting agent is ready.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Hint that is added to the error message if no process listens at the address.
 const NO_LISTENER: &str =
@@ -90,19 +96,35 @@ pub(super) fn client_config(flags: &Flags) -> ClientConfig {
 
 /// Connects to an agent. The error message explains how to correct the address or the auth key.
 pub(super) fn connect_to(agent: &ClientConfig) -> Result<Client, Failure> {
-    Client::connect(agent).map_err(|e| {
-        let advice = if has_no_listener(&e) { NO_LISTENER } else { "" };
-        let rejected = match e {
-            ClientError::Resolve { .. } | ClientError::Connect { .. } | ClientError::NoAgent { .. } => {
-                (ADDR_VARIABLE, agent.addr.clone())
+    Client::connect(agent).map_err(|error| explain_connect_error(agent, &error))
+}
+
+/// Connects like [`connect`], but gives an agent that has just been started a moment to open its RPC port.
+pub(super) fn connect_to_starting_agent(flags: &Flags) -> Result<Client, Failure> {
+    let agent = client_config(flags);
+    let start = Instant::now();
+    loop {
+        match Client::connect(&agent) {
+            Err(error) if has_no_listener(&error) && start.elapsed() < LISTENER_TIMEOUT => {
+                std::thread::sleep(POLL_INTERVAL);
             }
-            _ => (AUTH_VARIABLE, agent.auth_key.to_string()),
-        };
-        Failure::with_context(
-            "Error connecting to Serf agent",
-            format!("{e}{}{advice}", rejected_value_hints(rejected, env_variable)),
-        )
-    })
+            result => return result.map_err(|error| explain_connect_error(&agent, &error)),
+        }
+    }
+}
+
+fn explain_connect_error(agent: &ClientConfig, error: &ClientError) -> Failure {
+    let advice = if has_no_listener(error) { NO_LISTENER } else { "" };
+    let rejected = match error {
+        ClientError::Resolve { .. } | ClientError::Connect { .. } | ClientError::NoAgent { .. } => {
+            (ADDR_VARIABLE, agent.addr.clone())
+        }
+        _ => (AUTH_VARIABLE, agent.auth_key.to_string()),
+    };
+    Failure::with_context(
+        "Error connecting to Serf agent",
+        format!("{error}{}{advice}", rejected_value_hints(rejected, env_variable)),
+    )
 }
 
 /// Returns whether the connection failed because no process listens at the address.

@@ -1,12 +1,15 @@
 //! `serf event`: sends a user event to all members.
 
-use super::connection::{RPC_ADDR, RPC_AUTH, connect};
+mod solitude;
+
+use super::connection::{RPC_ADDR, RPC_AUTH, connect, connect_to_starting_agent};
 use super::console::{Console, Failure};
 use super::format::FORMAT;
 use super::payload::{read_name_and_payload, warn_of_flag_like_payload};
 use crate::config::Flags;
 use crate::config::options::{CommandSpec, DefaultValue, Flag, Operands, SettingKind, option};
 use serde_json::json;
+use solitude::wait_for_join;
 
 pub(super) const COMMAND: CommandSpec = CommandSpec {
     name: "event",
@@ -15,7 +18,8 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
     synopsis: "Sends a user event to all members",
     about: "Sends a user event to all members of the cluster. Each member runs the event handlers that are \
             configured for it. The payload is optional text for these handlers. If it is '-', the command \
-            reads it from standard input.",
+            reads it from standard input. If the agent has just started and has seeds, the command waits up to \
+            two seconds for it to join. It prints a warning if the agent is still alone.",
     options: &[COALESCE.spec, FORMAT.spec, RPC_ADDR.spec, RPC_AUTH.spec],
 };
 
@@ -33,9 +37,19 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     let (name, payload) = read_name_and_payload("An event", &flags.rest, std::io::stdin())?;
     warn_of_flag_like_payload(flags, console);
     let coalesce = flags.is_enabled(&COALESCE);
-    connect(flags)?
-        .event(name, &payload, coalesce)
-        .map_err(|e| Failure::from_request("Error sending event", e))?;
+    let mut client = connect_to_starting_agent(flags)?;
+    let solitude = match wait_for_join(&mut client) {
+        Ok(solitude) => solitude,
+        // The event does not depend on the statistics. A server that refuses them may have closed the connection.
+        Err(_) => {
+            client = connect(flags)?;
+            None
+        }
+    };
+    client.event(name, &payload, coalesce).map_err(|e| Failure::from_request("Error sending event", e))?;
+    if let Some(solitude) = solitude {
+        console.warn(solitude.warning().as_bytes());
+    }
     console.print_json(&json!({ "name": name, "coalesce": coalesce }))?;
     let tail = format!("' dispatched! Coalescing enabled: {coalesce}");
     console.print_line([b"Event '", &*console.reader.escape(name), tail.as_bytes()].concat())

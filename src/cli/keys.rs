@@ -119,7 +119,7 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
 /// Returns a warning about members that a successful change has not reached. As with HashiCorp's command, they are no
 /// error.
 fn describe_missed_members(info: &AgentInfo) -> Option<&'static str> {
-    if info.has_seeds == Some(true) && info.has_joined == Some(false) {
+    if info.awaits_first_join() {
         Some("this agent has not joined its cluster, so only its own keys have changed")
     } else if info.has_seeds.is_none() && info.members.is_some_and(|members| members.all == 1) {
         // The agent does not report whether it is meant to be alone.

@@ -24,6 +24,8 @@ pub(crate) struct AgentInfo {
     pub(crate) has_seeds: Option<bool>,
     /// Whether the agent's list has ever contained another member. Reported since 1.2.0.
     pub(crate) has_joined: Option<bool>,
+    /// Whether the agent belongs to a cluster, which it may know only from its snapshot. Not reported up to 1.2.0.
+    pub(crate) has_cluster: Option<bool>,
     pub(crate) members: Option<MemberCounts>,
     /// Health score, where 0 is healthy.
     pub(crate) health_score: Option<u64>,
@@ -111,6 +113,7 @@ impl From<Stats> for AgentInfo {
             has_rpc_users: flag("has_rpc_users"),
             has_seeds: flag("has_seeds"),
             has_joined: flag("has_joined"),
+            has_cluster: flag("has_cluster"),
             members: count_members(),
             health_score: number("serf", "health_score"),
             contact: contact.and_then(|word| Contact::ALL.into_iter().find(|known| *word == known.as_str())),
@@ -130,6 +133,11 @@ impl AgentInfo {
     /// Returns whether the agent reports that it misses most acks.
     pub(crate) fn reports_bad_health(&self) -> bool {
         self.health_score.is_some_and(|score| score >= u64::from(Awareness::UNHEALTHY))
+    }
+
+    /// Returns whether the agent reports that it has seeds, but has not met another member since its start.
+    pub(crate) fn awaits_first_join(&self) -> bool {
+        self.has_seeds == Some(true) && self.has_joined == Some(false)
     }
 
     fn estimate_contact(&self) -> Option<Contact> {

@@ -1,0 +1,124 @@
+//! Finds out whether an agent that has seeds is alone, so that no other member would receive its event.
+
+use crate::cli::connection::POLL_INTERVAL;
+use crate::rpc::record::AgentInfo;
+use crate::rpc::{Client, ClientError};
+use std::time::{Duration, Instant};
+
+/// Maximum time for which an event waits for a join.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time after the start of an agent in which its first join is probably in progress. An agent that is alone for longer
+/// retries only now and then, so that waiting would delay each event in vain.
+const STARTUP_PERIOD: Duration = Duration::from_secs(10);
+
+/// Way in which an agent that has seeds is alone.
+#[derive(Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(test, derive(Debug))]
+pub(super) enum Solitude {
+    /// The agent has never been in a cluster. Its future cluster will not run the events that it sends now.
+    NeverJoined,
+    /// The agent belongs to a cluster, and passes its events on when it reaches another member again.
+    CutOff,
+    /// The agent has met nobody since its start, and does not report whether it was in a cluster before.
+    Unreported,
+}
+
+impl Solitude {
+    /// Returns `None` if the agent reaches another member, or does not report that it has seeds.
+    fn detect(info: &AgentInfo) -> Option<Solitude> {
+        if info.has_seeds != Some(true) {
+            return None;
+        }
+        // During a join, the agent can list other members a moment before it has the clocks of their cluster.
+        if info.has_cluster == Some(false) {
+            return Some(Solitude::NeverJoined);
+        }
+        if info.has_cluster.is_none() && info.awaits_first_join() {
+            return Some(Solitude::Unreported);
+        }
+        (info.members?.running() <= 1).then_some(Solitude::CutOff)
+    }
+
+    pub(super) fn warning(self) -> &'static str {
+        match self {
+            Solitude::NeverJoined => {
+                "this agent has not joined its cluster, so the event runs only on this host. Send it again after \
+                 the agent has joined"
+            }
+            Solitude::CutOff => {
+                "this agent reaches no other member. The others get the event later only if this agent keeps \
+                 running until it reaches them"
+            }
+            Solitude::Unreported => {
+                "this agent has not joined its cluster, so the event may never reach the other members"
+            }
+        }
+    }
+}
+
+/// Waits briefly if the agent is joining its cluster. Returns the way in which the agent is still alone, if it is.
+pub(super) fn wait_for_join(client: &mut Client) -> Result<Option<Solitude>, ClientError> {
+    let start = Instant::now();
+    loop {
+        let info = client.agent_info()?;
+        if !is_joining(&info) || start.elapsed() >= JOIN_TIMEOUT {
+            return Ok(Solitude::detect(&info));
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+fn is_joining(info: &AgentInfo) -> bool {
+    let is_unfinished = info.awaits_first_join() || Solitude::detect(info) == Some(Solitude::NeverJoined);
+    is_unfinished && info.uptime.is_some_and(|uptime| uptime < STARTUP_PERIOD)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Solitude::{CutOff, NeverJoined, Unreported};
+    use super::*;
+
+    /// Returns the state of an agent from entries of the group `serf`. By default, the agent lists only itself.
+    fn info(entries: &str) -> AgentInfo {
+        let entries = format!("members=1 failed=0 left=0 {entries}");
+        AgentInfo::from_entries(&format!("serf.{}", entries.trim().replace(' ', " serf.")))
+    }
+
+    #[test]
+    fn only_an_agent_that_reports_seeds_is_alone() {
+        for (entries, expected) in [
+            ("has_seeds=true has_joined=false has_cluster=false", Some(NeverJoined)),
+            ("has_seeds=true has_joined=true has_cluster=false members=2", Some(NeverJoined)),
+            ("has_seeds=true has_joined=false has_cluster=true", Some(CutOff)),
+            ("has_seeds=true has_joined=true has_cluster=true members=3 failed=1 left=1", Some(CutOff)),
+            ("has_seeds=true has_joined=true has_cluster=true members=3 failed=1", None),
+            ("has_seeds=false has_joined=false has_cluster=false", None),
+            ("has_seeds=false has_joined=true has_cluster=true members=2 failed=1", None),
+            // Release 1.2.0.
+            ("has_seeds=true has_joined=false", Some(Unreported)),
+            ("has_seeds=true has_joined=true members=2 failed=1", Some(CutOff)),
+            ("has_seeds=true has_joined=true members=2", None),
+            // Earlier releases and HashiCorp's agent.
+            ("", None),
+        ] {
+            assert_eq!(Solitude::detect(&info(entries)), expected, "{entries}");
+        }
+    }
+
+    #[test]
+    fn event_waits_only_for_the_first_join_of_an_agent_that_has_just_started() {
+        for (entries, expected) in [
+            ("has_seeds=true has_joined=false has_cluster=false uptime=0", true),
+            ("has_seeds=true has_joined=true has_cluster=false members=2 uptime=0", true),
+            ("has_seeds=true has_joined=false has_cluster=true uptime=9", true),
+            ("has_seeds=true has_joined=false uptime=0", true),
+            ("has_seeds=true has_joined=false has_cluster=false uptime=10", false),
+            ("has_seeds=true has_joined=true has_cluster=true members=2 uptime=0", false),
+            ("has_seeds=true has_joined=true has_cluster=true members=2 failed=1 uptime=5", false),
+            ("has_seeds=false has_joined=false has_cluster=false uptime=0", false),
+            ("", false),
+        ] {
+            assert_eq!(is_joining(&info(entries)), expected, "{entries}");
+        }
+    }
+}
