@@ -1,54 +1,17 @@
 //! User events in clusters of agents: delivery to all members, duplicates and order.
 
+use crate::harness::event_records::{EventRecords, wait_until_spread};
 use crate::harness::netns::Hosts;
 use crate::harness::notes::note;
 use crate::harness::peers::hashicorp_serf;
 use crate::harness::rpc::{Listener, client, counter};
 use crate::harness::{
-    Agent, AgentSpec, Network, Scratch, Signal, check_exact_members, check_throughout, poll_until, soon,
-    wait_until, within,
+    AgentSpec, Network, Signal, check_exact_members, check_throughout, poll_until, soon, wait_until, within,
 };
 use std::collections::BTreeMap;
 use std::fs;
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
-
-/// Directory in which each agent's event handler records the user events. Each agent has a file with one line per
-/// event: Lamport time, name and payload.
-struct EventRecords(Scratch);
-
-impl EventRecords {
-    fn new() -> EventRecords {
-        EventRecords(Scratch::new("diary"))
-    }
-
-    fn configure(&self, spec: AgentSpec) -> AgentSpec {
-        let line = "\"$SERF_USER_LTIME $SERF_USER_EVENT $p\"";
-        let script = format!("p=$(cat); echo {line} >> {}/$SERF_SELF_NAME", self.0.path().display());
-        spec.flag("-event-handler").flag(format!("user={script}"))
-    }
-
-    /// Returns the recorded events of an agent in order: Lamport time, and name with payload.
-    fn timed_events(&self, name: &str) -> Vec<(u64, String)> {
-        let text = fs::read_to_string(self.0.path().join(name)).unwrap_or_default();
-        let lines = text.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n'));
-        let split_lines = lines.map(|line| line.split_once(' ').expect("a line begins with a time"));
-        split_lines
-            .map(|(time, event)| (time.parse().expect("a time is a number"), event.to_string()))
-            .collect()
-    }
-
-    fn events(&self, name: &str) -> Vec<String> {
-        self.timed_events(name).into_iter().map(|(_, event)| event).collect()
-    }
-
-    /// Checks that the last recorded event of each agent is `event`.
-    fn check_last_event(&self, agents: &[Agent], event: &str) -> Result<(), String> {
-        let missing = |agent: &&Agent| self.events(agent.name()).last().is_none_or(|last| last != event);
-        let missing: Vec<&str> = agents.iter().filter(missing).map(Agent::name).collect();
-        if missing.is_empty() { Ok(()) } else { Err(format!("missing at {missing:?}")) }
-    }
-}
 
 const TEN: [&str; 10] = ["n01", "n02", "n03", "n04", "n05", "n06", "n07", "n08", "n09", "n10"];
 
@@ -160,21 +123,6 @@ fn burst_of_events_reaches_all_members_without_duplicates() {
     }
 }
 
-/// Waits until the agents have finished spreading all events. Events that are still being spread would reach a new
-/// member as new events, in any order.
-fn wait_until_spread(agents: &[&Agent]) {
-    wait_until(soon(), "the events have been spread", || {
-        // An event can move from the first counter to the second, and is in neither for a moment.
-        for agent in agents.iter().chain(agents) {
-            let left = [agent.info("native", "news_unconfirmed")?, agent.info("serf", "event_queue")?];
-            if left != ["0", "0"] {
-                return Err(format!("{} still spreads events: {left:?}", agent.name()));
-            }
-        }
-        Ok(())
-    });
-}
-
 #[test]
 fn join_with_replay_delivers_past_events_in_order() {
     let net = Network::claim();
@@ -230,7 +178,7 @@ fn seed_that_a_reload_adds_delivers_past_events_only_with_replay() {
     let listener = Listener::new(&seed, "user");
     client(&seed).event("past", b"p", false).expect("the agent accepts the event");
     listener.wait_for(1, soon());
-    let file = records.0.path().join("serf.json");
+    let file = records.directory.path().join("serf.json");
     fs::write(&file, r#"{"reconnect_interval": "1s"}"#).unwrap();
     let mut joined = [("aloof", 2, false), ("curious", 3, true)].map(|(name, host, replay)| {
         let spec = records.configure(net.agent(name, host)).flag(format!("-replay={replay}"));
@@ -280,7 +228,7 @@ fn restart_with_snapshot_and_seed_delivers_exactly_the_missed_events() {
     let mut first = net.agent("first", 1).start();
     client(&first).event("before", b"p", false).expect("the agent accepts the event");
     wait_until_spread(&[&first]);
-    let snapshot = records.0.path().join("snapshot");
+    let snapshot = records.directory.path().join("snapshot");
     let spec = records.configure(net.agent("crashing", 2)).flag(format!("-snapshot={}", snapshot.display()));
     let mut crashing = spec.clone().join(first.gossip()).start();
     wait_until(soon(), "the snapshot is written", || {
@@ -308,7 +256,7 @@ fn rejoin_delivers_missed_events_if_a_new_member_has_the_stored_address() {
     let records = EventRecords::new();
     let successor = net.agent("successor", 1).start();
     client(&successor).event("missed", b"p", false).expect("the agent accepts the event");
-    let snapshot = records.0.file("snapshot", &format!("alive: former {}\n", successor.gossip()));
+    let snapshot = records.directory.file("snapshot", &format!("alive: former {}\n", successor.gossip()));
     let restarted = [records.configure(net.agent("n2", 2)).flag(format!("-snapshot={snapshot}")).start()];
     wait_until(soon(), "the event is delivered", || records.check_last_event(&restarted, "missed p"));
 }

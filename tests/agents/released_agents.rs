@@ -1,13 +1,19 @@
-//! A rollout and an election beside the real program of an earlier release. `scripts/test released` builds the programs,
-//! and runs these tests for the last two releases.
+//! A rollout, an election and an upgrade beside the real program of an earlier release. `scripts/test released` builds
+//! the programs, and runs these tests for the last two releases.
 
+use crate::harness::event_records::EventRecords;
 use crate::harness::peers::earlier_release;
+use crate::harness::rpc::client;
 use crate::harness::{
-    Agent, AgentSpec, Network, Scratch, Signal, check_statuses, check_throughout, serf, soon, wait_until,
+    Agent, AgentSpec, Network, Scratch, Signal, check_statuses, check_throughout, is_long_run, serf, soon,
+    wait_until,
 };
+use serf::rpc::Client;
 use std::fs;
 use std::path::Path;
-use std::time::Duration;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
 
 /// Uses the earlier release if the name of the member begins with `old`.
 fn spec(net: &Network, earlier: &Path, name: &str, host: u8) -> AgentSpec {
@@ -142,4 +148,111 @@ fn leadership_moves_between_the_releases() {
     stopped.wait_exit(soon());
     make_leader(&agents, "old1");
     make_leader(&agents, "new1");
+}
+
+/// Thread that sends the events `tick 0`, `tick 1`, … through one agent at a steady rate.
+struct EventStream {
+    stop: mpsc::Sender<()>,
+    thread: JoinHandle<usize>,
+}
+
+impl EventStream {
+    fn start(mut sender: Client, first_number: usize) -> EventStream {
+        let interval = Duration::from_millis(if is_long_run() { 5 } else { 50 });
+        let (stop, stopped) = mpsc::channel();
+        let thread = thread::spawn(move || {
+            let mut number = first_number;
+            let mut due = Instant::now();
+            while stopped.recv_timeout(due.saturating_duration_since(Instant::now()))
+                == Err(RecvTimeoutError::Timeout)
+            {
+                sender
+                    .event("tick", number.to_string().as_bytes(), false)
+                    .expect("the agent accepts the event");
+                number += 1;
+                due += interval;
+            }
+            number
+        });
+        EventStream { stop, thread }
+    }
+
+    /// Ends the stream, and returns the number that the next event would have had.
+    fn finish(self) -> usize {
+        drop(self.stop);
+        self.thread.join().expect("all events have been accepted")
+    }
+}
+
+/// Waits until each agent has run ten more events, which shows that the stream reaches all of them.
+fn wait_for_more_events(records: &EventRecords, agents: &[Agent]) {
+    let count = |agent: &Agent| records.events(agent.name()).len();
+    let goal = agents.iter().map(count).max().unwrap_or_default() + 10;
+    wait_until(soon(), "the stream reaches all agents", || {
+        let counts: Vec<usize> = agents.iter().map(count).collect();
+        if counts.iter().all(|count| *count >= goal) { Ok(()) } else { Err(format!("{counts:?} of {goal}")) }
+    });
+}
+
+/// Returns a line for each agent that has not run each of the first `count` events of the stream exactly once.
+fn find_faults(records: &EventRecords, agents: &[Agent], count: usize) -> Vec<String> {
+    let mut faults = Vec::new();
+    for agent in agents {
+        let mut runs = vec![0; count];
+        for event in records.events(agent.name()) {
+            if let Some(number) = event.strip_prefix("tick ") {
+                runs[number.parse::<usize>().unwrap()] += 1;
+            }
+        }
+        let lost: Vec<usize> = (0..count).filter(|number| runs[*number] == 0).collect();
+        let repeated: Vec<usize> = (0..count).filter(|number| runs[*number] > 1).collect();
+        if !lost.is_empty() || !repeated.is_empty() {
+            faults.push(format!("{} of {count}: lost {lost:?}, repeated {repeated:?}", agent.name()));
+        }
+    }
+    faults
+}
+
+/// Upgrades three agents one after the other, while another agent sends events.
+fn check_rolling_upgrade(signal: Signal) {
+    let Some(earlier) = earlier_release() else { return };
+    let net = Network::claim();
+    let records = EventRecords::new();
+    let specs = [1, 2, 3].map(|host| {
+        let spec = records.configure_with_snapshot(net.agent(&format!("n{host}"), host));
+        let seeds = [1, 2, 3].into_iter().filter(|seed| *seed != host);
+        seeds.fold(spec, |spec, seed| spec.flag(format!("-retry-join={}", net.gossip(seed))))
+    });
+    let mut agents = specs.clone().map(|spec| spec.program(&earlier).start());
+    wait_for_all(&agents);
+
+    let mut count = 0;
+    for (index, spec) in specs.iter().enumerate() {
+        let sender = &agents[(index + 1) % agents.len()];
+        let stream = EventStream::start(client(sender), count);
+        wait_for_more_events(&records, &agents);
+        agents[index].stop(signal);
+        agents[index] = spec.start();
+        wait_for_all(&agents);
+        wait_for_more_events(&records, &agents);
+        count = stream.finish();
+    }
+
+    // The syncs of these joins deliver whatever an agent would still repeat.
+    for agent in &agents[1..] {
+        agent.ctl(&["join", &net.gossip(1).to_string()]).expect_success();
+    }
+    client(&agents[0]).event("last", b"p", false).expect("the agent accepts the event");
+    wait_until(soon(), "the last event has run", || records.check_last_event(&agents, "last p"));
+    assert_eq!(find_faults(&records, &agents, count), [""; 0]);
+}
+
+#[test]
+fn rolling_upgrade_with_leaves_runs_each_event_once() {
+    check_rolling_upgrade(Signal::Interrupt);
+}
+
+#[test]
+fn rolling_upgrade_without_leaves_runs_each_event_once() {
+    check_rolling_upgrade(Signal::Terminate);
 }

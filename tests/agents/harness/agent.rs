@@ -207,6 +207,13 @@ impl Agent {
         self.child.wait().expect("a killed child can be waited for");
     }
 
+    /// Stops the agent with a signal, and waits until the process has exited.
+    #[track_caller]
+    pub(crate) fn stop(&mut self, signal: Signal) {
+        self.signal(signal);
+        self.wait_exit(soon());
+    }
+
     /// Waits until the process exits by itself, and returns its exit status.
     #[track_caller]
     pub(crate) fn wait_exit(&mut self, limit: Deadline) -> ExitStatus {
