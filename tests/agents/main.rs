@@ -24,9 +24,11 @@ mod tags;
 // Messages
 mod embedded;
 mod encryption;
+mod event_warnings;
 mod events;
 mod keys;
 mod late_messages;
+mod past_events;
 mod queries;
 mod query_responses;
 mod rpc_users;
