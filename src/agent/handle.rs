@@ -7,7 +7,8 @@ use crate::election::SharedElections;
 use crate::membership::{ChangeFlag, Changes, Members};
 use crate::messaging::event_filter::EventFilter;
 use crate::model::{
-    EventProgress, JobId, JobUpdate, LamportTime, Member, Moment, NodeName, QueryKey, Tags, TagsError,
+    EventProgress, JobId, JobUpdate, LamportTime, Member, Moment, NodeName, QueryKey, Standing, Tags,
+    TagsError,
 };
 use crate::node::inputs::{DatagramInput, EventInput, EventRequest};
 use crate::node::output::EventReply;
@@ -78,6 +79,11 @@ impl Handle {
     /// Returns the Lamport times of user events and of queries.
     pub(crate) fn lamport_times(&self) -> [LamportTime; 2] {
         self.0.lamport_times()
+    }
+
+    /// Returns whether this member belongs to a cluster, which it may know only from its snapshot.
+    pub(crate) fn has_cluster(&self) -> bool {
+        self.0.user_events.standing() != Standing::Alone
     }
 
     pub(crate) fn gauges(&self) -> &SharedGauges {

@@ -7,6 +7,7 @@ use super::channels::{self, ChannelEnds, Wakers};
 use super::events::EventActor;
 use super::handle::Handle;
 use super::hooks::{Hooks, OnEnd, panic_callback};
+use super::join_marker::JoinMarker;
 use super::keys::KeyringStore;
 use super::lifecycle::{self, LifecycleActor};
 use super::net::address_watch::AddressWatch;
@@ -62,6 +63,7 @@ pub(crate) struct PreparedMember<'a> {
     ends: ChannelEnds,
     keys: Option<KeyringStore>,
     snapshot: Option<Snapshot>,
+    join_marker: Option<JoinMarker>,
     rejoin: Option<Rejoin>,
     datagram_protocol: DatagramProtocol,
     event_protocol: EventProtocol,
@@ -93,6 +95,10 @@ impl<'a> PreparedMember<'a> {
         let mut effects = Effects::default();
         let user_events =
             UserEvents::new(user_event_settings(config, &rules, snapshot.as_ref()), now, &mut rng);
+        let join_marker = config.snapshot_path.as_deref().and_then(JoinMarker::find);
+        if join_marker.is_some() {
+            user_events.give_up_clocks(now);
+        }
         let mut members = Members::new(rules.clone(), me, now, &mut effects).map_err(io::Error::other)?;
         members.restore_lamport_clock(restored_clocks.member, now);
         let datagram_protocol = DatagramProtocol::new(&members, user_events.clone(), now, &mut rng);
@@ -134,6 +140,7 @@ impl<'a> PreparedMember<'a> {
             ends,
             keys,
             snapshot,
+            join_marker,
             rejoin,
             datagram_protocol,
             event_protocol,
@@ -176,7 +183,7 @@ impl<'a> PreparedMember<'a> {
         let required_dialect = config.native_only.then_some(Dialect::Native);
         shared.sender.replace_socket(Some(Arc::clone(&udp)));
 
-        let (snapshot_sender, snapshot) = start_snapshot(self.snapshot, &shared, on_end)?;
+        let (snapshot_sender, snapshot) = start_snapshot(self.snapshot, self.join_marker, &shared, on_end)?;
         let actor = EventActor {
             event_protocol: self.event_protocol,
             shared: Arc::clone(&shared),
@@ -263,12 +270,17 @@ fn user_event_settings(
 
 fn start_snapshot(
     snapshot: Option<Snapshot>,
+    join_marker: Option<JoinMarker>,
     shared: &SharedState,
     on_end: &OnEnd,
 ) -> io::Result<(Option<SnapshotSender>, Option<Thread>)> {
     let Some(snapshot) = snapshot else { return Ok((None, None)) };
     let service = snapshot.spawn_writer(shared.table.clone(), shared.clock, panic_callback(on_end))?;
     shared.snapshot.get_or_init(|| service.sender.clone());
+    // The marker stays until here, because a start that is aborted earlier leaves the former clocks in the snapshot.
+    if let Some(marker) = join_marker {
+        marker.remove();
+    }
     Ok((Some(service.sender), Some(service.thread)))
 }
 

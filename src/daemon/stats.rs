@@ -118,6 +118,7 @@ impl StatsSource {
         out.add_formatted("left", members.num_left());
         out.add_formatted("health_score", members.awareness().score());
         out.add_formatted("contact", members.contact().as_str());
+        out.add_formatted("has_cluster", handle.has_cluster());
         out.add_formatted("has_joined", members.has_joined);
         out.add_formatted("has_rpc_users", has_rpc_users);
         out.add_formatted("has_seeds", self.has_seeds);
@@ -242,6 +243,7 @@ mod tests {
         assert_eq!(info.has_rpc_users, Some(true));
         assert_eq!(info.has_seeds, Some(true));
         assert_eq!(info.has_joined, Some(false));
+        assert_eq!(info.has_cluster, Some(false));
         assert_eq!(info.members.map(|count| [count.all, count.failed, count.left]), Some([1, 0, 0]));
         assert_eq!(info.health_score, Some(0));
         assert_eq!(info.contact, Some(Contact::Connected));

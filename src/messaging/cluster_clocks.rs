@@ -142,6 +142,14 @@ impl ClusterClocks {
         self.standing
     }
 
+    /// Makes this member one that is alone, because its host may have moved to another cluster. If it meets its former
+    /// cluster instead, it takes the clocks back, with their times of the join.
+    pub fn give_up_all(&mut self, now: Moment) {
+        self.given_up.append(&mut self.current);
+        self.standing = Standing::Alone;
+        self.ensure_usable_clock(now);
+    }
+
     /// Returns whether the result of [`ClusterClocks::belonging`] has changed since the last call, other than by the
     /// passing of time.
     pub fn take_change(&mut self) -> bool {

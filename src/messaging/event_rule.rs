@@ -169,6 +169,15 @@ impl EventRule {
         }
     }
 
+    pub fn standing(&self) -> Standing {
+        self.clocks.standing()
+    }
+
+    /// See [`ClusterClocks::give_up_all`].
+    pub fn give_up_clocks(&mut self, now: Moment) {
+        self.clocks.give_up_all(now);
+    }
+
     /// Returns the stamp for an event or an ack of this member.
     pub fn stamp(&mut self, now: Moment) -> Option<Stamp> {
         self.clocks.stamp(now)

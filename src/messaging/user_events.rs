@@ -6,7 +6,9 @@
 
 use super::event_memory::{ClusterRecord, EventMemory};
 use super::event_rule::{Encounter, EventRule, PastEvents, SkipReason};
-use crate::model::{Ceilings, Footprint, LamportClock, LamportTime, Moment, Stamp, Text, UserEvent};
+use crate::model::{
+    Ceilings, Footprint, LamportClock, LamportTime, Moment, Stamp, Standing, Text, UserEvent,
+};
 use crate::telemetry::counters;
 use crate::wire::message::EventHistory;
 use crate::wire::serf_encoded_size;
@@ -192,6 +194,15 @@ impl UserEvents {
             encounter.event_ltime = LamportTime::ZERO;
         }
         state.rule.meet(encounter, now);
+    }
+
+    pub fn standing(&self) -> Standing {
+        self.lock().rule.standing()
+    }
+
+    /// Gives up the clocks from the snapshot, because this host may have moved to another cluster.
+    pub fn give_up_clocks(&self, now: Moment) {
+        self.lock().rule.give_up_clocks(now);
     }
 
     /// Returns the present time on the clock of the cluster, if this agent stamps its events.

@@ -1,5 +1,6 @@
 //! `serf init` on virtual hosts, whose service is an init script.
 
+mod moves;
 mod release;
 
 use crate::harness::netns::Hosts;
