@@ -2,13 +2,15 @@
 //! the programs, and runs these tests for the last two releases.
 
 use crate::harness::event_records::EventRecords;
+use crate::harness::notes::note;
 use crate::harness::peers::earlier_release;
 use crate::harness::rpc::client;
 use crate::harness::{
-    Agent, AgentSpec, Network, Scratch, Signal, check_statuses, check_throughout, is_long_run, serf, soon,
-    wait_until,
+    Agent, AgentSpec, Network, Scratch, Signal, check_statuses, check_throughout, is_long_run, last_logs,
+    serf, soon, wait_until,
 };
 use serf::rpc::Client;
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -194,23 +196,32 @@ fn wait_for_more_events(records: &EventRecords, agents: &[Agent]) {
     });
 }
 
-/// Returns a line for each agent that has not run each of the first `count` events of the stream exactly once.
-fn find_faults(records: &EventRecords, agents: &[Agent], count: usize) -> Vec<String> {
+/// Returns the events that a stopped agent of the earlier release has run after the last one in its snapshot.
+fn find_unrecorded_events(records: &EventRecords, agent: &Agent) -> Vec<String> {
+    let snapshot = fs::read_to_string(records.snapshot_path(agent.spec())).unwrap();
+    let recorded = snapshot.lines().rev().find_map(|line| line.strip_prefix("event-clock: "));
+    let recorded: u64 = recorded.expect("the snapshot has an event clock").parse().unwrap();
+    let events = records.timed_events(agent.name()).into_iter();
+    events.filter(|(time, _)| *time > recorded).map(|(_, event)| event).collect()
+}
+
+/// Checks that an agent has run each of the first `count` events of the stream once. It may have run those in
+/// `may_repeat` twice.
+#[track_caller]
+fn expect_each_event_once(records: &EventRecords, agent: &Agent, count: usize, may_repeat: &[String]) {
+    let mut runs = BTreeMap::<String, usize>::new();
+    for event in records.events(agent.name()) {
+        *runs.entry(event).or_default() += 1;
+    }
     let mut faults = Vec::new();
-    for agent in agents {
-        let mut runs = vec![0; count];
-        for event in records.events(agent.name()) {
-            if let Some(number) = event.strip_prefix("tick ") {
-                runs[number.parse::<usize>().unwrap()] += 1;
-            }
-        }
-        let lost: Vec<usize> = (0..count).filter(|number| runs[*number] == 0).collect();
-        let repeated: Vec<usize> = (0..count).filter(|number| runs[*number] > 1).collect();
-        if !lost.is_empty() || !repeated.is_empty() {
-            faults.push(format!("{} of {count}: lost {lost:?}, repeated {repeated:?}", agent.name()));
+    for event in (0..count).map(|number| format!("tick {number}")) {
+        match runs.get(&event).copied().unwrap_or_default() {
+            1 => {}
+            2 if may_repeat.contains(&event) => note(&format!("{} has repeated {event}", agent.name())),
+            times => faults.push(format!("{event}: {times} times")),
         }
     }
-    faults
+    assert!(faults.is_empty(), "{} has run {faults:?}\n{}", agent.name(), last_logs());
 }
 
 /// Upgrades three agents one after the other, while another agent sends events.
@@ -227,11 +238,16 @@ fn check_rolling_upgrade(signal: Signal) {
     wait_for_all(&agents);
 
     let mut count = 0;
+    let mut may_repeat = [const { Vec::new() }; 3];
     for (index, spec) in specs.iter().enumerate() {
         let sender = &agents[(index + 1) % agents.len()];
         let stream = EventStream::start(client(sender), count);
         wait_for_more_events(&records, &agents);
         agents[index].stop(signal);
+        // Releases up to 1.2.0 run events while they leave, but no longer record them. No successor can know of them.
+        if signal == Signal::Interrupt {
+            may_repeat[index] = find_unrecorded_events(&records, &agents[index]);
+        }
         agents[index] = spec.start();
         wait_for_all(&agents);
         wait_for_more_events(&records, &agents);
@@ -244,11 +260,13 @@ fn check_rolling_upgrade(signal: Signal) {
     }
     client(&agents[0]).event("last", b"p", false).expect("the agent accepts the event");
     wait_until(soon(), "the last event has run", || records.check_last_event(&agents, "last p"));
-    assert_eq!(find_faults(&records, &agents, count), [""; 0]);
+    for (agent, may_repeat) in agents.iter().zip(&may_repeat) {
+        expect_each_event_once(&records, agent, count, may_repeat);
+    }
 }
 
 #[test]
-fn rolling_upgrade_with_leaves_runs_each_event_once() {
+fn rolling_upgrade_with_leaves_repeats_only_events_of_the_leave() {
     check_rolling_upgrade(Signal::Interrupt);
 }
 
