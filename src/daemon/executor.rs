@@ -135,8 +135,8 @@ pub(crate) struct EventStore {
 pub(crate) type ResponseFn = Box<dyn Fn(QueryKey, Option<Vec<u8>>) + Send>;
 
 /// Starts the thread with the initial configuration `scripts`. When the thread is stopped, it gives scripts time to
-/// finish, drops the remaining events unless the snapshot keeps them, and then
-/// ends the running scripts or leaves them running.
+/// finish, drops the remaining events unless the snapshot keeps them, and then ends the running scripts or leaves them
+/// running.
 pub(crate) fn spawn(
     scripts: ScriptConfig,
     settings: ExecutorSettings,

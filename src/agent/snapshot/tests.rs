@@ -264,7 +264,7 @@ fn handled_events_cause_a_compaction_only_at_their_own_limit() {
     let path = scratch.snapshot();
     let (mut actor, sender) = actor(&path, false);
     let mut largest = 0;
-    for batch in 0..40 {
+    for batch in 0..200 {
         for time in batch * 1000..(batch + 1) * 1000 {
             sender.record_line(&Line::Handled(EventKey { ltime: LamportTime(time), hash: 0 }));
         }

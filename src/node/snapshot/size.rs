@@ -8,9 +8,10 @@ const BYTES_PER_MEMBER: u64 = 128;
 /// The file is compacted when it exceeds its expected size by this factor. Corresponds to `snapshotCompactionThreshold`
 /// in Serf.
 const COMPACTION_THRESHOLD: u64 = 2;
-/// Maximum growth of the comment lines between two compactions, in bytes. Each user event adds such a line, and each
-/// compaction syncs the file, so a low limit would wear out flash memory.
-pub const MAX_COMMENT_GROWTH_BYTES: u64 = 1024 * 1024;
+/// Maximum growth of the comment lines between two compactions, in bytes. Each compaction syncs the file, so a low limit
+/// would wear out flash memory. The `event-clock` lines of about 7,000 events cause a compaction anyway. This limit is
+/// not reached sooner, even if all these events have the default maximum size and have to wait for their handler.
+pub const MAX_COMMENT_GROWTH_BYTES: u64 = 6 * 1024 * 1024;
 
 /// Size of the complete lines of a snapshot file, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
