@@ -255,8 +255,12 @@ fn rejoin_delivers_missed_events_if_a_new_member_has_the_stored_address() {
     let net = Network::claim();
     let records = EventRecords::new();
     let successor = net.agent("successor", 1).start();
+    // The events of an agent that has never been in a cluster reach nobody else.
+    let other = net.agent("other", 3).join(successor.gossip()).start();
     client(&successor).event("missed", b"p", false).expect("the agent accepts the event");
-    let snapshot = records.directory.file("snapshot", &format!("alive: former {}\n", successor.gossip()));
+    wait_until_spread(&[&successor, &other]);
+    let lines = format!("alive: n2 {}\nalive: former {}\n", net.gossip(2), successor.gossip());
+    let snapshot = records.directory.file("snapshot", &lines);
     let restarted = [records.configure(net.agent("n2", 2)).flag(format!("-snapshot={snapshot}")).start()];
     wait_until(soon(), "the event is delivered", || records.check_last_event(&restarted, "missed p"));
 }
