@@ -51,7 +51,9 @@ pub(crate) use problem::problem;
 pub use problem::{Context, Problem};
 pub use result_tag::{CheckState, ResultTag, TagKind, TagTally};
 pub use role::{Role, choose_leader};
-pub use stamp::{ClockReading, ClusterId, ClusterTime, ClusterView, MAX_CLUSTER_CLOCKS, Stamp, Standing};
+pub use stamp::{
+    Accuracy, ClockReading, ClusterId, ClusterTime, ClusterView, MAX_CLUSTER_CLOCKS, Stamp, Standing,
+};
 pub use tags::{MAX_META_LEN, Meta, Tags, TagsError};
 pub(crate) use text::split_pair;
 pub use text::{Text, decode_utf8_lossy, describe_lookalike, is_unsafe_to_print, lookalike_hint};

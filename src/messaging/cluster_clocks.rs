@@ -1,91 +1,40 @@
 //! The clocks of a cluster, which date its user events, and the times at which this member joined.
 //!
 //! An agent that belongs to no cluster founds one: a clock with a random id, which starts at zero. Members advance the
-//! clock with their monotonic clocks, and adopt a later time from each other. If two members without a common clock
-//! meet, there are two cases:
+//! clock with their monotonic clocks, and adopt a later time from each other.
 //!
-//! * Both have met others since their start. Then two clusters merge, and each member adds the other's clocks. The
-//!   clocks stay in use side by side, because members learn of the merge at different times, and some are switched off.
-//! * Otherwise only one host changes sides, which is the one with the weaker [`Standing`]. It gives up its clocks.
+//! **Only a running clock dates events.** A restarted member does not know for how long it was stopped, so the time from
+//! its snapshot is only a lower bound. Usually another member corrects it within milliseconds. If the member has to
+//! date an event or a join before that, it founds a further clock for its cluster.
 //!
-//! A member stamps its events with its oldest clock, so all members soon use the same one.
+//! **Members with a common clock belong to one cluster**, and exchange their other clocks. For each of them, a member
+//! works out since when it has been in one cluster with that clock.
+//!
+//! **Members without a common clock** merge their clusters if both have met others since their start. Otherwise only one
+//! host changes sides, which is the one with the weaker [`Standing`]. It gives up its clocks.
+//!
+//! A member stamps its events with its oldest running clock, so all members soon use the same one.
 
+mod clock;
 #[cfg(test)]
 mod tests;
 
 use super::event_memory::Belonging;
 use crate::model::{
-    ClockReading, ClusterId, ClusterTime, ClusterView, MAX_CLUSTER_CLOCKS, Moment, Stamp, Standing,
+    Accuracy, ClockReading, ClusterId, ClusterTime, ClusterView, MAX_CLUSTER_CLOCKS, Moment, Stamp, Standing,
 };
+use clock::{Clock, Joiner};
 use fastrand::Rng;
 use std::cmp::Ordering;
 use std::time::Duration;
 
-/// Time after a join within which a member is expected to have met all parts of its cluster.
-pub(super) const SETTLING_TIME: Duration = Duration::from_secs(600);
 /// Maximum age of a clock: a thousand years. Only false information can advance a clock that far. The members then
 /// replace the clock, so that it never stops at its maximum.
 const MAX_AGE: ClusterTime = ClusterTime::from_micros(1000 * 365 * 86_400 * 1_000_000);
-/// Minimum jump that shows that a clock was behind. Smaller jumps only correct the delay of the network.
-const MIN_LAG: Duration = Duration::from_millis(100);
+/// Minimum jump of a clock that the snapshot has to record. Smaller jumps only correct the delay of the network.
+const MIN_RECORDED_JUMP: Duration = Duration::from_millis(100);
 /// Maximum number of clocks that are remembered after they were given up.
 const MAX_GIVEN_UP: usize = 8;
-
-/// Source of the time at which this member joined.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum JoinTime {
-    /// This process has read the time from another member's clock at this moment. That clock was behind if the member
-    /// had restarted while it was cut off.
-    Measured(Moment),
-    /// The time is the clock's start, comes from the snapshot, or is that of an earlier merge.
-    Given,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Clock {
-    id: ClusterId,
-    /// Time that the clock showed at `set_at`.
-    set_to: ClusterTime,
-    set_at: Moment,
-    joined: ClusterTime,
-    join_time: JoinTime,
-}
-
-impl Clock {
-    fn new(reading: ClockReading, join_time: JoinTime, now: Moment) -> Clock {
-        let ClockReading { cluster, time, joined } = reading;
-        Clock { id: cluster, set_to: time, set_at: now, joined: joined.min(time), join_time }
-    }
-
-    fn time(&self, now: Moment) -> ClusterTime {
-        self.set_to.plus(now.since(self.set_at))
-    }
-
-    fn reading(&self, now: Moment) -> ClockReading {
-        ClockReading { cluster: self.id, time: self.time(now), joined: self.joined }
-    }
-
-    /// Adopts a later time. Returns the size of the jump.
-    fn advance_to(&mut self, time: ClusterTime, now: Moment) -> Duration {
-        let jump = time.since(self.time(now));
-        if jump.is_zero() {
-            return jump;
-        }
-        self.set_to = time;
-        self.set_at = now.max(self.set_at);
-        if self.is_join_provisional(now) {
-            self.joined = self.joined.plus(jump);
-        }
-        jump
-    }
-
-    /// Returns whether the time of the join moves with a jump of the clock. A jump soon after the join shows that the
-    /// clock was already behind then. A later one means that this host was suspended, and has to run the events that it
-    /// has missed.
-    fn is_join_provisional(&self, now: Moment) -> bool {
-        matches!(self.join_time, JoinTime::Measured(at) if now < at + SETTLING_TIME)
-    }
-}
 
 /// Position of a stamp in the life of this member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,8 +51,25 @@ pub enum Dating {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Meeting {
     pub had_common_clock: bool,
-    /// Whether this member now stamps its events with a clock that it has just received.
+    pub has_new_clock: bool,
+    /// Whether this member has received a clock that is older than all of its own.
     pub has_changed_cluster: bool,
+}
+
+/// Relation between this member and another one whose clocks it takes.
+#[derive(Clone, Copy, Debug)]
+enum Relation {
+    /// This member changes to the other's cluster.
+    Newcomer,
+    /// The clusters merge.
+    Merge,
+    /// The members are in one cluster already.
+    Fellow {
+        /// Time for which this member has been in the other's cluster.
+        joined_for: Duration,
+        /// Time for which the parts of the cluster to which the two belong have been one.
+        linked_for: Duration,
+    },
 }
 
 /// Clocks of this member's cluster.
@@ -121,15 +87,16 @@ pub struct ClusterClocks {
 }
 
 impl ClusterClocks {
-    /// Continues with the clocks from a snapshot, or founds a cluster. A stored clock resumes from its stored time.
+    /// Continues with the clocks from a snapshot, or founds a cluster.
     pub fn new(belonging: &Belonging, now: Moment, rng: Rng) -> ClusterClocks {
         let mut current = Vec::new();
         let standing = match belonging {
             Belonging::Alone => Standing::Alone,
             Belonging::Undated => Standing::Undated,
             Belonging::Dated(readings) => {
-                let readings = readings.iter().take(MAX_CLUSTER_CLOCKS);
-                current.extend(readings.map(|reading| Clock::new(*reading, JoinTime::Given, now)));
+                current.extend(
+                    readings.iter().take(MAX_CLUSTER_CLOCKS).map(|stored| Clock::resume(*stored, now)),
+                );
                 Standing::Resumed
             }
         };
@@ -176,44 +143,55 @@ impl ClusterClocks {
         self.current.iter().map(|clock| clock.reading(now)).collect()
     }
 
-    /// Returns the stamp for the present moment. An undated member has none: the other members of its cluster would
-    /// take its clock for that of another cluster.
-    pub fn stamp(&mut self, now: Moment) -> Option<Stamp> {
-        self.ensure_usable_clock(now);
-        self.oldest(now).filter(|_| self.standing != Standing::Undated)
+    /// Returns the stamp for an event that is sent now.
+    pub fn stamp_event(&mut self, now: Moment) -> Option<Stamp> {
+        self.ensure_running_clock(now);
+        self.present(now)
     }
 
-    fn oldest(&self, now: Moment) -> Option<Stamp> {
-        let clock = self.current.iter().max_by_key(|clock| (clock.time(now), clock.id))?;
-        Some(Stamp { cluster: clock.id, time: clock.time(now) })
+    /// Returns the time on the oldest running clock. An undated member has none: the other members of its cluster would
+    /// take its clock for that of another cluster.
+    pub fn present(&self, now: Moment) -> Option<Stamp> {
+        let clock = self.oldest_running(now).filter(|_| self.standing != Standing::Undated)?;
+        Some(clock.stamp(now))
+    }
+
+    fn oldest(&self, now: Moment) -> Option<&Clock> {
+        self.current.iter().max_by_key(|clock| (clock.time(now), clock.id()))
+    }
+
+    fn oldest_running(&self, now: Moment) -> Option<&Clock> {
+        let running = self.current.iter().filter(|clock| clock.accuracy() == Accuracy::Running);
+        running.max_by_key(|clock| (clock.time(now), clock.id()))
     }
 
     fn find(&self, id: ClusterId) -> Option<&Clock> {
-        self.current.iter().chain(&self.given_up).find(|clock| clock.id == id)
+        self.current.iter().chain(&self.given_up).find(|clock| clock.id() == id)
     }
 
-    /// Returns whether [`ClusterClocks::date`] is reliable for this stamp without a sync. It is not if the clock is
-    /// unknown, or if the stamp shows that the time of the join was read from a clock that was behind.
-    pub fn can_date(&self, stamp: Stamp, now: Moment) -> bool {
-        self.find(stamp.cluster).is_some_and(|clock| {
-            !clock.is_join_provisional(now) || stamp.time.since(clock.time(now)) < MIN_LAG
-        })
+    fn find_mut(&mut self, id: ClusterId) -> Option<&mut Clock> {
+        self.current.iter_mut().chain(&mut self.given_up).find(|clock| clock.id() == id)
+    }
+
+    /// Returns whether [`ClusterClocks::date`] is reliable for this stamp without a sync.
+    pub fn can_date(&self, stamp: Stamp) -> bool {
+        self.find(stamp.cluster).is_some_and(|clock| clock.accuracy() != Accuracy::Borrowed)
     }
 
     pub fn date(&self, stamp: Stamp) -> Dating {
         match self.find(stamp.cluster) {
             None => Dating::OtherCluster,
-            Some(clock) if stamp.time < clock.joined => Dating::BeforeJoin,
-            Some(Clock { join_time: JoinTime::Given, .. }) => Dating::AfterJoin,
-            Some(Clock { join_time: JoinTime::Measured(_), .. }) => Dating::AfterJoinOfThisProcess,
+            Some(clock) if stamp.time < clock.joined() => Dating::BeforeJoin,
+            Some(Clock { joiner: Joiner::AnyProcess, .. }) => Dating::AfterJoin,
+            Some(Clock { joiner: Joiner::ThisProcess, .. }) => Dating::AfterJoinOfThisProcess,
         }
     }
 
     /// Advances a clock to a time that another member has read from it.
     pub fn witness(&mut self, stamp: Stamp, now: Moment) {
-        let mut clocks = self.current.iter_mut().chain(&mut self.given_up);
-        if let Some(clock) = clocks.find(|clock| clock.id == stamp.cluster && stamp.time <= MAX_AGE) {
-            self.has_changed |= clock.advance_to(stamp.time, now) >= MIN_LAG;
+        if let Some(clock) = self.find_mut(stamp.cluster).filter(|_| stamp.time <= MAX_AGE) {
+            let jump = clock.advance_to(stamp.time, now);
+            self.has_changed |= jump >= MIN_RECORDED_JUMP;
         }
     }
 
@@ -234,73 +212,106 @@ impl ClusterClocks {
         let Some(their_age) = readings.iter().map(|reading| reading.time).max() else {
             return Meeting::default();
         };
-        for reading in &readings {
-            self.witness(Stamp { cluster: reading.cluster, time: reading.time }, now);
-        }
+        readings.iter().for_each(|reading| self.compare_clock(reading, now));
         let before = self.current.clone();
-        let together_for = readings.iter().filter_map(|reading| self.time_together(reading)).max();
-        let strength = match together_for {
-            Some(_) => Ordering::Equal,
-            None => self.compare_ties(theirs.standing, their_age, now),
-        };
-        if strength == Ordering::Less {
-            self.given_up.append(&mut self.current);
-        }
-        if strength != Ordering::Greater {
-            for reading in readings {
-                self.add_clock(reading, known_for, together_for.unwrap_or_default(), now);
+        let fellowship = self.find_fellowship(&readings, now);
+        let relation = fellowship.or_else(|| self.compare_ties(theirs.standing, their_age, now));
+        if let Some(relation) = relation {
+            if let Relation::Newcomer = relation {
+                self.given_up.append(&mut self.current);
             }
+            readings.into_iter().for_each(|reading| self.add_clock(reading, relation, known_for, now));
+        }
+        let is_new = |clock: &Clock| before.iter().all(|old| old.id() != clock.id());
+        let has_changed_cluster = self.oldest(now).is_some_and(is_new);
+        if fellowship.is_none() {
+            // Only a running clock records the time of this join exactly.
+            self.ensure_running_clock(now);
         }
         self.enforce_limits(now);
-        let is_new = |id: ClusterId| before.iter().all(|clock| clock.id != id);
-        self.has_changed |= self.standing < Standing::Resumed || self.current.iter().any(|c| is_new(c.id));
+        let has_new_clock = self.current.iter().any(is_new);
+        self.has_changed |= has_new_clock || self.standing < Standing::Resumed;
         self.standing = Standing::Connected;
-        Meeting {
-            had_common_clock: together_for.is_some(),
-            has_changed_cluster: self.oldest(now).is_some_and(|oldest| is_new(oldest.cluster)),
+        Meeting { had_common_clock: fellowship.is_some(), has_new_clock, has_changed_cluster }
+    }
+
+    /// Corrects a clock by another member's reading, if this member has that clock.
+    fn compare_clock(&mut self, theirs: &ClockReading, now: Moment) {
+        self.witness(Stamp { cluster: theirs.cluster, time: theirs.time }, now);
+        if let Some(clock) = self.find_mut(theirs.cluster).filter(|_| theirs.accuracy == Accuracy::Running) {
+            let is_news = clock.confirm();
+            self.has_changed |= is_news;
         }
     }
 
-    /// Returns for how long this member and another one have both had this clock, or `None` if this member lacks it.
-    fn time_together(&self, theirs: &ClockReading) -> Option<Duration> {
-        let mine = self.current.iter().find(|clock| clock.id == theirs.cluster)?;
-        Some(theirs.time.since(mine.joined.max(theirs.joined)))
+    /// Returns the relation to a member with these clocks, if this member has one of them. The durations are lower
+    /// bounds unless such a clock is running.
+    fn find_fellowship(&self, readings: &[ClockReading], now: Moment) -> Option<Relation> {
+        let longest = |own_mark: fn(&ClockReading) -> ClusterTime| {
+            let common = readings.iter().filter_map(|theirs| {
+                let mine = self.current.iter().find(|clock| clock.id() == theirs.cluster)?.reading(now);
+                Some(mine.time.since(own_mark(&mine).max(theirs.linked)))
+            });
+            common.max()
+        };
+        Some(Relation::Fellow {
+            joined_for: longest(|mine| mine.joined)?,
+            linked_for: longest(|mine| mine.linked)?,
+        })
     }
 
-    /// Returns whether this member's tie to its cluster is weaker or stronger than that of a member of another cluster.
-    /// `Equal` means that the clusters merge.
-    fn compare_ties(&self, theirs: Standing, their_age: ClusterTime, now: Moment) -> Ordering {
+    /// Returns the relation to a member of another cluster, or `None` if that member has to change sides.
+    fn compare_ties(&self, theirs: Standing, their_age: ClusterTime, now: Moment) -> Option<Relation> {
         if self.standing == Standing::Connected && theirs == Standing::Connected {
-            return Ordering::Equal;
+            return Some(Relation::Merge);
         }
-        let age = self.oldest(now).map(|oldest| oldest.time).unwrap_or_default();
-        self.standing.cmp(&theirs).then(age.cmp(&their_age))
+        let age = self.oldest(now).map(|oldest| oldest.time(now)).unwrap_or_default();
+        match self.standing.cmp(&theirs).then(age.cmp(&their_age)) {
+            Ordering::Less => Some(Relation::Newcomer),
+            Ordering::Equal => Some(Relation::Merge),
+            Ordering::Greater => None,
+        }
     }
 
     /// Adds a clock of another member, unless this member has it.
     ///
-    /// The news of a merge takes seconds to reach all members, and longer if they are switched off. So this member has
-    /// not joined just now, but when it was first in one cluster with the other member, and that member had the clock.
-    fn add_clock(&mut self, theirs: ClockReading, known_for: Duration, together_for: Duration, now: Moment) {
-        if self.current.iter().any(|clock| clock.id == theirs.cluster) {
+    /// The news of a clock takes seconds to reach all members, and longer if they are switched off. So this member has
+    /// not joined just now, but when it was first in one cluster with a member that had the clock.
+    fn add_clock(&mut self, theirs: ClockReading, relation: Relation, known_for: Duration, now: Moment) {
+        if self.current.iter().any(|clock| clock.id() == theirs.cluster) {
             return;
         }
-        if let Some(at) = self.given_up.iter().position(|clock| clock.id == theirs.cluster) {
-            return self.current.push(self.given_up.remove(at));
+        let met = theirs.time.minus(known_for).max(theirs.joined);
+        let accuracy =
+            if theirs.accuracy == Accuracy::Running { Accuracy::Running } else { Accuracy::Borrowed };
+        let mut reading = ClockReading { joined: met, accuracy, ..theirs };
+        match relation {
+            Relation::Newcomer => {}
+            Relation::Merge => reading.linked = met,
+            Relation::Fellow { joined_for, linked_for } => {
+                reading.joined = theirs.time.minus(joined_for).max(theirs.linked).min(met);
+                reading.linked = theirs.time.minus(linked_for).max(theirs.linked);
+            }
         }
-        let first_seen = theirs.time.minus(known_for);
-        let joined = first_seen.min(theirs.time.minus(together_for)).max(theirs.joined);
-        let join_time = if joined == first_seen { JoinTime::Measured(now) } else { JoinTime::Given };
-        self.current.push(Clock::new(ClockReading { joined, ..theirs }, join_time, now));
+        let joiner = if reading.joined == met { Joiner::ThisProcess } else { Joiner::AnyProcess };
+        let mut clock = Clock::new(reading, joiner, now);
+        if let Some(at) = self.given_up.iter().position(|clock| clock.id() == theirs.cluster) {
+            clock = self.given_up.remove(at);
+            clock.set_linked(reading.linked);
+        }
+        self.current.push(clock);
     }
 
-    /// Gives up the youngest clocks if there are too many. All members thus keep the same ones.
+    /// Gives up clocks if there are too many. Those that were linked longest ago go first, because they are the least
+    /// likely to date a stored event. The oldest clock stays, because it identifies the cluster, and so does the clock
+    /// that is in use.
     fn enforce_limits(&mut self, now: Moment) {
+        let kept = [self.oldest(now).map(Clock::id), self.oldest_running(now).map(Clock::id)];
         while self.current.len() > MAX_CLUSTER_CLOCKS {
-            let clocks = self.current.iter().enumerate();
-            let youngest = clocks.min_by_key(|(_, clock)| (clock.time(now), clock.id));
-            let at = youngest.map_or(0, |(at, _)| at);
-            self.given_up.push(self.current.remove(at));
+            let readings = self.current.iter().map(|clock| clock.reading(now)).enumerate();
+            let dispensable = readings.filter(|(_, reading)| !kept.contains(&Some(reading.cluster)));
+            let stalest = dispensable.max_by_key(|(_, reading)| reading.time.since(reading.linked));
+            self.given_up.push(self.current.remove(stalest.map_or(0, |(at, _)| at)));
         }
         self.given_up.drain(..self.given_up.len().saturating_sub(MAX_GIVEN_UP));
     }
@@ -309,14 +320,23 @@ impl ClusterClocks {
     fn ensure_usable_clock(&mut self, now: Moment) {
         let count = self.current.len();
         self.given_up.extend(self.current.extract_if(.., |clock| clock.time(now) > MAX_AGE));
-        if count > 0 && self.current.len() == count {
-            return;
-        }
         if self.current.is_empty() {
-            let cluster = ClusterId::random(&mut self.rng);
-            let start = ClockReading { cluster, time: ClusterTime::ZERO, joined: ClusterTime::ZERO };
-            self.current.push(Clock::new(start, JoinTime::Given, now));
+            self.found_clock(now);
+        } else if self.current.len() < count {
+            self.has_changed = true;
+            self.enforce_limits(now);
         }
+    }
+
+    fn ensure_running_clock(&mut self, now: Moment) {
+        self.ensure_usable_clock(now);
+        if self.oldest_running(now).is_none() {
+            self.found_clock(now);
+        }
+    }
+
+    fn found_clock(&mut self, now: Moment) {
+        self.current.push(Clock::found(ClusterId::random(&mut self.rng), now));
         self.has_changed = true;
         self.enforce_limits(now);
     }

@@ -10,12 +10,15 @@
 #[cfg(test)]
 mod tests;
 
-use super::cluster_clocks::{ClusterClocks, Dating, Meeting, SETTLING_TIME};
+use super::cluster_clocks::{ClusterClocks, Dating, Meeting};
 use super::event_memory::{ClusterRecord, EventMemory, HandledEvents};
 use crate::model::{ClusterView, LamportTime, Moment, Stamp, Standing, UserEvent};
 use fastrand::Rng;
 use std::fmt;
 use std::time::Duration;
+
+/// Time after a join within which a member is expected to have received all stored events of its cluster.
+const SETTLING_TIME: Duration = Duration::from_secs(600);
 
 /// Reason why a member does not run an event that it has received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -156,6 +159,10 @@ impl EventRule {
             }
             return;
         }
+        if meeting.has_new_clock || is_stranger || encounter.cluster.is_some() && !meeting.had_common_clock {
+            // An earlier replay does not extend to the past of another cluster.
+            self.replay_until = Moment::ZERO;
+        }
         let has_changed_cluster = if encounter.cluster.is_none() || now < self.undated_until {
             // A new clock proves nothing to a member that has belonged to its cluster without one.
             standing == Standing::Alone
@@ -178,14 +185,19 @@ impl EventRule {
         self.clocks.give_up_all(now);
     }
 
-    /// Returns the stamp for an event or an ack of this member.
+    /// Returns the stamp for an event that this member sends now.
     pub fn stamp(&mut self, now: Moment) -> Option<Stamp> {
-        self.clocks.stamp(now)
+        self.clocks.stamp_event(now)
+    }
+
+    /// Returns the time of the cluster, if this member has a running clock.
+    pub fn present(&self, now: Moment) -> Option<Stamp> {
+        self.clocks.present(now)
     }
 
     /// Returns whether an event with this stamp can be judged without a sync.
-    pub fn can_date(&self, stamp: Stamp, now: Moment) -> bool {
-        self.clocks.can_date(stamp, now)
+    pub fn can_date(&self, stamp: Stamp) -> bool {
+        self.clocks.can_date(stamp)
     }
 
     /// Advances the clock past a stamp, so that a member that joins through this one afterwards joins later.

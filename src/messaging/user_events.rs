@@ -205,14 +205,14 @@ impl UserEvents {
         self.lock().rule.give_up_clocks(now);
     }
 
-    /// Returns the present time on the clock of the cluster, if this agent stamps its events.
-    pub fn stamp(&self, now: Moment) -> Option<Stamp> {
-        self.lock().rule.stamp(now)
+    /// Returns the present time on the clock of the cluster, if this agent knows it.
+    pub fn cluster_time(&self, now: Moment) -> Option<Stamp> {
+        self.lock().rule.present(now)
     }
 
     /// Returns whether an event with this stamp can be judged without a sync.
-    pub fn can_date(&self, stamp: Stamp, now: Moment) -> bool {
-        self.lock().rule.can_date(stamp, now)
+    pub fn can_date(&self, stamp: Stamp) -> bool {
+        self.lock().rule.can_date(stamp)
     }
 
     /// Updates the clock of the cluster with the time of another member.

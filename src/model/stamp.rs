@@ -102,6 +102,23 @@ impl Stamp {
     }
 }
 
+/// Reliability of a member's reading of a clock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Accuracy {
+    /// The clock has been handed on from process to process since it started, and shows its true age.
+    Running,
+    /// The member has restarted, so the time is only a lower bound. The time of the join is exact.
+    Resumed,
+    /// The member has received the clock from one that had only a lower bound. The time of the join is too early by up
+    /// to as much as the clock is behind.
+    Borrowed,
+}
+
+impl Accuracy {
+    /// All values, indexed by their encoding.
+    const ALL: [Accuracy; 3] = [Accuracy::Running, Accuracy::Resumed, Accuracy::Borrowed];
+}
+
 /// Reading of one clock by one member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClockReading {
@@ -109,26 +126,41 @@ pub struct ClockReading {
     pub time: ClusterTime,
     /// Time at which the member joined the cluster.
     pub joined: ClusterTime,
+    /// Time at which the member's part of the cluster got the clock: zero for its own, and the time of the merge for
+    /// that of another part. New members inherit it, so they can tell a member that was off when the merge happened.
+    pub linked: ClusterTime,
+    pub accuracy: Accuracy,
 }
 
 impl ClockReading {
-    pub const BYTES: usize = Stamp::BYTES + TIME_BYTES;
+    pub const BYTES: usize = Stamp::BYTES + 2 * TIME_BYTES + 1;
 
     pub fn append_to(self, out: &mut Vec<u8>) {
         out.extend(Stamp { cluster: self.cluster, time: self.time }.to_bytes());
         out.extend(self.joined.to_bytes());
+        out.extend(self.linked.to_bytes());
+        out.push(
+            Accuracy::ALL.iter().position(|accuracy| *accuracy == self.accuracy).unwrap_or_default() as u8
+        );
     }
 
-    /// Returns `None` if the length is wrong or the id is 0.
+    /// Returns `None` if the bytes are not a valid reading.
     pub fn from_bytes(bytes: &[u8]) -> Option<ClockReading> {
-        let bytes: &[u8; ClockReading::BYTES] = bytes.try_into().ok()?;
-        let (stamp, joined) = bytes.split_at(Stamp::BYTES);
+        let [bytes @ .., accuracy]: &[u8; ClockReading::BYTES] = bytes.try_into().ok()?;
+        let (stamp, marks) = bytes.split_at(Stamp::BYTES);
+        let (joined, linked) = marks.split_at(TIME_BYTES);
         let Stamp { cluster, time } = Stamp::from_bytes(stamp)?;
-        Some(ClockReading { cluster, time, joined: ClusterTime(read_number(joined)) })
+        Some(ClockReading {
+            cluster,
+            time,
+            joined: ClusterTime(read_number(joined)),
+            linked: ClusterTime(read_number(linked)),
+            accuracy: *Accuracy::ALL.get(usize::from(*accuracy))?,
+        })
     }
 }
 
-/// Maximum number of clocks of a cluster. A cluster has several if it has resulted from merges.
+/// Maximum number of clocks of a cluster. A cluster gets further ones by merges, and by restarts of all its members.
 pub const MAX_CLUSTER_CLOCKS: usize = 8;
 
 /// Strength of a member's tie to its cluster. If members of two clusters meet, the one with the weaker tie changes

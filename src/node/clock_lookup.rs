@@ -1,6 +1,5 @@
-//! Syncs with a member that uses a clock which this agent lacks. Such a clock shows that two clusters have merged, or
-//! that a join of this agent is still under way. A sync also corrects a clock that a new member has received from a
-//! restarted one, and that is therefore behind.
+//! Syncs with a member that uses a clock by which this agent cannot date events yet. Two clusters may have merged, all
+//! members may have restarted, or a join of this agent may still be under way.
 //!
 //! An event with such a stamp cannot be judged, so it is not stored. The sync delivers it again, together with the
 //! clock.
@@ -51,7 +50,7 @@ impl ClockLookup {
         rng: &mut Rng,
     ) -> Option<StreamRequest> {
         let mut search = self.search.take_if(|_| now >= self.next_at)?;
-        if search.attempts > 0 && events.can_date(search.stamp, now) {
+        if search.attempts > 0 && events.can_date(search.stamp) {
             return None;
         }
         self.next_at = now + INTERVAL;

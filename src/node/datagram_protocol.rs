@@ -161,7 +161,7 @@ impl DatagramProtocol {
 
     /// Stores a broadcast event, and returns it if it is new and can be judged.
     fn store_event(&mut self, event: UserEvent, from: SocketAddr, now: Moment) -> Option<Arc<UserEvent>> {
-        if let Some(stamp) = event.stamp.filter(|stamp| !self.user_events.can_date(*stamp, now)) {
+        if let Some(stamp) = event.stamp.filter(|stamp| !self.user_events.can_date(*stamp)) {
             log::debug!(target: "serf", "The user event {} has to wait for a sync with {from}", event.name);
             self.clock_lookup.request(stamp, from);
             return None;
@@ -183,7 +183,7 @@ impl DatagramProtocol {
         });
         let Some(stamp) = stamp.filter(|_| members.active_row_at(from).is_some()) else { return };
         self.user_events.witness_stamp(stamp, now);
-        if !self.user_events.can_date(stamp, now) {
+        if !self.user_events.can_date(stamp) {
             self.clock_lookup.request(stamp, from);
         }
     }
@@ -197,7 +197,7 @@ impl DatagramProtocol {
             {
                 transmit
                     .messages
-                    .extend(self.user_events.stamp(now).map(|stamp| ClusterClock::new(stamp).into()));
+                    .extend(self.user_events.cluster_time(now).map(|stamp| ClusterClock::new(stamp).into()));
             }
         }
     }

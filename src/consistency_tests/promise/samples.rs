@@ -8,8 +8,8 @@ use crate::consistency_tests::UPDATE;
 use crate::membership::ring_position;
 use crate::membership::tests::{TestMember, name};
 use crate::model::{
-    ClockReading, ClusterId, ClusterTime, ClusterView, Incarnation, LamportTime, Stamp, Standing, Text,
-    UserEvent, Versions,
+    Accuracy, ClockReading, ClusterId, ClusterTime, ClusterView, Incarnation, LamportTime, Stamp, Standing,
+    Text, UserEvent, Versions,
 };
 use crate::node::snapshot::line::Clocks;
 use crate::node::snapshot::reader::SnapshotReader;
@@ -229,7 +229,13 @@ fn sample_stream_messages() -> Vec<(&'static str, StreamMessage)> {
 /// Returns the sample as it is sent to members that support stamps, if it differs for them.
 fn add_stamps(mut message: StreamMessage) -> Option<(&'static str, StreamMessage)> {
     let Stamp { cluster, time } = sample_stamp();
-    let clocks = vec![ClockReading { cluster, time, joined: ClusterTime::from_micros(61) }];
+    let clocks = vec![ClockReading {
+        cluster,
+        time,
+        joined: ClusterTime::from_micros(61),
+        linked: ClusterTime::from_micros(60),
+        accuracy: Accuracy::Borrowed,
+    }];
     let view = Some(ClusterView { standing: Standing::Resumed, clocks });
     let events = vec![sample_event(15).into(), sample_stamped_event(16).into()];
     let history = EventHistory { events, cluster: view.clone(), ..EventHistory::default() };

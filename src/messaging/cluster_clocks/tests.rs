@@ -35,7 +35,7 @@ fn pair(seconds: u64) -> [ClusterClocks; 2] {
 }
 
 fn stamp(clocks: &mut ClusterClocks, seconds: u64) -> Stamp {
-    clocks.stamp(at(seconds)).unwrap()
+    clocks.stamp_event(at(seconds)).unwrap()
 }
 
 fn is_due(clocks: &ClusterClocks, stamp: Stamp) -> bool {
@@ -111,22 +111,78 @@ fn members_that_learn_of_a_merge_later_date_their_join_back_to_it() {
 }
 
 #[test]
-fn join_time_follows_a_clock_that_was_behind_but_not_a_suspended_host() {
-    let [mut member, stopped] = pair(0);
-    let past = stamp(&mut member, 500);
-    let mut cut_off = restart(&stopped, 100, 1000);
-    let mut new = found(1000);
-    sync(&mut new, &mut cut_off, 1001);
-    let due = stamp(&mut member, 1002);
-    assert!(!new.can_date(past, at(1005)));
-    sync(&mut new, &mut member, 1010);
-    assert!(new.can_date(past, at(1010)));
-    assert!(!is_due(&new, past) && is_due(&new, due));
+fn member_that_was_off_learns_the_time_of_a_merge_from_a_later_member() {
+    let [mut old, _] = pair(0);
+    let [mut young, stopped] = pair(50);
+    let before = stamp(&mut old, 99);
+    sync(&mut young, &mut old, 100);
+    let after = stamp(&mut old, 120);
+    for seed in [&mut old, &mut young] {
+        let mut new = found(200);
+        sync(&mut new, seed, 200);
+        let mut returned = restart(&stopped, 90, 300);
+        sync(&mut returned, &mut new, 300);
+        assert!(is_due(&returned, after) && !is_due(&returned, before) && !is_due(&new, after));
+    }
+}
 
-    // The host sleeps for a day, an hour after its join.
-    let missed = stamp(&mut member, 5000);
-    new.witness(stamp(&mut member, 90_000), at(4600));
-    assert!(is_due(&new, missed));
+#[test]
+fn host_that_joins_a_cut_off_restarted_member_dates_the_events_of_both_sides() {
+    for restarts in [false, true] {
+        let [mut member, stopped] = pair(0);
+        let past = stamp(&mut member, 500);
+        let mut cut_off = restart(&stopped, 100, 1000);
+        let mut new = found(1000);
+        sync(&mut new, &mut cut_off, 1001);
+        let due = [stamp(&mut member, 1010), stamp(&mut cut_off, 1002)];
+        assert!(!new.can_date(past));
+        if restarts {
+            new = restart(&new, 1020, 1021);
+        }
+        sync(&mut new, &mut member, 9000);
+        assert!(new.can_date(past) && !is_due(&new, past));
+        assert!(due.iter().all(|stamp| is_due(&new, *stamp)));
+    }
+}
+
+#[test]
+fn event_of_a_cut_off_restarted_member_is_due_for_hosts_that_joined_before_it() {
+    let [mut member, stopped] = pair(0);
+    let [mut early, mut late] = [found(500), found(1100)];
+    sync(&mut early, &mut member, 500);
+    let mut cut_off = restart(&stopped, 100, 1000);
+    let event = stamp(&mut cut_off, 1050);
+    sync(&mut late, &mut member, 1100);
+    sync(&mut cut_off, &mut member, 1200);
+    sync(&mut early, &mut member, 1201);
+    sync(&mut late, &mut member, 1201);
+    assert!(is_due(&member, event) && is_due(&early, event) && !is_due(&late, event));
+    assert_eq!(stamp(&mut cut_off, 1300), stamp(&mut member, 1300));
+}
+
+#[test]
+fn members_return_after_any_number_of_restarts_of_all_others() {
+    let [mut member, stopped] = pair(0);
+    let mut new = found(20);
+    for start in (100..2000).step_by(100) {
+        member = restart(&member, start - 50, start);
+        assert_eq!(member.present(at(start)), None, "a resumed clock dates nothing");
+        let missed = stamp(&mut member, start + 1);
+        let mut returned = restart(&stopped, 10, start + 2);
+        sync(&mut returned, &mut member, start + 2);
+        sync(&mut new, &mut member, start + 3);
+        assert!(is_due(&returned, missed));
+        assert_eq!(is_due(&new, missed), start > 100);
+        new = restart(&new, start + 4, start + 99);
+    }
+}
+
+#[test]
+fn suspended_host_runs_the_events_that_it_has_missed() {
+    let [mut member, mut suspended] = pair(0);
+    let missed = stamp(&mut member, 500);
+    suspended.witness(stamp(&mut member, 90_000), at(10));
+    assert!(is_due(&suspended, missed));
 }
 
 #[test]

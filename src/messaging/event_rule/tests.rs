@@ -79,6 +79,11 @@ fn replay_runs_past_events_only_for_a_new_cluster() {
     let mut new = start(EventMemory::default(), 15);
     new.meet(replaying, at(20));
     assert_eq!([new.judge(&past, at(20)), new.judge(&event(1, None), at(20))], [Ok(()), Ok(())]);
+    let mut stranger = start(EventMemory::default(), 2);
+    stranger.meet(encounter(Some(&start(EventMemory::default(), 3).view(at(3))), 1, Occasion::Other), at(3));
+    let foreign = event(1, stranger.stamp(at(10)));
+    new.meet(encounter(Some(&stranger.view(at(30))), 10, Occasion::Other), at(30));
+    assert_eq!(new.judge(&foreign, at(30)), Err(SkipReason::BeforeJoin));
 
     let mut joined = start(EventMemory::default(), 15);
     joined.meet(skipping, at(20));

@@ -4,18 +4,23 @@
 //! ```text
 //! # cluster: alone 0                   the number is `ClusterRecord::min_time`
 //! # cluster: undated 41
-//! # cluster: dated 41 9f3c:8200:150    for each clock: id (hexadecimal), time and time of the join (microseconds)
+//! # cluster: dated 41 9f3c:82:15:0:r   for each clock: id (hexadecimal), time, `joined` and `linked` (microseconds),
+//!                                      and a letter for the accuracy
 //! # handled: 42 5be0c1d2a7f3e964       Lamport time and hash of an event
 //! # handled-before: 17                 any event before this Lamport time may have been handled
 //! ```
 
 use super::line::{InvalidLine, Line, parse_time, parse_utf8};
 use crate::messaging::event_memory::{Belonging, ClusterRecord};
-use crate::model::{ClockReading, ClusterId, ClusterTime, EventKey, LamportTime, MAX_CLUSTER_CLOCKS};
+use crate::model::{
+    Accuracy, ClockReading, ClusterId, ClusterTime, EventKey, LamportTime, MAX_CLUSTER_CLOCKS,
+};
 
 const CLUSTER: &str = "# cluster: ";
 const HANDLED: &str = "# handled: ";
 const HANDLED_BEFORE: &str = "# handled-before: ";
+const ACCURACIES: [(Accuracy, &str); 3] =
+    [(Accuracy::Running, "r"), (Accuracy::Resumed, "s"), (Accuracy::Borrowed, "b")];
 pub(super) const PREFIXES: [&[u8]; 3] = [CLUSTER.as_bytes(), HANDLED.as_bytes(), HANDLED_BEFORE.as_bytes()];
 
 /// Parses a comment. Returns `Ok(None)` if the comment has no meaning for this program.
@@ -39,8 +44,10 @@ pub(super) fn encode_cluster(record: &ClusterRecord) -> String {
         Belonging::Dated(clocks) => ("dated", &clocks[..]),
     };
     let mut text = format!("{CLUSTER}{word} {}", record.min_time);
-    for ClockReading { cluster, time, joined } in clocks {
-        text += &format!(" {:x}:{}:{}", cluster.number(), time.as_micros(), joined.as_micros());
+    for ClockReading { cluster, time, joined, linked, accuracy } in clocks {
+        let [time, joined, linked] = [time, joined, linked].map(|time| time.as_micros());
+        let letter = ACCURACIES.iter().find(|(known, _)| known == accuracy).map_or("", |(_, letter)| letter);
+        text += &format!(" {:x}:{time}:{joined}:{linked}:{letter}", cluster.number());
     }
     text + "\n"
 }
@@ -71,12 +78,15 @@ fn parse_cluster(text: &str) -> Result<ClusterRecord, InvalidLine> {
 }
 
 fn parse_reading(text: &str) -> Result<ClockReading, InvalidLine> {
-    let (id, times) = text.split_once(':').ok_or(InvalidLine)?;
-    let (time, joined) = times.split_once(':').ok_or(InvalidLine)?;
+    let fields: Vec<&str> = text.split(':').collect();
+    let [id, time, joined, linked, letter] = fields[..] else { return Err(InvalidLine) };
+    let (accuracy, _) = ACCURACIES.into_iter().find(|(_, known)| *known == letter).ok_or(InvalidLine)?;
     Ok(ClockReading {
         cluster: ClusterId::new(parse_number(id, 16)?).ok_or(InvalidLine)?,
         time: parse_cluster_time(time)?,
         joined: parse_cluster_time(joined)?,
+        linked: parse_cluster_time(linked)?,
+        accuracy,
     })
 }
 

@@ -5,8 +5,8 @@ use super::waiting::{MAX_STORED_BYTES, MAX_STORED_EVENTS};
 use super::*;
 use crate::messaging::event_memory::{Belonging, ClusterRecord, EventMemory, MAX_HANDLED_EVENTS};
 use crate::model::{
-    ClockReading, ClusterId, ClusterTime, EventProgress, HandlerKey, LamportTime, MAX_CLUSTER_CLOCKS, Moment,
-    NodeName, UserEvent, WaitingEvent,
+    Accuracy, ClockReading, ClusterId, ClusterTime, EventProgress, HandlerKey, LamportTime,
+    MAX_CLUSTER_CLOCKS, Moment, NodeName, UserEvent, WaitingEvent,
 };
 use proptest::prelude::*;
 use std::time::Duration;
@@ -70,6 +70,8 @@ fn read(file: &[u8], rejoin: bool) -> ReplayedSnapshot {
 
 fn dated(seconds: u64, min_time: u64) -> ClusterRecord {
     let reading = ClockReading {
+        linked: ClusterTime::ZERO,
+        accuracy: Accuracy::Running,
         cluster: ClusterId::new(0xabc).unwrap(),
         time: ClusterTime::ZERO.plus(Duration::from_secs(seconds)),
         joined: ClusterTime::from_micros(7),
@@ -127,7 +129,13 @@ fn memory_is_restored_and_determines_the_event_clock() {
 #[test]
 fn longest_cluster_line_fits() {
     let cluster = ClusterId::new((1 << 48) - 1).unwrap();
-    let reading = ClockReading { cluster, time: ClusterTime::MAX, joined: ClusterTime::MAX };
+    let reading = ClockReading {
+        cluster,
+        time: ClusterTime::MAX,
+        joined: ClusterTime::MAX,
+        linked: ClusterTime::MAX,
+        accuracy: Accuracy::Borrowed,
+    };
     let belonging = Belonging::Dated(vec![reading; MAX_CLUSTER_CLOCKS]);
     let record = ClusterRecord { belonging, min_time: LamportTime(u64::MAX - 1) };
     assert_eq!(read(&Line::Cluster(record.clone()).to_bytes(), false).state.event_memory().cluster, record);
@@ -138,7 +146,10 @@ fn file_that_an_older_program_wrote_last_is_undated_for_good() {
     for (file, min_time) in [
         ("event-clock: 8\n", 9),
         ("alive: a 10.0.0.1:1\nalive: b 10.0.0.2:1\n", 0),
-        ("# cluster: dated 0 abc:5:1\n# handled: 3 0000000000000001\nevent-clock: 3\nevent-clock: 8\n", 9),
+        (
+            "# cluster: dated 0 abc:5:1:0:r\n# handled: 3 0000000000000001\nevent-clock: 3\nevent-clock: 8\n",
+            9,
+        ),
     ] {
         let mut process = Process::start(file.as_bytes(), false);
         let memory = process.buffer.state().event_memory();
@@ -297,11 +308,13 @@ fn damaged_comments_are_skipped_and_counted() {
     let intact = lines.lines().find(|line| line.starts_with("# waiting")).unwrap();
     for line in [
         "# cluster: alone",
-        "# cluster: alone 0 abc:1:1",
+        "# cluster: alone 0 abc:1:1:1:r",
         "# cluster: dated 0",
-        "# cluster: dated 0 0:1:1",
-        "# cluster: dated 0 abc:1:99999999999999999",
-        &format!("# cluster: dated 0{}", " abc:1:1".repeat(MAX_CLUSTER_CLOCKS + 1)),
+        "# cluster: dated 0 0:1:1:1:r",
+        "# cluster: dated 0 abc:1:1:1:x",
+        "# cluster: dated 0 abc:1:1:r",
+        "# cluster: dated 0 abc:1:99999999999999999:1:r",
+        &format!("# cluster: dated 0{}", " abc:1:1:1:r".repeat(MAX_CLUSTER_CLOCKS + 1)),
         "# handled: 1 abc",
         "# handled-before: -1",
         "# dequeued: 1 0000000000000001",
