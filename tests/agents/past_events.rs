@@ -159,7 +159,10 @@ fn host_that_is_rebooted_after_an_outage_runs_the_missed_event() {
     wait_until(soon(), "the host is cut off", || check_statuses(&[&host], &[("n1", "failed")]));
     host.stop(Signal::Interrupt);
     peer.signal(Signal::Continue);
-    wait_until(soon(), "the peer misses the host", || check_statuses(&[&peer], &[("n2", "failed")]));
+    // The news of the leave may have waited in the socket of the paused peer.
+    wait_until(soon(), "the peer misses the host", || {
+        check_statuses(&[&peer], &[("n2", "failed")]).or_else(|_| check_statuses(&[&peer], &[("n2", "left")]))
+    });
     site.broadcast(&[&peer], "missed");
 
     let rebooted = &host.spec().start();
