@@ -5,6 +5,7 @@
 //! | --- | --- |
 //! | `handlers` | an [`EventScript`] runs for each matching event, in the order of the events |
 //! | `progress` | reports tell the snapshot which handlers a user event still waits for |
+//! | `event_names`, `drop_log` | the log names the user events that are dropped, kept or restored |
 //! | `responses` | the output of the first handler that succeeds is the response to a query |
 //! | `jobs` | a job of `serf run` runs the handlers with its name, or waits for a check |
 //! | `drains` | a job can take its host out of the tag of a check |
@@ -13,14 +14,17 @@
 //! | `addresses` | the leader of an election holds the addresses of an [`AddressConfig`] |
 //! | `tags` | [`OwnTags`] merges these tags with those of the configuration and of the operator |
 //!
-//! The owner executes the [`Action`]s of [`Scripts::tick`], and reports the end of each execution to
-//! [`Scripts::finish_execution`]. Each handler, check and election has at most one run at a time, even if a reload
-//! changes its configuration.
+//! The owner executes the [`Action`]s of [`Scripts::tick`], and then passes [`Scripts::take_progress`] to the snapshot.
+//! It reports the end of each execution to [`Scripts::finish_execution`], or its failure to start to
+//! [`Scripts::fail_start`]. Each handler, check and election has at most one run at a time, even if a reload changes
+//! its configuration.
 
 mod addresses;
 mod checks;
 mod drains;
+mod drop_log;
 mod elections;
+mod event_names;
 mod execution;
 mod handlers;
 mod jobs;
@@ -31,16 +35,18 @@ mod tags;
 use crate::election::{Candidacy, ElectionResult};
 use crate::model::compact::CollectMap;
 use crate::model::{
-    CheckFacts, CheckState, Event, HostFacts, JobEvent, JobId, JobRecord, JobUpdate, Moment, ResultTag, Text,
-    WaitingEvent,
+    CheckFacts, CheckState, Event, EventProgress, HostFacts, JobEvent, JobId, JobRecord, JobUpdate, Moment,
+    ResultTag, Text, WaitingEvent,
 };
 pub use addresses::{AddressConfig, AddressResult, AddressStep, AddressTask, address_lifetime};
 pub use checks::Check;
 use checks::CheckSchedule;
 pub use drains::DrainMap;
+use drop_log::DropReason;
 pub use elections::ElectionConfig;
 use elections::{ElectionSchedule, RequiredCheck};
-pub use execution::{Action, ElectionScript, ExecutionEnd, Launch, ScriptId};
+pub use event_names::EventSummary;
+pub use execution::{Action, ElectionScript, ExecutionEnd, Launch, ScriptId, StartError, StartErrorKind};
 use fastrand::Rng;
 use handlers::HandlerQueues;
 #[cfg(feature = "internals")]
@@ -152,7 +158,7 @@ impl Scripts {
     /// Removes the user events from the queues when the agent stops, so that they stay in the snapshot for the next
     /// process.
     pub fn postpone_user_events(&mut self) {
-        self.handlers.postpone_user_events(&mut self.actions);
+        self.handlers.postpone_user_events();
     }
 
     /// Drops the events that wait for a handler. They count as dropped, and queries among them get no response.
@@ -183,12 +189,34 @@ impl Scripts {
         std::mem::take(&mut self.handlers.dropped)
     }
 
+    /// Records user events that the owner has dropped because its channel was full, so that the log names them.
+    pub fn record_refused_events(&mut self, events: EventSummary) {
+        self.handlers.drop_log.add_all(DropReason::ChannelFull, events);
+    }
+
+    /// Returns the reports about the user events that have entered or left a queue since the last call. Call this after
+    /// executing the actions of [`Scripts::tick`], because only then is it known which handlers have really started.
+    pub fn take_progress(&mut self) -> Vec<EventProgress> {
+        self.handlers.take_progress()
+    }
+
+    /// Records that the process of an [`Action::Start`] could not be created. Call this before any other input.
+    ///
+    /// If the error is temporary, a user event or a member event returns to the front of its handler's queue. In all
+    /// other cases, the execution has failed.
+    pub fn fail_start(&mut self, id: &ScriptId, error: StartError, now: Moment) {
+        match id {
+            ScriptId::Handler(queue) => self.handlers.fail_start(*queue, &error, now, &mut self.actions),
+            _ => self.finish_execution(id, ExecutionEnd::not_started(error.message), now),
+        }
+    }
+
     /// Records that the process of a job's handler has really started.
     pub fn confirm_start(&mut self, id: JobId) {
         self.jobs.confirm_start(id, &mut self.actions);
     }
 
-    /// Records that a script has ended or could not be started.
+    /// Records that a script has ended.
     pub fn finish_execution(&mut self, id: &ScriptId, end: ExecutionEnd, now: Moment) {
         match id {
             ScriptId::Handler(queue) => {
@@ -250,7 +278,7 @@ impl Scripts {
             !check.has_ended()
         });
         self.handlers.tick(|script| self.jobs.first_position(script), now, &mut actions);
-        self.handlers.report_progress(&mut actions);
+        self.handlers.drop_log.tick(now);
         actions
     }
 

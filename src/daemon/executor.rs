@@ -21,6 +21,7 @@
 //! | `invocation`, `environment` | the command, the variables and the input of a script |
 //! | `running`, `orphans` | all child processes, and the processes that scripts leave behind |
 //! | `execution`, `pipes`, `output`, `guard` | one process, from its start to its outcome |
+//! | `start_error` | which failures to start a script are temporary |
 //! | `report`, `exit_code` | the log lines and the summary about the end of a script |
 //! | `keeper`, `job_files` | with a snapshot, the process that lets a script of `serf run` outlive the agent |
 
@@ -38,6 +39,7 @@ mod pipes;
 mod report;
 mod running;
 mod sender;
+mod start_error;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -49,7 +51,9 @@ use crate::model::{EventProgress, HostFacts, JobResult, JobUpdate, Member, Momen
 use crate::system::clock::Clock;
 use crate::system::shell::REAP_TIMEOUT;
 use crate::system::thread::{Actor, Service, StopFlag, Thread, wait_for_events};
-use crate::tasks::{Action, ExecutionEnd, Launch, ScriptConfig, ScriptId, ScriptInput, Scripts};
+use crate::tasks::{
+    Action, ExecutionEnd, Launch, ScriptConfig, ScriptId, ScriptInput, Scripts, StartError, StartErrorKind,
+};
 use crate::telemetry::{RateLimit, counters};
 use fastrand::Rng;
 use invocation::{Invocation, LaunchContext};
@@ -91,7 +95,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 const SCHEDULED_SHUTDOWN: &str = "/run/systemd/shutdown/scheduled";
 
 const WAKER: Token = Token(SIGCHLD_TOKEN.0 + 1);
-/// Key in the rate limiter for warnings that concern all scripts. The numbers of event handlers start at 1.
+/// Key in the rate limiter for warnings that concern all scripts.
 const ALL_HANDLERS: usize = 0;
 
 pub(crate) struct ExecutorSettings {
@@ -190,7 +194,7 @@ pub(crate) struct ExecutorActor {
     /// End of the time that scripts get to finish. `None` until the agent begins to stop.
     stop_deadline: Option<Moment>,
     settings: ExecutorSettings,
-    /// Limits warnings per event handler.
+    /// Limits warnings. For a job, the key is the position of the script among the handlers of the job.
     warning_limit: RateLimit<usize>,
     clock: Clock,
     rng: Rng,
@@ -256,7 +260,8 @@ impl ExecutorActor {
                         else {
                             continue;
                         };
-                        JobResult::Lost.with_message(format!("the script cannot be followed: {why}"))
+                        JobResult::Lost
+                            .with_message(format!("the script cannot be followed: {}", why.message))
                     }
                 };
                 self.scripts.finish_execution(&id, ExecutionEnd { outcome, ..ExecutionEnd::default() }, now);
@@ -282,13 +287,14 @@ impl ExecutorActor {
             }
             self.scripts.restore_user_events(std::mem::take(&mut store.stored));
         }
-        let refused = self.sender.shared.unreported_drops.swap(0, Ordering::Relaxed);
-        if refused > 0
-            && let Some(passed) = self.warning_limit.allow(ALL_HANDLERS, "refused", self.clock.now())
-        {
-            log::warn!(
-                target: "agent", "Too many events at once: {refused} were not delivered to handlers{passed}"
-            );
+        let refused = self.sender.shared.unreported_drops.swap(0, Ordering::Acquire);
+        if refused > 0 {
+            self.scripts.record_refused_events(self.sender.take_refused_events());
+            if let Some(passed) = self.warning_limit.allow(ALL_HANDLERS, "refused", self.clock.now()) {
+                log::warn!(
+                    target: "agent", "Too many events at once: {refused} were not delivered to handlers{passed}"
+                );
+            }
         }
         // Take a limited number of events. The sender of any further event has woken the poll again, so the next
         // iteration of the main loop handles that event.
@@ -315,7 +321,6 @@ impl ExecutorActor {
         }
         self.sender.count_dropped(self.scripts.take_dropped_count());
         let is_busy = !actions.is_empty();
-        let mut reports = Vec::new();
         for action in actions {
             match action {
                 Action::Start(launch) => self.start_execution(&launch),
@@ -327,7 +332,6 @@ impl ExecutorActor {
                     }
                     (self.settings.on_job_update)(update);
                 }
-                Action::Progress(progress) => reports.push(progress),
                 Action::Address(task) => {
                     let result = self.addresses.execute(&task, &self.settings.is_member_address);
                     self.scripts.finish_address_step(&task, result, self.clock.now());
@@ -335,6 +339,7 @@ impl ExecutorActor {
                 Action::Interrupt(id) => self.running.interrupt(&id, self.clock.now(), INTERRUPT_GRACE),
             }
         }
+        let reports = self.scripts.take_progress();
         if let Some(store) = self.settings.event_store.as_ref().filter(|_| !reports.is_empty()) {
             (store.on_progress)(reports);
         }
@@ -350,24 +355,25 @@ impl ExecutorActor {
         }
     }
 
-    /// Starts a script. If this is impossible, the execution ends at once.
+    /// Starts a script. If this is impossible, [`Scripts`] decides whether there is another attempt.
     fn start_execution(&mut self, launch: &Launch) {
         let now = self.clock.now();
         let Err(e) = self.try_start_execution(launch, now) else { return };
-        if let ScriptId::Handler(number) | ScriptId::Job(_, number) = launch.id {
+        if let ScriptId::Job(_, number) = launch.id {
             counters::HANDLERS_FAILED.inc();
             // The limit applies per script, because a script that fails to start usually fails for all events.
             if let Some(passed) = self.warning_limit.allow(number, "start", now) {
-                log::error!(target: "agent", "Error invoking script '{}': {e}{passed}", launch.command);
+                log::error!(target: "agent", "Error invoking script '{}': {}{passed}", launch.command, e.message);
             }
         }
-        self.scripts.finish_execution(&launch.id, ExecutionEnd::not_started(e.to_string()), now);
+        self.scripts.fail_start(&launch.id, e, now);
     }
 
-    fn try_start_execution(&mut self, launch: &Launch, now: Moment) -> io::Result<()> {
+    fn try_start_execution(&mut self, launch: &Launch, now: Moment) -> Result<(), StartError> {
         // Do not start a script whose previous execution still hangs, because hanging processes would accumulate.
         if self.running.is_hanging(launch) {
-            return Err(io::Error::other("its last run hangs and cannot be ended"));
+            let message = "its last run hangs and cannot be ended".to_string();
+            return Err(StartError { kind: StartErrorKind::Temporary, message });
         }
         let context = LaunchContext {
             me: &(self.settings.local_member)(),

@@ -27,6 +27,11 @@ pub(crate) fn shell_command(script: &Text) -> Command {
     command
 }
 
+/// Adds the name of the shell and a hint to an error of [`ShellProcess::spawn`]. The result has no error number.
+pub(crate) fn explain_shell_error(error: io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("{SHELL}: {}", explain_spawn_error(error)))
+}
+
 /// Process group in which a command runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ProcessGroup {
@@ -89,8 +94,7 @@ impl ShellProcess {
         if group == ProcessGroup::Own {
             command.process_group(0);
         }
-        let explain = |e: io::Error| io::Error::new(e.kind(), format!("{SHELL}: {}", explain_spawn_error(e)));
-        let child = command.spawn().map_err(explain)?;
+        let child = command.spawn()?;
         Ok(ShellProcess { child, group, stage: ProcessStage::Running { until: deadline } })
     }
 

@@ -2,8 +2,7 @@
 
 use super::addresses::AddressTask;
 use crate::model::{
-    CheckState, Event, EventProgress, JobId, JobOutcome, JobRecord, JobResult, JobUpdate, Moment, QueryKey,
-    Text,
+    CheckState, Event, JobId, JobOutcome, JobRecord, JobResult, JobUpdate, Moment, QueryKey, Text,
 };
 use std::sync::Arc;
 
@@ -66,9 +65,23 @@ pub enum Action {
     Respond(QueryKey, Option<Vec<u8>>),
     /// Passes a report about jobs to the member.
     Report(JobUpdate),
-    /// Passes a report about a user event to the snapshot. It follows the starts of the handlers that it covers.
-    Progress(EventProgress),
     Address(AddressTask),
+}
+
+/// Whether another attempt to start a script can succeed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StartErrorKind {
+    /// The agent or its host has run out of file descriptors, processes or memory.
+    Temporary,
+    /// Waiting does not help, for example because the environment is too large or there is no shell.
+    Permanent,
+}
+
+/// Reason why the process of a script could not be created.
+#[derive(Debug)]
+pub struct StartError {
+    pub kind: StartErrorKind,
+    pub message: String,
 }
 
 /// End of a script of any kind.

@@ -1,10 +1,14 @@
 //! Event handlers. Each has a queue of its own, so that a slow script delays only its own events.
 
-use super::execution::{Action, Launch, ScriptId};
-use super::progress::{EventNames, UnreportedEvents, handler_key};
+use super::drop_log::{DropLog, DropReason};
+use super::event_names::EventNames;
+use super::execution::{Action, Launch, ScriptId, StartError, StartErrorKind};
+use super::progress::{UnreportedEvents, handler_key};
 use super::responses::Responses;
 use crate::messaging::event_filter::{EventFilter, any_matches};
-use crate::model::{Event, Footprint, HandlerKey, JobOutcome, JobResult, Moment, Text, WaitingEvent};
+use crate::model::{
+    Event, EventProgress, Footprint, HandlerKey, JobOutcome, JobResult, Moment, Text, WaitingEvent,
+};
 use crate::telemetry::{RateLimit, counters};
 use log::Level;
 use std::collections::VecDeque;
@@ -21,8 +25,8 @@ pub const MAX_QUEUED_BYTES: usize = 1024 * 1024;
 /// Minimum interval between two warnings of the same type about a script.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
-/// End of the log line about the events of a handler that is no longer configured.
-const HANDLER_REMOVED: &str = "that waited for a handler that was changed or removed";
+/// Time between two attempts to start a handler while the system lacks the resources for its process.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Script that handles events.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,6 +44,19 @@ impl EventScript {
     }
 }
 
+/// What the handler of a queue is doing.
+#[derive(Debug)]
+enum Activity {
+    Idle,
+    /// The script runs for this event. The event is kept, because it returns to the queue if the start fails.
+    Running {
+        position: u64,
+        event: Arc<Event>,
+    },
+    /// The script could not start, and the next attempt is due at this time.
+    AwaitingRetry(Moment),
+}
+
 #[derive(Debug)]
 struct Queue {
     id: usize,
@@ -49,30 +66,57 @@ struct Queue {
     waiting: VecDeque<(u64, Arc<Event>)>,
     /// Memory size of the queued events in bytes. If several scripts share an event, it counts for each of them.
     bytes: usize,
-    /// Position of the event for which the script is running.
-    running: Option<u64>,
+    activity: Activity,
+    /// Position of the latest event for which the script could not start. Further attempts for this event do not count
+    /// as failures.
+    last_failed: Option<u64>,
     /// Whether the script was removed from the configuration. The queue is kept until the current run has ended.
     is_removed: bool,
 }
 
 impl Queue {
-    /// Adds an event to the queue. Returns the positions of the events that were dropped.
+    /// Adds an event to the queue. Returns the positions of the events that were dropped to make room.
     ///
     /// If the queue is full, the oldest events are dropped, because the newest ones matter most. Most event handlers
     /// keep a configuration file in sync with the member list, and need only the latest event for each member. If they
     /// missed that event, they would keep using members that have left. Likewise, the oldest query is the least likely
     /// to get a response before its deadline.
-    fn push(&mut self, position: u64, event: Arc<Event>, unreported: &mut UnreportedEvents) -> Vec<u64> {
+    fn push(
+        &mut self,
+        position: u64,
+        event: Arc<Event>,
+        unreported: &mut UnreportedEvents,
+        drop_log: &mut DropLog,
+    ) -> Vec<u64> {
         let size = event.memory_size();
         let mut dropped = Vec::new();
         while (self.waiting.len() >= MAX_QUEUED_EVENTS || self.bytes + size > MAX_QUEUED_BYTES)
-            && let Some((oldest, _)) = self.pop_before(u64::MAX, unreported)
+            && let Some((oldest, oldest_event)) = self.pop_before(u64::MAX, unreported)
         {
+            drop_log.add(DropReason::QueueFull(self.script.script.clone()), &oldest_event);
             dropped.push(oldest);
         }
         self.bytes += size;
         self.waiting.push_back((position, event));
         dropped
+    }
+
+    fn is_running(&self) -> bool {
+        matches!(self.activity, Activity::Running { .. })
+    }
+
+    /// Returns the time of the next attempt to start the script, or the earlier deadline of a query that waits for it.
+    fn next_deadline(&self) -> Moment {
+        let Activity::AwaitingRetry(retry_at) = self.activity else { return Moment::NEVER };
+        self.waiting.iter().map(|(_, event)| event_deadline(event)).fold(retry_at, Moment::min)
+    }
+
+    /// Removes a query whose deadline has passed from any place in the queue, and returns its position.
+    fn remove_late_query(&mut self, now: Moment) -> Option<u64> {
+        let at = self.waiting.iter().position(|(_, event)| event_deadline(event) <= now)?;
+        let (position, event) = self.waiting.remove(at)?;
+        self.bytes -= event.memory_size();
+        Some(position)
     }
 
     fn contains(&self, position: u64) -> bool {
@@ -92,11 +136,19 @@ impl Queue {
     }
 }
 
+/// Returns the time from which no handler starts for the event. Only queries have a deadline.
+fn event_deadline(event: &Event) -> Moment {
+    if let Event::Query(query) = event { query.deadline } else { Moment::NEVER }
+}
+
 #[derive(Debug)]
 pub(super) struct HandlerQueues {
     queues: Vec<Queue>,
     responses: Responses,
     unreported: UnreportedEvents,
+    /// Reports that were created ahead of time, because their events were about to be postponed.
+    early_reports: Vec<EventProgress>,
+    pub(super) drop_log: DropLog,
     /// Number of the latest queue. The numbers start at 1.
     last_id: usize,
     last_position: u64,
@@ -115,6 +167,8 @@ impl HandlerQueues {
             queues: Vec::new(),
             responses,
             unreported: UnreportedEvents::default(),
+            early_reports: Vec::new(),
+            drop_log: DropLog::default(),
             last_id: 0,
             last_position: 0,
             timeout,
@@ -140,7 +194,8 @@ impl HandlerQueues {
                     script,
                     waiting: VecDeque::new(),
                     bytes: 0,
-                    running: None,
+                    activity: Activity::Idle,
+                    last_failed: None,
                     is_removed: false,
                 }
             });
@@ -149,9 +204,11 @@ impl HandlerQueues {
         let mut names = EventNames::default();
         for mut queue in before {
             self.clear_queue(&mut queue, &mut names, actions);
-            self.queues.extend(queue.running.map(|_| Queue { is_removed: true, ..queue }));
+            if queue.is_running() {
+                self.queues.push(Queue { is_removed: true, ..queue });
+            }
         }
-        names.log(Level::Warn, "Dropped", HANDLER_REMOVED);
+        names.log(Level::Warn, "Dropped", &DropReason::HandlerRemoved.to_string());
     }
 
     /// Drops all events of a queue, and records that its script does not respond to them.
@@ -169,6 +226,7 @@ impl HandlerQueues {
         let mut queues = std::mem::take(&mut self.queues);
         queues.iter_mut().for_each(|queue| self.clear_queue(queue, &mut names, actions));
         self.queues = queues;
+        self.drop_log.flush();
         names.log(
             Level::Warn,
             "Dropped",
@@ -187,7 +245,9 @@ impl HandlerQueues {
                 if let Some(queue) =
                     self.queues.iter_mut().find(|queue| queue.key == key && !queue.is_removed)
                 {
-                    self.dropped += queue.push(position, Arc::clone(&event), &mut self.unreported).len();
+                    self.dropped += queue
+                        .push(position, Arc::clone(&event), &mut self.unreported, &mut self.drop_log)
+                        .len();
                     restored.add(position, &event);
                 } else {
                     self.dropped += 1;
@@ -197,7 +257,7 @@ impl HandlerQueues {
             }
         }
         restored.log(Level::Info, "Restored", "that waited for a handler before the restart");
-        orphaned.log(Level::Warn, "Dropped", HANDLER_REMOVED);
+        orphaned.log(Level::Warn, "Dropped", &DropReason::HandlerRemoved.to_string());
     }
 
     pub(super) fn has_queued_user_events(&self) -> bool {
@@ -208,8 +268,8 @@ impl HandlerQueues {
     }
 
     /// Removes the user events from the queues without reporting this, so that the snapshot keeps them.
-    pub(super) fn postpone_user_events(&mut self, actions: &mut Vec<Action>) {
-        self.report_progress(actions);
+    pub(super) fn postpone_user_events(&mut self) {
+        self.early_reports = self.take_progress();
         let mut names = EventNames::default();
         for queue in &mut self.queues {
             queue.waiting.iter().for_each(|(position, event)| names.add(*position, event));
@@ -219,14 +279,16 @@ impl HandlerQueues {
         names.log(Level::Info, "Keeping", "in the snapshot until the next start");
     }
 
-    /// Reports each user event that has entered or left a queue since the last call.
-    pub(super) fn report_progress(&mut self, actions: &mut Vec<Action>) {
+    /// Returns a report for each user event that has entered or left a queue since the last call.
+    pub(super) fn take_progress(&mut self) -> Vec<EventProgress> {
+        let mut reports = std::mem::take(&mut self.early_reports);
         let handlers_at = |position| {
             self.queues.iter().filter(|queue| queue.contains(position)).map(|queue| queue.key).collect()
         };
         while let Some(progress) = self.unreported.pop_report(handlers_at) {
-            actions.push(Action::Progress(progress));
+            reports.push(progress);
         }
+        reports
     }
 
     /// Returns the position of a new event or job.
@@ -242,13 +304,17 @@ impl HandlerQueues {
         let is_valid = self.check_name(event, now);
         let matches =
             |queue: &Queue| is_valid && !queue.is_removed && any_matches(&queue.script.filters, event);
+        if is_valid && !self.queues.iter().any(matches) {
+            // The event matched a handler when it was sent, but a reload has overtaken the event.
+            self.drop_log.add(DropReason::HandlerRemoved, event);
+        }
         if let Event::Query(query) = &**event {
             let queues: Vec<usize> =
                 self.queues.iter().filter(|queue| matches(queue)).map(|queue| queue.id).collect();
             self.responses.expect(position, query, &queues, now, actions);
         }
         for queue in self.queues.iter_mut().filter(|queue| matches(queue)) {
-            let dropped = queue.push(position, Arc::clone(event), &mut self.unreported);
+            let dropped = queue.push(position, Arc::clone(event), &mut self.unreported, &mut self.drop_log);
             self.dropped += dropped.len();
             dropped.iter().for_each(|position| self.responses.record(*position, queue.id, None, actions));
             if !dropped.is_empty()
@@ -272,6 +338,7 @@ impl HandlerQueues {
         };
         if !is_valid {
             counters::HANDLER_EVENTS_INVALID.inc();
+            self.drop_log.add(DropReason::NulInName, event);
             if let Some(passed) = self.warning_limit.allow(0, "unfit", now) {
                 log::warn!(
                     target: "agent",
@@ -298,9 +365,7 @@ impl HandlerQueues {
         first_job: impl Fn(&EventScript) -> u64,
     ) -> bool {
         self.queues.iter().filter(|queue| queue.script.has_job(name)).all(|queue| {
-            queue.running.is_none()
-                && !queue.has_event_before(position)
-                && first_job(&queue.script) == position
+            !queue.is_running() && !queue.has_event_before(position) && first_job(&queue.script) == position
         })
     }
 
@@ -313,26 +378,36 @@ impl HandlerQueues {
         actions: &mut Vec<Action>,
     ) {
         for queue in &mut self.queues {
-            while queue.running.is_none()
+            let mut late_queries = Vec::new();
+            if let Activity::AwaitingRetry(retry_at) = queue.activity {
+                // The event at the front can stay there indefinitely, so queries expire behind it.
+                late_queries.extend(std::iter::from_fn(|| queue.remove_late_query(now)));
+                if now >= retry_at {
+                    queue.activity = Activity::Idle;
+                }
+            }
+            while matches!(queue.activity, Activity::Idle)
                 && let Some((position, event)) =
                     queue.pop_before(first_job(&queue.script), &mut self.unreported)
             {
-                let command = queue.script.script.clone();
-                let query_ends =
-                    if let Event::Query(query) = &*event { query.deadline } else { Moment::NEVER };
-                if query_ends > now {
-                    let deadline = self.timeout.map_or(query_ends, |timeout| now + timeout);
-                    let launch = Launch::new(ScriptId::Handler(queue.id), command, deadline);
-                    actions.push(Action::Start(Launch { event: Some(event), ..launch }));
-                    queue.running = Some(position);
-                    break;
+                let query_ends = event_deadline(&event);
+                if query_ends <= now {
+                    late_queries.push(position);
+                    continue;
                 }
+                let deadline = self.timeout.map_or(query_ends, |timeout| now + timeout);
+                let launch = Launch::new(ScriptId::Handler(queue.id), queue.script.script.clone(), deadline);
+                actions.push(Action::Start(Launch { event: Some(Arc::clone(&event)), ..launch }));
+                queue.activity = Activity::Running { position, event };
+            }
+            for position in late_queries {
                 self.dropped += 1;
                 self.responses.record(position, queue.id, None, actions);
                 if let Some(passed) = self.warning_limit.allow(queue.id, "late", now) {
                     log::warn!(
                         target: "agent",
-                        "Script '{command}' does not get a query: it waited until after the deadline{passed}"
+                        "Script '{}' does not get a query: it waited until after the deadline{passed}",
+                        queue.script.script
                     );
                 }
             }
@@ -341,17 +416,62 @@ impl HandlerQueues {
     }
 
     pub(super) fn next_deadline(&self) -> Moment {
-        if self.unreported.is_empty() { self.responses.next_deadline() } else { Moment::ZERO }
+        if !self.unreported.is_empty() || !self.early_reports.is_empty() {
+            return Moment::ZERO;
+        }
+        let earliest = self.responses.next_deadline().min(self.drop_log.next_deadline());
+        self.queues.iter().map(Queue::next_deadline).fold(earliest, Moment::min)
+    }
+
+    /// Records that the process of a handler could not be created. If the error is temporary, the event returns to the
+    /// front of the queue. A query never returns, because its sender notices the missing response and can ask again.
+    pub(super) fn fail_start(
+        &mut self,
+        id: usize,
+        error: &StartError,
+        now: Moment,
+        actions: &mut Vec<Action>,
+    ) {
+        let Some(queue) = self.queues.iter_mut().find(|queue| queue.id == id) else { return };
+        let Activity::Running { position, event } = std::mem::replace(&mut queue.activity, Activity::Idle)
+        else {
+            return;
+        };
+        if queue.last_failed != Some(position) {
+            queue.last_failed = Some(position);
+            counters::HANDLERS_FAILED.inc();
+        }
+        let script = &queue.script.script;
+        let why = &error.message;
+        if error.kind == StartErrorKind::Temporary && !matches!(*event, Event::Query(_)) {
+            if let Some(passed) = self.warning_limit.allow(id, "retry", now) {
+                log::error!(
+                    target: "agent",
+                    "Error invoking script '{script}': {why}; its events wait until it can start{passed}"
+                );
+            }
+            queue.bytes += event.memory_size();
+            queue.waiting.push_front((position, event));
+            queue.activity = Activity::AwaitingRetry(now + RETRY_INTERVAL);
+        } else {
+            if let Some(passed) = self.warning_limit.allow(id, "start", now) {
+                log::error!(target: "agent", "Error invoking script '{script}': {why}{passed}");
+            }
+            self.drop_log.add(DropReason::CannotStart(script.clone()), &event);
+            self.responses.record(position, id, None, actions);
+        }
     }
 
     /// Records the end of a handler. If it has succeeded and has printed something, that is its response to a query.
     pub(super) fn finish_execution(&mut self, id: usize, outcome: JobOutcome, actions: &mut Vec<Action>) {
-        let queue = self.queues.iter_mut().find(|queue| queue.id == id);
-        if let Some(position) = queue.and_then(|queue| queue.running.take()) {
+        if let Some(queue) = self.queues.iter_mut().find(|queue| queue.id == id)
+            && let Activity::Running { position, .. } = queue.activity
+        {
+            queue.activity = Activity::Idle;
             let response =
                 Some(outcome.output).filter(|output| outcome.result == JobResult::Ok && !output.is_empty());
             self.responses.record(position, id, response, actions);
         }
-        self.queues.retain(|queue| queue.running.is_some() || !queue.is_removed);
+        self.queues.retain(|queue| queue.is_running() || !queue.is_removed);
     }
 }

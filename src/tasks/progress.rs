@@ -6,9 +6,6 @@ use crate::model::{Event, EventProgress, FNV_START, HandlerKey, Text, WaitingEve
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Maximum number of event names in a log line.
-const MAX_LOGGED_NAMES: usize = 10;
-
 /// Returns the key of a handler. `num_equal` is the number of equal handlers before it in the configuration.
 ///
 /// Snapshots contain the key, so it has to be the same in all releases.
@@ -74,39 +71,5 @@ impl UnreportedEvents {
             Change::Queued(_) => EventProgress::Queued(waiting),
             Change::Dequeued(_) => EventProgress::Dequeued(waiting),
         })
-    }
-}
-
-/// Names of user events for a log line, by their positions. An event in several queues therefore counts once.
-#[derive(Debug, Default)]
-pub(super) struct EventNames(BTreeMap<u64, Text>);
-
-impl EventNames {
-    /// Adds the event if it is a user event.
-    pub(super) fn add(&mut self, position: u64, event: &Event) {
-        if let Event::User(event) = event {
-            self.0.insert(position, event.name.clone());
-        }
-    }
-
-    /// Logs a line such as `Dropped 2 user events because the agent stops: a, b`, unless there are no events.
-    pub(super) fn log(&self, level: log::Level, verb: &str, reason: &str) {
-        let noun = match self.0.len() {
-            0 => return,
-            1 => "user event",
-            _ => "user events",
-        };
-        let mut names: Vec<String> = Vec::new();
-        for name in self.0.values().map(Text::to_string) {
-            if names.contains(&name) {
-                continue;
-            }
-            if names.len() == MAX_LOGGED_NAMES {
-                names.push("…".to_string());
-                break;
-            }
-            names.push(name);
-        }
-        log::log!(target: "agent", level, "{verb} {} {noun} {reason}: {}", self.0.len(), names.join(", "));
     }
 }

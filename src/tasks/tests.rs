@@ -1,7 +1,9 @@
 //! Tests of the schedules of scripts. `tests/simulation/leader.rs` runs them together with the votes.
 
+mod drops;
 mod jobs;
 mod progress;
+mod retries;
 
 use super::*;
 use crate::election::VotingRules;
@@ -96,9 +98,17 @@ impl Bench {
             Action::Report(JobUpdate::Ended(id, outcome)) => {
                 Some(format!("{} {}", id.0, outcome.result.as_str()))
             }
-            Action::Respond(..) | Action::Report(_) | Action::Progress(_) | Action::Address(_) => None,
+            Action::Respond(..) | Action::Report(_) | Action::Address(_) => None,
         };
-        actions.into_iter().filter_map(describe).collect::<Vec<_>>().join(",")
+        let text = actions.into_iter().filter_map(describe).collect::<Vec<_>>().join(",");
+        self.scripts.take_progress();
+        text
+    }
+
+    /// Reports that the oldest run could not start.
+    fn fail_start(&mut self, kind: StartErrorKind) {
+        let error = StartError { kind, message: "no process".into() };
+        self.scripts.fail_start(&self.running.remove(0), error, self.now);
     }
 
     /// Ends the oldest run, and returns the following actions.
@@ -125,16 +135,14 @@ impl Bench {
     }
 
     fn send(&mut self, name: &str, size: usize) -> usize {
-        let event = UserEvent {
-            ltime: LamportTime(1),
-            name: name.into(),
-            payload: vec![0; size],
-            coalesce: false,
-            stamp: None,
-        };
-        self.scripts.handle_input(ScriptInput::Event(Arc::new(Event::User(event))), self.now);
+        self.scripts.handle_input(ScriptInput::Event(Arc::new(user_event(name, size))), self.now);
         self.scripts.take_dropped_count()
     }
+}
+
+fn user_event(name: &str, size: usize) -> Event {
+    let payload = vec![0; size];
+    Event::User(UserEvent { ltime: LamportTime(1), name: name.into(), payload, coalesce: false, stamp: None })
 }
 
 fn add_handler(config: &mut ScriptConfig) {

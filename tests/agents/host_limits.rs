@@ -1,9 +1,12 @@
 //! Signals and resource limits of the host. The agent handles each of them or reports the reason before it exits.
 
+use crate::harness::event_records::EventRecords;
 use crate::harness::netns::Hosts;
 use crate::harness::notes::skip;
 use crate::harness::rpc::{client, counter};
-use crate::harness::{AgentSpec, Network, Scratch, check_exact_members, serf_ctl, soon, wait_until};
+use crate::harness::{
+    Agent, AgentSpec, Network, Scratch, Signal, check_exact_members, serf_ctl, soon, wait_until,
+};
 use crate::http::start_with_http;
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 use std::fs;
@@ -20,6 +23,12 @@ const IGNORED_SIGNALS: &[&str] =
 fn with_ulimit(spec: AgentSpec, limit: &str) -> AgentSpec {
     let shell = format!("ulimit {limit} && exec \"$0\" \"$@\"");
     spec.run_through(["sh", "-c", &shell].map(str::to_string).to_vec())
+}
+
+/// Sets the soft limit on the file descriptors of a running agent, and returns the previous limit.
+fn set_file_limit(agent: &Agent, current: Option<u64>) -> Option<u64> {
+    let limit = Rlimit { current, maximum: getrlimit(Resource::Nofile).maximum };
+    prlimit(Pid::from_raw(agent.pid() as i32), Resource::Nofile, limit).unwrap().current
 }
 
 #[test]
@@ -127,19 +136,48 @@ fn too_few_file_descriptors_are_reported() {
 fn connections_are_accepted_when_file_descriptors_are_free_again() {
     let net = Network::claim();
     let (n1, http) = start_with_http(&net, "n1", 1);
-    let limit = |current| {
-        let limit = Rlimit { current, maximum: getrlimit(Resource::Nofile).maximum };
-        prlimit(Pid::from_raw(n1.pid() as i32), Resource::Nofile, limit).unwrap().current
-    };
-    let before = limit(Some(3));
+    let before = set_file_limit(&n1, Some(3));
     let mut client = TcpStream::connect(http).unwrap();
     client.write_all(b"GET /health HTTP/1.0\r\n\r\n").unwrap();
     let mut n2 = net.agent("n2", 2).join(net.gossip(1)).spawn();
     wait_until(soon(), "the agent has no free descriptor", || n1.logged("Failed to accept a stream: "));
-    limit(before);
+    set_file_limit(&n1, before);
     n2.wait_ready();
     client.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
     client.read_exact(&mut [0; 4]).expect("the agent replies to the request");
+}
+
+#[test]
+fn user_event_waits_until_its_handler_can_start_even_across_a_restart() {
+    let net = Network::claim();
+    let records = EventRecords::new();
+    let spec = records.configure_with_snapshot(net.agent("n1", 1));
+    let wait_for_events = |expected: &[&str]| {
+        wait_until(soon(), "the handler has run", || {
+            let events = records.events("n1");
+            if events == expected { Ok(()) } else { Err(format!("{events:?}")) }
+        })
+    };
+    // Sends an event while no descriptor is free, and returns the previous limit.
+    let send_without_descriptors = |agent: &Agent, name: &str| {
+        let mut sender = client(agent);
+        let before = set_file_limit(agent, Some(3));
+        sender.event(name, b"x", false).expect("the agent accepts the event");
+        agent.wait_logged(1, "(os error 24); its events wait until it can start");
+        before
+    };
+    let mut n1 = spec.start();
+    send_without_descriptors(&n1, "first");
+    n1.signal(Signal::Terminate);
+    n1.wait_exit(soon());
+    n1.logged("Keeping 1 user event in the snapshot until the next start: first").unwrap();
+
+    let n1 = spec.start();
+    wait_for_events(&["first x"]);
+    let before = send_without_descriptors(&n1, "second");
+    set_file_limit(&n1, before);
+    wait_for_events(&["first x", "second x"]);
+    assert_eq!(counter(&n1, "handlers_failed"), 1);
 }
 
 #[test]
@@ -185,6 +223,7 @@ fn agent_runs_on_a_minimal_host() {
     }
     let error = "Error invoking script 'true': /bin/sh: No such file or directory";
     wait_until(soon(), "the reason of the handler's failure is logged", || n2.logged(error));
+    n2.wait_logged(1, "Dropped 1 user event because script 'true' could not start: deploy");
 }
 
 /// If the kernel does not support IPv6, binding to all addresses means all IPv4 addresses.
@@ -249,6 +288,6 @@ fn process_limit_is_reported_and_agent_continues() {
     });
     set_limit(100);
     client(&n1).event("second", b"", false).expect("the agent accepts the event");
-    wait_until(soon(), "a handler runs again", || n1.logged("script output: seen by a handler"));
+    n1.wait_logged(2, "script output: seen by a handler");
     assert!(n1.is_running());
 }

@@ -221,6 +221,7 @@ impl World {
         for action in actions {
             self.execute_action(at, action, scripts);
         }
+        scripts.take_progress();
         if let Some(votes) = results.first().filter(|_| self.hosts[at].has_stuck_stop()) {
             // Nobody can stop such a host. The guarantee covers only the time for which it holds its votes.
             let limit = self.processes[pid].clock.global(votes.held_until);
@@ -276,7 +277,6 @@ impl World {
                 }
                 return self.calendar.enter(self.now + INTERRUPT_TIME, Event::Host(at));
             }
-            Action::Progress(_) => return,
             Action::Respond(query, response) => EventInput::HandlerResponse { query, response },
             Action::Report(update) => {
                 match update {

@@ -10,7 +10,9 @@ use crate::cli::interrupt;
 use crate::config::Flags;
 use crate::model::{Moment, Problem, Text, format_duration, problem};
 use crate::system::clock::Clock;
-use crate::system::shell::{Output, ProcessGroup, Progress, ShellProcess, TERM_GRACE, shell_command};
+use crate::system::shell::{
+    Output, ProcessGroup, Progress, ShellProcess, TERM_GRACE, explain_shell_error, shell_command,
+};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::low_level::emulate_default_handler;
 use std::ffi::OsString;
@@ -146,7 +148,7 @@ impl SharedProcess {
             // On a terminal, the command stays in the foreground process group, so that it can ask for a password.
             let group = if io::stdin().is_terminal() { ProcessGroup::Inherited } else { ProcessGroup::Own };
             let spawned = ShellProcess::spawn(shell_command(text).stdin(Stdio::null()), group, deadline);
-            *process = Some(spawned.map_err(Problem::new)?);
+            *process = Some(spawned.map_err(explain_shell_error).map_err(Problem::new)?);
         }
         let poll = || {
             self.lock()

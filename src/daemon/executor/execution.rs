@@ -18,12 +18,12 @@ use super::kind::{AtExit, IfHanging, LateOutput, OutcomeSource, Reporting, Rules
 use super::orphans::is_group_running;
 use super::pipes::Pipes;
 use super::report::{StopReason, log_end, log_timeout, summarize_end};
+use super::start_error::{setup_error, spawn_error};
 use crate::model::{JobOutcome, JobResult, Moment, Text, format_duration};
 use crate::system::shell::{Output, ProcessGroup, Progress, ShellProcess};
-use crate::tasks::ExecutionEnd;
+use crate::tasks::{ExecutionEnd, StartError};
 use crate::telemetry::{counters, metrics};
 use mio::Registry;
-use std::io;
 use std::os::unix::process::ExitStatusExt;
 use std::process::Child;
 use std::time::Duration;
@@ -76,16 +76,21 @@ pub(super) enum ExecutionProgress {
 
 impl Execution {
     /// Starts a process, and registers its pipes with a poll. If an error is returned, no process is running.
-    pub(super) fn start(invocation: Invocation, registry: &Registry, now: Moment) -> io::Result<Execution> {
+    pub(super) fn start(
+        invocation: Invocation,
+        registry: &Registry,
+        now: Moment,
+    ) -> Result<Execution, StartError> {
         let Invocation { kind, script, mut command, input, deadline, response_limit } = invocation;
         let rules = kind.rules();
-        let mut pipes = Pipes::connect(&mut command, rules.output_limit.bytes(response_limit), registry)?;
+        let mut pipes = Pipes::connect(&mut command, rules.output_limit.bytes(response_limit), registry)
+            .map_err(setup_error)?;
         if !rules.is_guarded {
             // The input usually fits into the pipe, and is then written completely before the script starts.
             pipes.set_input(input);
-            pipes.watch_input(registry)?;
+            pipes.watch_input(registry).map_err(setup_error)?;
         }
-        let process = ShellProcess::spawn(&mut command, ProcessGroup::Own, deadline)?;
+        let process = ShellProcess::spawn(&mut command, ProcessGroup::Own, deadline).map_err(spawn_error)?;
         let mut guard = None;
         if rules.is_guarded {
             guard = Guard::spawn(&process).ok();

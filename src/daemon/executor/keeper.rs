@@ -126,7 +126,8 @@ fn run_script(script: Text, time: Duration, agent: u32) -> io::Result<JobOutcome
         deadline: now + time,
         response_limit: None,
     };
-    let mut execution = Execution::start(invocation, poll.registry(), now)?;
+    let mut execution =
+        Execution::start(invocation, poll.registry(), now).map_err(|e| io::Error::other(e.message))?;
     print(JobFiles::STARTED);
     let mut events = Events::with_capacity(4);
     loop {

@@ -5,8 +5,9 @@ use super::invocation::Invocation;
 use super::kind::AtExit;
 use super::orphans::{self, SigchldSignals, register_sigchld};
 use super::pipes::PIPES;
+use super::start_error::setup_error;
 use crate::model::{JobId, Moment};
-use crate::tasks::{Launch, ScriptId, Scripts};
+use crate::tasks::{Launch, ScriptId, Scripts, StartError};
 use mio::{Registry, Token};
 use std::io;
 use std::process::Child;
@@ -55,9 +56,9 @@ impl RunningScripts {
         invocation: Invocation,
         registry: &Registry,
         now: Moment,
-    ) -> io::Result<()> {
+    ) -> Result<(), StartError> {
         if self.sigchld.is_none() {
-            self.sigchld = Some(register_sigchld(registry, SIGCHLD_TOKEN)?);
+            self.sigchld = Some(register_sigchld(registry, SIGCHLD_TOKEN).map_err(setup_error)?);
         }
         let execution = Execution::start(invocation, registry, now)?;
         let unconfirmed_job = if let ScriptId::Job(job, _) = id { Some(job) } else { None };

@@ -5,7 +5,7 @@ use super::status::ScriptStatus;
 use crate::channel::{Mailbox, Receiver, bounded_with_byte_limit};
 use crate::messaging::event_filter::any_matches;
 use crate::model::{Event, Footprint, JobEvent};
-use crate::tasks::{MAX_QUEUED_EVENTS, ScriptConfig, ScriptInput};
+use crate::tasks::{EventSummary, MAX_QUEUED_EVENTS, ScriptConfig, ScriptInput};
 use crate::telemetry::counters;
 use mio::Waker;
 use std::convert::Infallible;
@@ -38,6 +38,8 @@ pub(super) struct SharedState {
     dropped_events: AtomicUsize,
     /// Number of events that were refused since the last warning, because the channel was full.
     pub(super) unreported_drops: AtomicUsize,
+    /// User events among the refused events.
+    refused_events: Mutex<EventSummary>,
     pub(super) has_member_started: AtomicBool,
     finish_request: Mutex<Option<FinishRequest>>,
 }
@@ -54,7 +56,7 @@ pub(super) fn channel(waker: Waker, status: ScriptStatus) -> (ExecutorSender, Re
 impl ExecutorSender {
     /// Queues an event for all scripts whose filter matches. Returns `false` if no filter matches or the channel is
     /// full; the thread then does not respond to the event if it is a query. Events that do not fit into the channel
-    /// are counted.
+    /// are counted, and the thread logs the names of the user events among them.
     pub(crate) fn send(&self, event: &Arc<Event>) -> bool {
         if !self.status().config().handlers.iter().any(|script| any_matches(&script.filters, event)) {
             return false;
@@ -62,9 +64,21 @@ impl ExecutorSender {
         let sent = self.events.send(ScriptInput::Event(Arc::clone(event))).is_ok();
         if !sent {
             self.count_dropped(1);
-            self.shared.unreported_drops.fetch_add(1, Ordering::Relaxed);
+            self.lock_refused_events().add(event);
+            if self.shared.unreported_drops.fetch_add(1, Ordering::Release) == 0 {
+                // The thread may have emptied the channel meanwhile.
+                self.events.wake();
+            }
         }
         sent
+    }
+
+    pub(super) fn take_refused_events(&self) -> EventSummary {
+        std::mem::take(&mut self.lock_refused_events())
+    }
+
+    fn lock_refused_events(&self) -> MutexGuard<'_, EventSummary> {
+        self.shared.refused_events.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Sends an input that must not be lost. It bypasses the channel's limit, which is safe because the number of jobs

@@ -293,6 +293,15 @@ fn event_that_cannot_start_script_does_not_block_next_event() {
 }
 
 #[test]
+fn user_event_that_can_never_start_its_script_does_not_block_next_event() {
+    let bench = Bench::start(&["user=cat >> $DIR/log"]);
+    // The name is too long for an environment variable.
+    bench.send(user(&"x".repeat(200_000), "never"));
+    bench.send(user("x", "fine"));
+    wait("the next event has run", || bench.text("log") == "fine\n");
+}
+
+#[test]
 fn script_is_terminated_with_its_children_after_timeout() {
     let script = "query=sleep 300 & echo $! > $DIR/child; echo $$ > $DIR/shell; echo partial; wait";
     let bench = Bench::start_with(
@@ -412,6 +421,7 @@ fn burst_fits_into_channel_while_thread_is_busy() {
         !sender.send(&event(MAX_QUEUED_EVENTS)),
         "the channel has the same limit as the queue of a script"
     );
+    assert!(!sender.take_refused_events().is_empty(), "the refused event is kept for the log");
 }
 
 #[test]

@@ -51,6 +51,27 @@ fn job_keeps_its_place_among_events_and_does_not_overlap_after_a_reload() {
 }
 
 #[test]
+fn job_behind_an_event_that_cannot_start_gives_up_at_its_deadline() {
+    let mut bench = Bench::with_deploy();
+    bench.send("first", 0);
+    assert_eq!(bench.request(4, JobOptions::default()), "first");
+    bench.now += MS(59_500);
+    bench.fail_start(StartErrorKind::Temporary);
+    assert_eq!(bench.wait(), "4 timeout");
+    assert_eq!(bench.now, Moment::ZERO + S(60));
+    assert_eq!(bench.wait(), "first");
+}
+
+#[test]
+fn job_that_cannot_start_fails_at_once() {
+    let mut bench = Bench::with_deploy();
+    assert_eq!(bench.request(4, JobOptions::default()), "old");
+    bench.fail_start(StartErrorKind::Temporary);
+    assert_eq!(bench.tick(), "4 failed");
+    assert_eq!(bench.scripts.next_deadline(), Moment::NEVER);
+}
+
+#[test]
 fn job_that_has_waited_gets_its_whole_time_or_does_not_start() {
     let mut bench = Bench::with_deploy();
     assert_eq!([4, 8, 12, 16].map(|id| bench.request(id, JobOptions::default())), ["old", "", "", ""]);

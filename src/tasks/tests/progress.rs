@@ -44,16 +44,12 @@ struct Tick {
 fn tick(bench: &mut Bench) -> Tick {
     let mut tick = Tick::default();
     for action in bench.scripts.tick(&[], bench.now, &mut Rng::with_seed(1)) {
-        match action {
-            Action::Start(launch) => {
-                assert_eq!(tick.reports, [], "a report precedes a start");
-                let Some(Event::User(event)) = launch.event.as_deref() else { panic!("no user event") };
-                tick.starts.push(format!("{} {}", launch.command, event.name));
-            }
-            Action::Progress(progress) => tick.reports.push(progress),
-            _ => {}
+        if let Action::Start(launch) = action {
+            let Some(Event::User(event)) = launch.event.as_deref() else { panic!("no user event") };
+            tick.starts.push(format!("{} {}", launch.command, event.name));
         }
     }
+    tick.reports = bench.scripts.take_progress();
     tick
 }
 
@@ -103,6 +99,23 @@ fn postponed_events_are_reported_as_waiting_and_do_not_start() {
     let reports = vec![EventProgress::Queued(waiting("a", &[key("idle")]))];
     assert_eq!(tick(&mut bench), Tick { starts: Vec::new(), reports });
     assert_eq!(bench.scripts.take_dropped_count(), 0);
+}
+
+#[test]
+fn event_waits_in_the_reports_until_its_handler_has_really_started() {
+    let mut bench = with_handlers(&["fails", "starts"]);
+    let fail_attempt = |bench: &mut Bench| {
+        bench.scripts.tick(&[], bench.now, &mut Rng::with_seed(1));
+        bench.running.push(ScriptId::Handler(1));
+        bench.fail_start(StartErrorKind::Temporary);
+        bench.now += S(1);
+        bench.scripts.take_progress()
+    };
+    deliver(&mut bench, "a");
+    assert_eq!(fail_attempt(&mut bench), [EventProgress::Queued(waiting("a", &[key("fails")]))]);
+    assert_eq!(fail_attempt(&mut bench), [EventProgress::Dequeued(waiting("a", &[key("fails")]))]);
+    let reports = vec![EventProgress::Dequeued(waiting("a", &[]))];
+    assert_eq!(tick(&mut bench), Tick { starts: vec!["fails a".into()], reports });
 }
 
 #[test]
