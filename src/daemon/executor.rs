@@ -62,10 +62,10 @@ pub(crate) use job_files::{JobFiles, KEEPER_FLAG};
 pub(crate) use keeper::run_keeper;
 use mio::{Events, Poll, Token, Waker};
 use running::{RunningScripts, SIGCHLD_TOKEN};
-pub(crate) use sender::ExecutorSender;
 #[cfg(test)]
 pub(super) use sender::MAX_EVENT_BYTES;
 use sender::{EVENTS_CAPACITY, channel};
+pub(crate) use sender::{ExecutorSender, STOP_TIMEOUT};
 use status::ScriptResults;
 pub(crate) use status::ScriptStatus;
 use std::io;
@@ -73,10 +73,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-
-/// Maximum time for scripts to finish when the agent stops. After a graceful leave, the handlers for the agent's own
-/// leave event have only just started. HashiCorp's agent exits at once and leaves its scripts running.
-pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Minimum time for scripts to finish after the reply to `serf leave`. A handler that has run this command may have used
 /// up [`STOP_TIMEOUT`] while it waited for the reply.

@@ -3,11 +3,12 @@
 use super::drop_log::{DropLog, DropReason};
 use super::event_names::EventNames;
 use super::execution::{Action, Launch, ScriptId, StartError, StartErrorKind};
-use super::progress::{UnreportedEvents, handler_key};
+use super::progress::UnreportedEvents;
 use super::responses::Responses;
 use crate::messaging::event_filter::{EventFilter, any_matches};
 use crate::model::{
-    Event, EventProgress, Footprint, HandlerKey, JobOutcome, JobResult, Moment, Text, WaitingEvent,
+    Event, EventProgress, FNV_START, Footprint, HandlerKey, JobOutcome, JobResult, Moment, Text,
+    WaitingEvent, fnv1a,
 };
 use crate::telemetry::{RateLimit, counters};
 use log::Level;
@@ -44,7 +45,30 @@ impl EventScript {
     }
 }
 
-/// What the handler of a queue is doing.
+/// Returns the key of a handler. `num_equal` is the number of equal handlers before it in the configuration.
+///
+/// Snapshots contain the key, so it has to be the same in all releases.
+pub(super) fn handler_key(script: &EventScript, num_equal: usize) -> HandlerKey {
+    let mut hash = fnv1a(FNV_START, &(num_equal as u64).to_le_bytes());
+    let mut add_field = |field: &[u8]| {
+        hash = fnv1a(hash, &(field.len() as u64).to_le_bytes());
+        hash = fnv1a(hash, field);
+    };
+    for filter in &script.filters {
+        let (kind, name) = match filter {
+            EventFilter::All => ("*", None),
+            EventFilter::Member(kind) => (kind.as_str(), None),
+            EventFilter::User(name) => ("user", name.as_ref()),
+            EventFilter::Query(name) => ("query", name.as_ref()),
+        };
+        add_field(kind.as_bytes());
+        add_field(name.map_or(&[], Text::as_bytes));
+    }
+    add_field(script.script.as_bytes());
+    HandlerKey(hash)
+}
+
+/// State of the handler of a queue.
 #[derive(Debug)]
 enum Activity {
     Idle,

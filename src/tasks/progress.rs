@@ -1,33 +1,8 @@
 //! Reports about the user events in the queues of the event handlers, from which the snapshot restores the queues.
 
-use super::handlers::EventScript;
-use crate::messaging::event_filter::EventFilter;
-use crate::model::{Event, EventProgress, FNV_START, HandlerKey, Text, WaitingEvent, fnv1a};
+use crate::model::{Event, EventProgress, HandlerKey, WaitingEvent};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-
-/// Returns the key of a handler. `num_equal` is the number of equal handlers before it in the configuration.
-///
-/// Snapshots contain the key, so it has to be the same in all releases.
-pub(super) fn handler_key(script: &EventScript, num_equal: usize) -> HandlerKey {
-    let mut hash = fnv1a(FNV_START, &(num_equal as u64).to_le_bytes());
-    let mut add_field = |field: &[u8]| {
-        hash = fnv1a(hash, &(field.len() as u64).to_le_bytes());
-        hash = fnv1a(hash, field);
-    };
-    for filter in &script.filters {
-        let (kind, name) = match filter {
-            EventFilter::All => ("*", None),
-            EventFilter::Member(kind) => (kind.as_str(), None),
-            EventFilter::User(name) => ("user", name.as_ref()),
-            EventFilter::Query(name) => ("query", name.as_ref()),
-        };
-        add_field(kind.as_bytes());
-        add_field(name.map_or(&[], Text::as_bytes));
-    }
-    add_field(script.script.as_bytes());
-    HandlerKey(hash)
-}
 
 /// Change that has not been reported yet.
 #[derive(Debug)]

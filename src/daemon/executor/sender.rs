@@ -1,6 +1,5 @@
 //! The handle through which other threads send events and configurations to `serf-handlers`.
 
-use super::STOP_TIMEOUT;
 use super::status::ScriptStatus;
 use crate::channel::{Mailbox, Receiver, bounded_with_byte_limit};
 use crate::messaging::event_filter::any_matches;
@@ -18,6 +17,9 @@ use std::time::Duration;
 pub(super) const EVENTS_CAPACITY: usize = MAX_QUEUED_EVENTS;
 /// Maximum total size of the events in the channel to `serf-handlers`, in bytes.
 pub(in crate::daemon) const MAX_EVENT_BYTES: usize = 512 * 1024;
+/// Maximum time for scripts to finish when the agent stops. After a graceful leave, the handlers for the agent's own
+/// leave event have only just started. HashiCorp's agent exits at once and leaves its scripts running.
+pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum time to wait for the thread in [`ExecutorSender::finish_user_events`].
 const FINISH_TIMEOUT: Duration = STOP_TIMEOUT.saturating_add(Duration::from_secs(1));
 

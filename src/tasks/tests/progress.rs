@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::model::{EventProgress, HandlerKey};
-use crate::tasks::progress::handler_key;
+use crate::tasks::handlers::handler_key;
 
 fn handler(command: &str) -> EventScript {
     EventScript { filters: vec![EventFilter::User(None)], script: command.into() }
