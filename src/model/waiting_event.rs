@@ -1,6 +1,6 @@
 //! User events that wait for event handlers. `tasks` reports them, and `node/snapshot` stores them for the next process.
 
-use super::UserEvent;
+use super::event::UserEvent;
 
 /// Identifies an event handler across restarts, as long as its filter and its command stay the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

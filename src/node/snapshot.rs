@@ -5,6 +5,7 @@
 
 mod buffer;
 mod comment;
+pub mod field;
 pub mod line;
 pub mod reader;
 pub mod size;

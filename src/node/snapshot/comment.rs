@@ -10,7 +10,7 @@
 //! # handled-before: 17                 any event before this Lamport time may have been handled
 //! ```
 
-use super::line::{InvalidLine, Line, parse_time, parse_utf8};
+use super::field::{InvalidLine, parse_time, parse_utf8};
 use crate::messaging::event_memory::{Belonging, ClusterRecord};
 use crate::model::{
     Accuracy, ClockReading, ClusterId, ClusterTime, EventKey, LamportTime, MAX_CLUSTER_CLOCKS,
@@ -23,14 +23,21 @@ const ACCURACIES: [(Accuracy, &str); 3] =
     [(Accuracy::Running, "r"), (Accuracy::Resumed, "s"), (Accuracy::Borrowed, "b")];
 pub(super) const PREFIXES: [&[u8]; 3] = [CLUSTER.as_bytes(), HANDLED.as_bytes(), HANDLED_BEFORE.as_bytes()];
 
+/// Meaning of a comment.
+pub(super) enum Comment {
+    Cluster(ClusterRecord),
+    Handled(EventKey),
+    HandledBefore(LamportTime),
+}
+
 /// Parses a comment. Returns `Ok(None)` if the comment has no meaning for this program.
-pub(super) fn parse(line: &[u8]) -> Result<Option<Line>, InvalidLine> {
+pub(super) fn parse(line: &[u8]) -> Result<Option<Comment>, InvalidLine> {
     let parsed = if let Some(value) = line.strip_prefix(CLUSTER.as_bytes()) {
-        Line::Cluster(parse_cluster(parse_utf8(value)?)?)
+        Comment::Cluster(parse_cluster(parse_utf8(value)?)?)
     } else if let Some(value) = line.strip_prefix(HANDLED.as_bytes()) {
-        Line::Handled(parse_key(parse_utf8(value)?)?)
+        Comment::Handled(parse_key(parse_utf8(value)?)?)
     } else if let Some(value) = line.strip_prefix(HANDLED_BEFORE.as_bytes()) {
-        Line::HandledBefore(parse_time(value)?)
+        Comment::HandledBefore(parse_time(value)?)
     } else {
         return Ok(None);
     };

@@ -13,7 +13,8 @@
 //!
 //! `reader` reads whole files, and `state` applies the lines.
 
-use super::comment;
+use super::comment::{self, Comment};
+use super::field::{InvalidLine, parse_time, parse_utf8};
 use crate::messaging::event_memory::ClusterRecord;
 use crate::model::{EventKey, LamportTime, MemberEvent, NodeName, canonical_addr, is_unicast};
 use std::net::SocketAddr;
@@ -55,7 +56,11 @@ impl Line {
     /// purpose.
     pub fn parse(line: &[u8]) -> Result<Option<Line>, InvalidLine> {
         if line.starts_with(b"#") {
-            return comment::parse(line);
+            return Ok(comment::parse(line)?.map(|comment| match comment {
+                Comment::Cluster(record) => Line::Cluster(record),
+                Comment::Handled(key) => Line::Handled(key),
+                Comment::HandledBefore(floor) => Line::HandledBefore(floor),
+            }));
         }
         if line.starts_with(b"coordinate: ") {
             return Ok(None);
@@ -108,18 +113,10 @@ impl Line {
     }
 }
 
-/// Error for text that is not a valid line of a snapshot.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct InvalidLine;
-
 /// Returns whether the name contains a byte that would end the line early. Without this check, a member could use its
 /// name to add false lines to the snapshot.
 fn contains_newline_or_nul(name: &[u8]) -> bool {
     name.iter().any(|byte| matches!(byte, b'\n' | 0))
-}
-
-pub(super) fn parse_utf8(text: &[u8]) -> Result<&str, InvalidLine> {
-    std::str::from_utf8(text).map_err(|_| InvalidLine)
 }
 
 fn parse_name(text: &[u8]) -> Result<NodeName, InvalidLine> {
@@ -133,18 +130,6 @@ fn parse_address(text: &[u8]) -> Result<SocketAddr, InvalidLine> {
     let addr: SocketAddr = parse_utf8(text)?.parse().map_err(|_| InvalidLine)?;
     let reachable = addr.port() != 0 && is_unicast(addr.ip());
     if reachable { Ok(canonical_addr(addr)) } else { Err(InvalidLine) }
-}
-
-/// Parses a Lamport time, which consists of digits only. Very large values are accepted here. The code that restores
-/// the clocks ignores them.
-pub(super) fn parse_time(text: &[u8]) -> Result<LamportTime, InvalidLine> {
-    let text = parse_utf8(text)?;
-    if !text.bytes().all(|b| b.is_ascii_digit()) {
-        return Err(InvalidLine);
-    }
-    let time = text.parse().map(LamportTime).map_err(|_| InvalidLine)?;
-    // No real clock ever reaches `u64::MAX`, so this value means that the line is corrupt.
-    if time == LamportTime(u64::MAX) { Err(InvalidLine) } else { Ok(time) }
 }
 
 /// Lamport clock that the snapshot stores.

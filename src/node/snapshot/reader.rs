@@ -5,7 +5,8 @@
 //! to the snapshot format.
 
 use super::comment;
-use super::line::{InvalidLine, Line, MAX_LINE_BYTES};
+use super::field::InvalidLine;
+use super::line::{Line, MAX_LINE_BYTES};
 use super::size::FileSize;
 use super::state::SnapshotState;
 use super::waiting_lines::{self, WaitingParser};

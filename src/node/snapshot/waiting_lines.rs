@@ -11,7 +11,7 @@
 //! earlier releases warn about long lines. `dequeued` records that the event no longer waits for a handler.
 
 use super::comment::{parse_hash, parse_key};
-use super::line::{InvalidLine, parse_utf8};
+use super::field::{InvalidLine, parse_utf8};
 use super::waiting::{MAX_EVENT_BYTES, Refusal, WaitingEvents};
 use crate::model::{EventKey, HandlerKey, UserEvent, WaitingEvent};
 use crate::wire::base64_text;
