@@ -6,6 +6,7 @@ pub mod dissemination;
 pub mod event_filter;
 pub mod event_memory;
 pub mod event_rule;
+mod event_store;
 mod gossip;
 pub mod internal_queries;
 pub mod keys;

@@ -57,6 +57,8 @@ pub struct HandledEvents {
 
 impl HandledEvents {
     /// Adds an event. Returns whether this is new information.
+    ///
+    /// A key without a stamp stays when one with a stamp follows. Both were delivered, so they are different events.
     pub fn insert(&mut self, key: EventKey) -> bool {
         let is_new = key.ltime >= self.floor && self.keys.insert(key);
         if self.keys.len() > MAX_HANDLED_EVENTS
@@ -77,8 +79,9 @@ impl HandledEvents {
         has_risen
     }
 
+    /// Returns whether a copy of this event was handled, with or without its stamp.
     pub fn contains(&self, key: &EventKey) -> bool {
-        self.keys.contains(key)
+        self.keys.range(key.with_any_stamp()).any(|handled| handled.is_same_event(*key))
     }
 
     pub fn floor(&self) -> LamportTime {
@@ -88,5 +91,31 @@ impl HandledEvents {
     /// Returns the events in the order of their Lamport times.
     pub fn keys(&self) -> impl DoubleEndedIterator<Item = EventKey> {
         self.keys.iter().copied()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::{ClusterId, ClusterTime, Stamp, UserEvent};
+
+    fn key(name: &str, micros: Option<u64>) -> EventKey {
+        let cluster = ClusterId::new(7).unwrap();
+        let stamp = micros.map(|micros| Stamp { cluster, time: ClusterTime::from_micros(micros) });
+        UserEvent { ltime: LamportTime(5), name: name.into(), payload: Vec::new(), coalesce: false, stamp }
+            .key()
+    }
+
+    #[test]
+    fn stamps_tell_handled_events_apart_unless_one_is_missing() {
+        let mut handled = HandledEvents::default();
+        // The low bits of this stamp cancel out, which must not look like a missing stamp.
+        handled.insert(key("a", Some(7)));
+        handled.insert(key("b", None));
+        handled.insert(key("b", Some(1)));
+        let lookup = |name| [Some(7), Some(8), None].map(|micros| handled.contains(&key(name, micros)));
+        assert_eq!(lookup("a"), [true, false, true]);
+        assert_eq!(lookup("b"), [true, true, true]);
+        assert_eq!(lookup("c"), [false, false, false]);
     }
 }

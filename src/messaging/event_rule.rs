@@ -1,7 +1,7 @@
 //! The one decision about user events: a member runs each event that was sent in its cluster after it joined, once.
 //!
 //! The stamp of an event states where and when it was sent, and [`ClusterClocks`] has the time of the join. The store
-//! in `user_events` drops the events that this process has received before, and [`HandledEvents`] lists those of
+//! in `event_store` drops the events that this process has received before, and [`HandledEvents`] lists those of
 //! earlier processes.
 //!
 //! HashiCorp's agents and releases before 1.3.0 send and relay events without stamps. For these events, HashiCorp's
@@ -28,6 +28,8 @@ pub enum SkipReason {
     BeforeJoinByLamportTime,
     Handled,
     PossiblyHandled,
+    /// The store has refused the event, so the rule has not judged it.
+    TooOld,
 }
 
 impl fmt::Display for SkipReason {
@@ -37,6 +39,9 @@ impl fmt::Display for SkipReason {
             SkipReason::OtherCluster => "sent by an agent that was not in this cluster then",
             SkipReason::BeforeJoinByLamportTime => {
                 "sent before this agent joined the cluster, judging by the Lamport time"
+            }
+            SkipReason::TooOld => {
+                "too old (this agent cannot tell which events of that age it has already run)"
             }
             SkipReason::Handled => "handled before this agent restarted",
             SkipReason::PossiblyHandled => {

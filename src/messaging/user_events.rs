@@ -1,46 +1,19 @@
-//! The store of recent user events. It drops duplicates, and provides the events for syncs. `event_rule` decides which
-//! of the new events are delivered.
-//!
-//! HashiCorp agents store the last 512 Lamport times and drop older events, so that a burst of two thousand events is
-//! mostly lost. This agent stores all recent events, limited only by memory.
+//! The state of user events that several threads share: the Lamport clock, the recent events in `event_store`, and
+//! `event_rule`, which decides which of the new events are delivered.
 
 use super::event_memory::{ClusterRecord, EventMemory};
 use super::event_rule::{Encounter, EventRule, PastEvents, SkipReason};
-use crate::model::{
-    Ceilings, Footprint, LamportClock, LamportTime, Moment, Stamp, Standing, Text, UserEvent,
-};
+#[cfg(any(test, feature = "internals"))]
+pub use super::event_store::MAX_BYTES;
+pub use super::event_store::{EVENT_BUFFER_SIZE, MAX_EVENTS};
+use super::event_store::{EventStore, Refusal};
+use crate::model::{Ceilings, LamportClock, LamportTime, Moment, Stamp, Standing, Text, UserEvent};
 use crate::telemetry::counters;
 use crate::wire::message::EventHistory;
 use crate::wire::serf_encoded_size;
 use fastrand::Rng;
 use std::borrow::Cow;
-use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
-
-/// Number of most recent events that are kept regardless of age, so that members that were unreachable can get them by
-/// push/pull (Serf's `EventBuffer`).
-pub const EVENT_BUFFER_SIZE: usize = 512;
-/// Maximum number of stored events. A burst can fill the store up to this limit until its events expire.
-pub const MAX_EVENTS: usize = 16_384;
-/// Maximum memory for stored events, in bytes. The same limit applies to the events in one push/pull.
-pub const MAX_BYTES: usize = crate::wire::MAX_EVENT_BYTES;
-/// Time after which an event expires, unless it is among the latest [`EVENT_BUFFER_SIZE`] events. Gossip reaches all
-/// members in much less time.
-const EVENT_RETENTION: Duration = Duration::from_secs(45);
-/// Maximum memory for events older than [`EVENT_RETENTION`], in bytes. This is twice what 512 events need if each has
-/// the usual maximum size of 512 bytes.
-const MAX_STALE_BYTES: usize = MAX_BYTES / 2;
-/// Number of events by which the store may exceed [`EVENT_BUFFER_SIZE`] before a cleanup is scheduled. A smaller excess
-/// is cleaned up when the next event arrives.
-const SLACK_EVENTS: usize = 128;
-/// Number of bytes by which the store may exceed [`MAX_STALE_BYTES`] before a cleanup is scheduled.
-const SLACK_BYTES: usize = 64 * 1024;
-/// Delay of the cleanup after the oldest event expires, so that one wake-up can remove a whole burst.
-const EXPIRY_DELAY: Duration = Duration::from_secs(2);
-/// Maximum number of events with the same Lamport time. Events that several members send at the same moment can have
-/// the same Lamport time.
-const MAX_PER_TIME: usize = 1024;
 
 /// Hard limit on the combined size of an event's name and payload, in bytes. The configuration cannot raise it (Serf's
 /// `UserEventSizeLimit`).
@@ -55,6 +28,16 @@ pub enum EventTooLarge {
     /// The encoded event exceeds the limit.
     #[error("encoded user event exceeds configured limit of {0} bytes after encoding")]
     Encoded(usize),
+}
+
+/// Result of storing an event from a sync.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SyncedEvent {
+    New(Arc<UserEvent>),
+    /// The event may or may not have been received before, and has to be reported.
+    TooOld,
+    /// The event is a duplicate, is invalid, or has been reported before.
+    Ignored,
 }
 
 /// Settings of [`UserEvents`].
@@ -84,17 +67,6 @@ struct State {
     /// from anywhere else.
     rule: EventRule,
     size_limit: usize,
-}
-
-/// Recent user events, in the order of their Lamport times.
-#[derive(Debug, Default)]
-struct EventStore {
-    /// Events, each with the time at which it was received.
-    events: VecDeque<(Moment, Arc<UserEvent>)>,
-    bytes: usize,
-    /// Minimum Lamport time of the events to accept. Some earlier events have been evicted, so an earlier event could
-    /// be an undetectable duplicate.
-    floor: LamportTime,
 }
 
 impl UserEvents {
@@ -132,14 +104,14 @@ impl UserEvents {
     /// Returns the stored events and all clocks, to send to another member. `query_ltime` is the query clock.
     pub fn history(&self, query_ltime: LamportTime, now: Moment) -> EventHistory {
         let mut state = self.lock();
-        let events = state.store.events.iter().map(|(_, event)| Arc::clone(event)).collect();
+        let events = state.store.to_vec();
         let cluster = Some(state.rule.view(now));
         EventHistory { event_ltime: state.clock.time(), query_ltime, events, cluster }
     }
 
     /// Returns the memory used by the stored events, in bytes.
     pub fn memory_size(&self) -> usize {
-        self.lock().store.bytes
+        self.lock().store.memory_size()
     }
 
     /// Creates an event of this agent, which the caller delivers locally and broadcasts.
@@ -160,20 +132,31 @@ impl UserEvents {
             return Err(EventTooLarge::Encoded(state.size_limit));
         }
         state.clock.increment();
-        state.insert(Cow::Borrowed(&event), now);
+        // The Lamport time is later than that of all stored and evicted events, so the store accepts the event.
+        let _ = state.insert(Cow::Borrowed(&event), now);
         Ok(event)
     }
 
-    /// Stores a received event. Returns the stored event if it is new.
+    /// Stores an event from a broadcast. Returns the stored event if it is new.
     pub fn store_received(&self, event: Cow<'_, UserEvent>, now: Moment) -> Option<Arc<UserEvent>> {
         let mut state = self.lock();
-        if event.name.len() + event.payload.len() > EVENT_SIZE_CEILING
-            || !state.clock.witness(event.ltime, now)
-        {
-            counters::REFUSED_OUT_OF_RANGE.inc();
+        if !state.witness_event(&event, now) {
             return None;
         }
-        state.insert(event, now)
+        state.insert(event, now).ok()
+    }
+
+    /// Stores an event from a sync.
+    pub fn store_synced(&self, event: &UserEvent, now: Moment) -> SyncedEvent {
+        let mut state = self.lock();
+        if !state.witness_event(event, now) {
+            return SyncedEvent::Ignored;
+        }
+        match state.insert(Cow::Borrowed(event), now) {
+            Ok(event) => SyncedEvent::New(event),
+            Err(Refusal::TooOld) if state.store.should_report(event) => SyncedEvent::TooOld,
+            Err(_) => SyncedEvent::Ignored,
+        }
     }
 
     /// Removes a new event that could not be delivered, so that a push/pull can deliver it later.
@@ -243,94 +226,36 @@ impl UserEvents {
 
     /// Returns when [`UserEvents::tick`] has to be called next.
     pub fn next_deadline(&self) -> Moment {
-        let EventStore { events, bytes, .. } = &self.lock().store;
-        match events.front() {
-            Some((since, _))
-                if events.len() > EVENT_BUFFER_SIZE + SLACK_EVENTS
-                    || *bytes > MAX_STALE_BYTES + SLACK_BYTES =>
-            {
-                *since + EVENT_RETENTION + EXPIRY_DELAY
-            }
-            _ => Moment::NEVER,
-        }
+        self.lock().store.next_deadline()
     }
 
     /// Removes expired events.
     pub fn tick(&self, now: Moment) {
-        let store = &mut self.lock().store;
-        let before = store.bytes;
-        store.remove_expired(now);
-        if before - store.bytes > SLACK_BYTES {
-            store.compact();
-        }
+        self.lock().store.tick(now);
     }
 }
 
 impl State {
-    fn insert(&mut self, event: Cow<'_, UserEvent>, now: Moment) -> Option<Arc<UserEvent>> {
+    /// Advances the Lamport clock past a received event. Returns false if the event's size or Lamport time is out of
+    /// range.
+    fn witness_event(&mut self, event: &UserEvent, now: Moment) -> bool {
+        let is_valid = event.name.len() + event.payload.len() <= EVENT_SIZE_CEILING
+            && self.clock.witness(event.ltime, now);
+        if !is_valid {
+            counters::REFUSED_OUT_OF_RANGE.inc();
+        }
+        is_valid
+    }
+
+    fn insert(&mut self, event: Cow<'_, UserEvent>, now: Moment) -> Result<Arc<UserEvent>, Refusal> {
         if let Some(stamp) = event.stamp {
             self.rule.witness(stamp, now);
         }
-        self.store.insert(event, now)
-    }
-}
-
-impl EventStore {
-    /// Stores an event. Returns `None` if the event is a duplicate or too old.
-    fn insert(&mut self, event: Cow<'_, UserEvent>, now: Moment) -> Option<Arc<UserEvent>> {
-        if event.ltime < self.floor {
+        let result = self.store.insert(event, now);
+        if matches!(result, Err(Refusal::TooOld)) {
             counters::EVENTS_TOO_OLD.inc();
-            return None;
         }
-        // Most new events belong at the end, which makes the search unnecessary.
-        let end = match self.events.back() {
-            Some((_, last)) if last.ltime > event.ltime => {
-                self.events.partition_point(|(_, other)| other.ltime <= event.ltime)
-            }
-            _ => self.events.len(),
-        };
-        let same_time = self.events.range(..end).rev().take_while(|(_, other)| other.ltime == event.ltime);
-        let is_same = |(_, e): &(Moment, Arc<UserEvent>)| e.name == event.name && e.payload == event.payload;
-        if same_time.clone().any(is_same) || same_time.count() >= MAX_PER_TIME {
-            return None;
-        }
-        // Copy a borrowed event, so that the push/pull message that contains it can be freed.
-        let event = Arc::new(event.into_owned());
-        self.bytes += event.memory_size();
-        self.events.insert(end, (now, Arc::clone(&event)));
-        self.remove_expired(now);
-        Some(event)
-    }
-
-    fn remove(&mut self, event: &Arc<UserEvent>) {
-        let start = self.events.partition_point(|(_, other)| other.ltime < event.ltime);
-        let mut same_time = self.events.range(start..).take_while(|(_, other)| other.ltime == event.ltime);
-        if let Some(offset) = same_time.position(|(_, other)| Arc::ptr_eq(other, event)) {
-            self.events.remove(start + offset);
-            self.bytes -= event.memory_size();
-        }
-    }
-
-    fn remove_expired(&mut self, now: Moment) {
-        while let Some((since, _)) = self.events.front() {
-            let is_much = self.events.len() > EVENT_BUFFER_SIZE || self.bytes > MAX_STALE_BYTES;
-            let is_stale = is_much && now.since(*since) > EVENT_RETENTION;
-            if !is_stale && self.events.len() <= MAX_EVENTS && self.bytes <= MAX_BYTES {
-                return;
-            }
-            let Some((_, event)) = self.events.pop_front() else { return };
-            self.bytes -= event.memory_size();
-            self.floor = self.floor.max(event.ltime.next());
-        }
-    }
-
-    /// Copies the remaining events to new memory after a burst has expired. The originals are scattered across the
-    /// heap, and would keep mostly empty pages allocated.
-    fn compact(&mut self) {
-        // Copy all events before dropping any original. Otherwise the allocator would put the copies into the freed
-        // slots, and they would be just as scattered.
-        let copy = |(since, event): &(Moment, Arc<UserEvent>)| (*since, Arc::new(UserEvent::clone(event)));
-        self.events = self.events.iter().map(copy).collect();
+        result
     }
 }
 
@@ -352,7 +277,10 @@ impl UserEvents {
 mod tests {
     use super::*;
     use crate::messaging::event_rule::Occasion;
+    use crate::messaging::event_store::{EVENT_RETENTION, EXPIRY_DELAY, MAX_STALE_BYTES};
+    use crate::model::Footprint;
     use proptest::prelude::{prop_assert, prop_assert_eq, proptest};
+    use std::time::Duration;
 
     const NOW: Moment = Moment::ZERO;
 
@@ -446,6 +374,21 @@ mod tests {
         assert_eq!(e.next_deadline(), Moment::NEVER);
         assert!(!is_delivered(&e, &event(1000, "e", ""), later));
         assert!(!is_delivered(&e, &event(1999, "e", ""), later));
+    }
+
+    #[test]
+    fn too_old_event_is_reported_by_the_first_sync_that_contains_it() {
+        let e = new_store(512);
+        for t in 1..=600 {
+            is_delivered(&e, &event(t, "e", ""), NOW);
+        }
+        let later = NOW + EVENT_RETENTION + EXPIRY_DELAY;
+        e.tick(later);
+        let missed = event(1, "urgent", "");
+        assert!(!is_delivered(&e, &missed, later));
+        assert_eq!(e.store_synced(&missed, later), SyncedEvent::TooOld);
+        assert_eq!(e.store_synced(&missed, later), SyncedEvent::Ignored);
+        assert_eq!(e.store_synced(&event(1, "e", ""), later), SyncedEvent::Ignored);
     }
 
     #[test]

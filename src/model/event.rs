@@ -11,6 +11,8 @@ use serde::{Deserialize, Serialize};
 use siphasher::sip::SipHasher24;
 use std::fmt;
 use std::hash::Hasher;
+use std::num::NonZeroU32;
+use std::ops::RangeInclusive;
 
 /// Kind of a member event.
 ///
@@ -111,21 +113,67 @@ pub struct UserEvent {
 }
 
 impl UserEvent {
+    /// Returns whether both are copies of one event. Members that are cut off from each other can send events that
+    /// differ only in their stamps. A copy without a stamp can belong to any of these events.
+    pub fn is_same_event(&self, other: &UserEvent) -> bool {
+        self.is_same_but_for_stamp(other)
+            && self.stamp.zip(other.stamp).is_none_or(|(mine, theirs)| mine == theirs)
+    }
+
+    /// Compares the Lamport times, the names and the payloads. The flag for coalescing is left out, because some copies
+    /// lack it.
+    pub fn is_same_but_for_stamp(&self, other: &UserEvent) -> bool {
+        self.ltime == other.ltime && self.name == other.name && self.payload == other.payload
+    }
+
     pub fn key(&self) -> EventKey {
         let mut hasher = SipHasher24::new();
         hasher.write(&(self.name.len() as u64).to_le_bytes());
         hasher.write(self.name.as_bytes());
         hasher.write(&self.payload);
-        EventKey { ltime: self.ltime, hash: hasher.finish() }
+        let stamp_bits = self.stamp.map_or(0, |stamp| u64::from(StampTag::new(stamp).0.get()));
+        EventKey { ltime: self.ltime, hash: hasher.finish() & !EventKey::STAMP_BITS | stamp_bits }
     }
 }
 
-/// Identifies a user event. It covers neither the stamp nor the flag for coalescing, because some copies lack them.
+/// Short form of a stamp, which tells apart events that are otherwise equal. Snapshots contain it, so it has to be the
+/// same in all releases.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StampTag(NonZeroU32);
+
+impl StampTag {
+    pub fn new(stamp: Stamp) -> StampTag {
+        // The id is random and the time counts microseconds, so their low bits need no hashing.
+        let low_bits = (stamp.cluster.number() ^ stamp.time.as_micros()) as u32;
+        StampTag(NonZeroU32::new(low_bits).unwrap_or(NonZeroU32::MAX))
+    }
+}
+
+/// Identifies a copy of a user event. The copies of one event with and without its stamp have different keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct EventKey {
     pub ltime: LamportTime,
-    /// Hash of the name and the payload. Snapshots contain it, so it has to be the same in all releases.
+    /// Hash of the name and the payload in the upper half, and the [`StampTag`] in the lower half, which is 0 without a
+    /// stamp. Snapshots contain it, so it has to be the same in all releases.
     pub hash: u64,
+}
+
+impl EventKey {
+    const STAMP_BITS: u64 = u32::MAX as u64;
+
+    /// Returns the range of the keys that differ from this one at most in the stamp.
+    pub fn with_any_stamp(self) -> RangeInclusive<EventKey> {
+        self.without_stamp()..=EventKey { hash: self.hash | EventKey::STAMP_BITS, ..self }
+    }
+
+    fn without_stamp(self) -> EventKey {
+        EventKey { hash: self.hash & !EventKey::STAMP_BITS, ..self }
+    }
+
+    /// Applies the rule of [`UserEvent::is_same_event`] to keys.
+    pub fn is_same_event(self, other: EventKey) -> bool {
+        self == other || self == other.without_stamp() || self.without_stamp() == other
+    }
 }
 
 /// Identifies a query by its Lamport time and a random id.

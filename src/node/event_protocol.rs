@@ -17,11 +17,12 @@ mod tests;
 use crate::membership::Members;
 use crate::messaging::coalesce::{Coalesced, MemberCoalescer, UserCoalescer};
 use crate::messaging::event_filter::{EventFilter, any_matches};
+use crate::messaging::event_rule::SkipReason;
 use crate::messaging::keys::{KeyOrder, KeyReport};
 use crate::messaging::name_vote::NameVote;
 use crate::messaging::queries::{Queries, QueryLimits};
 use crate::messaging::runs::{Jobs, RUN_QUERY, Rollout};
-use crate::messaging::user_events::{EventTooLarge, UserEvents};
+use crate::messaging::user_events::{EventTooLarge, SyncedEvent, UserEvents};
 use crate::model::{
     Ceilings, Event, LamportTime, MemberEvent, MemberEventKind, Moment, NodeName, QueryKey, Text, UserEvent,
 };
@@ -34,7 +35,6 @@ use crate::wire::message::{EventHistory, Message, Query};
 use crate::wire::seal::SharedKeyring;
 use fastrand::Rng;
 use skipped::SkippedEvents;
-use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -404,11 +404,15 @@ impl EventProtocol {
         events.sort_by_key(|event| event.ltime);
         let mut new_events = Vec::new();
         for event in events {
-            if let Some(event) = self.events.store_received(Cow::Borrowed(&event), ctx.now)
-                && self.admit_user_event(&event, ctx.now)
-            {
-                new_events.push(Message::from(UserEvent::clone(&event)));
-                self.deliver_user_event(Arc::unwrap_or_clone(event), ctx);
+            match self.events.store_synced(&event, ctx.now) {
+                SyncedEvent::New(event) => {
+                    if self.admit_user_event(&event, ctx.now) {
+                        new_events.push(Message::from(UserEvent::clone(&event)));
+                        self.deliver_user_event(Arc::unwrap_or_clone(event), ctx);
+                    }
+                }
+                SyncedEvent::TooOld => self.skipped.add(&event, SkipReason::TooOld, ctx.now),
+                SyncedEvent::Ignored => {}
             }
         }
         // Most other members already have these events, so they are not broadcast. Instead, the disseminator offers

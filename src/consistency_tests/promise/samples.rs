@@ -283,7 +283,7 @@ fn sample_hashes() -> Vec<(String, u64)> {
     member.receive_message(alive.clone().into());
     let mut numbers = vec![
         ("id-of-news".to_string(), broadcast_id(&encode(Dialect::Native, &alive.into()))),
-        ("key-of-an-event".to_string(), sample_event(1).key().hash),
+        ("key-of-an-event".to_string(), sample_stamped_event(1).key().hash),
         ("digest-of-a-table".to_string(), member.members.digest()),
         ("sum-of-a-table".to_string(), member.members.full_digest()),
     ];
@@ -359,7 +359,7 @@ fn stamp_adds_at_most_16_bytes_and_changes_neither_the_id_nor_the_limited_size()
     let released = bytes(Dialect::Native, &plain);
     assert_eq!(bytes(Dialect::NativeWithoutStamps, &stamped), released);
     assert_eq!(broadcast_id(&bytes(Dialect::Native, &stamped)), broadcast_id(&released));
-    assert_eq!(stamped.key(), plain.key());
+    assert!(stamped.key().is_same_event(plain.key()));
     assert_eq!(serf_encoded_size(&stamped.into()), serf_encoded_size(&plain.into()));
 }
 

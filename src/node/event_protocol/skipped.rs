@@ -53,7 +53,10 @@ pub(super) struct SkippedEvents {
 
 impl SkippedEvents {
     pub(super) fn add(&mut self, event: &UserEvent, reason: SkipReason, now: Moment) {
-        counters::EVENTS_SKIPPED.inc();
+        // An event that is too old has already been counted in `EVENTS_TOO_OLD`.
+        if reason != SkipReason::TooOld {
+            counters::EVENTS_SKIPPED.inc();
+        }
         self.tallies.entry(reason).or_default().add(&event.name);
         self.log_at.get_or_insert(now + LOG_DELAY);
     }

@@ -11,6 +11,7 @@ use crate::node::datagram_protocol::{DatagramContext, DatagramProtocol};
 use crate::wire::message::SerfMessage;
 use crate::wire::message::{Query, QueryFilter, QueryResponse, ResponseKind, Source};
 use crate::wire::seal::{Key, Keyring};
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use zeroize::Zeroizing;
@@ -188,6 +189,23 @@ fn merged_events_are_delivered_in_order_and_not_broadcast() {
     );
     assert_eq!(agent.protocol.events.history(LamportTime::ZERO, Moment::ZERO).events.len(), 2);
     assert!(agent.protocol.lamport_times().0 >= LamportTime(10));
+}
+
+#[test]
+fn too_old_event_of_a_sync_is_logged_once() {
+    let mut agent = TestEventProtocol::with(&["a"], None);
+    for ltime in 1..=600 {
+        agent.receive(event(ltime, "tick"));
+    }
+    agent.member.now = agent.member.now + Duration::from_secs(60);
+    agent.run(EventProtocol::tick);
+    let mut is_logged = |name| {
+        let theirs = EventHistory { events: vec![Arc::new(event(1, name))], ..EventHistory::default() };
+        let output = agent.handle(EventInput::RemoteEventHistory { theirs, source: HistorySource::Request });
+        assert_eq!(output.events, []);
+        std::mem::take(&mut agent.protocol.skipped).next_deadline() != Moment::NEVER
+    };
+    assert_eq!(["tick", "urgent", "urgent"].map(&mut is_logged), [false, true, false]);
 }
 
 #[test]

@@ -283,6 +283,30 @@ fn event_is_written_once_and_only_if_it_still_waits() {
 }
 
 #[test]
+fn events_that_differ_only_in_their_stamps_wait_separately() {
+    let twin = |micros, handlers: &[u64]| {
+        let mut twin = waiting(1, handlers);
+        let cluster = ClusterId::new(1).unwrap();
+        twin.event.stamp = Some(crate::model::Stamp { cluster, time: ClusterTime::from_micros(micros) });
+        twin
+    };
+    let mut process = Process::start(b"", false);
+    process.queue(twin(10, &[1]));
+    process.queue(twin(20, &[1]));
+    process.write();
+    assert_eq!(process.stored(false).waiting_events(), [twin(10, &[1]), twin(20, &[1])]);
+    let mut process = Process::start(&process.file, false);
+    process.dequeue(twin(20, &[]));
+    process.write();
+    assert_eq!(process.stored(false).waiting_events(), [twin(10, &[1])]);
+    let handled = process.stored(false).event_memory().handled;
+    assert_eq!(
+        [10, 20, 30].map(|micros| handled.contains(&twin(micros, &[]).event.key())),
+        [true, true, false]
+    );
+}
+
+#[test]
 fn large_event_has_short_lines_and_is_never_lost_by_a_torn_write() {
     let mut process = Process::start(b"", false);
     process.queue(large(1));

@@ -20,6 +20,7 @@ pub(super) enum Refusal {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Entry {
+    /// Key of the delivered copy. It is compared exactly, because the member delivers only one copy of each event.
     key: EventKey,
     waiting: WaitingEvent,
 }

@@ -1,19 +1,20 @@
 //! Lines of a snapshot file for the user events that wait for event handlers. Older programs take them for comments.
 //!
 //! ```text
-//! # waiting: 42 5be0c1d2a7f3e964 30 ZGVwbG95:djI=:0c1d2a7f3e9645be
+//! # waiting: 42 5be0c1d2a7f3e964 51 ZGVwbG95:djI=:ZOnzp9LBAAAAAAAAAA==:0c1d2a7f3e9645be
 //! # more: …
 //! # dequeued: 42 5be0c1d2a7f3e964 0c1d2a7f3e9645be
 //! ```
 //!
 //! `waiting` has the Lamport time and the hash of an event, the length of its body, and the body. The body consists of
-//! the name and the payload in base64, and the keys of the handlers. A long body continues in `more` lines, because
-//! earlier releases warn about long lines. `dequeued` records that the event no longer waits for a handler.
+//! the name, the payload and the stamp in base64, and the keys of the handlers. The field of a missing stamp is empty.
+//! A long body continues in `more` lines, because earlier releases warn about long lines. `dequeued` records that the
+//! event no longer waits for a handler.
 
 use super::comment::{parse_hash, parse_key};
 use super::field::{InvalidLine, parse_utf8};
 use super::waiting::{MAX_EVENT_BYTES, Refusal, WaitingEvents};
-use crate::model::{EventKey, HandlerKey, UserEvent, WaitingEvent};
+use crate::model::{EventKey, HandlerKey, Stamp, UserEvent, WaitingEvent};
 use crate::wire::base64_text;
 
 const WAITING: &str = "# waiting: ";
@@ -29,7 +30,10 @@ const MAX_BODY_BYTES: usize = 3 * MAX_EVENT_BYTES;
 pub(super) fn encode_event(key: EventKey, waiting: &WaitingEvent, text: &mut Vec<u8>) {
     let name = base64_text::encode(waiting.event.name.as_bytes());
     let payload = base64_text::encode(&waiting.event.payload);
-    let mut body = format!("{}:{}", *name, *payload);
+    let mut body = format!("{}:{}:", *name, *payload);
+    if let Some(stamp) = waiting.event.stamp {
+        body += &base64_text::encode(&stamp.to_bytes());
+    }
     for HandlerKey(handler) in &waiting.handlers {
         body += &format!(":{handler:016x}");
     }
@@ -114,12 +118,16 @@ fn parse_body(complete: &PartialEvent) -> Result<WaitingEvent, InvalidLine> {
     let mut fields = complete.body.split(':');
     let name = decode_field(fields.next())?.as_slice().into();
     let payload = decode_field(fields.next())?;
+    let stamp = match decode_field(fields.next())?.as_slice() {
+        [] => None,
+        bytes => Some(Stamp::from_bytes(bytes).ok_or(InvalidLine)?),
+    };
     let mut handlers = Vec::new();
     for field in fields {
         handlers.push(HandlerKey(parse_hash(field)?));
     }
-    // Handlers receive neither the flag for coalescing nor the stamp.
-    let event = UserEvent { ltime: complete.key.ltime, name, payload, coalesce: false, stamp: None };
+    // The flag for coalescing is not stored, because handlers do not receive it.
+    let event = UserEvent { ltime: complete.key.ltime, name, payload, coalesce: false, stamp };
     // The hash keeps a handler from running with a damaged payload.
     let is_intact = event.key() == complete.key && complete.body.len() == complete.length;
     if is_intact && !handlers.is_empty() { Ok(WaitingEvent { event, handlers }) } else { Err(InvalidLine) }

@@ -12,13 +12,12 @@
 use super::effects::StreamContext;
 use super::table_changes::{change_table, merge_in_chunks};
 use crate::membership::{Members, RebroadcastBudget, bucket_index, num_buckets, row_id};
-use crate::model::{FNV_START, Footprint, NodeName, UserEvent, fnv1a};
+use crate::model::{FNV_START, Footprint, LamportTime, NodeName, UserEvent, fnv1a};
 use crate::node::inputs::{EventInput, HistorySource};
 use crate::wire::delta::{Compare, DeltaMessage, Hello, Ids, MAX_BUCKETS, RowId, Rows, Salt};
 use crate::wire::message::{EventHistory, PeerRow};
 use fastrand::Rng;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 /// Maximum number of rows that are processed while the table is locked.
 pub(super) const ROWS_PER_STEP: usize = 4096;
@@ -130,7 +129,7 @@ impl DeltaSession {
         DeltaSession {
             remote_name,
             budget: members.rebroadcast_budget(is_newcomer),
-            events_hash: hash_events(&event_history.events),
+            events_hash: hash_events(&event_history),
             event_history,
             remote_hello: None,
             salt: Salt::default(),
@@ -372,11 +371,64 @@ fn is_valid_bucket_count(sums: usize) -> bool {
     sums == 0 || sums.is_power_of_two() && sums <= MAX_BUCKETS
 }
 
-fn hash_events(events: &[Arc<UserEvent>]) -> u64 {
-    events.iter().fold(0, |sum, event| {
-        let UserEvent { ltime, name, payload, .. } = &**event;
-        let hash = fnv1a(fnv1a(FNV_START, &ltime.0.to_le_bytes()), name.as_bytes());
-        let hash = fnv1a(fnv1a(hash, &[0]), payload);
-        sum ^ hash
-    })
+/// Returns the digest of the events. It covers their stamps if the sync carries stamps.
+fn hash_events(history: &EventHistory) -> u64 {
+    let mut digest = 0;
+    let mut current_time = LamportTime::ZERO;
+    let mut hashes_at_current_time = Vec::new();
+    for event in &history.events {
+        let UserEvent { ltime, name, payload, stamp, .. } = &**event;
+        let mut hash = fnv1a(fnv1a(FNV_START, &ltime.0.to_le_bytes()), name.as_bytes());
+        hash = fnv1a(fnv1a(hash, &[0]), payload);
+        if let Some(stamp) = stamp.filter(|_| history.cluster.is_some()) {
+            hash = fnv1a(hash, &stamp.to_bytes());
+        }
+        if *ltime != current_time {
+            current_time = *ltime;
+            hashes_at_current_time.clear();
+        }
+        // An earlier release stores events that differ only in their stamps as one event.
+        if !hashes_at_current_time.contains(&hash) {
+            hashes_at_current_time.push(hash);
+            digest ^= hash;
+        }
+    }
+    digest
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::{ClusterId, ClusterTime, ClusterView, Stamp, Standing};
+    use std::sync::Arc;
+
+    /// Returns the digest of events that differ only in the times of their stamps.
+    fn digest(times: &[Option<u64>], cluster: Option<ClusterView>) -> u64 {
+        let stamp =
+            |micros| Stamp { cluster: ClusterId::new(1).unwrap(), time: ClusterTime::from_micros(micros) };
+        let event = |time: &Option<u64>| UserEvent {
+            ltime: LamportTime(5),
+            name: "deploy".into(),
+            payload: b"v2".to_vec(),
+            coalesce: false,
+            stamp: time.map(stamp),
+        };
+        let events = times.iter().map(event).map(Arc::new).collect();
+        hash_events(&EventHistory { events, cluster, ..EventHistory::default() })
+    }
+
+    const STORES: [&[Option<u64>]; 4] = [&[None], &[Some(1)], &[Some(2)], &[Some(1), Some(2)]];
+
+    #[test]
+    fn digest_covers_stamps_if_the_sync_carries_them() {
+        let view = ClusterView { standing: Standing::Connected, clocks: Vec::new() };
+        let digests = BTreeSet::from(STORES.map(|times| digest(times, Some(view.clone()))));
+        assert_eq!(digests.len(), STORES.len());
+    }
+
+    #[test]
+    fn digest_for_earlier_releases_ignores_stamps_and_twins() {
+        let released = fnv1a(FNV_START, b"\x05\0\0\0\0\0\0\0deploy\0v2");
+        assert_eq!(STORES.map(|times| digest(times, None)), [released; 4]);
+    }
 }

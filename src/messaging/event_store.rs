@@ -1,0 +1,238 @@
+//! The store of recent user events. It drops duplicates, and provides the events for syncs.
+//!
+//! HashiCorp agents store the last 512 Lamport times and drop older events, so that a burst of two thousand events is
+//! mostly lost. This agent stores all recent events, limited only by memory.
+//!
+//! Members that are cut off from each other use the same Lamport times, so these times alone neither identify an event
+//! nor show its age. Events that differ only in their stamps are called twins, and are stored side by side.
+
+mod evicted;
+#[cfg(test)]
+mod tests;
+mod traces;
+
+use crate::model::{Footprint, LamportTime, Moment, Stamp, UserEvent};
+use evicted::EvictedEvents;
+use std::borrow::Cow;
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+use traces::Traces;
+
+/// Number of most recent events that are kept regardless of age, so that members that were unreachable can get them by
+/// push/pull (Serf's `EventBuffer`).
+pub const EVENT_BUFFER_SIZE: usize = 512;
+/// Maximum number of stored events. A burst can fill the store up to this limit until its events expire.
+pub const MAX_EVENTS: usize = 16_384;
+/// Maximum memory for stored events, in bytes. The same limit applies to the events in one push/pull.
+pub const MAX_BYTES: usize = crate::wire::MAX_EVENT_BYTES;
+/// Time after which an event expires, unless it is among the latest [`EVENT_BUFFER_SIZE`] events. Gossip reaches all
+/// members in much less time.
+pub(super) const EVENT_RETENTION: Duration = Duration::from_secs(45);
+/// Maximum memory for events older than [`EVENT_RETENTION`], in bytes. This is twice what 512 events need if each has
+/// the usual maximum size of 512 bytes.
+pub(super) const MAX_STALE_BYTES: usize = MAX_BYTES / 2;
+/// Number of events by which the store may exceed [`EVENT_BUFFER_SIZE`] before a cleanup is scheduled. A smaller excess
+/// is cleaned up when the next event arrives.
+const SLACK_EVENTS: usize = 128;
+/// Number of bytes by which the store may exceed [`MAX_STALE_BYTES`] before a cleanup is scheduled.
+const SLACK_BYTES: usize = 64 * 1024;
+/// Delay of the cleanup after the oldest event expires, so that one wake-up can remove a whole burst.
+pub(super) const EXPIRY_DELAY: Duration = Duration::from_secs(2);
+/// Maximum number of events with the same Lamport time. Events that several members send at the same moment can have
+/// the same Lamport time.
+const MAX_PER_TIME: usize = 1024;
+
+/// Reason why an event was not stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Refusal {
+    Duplicate,
+    /// The store has [`MAX_PER_TIME`] events with this Lamport time.
+    NoRoom,
+    /// The event could be a duplicate of an evicted one.
+    TooOld,
+}
+
+#[derive(Debug)]
+struct Entry {
+    /// Start of the retention time, which is usually the time at which the event was received.
+    since: Moment,
+    event: Arc<UserEvent>,
+}
+
+/// Recent user events.
+#[derive(Debug, Default)]
+pub(super) struct EventStore {
+    /// Events in the order of their Lamport times. They are evicted in this order.
+    entries: VecDeque<Entry>,
+    bytes: usize,
+    /// Number of entries that follow a twin.
+    num_twins: usize,
+    evicted: EvictedEvents,
+    /// Events that were evicted, or reported as too old.
+    traces: Traces,
+}
+
+impl EventStore {
+    /// Returns the events in the order of their Lamport times.
+    pub(super) fn to_vec(&self) -> Vec<Arc<UserEvent>> {
+        self.entries.iter().map(|entry| Arc::clone(&entry.event)).collect()
+    }
+
+    /// Returns the memory used by the stored events, in bytes.
+    pub(super) fn memory_size(&self) -> usize {
+        self.bytes
+    }
+
+    /// Stores an event, and returns it if it is new.
+    pub(super) fn insert(
+        &mut self,
+        event: Cow<'_, UserEvent>,
+        now: Moment,
+    ) -> Result<Arc<UserEvent>, Refusal> {
+        let same_time = self.positions_at(event.ltime);
+        let mut has_twin = false;
+        for Entry { event: stored, .. } in self.entries.range_mut(same_time.clone()) {
+            if stored.is_same_event(&event) {
+                // Without the stamp, the digests of two members would differ, and a twin would pass for a duplicate.
+                if stored.stamp.is_none() && event.stamp.is_some() {
+                    Arc::make_mut(stored).stamp = event.stamp;
+                }
+                return Err(Refusal::Duplicate);
+            }
+            has_twin |= stored.is_same_but_for_stamp(&event);
+        }
+        if self.evicted.may_contain(&event) {
+            return Err(Refusal::TooOld);
+        }
+        if same_time.len() >= MAX_PER_TIME {
+            return Err(Refusal::NoRoom);
+        }
+        if has_twin {
+            self.num_twins += 1;
+        }
+        if let Some(stamp) = event.stamp {
+            self.retain_later_events(stamp, same_time.start, now);
+        }
+        // Copy a borrowed event, so that the push/pull message that contains it can be freed.
+        let event = Arc::new(event.into_owned());
+        self.bytes += event.memory_size();
+        self.entries.insert(same_time.end, Entry { since: now, event: Arc::clone(&event) });
+        self.remove_expired(now);
+        Ok(event)
+    }
+
+    /// Returns the positions of the events with this Lamport time. If there are none, the empty range is at the
+    /// position where such an event belongs.
+    fn positions_at(&self, ltime: LamportTime) -> Range<usize> {
+        // Most new events belong at the end, which makes the search unnecessary.
+        let end = match self.entries.back() {
+            Some(last) if last.event.ltime > ltime => {
+                self.entries.partition_point(|entry| entry.event.ltime <= ltime)
+            }
+            _ => self.entries.len(),
+        };
+        let count = self.entries.range(..end).rev().take_while(|entry| entry.event.ltime == ltime).count();
+        end - count..end
+    }
+
+    /// Restarts the retention time of the events directly before `position` that were sent later than `stamp`.
+    ///
+    /// A member that was cut off has sent its events with low Lamport times. The events that it has missed would
+    /// otherwise evict them before another member has received them.
+    fn retain_later_events(&mut self, stamp: Stamp, position: usize, now: Moment) {
+        let is_later = |other: Stamp| other.cluster == stamp.cluster && other.time > stamp.time;
+        for entry in self.entries.range_mut(..position).rev().take(EVENT_BUFFER_SIZE) {
+            if !entry.event.stamp.is_some_and(is_later) {
+                return;
+            }
+            entry.since = now;
+        }
+    }
+
+    /// Returns whether an event that was refused as too old has to be reported, which it has to be only once. An event
+    /// that this store has recently evicted is not reported: members evict at different moments, so the syncs of a
+    /// healthy cluster contain such events all the time.
+    pub(super) fn should_report(&mut self, too_old: &UserEvent) -> bool {
+        let is_unknown = !self.traces.contains(too_old);
+        if is_unknown {
+            self.traces.add(too_old);
+        }
+        is_unknown
+    }
+
+    /// Removes an event, so that its next copy is new.
+    pub(super) fn remove(&mut self, event: &UserEvent) {
+        if let Some(at) =
+            self.positions_at(event.ltime).find(|at| self.entries[*at].event.is_same_event(event))
+        {
+            self.remove_at(at);
+        }
+    }
+
+    fn remove_at(&mut self, position: usize) -> Option<Arc<UserEvent>> {
+        let event = self.entries.remove(position)?.event;
+        self.bytes -= event.memory_size();
+        if self.num_twins > 0 {
+            let mut same_time = self.entries.range(self.positions_at(event.ltime));
+            if same_time.any(|entry| entry.event.is_same_but_for_stamp(&event)) {
+                self.num_twins -= 1;
+            }
+        }
+        Some(event)
+    }
+
+    /// Returns the number of events, with twins counted as one. Earlier releases store only one of the twins, and the
+    /// digests in a sync with them match only if both sides keep the same events.
+    fn len_without_twins(&self) -> usize {
+        self.entries.len() - self.num_twins
+    }
+
+    /// Returns when [`EventStore::tick`] has to be called next.
+    pub(super) fn next_deadline(&self) -> Moment {
+        let has_excess = self.len_without_twins() > EVENT_BUFFER_SIZE + SLACK_EVENTS
+            || self.bytes > MAX_STALE_BYTES + SLACK_BYTES;
+        match self.entries.front() {
+            Some(first) if has_excess => first.since + EVENT_RETENTION + EXPIRY_DELAY,
+            _ => Moment::NEVER,
+        }
+    }
+
+    /// Removes expired events.
+    pub(super) fn tick(&mut self, now: Moment) {
+        let before = self.bytes;
+        self.remove_expired(now);
+        if before - self.bytes > SLACK_BYTES {
+            self.compact();
+        }
+    }
+
+    fn remove_expired(&mut self, now: Moment) {
+        while let Some(first) = self.entries.front() {
+            let is_much = self.len_without_twins() > EVENT_BUFFER_SIZE || self.bytes > MAX_STALE_BYTES;
+            let is_stale = is_much && now.since(first.since) > EVENT_RETENTION;
+            if !is_stale && self.entries.len() <= MAX_EVENTS && self.bytes <= MAX_BYTES {
+                return;
+            }
+            self.evict_first();
+        }
+    }
+
+    fn evict_first(&mut self) {
+        if let Some(event) = self.remove_at(0) {
+            self.evicted.add(&event);
+            self.traces.add(&event);
+        }
+    }
+
+    /// Copies the remaining events to new memory after a burst has expired. The originals are scattered across the
+    /// heap, and would keep mostly empty pages allocated.
+    fn compact(&mut self) {
+        // Copy all events before dropping any original. Otherwise the allocator would put the copies into the freed
+        // slots, and they would be just as scattered.
+        let copy =
+            |entry: &Entry| Entry { since: entry.since, event: Arc::new(UserEvent::clone(&entry.event)) };
+        self.entries = self.entries.iter().map(copy).collect();
+    }
+}

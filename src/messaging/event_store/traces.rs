@@ -1,0 +1,52 @@
+//! Short descriptions of events that are not in the store. Different events can have the same trace, so traces decide
+//! only what is logged, and never what runs.
+
+use crate::model::{LamportTime, StampTag, UserEvent};
+use std::collections::VecDeque;
+
+/// Maximum number of traces, which take 64 KiB. This is far more than the number of events by which the stores of two
+/// members usually differ.
+pub(super) const MAX_TRACES: usize = 4096;
+
+#[derive(Clone, Copy, Debug)]
+struct Trace {
+    ltime: LamportTime,
+    /// Samples of the name and the payload. A hash would slow down a busy cluster, where each event evicts another.
+    samples: [[u8; 2]; 2],
+    stamp: Option<StampTag>,
+}
+
+impl Trace {
+    fn new(event: &UserEvent) -> Trace {
+        let sample = |bytes: &[u8]| [bytes.len() as u8, bytes.last().copied().unwrap_or_default()];
+        Trace {
+            ltime: event.ltime,
+            samples: [sample(event.name.as_bytes()), sample(&event.payload)],
+            stamp: event.stamp.map(StampTag::new),
+        }
+    }
+
+    fn matches(&self, other: &Trace) -> bool {
+        self.ltime == other.ltime
+            && self.samples == other.samples
+            && self.stamp.zip(other.stamp).is_none_or(|(mine, theirs)| mine == theirs)
+    }
+}
+
+/// Traces of the events that were added last.
+#[derive(Debug, Default)]
+pub(super) struct Traces(VecDeque<Trace>);
+
+impl Traces {
+    pub(super) fn add(&mut self, event: &UserEvent) {
+        if self.0.len() == MAX_TRACES {
+            self.0.pop_front();
+        }
+        self.0.push_back(Trace::new(event));
+    }
+
+    pub(super) fn contains(&self, event: &UserEvent) -> bool {
+        let wanted = Trace::new(event);
+        self.0.iter().rev().any(|trace| trace.matches(&wanted))
+    }
+}
