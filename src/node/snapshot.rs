@@ -13,6 +13,7 @@ pub mod state;
 #[cfg(test)]
 mod tests;
 pub mod waiting;
+mod waiting_changes;
 mod waiting_lines;
 
 pub use buffer::{SnapshotBuffer, UPDATE_DELAY};

@@ -3,6 +3,7 @@
 
 use super::line::{ClockKind, Clocks, Line};
 use super::waiting::WaitingEvents;
+use super::waiting_lines::encode_event;
 use crate::membership::MAX_ACTIVE;
 use crate::messaging::event_memory::{Belonging, ClusterRecord, EventMemory, HandledEvents};
 use crate::model::{LamportTime, NodeName, WaitingEvent};
@@ -167,7 +168,7 @@ impl SnapshotState {
     /// Returns the content of a new file with only the current state.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut text = Vec::new();
-        self.waiting.append_lines(&mut text);
+        self.waiting.iter().for_each(|(key, waiting)| encode_event(key, waiting, &mut text));
         let mut append = |line: Line| text.extend(line.to_bytes());
         self.alive.iter().for_each(|(name, addr)| append(Line::Alive(name.clone(), *addr)));
         if let Some(record) = &self.cluster {

@@ -1,8 +1,7 @@
-//! User events that wait for event handlers, and the changes to them that have not been written yet.
+//! User events that wait for event handlers.
 
-use super::waiting_lines::{encode_dequeued, encode_event};
 use crate::model::{EventKey, Footprint, HandlerKey, WaitingEvent};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 /// Maximum number of stored events. It suffices for four full queues of handlers that share no event.
 pub(super) const MAX_STORED_EVENTS: usize = 4096;
@@ -56,7 +55,7 @@ impl WaitingEvents {
     }
 
     /// Returns the handlers for which the event waits.
-    fn handlers(&self, key: EventKey) -> &[HandlerKey] {
+    pub(super) fn handlers(&self, key: EventKey) -> &[HandlerKey] {
         self.entries.iter().find(|entry| entry.key == key).map_or(&[], |entry| &entry.waiting.handlers)
     }
 
@@ -73,72 +72,8 @@ impl WaitingEvents {
         }
     }
 
-    pub(super) fn append_lines(&self, text: &mut Vec<u8>) {
-        self.entries.iter().for_each(|entry| encode_event(entry.key, &entry.waiting, text));
-    }
-}
-
-/// Changes to [`WaitingEvents`] that the file lacks. Events are encoded only when they are written, because most of
-/// them no longer wait by then.
-#[derive(Debug, Default)]
-pub(super) struct UnwrittenChanges {
-    /// Events that have to be appended.
-    queued: BTreeSet<EventKey>,
-    /// Those of the `queued` events that no compaction can have written either.
-    absent: BTreeSet<EventKey>,
-    /// Handlers for which events in the file no longer wait.
-    dequeued: Vec<(EventKey, HandlerKey)>,
-}
-
-impl UnwrittenChanges {
-    /// Adds an event to `events`.
-    pub(super) fn queue(
-        &mut self,
-        events: &mut WaitingEvents,
-        key: EventKey,
-        waiting: WaitingEvent,
-    ) -> Result<(), Refusal> {
-        events.insert(key, waiting)?;
-        self.queued.insert(key);
-        self.absent.insert(key);
-        Ok(())
-    }
-
-    /// Removes all handlers but `remaining` from an event in `events`.
-    pub(super) fn dequeue(&mut self, events: &mut WaitingEvents, key: EventKey, remaining: &[HandlerKey]) {
-        let mut handlers = events.handlers(key).to_vec();
-        handlers.retain(|handler| !remaining.contains(handler));
-        for handler in handlers {
-            events.dequeue(key, handler);
-            if !self.absent.contains(&key) {
-                self.dequeued.push((key, handler));
-            }
-        }
-        if remaining.is_empty() {
-            self.queued.remove(&key);
-            self.absent.remove(&key);
-        }
-    }
-
-    /// Records that all events are about to be written to a new file. They are still appended afterwards, because the
-    /// compaction can fail.
-    pub(super) fn record_compaction(&mut self) {
-        self.absent.clear();
-    }
-
-    /// Removes the changes, and returns their lines.
-    pub(super) fn take_lines(&mut self, events: &WaitingEvents) -> Vec<u8> {
-        let UnwrittenChanges { queued, dequeued, .. } = std::mem::take(self);
-        let mut text = Vec::new();
-        // These lines come first, because they make room in the reader for the new events.
-        for (key, handler) in dequeued {
-            encode_dequeued(key, handler, &mut text);
-        }
-        // The unwritten events are the latest ones.
-        let first_unwritten = events.entries.len().saturating_sub(queued.len());
-        for entry in events.entries.range(first_unwritten..).filter(|entry| queued.contains(&entry.key)) {
-            encode_event(entry.key, &entry.waiting, &mut text);
-        }
-        text
+    /// Returns the events with their keys, the oldest first.
+    pub(super) fn iter(&self) -> impl ExactSizeIterator<Item = (EventKey, &WaitingEvent)> {
+        self.entries.iter().map(|entry| (entry.key, &entry.waiting))
     }
 }

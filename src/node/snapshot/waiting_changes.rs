@@ -1,0 +1,71 @@
+//! Changes to the waiting user events that have not been written to the snapshot yet.
+
+use super::waiting::{Refusal, WaitingEvents};
+use super::waiting_lines::{encode_dequeued, encode_event};
+use crate::model::{EventKey, HandlerKey, WaitingEvent};
+use std::collections::BTreeSet;
+
+/// Changes to [`WaitingEvents`] that the file lacks. Events are encoded only when they are written, because most of
+/// them no longer wait by then.
+#[derive(Debug, Default)]
+pub(super) struct UnwrittenChanges {
+    /// Events that have to be appended.
+    queued: BTreeSet<EventKey>,
+    /// Those of the `queued` events that no compaction can have written either.
+    absent: BTreeSet<EventKey>,
+    /// Handlers for which events in the file no longer wait.
+    dequeued: Vec<(EventKey, HandlerKey)>,
+}
+
+impl UnwrittenChanges {
+    /// Adds an event to `events`.
+    pub(super) fn queue(
+        &mut self,
+        events: &mut WaitingEvents,
+        key: EventKey,
+        waiting: WaitingEvent,
+    ) -> Result<(), Refusal> {
+        events.insert(key, waiting)?;
+        self.queued.insert(key);
+        self.absent.insert(key);
+        Ok(())
+    }
+
+    /// Removes all handlers but `remaining` from an event in `events`.
+    pub(super) fn dequeue(&mut self, events: &mut WaitingEvents, key: EventKey, remaining: &[HandlerKey]) {
+        let mut handlers = events.handlers(key).to_vec();
+        handlers.retain(|handler| !remaining.contains(handler));
+        for handler in handlers {
+            events.dequeue(key, handler);
+            if !self.absent.contains(&key) {
+                self.dequeued.push((key, handler));
+            }
+        }
+        if remaining.is_empty() {
+            self.queued.remove(&key);
+            self.absent.remove(&key);
+        }
+    }
+
+    /// Records that all events are about to be written to a new file. They are still appended afterwards, because the
+    /// compaction can fail.
+    pub(super) fn record_compaction(&mut self) {
+        self.absent.clear();
+    }
+
+    /// Removes the changes, and returns their lines.
+    pub(super) fn take_lines(&mut self, events: &WaitingEvents) -> Vec<u8> {
+        let UnwrittenChanges { queued, dequeued, .. } = std::mem::take(self);
+        let mut text = Vec::new();
+        // These lines come first, because they make room in the reader for the new events.
+        for (key, handler) in dequeued {
+            encode_dequeued(key, handler, &mut text);
+        }
+        // The unwritten events are the latest ones.
+        let first_unwritten = events.iter().len().saturating_sub(queued.len());
+        for (key, waiting) in events.iter().skip(first_unwritten).filter(|(key, _)| queued.contains(key)) {
+            encode_event(key, waiting, &mut text);
+        }
+        text
+    }
+}
