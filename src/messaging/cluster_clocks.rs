@@ -30,7 +30,7 @@ use std::time::Duration;
 
 /// Maximum age of a clock: a thousand years. Only false information can advance a clock that far. The members then
 /// replace the clock, so that it never stops at its maximum.
-const MAX_AGE: ClusterTime = ClusterTime::from_micros(1000 * 365 * 86_400 * 1_000_000);
+pub const MAX_AGE: ClusterTime = ClusterTime::from_micros(1000 * 365 * 86_400 * 1_000_000);
 /// Minimum jump of a clock that the snapshot has to record. Smaller jumps only correct the delay of the network.
 const MIN_RECORDED_JUMP: Duration = Duration::from_millis(100);
 /// Maximum number of clocks that are remembered after they were given up.

@@ -3,21 +3,24 @@
 //!
 //! The simulator makes the choices with a random number generator, the fuzzer with its input bytes.
 
-// This file is included by its path, so the module needs an explicit path as well.
+// This file is included by its path, so the modules need explicit paths as well.
+#[path = "hostile_clocks.rs"]
+mod clocks;
 #[path = "hostile_jobs.rs"]
 mod jobs;
 
 use serf::model::{
-    Ceilings, Coordinate, Incarnation, LamportTime, MAX_ERROR, MAX_EXTENT, Member, Moment, NodeName,
-    QueryKey, Status, Tags, Text, UserEvent, Versions,
+    Ceilings, ClockReading, Coordinate, Incarnation, LamportTime, MAX_ERROR, MAX_EXTENT, Member, Moment,
+    NodeName, QueryKey, Status, Tags, Text, UserEvent, Versions,
 };
 use serf::wire::ballot::{Ballot, BallotKind, Offer, Precedence, SharedSettings};
 use serf::wire::coordinate;
 use serf::wire::delta::{Compare, DeltaMessage, Hello, Ids, Rows};
 use serf::wire::message::{
-    Ack, Alive, BroadcastDigest, Dead, Digests, EventHistory, Forward, IHave, IWant, IdRequest, IndirectPing,
-    JoinIntent, LeaveIntent, Message, Nack, PeerIntent, PeerRow, PeerState, Ping, PushPull, Query, QueryAge,
-    QueryFilter, QueryResponse, Relay, ResponseKind, Source, Suspect, TcpProbeRefused, TcpProbeRequest,
+    Ack, Alive, BroadcastDigest, ClusterClock, Dead, Digests, EventHistory, Forward, IHave, IWant, IdRequest,
+    IndirectPing, JoinIntent, LeaveIntent, Message, Nack, PeerIntent, PeerRow, PeerState, Ping, PushPull,
+    Query, QueryAge, QueryFilter, QueryResponse, Relay, ResponseKind, Source, Suspect, TcpProbeRefused,
+    TcpProbeRequest,
 };
 use serf::wire::payload::keys::{NodeKeyResponse, write_key_request, write_key_response};
 use serf::wire::payload::write_conflict_response;
@@ -53,6 +56,8 @@ pub(crate) struct Scene {
     pub incarnations: Vec<Incarnation>,
     /// Current Lamport times and their limits.
     pub times: Vec<LamportTime>,
+    /// Current readings of the clocks of the cluster.
+    pub clocks: Vec<ClockReading>,
     /// Sequence numbers of pings and ids of queries that wait for a response.
     pub numbers: Vec<u32>,
     /// Ids of broadcast messages.
@@ -146,10 +151,11 @@ impl<C: Choices> Liar<'_, C> {
                 ..self.response()
             }
             .into(),
-            _ => match self.choices.below(4) {
+            _ => match self.choices.below(5) {
                 0 => IWant { ids: self.ids() }.into(),
                 1 => IdRequest { max_ids: self.word() as u32 }.into(),
                 2 => QueryAge { id: self.word(), age_ms: self.millis() }.into(),
+                3 => ClusterClock::new(self.stamp()).into(),
                 _ => Digests { events: self.digest(), queries: self.digest() }.into(),
             },
         }
@@ -192,7 +198,8 @@ impl<C: Choices> Liar<'_, C> {
     fn event(&mut self) -> UserEvent {
         let ltime = self.time();
         let name = ["deploy", "restart", "", "\0"][self.choices.below(4)].into();
-        UserEvent { ltime, name, payload: self.bytes(40), coalesce: self.coin(), stamp: None }
+        let stamp = self.coin().then(|| self.stamp());
+        UserEvent { ltime, name, payload: self.bytes(40), coalesce: self.coin(), stamp }
     }
 
     fn query(&mut self) -> Query {
@@ -380,7 +387,7 @@ impl<C: Choices> Liar<'_, C> {
         }
     }
 
-    fn hello(&mut self) -> Hello {
+    pub(crate) fn hello(&mut self) -> Hello {
         Hello {
             node: self.name(),
             full_digest: self.word(),
@@ -391,7 +398,7 @@ impl<C: Choices> Liar<'_, C> {
             query_ltime: self.time(),
             events_hash: self.word(),
             failed_hashes: (0..self.choices.below(9)).map(|_| self.word() as u32).collect(),
-            cluster: None,
+            cluster: self.coin().then(|| self.cluster_view()),
         }
     }
 
@@ -410,7 +417,8 @@ impl<C: Choices> Liar<'_, C> {
 
     fn event_history(&mut self) -> EventHistory {
         let events = (0..self.choices.below(6)).map(|_| self.event().into()).collect();
-        EventHistory { event_ltime: self.time(), query_ltime: self.time(), events, cluster: None }
+        let cluster = self.coin().then(|| self.cluster_view());
+        EventHistory { event_ltime: self.time(), query_ltime: self.time(), events, cluster }
     }
 
     // ---- values --------------------------------------------------------------------------

@@ -287,6 +287,7 @@ impl Environment {
         self.scene.incarnations = self.node.members().rows().map(|row| row.incarnation).take(8).collect();
         let rows = self.node.members().rows();
         self.scene.members = rows.map(|row| Source { node: row.name.clone(), addr: row.addr }).collect();
+        self.scene.clocks = self.node.cluster_clocks(self.now);
         self.scene.limits(self.now);
     }
 

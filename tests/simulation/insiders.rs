@@ -141,6 +141,7 @@ impl Insiders {
             if let Some(node) = &process.node {
                 let (events, queries) = node.event_protocol.lamport_times();
                 scene.times.extend([node.members().lamport_time(), events, queries]);
+                scene.clocks.extend(node.cluster_clocks(process.clock.local(world.now)));
                 scene.incarnations.push(node.members().local_row().incarnation);
             }
         }

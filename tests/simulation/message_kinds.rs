@@ -3,8 +3,9 @@
 
 use crate::hostile::{Liar, Scene};
 use fastrand::Rng;
+use serf::messaging::cluster_clocks::MAX_AGE;
 use serf::messaging::runs::RUN_QUERY;
-use serf::model::{JobOutcome, JobResult};
+use serf::model::{ClusterTime, ClusterView, JobOutcome, JobResult, MAX_CLUSTER_CLOCKS, Standing};
 use serf::wire::ballot::{BallotKind, Precedence};
 use serf::wire::coordinate;
 use serf::wire::delta::{Compare, DeltaMessage, Ids, Rows};
@@ -53,7 +54,7 @@ impl Coverage {
             Message::Membership(M::Dead(dead)) => cover!(self, dead.from == dead.node, true, false),
             Message::Membership(M::JoinIntent(_)),
             Message::Membership(M::LeaveIntent(_)),
-            Message::Serf(S::UserEvent(_)),
+            Message::Serf(S::UserEvent(event)) => cover!(self, event.stamp, Some(_), None),
             Message::Serf(S::Query(query)) => self.record_query(query),
             Message::Serf(S::QueryResponse(response)) => self.record_response(response.kind, &response.payload),
             Message::Serf(S::Relay(_)),
@@ -62,6 +63,7 @@ impl Coverage {
             Message::Dissemination(D::IWant(_)),
             Message::Dissemination(D::IdRequest(_)),
             Message::Dissemination(D::QueryAge(_)),
+            Message::Dissemination(D::ClusterClock(_)),
             Message::Dissemination(D::Digests(Digests { events, queries })) => {
                 cover!(self, events, Some(_), None);
                 cover!(self, queries, Some(_), None);
@@ -160,6 +162,7 @@ impl Coverage {
                 cover!(self, first, None, Some(Alive), Some(Suspect), Some(Dead), Some(Left));
                 cover!(self, state.intents.first(), Some(_), None);
                 cover!(self, state.event_history.events.first(), Some(_), None);
+                self.record_cluster_view(state.event_history.cluster.as_ref());
             },
             StreamMessage::Ping(_),
             StreamMessage::Ack(_),
@@ -169,9 +172,21 @@ impl Coverage {
         }
     }
 
+    fn record_cluster_view(&mut self, view: Option<&ClusterView>) {
+        cover! { self, view,
+            None,
+            Some(ClusterView { standing, clocks }) => {
+                cover!(self, standing, Standing::Alone, Standing::Undated, Standing::Resumed, Standing::Connected);
+                cover!(self, clocks.len(), 0, MAX_CLUSTER_CLOCKS, _);
+                let time = clocks.first().map(|clock| clock.time);
+                cover!(self, time, Some(ClusterTime::ZERO), Some(MAX_AGE), Some(ClusterTime::MAX), _);
+            },
+        }
+    }
+
     fn record_delta(&mut self, message: &DeltaMessage) {
         cover! { self, message,
-            DeltaMessage::Hello(_),
+            DeltaMessage::Hello(hello) => cover!(self, hello.cluster, Some(_), None),
             DeltaMessage::Compare(Compare { event_history: Some(_), .. }),
             DeltaMessage::Compare(Compare { event_history: None, .. }),
             DeltaMessage::Ids(Ids { event_history: Some(_), .. }),
@@ -189,7 +204,7 @@ fn generator_creates_every_kind_of_message() {
     let scene = Scene { names: names.to_vec(), ..Scene::default() };
     let mut liar = Liar { choices: &mut Rng::with_seed(1), scene: &scene };
     let mut coverage = Coverage::default();
-    for _ in 0..10_000 {
+    for _ in 0..30_000 {
         coverage.record_message(&liar.message());
         coverage.record_stream_message(&liar.stream_message());
     }

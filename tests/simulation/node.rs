@@ -13,7 +13,7 @@ use serf::messaging::keys::KeyChange;
 use serf::messaging::name_vote::NameLost;
 use serf::messaging::user_events::UserEvents;
 use serf::messaging::{Gossip, QueryParams};
-use serf::model::{Event, JobEvent, MemberEvent, Moment, NodeName, QueryKey, Tags, TagsError};
+use serf::model::{ClockReading, Event, JobEvent, MemberEvent, Moment, NodeName, QueryKey, Tags, TagsError};
 use serf::node::datagram_protocol::DatagramProtocol;
 use serf::node::event_protocol::{EventReply, EventSettings};
 use serf::node::inputs::RequestId;
@@ -358,6 +358,11 @@ impl Node {
     /// Returns the Lamport clocks and recent user events, as they are sent to other members.
     pub(crate) fn event_history(&self, now: Moment) -> EventHistory {
         self.user_events.history(self.event_protocol.lamport_times().1, now)
+    }
+
+    /// Returns the readings of the clocks of the cluster.
+    pub(crate) fn cluster_clocks(&self, now: Moment) -> Vec<ClockReading> {
+        self.event_history(now).cluster.map(|view| view.clocks).unwrap_or_default()
     }
 
     /// Starts a graceful leave. [`Node::tick`] completes it.
