@@ -1,5 +1,6 @@
 //! The environment of a simulated process: its event handlers, its RPC clients and its keyring.
 
+use crate::chronicle::Entry;
 use crate::delivery_checks::DeliveredEvent;
 use crate::process::{Pid, QueryBehaviour};
 use crate::world::{Via, World};
@@ -81,7 +82,14 @@ impl World {
     pub(crate) fn deliver(&mut self, pid: Pid, event: Event) {
         let process = &mut self.processes[pid];
         match event {
-            Event::User(event) => self.record_delivery(pid, DeliveredEvent::Event(event, self.via)),
+            Event::User(_) if process.has_user_event_handler => {
+                process.script_inputs.push(ScriptInput::Event(Arc::new(event)))
+            }
+            Event::User(event) if self.chronicle.is_some() => self.chronicle(pid, Entry::Ran(event)),
+            Event::User(event) => {
+                self.record_event_receivers(pid, &event);
+                self.record_delivery(pid, DeliveredEvent::Event(event, self.via));
+            }
             Event::Members(events) => {
                 self.tally.count("deliveries of member events");
                 process.record.apply(&events);

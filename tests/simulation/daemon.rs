@@ -1,15 +1,17 @@
 //! The part of a simulated agent that `src/daemon` is in a real one. It connects [`Scripts`] and [`OwnTags`] with the
 //! member and with the processes of the host, and handles signals. Processes without scripts have none.
 
+use crate::chronicle::Entry;
 use crate::host::{CHECK, Fact, Host, HostId};
 use crate::node::Node;
 use crate::process::Pid;
 use crate::world::{Event, Start, World};
+use serf::messaging::event_filter::EventFilter;
 use serf::model::{HostFacts, JobEvent, JobId, JobResult, JobUpdate, Moment, Role, Tags, Text};
 use serf::node::inputs::EventInput;
 use serf::tasks::{
-    Action, DrainMap, ElectionScript, ExecutionEnd, OwnTags, ScriptConfig, ScriptId, ScriptInput, Scripts,
-    initial_tags,
+    Action, DrainMap, ElectionScript, EventScript, ExecutionEnd, OwnTags, ScriptConfig, ScriptId,
+    ScriptInput, Scripts, initial_tags,
 };
 use std::time::Duration;
 
@@ -106,6 +108,39 @@ impl World {
         host.daemon = Some(Box::new(daemon));
     }
 
+    /// Gives a process that has just started a handler for all user events, and queues the events that its snapshot has.
+    pub(crate) fn add_user_event_handler(&mut self, pid: Pid, takes: Duration) {
+        let waiting = self.processes[pid].replay_snapshot().waiting_events();
+        self.tally.add("events that have waited in a snapshot", waiting.len() as u64);
+        let at = self.ensure_host(pid);
+        self.with_node(pid, |node, _, _| node.event_protocol.let_scripts_record_user_events());
+        self.processes[pid].has_user_event_handler = true;
+        self.reload(at, |host| {
+            host.handler =
+                Some(EventScript { filters: vec![EventFilter::User(None)], script: "deploy".into() });
+            host.handler_takes = takes;
+        });
+        self.hosts[at].daemon.as_mut().expect("the agent runs").scripts.restore_user_events(waiting);
+        self.advance_scripts(at);
+    }
+
+    /// Completes the snapshot of a process that is about to exit. It keeps the user events that wait for a handler.
+    pub(crate) fn finish_snapshot(&mut self, pid: Pid) {
+        let process = &self.processes[pid];
+        if let Some(at) = process.host.filter(|_| process.has_user_event_handler)
+            && let Some(mut daemon) = self.hosts[at].daemon.take()
+        {
+            self.step_scripts(at, &mut daemon);
+            daemon.scripts.postpone_user_events();
+            self.step_scripts(at, &mut daemon);
+        }
+        let process = &mut self.processes[pid];
+        let Some(node) = &mut process.node else { return };
+        let lines = node.record_stop(process.clock.local(self.now));
+        self.append_to_snapshot(pid, &lines);
+        self.chronicle(pid, Entry::Saved);
+    }
+
     /// Changes a host, and lets its agent apply the configuration and the maintenance.
     pub(crate) fn reload(&mut self, at: HostId, change: impl FnOnce(&mut Host)) {
         change(&mut self.hosts[at]);
@@ -152,7 +187,9 @@ impl World {
     /// Ends a process as SIGTERM does, once its scripts have ended.
     pub(crate) fn terminate(&mut self, pid: Pid) {
         self.tally.count("announced shutdowns");
+        self.with_node(pid, Node::stop_event_delivery);
         self.with_node(pid, Node::announce_shutdown);
+        self.finish_snapshot(pid);
         self.crash(pid);
     }
 
@@ -221,7 +258,12 @@ impl World {
         for action in actions {
             self.execute_action(at, action, scripts);
         }
-        scripts.take_progress();
+        for progress in scripts.take_progress() {
+            if let Some(node) = &mut self.processes[pid].node {
+                let lines = node.record_progress(progress, now);
+                self.append_to_snapshot(pid, &lines);
+            }
+        }
         if let Some(votes) = results.first().filter(|_| self.hosts[at].has_stuck_stop()) {
             // Nobody can stop such a host. The guarantee covers only the time for which it holds its votes.
             let limit = self.processes[pid].clock.global(votes.held_until);

@@ -1,6 +1,5 @@
 //! Checks of the user events, queries and query responses that are delivered to a process.
 
-use crate::node::Node;
 use crate::process::Pid;
 use crate::world::{Via, World};
 use serf::messaging::QueryProgress;
@@ -275,11 +274,6 @@ pub(crate) fn check_event_history<'a>(
     Err(DeliveryViolation::HistoryTooLarge { times, bytes })
 }
 
-/// Checks the size of the event history.
-pub(crate) fn check_memory(node: &Node) -> Result<(), DeliveryViolation> {
-    check_event_history(node.event_history(serf::model::Moment::ZERO).events.iter().map(AsRef::as_ref))
-}
-
 /// Log of all deliveries and received query responses.
 #[derive(Debug, Default)]
 pub(crate) struct DeliveryLog {
@@ -347,7 +341,7 @@ impl World {
         let verdict =
             process.listener.step([events, queries], node.event_protocol.num_outbound_queries(), now);
         self.assert_valid(pid, verdict);
-        self.record_step(pid, events);
+        self.record_step(pid);
     }
 }
 

@@ -1,14 +1,19 @@
 //! An insider that sends the messages that a test chooses, and simulates members that respond to pings. The insiders in
 //! `insiders` send random messages instead.
 
+use crate::hostile::{Liar, Scene};
 use crate::insiders::InterceptedPacket;
 use crate::process::Pid;
 use crate::streams::StreamEvent;
 use crate::world::{Event, World};
+use fastrand::Rng;
 use serf::messaging::internal_queries::CONFLICT_QUERY;
-use serf::model::{Incarnation, LamportTime, NodeName, Tags, Versions};
+use serf::model::{Incarnation, LamportTime, NodeName, Tags, UserEvent, Versions};
 use serf::wire::datagram::Packer;
-use serf::wire::message::{Ack, Message, PeerRow, PeerState, ProbeMessage, PushPull, Query, SerfMessage};
+use serf::wire::delta::{DeltaMessage, Hello};
+use serf::wire::message::{
+    Ack, ClusterClock, EventHistory, Message, PeerRow, PeerState, ProbeMessage, PushPull, Query, SerfMessage,
+};
 use serf::wire::stream::{self, StreamMessage};
 use serf::wire::{Dialect, decode_datagram, encode};
 use std::collections::BTreeMap;
@@ -76,11 +81,62 @@ pub(crate) fn deliver(
 pub(crate) fn push_state(world: &mut World, pid: Pid, state: PushPull) {
     let (names, addrs): (Vec<_>, Vec<_>) = state.rows.iter().map(|row| (row.node.clone(), row.addr)).unzip();
     world.mark_unreliable(&names, &addrs);
+    open_stream(world, pid, &StreamMessage::PushPull(state));
+}
+
+/// Passes the first message of a stream to a process at the current time. Returns the id of the stream.
+fn open_stream(world: &mut World, pid: Pid, message: &StreamMessage) -> u64 {
     world.next_id += 1;
-    let bytes = stream::encode(Dialect::Native, &StreamMessage::PushPull(state));
+    let bytes = stream::encode(Dialect::Native, message);
     let id = world.next_id;
     let at = world.processes[pid].addr;
     world.stream(StreamEvent::Request { id, at, from: forger_addr(1), bytes });
+    id
+}
+
+/// Passes one message with a false stamp or with false clocks of the cluster to a process. Everything else in the
+/// message is plausible.
+pub(crate) fn forge_clocks(world: &mut World, pid: Pid, rng: &mut Rng) {
+    world.tally.count("forged clocks");
+    let EventHistory { event_ltime, query_ltime, .. } = world.stored_history(pid);
+    let process = &world.processes[pid];
+    let scene = Scene {
+        clocks: world.node(pid).cluster_clocks(process.clock.local(world.now)),
+        names: world.processes.iter().map(|process| process.name.clone()).collect(),
+        ..Scene::default()
+    };
+    // Members accept some messages only from the addresses of other members.
+    let others = world.pick(|other| other.is_active() && other.addr != process.addr);
+    let sender = &world.processes[rng.choice(others).unwrap_or(pid)];
+    let sender_row = row(sender.name.clone(), sender.addr);
+    let kind = rng.u8(..4);
+    let has_sender = rng.bool();
+    let mut liar = Liar { choices: rng, scene: &scene };
+    let stamp = liar.stamp();
+    let event = UserEvent {
+        ltime: event_ltime,
+        name: "forged".into(),
+        payload: Vec::new(),
+        coalesce: false,
+        stamp: Some(stamp),
+    };
+    let cluster = Some(liar.cluster_view());
+    match kind {
+        0 => deliver(world, pid, sender_row.addr, [event.into()]),
+        1 => deliver(world, pid, sender_row.addr, [ClusterClock::new(stamp).into()]),
+        2 => {
+            let ltime = world.node(pid).members().lamport_time();
+            let hello = Hello { ltime, event_ltime, query_ltime, cluster, ..liar.hello() };
+            let id = open_stream(world, pid, &StreamMessage::Delta(DeltaMessage::Hello(hello)));
+            world.notify_closed(id, world.processes[pid].addr);
+        }
+        _ => {
+            let event_history =
+                EventHistory { event_ltime, query_ltime, events: vec![event.into()], cluster };
+            let rows = has_sender.then_some(sender_row).into_iter().collect();
+            push_state(world, pid, PushPull { rows, event_history, ..PushPull::default() });
+        }
+    }
 }
 
 /// Passes rows to all running processes, and checks that each process has added all of them.

@@ -1,6 +1,7 @@
 //! A simulated host, which outlives its agents: its configuration, its files and the processes of its scripts. `daemon`
 //! contains the agent's side.
 
+use crate::chronicle::Entry;
 use crate::daemon::{Daemon, Signal};
 use crate::process::{Pid, ProcessClock};
 use crate::releases::Release;
@@ -266,6 +267,10 @@ impl World {
     /// Starts the process of a script.
     pub(crate) fn start_script(&mut self, at: HostId, launch: Launch) {
         let now = self.now;
+        if let Some(model::Event::User(event)) = launch.event.as_deref() {
+            self.tally.count("handlers of user events");
+            self.chronicle(self.hosts[at].pid, Entry::Ran(event.clone()));
+        }
         let host = &mut self.hosts[at];
         let (takes, outcome) = match launch.id {
             ScriptId::Handler(_) | ScriptId::Job(..) => (host.handler_takes, host.handler_outcome.clone()),

@@ -13,7 +13,9 @@ use serf::messaging::keys::KeyChange;
 use serf::messaging::name_vote::NameLost;
 use serf::messaging::user_events::UserEvents;
 use serf::messaging::{Gossip, QueryParams};
-use serf::model::{ClockReading, Event, JobEvent, MemberEvent, Moment, NodeName, QueryKey, Tags, TagsError};
+use serf::model::{
+    ClockReading, Event, EventProgress, JobEvent, MemberEvent, Moment, NodeName, QueryKey, Tags, TagsError,
+};
 use serf::node::datagram_protocol::DatagramProtocol;
 use serf::node::event_protocol::{EventReply, EventSettings};
 use serf::node::inputs::RequestId;
@@ -210,6 +212,9 @@ impl Node {
             let outgoing = leave.advance(&mut self.table, now);
             self.execute_outgoing(outgoing, now, out);
         }
+        if self.has_left() {
+            self.stop_event_delivery(now, out);
+        }
         let time = self.table.members.lamport_time();
         self.snapshot_buffer.update_clock(time, now);
         out.snapshot.extend(self.snapshot_buffer.take_lines(now));
@@ -377,6 +382,23 @@ impl Node {
         self.execute_outgoing(outgoing, now, out);
         self.write_snapshot(&Line::Leave, now);
         out.snapshot.extend(self.snapshot_buffer.take_lines(now));
+    }
+
+    /// Delivers the events that wait to be coalesced, as an agent does before it exits.
+    pub(crate) fn stop_event_delivery(&mut self, now: Moment, out: &mut Outbox) {
+        self.run_event_protocol(now, out, EventProtocol::flush_events);
+    }
+
+    /// Records the progress of a user event in the queues of the handlers. Returns the lines for the snapshot file.
+    pub(crate) fn record_progress(&mut self, progress: EventProgress, now: Moment) -> Vec<u8> {
+        self.snapshot_buffer.record_progress(progress, now);
+        self.snapshot_buffer.take_lines(now)
+    }
+
+    /// Returns the last lines for the snapshot file.
+    pub(crate) fn record_stop(&mut self, now: Moment) -> Vec<u8> {
+        self.snapshot_buffer.record_stop();
+        self.snapshot_buffer.take_lines(now)
     }
 
     /// Sends the last alive message of a process that ends without leaving.

@@ -5,6 +5,7 @@ use crate::forwarding_checks::ForwardingLog;
 use crate::host::HostId;
 use crate::membership_checks::Observer;
 use crate::node::Node;
+use crate::retry_join::SeedJoin;
 use crate::script_checks::ProcessRecord;
 use crate::streams::StreamEvent;
 use serf::messaging::runs::RunProgress;
@@ -36,10 +37,12 @@ pub(crate) enum QueryBehaviour {
     Declines(Duration),
 }
 
-/// Clock of a process. It shows the time of the world at the start of the process, and can then run faster or slower.
+/// Clock of a process. It can run faster or slower than the time of the world.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ProcessClock {
     started: Moment,
+    /// Time that the clock shows at the start of the process. In most tests, this is the time of the world.
+    pub origin: Moment,
     /// Relative error of the clock, for example 0.01.
     pub drift: f64,
 }
@@ -47,19 +50,31 @@ pub(crate) struct ProcessClock {
 impl ProcessClock {
     /// Returns the time that the clock shows at a time of the world.
     pub(crate) fn local(self, global: Moment) -> Moment {
-        if self.drift == 0.0 {
+        let elapsed = global.since(self.started);
+        if self.is_exact() {
             global
+        } else if self.drift == 0.0 {
+            self.origin + elapsed
         } else {
-            self.started + global.since(self.started).mul_f64(1.0 + self.drift)
+            self.origin + elapsed.mul_f64(1.0 + self.drift)
         }
     }
 
     /// Returns a time of the world at which the clock has just reached `local`.
     pub(crate) fn global(self, local: Moment) -> Moment {
-        if self.drift == 0.0 || local == Moment::NEVER {
-            return local;
+        let elapsed = local.since(self.origin);
+        if self.is_exact() || local == Moment::NEVER {
+            local
+        } else if self.drift == 0.0 {
+            self.started + elapsed
+        } else {
+            self.started + elapsed.div_f64(1.0 + self.drift) + Duration::from_nanos(10)
         }
-        self.started + local.since(self.started).div_f64(1.0 + self.drift) + Duration::from_nanos(10)
+    }
+
+    /// Returns whether the clock shows the time of the world.
+    fn is_exact(self) -> bool {
+        self.drift == 0.0 && self.origin == self.started
     }
 }
 
@@ -93,6 +108,8 @@ pub(crate) struct Process {
     pub replay: bool,
     /// Host of the process. `None` if the process has no scripts.
     pub host: Option<HostId>,
+    /// Whether user events are passed to the scripts.
+    pub has_user_event_handler: bool,
     /// Inputs that the scripts have not handled yet.
     pub script_inputs: Vec<ScriptInput>,
     /// Reports about the runs that this process has started.
@@ -105,6 +122,12 @@ pub(crate) struct Process {
     pub lookups: u32,
     /// The current join, if any.
     pub(crate) joining: Option<JoinId>,
+    /// Highest id of the joins that have ended.
+    pub last_finished_join: Option<JoinId>,
+    /// State of `retry_join`, until an attempt has succeeded.
+    pub seed_join: Option<SeedJoin>,
+    /// The setting `rejoin_after_leave`.
+    pub rejoins_after_leave: bool,
     requests: u64,
     inbox: Vec<(SocketAddr, Vec<u8>)>,
     inbox_bytes: usize,
@@ -122,7 +145,7 @@ impl Process {
             name,
             addr,
             node: None,
-            clock: ProcessClock { started: now, drift: 0.0 },
+            clock: ProcessClock { started: now, origin: now, drift: 0.0 },
             paused: false,
             runs_since: now,
             meets_others_at: Moment::NEVER,
@@ -134,12 +157,16 @@ impl Process {
             forwards: ForwardingLog::default(),
             replay: false,
             host: None,
+            has_user_event_handler: false,
             script_inputs: Vec::new(),
             run_progress: Vec::new(),
             snapshot: Vec::new(),
             keyring: None,
             lookups: 0,
             joining: None,
+            last_finished_join: None,
+            seed_join: None,
+            rejoins_after_leave: false,
             requests: 0,
             inbox: Vec::new(),
             inbox_bytes: 0,
@@ -164,7 +191,7 @@ impl Process {
 
     /// Reads the snapshot file.
     pub(crate) fn replay_snapshot(&self) -> SnapshotState {
-        let mut reading = SnapshotReader::new(false);
+        let mut reading = SnapshotReader::new(self.rejoins_after_leave);
         reading.push(&self.snapshot);
         let recalled = reading.finish();
         assert_eq!(recalled.skipped, 0, "a line of one's own was not understood");

@@ -114,7 +114,7 @@ fn all_events_have_arrived(world: &World, events: &[usize], resumed: &BTreeSet<P
     let living = world.pick(|process| process.is_active());
     let held: BTreeSet<Vec<u8>> = living
         .iter()
-        .flat_map(|pid| world.node(*pid).event_history(world.now).events)
+        .flat_map(|pid| world.stored_history(*pid).events)
         .map(|event| event.payload.clone())
         .collect();
     let delivered = &world.delivery_log.as_ref().expect("deliveries are logged").delivered;

@@ -8,15 +8,22 @@ use serf::messaging::runs::RUN_QUERY;
 use serf::model::{JobId, JobOptions, NodeName, Versions};
 use serf::wire::datagram::Packer;
 use serf::wire::delta::{Compare, DeltaMessage, Ids, Rows};
-use serf::wire::message::{MembershipMessage, Message, PushPull, SerfMessage};
+use serf::wire::message::{DisseminationMessage, MembershipMessage, Message, PushPull, SerfMessage};
 use serf::wire::payload::job::{JobRequest, JobState, RunMessage};
 use serf::wire::stream::StreamMessage;
 use serf::wire::{Dialect, decode_datagram, encode};
+use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
+
+/// Difference between the `protocol_max` of the current release and that of release 1.2.0.
+const STAMPS_VERSION_STEP: u8 = Versions::OURS.protocol_max - Versions::ELECTION_SETTINGS;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Release {
     Current,
+    /// Release 1.2.0, whose user events have no stamps and whose syncs have no clocks of the cluster.
+    WithoutStamps,
     /// Release 1.1.0, whose jobs have no options, questions, withdrawals or records.
     FirstWithJobs,
     WithoutJobs,
@@ -31,25 +38,53 @@ impl Release {
 }
 
 impl World {
-    fn release_of(&self, name: &NodeName) -> Release {
-        self.hosts.iter().find(|host| host.name == *name).map_or(Release::Current, |host| host.release)
+    pub(crate) fn release_of(&self, name: &NodeName) -> Release {
+        let on_host = self.hosts.iter().find(|host| host.name == *name).map(|host| host.release);
+        self.releases.get(name).copied().or(on_host).unwrap_or(Release::Current)
     }
 
-    /// Returns whether messages have to be translated. Only tests with a journal have other releases.
+    /// Sets the release of a member that has no host.
+    pub(crate) fn set_release(&mut self, name: &NodeName, release: Release) {
+        if release == Release::Current {
+            self.releases.remove(name);
+        } else {
+            self.releases.insert(name.clone(), release);
+        }
+    }
+
+    /// Returns whether a process, or the latest process at the address of its peer, has no stamps.
+    fn drops_stamps(&self, pid: Pid, peer: SocketAddr) -> bool {
+        let peer = self.processes.iter().rfind(|process| process.addr == peer);
+        let mut ends = peer.into_iter().chain([&self.processes[pid]]);
+        ends.any(|process| self.release_of(&process.name) == Release::WithoutStamps)
+    }
+
+    /// Returns whether messages have to be translated. Only tests with a journal have hosts of other releases.
     fn has_other_releases(&self) -> bool {
-        self.journal.is_some() && self.hosts.iter().any(|host| host.release != Release::Current)
+        !self.releases.is_empty()
+            || self.journal.is_some() && self.hosts.iter().any(|host| host.release != Release::Current)
     }
 
     /// Returns the datagram as this process has to see it.
-    pub(crate) fn translate_datagram(&mut self, pid: Pid, bytes: Vec<u8>) -> Vec<u8> {
+    pub(crate) fn translate_datagram(&mut self, pid: Pid, from: SocketAddr, bytes: Vec<u8>) -> Vec<u8> {
         if !self.has_other_releases() {
             return bytes;
         }
         let mut packer = Packer::new(2 * self.config.datagram_budget);
+        let drops_stamps = self.drops_stamps(pid, from);
         let mut has_changed = false;
         let decoded = decode_datagram(&bytes, None, |original, part| {
             let mut message = original.clone();
             self.translate_message(pid, &mut message);
+            match &mut message {
+                _ if !drops_stamps => {}
+                Message::Serf(SerfMessage::UserEvent(event)) => event.stamp = None,
+                Message::Dissemination(DisseminationMessage::ClusterClock(_)) => {
+                    has_changed = true;
+                    return;
+                }
+                _ => {}
+            }
             has_changed |= message != original;
             let part =
                 if message == original { part } else { &encode(Dialect::from_first_byte(part[0]), &message) };
@@ -72,7 +107,10 @@ impl World {
     }
 
     /// Changes a message on a stream to what this process has to see.
-    pub(crate) fn translate_stream_message(&self, pid: Pid, message: &mut StreamMessage) {
+    pub(crate) fn translate_stream_message(&self, pid: Pid, peer: SocketAddr, message: &mut StreamMessage) {
+        if self.has_other_releases() && self.drops_stamps(pid, peer) {
+            strip_stamps(message);
+        }
         match message {
             _ if !self.has_other_releases() => {}
             StreamMessage::PushPull(PushPull { rows, .. })
@@ -91,6 +129,16 @@ impl World {
             Release::Current => return,
             Release::FirstWithJobs if *versions == Versions::STOPPED => Versions::WITHOUT_NATIVE_DIALECT,
             Release::FirstWithJobs => return,
+            // The versions still show whether the member has stopped.
+            Release::WithoutStamps => {
+                let is_own_row = *name == self.processes[pid].name;
+                if is_own_row && !versions.supports_stamps() {
+                    versions.protocol_max += STAMPS_VERSION_STEP;
+                } else if !is_own_row && versions.supports_stamps() {
+                    versions.protocol_max -= STAMPS_VERSION_STEP;
+                }
+                return;
+            }
             // A member would refute other versions than those in its own row.
             _ if *name == self.processes[pid].name => Versions::OURS,
             Release::WithoutJobs => Versions { protocol_max: Versions::LARGE_RESPONSES, ..Versions::OURS },
@@ -122,6 +170,28 @@ impl World {
             }
             _ => {}
         }
+    }
+}
+
+/// Removes the stamps and the clocks of the cluster from a message of a sync.
+fn strip_stamps(message: &mut StreamMessage) {
+    if let StreamMessage::Delta(DeltaMessage::Hello(hello) | DeltaMessage::Compare(Compare { hello, .. })) =
+        message
+    {
+        hello.cluster = None;
+    }
+    let history = match message {
+        StreamMessage::PushPull(state) => Some(&mut state.event_history),
+        StreamMessage::Delta(
+            DeltaMessage::Compare(Compare { event_history, .. })
+            | DeltaMessage::Ids(Ids { event_history, .. })
+            | DeltaMessage::Rows(Rows { event_history, .. }),
+        ) => event_history.as_mut(),
+        _ => None,
+    };
+    if let Some(history) = history {
+        history.cluster = None;
+        history.events.iter_mut().for_each(|event| Arc::make_mut(event).stamp = None);
     }
 }
 

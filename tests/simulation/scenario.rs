@@ -170,7 +170,7 @@ impl Scenario {
     fn start(&mut self, world: &mut World, name: &NodeName, addr: SocketAddr, snapshot: Vec<u8>) {
         let tags = self.tags();
         let keyring = Some(self.key_operator.keyring.clone());
-        let pid = world.start_with(name, addr, Start { tags, snapshot, keyring });
+        let pid = world.start_with(name, addr, Start { tags, snapshot, keyring, ..Start::default() });
         random_events::set_random_behaviour(world, pid, &mut self.event_rng);
         world.join_somewhere(pid);
     }

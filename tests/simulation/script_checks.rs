@@ -3,7 +3,8 @@
 //!
 //! 1. No query is delivered after its timeout, or twice to one member. Agents cannot count the time that a datagram
 //!    spends in the network, so the law permits this margin.
-//! 2. A member delivers every user event that was sent since it became a member, whatever joins happen.
+//! 2. A member delivers every user event that was sent since it became a member, whatever joins happen. `event_law`
+//!    checks the first seconds after a join, and restarts.
 //! 3. Members that run during successful key commands have the same keyring.
 //! 4. The member events that a handler receives add up to the membership table, with addresses and tags.
 
@@ -11,11 +12,11 @@ use crate::process::Pid;
 use crate::world::World;
 use serf::messaging::coalesce::COALESCE_PERIOD;
 use serf::model::{
-    LamportTime, MemberEventKind, MemberEvents, Moment, NodeName, QueryKey, Status, UserEvent,
+    EventKey, LamportTime, MemberEventKind, MemberEvents, Moment, NodeName, QueryKey, Status, UserEvent,
 };
 use serf::wire::decode_datagram;
 use serf::wire::delta::DeltaMessage;
-use serf::wire::message::{Message, PushPull, SerfMessage};
+use serf::wire::message::{Message, SerfMessage};
 use serf::wire::seal::Keyring;
 use serf::wire::stream::StreamMessage;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,6 +28,8 @@ use std::time::Duration;
 const TRANSIT: Duration = Duration::from_millis(100);
 /// Minimum delay of a datagram that is added to the margin of the queries in it.
 const MIN_DELAY: Duration = Duration::from_millis(10);
+/// Maximum delay of a message on a stream. The clock of a new member can be behind by this much.
+const MAX_STREAM_DELAY: Duration = Duration::from_secs(3);
 
 /// Facts about the whole cluster.
 #[derive(Debug, Default)]
@@ -34,8 +37,8 @@ pub(crate) struct ClusterRecord {
     queries: BTreeMap<QueryKey, SentQuery>,
     /// Time that copies of each query have spent where agents cannot count it.
     delays: BTreeMap<QueryKey, Duration>,
-    /// Highest Lamport clock for user events that any process has had.
-    event_clock: LamportTime,
+    /// Processes that have to deliver each user event, in ascending order.
+    event_receivers: BTreeMap<EventKey, Vec<Pid>>,
     /// Keyrings that a running member may have. Empty if no operator manages the keys.
     pub keyrings: Vec<Keyring>,
 }
@@ -55,10 +58,8 @@ pub(crate) struct ProcessRecord {
     pub first_query_clock: Option<LamportTime>,
     /// Whether the process had not received any state when its current join began.
     pub joins_as_newcomer: bool,
-    /// Lamport time from which the process has to deliver all user events. `None` until it is a member.
-    pub member_from: Option<LamportTime>,
-    /// Events of other clusters, which the process has joined without replay.
-    foreign_events: Vec<Arc<UserEvent>>,
+    /// Time at which the process has become a member.
+    pub member_from: Option<Moment>,
     /// List of members that results from the delivered member events.
     list: BTreeMap<NodeName, (Status, SocketAddr, Vec<u8>)>,
     pub last_member_event: Moment,
@@ -154,35 +155,42 @@ impl World {
 
     // ---- user events ----
 
-    /// Records the reply to a join without replay.
-    pub(crate) fn record_join_reply(&mut self, pid: Pid, peer: SocketAddr, reply: &PushPull) {
-        if !self.node(pid).members().is_own_cluster(peer, &reply.rows) {
-            self.processes[pid].record.foreign_events.extend(reply.event_history.events.iter().cloned());
+    /// Records after a step whether the process has become a member.
+    pub(crate) fn record_step(&mut self, pid: Pid) {
+        let process = &mut self.processes[pid];
+        if process.joined && process.joining.is_none() && process.record.first_query_clock.is_some() {
+            process.record.member_from.get_or_insert(self.now);
         }
     }
 
-    /// Records the event clock of a process after a step, and whether the process has become a member.
-    pub(crate) fn record_step(&mut self, pid: Pid, event_clock: LamportTime) {
-        self.record.event_clock = self.record.event_clock.max(event_clock);
-        let process = &mut self.processes[pid];
-        if process.joined && process.joining.is_none() && process.record.first_query_clock.is_some() {
-            process.record.member_from.get_or_insert(self.record.event_clock);
+    /// Records which processes have to deliver an event, if this is its first delivery. That is the one to its sender.
+    pub(crate) fn record_event_receivers(&mut self, pid: Pid, event: &UserEvent) {
+        let key = event.key();
+        if event.coalesce || self.record.event_receivers.contains_key(&key) {
+            return;
         }
+        let is_member = self.processes[pid].record.member_from.is_some();
+        let table = self.node(pid).members();
+        let receivers = self.pick(|process| {
+            let is_settled =
+                process.record.member_from.is_some_and(|from| from + MAX_STREAM_DELAY <= self.now);
+            is_member && is_settled && table.row(&process.name).is_some()
+        });
+        self.record.event_receivers.insert(key, receivers);
     }
 
     /// Returns one of the events that the process has to deliver, but has not delivered.
     fn undelivered<'a>(&self, pid: Pid, events: &'a [Arc<UserEvent>]) -> Option<&'a Arc<UserEvent>> {
-        let process = &self.processes[pid];
-        let from = process.record.member_from?;
-        let mut due = events.iter().filter(|event| event.ltime >= from && !event.coalesce);
-        due.find(|event| {
-            !process.listener.has_delivered(event) && !process.record.foreign_events.contains(event)
-        })
+        let is_due = |event: &UserEvent| {
+            let receivers = self.record.event_receivers.get(&event.key());
+            receivers.is_some_and(|receivers| receivers.binary_search(&pid).is_ok())
+        };
+        events.iter().find(|event| !self.processes[pid].listener.has_delivered(event) && is_due(event))
     }
 
     /// Checks law 2 for the events that a process stores. It would never accept them again.
     pub(crate) fn check_stored_events(&mut self, pid: Pid) {
-        let events = self.node(pid).event_history(self.now).events;
+        let events = self.stored_history(pid).events;
         let missing = self.undelivered(pid, &events);
         self.assert_law(pid, missing.is_none(), || format!("law 2: {missing:?} was discarded"));
     }
@@ -192,8 +200,7 @@ impl World {
         let end = self.now + bound;
         loop {
             let running = self.pick(|process| process.is_active());
-            let mut held: Vec<_> =
-                running.iter().flat_map(|pid| self.node(*pid).event_history(self.now).events).collect();
+            let mut held: Vec<_> = running.iter().flat_map(|pid| self.stored_history(*pid).events).collect();
             held.sort_by(|a, b| (a.ltime, &a.name, &a.payload).cmp(&(b.ltime, &b.name, &b.payload)));
             held.dedup();
             let missing = running.iter().find_map(|pid| Some((*pid, self.undelivered(*pid, &held)?)));

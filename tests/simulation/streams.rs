@@ -4,7 +4,7 @@ use crate::insiders::InterceptedPacket;
 use crate::process::Pid;
 use crate::world::{Event, Via, World};
 use serf::model::Moment;
-use serf::node::stream_protocol::{DeltaSessionId, StreamFailure, StreamId, StreamPurpose};
+use serf::node::stream_protocol::{DeltaSessionId, JoinId, StreamFailure, StreamId, StreamPurpose};
 use serf::wire::Dialect;
 use serf::wire::delta::DeltaMessage;
 use serf::wire::stream::{self, StreamMessage};
@@ -73,9 +73,14 @@ impl World {
         }
     }
 
-    /// Handles the result of a join.
-    pub(crate) fn joined(&mut self, pid: Pid, worked: bool) {
-        self.processes[pid].joining = None;
+    /// Handles the result of any join other than a rejoin from the snapshot.
+    pub(crate) fn handle_join_result(&mut self, pid: Pid, id: JoinId, worked: bool) {
+        self.handle_retry_join_result(pid, id, worked);
+        let process = &mut self.processes[pid];
+        process.last_finished_join = process.last_finished_join.max(Some(id));
+        if process.joining.take_if(|joining| *joining == id).is_none() {
+            return;
+        }
         if worked {
             self.tally.count("joins done");
             self.processes[pid].joined = true;
@@ -104,6 +109,7 @@ impl World {
             format!("process {opener} opens stream {id} to {to}: {purpose:?}, {} bytes", bytes.len())
         });
         self.streams.insert(id, Stream { opener, to, from, purpose, messages: 0 });
+        self.chronicle_sent_message(opener, id, request);
         let patience = self.now + self.config.tcp_timeout;
         self.calendar.enter(patience, Event::Stream(StreamEvent::Fails { id, after: 0 }));
         if let Some(arrival) = self.travel(from, to, bytes.len(), 3) {
@@ -165,7 +171,8 @@ impl World {
     fn deliver_request(&mut self, id: u64, pid: Pid, from: SocketAddr, bytes: &[u8]) {
         let stream = StreamId(id as usize);
         let mut message = decode(bytes);
-        self.translate_stream_message(pid, &mut message);
+        self.translate_stream_message(pid, from, &mut message);
+        self.chronicle_received_message(pid, id, &message);
         self.record_stream_message(pid, &message);
         self.via = Via::PushPull;
         self.with_node(pid, |node, now, out| {
@@ -181,6 +188,9 @@ impl World {
         let Some(Stream { to, from, .. }) = self.streams.get(&id) else { return };
         let to = *to;
         let from = *from;
+        if let Some(sender) = self.at(to) {
+            self.chronicle_sent_message(sender, id, message);
+        }
         let bytes = stream::encode(Dialect::Native, message);
         if let Some(arrival) = self.travel(to, from, bytes.len(), 1) {
             self.calendar.enter(arrival, Event::Stream(StreamEvent::Reply { id, bytes }));
@@ -197,7 +207,9 @@ impl World {
     ) {
         let Some(id) = self.stream_of_session(sender, session_id) else { return };
         self.tally.count("delta sync messages");
-        let bytes = stream::encode(Dialect::Native, &StreamMessage::Delta(message));
+        let message = StreamMessage::Delta(message);
+        self.chronicle_sent_message(sender, id, &message);
+        let bytes = stream::encode(Dialect::Native, &message);
         let Some(stream) = self.streams.get_mut(&id) else { return };
         stream.messages += 1;
         let opener = stream.opener;
@@ -262,9 +274,10 @@ impl World {
 
     fn deliver_reply(&mut self, id: u64, bytes: &[u8]) {
         let mut message = decode(bytes);
-        if let Some(stream) = self.streams.get(&id) {
-            self.translate_stream_message(stream.opener, &mut message);
-            self.record_stream_message(stream.opener, &message);
+        if let Some(&Stream { opener, to, .. }) = self.streams.get(&id) {
+            self.translate_stream_message(opener, to, &mut message);
+            self.chronicle_received_message(opener, id, &message);
+            self.record_stream_message(opener, &message);
         }
         if let Some(stream) = self.streams.get_mut(&id)
             && let StreamPurpose::DeltaSync(_) = stream.purpose
@@ -293,8 +306,6 @@ impl World {
                 if !process.replay && process.joining == Some(*join) && process.record.joins_as_newcomer {
                     self.tally.count("joins without replay");
                     process.listener.set_min_time(theirs.event_history.event_ltime, self.now);
-                } else if !process.replay && process.node.is_some() {
-                    self.record_join_reply(opener, to, theirs);
                 }
             }
             (StreamPurpose::QueryResponse(_), StreamMessage::Ack(_)) => {

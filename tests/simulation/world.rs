@@ -3,6 +3,7 @@
 mod inspection;
 
 use crate::calendar::Calendar;
+use crate::chronicle::{Chronicle, Entry};
 use crate::delivery_checks::DeliveryLog;
 use crate::host::{Fact, Host, HostId};
 use crate::insiders::{InsiderAddresses, InterceptedPacket};
@@ -12,6 +13,7 @@ use crate::node::Node;
 use crate::node::NodeSettings;
 use crate::node::{Outbox, OutgoingDatagram};
 use crate::process::{Pid, Process};
+use crate::releases::Release;
 use crate::script_checks::ClusterRecord;
 use crate::streams::{Stream, StreamEvent};
 use crate::tally::Tally;
@@ -24,6 +26,7 @@ use serf::model::{Ceilings, Incarnation, MemberEventKind, Moment, NodeName, Tags
 use serf::node::event_protocol::EventSettings;
 use serf::node::snapshot::{Clocks, SnapshotState};
 use serf::tasks::ScriptInput;
+use serf::wire::message::EventHistory;
 use serf::wire::seal::{Keyring, SharedKeyring};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -57,6 +60,10 @@ pub(crate) struct Start {
     pub snapshot: Vec<u8>,
     /// Keys for encryption, if enabled.
     pub keyring: Option<Keyring>,
+    /// The setting `rejoin_after_leave`.
+    pub rejoins_after_leave: bool,
+    /// Time that the clock of the process shows at its start. `None` for the time of the world.
+    pub clock_origin: Option<Moment>,
 }
 
 /// Replaces a datagram of a member that sends false information.
@@ -75,6 +82,8 @@ pub(crate) enum Event {
     Resumes(Pid),
     /// A process retries its join.
     Joins(Pid),
+    /// The next attempt of the `retry_join` of a process is due.
+    RetriesJoin(Pid),
     /// An event on a TCP connection.
     Stream(StreamEvent),
     /// A link fault ends.
@@ -103,6 +112,10 @@ pub(crate) struct World {
     pub log: Option<Vec<(Moment, Pid, MemberEventKind, NodeName)>>,
     /// Log of delivered events and query responses, if enabled.
     pub delivery_log: Option<DeliveryLog>,
+    /// Facts for the law of user events, if enabled.
+    pub chronicle: Option<Chronicle>,
+    /// Members without a host that run another release than the current one.
+    pub releases: BTreeMap<NodeName, Release>,
     /// Facts for the laws about scripts.
     pub record: ClusterRecord,
     /// The way by which the events of the current step were received.
@@ -137,6 +150,8 @@ impl World {
             rng: Rng::with_seed(seed),
             log: None,
             delivery_log: None,
+            chronicle: None,
+            releases: BTreeMap::new(),
             record: ClusterRecord::default(),
             via: Via::Gossip,
             rewriter: None,
@@ -179,12 +194,14 @@ impl World {
         let mut process = Process::new(name.clone(), addr, self.now);
         process.snapshot = start.snapshot;
         process.keyring = start.keyring.map(SharedKeyring::new);
+        process.rejoins_after_leave = start.rejoins_after_leave;
+        process.clock.origin = start.clock_origin.unwrap_or(self.now);
         let known = process.replay_snapshot();
         process.listener.resume(known.clocks());
         let settings = self.settings(&process, known);
         let me = SelfDescription { name: name.clone(), addr, tags: start.tags };
         let mut out = Outbox::default();
-        let node = Node::new(settings, me, self.now, self.rng.fork(), &mut out);
+        let node = Node::new(settings, me, process.clock.origin, self.rng.fork(), &mut out);
         process.node = Some(node.expect("tags of the simulator are small"));
         self.addresses.insert(addr);
         self.listeners.insert(addr, pid);
@@ -194,7 +211,7 @@ impl World {
         pid
     }
 
-    fn settings(&mut self, process: &Process, known: SnapshotState) -> NodeSettings {
+    fn settings(&self, process: &Process, known: SnapshotState) -> NodeSettings {
         let user_events = UserEventSettings {
             size_limit: EVENT_SIZE_LIMIT,
             ceilings: Ceilings::default(),
@@ -204,7 +221,7 @@ impl World {
         NodeSettings {
             rules: self.config.clone(),
             events: EventSettings {
-                user_events: UserEvents::new(user_events, self.now, &mut self.rng),
+                user_events: UserEvents::new(user_events, process.clock.origin, &mut self.rng.clone()),
                 query_limits: QueryLimits::default(),
                 resolve_names: true,
                 keyring: process.keyring.clone(),
@@ -248,6 +265,11 @@ impl World {
         self.processes[pid].node.as_ref().expect("the process has not ended")
     }
 
+    /// Returns the recent user events and the clocks of a running process.
+    pub(crate) fn stored_history(&self, pid: Pid) -> EventHistory {
+        self.node(pid).event_history(self.processes[pid].clock.local(self.now))
+    }
+
     /// Ends a process without a graceful leave.
     pub(crate) fn crash(&mut self, pid: Pid) {
         let process = &mut self.processes[pid];
@@ -261,6 +283,7 @@ impl World {
         let seen = process.observer.seen;
         self.listeners.remove(&addr);
         self.tally.add_seen(&seen);
+        self.chronicle(pid, Entry::Ended);
         self.trace(|| format!("{name} (process {pid}) ends"));
     }
 
@@ -356,6 +379,7 @@ impl World {
             Event::Host(at) => self.tick_host(at),
             Event::Resumes(pid) => self.resume(pid),
             Event::Joins(pid) => self.join_somewhere(pid),
+            Event::RetriesJoin(pid) => self.advance_retry_join(pid),
             Event::Stream(event) => self.stream(event),
             Event::Heals(id) => self.network.heal(id, self.now),
             Event::Clears => self.network.set_faults(NetworkFaults::default(), self.now),
@@ -369,7 +393,7 @@ impl World {
             }
             return self.tally.count("datagrams to unused addresses");
         };
-        let bytes = self.translate_datagram(pid, bytes);
+        let bytes = self.translate_datagram(pid, from, bytes);
         let process = &mut self.processes[pid];
         if process.paused {
             if !process.keep(from, bytes) {
@@ -414,7 +438,7 @@ impl World {
     /// Carries out the output of a node, and checks all invariants.
     fn execute_outbox(&mut self, pid: Pid, out: Outbox) {
         self.tally.add("datagrams refused", out.undecodable);
-        self.processes[pid].snapshot.extend_from_slice(&out.snapshot);
+        self.append_to_snapshot(pid, &out.snapshot);
         // Direct responses to unknown addresses are allowed only if a datagram was received from there.
         self.send_all(pid, out.datagrams, &out.request_addrs);
         for (to, message, purpose) in out.connects {
@@ -442,9 +466,7 @@ impl World {
         }
         self.check_deliveries(pid);
         for (id, result) in out.joins {
-            if self.processes[pid].joining == Some(id) {
-                self.joined(pid, result.is_ok());
-            }
+            self.handle_join_result(pid, id, result.is_ok());
         }
         self.record_incarnation(pid);
         let process = &mut self.processes[pid];
@@ -478,6 +500,11 @@ impl World {
         if out.elections_changed || !script_inputs.is_empty() {
             self.calendar.enter(self.now, Event::Host(*at));
         }
+    }
+
+    pub(crate) fn append_to_snapshot(&mut self, pid: Pid, lines: &[u8]) {
+        self.processes[pid].snapshot.extend_from_slice(lines);
+        self.chronicle_snapshot_lines(pid, lines);
     }
 
     fn send_all(&mut self, pid: Pid, datagrams: Vec<OutgoingDatagram>, request_addrs: &[SocketAddr]) {
@@ -525,6 +552,7 @@ impl World {
     fn end_leave(&mut self, pid: Pid) {
         self.tally.count("members that left");
         if !self.processes[pid].returns {
+            self.finish_snapshot(pid);
             return self.crash(pid);
         }
         let seeds = self.pick(|p| p.joined && p.is_active());

@@ -1,7 +1,7 @@
 //! Checks of the member events, the table and the queues of a process after its steps.
 
 use super::World;
-use crate::delivery_checks::check_memory;
+use crate::delivery_checks::check_event_history;
 use crate::membership_checks;
 use crate::process::Pid;
 use serf::messaging::BroadcastKind;
@@ -19,6 +19,7 @@ impl World {
             format!("{me} ({pid}): {} {} incarnation {}", event.kind, member.name, member.incarnation)
         });
         self.tally.count(event.kind.as_str());
+        self.chronicle_listing(pid, event.member.addr);
         if let Some(log) = &mut self.log {
             log.push((self.now, pid, event.kind, event.member.name.clone()));
         }
@@ -69,7 +70,8 @@ impl World {
         }
         self.assert_valid(pid, verdict);
         if recomputes {
-            self.assert_valid(pid, check_memory(self.node(pid)));
+            let events = self.stored_history(pid).events;
+            self.assert_valid(pid, check_event_history(events.iter().map(AsRef::as_ref)));
             self.check_stored_events(pid);
             self.check_member_list(pid);
         }

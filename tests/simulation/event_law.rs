@@ -1,0 +1,81 @@
+//! The law of user events: a member runs each event that was sent in its cluster after it joined that cluster, once.
+//!
+//! `schedule` does random things to the hosts of a `fleet`. The `observer` derives the duties of the members from what
+//! has happened, and the `verdict` compares them with the events that have run. `exception` lists the situations in
+//! which the law makes no promise.
+//!
+//! `SERF_SIM_RUNS=2000` runs 2,000 seeds, as `scripts/test release` does.
+
+mod exception;
+mod fleet;
+mod lies;
+mod mixed;
+mod observer;
+mod readings;
+mod schedule;
+mod verdict;
+
+use crate::chaos::{run, runs};
+use crate::chronicle::CLUSTER_LINE;
+use crate::releases::Release;
+use crate::setup::by_effort;
+use fleet::Fleet;
+use schedule::Schedule;
+use verdict::{Breach, Verdict};
+
+/// Things that have to happen in each batch of schedules. Otherwise the batch would not test them.
+const NOT_VACUOUS: &[&str] = &[
+    "crashes",
+    "events that have waited in a snapshot",
+    "failed attempts of retry_join",
+    "groups of new hosts",
+    "leaves",
+    "moved hosts",
+    "obligations to run",
+    "obligations to skip",
+    "partitions",
+    "periods with network faults",
+    "reinstalled hosts",
+    "replaced hosts",
+    "restarts of all hosts",
+    "stops without a leave",
+];
+
+#[test]
+fn members_run_each_event_of_their_cluster_once() {
+    run("event_law::members_run", 0..runs(by_effort(24, 2000)), NOT_VACUOUS, |seed| {
+        let mut fleet = Fleet::new(seed);
+        Schedule::run(&mut fleet, seed);
+        let repaired = fleet.world.now;
+        let verdict = Verdict::after_syncs(&mut fleet);
+        verdict.assert_lawful();
+        fleet.world.tally.absorb(&verdict.tally);
+        (fleet.world.tally, fleet.world.now.since(repaired))
+    });
+}
+
+/// Checks that some schedules break the law in each of these ways, after `damage` has changed the fleet.
+#[track_caller]
+fn assert_law_fails(mut missing: Vec<Breach>, damage: impl Fn(&mut Fleet)) {
+    for seed in 0..40 {
+        let mut fleet = Fleet::new(seed);
+        damage(&mut fleet);
+        Schedule::run(&mut fleet, seed);
+        let verdict = Verdict::after_syncs(&mut fleet);
+        missing.retain(|breach| !verdict.has(*breach));
+        if missing.is_empty() {
+            return;
+        }
+    }
+    panic!("no schedule has found {missing:?}");
+}
+
+#[test]
+fn law_fails_without_stamps() {
+    assert_law_fails(vec![Breach::Early, Breach::Lost], |fleet| fleet.release = Release::WithoutStamps);
+}
+
+#[test]
+fn law_fails_without_stored_marks() {
+    assert_law_fails(vec![Breach::Lost], |fleet| fleet.dropped_lines = Some(CLUSTER_LINE));
+}

@@ -1,0 +1,376 @@
+//! Derives from the chronicle which members have to run an event, and which must not.
+//!
+//! Two clusters become one by the first sync between their members. The moment of this join is an interval: it begins
+//! when the request is sent, and ends when the response arrives. For an event that is sent in between, it is right both
+//! to run it and to skip it.
+
+mod excuses;
+
+use super::exception::Exception;
+use super::readings::Readings;
+use crate::chronicle::{Chronicle, Entry, Origin};
+use crate::process::Pid;
+use serf::model::{Moment, UserEvent};
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Maximum difference between clocks that a few syncs cause in a network without faults.
+const MAX_TRANSIT_TIME: Duration = Duration::from_millis(10);
+/// Maximum correction of a clock that an agent does not write to its snapshot.
+const MAX_UNSAVED_CORRECTION: Duration = Duration::from_millis(100);
+
+/// A member, from its installation until its snapshot is deleted. It is identified by its first process.
+pub(crate) type MemberId = Pid;
+/// Index of a stay in [`Observer::stays`].
+type StayId = usize;
+
+/// What the law demands of one member for one event.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Duty {
+    Run(Option<Exception>),
+    Skip(Option<Exception>),
+    /// The event was sent while the member was joining, or the member has moved away since.
+    Either,
+}
+
+#[derive(Debug)]
+pub(crate) struct SentEvent {
+    pub payload: Vec<u8>,
+    pub sent: Moment,
+    pub sender: Pid,
+    /// Duties of the members. Those that are missing have to skip the event.
+    duties: BTreeMap<MemberId, Duty>,
+    stay: StayId,
+    readings: Readings,
+}
+
+impl SentEvent {
+    pub(crate) fn duty(&self, member: MemberId) -> Duty {
+        self.duties.get(&member).copied().unwrap_or(Duty::Skip(None))
+    }
+
+    fn excuse_run(&mut self, member: MemberId, exception: Exception) {
+        self.duties.entry(member).or_insert(Duty::Skip(Some(exception)));
+    }
+
+    fn excuse_loss(&mut self, member: MemberId, exception: Exception) {
+        if let Some(Duty::Run(known)) = self.duties.get_mut(&member) {
+            known.get_or_insert(exception);
+        }
+    }
+}
+
+/// When a host has last met another member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Contact {
+    Never,
+    BeforeRestart,
+    SinceStart,
+}
+
+/// The time that a member spends at one site.
+#[derive(Debug)]
+struct Stay {
+    member: MemberId,
+    began: Moment,
+    is_over: bool,
+    is_running: bool,
+    contact: Contact,
+    /// Cluster of the member, if joins count from their beginning.
+    possible_cluster: StayId,
+    /// Cluster of the member, if joins count from their end.
+    certain_cluster: StayId,
+    /// Part of the cluster that the member is in; see [`Exception::StrangerFirst`].
+    part: StayId,
+    readings: Readings,
+    /// Clocks that the current process has had before it met a member of another cluster.
+    former_readings: Readings,
+    /// Readings that the next process starts with.
+    saved: Readings,
+    /// Highest reading that anybody had of each clock when the member joined its cluster.
+    joined: Readings,
+    /// Beginning of the latest join of the member's cluster with another one.
+    join_began: Moment,
+}
+
+/// State that is in transit on a stream.
+#[derive(Debug)]
+struct SentState {
+    sender: StayId,
+    sent: Moment,
+    contact: Contact,
+    readings: Readings,
+    is_response: bool,
+}
+
+/// The table of one member lists a member of another cluster.
+#[derive(Debug)]
+struct Listing {
+    owner: StayId,
+    listed: StayId,
+    since: Moment,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Observer {
+    pub events: Vec<SentEvent>,
+    /// Events that each member has run.
+    pub runs: BTreeMap<MemberId, Vec<UserEvent>>,
+    stays: Vec<Stay>,
+    stay_of_process: BTreeMap<Pid, StayId>,
+    streams: BTreeMap<u64, SentState>,
+    listings: Vec<Listing>,
+    now: Moment,
+}
+
+impl Observer {
+    pub(crate) fn replay(chronicle: &Chronicle) -> Observer {
+        // A request that never arrives begins no join, so the receivers have to be known in advance.
+        let mut acceptors = BTreeMap::new();
+        for (_, pid, entry) in chronicle {
+            if let Entry::StateReceived(stream) = entry {
+                acceptors.entry(*stream).or_insert(*pid);
+            }
+        }
+        let mut observer = Observer::default();
+        for (at, pid, entry) in chronicle {
+            observer.advance_to(*at);
+            match entry {
+                Entry::Started(origin) => observer.handle_start(*pid, *origin),
+                Entry::Saved => {
+                    let stay = observer.stay_mut(*pid);
+                    stay.saved = stay.readings.clone();
+                }
+                Entry::Ended => observer.stay_mut(*pid).is_running = false,
+                Entry::Lists { other, since } => observer.handle_listing(*pid, *other, *since),
+                Entry::Sent(payload) => observer.handle_event(*pid, payload),
+                Entry::Ran(event) => {
+                    observer.runs.entry(observer.member(*pid)).or_default().push(event.clone())
+                }
+                Entry::StateSent(stream) => observer.handle_sent_state(*pid, *stream, acceptors.get(stream)),
+                Entry::StateReceived(stream) => observer.handle_received_state(*pid, *stream),
+            }
+        }
+        observer
+    }
+
+    pub(crate) fn member(&self, pid: Pid) -> MemberId {
+        self.stays[self.stay_of_process[&pid]].member
+    }
+
+    fn stay_mut(&mut self, pid: Pid) -> &mut Stay {
+        &mut self.stays[self.stay_of_process[&pid]]
+    }
+
+    fn advance_to(&mut self, now: Moment) {
+        let elapsed = now.since(std::mem::replace(&mut self.now, now));
+        for stay in self.stays.iter_mut().filter(|stay| stay.is_running) {
+            stay.readings.advance(elapsed);
+            stay.former_readings.advance(elapsed);
+        }
+    }
+
+    // ---- starts ----
+
+    fn handle_start(&mut self, pid: Pid, origin: Origin) {
+        let stay = match origin {
+            Origin::Installed => self.begin_stay(pid, Contact::Never, Readings::founded_by(pid)),
+            Origin::Restarted(earlier) => {
+                self.resume(earlier);
+                self.stay_of_process[&earlier]
+            }
+            Origin::Moved(earlier) => {
+                self.resume(earlier);
+                self.move_member(earlier)
+            }
+        };
+        self.stays[stay].is_running = true;
+        self.stay_of_process.insert(pid, stay);
+        self.runs.entry(self.stays[stay].member).or_default();
+    }
+
+    fn begin_stay(&mut self, member: MemberId, contact: Contact, readings: Readings) -> StayId {
+        let id = self.stays.len();
+        self.stays.push(Stay {
+            member,
+            began: self.now,
+            is_over: false,
+            is_running: false,
+            contact,
+            possible_cluster: id,
+            certain_cluster: id,
+            part: id,
+            former_readings: Readings::default(),
+            saved: readings.clone(),
+            joined: readings.clone(),
+            join_began: self.now,
+            readings,
+        });
+        id
+    }
+
+    fn resume(&mut self, earlier: Pid) {
+        let stay = &mut self.stays[self.stay_of_process[&earlier]];
+        stay.readings = stay.saved.clone();
+        stay.readings.set_back(MAX_UNSAVED_CORRECTION);
+        stay.contact = stay.contact.min(Contact::BeforeRestart);
+        let forgotten = std::mem::take(&mut stay.former_readings).without(&stay.readings);
+        stay.joined = stay.joined.without(&forgotten);
+        for event in self.events.iter_mut().filter(|event| event.readings.shares_clock_with(&forgotten)) {
+            event.excuse_loss(stay.member, Exception::StrangerFirst);
+        }
+    }
+
+    fn move_member(&mut self, earlier: Pid) -> StayId {
+        let stay = self.stay_mut(earlier);
+        stay.is_over = true;
+        let member = stay.member;
+        let contact = stay.contact;
+        let readings = stay.readings.clone();
+        let duties = self.events.iter_mut().filter_map(|event| event.duties.get_mut(&member));
+        duties.filter(|duty| matches!(duty, Duty::Run(_))).for_each(|duty| *duty = Duty::Either);
+        self.begin_stay(member, contact, readings)
+    }
+
+    // ---- events ----
+
+    fn handle_event(&mut self, pid: Pid, payload: &[u8]) {
+        let id = self.stay_of_process[&pid];
+        let sender = &self.stays[id];
+        let duty = |stay: &Stay| {
+            if stay.certain_cluster != sender.certain_cluster {
+                return Duty::Either;
+            }
+            if stay.part != sender.part && !stay.former_readings.shares_clock_with(&sender.readings) {
+                return Duty::Run(Some(Exception::StrangerFirst));
+            }
+            let lag = sender.readings.lag_behind(&stay.joined).filter(|_| stay.member != sender.member);
+            Duty::Run(lag.map(|lag| {
+                if lag > MAX_TRANSIT_TIME { Exception::LateSender } else { Exception::TransitTime }
+            }))
+        };
+        let duties = self.possible_members(id).map(|stay| (stay.member, duty(stay))).collect();
+        let readings = sender.readings.clone();
+        self.events.push(SentEvent {
+            payload: payload.to_vec(),
+            sent: self.now,
+            sender: pid,
+            duties,
+            stay: id,
+            readings,
+        });
+    }
+
+    /// Returns the current stays that may be in one cluster with this stay.
+    fn possible_members(&self, id: StayId) -> impl Iterator<Item = &Stay> {
+        let cluster = self.stays[id].possible_cluster;
+        self.stays.iter().filter(move |stay| stay.possible_cluster == cluster && !stay.is_over)
+    }
+
+    // ---- syncs ----
+
+    fn handle_listing(&mut self, pid: Pid, other: Pid, since: Moment) {
+        let owner = self.stay_of_process[&pid];
+        let listed = self.stay_of_process[&other];
+        if self.stays[owner].possible_cluster != self.stays[listed].possible_cluster {
+            self.listings.push(Listing { owner, listed, since: since.max(self.stays[listed].began) });
+        }
+    }
+
+    fn handle_sent_state(&mut self, pid: Pid, stream: u64, acceptor: Option<&Pid>) {
+        let sender = self.stay_of_process[&pid];
+        let Stay { contact, readings, .. } = &self.stays[sender];
+        let is_response = self.streams.contains_key(&stream);
+        self.streams.insert(
+            stream,
+            SentState { sender, sent: self.now, contact: *contact, readings: readings.clone(), is_response },
+        );
+        // The acceptor may start after the request was sent. The join then begins when the request arrives.
+        if let Some(acceptor) = acceptor.and_then(|pid| self.stay_of_process.get(pid)) {
+            self.begin_join(sender, *acceptor);
+        }
+    }
+
+    fn handle_received_state(&mut self, pid: Pid, stream: u64) {
+        let receiver = self.stay_of_process[&pid];
+        // The state of an insider has no sender.
+        let Some(state) = self.streams.get(&stream) else { return };
+        self.begin_join(state.sender, receiver);
+        self.excuse_unclear_dates(receiver, stream);
+        let state = &self.streams[&stream];
+        let sender = state.sender;
+        let is_response = state.is_response;
+        let senders_part = self.stays[sender].part;
+        let stay = &mut self.stays[receiver];
+        let strength = stay.compare_with(state);
+        stay.contact = Contact::SinceStart;
+        if strength == Ordering::Less {
+            stay.former_readings.absorb(&std::mem::take(&mut stay.readings));
+            stay.part = senders_part;
+        }
+        if strength != Ordering::Greater {
+            stay.readings.absorb(&state.readings);
+        }
+        if strength == Ordering::Less || strength == Ordering::Equal && is_response {
+            self.unite_parts(sender, receiver);
+        }
+        if is_response {
+            self.finish_join(sender, receiver);
+        }
+    }
+
+    fn begin_join(&mut self, opener: StayId, acceptor: StayId) {
+        let kept = self.stays[opener].possible_cluster;
+        let merged = self.stays[acceptor].possible_cluster;
+        if kept == merged {
+            return;
+        }
+        self.excuse_past_events(opener, acceptor);
+        self.excuse_past_events(acceptor, opener);
+        for stay in self.stays.iter_mut().filter(|stay| stay.possible_cluster == merged) {
+            stay.possible_cluster = kept;
+        }
+    }
+
+    fn finish_join(&mut self, acceptor: StayId, opener: StayId) {
+        let kept = self.stays[opener].certain_cluster;
+        let merged = self.stays[acceptor].certain_cluster;
+        for stay in self.stays.iter_mut().filter(|stay| stay.certain_cluster == merged) {
+            stay.certain_cluster = kept;
+        }
+    }
+
+    /// Unites the parts of two stays, and notes the time of the join for the clocks that are new to a member.
+    fn unite_parts(&mut self, one: StayId, other: StayId) {
+        let kept = self.stays[one].part;
+        let merged = self.stays[other].part;
+        let is_inside = |stay: &Stay| (stay.part == kept || stay.part == merged) && !stay.is_over;
+        let mut clocks = Readings::default();
+        self.stays.iter().filter(|stay| is_inside(stay)).for_each(|stay| clocks.absorb(&stay.readings));
+        let mut highest = Readings::default();
+        for stay in &self.stays {
+            highest.absorb(&stay.readings);
+            highest.absorb(&stay.former_readings);
+        }
+        let mut at_second_hand = highest.clone();
+        at_second_hand.advance(MAX_TRANSIT_TIME / 2);
+        for (id, stay) in self.stays.iter_mut().enumerate().filter(|(_, stay)| is_inside(stay)) {
+            stay.part = kept;
+            stay.joined
+                .add_missing(&clocks, if id == one || id == other { &highest } else { &at_second_hand });
+        }
+    }
+}
+
+impl Stay {
+    /// Returns `Less` if this host has to assume that it has come to the cluster of the sender, `Greater` if the sender
+    /// has to assume the opposite, and `Equal` if both keep their clocks.
+    fn compare_with(&self, sender: &SentState) -> Ordering {
+        let are_established = self.contact == Contact::SinceStart && sender.contact == Contact::SinceStart;
+        if are_established || self.readings.shares_clock_with(&sender.readings) {
+            return Ordering::Equal;
+        }
+        self.contact.cmp(&sender.contact).then(self.readings.oldest().cmp(&sender.readings.oldest()))
+    }
+}
