@@ -40,7 +40,7 @@ pub(crate) enum DeliveryViolation {
     DuplicateQuery(QueryKey),
     /// A user event was delivered although the clock in the snapshot had already reached its time before the restart.
     DeliveredBeforeRestart { event: UserEvent, recalled: LamportTime },
-    /// A user event from before a join without replay was delivered.
+    /// A user event without a stamp from before a join without replay was delivered. `event_law` judges the others.
     SentBeforeJoin { event: UserEvent, floor: LamportTime },
     /// A user event has a Lamport time that the clock of the process has not reached.
     AheadOfClock { event: UserEvent, clock: LamportTime },
@@ -105,7 +105,7 @@ impl DeliveryChecker {
         match delivered {
             DeliveredEvent::Event(event, _) => {
                 let held_back = event.coalesce && now <= self.raised + COALESCE_PERIOD;
-                if event.ltime < self.floor && !held_back {
+                if event.stamp.is_none() && event.ltime < self.floor && !held_back {
                     return Err(DeliveryViolation::SentBeforeJoin {
                         event: event.clone(),
                         floor: self.floor,
@@ -144,6 +144,11 @@ impl DeliveryChecker {
 
     pub(crate) fn has_delivered(&self, event: &UserEvent) -> bool {
         self.delivered.contains(&(event.ltime, event.name.clone(), event.payload.clone()))
+    }
+
+    /// Returns whether the snapshot may exclude the event. Without receivers, an agent stores only a Lamport time.
+    pub(crate) fn may_have_had(&self, event: &UserEvent) -> bool {
+        event.ltime <= self.recalled
     }
 
     /// Returns the number of delivered events with this name.

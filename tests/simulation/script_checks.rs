@@ -174,7 +174,10 @@ impl World {
         let receivers = self.pick(|process| {
             let is_settled =
                 process.record.member_from.is_some_and(|from| from + MAX_STREAM_DELAY <= self.now);
-            is_member && is_settled && table.row(&process.name).is_some()
+            is_member
+                && is_settled
+                && !process.listener.may_have_had(event)
+                && table.row(&process.name).is_some()
         });
         self.record.event_receivers.insert(key, receivers);
     }

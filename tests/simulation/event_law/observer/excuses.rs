@@ -66,6 +66,9 @@ impl Observer {
         let stay = &self.stays[receiver];
         let new_clocks = state.readings.without(&stay.readings).without(&stay.former_readings);
         let are_strangers = !state.readings.shares_clock_with(&stay.readings);
+        let is_established = state.contact == Contact::SinceStart;
+        let lists_sender = |listing: &&Listing| listing.owner == receiver && listing.listed == state.sender;
+        let listing = self.listings.iter().find(lists_sender).filter(|_| is_established);
         let transit = self.now.since(state.sent);
         for event in self.events.iter_mut().filter(|event| event.readings.shares_clock_with(&new_clocks)) {
             if are_strangers || event.duty(self.stays[state.sender].member) != Duty::Run(None) {
@@ -73,6 +76,9 @@ impl Observer {
             }
             let exception = match new_clocks.lag_behind(&event.readings) {
                 _ if event.sent + transit >= stay.join_began => Exception::TransitTime,
+                _ if listing.is_some_and(|listing| listing.since <= event.sent) => {
+                    Exception::ListedBeforeSync
+                }
                 Some(lag) if lag > MAX_TRANSIT_TIME => Exception::LateContact,
                 _ => continue,
             };
