@@ -181,6 +181,8 @@ impl ClusterClocks {
     pub fn date(&self, stamp: Stamp) -> Dating {
         match self.find(stamp.cluster) {
             None => Dating::OtherCluster,
+            // No clock advances past such a stamp, so it would be later than the join of every future member.
+            Some(_) if stamp.time >= MAX_AGE => Dating::OtherCluster,
             Some(clock) if stamp.time < clock.joined() => Dating::BeforeJoin,
             Some(Clock { joiner: Joiner::AnyProcess, .. }) => Dating::AfterJoin,
             Some(Clock { joiner: Joiner::ThisProcess, .. }) => Dating::AfterJoinOfThisProcess,
