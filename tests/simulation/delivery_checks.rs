@@ -327,8 +327,13 @@ impl World {
         };
         self.tally.count(what);
         let mut verdict = self.processes[pid].listener.check_delivery(&delivered, now);
-        // Insiders can flood a member with queries until it forgets the ids of earlier ones.
-        if matches!(verdict, Err(DeliveryViolation::DuplicateQuery(_))) && self.insiders.have_attacked() {
+        // Insiders can flood a member with queries until it forgets the ids of earlier ones. They can also give an event
+        // with an old Lamport time a stamp that proves it to be new.
+        let can_be_forced = matches!(
+            verdict,
+            Err(DeliveryViolation::DuplicateQuery(_) | DeliveryViolation::DeliveredBeforeRestart { .. })
+        );
+        if can_be_forced && self.insiders.have_attacked() {
             verdict = Ok(());
         }
         self.assert_valid(pid, verdict);
