@@ -16,6 +16,7 @@
 //! A member stamps its events with its oldest running clock, so all members soon use the same one.
 
 mod clock;
+mod relation;
 #[cfg(test)]
 mod tests;
 
@@ -25,6 +26,7 @@ use crate::model::{
 };
 use clock::{Clock, Joiner};
 use fastrand::Rng;
+use relation::Relation;
 use std::cmp::Ordering;
 use std::time::Duration;
 
@@ -54,22 +56,6 @@ pub struct Meeting {
     pub has_new_clock: bool,
     /// Whether this member has received a clock that is older than all of its own.
     pub has_changed_cluster: bool,
-}
-
-/// Relation between this member and another one whose clocks it takes.
-#[derive(Clone, Copy, Debug)]
-enum Relation {
-    /// This member changes to the other's cluster.
-    Newcomer,
-    /// The clusters merge.
-    Merge,
-    /// The members are in one cluster already.
-    Fellow {
-        /// Time for which this member has been in the other's cluster.
-        joined_for: Duration,
-        /// Time for which the parts of the cluster to which the two belong have been one.
-        linked_for: Duration,
-    },
 }
 
 /// Clocks of this member's cluster.
@@ -173,9 +159,10 @@ impl ClusterClocks {
         self.current.iter_mut().chain(&mut self.given_up).find(|clock| clock.id() == id)
     }
 
-    /// Returns whether [`ClusterClocks::date`] is reliable for this stamp without a sync.
+    /// Returns whether this member has the clock of a stamp, and the clock is running. Only such a member may store the
+    /// event, so that each sync that passes the event on also passes on the exact time.
     pub fn can_date(&self, stamp: Stamp) -> bool {
-        self.find(stamp.cluster).is_some_and(|clock| clock.accuracy() != Accuracy::Borrowed)
+        self.find(stamp.cluster).is_some_and(|clock| clock.accuracy() == Accuracy::Running)
     }
 
     pub fn date(&self, stamp: Stamp) -> Dating {
@@ -183,6 +170,8 @@ impl ClusterClocks {
             None => Dating::OtherCluster,
             // No clock advances past such a stamp, so it would be later than the join of every future member.
             Some(_) if stamp.time >= MAX_AGE => Dating::OtherCluster,
+            // The true time of the join can be any later one.
+            Some(clock) if clock.accuracy() == Accuracy::Borrowed => Dating::BeforeJoin,
             Some(clock) if stamp.time < clock.joined() => Dating::BeforeJoin,
             Some(Clock { joiner: Joiner::AnyProcess, .. }) => Dating::AfterJoin,
             Some(Clock { joiner: Joiner::ThisProcess, .. }) => Dating::AfterJoinOfThisProcess,
@@ -214,10 +203,15 @@ impl ClusterClocks {
         let Some(their_age) = readings.iter().map(|reading| reading.time).max() else {
             return Meeting::default();
         };
-        readings.iter().for_each(|reading| self.compare_clock(reading, now));
+        for reading in &readings {
+            self.witness(Stamp { cluster: reading.cluster, time: reading.time }, now);
+        }
         let before = self.current.clone();
         let fellowship = self.find_fellowship(&readings, now);
         let relation = fellowship.or_else(|| self.compare_ties(theirs.standing, their_age, now));
+        for reading in readings.iter().filter(|reading| reading.accuracy == Accuracy::Running) {
+            self.confirm_clock(*reading, fellowship, known_for);
+        }
         if let Some(relation) = relation {
             if let Relation::Newcomer = relation {
                 self.given_up.append(&mut self.current);
@@ -237,12 +231,17 @@ impl ClusterClocks {
         Meeting { had_common_clock: fellowship.is_some(), has_new_clock, has_changed_cluster }
     }
 
-    /// Corrects a clock by another member's reading, if this member has that clock.
-    fn compare_clock(&mut self, theirs: &ClockReading, now: Moment) {
-        self.witness(Stamp { cluster: theirs.cluster, time: theirs.time }, now);
-        if let Some(clock) = self.find_mut(theirs.cluster).filter(|_| theirs.accuracy == Accuracy::Running) {
-            let is_news = clock.confirm();
-            self.has_changed |= is_news;
+    /// Records that another member has a running clock, if this member has that clock too.
+    fn confirm_clock(&mut self, theirs: ClockReading, fellowship: Option<Relation>, known_for: Duration) {
+        let Some(clock) = self.find_mut(theirs.cluster) else { return };
+        if clock.accuracy() == Accuracy::Borrowed
+            && let Some(relation) = fellowship
+        {
+            // The jumps may have moved the join too far, which the other common clocks can show.
+            clock.lower_marks(relation.own_reading(theirs, known_for));
+        }
+        if clock.confirm() {
+            self.has_changed = true;
         }
     }
 
@@ -276,26 +275,13 @@ impl ClusterClocks {
     }
 
     /// Adds a clock of another member, unless this member has it.
-    ///
-    /// The news of a clock takes seconds to reach all members, and longer if they are switched off. So this member has
-    /// not joined just now, but when it was first in one cluster with a member that had the clock.
     fn add_clock(&mut self, theirs: ClockReading, relation: Relation, known_for: Duration, now: Moment) {
         if self.current.iter().any(|clock| clock.id() == theirs.cluster) {
             return;
         }
-        let met = theirs.time.minus(known_for).max(theirs.joined);
-        let accuracy =
-            if theirs.accuracy == Accuracy::Running { Accuracy::Running } else { Accuracy::Borrowed };
-        let mut reading = ClockReading { joined: met, accuracy, ..theirs };
-        match relation {
-            Relation::Newcomer => {}
-            Relation::Merge => reading.linked = met,
-            Relation::Fellow { joined_for, linked_for } => {
-                reading.joined = theirs.time.minus(joined_for).max(theirs.linked).min(met);
-                reading.linked = theirs.time.minus(linked_for).max(theirs.linked);
-            }
-        }
-        let joiner = if reading.joined == met { Joiner::ThisProcess } else { Joiner::AnyProcess };
+        let reading = relation.own_reading(theirs, known_for);
+        let has_met_here = reading.joined >= theirs.time.minus(known_for);
+        let joiner = if has_met_here { Joiner::ThisProcess } else { Joiner::AnyProcess };
         let mut clock = Clock::new(reading, joiner, now);
         if let Some(at) = self.given_up.iter().position(|clock| clock.id() == theirs.cluster) {
             clock = self.given_up.remove(at);

@@ -87,6 +87,12 @@ impl Clock {
         std::mem::replace(&mut self.last.accuracy, Accuracy::Running) != Accuracy::Running
     }
 
+    /// Takes the times of the join and of the link from another calculation, if they are earlier.
+    pub(super) fn lower_marks(&mut self, other: ClockReading) {
+        self.last.joined = self.last.joined.min(other.joined);
+        self.last.linked = self.last.linked.min(other.linked);
+    }
+
     pub(super) fn set_linked(&mut self, linked: ClusterTime) {
         self.last.linked = linked;
     }

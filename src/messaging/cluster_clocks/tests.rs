@@ -161,6 +161,19 @@ fn event_of_a_cut_off_restarted_member_is_due_for_hosts_that_joined_before_it() 
 }
 
 #[test]
+fn clock_that_was_first_learned_from_a_restarted_member_keeps_the_right_join_time() {
+    let [mut member, stopped] = pair(0);
+    let mut relay = restart(&stopped, 10, 20);
+    let mut sender = restart(&stopped, 10, 20);
+    let event = stamp(&mut sender, 21);
+    sync(&mut relay, &mut sender, 22);
+    relay = restart(&relay, 23, 60);
+    sync(&mut relay, &mut member, 60);
+    sync(&mut sender, &mut member, 70);
+    assert!(is_due(&member, event));
+}
+
+#[test]
 fn members_return_after_any_number_of_restarts_of_all_others() {
     let [mut member, stopped] = pair(0);
     let mut new = found(20);
