@@ -2,7 +2,9 @@
 
 use super::{Choices, Liar};
 use serf::messaging::cluster_clocks::MAX_AGE;
-use serf::model::{ClockReading, ClusterId, ClusterTime, ClusterView, MAX_CLUSTER_CLOCKS, Stamp, Standing};
+use serf::model::{
+    Accuracy, ClockReading, ClusterId, ClusterTime, ClusterView, MAX_CLUSTER_CLOCKS, Stamp, Standing,
+};
 use std::time::Duration;
 
 /// Ids that are invented again and again, so that members can learn them first and get stamps with them later.
@@ -35,7 +37,14 @@ impl<C: Choices> Liar<'_, C> {
 
     fn clock_reading(&mut self) -> ClockReading {
         let Stamp { cluster, time } = self.stamp();
-        ClockReading { cluster, time, joined: self.cluster_time(time) }
+        let accuracy = self.pick(&[Accuracy::Running, Accuracy::Resumed, Accuracy::Borrowed]);
+        ClockReading {
+            cluster,
+            time,
+            joined: self.cluster_time(time),
+            linked: self.cluster_time(time),
+            accuracy,
+        }
     }
 
     fn invented_id(&mut self) -> ClusterId {

@@ -8,12 +8,9 @@ pub(crate) enum Exception {
     /// The event was sent so close to the join that the time for which a sync was in transit decides. That is
     /// milliseconds, unless TCP had to repeat a segment.
     TransitTime,
-    /// The member may lose the event, because the sender's clock had not yet reached the time of the member's join. A
-    /// clock stands still while its agent is not running, until the next sync with a member that is ahead.
-    LateSender,
-    /// The member may run an event from before its join. The clock of a member through which it has joined was behind
-    /// by more than the age of the event.
-    LateContact,
+    /// The member may lose the event, because it cannot tell for how long it was stopped. It has restarted, and either
+    /// the sender had been stopped since before the member joined, or the member has joined through such a host.
+    UnknownDowntime,
     /// The member may run an event of another cluster, because a moved host has brought a clock of that cluster along:
     /// it has returned, has moved like the sender, or has first met an agent that had just started.
     CarriedClock,
@@ -22,11 +19,14 @@ pub(crate) enum Exception {
     /// again before that, it also loses the events that it has missed in its own part.
     StrangerFirst,
     /// The member may lose an event that was sent after a merge, because it has learned of the merge from a member that
-    /// did not know of it either, or that joined after the event.
+    /// did not know its time either, or that the event was not due for.
     MissedMerge,
     /// The member may run an event from before the first sync with the sender's cluster, because a table in one
     /// cluster already listed a host of the other. This happens if a host is reinstalled before it counts as failed.
     ListedBeforeSync,
+    /// The member may lose the event, because it lacked the sender's clock, and merges and restarts have left the
+    /// cluster with more clocks than a sync carries.
+    TooManyClocks,
 }
 
 impl Exception {
@@ -35,8 +35,8 @@ impl Exception {
         match self {
             Exception::Coalesced => "excused: Coalesced",
             Exception::TransitTime => "excused: TransitTime",
-            Exception::LateSender => "excused: LateSender",
-            Exception::LateContact => "excused: LateContact",
+            Exception::UnknownDowntime => "excused: UnknownDowntime",
+            Exception::TooManyClocks => "excused: TooManyClocks",
             Exception::CarriedClock => "excused: CarriedClock",
             Exception::ListedBeforeSync => "excused: ListedBeforeSync",
             Exception::MissedMerge => "excused: MissedMerge",
@@ -49,8 +49,8 @@ impl Exception {
         match self {
             Exception::Coalesced => "excused and not met: Coalesced",
             Exception::TransitTime => "excused and not met: TransitTime",
-            Exception::LateSender => "excused and not met: LateSender",
-            Exception::LateContact => "excused and not met: LateContact",
+            Exception::UnknownDowntime => "excused and not met: UnknownDowntime",
+            Exception::TooManyClocks => "excused and not met: TooManyClocks",
             Exception::CarriedClock => "excused and not met: CarriedClock",
             Exception::ListedBeforeSync => "excused and not met: ListedBeforeSync",
             Exception::MissedMerge => "excused and not met: MissedMerge",

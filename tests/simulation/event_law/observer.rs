@@ -12,7 +12,7 @@ use crate::chronicle::{Chronicle, Entry, Origin};
 use crate::process::Pid;
 use serf::model::{Moment, UserEvent};
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Maximum difference between clocks that a few syncs cause in a network without faults.
@@ -43,6 +43,8 @@ pub(crate) struct SentEvent {
     duties: BTreeMap<MemberId, Duty>,
     stay: StayId,
     readings: Readings,
+    /// Members that can date the event only as long as they know how long ago they joined.
+    needs_uptime: Vec<MemberId>,
 }
 
 impl SentEvent {
@@ -84,6 +86,8 @@ struct Stay {
     /// Part of the cluster that the member is in; see [`Exception::StrangerFirst`].
     part: StayId,
     readings: Readings,
+    /// Those of the `readings` that are only lower bounds, because a restart has interrupted them.
+    estimates: BTreeSet<Pid>,
     /// Clocks that the current process has had before it met a member of another cluster.
     former_readings: Readings,
     /// Readings that the next process starts with.
@@ -92,6 +96,11 @@ struct Stay {
     joined: Readings,
     /// Beginning of the latest join of the member's cluster with another one.
     join_began: Moment,
+    /// Whether the member has taken a clock from one that had only an estimate of it.
+    has_late_contact: bool,
+    has_restarted: bool,
+    /// Latest time that the member may take for that of a merge which happened earlier.
+    misdated_merge: Moment,
 }
 
 /// State that is in transit on a stream.
@@ -101,6 +110,7 @@ struct SentState {
     sent: Moment,
     contact: Contact,
     readings: Readings,
+    estimates: BTreeSet<Pid>,
     is_response: bool,
 }
 
@@ -177,11 +187,11 @@ impl Observer {
         let stay = match origin {
             Origin::Installed => self.begin_stay(pid, Contact::Never, Readings::founded_by(pid)),
             Origin::Restarted(earlier) => {
-                self.resume(earlier);
+                self.resume(earlier, pid);
                 self.stay_of_process[&earlier]
             }
             Origin::Moved(earlier) => {
-                self.resume(earlier);
+                self.resume(earlier, pid);
                 self.move_member(earlier)
             }
         };
@@ -201,20 +211,38 @@ impl Observer {
             possible_cluster: id,
             certain_cluster: id,
             part: id,
+            estimates: BTreeSet::new(),
             former_readings: Readings::default(),
             saved: readings.clone(),
             joined: readings.clone(),
             join_began: self.now,
+            has_late_contact: false,
+            has_restarted: false,
+            misdated_merge: Moment::ZERO,
             readings,
         });
         id
     }
 
-    fn resume(&mut self, earlier: Pid) {
+    fn resume(&mut self, earlier: Pid, pid: Pid) {
         let stay = &mut self.stays[self.stay_of_process[&earlier]];
         stay.readings = stay.saved.clone();
         stay.readings.set_back(MAX_UNSAVED_CORRECTION);
         stay.contact = stay.contact.min(Contact::BeforeRestart);
+        if stay.contact == Contact::Never {
+            stay.readings = Readings::founded_by(pid);
+            stay.joined = stay.readings.clone();
+        } else {
+            stay.estimates = stay.readings.clocks().collect();
+        }
+        if stay.has_late_contact {
+            // The member cannot tell how long ago it has merged with the cluster of that contact.
+            stay.misdated_merge = self.now;
+        }
+        stay.has_restarted = true;
+        for event in self.events.iter_mut().filter(|event| event.needs_uptime.contains(&stay.member)) {
+            event.excuse_loss(stay.member, Exception::UnknownDowntime);
+        }
         let forgotten = std::mem::take(&mut stay.former_readings).without(&stay.readings);
         stay.joined = stay.joined.without(&forgotten);
         for event in self.events.iter_mut().filter(|event| event.readings.shares_clock_with(&forgotten)) {
@@ -228,29 +256,43 @@ impl Observer {
         let member = stay.member;
         let contact = stay.contact;
         let readings = stay.readings.clone();
+        let estimates = stay.estimates.clone();
         let duties = self.events.iter_mut().filter_map(|event| event.duties.get_mut(&member));
         duties.filter(|duty| matches!(duty, Duty::Run(_))).for_each(|duty| *duty = Duty::Either);
-        self.begin_stay(member, contact, readings)
+        let id = self.begin_stay(member, contact, readings);
+        self.stays[id].estimates = estimates;
+        id
     }
 
     // ---- events ----
 
     fn handle_event(&mut self, pid: Pid, payload: &[u8]) {
         let id = self.stay_of_process[&pid];
+        self.stays[id].ensure_running_clock(pid);
         let sender = &self.stays[id];
+        let needs_uptime = |stay: &Stay| {
+            let is_late = sender.readings.lag_behind(&stay.joined).is_some_and(|lag| lag > MAX_TRANSIT_TIME);
+            let lacks_clock = !sender.readings.without(&stay.readings).is_empty();
+            is_late && lacks_clock
+                || stay.has_late_contact && !stay.readings.without(&sender.readings).is_empty()
+        };
         let duty = |stay: &Stay| {
             if stay.certain_cluster != sender.certain_cluster {
                 return Duty::Either;
             }
-            if stay.part != sender.part && !stay.former_readings.shares_clock_with(&sender.readings) {
+            let unknown = sender.readings.without(&stay.readings).without(&stay.former_readings);
+            if stay.part != sender.part && !unknown.is_empty() {
                 return Duty::Run(Some(Exception::StrangerFirst));
             }
-            let lag = sender.readings.lag_behind(&stay.joined).filter(|_| stay.member != sender.member);
-            Duty::Run(lag.map(|lag| {
-                if lag > MAX_TRANSIT_TIME { Exception::LateSender } else { Exception::TransitTime }
-            }))
+            if stay.has_restarted && needs_uptime(stay) {
+                return Duty::Run(Some(Exception::UnknownDowntime));
+            }
+            let lag = sender.running_readings().lag_behind(&stay.joined);
+            Duty::Run(lag.filter(|_| stay.member != sender.member).map(|_| Exception::TransitTime))
         };
         let duties = self.possible_members(id).map(|stay| (stay.member, duty(stay))).collect();
+        let needs_uptime =
+            self.possible_members(id).filter(|stay| needs_uptime(stay)).map(|stay| stay.member).collect();
         let readings = sender.readings.clone();
         self.events.push(SentEvent {
             payload: payload.to_vec(),
@@ -259,6 +301,7 @@ impl Observer {
             duties,
             stay: id,
             readings,
+            needs_uptime,
         });
     }
 
@@ -280,11 +323,18 @@ impl Observer {
 
     fn handle_sent_state(&mut self, pid: Pid, stream: u64, acceptor: Option<&Pid>) {
         let sender = self.stay_of_process[&pid];
-        let Stay { contact, readings, .. } = &self.stays[sender];
+        let Stay { contact, readings, estimates, .. } = &self.stays[sender];
         let is_response = self.streams.contains_key(&stream);
         self.streams.insert(
             stream,
-            SentState { sender, sent: self.now, contact: *contact, readings: readings.clone(), is_response },
+            SentState {
+                sender,
+                sent: self.now,
+                contact: *contact,
+                readings: readings.clone(),
+                estimates: estimates.clone(),
+                is_response,
+            },
         );
         // The acceptor may start after the request was sent. The join then begins when the request arrives.
         if let Some(acceptor) = acceptor.and_then(|pid| self.stay_of_process.get(pid)) {
@@ -298,19 +348,28 @@ impl Observer {
         let Some(state) = self.streams.get(&stream) else { return };
         self.begin_join(state.sender, receiver);
         self.excuse_unclear_dates(receiver, stream);
+        self.excuse_surplus_clocks(receiver, stream);
+        self.note_misdated_merge(receiver, stream);
         let state = &self.streams[&stream];
         let sender = state.sender;
         let is_response = state.is_response;
         let senders_part = self.stays[sender].part;
         let stay = &mut self.stays[receiver];
         let strength = stay.compare_with(state);
+        let are_strangers = !stay.readings.shares_clock_with(&state.readings);
         stay.contact = Contact::SinceStart;
         if strength == Ordering::Less {
             stay.former_readings.absorb(&std::mem::take(&mut stay.readings));
             stay.part = senders_part;
         }
         if strength != Ordering::Greater {
-            stay.readings.absorb(&state.readings);
+            stay.absorb(state);
+        }
+        if are_strangers {
+            stay.ensure_running_clock(pid);
+        }
+        if strength == Ordering::Less {
+            self.excuse_given_up_clocks(receiver);
         }
         if strength == Ordering::Less || strength == Ordering::Equal && is_response {
             self.unite_parts(sender, receiver);
@@ -364,6 +423,31 @@ impl Observer {
 }
 
 impl Stay {
+    fn ensure_running_clock(&mut self, pid: Pid) {
+        if self.readings.clocks().all(|clock| self.estimates.contains(&clock)) {
+            self.readings.absorb(&Readings::founded_by(pid));
+            self.estimates.remove(&pid);
+        }
+    }
+
+    /// Returns the readings that only the transit time of syncs has set back.
+    fn running_readings(&self) -> Readings {
+        self.readings.except(&self.estimates)
+    }
+
+    /// Takes the clocks of another member.
+    fn absorb(&mut self, sender: &SentState) {
+        for clock in sender.readings.clocks() {
+            if !sender.estimates.contains(&clock) {
+                self.estimates.remove(&clock);
+            } else if self.readings.clocks().chain(self.former_readings.clocks()).all(|own| own != clock) {
+                self.estimates.insert(clock);
+                self.has_late_contact = true;
+            }
+        }
+        self.readings.absorb(&sender.readings);
+    }
+
     /// Returns `Less` if this host has to assume that it has come to the cluster of the sender, `Greater` if the sender
     /// has to assume the opposite, and `Equal` if both keep their clocks.
     fn compare_with(&self, sender: &SentState) -> Ordering {

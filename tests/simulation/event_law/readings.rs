@@ -2,7 +2,7 @@
 //! exceptions, and never reads the clocks of the members.
 
 use crate::process::Pid;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Ages of clusters, each identified by the process that has founded it.
@@ -42,6 +42,20 @@ impl Readings {
         let mut rest = self.clone();
         rest.0.retain(|clock, _| !other.0.contains_key(clock));
         rest
+    }
+
+    pub(crate) fn except(&self, clocks: &BTreeSet<Pid>) -> Readings {
+        let mut rest = self.clone();
+        rest.0.retain(|clock, _| !clocks.contains(clock));
+        rest
+    }
+
+    pub(crate) fn clocks(&self) -> impl Iterator<Item = Pid> {
+        self.0.keys().copied()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
     pub(crate) fn oldest(&self) -> Option<Duration> {

@@ -1,7 +1,7 @@
 //! Finds the past events that a join leaves members unable to date, and marks them with their exceptions.
 
 use super::{Contact, Duty, Exception, Listing, MAX_TRANSIT_TIME, Observer, Readings, StayId};
-use serf::model::Moment;
+use serf::model::{MAX_CLUSTER_CLOCKS, Moment};
 
 impl Observer {
     /// Finds the past events in the cluster of `contact` that members cannot recognise as past after the join.
@@ -10,8 +10,6 @@ impl Observer {
         let have_same_clock = self.cluster_clocks(contact).shares_clock_with(&joiners_clocks);
         let cluster = self.stays[contact].possible_cluster;
         let joining_cluster = self.stays[joiner].possible_cluster;
-        let is_merge = [contact, joiner].iter().all(|id| self.stays[*id].contact == Contact::SinceStart);
-        let joiners_lag = self.stays[joiner].readings.lag_behind(&joiners_clocks).filter(|_| is_merge);
         let listed_since = self.first_listing(contact, joiner);
         for stay in self.stays.iter_mut().filter(|stay| stay.possible_cluster == joining_cluster) {
             stay.join_began = listed_since.min(self.now);
@@ -19,7 +17,7 @@ impl Observer {
         for event in self.events.iter_mut().filter(|event| self.stays[event.stay].possible_cluster == cluster)
         {
             let is_carried = event.readings.shares_clock_with(&joiners_clocks);
-            let lag = self.stays[contact].readings.lag_behind(&event.readings);
+            let lag = self.stays[contact].running_readings().lag_behind(&event.readings);
             for stay in self.stays.iter().filter(|stay| !stay.is_over) {
                 let is_joining = stay.possible_cluster == joining_cluster;
                 let exception = match lag {
@@ -29,13 +27,8 @@ impl Observer {
                     _ if !is_joining => continue,
                     _ if have_same_clock => Exception::CarriedClock,
                     _ if event.sent + MAX_TRANSIT_TIME >= listed_since => Exception::ListedBeforeSync,
-                    Some(lag) if lag <= MAX_TRANSIT_TIME => Exception::TransitTime,
-                    Some(_) => Exception::LateContact,
-                    // The members compute from both clocks for how long they have been together.
-                    None if joiners_lag.is_some_and(|lag| event.sent + lag >= self.now) => {
-                        Exception::LateContact
-                    }
-                    None => continue,
+                    Some(_) => Exception::TransitTime,
+                    _ => continue,
                 };
                 event.excuse_run(stay.member, exception);
             }
@@ -71,20 +64,69 @@ impl Observer {
         let listing = self.listings.iter().find(lists_sender).filter(|_| is_established);
         let transit = self.now.since(state.sent);
         for event in self.events.iter_mut().filter(|event| event.readings.shares_clock_with(&new_clocks)) {
-            if are_strangers || event.duty(self.stays[state.sender].member) != Duty::Run(None) {
+            let sender = &self.stays[state.sender];
+            if are_strangers
+                || event.sent < sender.misdated_merge
+                || event.duty(sender.member) != Duty::Run(None)
+            {
                 event.excuse_loss(stay.member, Exception::MissedMerge);
             }
-            let exception = match new_clocks.lag_behind(&event.readings) {
-                _ if event.sent + transit >= stay.join_began => Exception::TransitTime,
-                _ if listing.is_some_and(|listing| listing.since <= event.sent) => {
-                    Exception::ListedBeforeSync
-                }
-                Some(lag) if lag > MAX_TRANSIT_TIME => Exception::LateContact,
-                _ => continue,
+            let exception = if event.sent + transit + MAX_TRANSIT_TIME >= stay.join_began {
+                Exception::TransitTime
+            } else if listing.is_some_and(|listing| listing.since <= event.sent) {
+                Exception::ListedBeforeSync
+            } else {
+                continue;
             };
             // The other members of the receiver's part adopt its time of the join.
             for other in self.stays.iter().filter(|other| other.part == stay.part) {
                 event.excuse_run(other.member, exception);
+            }
+        }
+    }
+
+    /// Records whether the receiver of a state gets too late a time for a merge, which it will then pass on.
+    pub(super) fn note_misdated_merge(&mut self, receiver: StayId, stream: u64) {
+        let state = &self.streams[&stream];
+        let sender = &self.stays[state.sender];
+        let stay = &self.stays[receiver];
+        if state.readings.without(&stay.readings).is_empty() {
+            return;
+        }
+        let are_strangers = !state.readings.shares_clock_with(&stay.readings);
+        let is_late = are_strangers && stay.certain_cluster == sender.certain_cluster;
+        let misdated = if is_late { self.now } else { sender.misdated_merge };
+        let stay = &mut self.stays[receiver];
+        stay.misdated_merge = stay.misdated_merge.max(misdated);
+    }
+
+    /// Finds the events whose clocks a host can no longer pass on, because it has just changed sides.
+    pub(super) fn excuse_given_up_clocks(&mut self, id: StayId) {
+        let given_up = &self.stays[id].former_readings;
+        // The host itself learns the clocks that it still lacks only as those of another cluster.
+        for event in self.events.iter_mut().filter(|event| !event.readings.without(given_up).is_empty()) {
+            if event.readings.shares_clock_with(given_up) {
+                event.excuse_loss(self.stays[id].member, Exception::StrangerFirst);
+            }
+        }
+        for stay in self.stays.iter().filter(|stay| !stay.is_over) {
+            let unknown = given_up.without(&stay.readings).without(&stay.former_readings);
+            for event in self.events.iter_mut().filter(|event| event.readings.shares_clock_with(&unknown)) {
+                event.excuse_loss(stay.member, Exception::StrangerFirst);
+            }
+        }
+    }
+
+    /// Finds the events whose clock may not reach the receiver of a state, because the cluster has too many.
+    pub(super) fn excuse_surplus_clocks(&mut self, receiver: StayId, stream: u64) {
+        let stay = &self.stays[receiver];
+        let mut all = self.streams[&stream].readings.clone();
+        let new_clocks = all.without(&stay.readings);
+        all.absorb(&stay.readings);
+        if all.clocks().count() > MAX_CLUSTER_CLOCKS {
+            for event in self.events.iter_mut().filter(|event| event.readings.shares_clock_with(&new_clocks))
+            {
+                event.excuse_loss(stay.member, Exception::TooManyClocks);
             }
         }
     }
