@@ -10,7 +10,6 @@
 //! | `events` | `serf-events` | executes the output of the event protocol |
 //! | `lifecycle` | `serf-lifecycle` | repeated joins, the leave, changes of keys and of the address |
 //! | `snapshot/` | `serf-snapshot` | the snapshot file |
-//! | `join_marker` | | the file with which `serf init -join` makes the member give up its clocks |
 //! | `shared_state`, `table`, `channels` | | state that the threads share, and the messages between them |
 //!
 //! The owner is `daemon/` or `embed/`. It creates a `PreparedMember` member, starts it, and then uses its `Handle`.
@@ -24,7 +23,6 @@ mod channels;
 mod events;
 mod handle;
 mod hooks;
-mod join_marker;
 pub mod keys;
 mod lifecycle;
 mod net;
@@ -39,7 +37,6 @@ pub(crate) mod tests;
 pub(crate) use addresses::Sockets;
 pub(crate) use handle::{Handle, SubmitError};
 pub(crate) use hooks::{EndReason, Hooks, Requester, Watchdog};
-pub(crate) use join_marker::join_marker_path;
 pub(crate) use keys::KeyringStore;
 pub(crate) use net::bind::{AddressNeeded, Endpoints, missing_address_error};
 pub(crate) use net::host::Host;

@@ -7,7 +7,6 @@ use super::channels::{self, ChannelEnds, Wakers};
 use super::events::EventActor;
 use super::handle::Handle;
 use super::hooks::{Hooks, OnEnd, panic_callback};
-use super::join_marker::JoinMarker;
 use super::keys::KeyringStore;
 use super::lifecycle::{self, LifecycleActor};
 use super::net::address_watch::AddressWatch;
@@ -63,7 +62,6 @@ pub(crate) struct PreparedMember<'a> {
     ends: ChannelEnds,
     keys: Option<KeyringStore>,
     snapshot: Option<Snapshot>,
-    join_marker: Option<JoinMarker>,
     rejoin: Option<Rejoin>,
     datagram_protocol: DatagramProtocol,
     event_protocol: EventProtocol,
@@ -94,11 +92,7 @@ impl<'a> PreparedMember<'a> {
         let now = clock.now();
         let mut effects = Effects::default();
         let user_events =
-            UserEvents::new(user_event_settings(config, &rules, snapshot.as_ref()), now, &mut rng);
-        let join_marker = config.snapshot_path.as_deref().and_then(JoinMarker::find);
-        if join_marker.is_some() {
-            user_events.give_up_clocks(now);
-        }
+            UserEvents::new(user_event_settings(config, &rules, &envelope, snapshot.as_ref()), now, &mut rng);
         let mut members = Members::new(rules.clone(), me, now, &mut effects).map_err(io::Error::other)?;
         members.restore_lamport_clock(restored_clocks.member, now);
         let datagram_protocol = DatagramProtocol::new(&members, user_events.clone(), now, &mut rng);
@@ -140,7 +134,6 @@ impl<'a> PreparedMember<'a> {
             ends,
             keys,
             snapshot,
-            join_marker,
             rejoin,
             datagram_protocol,
             event_protocol,
@@ -183,7 +176,7 @@ impl<'a> PreparedMember<'a> {
         let required_dialect = config.native_only.then_some(Dialect::Native);
         shared.sender.replace_socket(Some(Arc::clone(&udp)));
 
-        let (snapshot_sender, snapshot) = start_snapshot(self.snapshot, self.join_marker, &shared, on_end)?;
+        let (snapshot_sender, snapshot) = start_snapshot(self.snapshot, &shared, on_end)?;
         let actor = EventActor {
             event_protocol: self.event_protocol,
             shared: Arc::clone(&shared),
@@ -258,29 +251,26 @@ impl<'a> PreparedMember<'a> {
 fn user_event_settings(
     config: &AgentConfig,
     rules: &Config,
+    envelope: &Envelope,
     snapshot: Option<&Snapshot>,
 ) -> UserEventSettings {
     UserEventSettings {
         size_limit: config.user_event_size_limit,
         ceilings: rules.ceilings,
         past_events: PastEvents::from_replay_flag(config.replay_on_join),
+        keys: envelope.keyring.as_ref().map(|keyring| keyring.load().fingerprint()),
         memory: snapshot.map(Snapshot::event_memory).unwrap_or_default(),
     }
 }
 
 fn start_snapshot(
     snapshot: Option<Snapshot>,
-    join_marker: Option<JoinMarker>,
     shared: &SharedState,
     on_end: &OnEnd,
 ) -> io::Result<(Option<SnapshotSender>, Option<Thread>)> {
     let Some(snapshot) = snapshot else { return Ok((None, None)) };
     let service = snapshot.spawn_writer(shared.table.clone(), shared.clock, panic_callback(on_end))?;
     shared.snapshot.get_or_init(|| service.sender.clone());
-    // The marker stays until here, because a start that is aborted earlier leaves the former clocks in the snapshot.
-    if let Some(marker) = join_marker {
-        marker.remove();
-    }
     Ok((Some(service.sender), Some(service.thread)))
 }
 

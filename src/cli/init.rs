@@ -8,7 +8,7 @@
 //! | `host` | reads the facts about this host |
 //! | `decision`, `address`, `settings` | decide without I/O what to do, and refuse what would harm the host |
 //! | `plan` | asks the cluster of the `token`, through `newcomer/` |
-//! | `files`, `join_marker`, `snapshot_backup` | write the files, and restore them |
+//! | `files`, `snapshot_backup` | write the files, and restore them |
 //! | `restart`, `exclusion` | restart the service, and confirm that the agent works |
 
 mod address;
@@ -16,7 +16,6 @@ mod decision;
 mod exclusion;
 mod files;
 mod host;
-mod join_marker;
 mod plan;
 mod restart;
 mod settings;
@@ -34,7 +33,6 @@ use decision::{Action, Request, decide};
 use exclusion::check_is_not_excluded;
 use files::FileChange;
 use host::{InitFacts, RunningAgent, ask_agent, load_config, load_keys};
-use join_marker::MarkerChange;
 use plan::Plan;
 use restart::Restart;
 use settings::OWN_FILE;
@@ -128,14 +126,12 @@ fn set_up_host(bind: Option<&Text>, token: Option<&Token>, console: &mut Console
             .map_err(|why| unchanged(Problem::new(why)))?;
     }
     let change = FileChange::begin(&facts, &plan).map_err(unchanged)?;
-    let undone = |why: Problem| failure(problem!("{why}\n{}", describe_restoration(change.undo())));
-    let config = change.write_settings().map_err(undone)?;
+    let config = change
+        .write_settings()
+        .map_err(|why| failure(problem!("{why}\n{}", describe_restoration(change.undo()))))?;
     // Only a join adds members of another cluster to the snapshot.
-    let snapshot_path = config.snapshot_path.as_deref().filter(|_| plan.action == Action::Join);
-    let snapshot = snapshot_path.map(SnapshotBackup::save);
-    // The marker comes after the settings. An agent that started in between would use it up for the former cluster.
-    let marker =
-        snapshot_path.map_or(Ok(None), MarkerChange::begin).map_err(|why| undone(Problem::new(why)))?;
+    let snapshot =
+        config.snapshot_path.as_deref().filter(|_| plan.action == Action::Join).map(SnapshotBackup::save);
     // The restart is needed even if no file has changed, because an earlier call may have been interrupted before it.
     let restart = Restart {
         config: &config,
@@ -143,8 +139,7 @@ fn set_up_host(bind: Option<&Text>, token: Option<&Token>, console: &mut Console
         token,
         is_interrupted: &is_interrupted,
     };
-    let agent =
-        restart.run().map_err(|why| failure(problem!("{why}\n{}", roll_back(&change, snapshot, marker))))?;
+    let agent = restart.run().map_err(|why| failure(problem!("{why}\n{}", roll_back(&change, snapshot))))?;
     print_changes(&facts, &plan, &config, console)?;
     let Some(agent) = agent else {
         return console.print_line(format!(
@@ -165,14 +160,9 @@ fn make_plan(facts: &InitFacts, bind: Option<&Text>, token: Option<&Token>) -> R
 }
 
 /// Restores the files after a restart that has failed, and restarts the service with them. Returns a report.
-fn roll_back(
-    change: &FileChange<'_>,
-    snapshot: Option<SnapshotBackup<'_>>,
-    marker: Option<MarkerChange>,
-) -> String {
+fn roll_back(change: &FileChange<'_>, snapshot: Option<SnapshotBackup<'_>>) -> String {
     let snapshot_result = snapshot.map_or(Ok(()), SnapshotBackup::stop_agent_and_restore);
-    let marker_result = marker.map_or(Ok(()), MarkerChange::undo);
-    let restoration = describe_restoration(change.undo().and(snapshot_result).and(marker_result));
+    let restoration = describe_restoration(change.undo().and(snapshot_result));
     if let Some(Err(why)) = service::restart() {
         return format!("{restoration}\nThe agent has not started with them either: {why}");
     }

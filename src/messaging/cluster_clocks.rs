@@ -26,7 +26,7 @@ use crate::model::{
 };
 use clock::{Clock, Joiner};
 use fastrand::Rng;
-use relation::Relation;
+use relation::{Relation, find_fellowship};
 use std::cmp::Ordering;
 use std::time::Duration;
 
@@ -35,6 +35,8 @@ use std::time::Duration;
 pub const MAX_AGE: ClusterTime = ClusterTime::from_micros(1000 * 365 * 86_400 * 1_000_000);
 /// Minimum jump of a clock that the snapshot has to record. Smaller jumps only correct the delay of the network.
 const MIN_RECORDED_JUMP: Duration = Duration::from_millis(100);
+/// Time by which the delay of syncs can leave a running clock behind, even on a slow network.
+const MAX_LAG: Duration = Duration::from_secs(1);
 /// Maximum number of clocks that are remembered after they were given up.
 const MAX_GIVEN_UP: usize = 8;
 
@@ -69,6 +71,7 @@ pub struct ClusterClocks {
     standing: Standing,
     /// Whether the snapshot lacks a change.
     has_changed: bool,
+    started_at: Moment,
     rng: Rng,
 }
 
@@ -86,7 +89,14 @@ impl ClusterClocks {
                 Standing::Resumed
             }
         };
-        let mut clocks = ClusterClocks { current, given_up: Vec::new(), standing, has_changed: false, rng };
+        let mut clocks = ClusterClocks {
+            current,
+            given_up: Vec::new(),
+            standing,
+            has_changed: false,
+            started_at: now,
+            rng,
+        };
         clocks.ensure_usable_clock(now);
         clocks
     }
@@ -178,6 +188,12 @@ impl ClusterClocks {
         }
     }
 
+    /// Returns whether a stamp is certainly later than the start of this process.
+    pub fn is_after_start(&self, stamp: Stamp, now: Moment) -> bool {
+        let clock = self.find(stamp.cluster).filter(|clock| clock.accuracy() == Accuracy::Running);
+        clock.is_some_and(|clock| clock.time(now).since(stamp.time) + MAX_LAG < now.since(self.started_at))
+    }
+
     /// Advances a clock to a time that another member has read from it.
     pub fn witness(&mut self, stamp: Stamp, now: Moment) {
         if let Some(clock) = self.find_mut(stamp.cluster).filter(|_| stamp.time <= MAX_AGE) {
@@ -207,7 +223,9 @@ impl ClusterClocks {
             self.witness(Stamp { cluster: reading.cluster, time: reading.time }, now);
         }
         let before = self.current.clone();
-        let fellowship = self.find_fellowship(&readings, now);
+        let fellowship = find_fellowship(&self.current, &readings, now);
+        // A member that returns to a cluster which it had given up has belonged to it all the time.
+        let former_fellowship = find_fellowship(&self.given_up, &readings, now);
         let relation = fellowship.or_else(|| self.compare_ties(theirs.standing, their_age, now));
         for reading in readings.iter().filter(|reading| reading.accuracy == Accuracy::Running) {
             self.confirm_clock(*reading, fellowship, known_for);
@@ -216,7 +234,13 @@ impl ClusterClocks {
             if let Relation::Newcomer = relation {
                 self.given_up.append(&mut self.current);
             }
-            readings.into_iter().for_each(|reading| self.add_clock(reading, relation, known_for, now));
+            for theirs in readings {
+                let mut reading = relation.own_reading(theirs, known_for);
+                if let Some(former) = former_fellowship {
+                    reading.joined = reading.joined.min(former.own_reading(theirs, known_for).joined);
+                }
+                self.add_clock(reading, known_for, now);
+            }
         }
         let is_new = |clock: &Clock| before.iter().all(|old| old.id() != clock.id());
         let has_changed_cluster = self.oldest(now).is_some_and(is_new);
@@ -245,22 +269,6 @@ impl ClusterClocks {
         }
     }
 
-    /// Returns the relation to a member with these clocks, if this member has one of them. The durations are lower
-    /// bounds unless such a clock is running.
-    fn find_fellowship(&self, readings: &[ClockReading], now: Moment) -> Option<Relation> {
-        let longest = |own_mark: fn(&ClockReading) -> ClusterTime| {
-            let common = readings.iter().filter_map(|theirs| {
-                let mine = self.current.iter().find(|clock| clock.id() == theirs.cluster)?.reading(now);
-                Some(mine.time.since(own_mark(&mine).max(theirs.linked)))
-            });
-            common.max()
-        };
-        Some(Relation::Fellow {
-            joined_for: longest(|mine| mine.joined)?,
-            linked_for: longest(|mine| mine.linked)?,
-        })
-    }
-
     /// Returns the relation to a member of another cluster, or `None` if that member has to change sides.
     fn compare_ties(&self, theirs: Standing, their_age: ClusterTime, now: Moment) -> Option<Relation> {
         if self.standing == Standing::Connected && theirs == Standing::Connected {
@@ -275,15 +283,14 @@ impl ClusterClocks {
     }
 
     /// Adds a clock of another member, unless this member has it.
-    fn add_clock(&mut self, theirs: ClockReading, relation: Relation, known_for: Duration, now: Moment) {
-        if self.current.iter().any(|clock| clock.id() == theirs.cluster) {
+    fn add_clock(&mut self, reading: ClockReading, known_for: Duration, now: Moment) {
+        if self.current.iter().any(|clock| clock.id() == reading.cluster) {
             return;
         }
-        let reading = relation.own_reading(theirs, known_for);
-        let has_met_here = reading.joined >= theirs.time.minus(known_for);
+        let has_met_here = reading.joined >= reading.time.minus(known_for);
         let joiner = if has_met_here { Joiner::ThisProcess } else { Joiner::AnyProcess };
         let mut clock = Clock::new(reading, joiner, now);
-        if let Some(at) = self.given_up.iter().position(|clock| clock.id() == theirs.cluster) {
+        if let Some(at) = self.given_up.iter().position(|clock| clock.id() == reading.cluster) {
             clock = self.given_up.remove(at);
             clock.set_linked(reading.linked);
         }

@@ -11,7 +11,7 @@
 mod tests;
 
 use super::cluster_clocks::{ClusterClocks, Dating, Meeting};
-use super::event_memory::{ClusterRecord, EventMemory, HandledEvents};
+use super::event_memory::{Belonging, ClusterRecord, EventMemory, HandledEvents};
 use crate::model::{ClusterView, LamportTime, Moment, Stamp, Standing, UserEvent};
 use fastrand::Rng;
 use std::fmt;
@@ -94,7 +94,13 @@ pub struct EventRule {
     handled: HandledEvents,
     /// Minimum Lamport time of the events to run, among those that no stamp decides.
     min_time: LamportTime,
-    is_min_time_recorded: bool,
+    /// Fingerprint of the keyring.
+    keys: Option<u32>,
+    /// Whether the snapshot has the current `min_time` and `keys`.
+    is_recorded: bool,
+    /// Record of a process that had other keys. It stays in the snapshot until this member meets another one, because
+    /// the new keys may be a mistake.
+    former_record: Option<ClusterRecord>,
     /// Time until which Lamport times also decide about stamps from before the join. A member that was undated has
     /// belonged to its cluster for longer than its clocks show.
     undated_until: Moment,
@@ -105,12 +111,29 @@ pub struct EventRule {
 }
 
 impl EventRule {
-    pub fn new(memory: EventMemory, past_events: PastEvents, now: Moment, rng: Rng) -> EventRule {
+    /// Continues the work of the previous process. `keys` is the fingerprint of the keyring.
+    pub fn new(
+        memory: EventMemory,
+        keys: Option<u32>,
+        past_events: PastEvents,
+        now: Moment,
+        rng: Rng,
+    ) -> EventRule {
+        let mut clocks = ClusterClocks::new(&memory.cluster.belonging, now, rng);
+        // A host that was given other keys has probably moved. It must not bring its clocks into the new cluster, or the
+        // next host to move would take that cluster for its own, and run its past events.
+        let may_have_moved =
+            matches!(memory.cluster.belonging, Belonging::Dated(_)) && memory.cluster.keys != keys;
+        if may_have_moved {
+            clocks.give_up_all(now);
+        }
         EventRule {
-            clocks: ClusterClocks::new(&memory.cluster.belonging, now, rng),
+            clocks,
+            keys,
+            former_record: may_have_moved.then(|| memory.cluster.clone()),
             handled: memory.handled,
             min_time: memory.cluster.min_time,
-            is_min_time_recorded: false,
+            is_recorded: false,
             undated_until: Moment::ZERO,
             replay_until: Moment::ZERO,
             past_events,
@@ -123,7 +146,9 @@ impl EventRule {
         if dating == Some(Dating::AfterJoinOfThisProcess) {
             return Ok(());
         }
-        if event.ltime < self.handled.floor() {
+        // A member that was cut off sends new events with low Lamport times.
+        let is_new = || event.stamp.is_some_and(|stamp| self.clocks.is_after_start(stamp, now));
+        if event.ltime < self.handled.floor() && !is_new() {
             return Err(SkipReason::PossiblyHandled);
         }
         // The comparison of the times spares hashing nearly all events.
@@ -159,7 +184,8 @@ impl EventRule {
         }
         let is_stranger = encounter.occasion == Occasion::JoinOfStranger;
         if [encounter.past_events, self.past_events].contains(&PastEvents::Replay) {
-            if standing == Standing::Alone || is_stranger || meeting.has_changed_cluster {
+            let has_returned = standing == Standing::Resumed && meeting.had_common_clock;
+            if !has_returned && (standing == Standing::Alone || is_stranger || meeting.has_changed_cluster) {
                 self.replay_until = now + SETTLING_TIME;
             }
             return;
@@ -177,7 +203,7 @@ impl EventRule {
         let has_joined_cluster = has_changed_cluster || is_stranger && !meeting.had_common_clock;
         if has_joined_cluster && encounter.event_ltime > self.min_time {
             self.min_time = encounter.event_ltime;
-            self.is_min_time_recorded = false;
+            self.is_recorded = false;
         }
     }
 
@@ -185,9 +211,9 @@ impl EventRule {
         self.clocks.standing()
     }
 
-    /// See [`ClusterClocks::give_up_all`].
-    pub fn give_up_clocks(&mut self, now: Moment) {
-        self.clocks.give_up_all(now);
+    pub fn set_keys(&mut self, keys: Option<u32>) {
+        self.is_recorded &= self.keys == keys;
+        self.keys = keys;
     }
 
     /// Returns the stamp for an event that this member sends now.
@@ -216,8 +242,15 @@ impl EventRule {
 
     /// Returns the state for the snapshot, if it has changed since the last call.
     pub fn take_record(&mut self, now: Moment) -> Option<ClusterRecord> {
-        let was_recorded = std::mem::replace(&mut self.is_min_time_recorded, true);
+        let was_recorded = std::mem::replace(&mut self.is_recorded, true);
         let has_changed = self.clocks.take_change() || !was_recorded;
-        has_changed.then(|| ClusterRecord { belonging: self.clocks.belonging(now), min_time: self.min_time })
+        has_changed.then(|| match &self.former_record {
+            Some(former) if self.clocks.standing() == Standing::Alone => former.clone(),
+            _ => ClusterRecord {
+                belonging: self.clocks.belonging(now),
+                min_time: self.min_time,
+                keys: self.keys,
+            },
+        })
     }
 }

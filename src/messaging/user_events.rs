@@ -47,6 +47,8 @@ pub struct UserEventSettings {
     pub size_limit: usize,
     pub ceilings: Ceilings,
     pub past_events: PastEvents,
+    /// Fingerprint of the keyring, or `None` without encryption.
+    pub keys: Option<u32>,
     /// State from the snapshot of the previous process.
     pub memory: EventMemory,
 }
@@ -72,7 +74,7 @@ struct State {
 impl UserEvents {
     /// Creates an empty store.
     pub fn new(settings: UserEventSettings, now: Moment, rng: &mut Rng) -> Self {
-        let UserEventSettings { size_limit, ceilings, past_events, mut memory } = settings;
+        let UserEventSettings { size_limit, ceilings, past_events, keys, mut memory } = settings;
         let mut clock = LamportClock::new(ceilings);
         clock.increment();
         // A damaged snapshot must not exclude all future events.
@@ -86,7 +88,7 @@ impl UserEvents {
             clock,
             store: EventStore::default(),
             has_receivers: false,
-            rule: EventRule::new(memory, past_events, now, rng.fork()),
+            rule: EventRule::new(memory, keys, past_events, now, rng.fork()),
             size_limit: size_limit.min(EVENT_SIZE_CEILING),
         })))
     }
@@ -183,9 +185,9 @@ impl UserEvents {
         self.lock().rule.standing()
     }
 
-    /// Gives up the clocks from the snapshot, because this host may have moved to another cluster.
-    pub fn give_up_clocks(&self, now: Moment) {
-        self.lock().rule.give_up_clocks(now);
+    /// Records the fingerprint of the keyring after a change.
+    pub fn set_keys(&self, keys: Option<u32>) {
+        self.lock().rule.set_keys(keys);
     }
 
     /// Returns the present time on the clock of the cluster, if this agent knows it.
@@ -267,6 +269,7 @@ impl UserEvents {
             size_limit,
             ceilings: Ceilings::default(),
             past_events: PastEvents::Skip,
+            keys: None,
             memory: EventMemory::default(),
         };
         UserEvents::new(settings, Moment::ZERO, rng)
@@ -457,7 +460,13 @@ mod tests {
         memory.cluster.min_time = LamportTime(u64::MAX);
         memory.handled.raise_floor(LamportTime(u64::MAX));
         let ceilings = Ceilings::default();
-        let settings = UserEventSettings { size_limit: 512, ceilings, past_events: PastEvents::Skip, memory };
+        let settings = UserEventSettings {
+            size_limit: 512,
+            ceilings,
+            past_events: PastEvents::Skip,
+            keys: None,
+            memory,
+        };
         let e = UserEvents::new(settings, NOW, &mut Rng::with_seed(1));
         join(&e, LamportTime(u64::MAX));
         assert!(is_delivered(&e, &event(1, "new", ""), NOW));

@@ -264,7 +264,18 @@ impl Keyring {
 
     /// Returns a number that is equal for keyrings with the same primary key, and the same other keys in any order.
     pub fn checksum(&self) -> u32 {
-        let hash = |key: &Key| crc32fast::hash(key.to_base64().as_bytes());
+        self.sum_of(|key| crc32fast::hash(key.to_base64().as_bytes()))
+    }
+
+    /// Like [`Keyring::checksum`], but the number reveals nothing about the keys, so it may be stored unprotected.
+    pub fn fingerprint(&self) -> u32 {
+        self.sum_of(|key| {
+            let [a, b, c, d, ..] = key.cipher.encrypt(&[0; NONCE_SIZE], &[], &mut []);
+            u32::from_le_bytes([a, b, c, d])
+        })
+    }
+
+    fn sum_of(&self, hash: fn(&Key) -> u32) -> u32 {
         self.keys().map(hash).fold(hash(self.primary()), u32::wrapping_add)
     }
 

@@ -1,6 +1,7 @@
 //! Determines when a member has joined the cluster of a clock that another member reports.
 
-use crate::model::{Accuracy, ClockReading};
+use super::clock::Clock;
+use crate::model::{Accuracy, ClockReading, ClusterTime, Moment};
 use std::time::Duration;
 
 /// Relation between this member and another one whose clocks it takes.
@@ -40,4 +41,20 @@ impl Relation {
             },
         }
     }
+}
+
+/// Returns the relation to a member with these readings, if one of them is of a clock in `own`. The durations are lower
+/// bounds unless such a clock is running.
+pub(super) fn find_fellowship(own: &[Clock], readings: &[ClockReading], now: Moment) -> Option<Relation> {
+    let longest = |own_mark: fn(&ClockReading) -> ClusterTime| {
+        let common = readings.iter().filter_map(|theirs| {
+            let mine = own.iter().find(|clock| clock.id() == theirs.cluster)?.reading(now);
+            Some(mine.time.since(own_mark(&mine).max(theirs.linked)))
+        });
+        common.max()
+    };
+    Some(Relation::Fellow {
+        joined_for: longest(|mine| mine.joined)?,
+        linked_for: longest(|mine| mine.linked)?,
+    })
 }

@@ -1,12 +1,11 @@
 use super::*;
-use crate::messaging::event_memory::Belonging;
 
 fn at(seconds: u64) -> Moment {
     Moment::ZERO + Duration::from_secs(seconds)
 }
 
 fn start(memory: EventMemory, seconds: u64) -> EventRule {
-    EventRule::new(memory, PastEvents::Skip, at(seconds), Rng::with_seed(seconds))
+    EventRule::new(memory, None, PastEvents::Skip, at(seconds), Rng::with_seed(seconds))
 }
 
 fn event(ltime: u64, stamp: Option<Stamp>) -> UserEvent {
@@ -36,7 +35,7 @@ fn upgraded() -> EventMemory {
     let mut handled = HandledEvents::default();
     handled.raise_floor(LamportTime(10));
     EventMemory {
-        cluster: ClusterRecord { belonging: Belonging::Undated, min_time: LamportTime(10) },
+        cluster: ClusterRecord { belonging: Belonging::Undated, min_time: LamportTime(10), keys: None },
         handled,
     }
 }
@@ -103,7 +102,8 @@ fn without_clocks_only_the_first_sync_and_a_join_of_a_stranger_exclude_events() 
         rule.meet(encounter(None, 30, Occasion::Other), at(2));
         assert_eq!((0..40).find(|ltime| rule.judge(&event(*ltime, None), at(3)).is_ok()), Some(first_due));
         assert_eq!(rule.stamp(at(3)), None);
-        let record = ClusterRecord { belonging: Belonging::Undated, min_time: LamportTime(first_due) };
+        let record =
+            ClusterRecord { belonging: Belonging::Undated, min_time: LamportTime(first_due), keys: None };
         assert_eq!(rule.take_record(at(3)), Some(record));
         assert_eq!(rule.take_record(at(3)), None);
     }
@@ -119,4 +119,64 @@ fn upgraded_member_runs_the_stamped_events_that_it_has_missed_during_its_upgrade
     assert_eq!(rule.judge(&event(10, stamp), at(20)), Ok(()));
     assert_eq!(rule.judge(&event(10, stamp), at(20) + SETTLING_TIME), Err(SkipReason::BeforeJoin));
     assert_eq!(rule.stamp(at(21)), member.stamp(at(21)));
+}
+
+/// Returns the memory of a member that has stopped at this time.
+fn memory_of(rule: &mut EventRule, seconds: u64) -> EventMemory {
+    EventMemory { cluster: rule.take_record(at(seconds)).unwrap(), ..EventMemory::default() }
+}
+
+fn sync(from: &mut EventRule, to: &mut EventRule, seconds: u64) {
+    to.meet(encounter(Some(&from.view(at(seconds))), 1, Occasion::Other), at(seconds));
+    from.meet(encounter(Some(&to.view(at(seconds))), 1, Occasion::Other), at(seconds));
+}
+
+#[test]
+fn hosts_with_other_keys_bring_no_clock_into_a_new_cluster() {
+    let memory = memory_of(&mut member(), 10);
+    let start_moved = |seconds| {
+        EventRule::new(memory.clone(), Some(7), PastEvents::Skip, at(seconds), Rng::with_seed(seconds))
+    };
+    let mut seed = start(EventMemory::default(), 20);
+    let mut first = start_moved(21);
+    assert_eq!(first.take_record(at(21)), Some(memory.cluster.clone()), "the keys may be a mistake");
+    sync(&mut first, &mut seed, 21);
+    assert_eq!(first.take_record(at(21)).unwrap().keys, Some(7));
+    let past = event(5, seed.stamp(at(30)));
+    let mut second = start_moved(40);
+    sync(&mut second, &mut first, 40);
+    assert_eq!(second.judge(&past, at(40)), Err(SkipReason::BeforeJoin));
+}
+
+#[test]
+fn host_with_other_keys_runs_what_it_has_missed_if_its_cluster_has_them_too() {
+    let memory = memory_of(&mut member(), 10);
+    let mut restarted = start(memory.clone(), 20);
+    let missed = event(5, restarted.stamp(at(21)));
+    let mut returned = EventRule::new(memory, Some(7), PastEvents::Skip, at(30), Rng::with_seed(30));
+    sync(&mut returned, &mut restarted, 30);
+    assert_eq!(returned.judge(&missed, at(30)), Ok(()));
+}
+
+#[test]
+fn event_from_after_the_start_runs_although_its_lamport_time_is_below_the_floor() {
+    let mut member = member();
+    let mut memory = memory_of(&mut member, 10);
+    memory.handled.raise_floor(LamportTime(2000));
+    let mut restarted = start(memory, 20);
+    sync(&mut restarted, &mut member, 20);
+    let verdicts = [9, 30].map(|sent| restarted.judge(&event(5, member.stamp(at(sent))), at(40)));
+    assert_eq!(verdicts, [Err(SkipReason::PossiblyHandled), Ok(())]);
+}
+
+#[test]
+fn member_that_returns_through_a_new_seed_replays_nothing() {
+    let mut member = member();
+    let past = event(1, member.stamp(at(5)));
+    let mut joined = start(EventMemory::default(), 9);
+    sync(&mut joined, &mut member, 10);
+    let mut restarted =
+        EventRule::new(memory_of(&mut joined, 11), None, PastEvents::Replay, at(20), Rng::with_seed(20));
+    restarted.meet(encounter(Some(&member.view(at(20))), 5, Occasion::JoinOfStranger), at(20));
+    assert_eq!(restarted.judge(&past, at(20)), Err(SkipReason::BeforeJoin));
 }

@@ -110,6 +110,8 @@ impl EventProtocol {
         result: Result<(), Problem>,
         ctx: &mut EventContext,
     ) {
+        self.events.set_keys(self.keyring.as_ref().map(|keyring| keyring.load().fingerprint()));
+        self.record_cluster(ctx);
         let response = match result {
             Ok(()) => NodeKeyResponse { done: true, ..NodeKeyResponse::default() },
             Err(error) => {

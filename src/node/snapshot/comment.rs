@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! # cluster: alone 0                   the number is `ClusterRecord::min_time`
-//! # cluster: undated 41
+//! # cluster: undated 41 keys=7c1e      with encryption, the fingerprint of the keyring follows
 //! # cluster: dated 41 9f3c:82:15:0:r   for each clock: id (hexadecimal), time, `joined` and `linked` (microseconds),
 //!                                      and a letter for the accuracy
 //! # handled: 42 5be0c1d2a7f3e964       Lamport time and hash of an event
@@ -17,6 +17,7 @@ use crate::model::{
 };
 
 const CLUSTER: &str = "# cluster: ";
+const KEYS: &str = "keys=";
 const HANDLED: &str = "# handled: ";
 const HANDLED_BEFORE: &str = "# handled-before: ";
 const ACCURACIES: [(Accuracy, &str); 3] =
@@ -51,6 +52,9 @@ pub(super) fn encode_cluster(record: &ClusterRecord) -> String {
         Belonging::Dated(clocks) => ("dated", &clocks[..]),
     };
     let mut text = format!("{CLUSTER}{word} {}", record.min_time);
+    if let Some(keys) = record.keys {
+        text += &format!(" {KEYS}{keys:x}");
+    }
     for ClockReading { cluster, time, joined, linked, accuracy } in clocks {
         let [time, joined, linked] = [time, joined, linked].map(|time| time.as_micros());
         let letter = ACCURACIES.iter().find(|(known, _)| known == accuracy).map_or("", |(_, letter)| letter);
@@ -72,8 +76,14 @@ fn parse_cluster(text: &str) -> Result<ClusterRecord, InvalidLine> {
     let kind = words.next().ok_or(InvalidLine)?;
     let min_time = parse_time(words.next().ok_or(InvalidLine)?.as_bytes())?;
     let mut clocks = Vec::new();
+    let mut keys = None;
     for word in words {
-        clocks.push(parse_reading(word)?);
+        match word.strip_prefix(KEYS) {
+            Some(fingerprint) => {
+                keys = Some(u32::try_from(parse_number(fingerprint, 16)?).map_err(|_| InvalidLine)?)
+            }
+            None => clocks.push(parse_reading(word)?),
+        }
     }
     let belonging = match (kind, clocks.len()) {
         ("alone", 0) => Belonging::Alone,
@@ -81,7 +91,7 @@ fn parse_cluster(text: &str) -> Result<ClusterRecord, InvalidLine> {
         ("dated", 1..=MAX_CLUSTER_CLOCKS) => Belonging::Dated(clocks),
         _ => return Err(InvalidLine),
     };
-    Ok(ClusterRecord { belonging, min_time })
+    Ok(ClusterRecord { belonging, min_time, keys })
 }
 
 fn parse_reading(text: &str) -> Result<ClockReading, InvalidLine> {

@@ -74,10 +74,9 @@ impl SnapshotState {
 
     /// Applies a line that was read from the file. Returns `false` if the maximum number of members is reached.
     ///
-    /// Unless `rejoin_after_leave` is set, a `leave` line also resets the memory and, as in Serf, the
-    /// Lamport clocks. The agent may
-    /// next join a cluster with lower clocks. If it kept its old clocks, it would ignore that cluster's events as
-    /// outdated.
+    /// Unless `rejoin_after_leave` is set, a `leave` line also resets the memory and, as in Serf, the Lamport clocks. The
+    /// agent may next join a cluster with lower clocks. If it kept its old clocks, it would ignore that cluster's events
+    /// as outdated.
     pub fn replay_line(&mut self, line: Line) -> bool {
         match line {
             Line::Alive(name, _) if self.lacks_room_for(&name) => return false,
@@ -105,7 +104,7 @@ impl SnapshotState {
         let has_met_others = clock > LamportTime::ZERO || self.alive.len() > 1;
         if clock > self.derive_event_clock() || self.cluster.is_none() && has_met_others {
             let min_time = if clock == LamportTime::ZERO { clock } else { clock.next() };
-            self.cluster = Some(ClusterRecord { belonging: Belonging::Undated, min_time });
+            self.cluster = Some(ClusterRecord { belonging: Belonging::Undated, min_time, keys: None });
             self.handled.raise_floor(min_time);
         }
         self.clocks.event = self.derive_event_clock();

@@ -255,6 +255,15 @@ fn number_of_keys_is_limited() {
 }
 
 #[test]
+fn fingerprint_depends_on_the_keys_and_on_which_is_primary() {
+    let fingerprint =
+        |seeds: &[u8]| Keyring::from_keys(seeds.iter().map(|n| key(32, *n))).unwrap().fingerprint();
+    assert_eq!(fingerprint(&[1, 2, 3]), fingerprint(&[1, 3, 2]));
+    assert_ne!(fingerprint(&[1, 2, 3]), fingerprint(&[2, 1, 3]));
+    assert_ne!(fingerprint(&[1, 2, 3]), fingerprint(&[1, 2]));
+}
+
+#[test]
 fn debug_output_contains_no_keys() {
     let shown = format!("{:?} {:?}", ring(), SharedKeyring::new(ring()));
     assert!(shown.starts_with("Keyring(3 keys) "), "{shown}");

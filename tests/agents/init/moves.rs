@@ -69,17 +69,4 @@ fn host_that_joins_its_own_cluster_again_runs_the_missed_events() {
 
     join(second, &first.run("serf init -token")).unwrap();
     assert_eq!(wait_for_event(second, "missed"), "seen missed");
-    second.run("test ! -e /var/lib/serf/snapshot.join");
-}
-
-#[test]
-fn failed_move_leaves_no_marker() {
-    let Some(hosts) = Hosts::claim(2) else { return };
-    let [first, second] = &install(&hosts);
-    first.run("serf init");
-    second.run("/etc/init.d/serf stop");
-    second.write("etc/init.d/serf", "#!/bin/sh\nls /var/lib/serf >> /var/log/files; exit 1");
-    let why = join(second, &first.run("serf init -token")).unwrap_err();
-    assert!(why.contains("The previous files have been restored"), "{why}");
-    second.run("grep -x snapshot.join /var/log/files; test ! -e /var/lib/serf/snapshot.join");
 }
