@@ -197,7 +197,7 @@ fn too_old_event_of_a_sync_is_logged_once() {
     for ltime in 1..=600 {
         agent.receive(event(ltime, "tick"));
     }
-    agent.member.now = agent.member.now + Duration::from_secs(60);
+    agent.member.now += Duration::from_secs(60);
     agent.run(EventProtocol::tick);
     let mut is_logged = |name| {
         let theirs = EventHistory { events: vec![Arc::new(event(1, name))], ..EventHistory::default() };

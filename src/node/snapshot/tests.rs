@@ -51,7 +51,7 @@ impl Process {
     }
 
     fn pass_seconds(&mut self, seconds: u64) {
-        self.now = self.now + Duration::from_secs(seconds);
+        self.now += Duration::from_secs(seconds);
     }
 
     /// Returns what the next process would read.
