@@ -9,12 +9,14 @@
 //! Architecture invariant: no other thread waits for the disk. The other threads update the state in memory. If too
 //! many lines are waiting, they are dropped, and the file is replaced by one with the current state.
 //!
-//! `sender.rs` buffers the changes, `actor.rs` runs the thread, `disk.rs` accesses the file, and `lock.rs` locks the
-//! file against other agents. `node/snapshot` defines the format and the content of the file.
+//! `sender.rs` buffers the changes, `actor.rs` runs the thread, `disk.rs` accesses the file, `padded_file.rs`
+//! overwrites the file on a full disk, and `lock.rs` locks the file against other agents.
+//! `node/snapshot` defines the format and the content of the file.
 
 mod actor;
 mod disk;
 mod lock;
+mod padded_file;
 mod sender;
 #[cfg(test)]
 mod tests;

@@ -6,6 +6,7 @@
 mod buffer;
 mod comment;
 pub mod field;
+mod in_place;
 pub mod line;
 pub mod reader;
 pub mod size;
@@ -17,6 +18,7 @@ mod waiting_changes;
 mod waiting_lines;
 
 pub use buffer::{SnapshotBuffer, UPDATE_DELAY};
+pub use in_place::{DISABLED_GUARD, Omission};
 #[cfg(test)]
 pub use line::ClockKind;
 pub use line::{Clocks, Line};

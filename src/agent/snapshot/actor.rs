@@ -1,9 +1,11 @@
 //! The thread `serf-snapshot`: writes changes to the file, and retries after disk errors.
 
-use super::disk::SnapshotFile;
+use super::disk::{SnapshotFile, is_disk_full};
+use super::padded_file::PaddedFile;
 use super::sender::SnapshotSender;
 use crate::channel::ParkedReceiver;
 use crate::model::Moment;
+use crate::node::snapshot::Omission;
 use crate::system::thread::{Actor, StopFlag};
 use crate::telemetry::{RateLimit, counters, metrics};
 use std::io;
@@ -25,6 +27,10 @@ pub(super) struct SnapshotActor {
     warning_limit: RateLimit<()>,
     /// Whether a disk error has been logged, and the recovery from it has not been logged yet.
     is_reported: bool,
+    /// Whether a write has failed for lack of space since the file was last replaced.
+    lacks_space: bool,
+    omission_limit: RateLimit<()>,
+    overwrite_error_limit: RateLimit<()>,
 }
 
 impl Actor for SnapshotActor {
@@ -69,12 +75,15 @@ impl SnapshotActor {
             retry_at: Moment::ZERO,
             warning_limit: RateLimit::new(1, REPORT_INTERVAL),
             is_reported: false,
+            lacks_space: false,
+            omission_limit: RateLimit::new(1, REPORT_INTERVAL),
+            overwrite_error_limit: RateLimit::new(1, REPORT_INTERVAL),
         }
     }
 
     pub(super) fn next_deadline(&self) -> Moment {
         let next_update = self.changes.lock().next_deadline();
-        if self.file.is_open() { next_update } else { next_update.min(self.retry_at) }
+        if self.file.needs_replacement() { next_update.min(self.retry_at) } else { next_update }
     }
 
     /// Appends the changes since the last call, and rewrites the file if it is incomplete or has become too large.
@@ -85,15 +94,24 @@ impl SnapshotActor {
         }
         if self.file.is_open() && !lines.is_empty() {
             let start = self.changes.clock.now();
-            if let Err(e) = self.file.append(&lines) {
-                return self.handle_disk_error(&e);
+            match self.file.append(&lines) {
+                Ok(()) => metrics::SNAPSHOT_APPEND_TIME.record_time(self.changes.clock.now().since(start)),
+                // The attempt to replace the file reports a full disk.
+                Err(e) if is_disk_full(&e) => self.lacks_space = true,
+                Err(e) => return self.handle_disk_error(&e),
             }
-            metrics::SNAPSHOT_APPEND_TIME.record_time(self.changes.clock.now().since(start));
         }
         metrics::SNAPSHOT_BYTES.set(usize::try_from(self.file.size().total()).unwrap_or(usize::MAX));
         let num_members = self.changes.lock().state().num_members();
-        if !self.file.is_open() || self.file.is_compaction_due(num_members) {
+        if self.file.needs_replacement() || self.file.is_compaction_due(num_members) {
             self.replace_file();
+        }
+        // This cannot wait for the next attempt, because a handler may restart the agent.
+        if !self.file.is_open() && self.lacks_space {
+            match self.overwrite_file() {
+                Ok(omission) => self.report_omission(omission),
+                Err(e) => self.report_failed_overwrite(&e),
+            }
         }
     }
 
@@ -107,6 +125,7 @@ impl SnapshotActor {
         let content = self.changes.lock().compacted_content(start);
         match self.file.replace(&content) {
             Ok(()) => {
+                self.lacks_space = false;
                 counters::SNAPSHOT_COMPACTIONS.inc();
                 metrics::SNAPSHOT_COMPACT_TIME.record_time(self.changes.clock.now().since(start));
                 if std::mem::take(&mut self.is_reported) {
@@ -117,15 +136,56 @@ impl SnapshotActor {
         }
     }
 
+    /// Writes as much of the state as fits in the blocks that the file already has. Like appended lines, the content
+    /// is not synced.
+    fn overwrite_file(&mut self) -> io::Result<Omission> {
+        let mut file = PaddedFile::open(self.file.path())?;
+        let now = self.changes.clock.now();
+        let content = self.changes.lock().in_place_content(file.capacity(), now);
+        let content = content.ok_or_else(|| io::Error::other("the file is too small"))?;
+        file.overwrite(&content.text)?;
+        self.file.continue_in_padding(file);
+        Ok(content.omission)
+    }
+
+    fn report_omission(&mut self, omission: Omission) {
+        let lost = match omission {
+            Omission::Nothing | Omission::HandledEvents => return,
+            Omission::WaitingEvents => "the user events that wait for handlers",
+            Omission::SomeMembers => "some members and any user events that wait for handlers",
+        };
+        if let Some(permit) = self.omission_limit.allow((), "omitted", self.changes.clock.now()) {
+            log::warn!(
+                target: "serf",
+                "The disk is full, so the snapshot {} lacks {lost}. A restart would drop them{permit}",
+                self.file.path().display(),
+            );
+        }
+    }
+
+    fn report_failed_overwrite(&mut self, why: &io::Error) {
+        if let Some(permit) = self.overwrite_error_limit.allow((), "unwritable", self.changes.clock.now()) {
+            log::error!(
+                target: "serf",
+                "Failed to overwrite the snapshot {} in place: {why}. User events may run again after a restart. \
+                 Free some space on the disk{permit}",
+                self.file.path().display(),
+            );
+        }
+    }
+
     fn handle_disk_error(&mut self, why: &io::Error) {
+        self.lacks_space |= is_disk_full(why);
         counters::SNAPSHOT_WRITES_FAILED.inc();
         let now = self.changes.clock.now();
         self.retry_at = now + RETRY_INTERVAL;
         if let Some(permit) = self.warning_limit.allow((), "unwritable", now) {
             self.is_reported = true;
+            let is_still_recording = self.file.is_open() || self.lacks_space;
+            let risk = if is_still_recording { "" } else { " User events may run again after a restart." };
             log::error!(
                 target: "serf",
-                "Failed to write the snapshot {}: {why}. Trying again every {} s{permit}",
+                "Failed to write the snapshot {}: {why}.{risk} Trying again every {} s{permit}",
                 self.file.path().display(),
                 RETRY_INTERVAL.as_secs(),
             );
@@ -134,7 +194,7 @@ impl SnapshotActor {
 
     /// Syncs the file to the disk. If the file still has to be rewritten after an earlier error, retries that first.
     fn sync_to_disk(&mut self) {
-        if !self.file.is_open() {
+        if self.file.needs_replacement() {
             self.retry_at = Moment::ZERO;
             self.write_changes();
         }

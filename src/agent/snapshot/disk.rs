@@ -5,6 +5,7 @@
 //! after a rewrite, after a leave, and when the agent stops.
 
 use super::lock;
+use super::padded_file::PaddedFile;
 use crate::node::snapshot::{FileSize, ReplayedSnapshot, SnapshotReader};
 use crate::system::atomic_file;
 use crate::telemetry::counters;
@@ -16,13 +17,21 @@ use std::path::{Path, PathBuf};
 /// Number of bytes per read.
 const CHUNK: usize = 64 * 1024;
 
+/// Way in which new lines reach the file.
+#[derive(Debug)]
+enum Writer {
+    /// No lines can be added. After a failed write, the last line may be incomplete.
+    Closed,
+    Appending(File),
+    /// The disk is full, and new lines overwrite the padding of the file.
+    Padded(PaddedFile),
+}
+
 /// Snapshot file that is open for appending.
 #[derive(Debug)]
 pub(super) struct SnapshotFile {
     path: PathBuf,
-    /// Open file, or `None` after an error. After a failed write, the last line may be incomplete, so no more lines can
-    /// be appended.
-    file: Option<File>,
+    writer: Writer,
     size: FileSize,
     compacted_size: FileSize,
     /// Lock on the snapshot, released on drop. `None` if the file system does not support locks.
@@ -44,7 +53,7 @@ impl SnapshotFile {
         let lock = lock::acquire(path, owner)?;
         let mut snapshot = SnapshotFile {
             path: path.to_path_buf(),
-            file: None,
+            writer: Writer::Closed,
             size: FileSize::default(),
             compacted_size: FileSize::default(),
             _lock: lock,
@@ -57,11 +66,11 @@ impl SnapshotFile {
                 if let Err(e) = file.set_permissions(Permissions::from_mode(atomic_file::MODE)) {
                     log::warn!(target: "serf", "Others may use the snapshot {}: its permissions cannot be narrowed: {e}", path.display());
                 }
-                snapshot.file = Some(file);
+                snapshot.writer = Writer::Appending(file);
             }
             Err(e) if e.kind() == io::ErrorKind::NotFound => match atomic_file::create_private_file(path) {
                 // The handle of the new file is write-only, so open the file again for reading and appending.
-                Ok(_) => snapshot.file = Some(open(path).map_err(with_context("open", path))?),
+                Ok(_) => snapshot.writer = Writer::Appending(open(path).map_err(with_context("open", path))?),
                 Err(e) if is_disk_full(&e) => {
                     log::error!(target: "serf", "Failed to create the snapshot {}: {e}", path.display());
                 }
@@ -74,17 +83,17 @@ impl SnapshotFile {
     }
 
     fn replay_and_repair(&mut self, rejoin: bool) -> io::Result<ReplayedSnapshot> {
-        let replayed = match &self.file {
-            Some(file) => replay_file(file, rejoin).map_err(with_context("read", &self.path))?,
-            None => SnapshotReader::new(rejoin).finish(),
+        let replayed = match &self.writer {
+            Writer::Appending(file) => replay_file(file, rejoin).map_err(with_context("read", &self.path))?,
+            Writer::Closed | Writer::Padded(_) => SnapshotReader::new(rejoin).finish(),
         };
         self.size = replayed.size;
         if replayed.is_torn
-            && let Some(file) = &self.file
+            && let Writer::Appending(file) = &self.writer
             && let Err(e) = file.set_len(replayed.length)
         {
             log::warn!(target: "serf", "Failed to cut a torn line off the snapshot {}: {e}", self.path.display());
-            self.file = None;
+            self.close();
         }
         if replayed.skipped > 0 {
             counters::SNAPSHOT_LINES_SKIPPED.add(replayed.skipped);
@@ -99,12 +108,17 @@ impl SnapshotFile {
 
     /// Returns whether lines can be appended.
     pub(crate) fn is_open(&self) -> bool {
-        self.file.is_some()
+        !matches!(self.writer, Writer::Closed)
+    }
+
+    /// Returns whether the file is closed, or was overwritten in place and may lack a part of the state.
+    pub(crate) fn needs_replacement(&self) -> bool {
+        !matches!(self.writer, Writer::Appending(_))
     }
 
     /// Closes the file after lines were dropped. The file has to be replaced before more lines can be appended.
     pub(crate) fn close(&mut self) {
-        self.file = None;
+        self.writer = Writer::Closed;
     }
 
     pub(crate) fn size(&self) -> FileSize {
@@ -117,11 +131,13 @@ impl SnapshotFile {
 
     /// Appends complete lines. After an error, the file has to be replaced before more lines can be appended.
     pub(crate) fn append(&mut self, lines: &[u8]) -> io::Result<()> {
-        let Some(file) = &mut self.file else { return Err(io::Error::from(io::ErrorKind::BrokenPipe)) };
-        let appended = file.write_all(lines);
-        match appended {
-            Ok(()) => self.size.add_lines(lines),
-            Err(_) => self.file = None,
+        let appended = match &mut self.writer {
+            Writer::Closed => Err(io::ErrorKind::BrokenPipe.into()),
+            Writer::Appending(file) => file.write_all(lines).map(|()| self.size.add_lines(lines)),
+            Writer::Padded(file) => file.append(lines),
+        };
+        if appended.is_err() {
+            self.close();
         }
         appended
     }
@@ -130,20 +146,30 @@ impl SnapshotFile {
     pub(crate) fn replace(&mut self, content: &[u8]) -> io::Result<()> {
         match atomic_file::replace_and_open(&self.path, content) {
             Ok(file) => {
-                self.file = Some(file);
+                self.writer = Writer::Appending(file);
                 self.size = FileSize::default();
                 self.size.add_lines(content);
                 self.compacted_size = self.size;
                 Ok(())
             }
             Err(e) => {
-                // After an error, the path may refer to the old or the new file. Both are complete.
-                if self.file.take().is_some() {
-                    self.file = open(&self.path).ok();
+                match &self.writer {
+                    // After an error, the path may refer to the old or the new file. Both are complete.
+                    Writer::Appending(_) => {
+                        self.writer = open(&self.path).map_or(Writer::Closed, Writer::Appending)
+                    }
+                    // In a directory that is not writable, the attempt empties the file and may fail to restore it.
+                    Writer::Padded(file) if !file.has_original_length() => self.close(),
+                    Writer::Padded(_) | Writer::Closed => {}
                 }
                 Err(e)
             }
         }
+    }
+
+    /// Continues with a file that has been overwritten in place.
+    pub(crate) fn continue_in_padding(&mut self, file: PaddedFile) {
+        self.writer = Writer::Padded(file);
     }
 
     /// Empties the file. This is possible even if the disk is full.
@@ -151,7 +177,7 @@ impl SnapshotFile {
         let file = open(&self.path)?;
         file.set_len(0)?;
         file.sync_all()?;
-        self.file = Some(file);
+        self.writer = Writer::Appending(file);
         self.size = FileSize::default();
         self.compacted_size = self.size;
         Ok(())
@@ -159,7 +185,11 @@ impl SnapshotFile {
 
     /// Syncs the file to the disk, so that its content survives a power failure.
     pub(crate) fn sync(&self) -> io::Result<()> {
-        self.file.as_ref().map_or(Ok(()), File::sync_all)
+        match &self.writer {
+            Writer::Closed => Ok(()),
+            Writer::Appending(file) => file.sync_all(),
+            Writer::Padded(file) => file.sync(),
+        }
     }
 }
 
@@ -220,6 +250,6 @@ fn describe_non_file(file_type: FileType) -> Option<&'static str> {
     }
 }
 
-fn is_disk_full(error: &io::Error) -> bool {
+pub(super) fn is_disk_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

@@ -1,5 +1,6 @@
 //! Changes that wait to be written to the snapshot file.
 
+use super::in_place::InPlaceContent;
 use super::line::{ClockKind, Clocks, Line};
 use super::state::SnapshotState;
 use super::waiting::Refusal;
@@ -255,6 +256,13 @@ impl SnapshotBuffer {
         self.advance_cluster(now);
         self.unwritten_waiting.record_compaction();
         self.state.to_bytes()
+    }
+
+    /// Returns as much of the current state as fits in `room` bytes, or `None` if even the smallest form is too large.
+    pub fn in_place_content(&mut self, room: usize, now: Moment) -> Option<InPlaceContent> {
+        self.advance_cluster(now);
+        self.unwritten_waiting.record_compaction();
+        InPlaceContent::encode(&self.state, room)
     }
 
     /// Returns whether lines were dropped since the last call. The file then lacks changes, and has to be replaced.

@@ -126,6 +126,51 @@ fn full_disk_is_reported_and_agent_continues() {
     drop((n1, n2, n3, disk));
 }
 
+#[test]
+fn events_are_recorded_on_a_full_disk() {
+    let net = Network::claim();
+    let scratch = Scratch::new("overwritten");
+    let Some(disk) = Disk::mount(scratch.path(), "256k") else { return };
+    let path = scratch.path().join("serf.snapshot");
+    let spec = net.agent("n1", 1).flag(format!("-snapshot={}", path.display()));
+    let check_recorded = |line: &str| {
+        let text = fs::read_to_string(&path).expect("the file exists");
+        if text.lines().any(|found| found == line) { Ok(()) } else { Err(text) }
+    };
+    let mut n1 = spec.clone().start();
+    wait_until(soon(), "the file has a block", || check_recorded(&format!("alive: n1 {}", net.gossip(1))));
+    disk.fill();
+    let mut file = fs::File::options().append(true).open(&path).expect("the file opens");
+    while file.write_all(b"\n").is_ok() {}
+
+    // The second process starts with the padded file, and continues at the Lamport time of the first.
+    for last_time in [300, 600] {
+        let mut sender = client(&n1);
+        for n in 0..300 {
+            sender.event("burst", n.to_string().as_bytes(), false).expect("the agent accepts the event");
+        }
+        wait_until(soon(), "the last event is recorded", || {
+            check_recorded(&format!("event-clock: {last_time}"))
+        });
+        assert_eq!(n1.log_count("torn or unknown lines"), 0);
+        n1.kill();
+        n1 = spec.clone().start();
+    }
+}
+
+#[test]
+fn risk_of_repeated_events_is_reported_if_the_snapshot_has_no_block() {
+    let net = Network::claim();
+    let scratch = Scratch::new("blockless");
+    let Some(disk) = Disk::mount(scratch.path(), "256k") else { return };
+    disk.fill();
+    let path = scratch.path().join("serf.snapshot");
+    let n1 = net.agent("n1", 1).flag(format!("-snapshot={}", path.display())).start();
+    wait_until(soon(), "the agent reports the risk", || {
+        n1.logged("User events may run again after a restart")
+    });
+}
+
 /// Makes the disk read-only shortly before the snapshot reaches the size at which the agent compacts it.
 #[test]
 fn read_only_disk_is_reported_and_agent_continues() {
