@@ -258,7 +258,7 @@ fn user_event_settings(
         size_limit: config.user_event_size_limit,
         ceilings: rules.ceilings,
         past_events: PastEvents::from_replay_flag(config.replay_on_join),
-        keys: envelope.keyring.as_ref().map(|keyring| keyring.load().fingerprint()),
+        keys: envelope.keyring.as_ref().map(|keyring| keyring.load().fingerprints()).unwrap_or_default(),
         memory: snapshot.map(Snapshot::event_memory).unwrap_or_default(),
     }
 }

@@ -21,8 +21,8 @@ pub struct ClusterRecord {
     pub belonging: Belonging,
     /// Minimum Lamport time of the events to run, among those that no stamp decides.
     pub min_time: LamportTime,
-    /// Fingerprint of the member's keyring, or `None` without encryption.
-    pub keys: Option<u32>,
+    /// Fingerprint of the member's primary key, or `None` without encryption.
+    pub primary_key: Option<u32>,
 }
 
 /// What a member knows about its cluster.

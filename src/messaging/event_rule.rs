@@ -94,9 +94,9 @@ pub struct EventRule {
     handled: HandledEvents,
     /// Minimum Lamport time of the events to run, among those that no stamp decides.
     min_time: LamportTime,
-    /// Fingerprint of the keyring.
-    keys: Option<u32>,
-    /// Whether the snapshot has the current `min_time` and `keys`.
+    /// Fingerprint of the primary key.
+    primary_key: Option<u32>,
+    /// Whether the snapshot has the current `min_time` and `primary_key`.
     is_recorded: bool,
     /// Record of a process that had other keys. It stays in the snapshot until this member meets another one, because
     /// the new keys may be a mistake.
@@ -111,25 +111,26 @@ pub struct EventRule {
 }
 
 impl EventRule {
-    /// Continues the work of the previous process. `keys` is the fingerprint of the keyring.
+    /// Continues the work of the previous process. `keys` has the fingerprints of the keys, the primary one first.
     pub fn new(
         memory: EventMemory,
-        keys: Option<u32>,
+        keys: &[u32],
         past_events: PastEvents,
         now: Moment,
         rng: Rng,
     ) -> EventRule {
         let mut clocks = ClusterClocks::new(&memory.cluster.belonging, now, rng);
-        // A host that was given other keys has probably moved. It must not bring its clocks into the new cluster, or the
-        // next host to move would take that cluster for its own, and run its past events.
-        let may_have_moved =
-            matches!(memory.cluster.belonging, Belonging::Dated(_)) && memory.cluster.keys != keys;
+        // A host that can no longer decrypt with its former key has probably moved. It must not bring its clocks into the
+        // new cluster, or the next host to move would take that cluster for its own, and run its past events.
+        let has_lost_key =
+            memory.cluster.primary_key.is_some_and(|former| !keys.is_empty() && !keys.contains(&former));
+        let may_have_moved = has_lost_key && matches!(memory.cluster.belonging, Belonging::Dated(_));
         if may_have_moved {
             clocks.give_up_all(now);
         }
         EventRule {
             clocks,
-            keys,
+            primary_key: keys.first().copied(),
             former_record: may_have_moved.then(|| memory.cluster.clone()),
             handled: memory.handled,
             min_time: memory.cluster.min_time,
@@ -211,9 +212,9 @@ impl EventRule {
         self.clocks.standing()
     }
 
-    pub fn set_keys(&mut self, keys: Option<u32>) {
-        self.is_recorded &= self.keys == keys;
-        self.keys = keys;
+    pub fn set_primary_key(&mut self, fingerprint: Option<u32>) {
+        self.is_recorded &= self.primary_key == fingerprint;
+        self.primary_key = fingerprint;
     }
 
     /// Returns the stamp for an event that this member sends now.
@@ -249,7 +250,7 @@ impl EventRule {
             _ => ClusterRecord {
                 belonging: self.clocks.belonging(now),
                 min_time: self.min_time,
-                keys: self.keys,
+                primary_key: self.primary_key,
             },
         })
     }

@@ -47,8 +47,8 @@ pub struct UserEventSettings {
     pub size_limit: usize,
     pub ceilings: Ceilings,
     pub past_events: PastEvents,
-    /// Fingerprint of the keyring, or `None` without encryption.
-    pub keys: Option<u32>,
+    /// Fingerprints of the keys, starting with the primary key. Empty without encryption.
+    pub keys: Vec<u32>,
     /// State from the snapshot of the previous process.
     pub memory: EventMemory,
 }
@@ -88,7 +88,7 @@ impl UserEvents {
             clock,
             store: EventStore::default(),
             has_receivers: false,
-            rule: EventRule::new(memory, keys, past_events, now, rng.fork()),
+            rule: EventRule::new(memory, &keys, past_events, now, rng.fork()),
             size_limit: size_limit.min(EVENT_SIZE_CEILING),
         })))
     }
@@ -185,9 +185,9 @@ impl UserEvents {
         self.lock().rule.standing()
     }
 
-    /// Records the fingerprint of the keyring after a change.
-    pub fn set_keys(&self, keys: Option<u32>) {
-        self.lock().rule.set_keys(keys);
+    /// Records the fingerprint of the primary key after a change of the keyring.
+    pub fn set_primary_key(&self, fingerprint: Option<u32>) {
+        self.lock().rule.set_primary_key(fingerprint);
     }
 
     /// Returns the present time on the clock of the cluster, if this agent knows it.
@@ -269,7 +269,7 @@ impl UserEvents {
             size_limit,
             ceilings: Ceilings::default(),
             past_events: PastEvents::Skip,
-            keys: None,
+            keys: Vec::new(),
             memory: EventMemory::default(),
         };
         UserEvents::new(settings, Moment::ZERO, rng)
@@ -464,7 +464,7 @@ mod tests {
             size_limit: 512,
             ceilings,
             past_events: PastEvents::Skip,
-            keys: None,
+            keys: Vec::new(),
             memory,
         };
         let e = UserEvents::new(settings, NOW, &mut Rng::with_seed(1));

@@ -116,6 +116,12 @@ impl Key {
         Key::new(&base64_text::decode(text).map_err(|_| KeyError::Base64)?)
     }
 
+    /// Returns a number that identifies the key but reveals nothing about it, so that it may be stored unprotected.
+    pub fn fingerprint(&self) -> u32 {
+        let [a, b, c, d, ..] = self.cipher.encrypt(&[0; NONCE_SIZE], &[], &mut []);
+        u32::from_le_bytes([a, b, c, d])
+    }
+
     pub fn to_base64(&self) -> Zeroizing<String> {
         base64_text::encode(&self.bytes)
     }
@@ -264,19 +270,13 @@ impl Keyring {
 
     /// Returns a number that is equal for keyrings with the same primary key, and the same other keys in any order.
     pub fn checksum(&self) -> u32 {
-        self.sum_of(|key| crc32fast::hash(key.to_base64().as_bytes()))
-    }
-
-    /// Like [`Keyring::checksum`], but the number reveals nothing about the keys, so it may be stored unprotected.
-    pub fn fingerprint(&self) -> u32 {
-        self.sum_of(|key| {
-            let [a, b, c, d, ..] = key.cipher.encrypt(&[0; NONCE_SIZE], &[], &mut []);
-            u32::from_le_bytes([a, b, c, d])
-        })
-    }
-
-    fn sum_of(&self, hash: fn(&Key) -> u32) -> u32 {
+        let hash = |key: &Key| crc32fast::hash(key.to_base64().as_bytes());
         self.keys().map(hash).fold(hash(self.primary()), u32::wrapping_add)
+    }
+
+    /// Returns the fingerprints of all keys, starting with the primary key.
+    pub fn fingerprints(&self) -> Vec<u32> {
+        self.keys().map(Key::fingerprint).collect()
     }
 
     #[allow(clippy::len_without_is_empty, reason = "it never is")]

@@ -88,7 +88,7 @@ impl Environment {
             size_limit: 512,
             ceilings: Ceilings::default(),
             past_events: PastEvents::Skip,
-            keys: None,
+            keys: Vec::new(),
             memory: Default::default(),
         };
         let settings = NodeSettings {

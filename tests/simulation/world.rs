@@ -217,7 +217,7 @@ impl World {
             ceilings: Ceilings::default(),
             past_events: PastEvents::from_replay_flag(process.replay),
             memory: known.event_memory(),
-            keys: process.keyring.as_ref().map(|keyring| keyring.load().fingerprint()),
+            keys: process.keyring.as_ref().map(|keyring| keyring.load().fingerprints()).unwrap_or_default(),
         };
         NodeSettings {
             rules: self.config.clone(),

@@ -5,7 +5,7 @@ fn at(seconds: u64) -> Moment {
 }
 
 fn start(memory: EventMemory, seconds: u64) -> EventRule {
-    EventRule::new(memory, None, PastEvents::Skip, at(seconds), Rng::with_seed(seconds))
+    EventRule::new(memory, &[], PastEvents::Skip, at(seconds), Rng::with_seed(seconds))
 }
 
 fn event(ltime: u64, stamp: Option<Stamp>) -> UserEvent {
@@ -35,7 +35,11 @@ fn upgraded() -> EventMemory {
     let mut handled = HandledEvents::default();
     handled.raise_floor(LamportTime(10));
     EventMemory {
-        cluster: ClusterRecord { belonging: Belonging::Undated, min_time: LamportTime(10), keys: None },
+        cluster: ClusterRecord {
+            belonging: Belonging::Undated,
+            min_time: LamportTime(10),
+            primary_key: None,
+        },
         handled,
     }
 }
@@ -102,8 +106,11 @@ fn without_clocks_only_the_first_sync_and_a_join_of_a_stranger_exclude_events() 
         rule.meet(encounter(None, 30, Occasion::Other), at(2));
         assert_eq!((0..40).find(|ltime| rule.judge(&event(*ltime, None), at(3)).is_ok()), Some(first_due));
         assert_eq!(rule.stamp(at(3)), None);
-        let record =
-            ClusterRecord { belonging: Belonging::Undated, min_time: LamportTime(first_due), keys: None };
+        let record = ClusterRecord {
+            belonging: Belonging::Undated,
+            min_time: LamportTime(first_due),
+            primary_key: None,
+        };
         assert_eq!(rule.take_record(at(3)), Some(record));
         assert_eq!(rule.take_record(at(3)), None);
     }
@@ -131,17 +138,36 @@ fn sync(from: &mut EventRule, to: &mut EventRule, seconds: u64) {
     from.meet(encounter(Some(&to.view(at(seconds))), 1, Occasion::Other), at(seconds));
 }
 
+/// Returns the memory of a member whose primary key had this fingerprint.
+fn memory_with_key(fingerprint: u32) -> EventMemory {
+    let mut member = member();
+    member.set_primary_key(Some(fingerprint));
+    memory_of(&mut member, 10)
+}
+
+#[test]
+fn only_a_replaced_key_counts_as_a_move() {
+    let standing = |memory, keys: &[u32]| {
+        EventRule::new(memory, keys, PastEvents::Skip, at(20), Rng::with_seed(20)).standing()
+    };
+    for keys in [&[6, 7][..], &[7, 6], &[]] {
+        assert_eq!(standing(memory_with_key(6), keys), Standing::Resumed, "{keys:?}");
+    }
+    assert_eq!(standing(memory_of(&mut member(), 10), &[7]), Standing::Resumed);
+    assert_eq!(standing(memory_with_key(6), &[7]), Standing::Alone);
+}
+
 #[test]
 fn hosts_with_other_keys_bring_no_clock_into_a_new_cluster() {
-    let memory = memory_of(&mut member(), 10);
+    let memory = memory_with_key(6);
     let start_moved = |seconds| {
-        EventRule::new(memory.clone(), Some(7), PastEvents::Skip, at(seconds), Rng::with_seed(seconds))
+        EventRule::new(memory.clone(), &[7], PastEvents::Skip, at(seconds), Rng::with_seed(seconds))
     };
     let mut seed = start(EventMemory::default(), 20);
     let mut first = start_moved(21);
     assert_eq!(first.take_record(at(21)), Some(memory.cluster.clone()), "the keys may be a mistake");
     sync(&mut first, &mut seed, 21);
-    assert_eq!(first.take_record(at(21)).unwrap().keys, Some(7));
+    assert_eq!(first.take_record(at(21)).unwrap().primary_key, Some(7));
     let past = event(5, seed.stamp(at(30)));
     let mut second = start_moved(40);
     sync(&mut second, &mut first, 40);
@@ -150,10 +176,10 @@ fn hosts_with_other_keys_bring_no_clock_into_a_new_cluster() {
 
 #[test]
 fn host_with_other_keys_runs_what_it_has_missed_if_its_cluster_has_them_too() {
-    let memory = memory_of(&mut member(), 10);
+    let memory = memory_with_key(6);
     let mut restarted = start(memory.clone(), 20);
     let missed = event(5, restarted.stamp(at(21)));
-    let mut returned = EventRule::new(memory, Some(7), PastEvents::Skip, at(30), Rng::with_seed(30));
+    let mut returned = EventRule::new(memory, &[7], PastEvents::Skip, at(30), Rng::with_seed(30));
     sync(&mut returned, &mut restarted, 30);
     assert_eq!(returned.judge(&missed, at(30)), Ok(()));
 }
@@ -176,7 +202,7 @@ fn member_that_returns_through_a_new_seed_replays_nothing() {
     let mut joined = start(EventMemory::default(), 9);
     sync(&mut joined, &mut member, 10);
     let mut restarted =
-        EventRule::new(memory_of(&mut joined, 11), None, PastEvents::Replay, at(20), Rng::with_seed(20));
+        EventRule::new(memory_of(&mut joined, 11), &[], PastEvents::Replay, at(20), Rng::with_seed(20));
     restarted.meet(encounter(Some(&member.view(at(20))), 5, Occasion::JoinOfStranger), at(20));
     assert_eq!(restarted.judge(&past, at(20)), Err(SkipReason::BeforeJoin));
 }

@@ -110,7 +110,8 @@ impl EventProtocol {
         result: Result<(), Problem>,
         ctx: &mut EventContext,
     ) {
-        self.events.set_keys(self.keyring.as_ref().map(|keyring| keyring.load().fingerprint()));
+        self.events
+            .set_primary_key(self.keyring.as_ref().map(|keyring| keyring.load().primary().fingerprint()));
         self.record_cluster(ctx);
         let response = match result {
             Ok(()) => NodeKeyResponse { done: true, ..NodeKeyResponse::default() },

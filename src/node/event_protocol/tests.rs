@@ -343,7 +343,7 @@ fn rpc_stream_can_respond_after_handlers_declined() {
 #[test]
 fn key_change_is_acknowledged_after_its_execution() {
     let ring = Keyring::from_keys([Key::new(&[1; 16]).unwrap()]).unwrap();
-    let fingerprint = ring.fingerprint();
+    let fingerprint = ring.primary().fingerprint();
     let mut agent = TestEventProtocol::with(&[], Some(SharedKeyring::new(ring)));
     let text = Zeroizing::new(Key::new(&[2; 16]).unwrap().to_base64().to_string());
     let command = KeyCommand::Change(KeyOperation::Install, text);
@@ -352,7 +352,7 @@ fn key_change_is_acknowledged_after_its_execution() {
     let query = find_query(&started);
     let key = query.key();
     let done = agent.run(|c, ctx| c.handle_key_change_result(key, KeyOperation::Install, Ok(()), ctx));
-    assert_eq!(describe(&done), [&format!("keep # cluster: alone 0 keys={fingerprint:x}"), "keys 1/1: all"]);
+    assert_eq!(describe(&done), [&format!("keep # cluster: alone 0 key={fingerprint:x}"), "keys 1/1: all"]);
 
     let started = agent.start_key_query(&command);
     let query = find_query(&started);

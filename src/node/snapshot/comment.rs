@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! # cluster: alone 0                   the number is `ClusterRecord::min_time`
-//! # cluster: undated 41 keys=7c1e      with encryption, the fingerprint of the keyring follows
+//! # cluster: undated 41 key=7c1e       with encryption, the fingerprint of the primary key follows
 //! # cluster: dated 41 9f3c:82:15:0:r   for each clock: id (hexadecimal), time, `joined` and `linked` (microseconds),
 //!                                      and a letter for the accuracy
 //! # handled: 42 5be0c1d2a7f3e964       Lamport time and hash of an event
@@ -17,7 +17,7 @@ use crate::model::{
 };
 
 const CLUSTER: &str = "# cluster: ";
-const KEYS: &str = "keys=";
+const KEY: &str = "key=";
 const HANDLED: &str = "# handled: ";
 const HANDLED_BEFORE: &str = "# handled-before: ";
 const ACCURACIES: [(Accuracy, &str); 3] =
@@ -52,8 +52,8 @@ pub(super) fn encode_cluster(record: &ClusterRecord) -> String {
         Belonging::Dated(clocks) => ("dated", &clocks[..]),
     };
     let mut text = format!("{CLUSTER}{word} {}", record.min_time);
-    if let Some(keys) = record.keys {
-        text += &format!(" {KEYS}{keys:x}");
+    if let Some(fingerprint) = record.primary_key {
+        text += &format!(" {KEY}{fingerprint:x}");
     }
     for ClockReading { cluster, time, joined, linked, accuracy } in clocks {
         let [time, joined, linked] = [time, joined, linked].map(|time| time.as_micros());
@@ -76,11 +76,11 @@ fn parse_cluster(text: &str) -> Result<ClusterRecord, InvalidLine> {
     let kind = words.next().ok_or(InvalidLine)?;
     let min_time = parse_time(words.next().ok_or(InvalidLine)?.as_bytes())?;
     let mut clocks = Vec::new();
-    let mut keys = None;
+    let mut primary_key = None;
     for word in words {
-        match word.strip_prefix(KEYS) {
+        match word.strip_prefix(KEY) {
             Some(fingerprint) => {
-                keys = Some(u32::try_from(parse_number(fingerprint, 16)?).map_err(|_| InvalidLine)?)
+                primary_key = Some(u32::try_from(parse_number(fingerprint, 16)?).map_err(|_| InvalidLine)?)
             }
             None => clocks.push(parse_reading(word)?),
         }
@@ -91,7 +91,7 @@ fn parse_cluster(text: &str) -> Result<ClusterRecord, InvalidLine> {
         ("dated", 1..=MAX_CLUSTER_CLOCKS) => Belonging::Dated(clocks),
         _ => return Err(InvalidLine),
     };
-    Ok(ClusterRecord { belonging, min_time, keys })
+    Ok(ClusterRecord { belonging, min_time, primary_key })
 }
 
 fn parse_reading(text: &str) -> Result<ClockReading, InvalidLine> {

@@ -104,7 +104,7 @@ impl SnapshotState {
         let has_met_others = clock > LamportTime::ZERO || self.alive.len() > 1;
         if clock > self.derive_event_clock() || self.cluster.is_none() && has_met_others {
             let min_time = if clock == LamportTime::ZERO { clock } else { clock.next() };
-            self.cluster = Some(ClusterRecord { belonging: Belonging::Undated, min_time, keys: None });
+            self.cluster = Some(ClusterRecord { belonging: Belonging::Undated, min_time, primary_key: None });
             self.handled.raise_floor(min_time);
         }
         self.clocks.event = self.derive_event_clock();

@@ -76,7 +76,11 @@ fn dated(seconds: u64, min_time: u64) -> ClusterRecord {
         time: ClusterTime::ZERO.plus(Duration::from_secs(seconds)),
         joined: ClusterTime::from_micros(7),
     };
-    ClusterRecord { belonging: Belonging::Dated(vec![reading]), min_time: LamportTime(min_time), keys: None }
+    ClusterRecord {
+        belonging: Belonging::Dated(vec![reading]),
+        min_time: LamportTime(min_time),
+        primary_key: None,
+    }
 }
 
 fn alive(name: &str) -> Line {
@@ -137,7 +141,8 @@ fn longest_cluster_line_fits() {
         accuracy: Accuracy::Borrowed,
     };
     let belonging = Belonging::Dated(vec![reading; MAX_CLUSTER_CLOCKS]);
-    let record = ClusterRecord { belonging, min_time: LamportTime(u64::MAX - 1), keys: Some(u32::MAX) };
+    let record =
+        ClusterRecord { belonging, min_time: LamportTime(u64::MAX - 1), primary_key: Some(u32::MAX) };
     assert_eq!(read(&Line::Cluster(record.clone()).to_bytes(), false).state.event_memory().cluster, record);
 }
 
@@ -154,7 +159,10 @@ fn file_that_an_older_program_wrote_last_is_undated_for_good() {
         let mut process = Process::start(file.as_bytes(), false);
         let memory = process.buffer.state().event_memory();
         let min_time = LamportTime(min_time);
-        assert_eq!(memory.cluster, ClusterRecord { belonging: Belonging::Undated, min_time, keys: None });
+        assert_eq!(
+            memory.cluster,
+            ClusterRecord { belonging: Belonging::Undated, min_time, primary_key: None }
+        );
         assert_eq!(memory.handled.floor(), min_time);
         process.record(Line::NotAlive(NodeName::new("b").unwrap()));
         process.write();

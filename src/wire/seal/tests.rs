@@ -255,12 +255,9 @@ fn number_of_keys_is_limited() {
 }
 
 #[test]
-fn fingerprint_depends_on_the_keys_and_on_which_is_primary() {
-    let fingerprint =
-        |seeds: &[u8]| Keyring::from_keys(seeds.iter().map(|n| key(32, *n))).unwrap().fingerprint();
-    assert_eq!(fingerprint(&[1, 2, 3]), fingerprint(&[1, 3, 2]));
-    assert_ne!(fingerprint(&[1, 2, 3]), fingerprint(&[2, 1, 3]));
-    assert_ne!(fingerprint(&[1, 2, 3]), fingerprint(&[1, 2]));
+fn fingerprints_identify_the_keys() {
+    assert_eq!(ring().fingerprints(), [key(16, 1), key(24, 2), key(32, 3)].map(|key| key.fingerprint()));
+    assert_ne!(key(32, 1).fingerprint(), key(32, 2).fingerprint());
 }
 
 #[test]

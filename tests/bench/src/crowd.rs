@@ -86,7 +86,7 @@ fn serve_streams(listener: TcpListener, table: Arc<Mutex<Table>>) {
         size_limit: 512,
         ceilings: Ceilings::default(),
         past_events: PastEvents::Skip,
-        keys: None,
+        keys: Vec::new(),
         memory: Default::default(),
     };
     let user_events = UserEvents::new(user_events, now, &mut rng);
