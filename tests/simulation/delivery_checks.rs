@@ -8,7 +8,7 @@ use serf::messaging::keys::KeyReport;
 use serf::messaging::name_vote::MAX_VOTERS;
 use serf::messaging::queries::MAX_OUTBOUND_QUERIES;
 use serf::messaging::user_events::{MAX_BYTES, MAX_EVENTS};
-use serf::model::{LamportTime, Moment, NodeName, QueryKey, Text, UserEvent};
+use serf::model::{LamportTime, Moment, NodeName, QueryKey, Stamp, Text, UserEvent};
 use serf::node::event_protocol::StartedQuery;
 use serf::node::inputs::RequestId;
 use serf::node::snapshot::Clocks;
@@ -38,7 +38,8 @@ pub(crate) enum DeliveryViolation {
     DuplicateEvent(UserEvent),
     /// A query was delivered twice.
     DuplicateQuery(QueryKey),
-    /// A user event was delivered although the clock in the snapshot had already reached its time before the restart.
+    /// A user event without a stamp was delivered although the clock in the snapshot had already reached its time. A
+    /// stamp can prove such an event to be new.
     DeliveredBeforeRestart { event: UserEvent, recalled: LamportTime },
     /// A user event without a stamp from before a join without replay was delivered. `event_law` judges the others.
     SentBeforeJoin { event: UserEvent, floor: LamportTime },
@@ -77,7 +78,7 @@ struct Open {
 /// Checks all deliveries to one process.
 #[derive(Debug, Default)]
 pub(crate) struct DeliveryChecker {
-    delivered: BTreeSet<(LamportTime, Text, Vec<u8>)>,
+    delivered: BTreeMap<(LamportTime, Text, Vec<u8>), Vec<Option<Stamp>>>,
     queries: BTreeSet<QueryKey>,
     floor: LamportTime,
     /// Time of the last increase of `floor`. Coalesced events that were received earlier may still be delivered within
@@ -111,15 +112,25 @@ impl DeliveryChecker {
                         floor: self.floor,
                     });
                 }
-                if event.ltime <= self.recalled && self.recalled > LamportTime::ZERO {
+                if event.stamp.is_none() && event.ltime <= self.recalled && self.recalled > LamportTime::ZERO
+                {
                     return Err(DeliveryViolation::DeliveredBeforeRestart {
                         event: event.clone(),
                         recalled: self.recalled,
                     });
                 }
-                if !self.delivered.insert((event.ltime, event.name.clone(), event.payload.clone())) {
+                // Two members can send events that differ only in their stamps.
+                let stamps = self
+                    .delivered
+                    .entry((event.ltime, event.name.clone(), event.payload.clone()))
+                    .or_default();
+                if stamps
+                    .iter()
+                    .any(|stamp| stamp.is_none() || event.stamp.is_none() || *stamp == event.stamp)
+                {
                     return Err(DeliveryViolation::DuplicateEvent(event.clone()));
                 }
+                stamps.push(event.stamp);
             }
             DeliveredEvent::Query(key) => {
                 if !self.queries.insert(*key) {
@@ -143,7 +154,7 @@ impl DeliveryChecker {
     }
 
     pub(crate) fn has_delivered(&self, event: &UserEvent) -> bool {
-        self.delivered.contains(&(event.ltime, event.name.clone(), event.payload.clone()))
+        self.delivered.contains_key(&(event.ltime, event.name.clone(), event.payload.clone()))
     }
 
     /// Returns whether the snapshot may exclude the event. Without receivers, an agent stores only a Lamport time.
@@ -153,7 +164,11 @@ impl DeliveryChecker {
 
     /// Returns the number of delivered events with this name.
     pub(crate) fn num_delivered(&self, name: &str) -> usize {
-        self.delivered.iter().filter(|(_, delivered, _)| delivered == name).count()
+        self.delivered
+            .iter()
+            .filter(|((_, delivered, _), _)| delivered == name)
+            .map(|(_, stamps)| stamps.len())
+            .sum()
     }
 
     /// Sets the clocks that the process has restored from its snapshot.
@@ -240,7 +255,9 @@ impl DeliveryChecker {
         }
         self.clocks = clocks;
         let clock = clocks[0];
-        if let Some((ltime, name, payload)) = self.delivered.last().filter(|(ltime, ..)| *ltime >= clock) {
+        if let Some((ltime, name, payload)) =
+            self.delivered.keys().next_back().filter(|(ltime, ..)| *ltime >= clock)
+        {
             let ltime = *ltime;
             let name = name.clone();
             let payload = payload.clone();
@@ -327,13 +344,8 @@ impl World {
         };
         self.tally.count(what);
         let mut verdict = self.processes[pid].listener.check_delivery(&delivered, now);
-        // Insiders can flood a member with queries until it forgets the ids of earlier ones. They can also give an event
-        // with an old Lamport time a stamp that proves it to be new.
-        let can_be_forced = matches!(
-            verdict,
-            Err(DeliveryViolation::DuplicateQuery(_) | DeliveryViolation::DeliveredBeforeRestart { .. })
-        );
-        if can_be_forced && self.insiders.have_attacked() {
+        // Insiders can flood a member with queries until it forgets the ids of earlier ones.
+        if matches!(verdict, Err(DeliveryViolation::DuplicateQuery(_))) && self.insiders.have_attacked() {
             verdict = Ok(());
         }
         self.assert_valid(pid, verdict);
