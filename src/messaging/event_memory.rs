@@ -1,4 +1,4 @@
-//! What a member remembers about user events from one process to the next. `node/snapshot` stores it.
+//! The state of user events that outlives a restart. `node/snapshot` stores it.
 
 use crate::model::{ClockReading, EventKey, LamportTime};
 use std::collections::BTreeSet;
@@ -25,7 +25,7 @@ pub struct ClusterRecord {
     pub primary_key: Option<u32>,
 }
 
-/// What a member knows about its cluster.
+/// Stored knowledge of a member about its cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Belonging {
     /// The member has never met another one.

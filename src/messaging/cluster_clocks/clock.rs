@@ -34,7 +34,7 @@ impl Clock {
         Clock::new(start, Joiner::AnyProcess, now)
     }
 
-    /// Continues a clock from the snapshot. Nothing tells how long the agent was stopped.
+    /// Continues a clock from the snapshot. The duration of the stop is unknown.
     pub(super) fn resume(stored: ClockReading, now: Moment) -> Clock {
         let accuracy = if stored.accuracy == Accuracy::Running { Accuracy::Resumed } else { stored.accuracy };
         Clock::new(ClockReading { accuracy, ..stored }, Joiner::AnyProcess, now)

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 pub(super) struct UnwrittenChanges {
     /// Events that have to be appended.
     queued: BTreeSet<EventKey>,
-    /// Those of the `queued` events that no compaction can have written either.
+    /// Events in `queued` that no compaction can have written either.
     absent: BTreeSet<EventKey>,
     /// Handlers for which events in the file no longer wait.
     dequeued: Vec<(EventKey, HandlerKey)>,
