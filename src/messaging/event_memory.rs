@@ -19,7 +19,7 @@ pub struct EventMemory {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterRecord {
     pub belonging: Belonging,
-    /// Minimum Lamport time of the events to run, among those that no stamp decides.
+    /// Minimum Lamport time of the events to run, if their stamps cannot decide.
     pub min_time: LamportTime,
     /// Fingerprint of the member's primary key, or `None` without encryption.
     pub primary_key: Option<u32>,

@@ -92,7 +92,7 @@ pub struct EventRule {
     clocks: ClusterClocks,
     /// Events of earlier processes.
     handled: HandledEvents,
-    /// Minimum Lamport time of the events to run, among those that no stamp decides.
+    /// Minimum Lamport time of the events to run, if their stamps cannot decide.
     min_time: LamportTime,
     /// Fingerprint of the primary key.
     primary_key: Option<u32>,

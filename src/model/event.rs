@@ -136,7 +136,7 @@ impl UserEvent {
     }
 }
 
-/// Short form of a stamp, which tells apart events that are otherwise equal. Snapshots contain it, so it has to be the
+/// Short form of a stamp, which distinguishes events that are otherwise equal. Snapshots contain it, so it has to be the
 /// same in all releases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StampTag(NonZeroU32);

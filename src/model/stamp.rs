@@ -109,7 +109,7 @@ pub enum Accuracy {
     Running,
     /// The member has restarted, so the time is only a lower bound. The time of the join is exact.
     Resumed,
-    /// The member has received the clock from one that had only a lower bound. The time of the join is too early by up
+    /// The member has received the clock from a member that had only a lower bound. The time of the join is too early by up
     /// to as much as the clock is behind.
     Borrowed,
 }
@@ -127,7 +127,7 @@ pub struct ClockReading {
     /// Time at which the member joined the cluster.
     pub joined: ClusterTime,
     /// Time at which the member's part of the cluster got the clock: zero for its own, and the time of the merge for
-    /// that of another part. New members inherit it, so they can tell a member that was off when the merge happened.
+    /// that of another part. New members inherit it, so they can pass it on to a member that was off when the merge happened.
     pub linked: ClusterTime,
     pub accuracy: Accuracy,
 }

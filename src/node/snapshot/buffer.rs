@@ -118,7 +118,7 @@ impl SnapshotBuffer {
     }
 
     /// Records the progress of a user event in the queues of the event handlers. The first report marks the event as
-    /// handled, because from then on the snapshot has what is still to do. Call [`SnapshotBuffer::take_lines`] soon.
+    /// handled, because from then on the snapshot lists the handlers that still have to run. Call [`SnapshotBuffer::take_lines`] soon.
     pub fn record_progress(&mut self, progress: EventProgress, now: Moment) {
         match progress {
             EventProgress::Queued(waiting) => {
@@ -225,7 +225,7 @@ impl SnapshotBuffer {
         lines
     }
 
-    /// Returns the cluster line if it has to be written now. `has_lines` tells whether other lines are written.
+    /// Returns the cluster line if it has to be written now. `has_lines` is whether other lines are written.
     fn take_cluster_line(&mut self, has_lines: bool, now: Moment) -> Option<Line> {
         let has_clocks =
             matches!(&self.reported_cluster, Some((ClusterRecord { belonging: Belonging::Dated(_), .. }, _)));

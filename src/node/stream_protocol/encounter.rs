@@ -35,7 +35,7 @@ impl StreamProtocol {
     pub(super) fn classify_join(&self, peer: SocketAddr, rows: &[PeerRow], ctx: &StreamContext) -> Occasion {
         let members = &ctx.table.members;
         let was_former = |addr: &SocketAddr| self.former_addrs.contains(addr);
-        // A seed can have another address than the one it advertises. The rows tell only while this agent is alone,
+        // A seed can have another address than the one it advertises. The rows are evidence only while this agent is alone,
         // because a response repeats the rows of the request.
         let lists_former = || members.len() <= 1 && rows.iter().any(|row| was_former(&row.addr));
         if members.rows_at(peer).next().is_some() || was_former(&peer) || lists_former() {
