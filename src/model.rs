@@ -52,7 +52,8 @@ pub use problem::{Context, Problem};
 pub use result_tag::{CheckState, ResultTag, TagKind, TagTally};
 pub use role::{Role, choose_leader};
 pub use stamp::{
-    Accuracy, ClockReading, ClusterId, ClusterTime, ClusterView, MAX_CLUSTER_CLOCKS, Stamp, Standing,
+    Accuracy, ClockReading, ClusterId, ClusterTime, ClusterView, MAX_CLUSTER_CLOCKS, MAX_MAIN_CLOCKS, Stamp,
+    Standing,
 };
 pub use tags::{MAX_META_LEN, Meta, Tags, TagsError};
 pub(crate) use text::split_pair;

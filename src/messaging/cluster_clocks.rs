@@ -13,7 +13,8 @@
 //! **Members without a common clock** merge their clusters if both have met others since their start. Otherwise only one
 //! host changes sides, which is the one with the weaker [`Standing`]. It gives up its clocks.
 //!
-//! A member stamps its events with its oldest running clock, so all members soon use the same one.
+//! A member stamps its events with its oldest running clock, so all members soon use the same one. The other clocks
+//! are still needed for the events that they have dated, so they travel with these events.
 
 mod clock;
 mod relation;
@@ -22,12 +23,14 @@ mod tests;
 
 use super::event_memory::Belonging;
 use crate::model::{
-    Accuracy, ClockReading, ClusterId, ClusterTime, ClusterView, MAX_CLUSTER_CLOCKS, Moment, Stamp, Standing,
+    Accuracy, ClockReading, ClusterId, ClusterTime, ClusterView, MAX_CLUSTER_CLOCKS, MAX_MAIN_CLOCKS, Moment,
+    Stamp, Standing,
 };
 use clock::{Clock, Joiner};
 use fastrand::Rng;
 use relation::{Relation, find_fellowship};
 use std::cmp::Ordering;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Maximum age of a clock: a thousand years. Only false information can advance a clock that far. The members then
@@ -63,7 +66,7 @@ pub struct Meeting {
 /// Clocks of this member's cluster.
 #[derive(Debug)]
 pub struct ClusterClocks {
-    /// Clocks that are reported to other members and stored in the snapshot. There is at least one.
+    /// Clocks of the cluster, beginning with the main ones. There is at least one.
     current: Vec<Clock>,
     /// Clocks that this process has given up. A restarted member may have done so for a group of new hosts, before it
     /// reached its own cluster. It then still has to run the events that it has missed there.
@@ -83,9 +86,8 @@ impl ClusterClocks {
             Belonging::Alone => Standing::Alone,
             Belonging::Undated => Standing::Undated,
             Belonging::Dated(readings) => {
-                current.extend(
-                    readings.iter().take(MAX_CLUSTER_CLOCKS).map(|stored| Clock::resume(*stored, now)),
-                );
+                current
+                    .extend(readings.iter().take(MAX_MAIN_CLOCKS).map(|stored| Clock::resume(*stored, now)));
                 Standing::Resumed
             }
         };
@@ -108,9 +110,14 @@ impl ClusterClocks {
     /// Makes this member one that is alone, because its host may have moved to another cluster. If it meets its former
     /// cluster instead, it takes the clocks back, with their times of the join.
     pub fn give_up_all(&mut self, now: Moment) {
-        self.given_up.append(&mut self.current);
+        self.give_up_current();
         self.standing = Standing::Alone;
         self.ensure_usable_clock(now);
+    }
+
+    /// Gives up all clocks of the cluster. The main ones go last, so that they are remembered longest.
+    fn give_up_current(&mut self) {
+        self.given_up.extend(self.current.drain(..).rev());
     }
 
     /// Returns whether the result of [`ClusterClocks::belonging`] has changed since the last call, other than by the
@@ -125,18 +132,25 @@ impl ClusterClocks {
             // The clock is left out, so that copies of an installed but unused host do not share one.
             Standing::Alone => Belonging::Alone,
             Standing::Undated => Belonging::Undated,
-            Standing::Resumed | Standing::Connected => Belonging::Dated(self.readings(now)),
+            Standing::Resumed | Standing::Connected => Belonging::Dated(self.main_readings(now)),
         }
     }
 
-    /// Returns the state for a sync.
-    pub fn view(&mut self, now: Moment) -> ClusterView {
+    /// Returns the state for a sync. `stamps` are those of the stored events.
+    pub fn view(&mut self, stamps: impl Iterator<Item = Stamp>, now: Moment) -> ClusterView {
         self.ensure_usable_clock(now);
-        ClusterView { standing: self.standing, clocks: self.readings(now) }
+        let mut clocks = self.main_readings(now);
+        let others = &self.current[clocks.len()..];
+        if !others.is_empty() {
+            let in_use: BTreeSet<u64> = stamps.map(|stamp| stamp.cluster.number()).collect();
+            let needed = others.iter().filter(|clock| in_use.contains(&clock.id().number()));
+            clocks.extend(needed.map(|clock| clock.reading(now)));
+        }
+        ClusterView { standing: self.standing, clocks }
     }
 
-    fn readings(&self, now: Moment) -> Vec<ClockReading> {
-        self.current.iter().map(|clock| clock.reading(now)).collect()
+    fn main_readings(&self, now: Moment) -> Vec<ClockReading> {
+        self.current.iter().take(MAX_MAIN_CLOCKS).map(|clock| clock.reading(now)).collect()
     }
 
     /// Returns the stamp for an event that is sent now.
@@ -232,7 +246,7 @@ impl ClusterClocks {
         }
         if let Some(relation) = relation {
             if let Relation::Newcomer = relation {
-                self.given_up.append(&mut self.current);
+                self.give_up_current();
             }
             for theirs in readings {
                 let mut reading = relation.own_reading(theirs, known_for);
@@ -297,16 +311,17 @@ impl ClusterClocks {
         self.current.push(clock);
     }
 
-    /// Gives up clocks if there are too many. Those that were linked longest ago go first, because they are the least
-    /// likely to date a stored event. The oldest clock stays, because it identifies the cluster, and so does the clock
-    /// that is in use.
+    /// Chooses the main clocks, and forgets clocks if there are too many. The oldest clock ranks first, because it
+    /// identifies the cluster, and so does the clock that is in use. Those that were linked longest ago rank last,
+    /// because they are the least likely to date a stored event.
     fn enforce_limits(&mut self, now: Moment) {
-        let kept = [self.oldest(now).map(Clock::id), self.oldest_running(now).map(Clock::id)];
-        while self.current.len() > MAX_CLUSTER_CLOCKS {
-            let readings = self.current.iter().map(|clock| clock.reading(now)).enumerate();
-            let dispensable = readings.filter(|(_, reading)| !kept.contains(&Some(reading.cluster)));
-            let stalest = dispensable.max_by_key(|(_, reading)| reading.time.since(reading.linked));
-            self.given_up.push(self.current.remove(stalest.map_or(0, |(at, _)| at)));
+        if self.current.len() > MAX_MAIN_CLOCKS {
+            let first = [self.oldest(now).map(Clock::id), self.oldest_running(now).map(Clock::id)];
+            self.current.sort_unstable_by_key(|clock| {
+                let ClockReading { cluster, time, linked, .. } = clock.reading(now);
+                (!first.contains(&Some(cluster)), time.since(linked), cluster)
+            });
+            self.current.truncate(MAX_CLUSTER_CLOCKS);
         }
         self.given_up.drain(..self.given_up.len().saturating_sub(MAX_GIVEN_UP));
     }

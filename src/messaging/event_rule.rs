@@ -15,6 +15,7 @@ use super::event_memory::{Belonging, ClusterRecord, EventMemory, HandledEvents};
 use crate::model::{ClusterView, LamportTime, Moment, Stamp, Standing, UserEvent};
 use fastrand::Rng;
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Time after a join within which a member is expected to have received all stored events of its cluster.
@@ -237,8 +238,9 @@ impl EventRule {
         self.clocks.witness(Stamp { time: stamp.time.plus(Duration::from_micros(1)), ..stamp }, now);
     }
 
-    pub fn view(&mut self, now: Moment) -> ClusterView {
-        self.clocks.view(now)
+    /// Returns the clocks for a sync that offers these events.
+    pub fn view(&mut self, events: &[Arc<UserEvent>], now: Moment) -> ClusterView {
+        self.clocks.view(events.iter().filter_map(|event| event.stamp), now)
     }
 
     /// Returns the state for the snapshot, if it has changed since the last call.

@@ -107,7 +107,7 @@ impl UserEvents {
     pub fn history(&self, query_ltime: LamportTime, now: Moment) -> EventHistory {
         let mut state = self.lock();
         let events = state.store.to_vec();
-        let cluster = Some(state.rule.view(now));
+        let cluster = Some(state.rule.view(&events, now));
         EventHistory { event_ltime: state.clock.time(), query_ltime, events, cluster }
     }
 

@@ -160,8 +160,12 @@ impl ClockReading {
     }
 }
 
-/// Maximum number of clocks of a cluster. A cluster gets further ones by merges, and by restarts of all its members.
-pub const MAX_CLUSTER_CLOCKS: usize = 8;
+/// Maximum number of clocks of a cluster. A cluster gets further ones by merges, and from each restarted member that
+/// sends an event before it reaches another one. The number equals that of the events that a member stores for good.
+pub const MAX_CLUSTER_CLOCKS: usize = 512;
+/// Maximum number of main clocks, which identify a cluster. The snapshot and every sync have these. A sync has the
+/// other clocks only while they date a stored event.
+pub const MAX_MAIN_CLOCKS: usize = 8;
 
 /// Strength of a member's tie to its cluster. If members of two clusters meet, the one with the weaker tie changes
 /// sides.

@@ -4,8 +4,10 @@
 //! second type for receivers that support stamps. Its body begins with this prefix:
 //!
 //! ```text
-//! length of view, u8   view   number of stamps, u32 little-endian   one stamp for each event, or zeros
+//! length of view, u16   view   number of stamps, u32   one stamp for each event, or zeros
 //! ```
+//!
+//! The numbers are little-endian.
 
 use super::delta::{Compare, DeltaMessage, Ids, Rows};
 use super::error::WireError;
@@ -14,6 +16,8 @@ use super::stream_message::StreamMessage;
 use crate::model::{ClockReading, ClusterView, MAX_CLUSTER_CLOCKS, Stamp, Standing};
 use std::sync::Arc;
 
+/// Maximum size of the readings in a view, in bytes.
+pub(super) const MAX_READINGS_BYTES: usize = MAX_CLUSTER_CLOCKS * ClockReading::BYTES;
 /// Standings, indexed by their encoding.
 const STANDINGS: [Standing; 4] = [Standing::Alone, Standing::Undated, Standing::Resumed, Standing::Connected];
 
@@ -28,7 +32,7 @@ pub(super) fn encode_view(view: &ClusterView) -> Vec<u8> {
 pub(super) fn decode_view(bytes: &[u8]) -> Option<ClusterView> {
     let (standing, readings) = bytes.split_first()?;
     let standing = *STANDINGS.get(usize::from(*standing))?;
-    if readings.len() > MAX_CLUSTER_CLOCKS * ClockReading::BYTES {
+    if readings.len() > MAX_READINGS_BYTES {
         return None;
     }
     let clocks = readings.chunks(ClockReading::BYTES).map(ClockReading::from_bytes).collect::<Option<_>>()?;
@@ -55,7 +59,7 @@ pub(super) fn write_prefix(out: &mut Vec<u8>, message: &StreamMessage) -> bool {
     let Some(view) = view.map(encode_view) else { return false };
     let events = history.map_or(&[][..], |history| &history.events);
     // The lengths fit, because the numbers of clocks and of stored events are limited.
-    out.push(view.len() as u8);
+    out.extend((view.len() as u16).to_le_bytes());
     out.extend(view);
     out.extend((events.len() as u32).to_le_bytes());
     for event in events {
@@ -74,8 +78,8 @@ impl<'a> Prefix<'a> {
     /// Decodes the prefix of a body, and returns it with the rest of the body.
     pub(super) fn split_off(body: &'a [u8]) -> Result<(Prefix<'a>, &'a [u8]), WireError> {
         let split = || {
-            let (view_len, rest) = body.split_first()?;
-            let (view, rest) = rest.split_at_checked(usize::from(*view_len))?;
+            let (view_len, rest) = body.split_first_chunk()?;
+            let (view, rest) = rest.split_at_checked(usize::from(u16::from_le_bytes(*view_len)))?;
             let (count, rest) = rest.split_first_chunk()?;
             let count = usize::try_from(u32::from_le_bytes(*count)).ok()?;
             let (stamps, rest) = rest.split_at_checked(count.checked_mul(Stamp::BYTES)?)?;

@@ -155,6 +155,7 @@ fn native_frame_len(buffer: &[u8]) -> Result<Option<usize>, WireError> {
         PUSH_PULL => MAX_FRAME,
         COMPARE | IDS | ROWS => MAX_DELTA_FRAME,
         USER => MAX_RESPONSE_FRAME,
+        HELLO if tag & WITH_STAMPS != 0 => MAX_SMALL_FRAME + stamps::MAX_READINGS_BYTES,
         PING | ACK | ERROR | HELLO => MAX_SMALL_FRAME,
         DONE => 0,
         other => return Err(WireError::UnknownType(other)),

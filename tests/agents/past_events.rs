@@ -264,6 +264,31 @@ fn cluster_that_was_shut_down_runs_the_events_of_its_first_restarted_host() {
 }
 
 #[test]
+fn events_of_many_hosts_that_restart_during_an_outage_reach_all_members() {
+    let site = Site::new();
+    let mut seed = site.agent(1, &[]).start();
+    let mut hosts: Vec<Agent> = (2..=12).map(|host| site.agent(host, &[]).start()).collect();
+    hosts.iter().for_each(|host| join(host, &seed));
+    hosts.iter_mut().for_each(|host| host.stop(Signal::Terminate));
+    // Each host sends an event while it reaches nobody, and dates it with a clock of its own.
+    let names: Vec<String> = hosts.iter().map(|host| format!("boot-{}", host.name())).collect();
+    seed.signal(Signal::Stop);
+    let mut restarted = Vec::new();
+    for (host, name) in hosts.iter().zip(&names) {
+        let mut agent = host.spec().start();
+        send(&agent, name);
+        agent.signal(Signal::Stop);
+        restarted.push(agent);
+    }
+    seed.signal(Signal::Continue);
+    restarted.iter_mut().for_each(|agent| agent.signal(Signal::Continue));
+    restarted.iter().for_each(|agent| join(agent, &seed));
+
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    restarted.iter().for_each(|agent| site.expect_events(agent, &seed, &names));
+}
+
+#[test]
 fn skipped_events_are_logged_and_counted_once() {
     let site = Site::new();
     let [n1, n2] = &site.start_pair([1, 2]);

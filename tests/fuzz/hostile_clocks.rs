@@ -3,7 +3,8 @@
 use super::{Choices, Liar};
 use serf::messaging::cluster_clocks::MAX_AGE;
 use serf::model::{
-    Accuracy, ClockReading, ClusterId, ClusterTime, ClusterView, MAX_CLUSTER_CLOCKS, Stamp, Standing,
+    Accuracy, ClockReading, ClusterId, ClusterTime, ClusterView, MAX_CLUSTER_CLOCKS, MAX_MAIN_CLOCKS, Stamp,
+    Standing,
 };
 use std::time::Duration;
 
@@ -31,7 +32,7 @@ impl<C: Choices> Liar<'_, C> {
     pub(crate) fn cluster_view(&mut self) -> ClusterView {
         let standing =
             self.pick(&[Standing::Alone, Standing::Undated, Standing::Resumed, Standing::Connected]);
-        let num_clocks = self.pick(&[0, 1, 1, 2, MAX_CLUSTER_CLOCKS]);
+        let num_clocks = self.pick(&[0, 1, 1, 1, 2, 2, MAX_MAIN_CLOCKS + 1, MAX_CLUSTER_CLOCKS]);
         ClusterView { standing, clocks: (0..num_clocks).map(|_| self.clock_reading()).collect() }
     }
 

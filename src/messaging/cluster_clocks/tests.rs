@@ -18,8 +18,8 @@ fn restart(clocks: &ClusterClocks, stopped: u64, started: u64) -> ClusterClocks 
 /// Runs a sync between two members that have listed each other for `known_for` seconds.
 fn sync_known(from: &mut ClusterClocks, to: &mut ClusterClocks, known_for: u64, seconds: u64) {
     let now = at(seconds);
-    to.meet(&from.view(now), S(known_for), now);
-    from.meet(&to.view(now), S(known_for), now);
+    to.meet(&from.view(std::iter::empty(), now), S(known_for), now);
+    from.meet(&to.view(std::iter::empty(), now), S(known_for), now);
 }
 
 fn sync(from: &mut ClusterClocks, to: &mut ClusterClocks, seconds: u64) {
@@ -218,14 +218,30 @@ fn clock_that_a_liar_has_advanced_is_replaced_before_it_stops() {
 fn number_of_clocks_is_limited_and_the_oldest_stays() {
     let [mut member, _] = pair(0);
     let own = stamp(&mut member, 5).cluster;
-    for group in 1..40 {
+    for group in 1..600 {
         let [mut new, _] = pair(10 * group);
         let due = stamp(&mut new, 10 * group + 6);
         sync(&mut new, &mut member, 10 * group + 5);
         assert!(is_due(&member, due));
         assert_eq!(stamp(&mut new, 10 * group + 7).cluster, own);
     }
-    assert_eq!((member.current.len(), member.given_up.len()), (MAX_CLUSTER_CLOCKS, MAX_GIVEN_UP));
+    assert_eq!(member.current.len(), MAX_CLUSTER_CLOCKS);
+    assert_eq!(member.view(std::iter::empty(), at(6000)).clocks.len(), MAX_MAIN_CLOCKS);
+    assert_eq!(restart(&member, 6000, 6001).current.len(), MAX_MAIN_CLOCKS);
+}
+
+#[test]
+fn clocks_of_many_restarted_members_travel_with_their_events() {
+    let [mut seed, mut other] = pair(0);
+    let mut hosts: Vec<ClusterClocks> = (0..100).map(|host| restart(&other, 10, 20 + host)).collect();
+    let stamps: Vec<Stamp> = hosts.iter_mut().map(|host| stamp(host, 200)).collect();
+    hosts.iter_mut().for_each(|host| sync(host, &mut seed, 300));
+    other.meet(&seed.view(stamps.iter().copied(), at(310)), S(300), at(310));
+    assert!(stamps.iter().all(|stamp| is_due(&seed, *stamp) && is_due(&other, *stamp)));
+
+    let mut new = found(400);
+    new.meet(&other.view(stamps.iter().copied(), at(400)), S(0), at(400));
+    assert!(stamps.iter().all(|stamp| new.date(*stamp) == Dating::BeforeJoin));
 }
 
 #[test]

@@ -25,7 +25,7 @@ fn encounter(cluster: Option<&ClusterView>, event_ltime: u64, occasion: Occasion
 /// Returns a member of a cluster that was founded at the start of time.
 fn member() -> EventRule {
     let mut founder = start(EventMemory::default(), 0);
-    let second = start(EventMemory::default(), 1).view(at(1));
+    let second = start(EventMemory::default(), 1).view(&[], at(1));
     founder.meet(encounter(Some(&second), 1, Occasion::Other), at(1));
     founder
 }
@@ -49,7 +49,7 @@ fn stamp_decides_whatever_the_lamport_time_is() {
     let mut member = member();
     let mut new = start(EventMemory::default(), 5);
     let foreign = start(EventMemory::default(), 6).stamp(at(30));
-    new.meet(encounter(Some(&member.view(at(20))), 10, Occasion::Other), at(20));
+    new.meet(encounter(Some(&member.view(&[], at(20))), 10, Occasion::Other), at(20));
     let judge = |ltime, stamp| new.judge(&event(ltime, stamp), at(30));
     assert_eq!(judge(99, member.stamp(at(19))), Err(SkipReason::BeforeJoin));
     assert_eq!(judge(1, member.stamp(at(21))), Ok(()));
@@ -76,16 +76,17 @@ fn handled_event_is_skipped_with_and_without_its_stamp() {
 fn replay_runs_past_events_only_for_a_new_cluster() {
     let mut member = member();
     let past = event(1, member.stamp(at(10)));
-    let view = member.view(at(20));
+    let view = member.view(&[], at(20));
     let skipping = encounter(Some(&view), 10, Occasion::Other);
     let replaying = Encounter { past_events: PastEvents::Replay, ..skipping };
     let mut new = start(EventMemory::default(), 15);
     new.meet(replaying, at(20));
     assert_eq!([new.judge(&past, at(20)), new.judge(&event(1, None), at(20))], [Ok(()), Ok(())]);
     let mut stranger = start(EventMemory::default(), 2);
-    stranger.meet(encounter(Some(&start(EventMemory::default(), 3).view(at(3))), 1, Occasion::Other), at(3));
+    stranger
+        .meet(encounter(Some(&start(EventMemory::default(), 3).view(&[], at(3))), 1, Occasion::Other), at(3));
     let foreign = event(1, stranger.stamp(at(10)));
-    new.meet(encounter(Some(&stranger.view(at(30))), 10, Occasion::Other), at(30));
+    new.meet(encounter(Some(&stranger.view(&[], at(30))), 10, Occasion::Other), at(30));
     assert_eq!(new.judge(&foreign, at(30)), Err(SkipReason::BeforeJoin));
 
     let mut joined = start(EventMemory::default(), 15);
@@ -121,7 +122,7 @@ fn upgraded_member_runs_the_stamped_events_that_it_has_missed_during_its_upgrade
     let mut member = member();
     let stamp = member.stamp(at(10));
     let mut rule = start(upgraded(), 20);
-    rule.meet(encounter(Some(&member.view(at(20))), 15, Occasion::Other), at(20));
+    rule.meet(encounter(Some(&member.view(&[], at(20))), 15, Occasion::Other), at(20));
     assert_eq!(rule.judge(&event(9, stamp), at(20)), Err(SkipReason::PossiblyHandled));
     assert_eq!(rule.judge(&event(10, stamp), at(20)), Ok(()));
     assert_eq!(rule.judge(&event(10, stamp), at(20) + SETTLING_TIME), Err(SkipReason::BeforeJoin));
@@ -134,8 +135,8 @@ fn memory_of(rule: &mut EventRule, seconds: u64) -> EventMemory {
 }
 
 fn sync(from: &mut EventRule, to: &mut EventRule, seconds: u64) {
-    to.meet(encounter(Some(&from.view(at(seconds))), 1, Occasion::Other), at(seconds));
-    from.meet(encounter(Some(&to.view(at(seconds))), 1, Occasion::Other), at(seconds));
+    to.meet(encounter(Some(&from.view(&[], at(seconds))), 1, Occasion::Other), at(seconds));
+    from.meet(encounter(Some(&to.view(&[], at(seconds))), 1, Occasion::Other), at(seconds));
 }
 
 /// Returns the memory of a member whose primary key had this fingerprint.
@@ -203,6 +204,6 @@ fn member_that_returns_through_a_new_seed_replays_nothing() {
     sync(&mut joined, &mut member, 10);
     let mut restarted =
         EventRule::new(memory_of(&mut joined, 11), &[], PastEvents::Replay, at(20), Rng::with_seed(20));
-    restarted.meet(encounter(Some(&member.view(at(20))), 5, Occasion::JoinOfStranger), at(20));
+    restarted.meet(encounter(Some(&member.view(&[], at(20))), 5, Occasion::JoinOfStranger), at(20));
     assert_eq!(restarted.judge(&past, at(20)), Err(SkipReason::BeforeJoin));
 }

@@ -1,10 +1,10 @@
 //! Limits of the Lamport times and stamps of all evicted events. An event beyond these limits is certainly not a
 //! duplicate of an evicted one.
 
-use crate::model::{ClusterId, ClusterTime, LamportTime, MAX_CLUSTER_CLOCKS, UserEvent};
+use crate::model::{ClusterId, ClusterTime, LamportTime, MAX_MAIN_CLOCKS, UserEvent};
 
 /// Maximum number of clocks with limits of their own. A member can invent any number of ids.
-pub(super) const MAX_CLOCKS: usize = 2 * MAX_CLUSTER_CLOCKS;
+pub(super) const MAX_CLOCKS: usize = 2 * MAX_MAIN_CLOCKS;
 
 /// Limits of the evicted events with a stamp of one clock.
 #[derive(Clone, Copy, Debug)]

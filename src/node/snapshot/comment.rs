@@ -12,9 +12,7 @@
 
 use super::field::{InvalidLine, parse_time, parse_utf8};
 use crate::messaging::event_memory::{Belonging, ClusterRecord};
-use crate::model::{
-    Accuracy, ClockReading, ClusterId, ClusterTime, EventKey, LamportTime, MAX_CLUSTER_CLOCKS,
-};
+use crate::model::{Accuracy, ClockReading, ClusterId, ClusterTime, EventKey, LamportTime, MAX_MAIN_CLOCKS};
 
 const CLUSTER: &str = "# cluster: ";
 const KEY: &str = "key=";
@@ -88,7 +86,7 @@ fn parse_cluster(text: &str) -> Result<ClusterRecord, InvalidLine> {
     let belonging = match (kind, clocks.len()) {
         ("alone", 0) => Belonging::Alone,
         ("undated", 0) => Belonging::Undated,
-        ("dated", 1..=MAX_CLUSTER_CLOCKS) => Belonging::Dated(clocks),
+        ("dated", 1..=MAX_MAIN_CLOCKS) => Belonging::Dated(clocks),
         _ => return Err(InvalidLine),
     };
     Ok(ClusterRecord { belonging, min_time, primary_key })

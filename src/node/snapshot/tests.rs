@@ -5,8 +5,8 @@ use super::waiting::{MAX_STORED_BYTES, MAX_STORED_EVENTS};
 use super::*;
 use crate::messaging::event_memory::{Belonging, ClusterRecord, EventMemory, MAX_HANDLED_EVENTS};
 use crate::model::{
-    Accuracy, ClockReading, ClusterId, ClusterTime, EventProgress, HandlerKey, LamportTime,
-    MAX_CLUSTER_CLOCKS, Moment, NodeName, UserEvent, WaitingEvent,
+    Accuracy, ClockReading, ClusterId, ClusterTime, EventProgress, HandlerKey, LamportTime, MAX_MAIN_CLOCKS,
+    Moment, NodeName, UserEvent, WaitingEvent,
 };
 use proptest::prelude::*;
 use std::time::Duration;
@@ -140,7 +140,7 @@ fn longest_cluster_line_fits() {
         linked: ClusterTime::MAX,
         accuracy: Accuracy::Borrowed,
     };
-    let belonging = Belonging::Dated(vec![reading; MAX_CLUSTER_CLOCKS]);
+    let belonging = Belonging::Dated(vec![reading; MAX_MAIN_CLOCKS]);
     let record =
         ClusterRecord { belonging, min_time: LamportTime(u64::MAX - 1), primary_key: Some(u32::MAX) };
     assert_eq!(read(&Line::Cluster(record.clone()).to_bytes(), false).state.event_memory().cluster, record);
@@ -346,7 +346,7 @@ fn damaged_comments_are_skipped_and_counted() {
         "# cluster: dated 0 abc:1:1:1:x",
         "# cluster: dated 0 abc:1:1:r",
         "# cluster: dated 0 abc:1:99999999999999999:1:r",
-        &format!("# cluster: dated 0{}", " abc:1:1:1:r".repeat(MAX_CLUSTER_CLOCKS + 1)),
+        &format!("# cluster: dated 0{}", " abc:1:1:1:r".repeat(MAX_MAIN_CLOCKS + 1)),
         "# handled: 1 abc",
         "# handled-before: -1",
         "# dequeued: 1 0000000000000001",

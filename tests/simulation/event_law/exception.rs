@@ -24,9 +24,6 @@ pub(crate) enum Exception {
     /// The member may run an event from before the first sync with the sender's cluster, because a table in one
     /// cluster already listed a host of the other. This happens if a host is reinstalled before it counts as failed.
     ListedBeforeSync,
-    /// The member may lose the event, because it lacked the sender's clock, and merges and restarts have left the
-    /// cluster with more clocks than a sync carries.
-    TooManyClocks,
 }
 
 impl Exception {
@@ -36,7 +33,6 @@ impl Exception {
             Exception::Coalesced => "excused: Coalesced",
             Exception::TransitTime => "excused: TransitTime",
             Exception::UnknownDowntime => "excused: UnknownDowntime",
-            Exception::TooManyClocks => "excused: TooManyClocks",
             Exception::CarriedClock => "excused: CarriedClock",
             Exception::ListedBeforeSync => "excused: ListedBeforeSync",
             Exception::MissedMerge => "excused: MissedMerge",
@@ -50,7 +46,6 @@ impl Exception {
             Exception::Coalesced => "excused and not met: Coalesced",
             Exception::TransitTime => "excused and not met: TransitTime",
             Exception::UnknownDowntime => "excused and not met: UnknownDowntime",
-            Exception::TooManyClocks => "excused and not met: TooManyClocks",
             Exception::CarriedClock => "excused and not met: CarriedClock",
             Exception::ListedBeforeSync => "excused and not met: ListedBeforeSync",
             Exception::MissedMerge => "excused and not met: MissedMerge",

@@ -348,7 +348,6 @@ impl Observer {
         let Some(state) = self.streams.get(&stream) else { return };
         self.begin_join(state.sender, receiver);
         self.excuse_unclear_dates(receiver, stream);
-        self.excuse_surplus_clocks(receiver, stream);
         self.note_misdated_merge(receiver, stream);
         let state = &self.streams[&stream];
         let sender = state.sender;

@@ -1,7 +1,7 @@
 //! Finds the past events that a join leaves members unable to date, and marks them with their exceptions.
 
 use super::{Contact, Duty, Exception, Listing, MAX_TRANSIT_TIME, Observer, Readings, StayId};
-use serf::model::{MAX_CLUSTER_CLOCKS, Moment};
+use serf::model::Moment;
 
 impl Observer {
     /// Finds the past events in the cluster of `contact` that members cannot recognise as past after the join.
@@ -113,20 +113,6 @@ impl Observer {
             let unknown = given_up.without(&stay.readings).without(&stay.former_readings);
             for event in self.events.iter_mut().filter(|event| event.readings.shares_clock_with(&unknown)) {
                 event.excuse_loss(stay.member, Exception::StrangerFirst);
-            }
-        }
-    }
-
-    /// Finds the events whose clock may not reach the receiver of a state, because the cluster has too many.
-    pub(super) fn excuse_surplus_clocks(&mut self, receiver: StayId, stream: u64) {
-        let stay = &self.stays[receiver];
-        let mut all = self.streams[&stream].readings.clone();
-        let new_clocks = all.without(&stay.readings);
-        all.absorb(&stay.readings);
-        if all.clocks().count() > MAX_CLUSTER_CLOCKS {
-            for event in self.events.iter_mut().filter(|event| event.readings.shares_clock_with(&new_clocks))
-            {
-                event.excuse_loss(stay.member, Exception::TooManyClocks);
             }
         }
     }
