@@ -53,6 +53,20 @@ pub struct UserEventSettings {
     pub memory: EventMemory,
 }
 
+#[cfg(any(test, feature = "internals"))]
+impl Default for UserEventSettings {
+    /// Returns the settings of an agent without a configuration, a key and a snapshot.
+    fn default() -> UserEventSettings {
+        UserEventSettings {
+            size_limit: 512,
+            ceilings: Ceilings::default(),
+            past_events: PastEvents::Skip,
+            keys: Vec::new(),
+            memory: EventMemory::default(),
+        }
+    }
+}
+
 /// User events that this agent has received or sent, and their Lamport clock. Three threads share this state through
 /// clones: `serf-probe` adds events received in datagrams, `serf-events` adds local events and events received by
 /// push/pull, and `serf-sync` compares the clocks of the cluster and sends the events to other members.
@@ -265,13 +279,7 @@ impl State {
 impl UserEvents {
     /// Creates the store of an agent that starts without a snapshot.
     pub(crate) fn for_new_agent(size_limit: usize, rng: &mut Rng) -> UserEvents {
-        let settings = UserEventSettings {
-            size_limit,
-            ceilings: Ceilings::default(),
-            past_events: PastEvents::Skip,
-            keys: Vec::new(),
-            memory: EventMemory::default(),
-        };
+        let settings = UserEventSettings { size_limit, ..UserEventSettings::default() };
         UserEvents::new(settings, Moment::ZERO, rng)
     }
 }

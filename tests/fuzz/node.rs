@@ -8,7 +8,6 @@ use super::simulated::Outbox;
 use serf::election::{Candidacy, Readiness, VotingRules};
 use serf::membership::{Config, Profile, SelfDescription};
 use serf::messaging::event_filter::EventFilter;
-use serf::messaging::event_rule::PastEvents;
 use serf::messaging::queries::QueryLimits;
 use serf::messaging::runs::{BatchSize, RunParams, RunProgress};
 use serf::messaging::user_events::{UserEventSettings, UserEvents};
@@ -84,13 +83,7 @@ impl Environment {
     fn new() -> Environment {
         let names = ["me", "a", "b", "c", "d"].map(|name| NodeName::new(name).expect("a short name"));
         let me = SelfDescription { name: names[0].clone(), addr: addr(1), tags: Tags::default() };
-        let user_events = UserEventSettings {
-            size_limit: 512,
-            ceilings: Ceilings::default(),
-            past_events: PastEvents::Skip,
-            keys: Vec::new(),
-            memory: Default::default(),
-        };
+        let user_events = UserEventSettings::default();
         let settings = NodeSettings {
             rules: Config::for_profile(Profile::Lan),
             events: EventSettings {

@@ -1,4 +1,4 @@
-//! One clock of a cluster, as one member keeps it.
+//! A member's copy of a clock of its cluster.
 
 use crate::model::{Accuracy, ClockReading, ClusterId, ClusterTime, Moment, Stamp};
 use std::time::Duration;

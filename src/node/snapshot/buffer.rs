@@ -118,7 +118,8 @@ impl SnapshotBuffer {
     }
 
     /// Records the progress of a user event in the queues of the event handlers. The first report marks the event as
-    /// handled, because from then on the snapshot lists the handlers that still have to run. Call [`SnapshotBuffer::take_lines`] soon.
+    /// handled, because from then on the snapshot lists the handlers that still have to run. Call
+    /// [`SnapshotBuffer::take_lines`] soon.
     pub fn record_progress(&mut self, progress: EventProgress, now: Moment) {
         match progress {
             EventProgress::Queued(waiting) => {

@@ -57,7 +57,7 @@ impl UnwrittenChanges {
     pub(super) fn take_lines(&mut self, events: &WaitingEvents) -> Vec<u8> {
         let UnwrittenChanges { queued, dequeued, .. } = std::mem::take(self);
         let mut text = Vec::new();
-        // These lines come first, because they make room in the reader for the new events.
+        // The dequeued events come first, because they make room in the reader for the new events.
         for (key, handler) in dequeued {
             encode_dequeued(key, handler, &mut text);
         }

@@ -19,7 +19,7 @@ impl StreamProtocol {
         ctx: &StreamContext,
     ) {
         let row = sender.and_then(|name| ctx.table.members.row(name)).filter(|row| row.is_active());
-        // Members that learn of the join can start a sync before its response has arrived.
+        // Other members can start a sync before the response to the join has arrived.
         let wants_replay = self.joins.values().any(|join| join.replay);
         let encounter = Encounter {
             cluster: theirs.cluster.as_ref(),

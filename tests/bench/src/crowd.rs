@@ -9,9 +9,8 @@ use mio::{Events, Interest, Poll, Token};
 use serf::membership::{
     Config, Effects, Members, Profile, SelfDescription, TREE_RING, first_member_in_range, ring_position,
 };
-use serf::messaging::event_rule::PastEvents;
 use serf::messaging::user_events::{UserEventSettings, UserEvents};
-use serf::model::{Ceilings, Incarnation, LamportTime, Moment, NodeName, Tags, UserEvent, Versions};
+use serf::model::{Incarnation, LamportTime, Moment, NodeName, Tags, UserEvent, Versions};
 use serf::node::output::StreamOutput;
 use serf::node::stream_protocol::{StreamContext, StreamEffect, StreamId, StreamProtocol};
 use serf::node::table::Table;
@@ -82,13 +81,7 @@ fn table(members: u32, port: u16, tags: fn(u32) -> Vec<String>) -> Table {
 fn serve_streams(listener: TcpListener, table: Arc<Mutex<Table>>) {
     let mut rng = Rng::with_seed(1);
     let now = Moment::ZERO + Duration::from_secs(10);
-    let user_events = UserEventSettings {
-        size_limit: 512,
-        ceilings: Ceilings::default(),
-        past_events: PastEvents::Skip,
-        keys: Vec::new(),
-        memory: Default::default(),
-    };
+    let user_events = UserEventSettings::default();
     let user_events = UserEvents::new(user_events, now, &mut rng);
     let mut protocol =
         StreamProtocol::new(&table.lock().expect("no panic").members, user_events, now, &mut rng);

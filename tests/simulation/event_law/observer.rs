@@ -25,7 +25,7 @@ pub(crate) type MemberId = Pid;
 /// Index of a stay in [`Observer::stays`].
 type StayId = usize;
 
-/// What the law demands of one member for one event.
+/// Obligation of a member to run or to skip an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Duty {
     Run(Option<Exception>),
@@ -63,7 +63,7 @@ impl SentEvent {
     }
 }
 
-/// When a host has last met another member.
+/// Period in which a host has last met another member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Contact {
     Never,
@@ -86,7 +86,7 @@ struct Stay {
     /// Part of the cluster that the member is in; see [`Exception::StrangerFirst`].
     part: StayId,
     readings: Readings,
-    /// Those of the `readings` that are only lower bounds, because a restart has interrupted them.
+    /// Clocks whose `readings` are only lower bounds, because a restart has interrupted them.
     estimates: BTreeSet<Pid>,
     /// Clocks that the current process has had before it met a member of another cluster.
     former_readings: Readings,
@@ -96,7 +96,7 @@ struct Stay {
     joined: Readings,
     /// Beginning of the latest join of the member's cluster with another one.
     join_began: Moment,
-    /// Whether the member has taken a clock from one that had only an estimate of it.
+    /// Whether the member has taken a clock from a member that had only an estimate of it.
     has_late_contact: bool,
     has_restarted: bool,
     /// Latest time that the member may take for that of a merge which happened earlier.

@@ -1,4 +1,4 @@
-//! What a host without a wall clock can know about the age of a cluster. The observer needs this only to recognise
+//! Best possible readings of the clocks on a host without a wall clock. The observer needs them only to recognise
 //! exceptions, and never reads the clocks of the members.
 
 use crate::process::Pid;

@@ -60,7 +60,7 @@ const EXTRAS: [&[(Step, usize)]; 3] = [
 pub(crate) struct Schedule<'a> {
     fleet: &'a mut Fleet,
     rng: Rng,
-    /// Possible steps. Each occurs as often as its weight says.
+    /// Possible steps. A step is repeated according to its weight.
     steps: Vec<Step>,
     /// Time at which the last fault of the network ends.
     faults_end: Moment,

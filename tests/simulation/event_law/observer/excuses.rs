@@ -45,7 +45,7 @@ impl Observer {
         let lists = |listing: &Listing, owner, listed| {
             cluster(listing.owner) == cluster(owner) && cluster(listing.listed) == cluster(listed)
         };
-        // A lone agent does not adopt the time at which the others believe it to have joined.
+        // A lone agent does not adopt the time of its join that the other members have recorded.
         let is_mutual = self.stays[joiner].contact != Contact::Never;
         let counts = |listing: &&Listing| {
             lists(listing, joiner, contact) || is_mutual && lists(listing, contact, joiner)
