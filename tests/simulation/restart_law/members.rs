@@ -1,0 +1,1 @@
+//! The law of restarts for the list of members.
