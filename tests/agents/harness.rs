@@ -9,6 +9,7 @@
 //! [`Agent`] ends its process. A test that loads the machine, or needs a quiet one, uses [`Network::claim_exclusive`].
 
 mod agent;
+pub(crate) mod disk;
 pub(crate) mod event_records;
 pub(crate) mod fake_member;
 pub(crate) mod hanging_disk;
