@@ -39,7 +39,7 @@ pub use fnv::{FNV_START, fnv1a};
 pub use footprint::{ALLOC_OVERHEAD, Footprint};
 pub use job::{
     CheckFacts, HostFacts, Job, JobEvent, JobId, JobOptions, JobOutcome, JobRecord, JobResult, JobUpdate,
-    MAX_JOB_OUTPUT, RebootEvidence, RebootVerdict, judge_reboot,
+    MAX_JOB_OUTPUT, RebootEvidence, RebootVerdict, RecoveredJob, judge_reboot,
 };
 pub use label::Label;
 pub use member::{Member, Status, Versions};

@@ -9,6 +9,7 @@
 //! | `responses` | the output of the first handler that succeeds is the response to a query |
 //! | `jobs` | a job of `serf run` runs the handlers with its name, or waits for a check |
 //! | `drains` | a job can take its host out of the tag of a check |
+//! | `storage` | a drain is stored before it takes effect, and a write that has failed is repeated |
 //! | `checks` | a [`Check`] runs at an interval; the result is a tag |
 //! | `elections` | an [`ElectionConfig`] runs `start` while this member has the lease, and `stop` afterwards; the role is a tag |
 //! | `addresses` | the leader of an election holds the addresses of an [`AddressConfig`] |
@@ -30,13 +31,14 @@ mod handlers;
 mod jobs;
 mod progress;
 mod responses;
+mod storage;
 mod tags;
 
 use crate::election::{Candidacy, ElectionResult};
 use crate::model::compact::CollectMap;
 use crate::model::{
-    CheckFacts, CheckState, Event, EventProgress, HostFacts, JobEvent, JobId, JobRecord, JobUpdate, Moment,
-    ResultTag, Text, WaitingEvent,
+    CheckFacts, CheckState, Event, EventProgress, HostFacts, JobEvent, JobId, JobUpdate, Moment,
+    RecoveredJob, ResultTag, Text, WaitingEvent,
 };
 pub use addresses::{AddressConfig, AddressResult, AddressStep, AddressTask, address_lifetime};
 pub use checks::Check;
@@ -46,7 +48,10 @@ use drop_log::DropReason;
 pub use elections::ElectionConfig;
 use elections::{ElectionSchedule, RequiredCheck};
 pub use event_names::EventSummary;
-pub use execution::{Action, ElectionScript, ExecutionEnd, Launch, ScriptId, StartError, StartErrorKind};
+pub use execution::{
+    Action, ElectionScript, EndedJob, ExecutionEnd, IfUnstored, JobStorage, Launch, ScriptId, StartError,
+    StartErrorKind,
+};
 use fastrand::Rng;
 use handlers::HandlerQueues;
 #[cfg(feature = "internals")]
@@ -58,6 +63,7 @@ pub(crate) use responses::RESPONSE_MARGIN;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
+pub use storage::{DrainFile, DrainWrite, WRITE_RETRY_INTERVAL, WriteRetry};
 pub use tags::OwnTags;
 
 /// All scripts of an agent.
@@ -77,8 +83,8 @@ pub struct ScriptConfig {
 pub enum ScriptInput {
     Event(Arc<Event>),
     Job(JobEvent),
-    /// The owner has announced the tags that go with this result of [`Scripts::drains`], and has stored it.
-    DrainsPublished(DrainMap),
+    /// The owner has tried to store a result of [`Scripts::drains`], and has then announced the tags.
+    DrainsWritten(DrainWrite),
     /// An operator has deleted the tag of this check.
     EndDrain(Text),
 }
@@ -114,7 +120,7 @@ impl Scripts {
 
     /// Takes over the drains and the jobs of earlier agents on this host. For each handler of these jobs, the owner
     /// then has to call [`Scripts::finish_execution`], at once or when the handler ends.
-    pub fn recover(&mut self, drains: DrainMap, jobs: Vec<JobRecord>) {
+    pub fn recover(&mut self, drains: DrainMap, jobs: Vec<RecoveredJob>) {
         self.jobs.recover(drains, jobs, &mut self.actions);
     }
 
@@ -179,7 +185,8 @@ impl Scripts {
                     check.watch(now);
                 }
             }
-            ScriptInput::DrainsPublished(drains) => self.jobs.handle_drains_published(&drains, now),
+            ScriptInput::Job(JobEvent::Logged(id)) => self.jobs.handle_logged(id, &mut self.actions),
+            ScriptInput::DrainsWritten(write) => self.jobs.handle_drain_write(&write, now, &mut self.actions),
             ScriptInput::EndDrain(check) => self.jobs.end_drain(&check),
         }
     }
@@ -222,9 +229,7 @@ impl Scripts {
             ScriptId::Handler(queue) => {
                 self.handlers.finish_execution(*queue, end.outcome, &mut self.actions)
             }
-            ScriptId::Job(job, part) => {
-                self.jobs.finish_execution(*job, *part, end.outcome, now, &mut self.actions)
-            }
+            ScriptId::Job(job, part) => self.jobs.finish_execution(*job, *part, end, now, &mut self.actions),
             ScriptId::Check(name) => {
                 if let Some(check) = self.checks.get_mut(name) {
                     check.finish_execution(end, now);
@@ -262,7 +267,7 @@ impl Scripts {
                 election_results.iter().find(|election_result| election_result.name == *name);
             let check = match election.required_check() {
                 None => RequiredCheck::NotConfigured,
-                Some(check) if self.maintenance.contains(check) || self.jobs.drains().contains_key(check) => {
+                Some(check) if self.maintenance.contains(check) || self.jobs.is_drained(check) => {
                     RequiredCheck::Result(CheckState::Critical)
                 }
                 Some(check) => {
@@ -312,13 +317,14 @@ impl Scripts {
     pub fn tags(&self) -> BTreeMap<Text, ResultTag> {
         let checks =
             self.checks.iter().filter_map(|(name, check)| Some((name, ResultTag::Check(check.state()?))));
-        let drains = self.drains().keys().map(|name| (name, ResultTag::Drained));
+        let drains = self.drains().keys().filter(|name| self.jobs.is_drained(name));
+        let drains = drains.map(|name| (name, ResultTag::Drained));
         let roles = self.elections.iter().map(|(name, election)| (name, election.published_role().into()));
         checks.chain(drains).chain(roles).map(|(name, value)| (name.clone(), value)).collect_map()
     }
 
-    /// Returns the checks whose tags are drained. When they change, the owner has to announce [`Scripts::tags`], store
-    /// them for the next agent, and confirm this with [`ScriptInput::DrainsPublished`].
+    /// Returns the drains for the next agent. The owner stores them as [`DrainFile`] requests, announces the tags, and
+    /// then reports the write with [`ScriptInput::DrainsWritten`].
     pub fn drains(&self) -> &DrainMap {
         self.jobs.drains()
     }

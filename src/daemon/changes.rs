@@ -1,5 +1,5 @@
-//! Reloads the configuration and changes this member's tags. Both operations run on the main thread, because they read
-//! or write files, which can be slow.
+//! Reloads the configuration, changes this member's tags, and stores the tags and the drains. These operations run on
+//! the main thread, because they read or write files, which can be slow.
 
 use super::executor::JobFiles;
 use super::floating::find_misplaced_address;
@@ -10,11 +10,10 @@ use super::stats::scripts_by_filter;
 use super::tags::write_tags_file;
 use super::terminal::print_line;
 use crate::config::AgentConfig;
-use crate::model::{Problem, Text, problem};
+use crate::model::{Moment, Problem, problem};
 use crate::rpc::record::TagsCall;
 use crate::rpc::server::{CallId, RpcReply};
-use crate::tasks::{ScriptConfig, ScriptInput};
-use std::path::PathBuf;
+use crate::tasks::{DrainMap, DrainWrite, ScriptConfig, ScriptInput};
 use std::time::Duration;
 
 impl Daemon {
@@ -69,32 +68,79 @@ impl Daemon {
         let changed = self.tags.set_and_delete(call.tags, call.delete_tags.clone());
         let announced = changed.and_then(|tags| self.handle.set_tags(tags).map_err(Problem::new));
         self.configure_scripts();
-        let is_drained =
-            |name: &Text| self.published_drains.as_ref().is_some_and(|drains| drains.contains_key(name));
-        for check in call.delete_tags.into_iter().filter(|name| announced.is_ok() && is_drained(name)) {
+        if let Err(why) = &announced {
+            log::error!(target: "agent", "{why}");
+            return self.services.rpc.sender.reply(call_id, RpcReply::from_result::<TagsCall>(announced));
+        }
+        for check in call.delete_tags.into_iter().filter(|name| self.drain_file.may_be_drained(name)) {
             self.services.executor.sender.send_input(ScriptInput::EndDrain(check));
         }
-        let store = |path: &PathBuf| write_tags_file(path, &self.tags.tags_to_store());
-        let result = announced.and_then(|()| self.config.tags_file.as_ref().map_or(Ok(()), store));
-        if let Err(why) = &result {
-            log::error!(target: "agent", "{why}");
-        }
+        let result = self.store_tags().map_err(|why| {
+            problem!(
+                "Failed to write tags file: {why}. Others see the new tags, which are lost if this agent ends before \
+                 it can write the file"
+            )
+        });
         self.services.rpc.sender.reply(call_id, RpcReply::from_result::<TagsCall>(result));
     }
 
-    /// Announces the results of health checks and the roles in elections if they have changed, and stores the drains.
+    fn store_tags(&mut self) -> Result<(), Problem> {
+        let Some(path) = &self.config.tags_file else { return Ok(()) };
+        let result = write_tags_file(path, &self.tags.tags_to_store());
+        self.tags_retry.record(&result, self.handle.clock().now());
+        result
+    }
+
+    /// Writes the tags file again if that has failed, and the next attempt is due.
+    pub(super) fn retry_tags_file(&mut self) {
+        if self.tags_retry.is_due(self.handle.clock().now()) {
+            // The client has already received the error.
+            let _ = self.store_tags();
+        }
+    }
+
+    /// Returns the time of the next attempt to write the tags or the drains.
+    pub(super) fn next_write(&self) -> Moment {
+        // Without results there are no drains to write. Their arrival wakes the main thread.
+        let results = self.services.executor.sender.status().results();
+        let drains = results.map_or(Moment::NEVER, |_| self.drain_file.retry.next_deadline());
+        drains.min(self.tags_retry.next_deadline())
+    }
+
+    /// Makes a last attempt to write the files whose writes have failed.
+    pub(super) fn store_before_exit(&mut self) {
+        self.tags_retry.hurry();
+        self.retry_tags_file();
+        self.drain_file.retry.hurry();
+        self.announce_result_tags();
+    }
+
+    /// Stores the drains, and announces the results of health checks and the roles in elections if they have changed.
     pub(super) fn announce_result_tags(&mut self) {
-        let Some(results) = self.services.executor.sender.status().results() else { return };
+        let Some(mut results) = self.services.executor.sender.status().results() else { return };
+        let write = self.store_drains(results.drains);
+        self.drain_file.add_stored_drains(&mut results.tags);
         if self.tags.update_results(results.tags)
             && let Err(why) = self.handle.set_tags(self.tags.effective_tags())
         {
             return log::error!(target: "agent", "The results of checks cannot be announced: {why}");
         }
-        if self.published_drains.as_ref() != Some(&results.drains) {
-            JobFiles::beside_snapshot(&self.config).inspect(|files| files.write_drains(&results.drains));
-            self.services.executor.sender.send_input(ScriptInput::DrainsPublished(results.drains.clone()));
-            self.published_drains = Some(results.drains);
+        if let Some(write) = write {
+            self.services.executor.sender.send_input(ScriptInput::DrainsWritten(write));
         }
+    }
+
+    /// Writes the drains if that is necessary. An agent without a snapshot keeps them only in memory.
+    fn store_drains(&mut self, drains: DrainMap) -> Option<DrainWrite> {
+        let clock = self.handle.clock();
+        if !self.drain_file.needs_write(&drains, clock.now()) {
+            return None;
+        }
+        let files = JobFiles::beside_snapshot(&self.config);
+        let result = files.map_or(Ok(()), |files| files.write_drains(&drains).map_err(Problem::new));
+        let write = DrainWrite { drains, result };
+        self.drain_file.record(&write, clock.now());
+        Some(write)
     }
 
     /// Sends the configured scripts to the `serf-handlers` thread, along with the names of the checks and elections

@@ -24,7 +24,9 @@
 //! | `start_error` | which failures to start a script are temporary |
 //! | `report`, `exit_code` | the log lines and the summary about the end of a script |
 //! | `keeper`, `job_files` | with a snapshot, the process that lets a script of `serf run` outlive the agent |
+//! | `archive` | the thread that completes the files of jobs after their end |
 
+mod archive;
 mod environment;
 mod execution;
 mod exit_code;
@@ -47,7 +49,9 @@ mod tests;
 use super::floating::{FloatingAddresses, IsMemberAddress};
 use crate::channel::Receiver;
 use crate::election::SharedElections;
-use crate::model::{EventProgress, HostFacts, JobResult, JobUpdate, Member, Moment, QueryKey, WaitingEvent};
+use crate::model::{
+    EventProgress, HostFacts, JobResult, JobUpdate, Member, Moment, QueryKey, RecoveredJob, WaitingEvent,
+};
 use crate::system::clock::Clock;
 use crate::system::shell::REAP_TIMEOUT;
 use crate::system::thread::{Actor, Service, StopFlag, Thread, wait_for_events};
@@ -55,6 +59,7 @@ use crate::tasks::{
     Action, ExecutionEnd, Launch, ScriptConfig, ScriptId, ScriptInput, Scripts, StartError, StartErrorKind,
 };
 use crate::telemetry::{RateLimit, counters};
+use archive::Archive;
 use fastrand::Rng;
 use invocation::{Invocation, LaunchContext};
 use job_files::RecordedJob;
@@ -157,6 +162,7 @@ pub(crate) fn spawn(
             HostFacts { boot: settings.boot, keeps_jobs },
         ),
         running,
+        archive: Archive::default(),
         addresses: FloatingAddresses::new(clock),
         has_elections: false,
         stop_deadline: None,
@@ -184,6 +190,7 @@ pub(crate) struct ExecutorActor {
     config: Arc<ScriptConfig>,
     scripts: Scripts,
     running: RunningScripts,
+    archive: Archive,
     addresses: FloatingAddresses,
     /// Whether `scripts` or `settings.elections` had an election after the last step.
     has_elections: bool,
@@ -198,11 +205,12 @@ pub(crate) struct ExecutorActor {
 
 impl Actor for ExecutorActor {
     const NAME: &'static str = "serf-handlers";
-    /// Maximum time for the thread to stop. It is slightly longer than the time needed to end all scripts.
+    /// Maximum time for the thread to stop. It is slightly longer than the time needed to end all scripts and
+    /// `serf-archive`.
     const END_TIMEOUT: Duration = STOP_TIMEOUT
         .saturating_add(STOP_GRACE)
         .saturating_add(REAP_TIMEOUT)
-        .saturating_add(Duration::from_secs(1));
+        .saturating_add(Duration::from_secs(2));
 
     /// Runs scripts until the thread is stopped, then ends the running scripts.
     fn run(mut self: Box<Self>, stop: &StopFlag) {
@@ -244,8 +252,8 @@ impl ExecutorActor {
         let Some(files) = &self.settings.job_files else { return };
         let jobs = files.read_jobs();
         let now = self.clock.now();
-        self.scripts.recover(files.read_drains(), jobs.iter().map(|job| job.record.clone()).collect());
-        for RecordedJob { record, outcomes } in jobs {
+        self.scripts.recover(files.read_drains(), jobs.iter().map(|it| it.job.clone()).collect());
+        for RecordedJob { job: RecoveredJob { record, .. }, outcomes } in jobs {
             for (part, outcome) in outcomes.into_iter().enumerate() {
                 let id = ScriptId::Job(record.id, part);
                 let outcome = match outcome {
@@ -327,6 +335,11 @@ impl ExecutorActor {
                         (self.settings.on_job_update)(JobUpdate::ShutdownScheduled(is_scheduled));
                     }
                     (self.settings.on_job_update)(update);
+                }
+                Action::Archive(job) => {
+                    if let Some(files) = &self.settings.job_files {
+                        self.archive.add(job, files, self.clock);
+                    }
                 }
                 Action::Address(task) => {
                     let result = self.addresses.execute(&task, &self.settings.is_member_address);

@@ -11,7 +11,7 @@ use crate::channel::{Mailbox, Receiver};
 use crate::config::{AgentConfig, Flags};
 use crate::membership::LocalStatus;
 use crate::rpc::server::CallId;
-use crate::tasks::{DrainMap, OwnTags};
+use crate::tasks::{DrainFile, OwnTags, WriteRetry};
 use crate::telemetry::Logger;
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::process::ExitCode;
@@ -60,8 +60,9 @@ pub(super) struct Daemon {
     pub(super) interrupted: bool,
     /// Whether the agent has begun to leave or to stop.
     pub(super) is_stopping: bool,
-    /// Drains that were last announced and stored. `None` before the first results of the scripts.
-    pub(super) published_drains: Option<DrainMap>,
+    pub(super) drain_file: DrainFile,
+    /// Next attempt to write the tags file.
+    pub(super) tags_retry: WriteRetry,
     /// Longest script timeout of any election. Removed elections count too, because their `stop` script may still run.
     pub(super) election_timeout: Duration,
     pub(super) dump: MetricsDump,
@@ -87,6 +88,7 @@ impl Daemon {
         self.notifier.send("STOPPING=1\nSTATUS=Stopping");
         log::info!(target: "agent", "requesting serf shutdown");
         self.withdraw_from_elections();
+        self.store_before_exit();
         if exit == Exit::Signal {
             // Event handlers may take several seconds to end. This member keeps responding to pings in the meantime, so
             // that other members do not mark it as failed if the agent is only restarting.
@@ -116,10 +118,11 @@ impl Daemon {
 
     /// Waits for the next event, then handles signals, results of health checks and messages, in this order.
     fn process_events(&mut self) -> ControlFlow<Exit> {
-        for signal in self.signals.wait(None) {
+        for signal in self.signals.wait(self.handle.clock().time_until(self.next_write())) {
             self.handle_signal(signal)?;
         }
         self.announce_result_tags();
+        self.retry_tags_file();
         let messages: Vec<ToMain> = self.messages.try_iter().collect();
         messages.into_iter().try_for_each(|message| self.handle_message(message))
     }

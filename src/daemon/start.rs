@@ -14,7 +14,7 @@ use crate::channel::{Mailbox, bounded};
 use crate::config::{AgentConfig, Flags, RpcAddress};
 use crate::system::sockets::is_local_address;
 use crate::system::with_context;
-use crate::tasks::{OwnTags, ScriptInput, initial_tags};
+use crate::tasks::{DrainFile, OwnTags, ScriptInput, WriteRetry, initial_tags};
 use crate::telemetry::Logger;
 use std::io;
 use std::time::Duration;
@@ -90,7 +90,8 @@ pub(super) fn start(config: AgentConfig, flags: Flags, logger: &Logger) -> io::R
         leave_calls: Vec::new(),
         interrupted: false,
         is_stopping: false,
-        published_drains: None,
+        drain_file: DrainFile::default(),
+        tags_retry: WriteRetry::new("tags"),
         election_timeout: Duration::ZERO,
         dump: MetricsDump::default(),
     };

@@ -24,12 +24,7 @@ pub(super) fn read_tags_file(path: &Path, mut warn: impl FnMut(String)) -> io::R
 }
 
 pub(super) fn write_tags_file(path: &Path, tags: &Tags) -> Result<(), Problem> {
-    atomic_file::replace(path, &format_tags_file(tags)).map_err(|why| {
-        problem!(
-            "Failed to write tags file: {}: {why}. Others see the new tags, which are lost when this agent ends",
-            path.display()
-        )
-    })
+    atomic_file::replace(path, &format_tags_file(tags)).map_err(|why| problem!("{}: {why}", path.display()))
 }
 
 /// Parses the content of a tags file. As in HashiCorp's Serf, `null` counts as an empty file or an empty value.
@@ -104,9 +99,7 @@ mod tests {
 
         std::fs::remove_dir_all(&directory).unwrap();
         let error = write_tags_file(&path, &Tags::default()).unwrap_err();
-        assert!(
-            error.starts_with("Failed to write tags file: /") && error.ends_with("lost when this agent ends")
-        );
+        assert!(error.starts_with(&format!("{}: ", path.display())), "{error}");
     }
 
     /// Files may contain Latin-1 text, which must not be replaced by U+FFFD.

@@ -36,6 +36,12 @@ pub struct JobOptions {
 }
 
 impl JobOptions {
+    /// Returns whether the job takes its host out of service. Only stored state can bring such a host back correctly
+    /// after a restart.
+    pub fn needs_storage(&self) -> bool {
+        self.reboot || self.drained_check().is_some()
+    }
+
     /// Returns the check whose tag the job drains.
     pub fn drained_check(&self) -> Option<&Text> {
         self.check.as_ref().filter(|_| !self.drain.is_zero())
@@ -65,6 +71,14 @@ pub struct JobRecord {
     pub is_rollout: bool,
     /// Boot of the host in which the job has started.
     pub boot: Option<u64>,
+}
+
+/// Job that an earlier agent on this host has started.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RecoveredJob {
+    pub record: JobRecord,
+    /// Whether an earlier agent has logged the result of the job.
+    pub is_logged: bool,
 }
 
 /// Facts about the host of a member that runs jobs.
@@ -99,6 +113,8 @@ pub enum JobEvent {
     Withdraw(JobId),
     /// Asks to run a health check often for the next seconds, because a rollout depends on it.
     WatchCheck(Text),
+    /// Reports that the result of a job is final and in the log.
+    Logged(JobId),
 }
 
 /// Report of the scripts to their member.
@@ -109,8 +125,7 @@ pub enum JobUpdate {
     ShutdownScheduled(bool),
     /// State of all health checks, by name.
     Checks(BTreeMap<Text, CheckFacts>),
-    /// An earlier agent on this host has started this job.
-    Recovered(JobRecord),
+    Recovered(RecoveredJob),
     /// The job has got its turn, and drains its host. It ends at this time at the latest.
     Draining(JobId, Moment),
     /// The handlers of the job have started. They end at this time at the latest.

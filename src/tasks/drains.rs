@@ -31,6 +31,10 @@ enum Awaits {
 /// Drains by the name of their check.
 pub type DrainMap = BTreeMap<Text, Drain>;
 
+/// Drains of earlier jobs that a job has replaced with its own.
+#[derive(Debug)]
+pub(super) struct ReplacedDrains(DrainMap);
+
 /// Request of a job to drain a check before its script starts.
 #[derive(Debug)]
 pub(super) struct DrainRequest {
@@ -45,7 +49,7 @@ pub(super) struct DrainRequest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DrainProgress {
     NotBegun,
-    /// The agent has not announced and stored the drain yet, so its time does not count.
+    /// The agent has not stored and announced the drain yet, so it has no effect and its time does not count.
     Unpublished,
     /// The script may start at this time.
     Until(Moment),
@@ -93,6 +97,14 @@ impl Drains {
         &self.current
     }
 
+    /// Returns whether a check is drained. A new drain takes effect only when it has been stored, so that a job that is
+    /// refused has not taken its host out.
+    pub(super) fn is_in_effect(&self, check: &Text) -> bool {
+        let is_new =
+            |it: &Preparation| it.request.check == *check && it.until.is_none() && it.previous.is_none();
+        self.current.contains_key(check) && !self.preparations.iter().any(is_new)
+    }
+
     /// Returns whether a check is drained for one of the unfinished jobs.
     pub(super) fn is_held(&self, check: &Text, unfinished: &[JobId]) -> bool {
         self.current.get(check).is_some_and(|drain| unfinished.contains(&drain.job))
@@ -121,13 +133,18 @@ impl Drains {
         self.preparations.push(Preparation { request, until: None, previous });
     }
 
-    /// Starts the time of the drains that the agent has announced and stored.
+    /// Starts the time of the drains that the agent has stored and announced.
     pub(super) fn confirm_published(&mut self, published: &DrainMap, now: Moment) {
         for Preparation { request, until, .. } in &mut self.preparations {
             if until.is_none() && published.values().any(|drain| drain.job == request.job) {
                 *until = Some(now + request.time);
             }
         }
+    }
+
+    /// Returns whether `drains` contains a drain of this job that has not been published yet.
+    pub(super) fn is_new_in(&self, drains: &DrainMap, job: JobId) -> bool {
+        self.progress(job) == DrainProgress::Unpublished && drains.values().any(|drain| drain.job == job)
     }
 
     /// Undoes [`Drains::begin`] for a job whose script will not start.
@@ -143,15 +160,38 @@ impl Drains {
 
     /// Records that the script of a job starts. From now on, the job decides about the drains that earlier runs of its
     /// handler or with its check have left, so that a rollback returns the host to service.
-    pub(super) fn adopt(&mut self, job: JobId, handler: &Text, check: Option<&Text>, unfinished: &[JobId]) {
-        self.take_preparation(job);
+    pub(super) fn adopt(
+        &mut self,
+        job: JobId,
+        handler: &Text,
+        check: Option<&Text>,
+        unfinished: &[JobId],
+    ) -> ReplacedDrains {
+        let mut replaced = DrainMap::new();
+        if let Some(Preparation { request, previous: Some(previous), .. }) = self.take_preparation(job) {
+            replaced.insert(request.check, previous);
+        }
         for (name, drain) in &mut self.current {
             let is_related = drain.handler == *handler || check == Some(name);
-            if is_related && !unfinished.contains(&drain.job) {
+            if is_related && drain.job != job && !unfinished.contains(&drain.job) {
+                replaced.insert(name.clone(), drain.clone());
                 drain.job = job;
                 drain.awaits = Awaits::Job;
             }
         }
+        ReplacedDrains(replaced)
+    }
+
+    /// Undoes [`Drains::begin`] and [`Drains::adopt`] for a job whose script could not start.
+    pub(super) fn restore(&mut self, job: JobId, ReplacedDrains(replaced): &ReplacedDrains) {
+        self.current.retain(|check, drain| {
+            if drain.job == job
+                && let Some(earlier) = replaced.get(check)
+            {
+                drain.clone_from(earlier);
+            }
+            drain.job != job
+        });
     }
 
     /// Records that a job has succeeded, including its reboot. Its drains then wait for their checks.
@@ -282,6 +322,27 @@ mod tests {
         let mut drains = after_start();
         drains.withdraw(FIRST);
         assert_eq!(state(&drains), Some((FIRST, Awaits::Job)));
+    }
+
+    #[test]
+    fn script_that_could_not_start_puts_the_host_back_as_it_was() {
+        let mut drains = Drains::default();
+        drains.begin(request(FIRST));
+        let replaced = drains.adopt(FIRST, &"deploy".into(), Some(&web()), &[]);
+        drains.restore(FIRST, &replaced);
+        assert_eq!(state(&drains), None);
+
+        for has_own_drain in [false, true] {
+            let mut drains = after_start();
+            drains.fail(FIRST);
+            if has_own_drain {
+                drains.begin(request(SECOND));
+            }
+            let replaced = drains.adopt(SECOND, &"deploy".into(), Some(&web()), &[]);
+            assert!(drains.is_in_effect(&web()));
+            drains.restore(SECOND, &replaced);
+            assert_eq!(state(&drains), Some((FIRST, Awaits::Repair)));
+        }
     }
 
     #[test]

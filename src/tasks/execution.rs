@@ -33,6 +33,30 @@ pub enum ScriptId {
     Election(Text, ElectionScript),
 }
 
+/// Request to store the record of a job before its script starts.
+#[derive(Clone, Debug)]
+pub struct JobStorage {
+    pub record: JobRecord,
+    pub if_unstored: IfUnstored,
+}
+
+/// Fate of a script whose record cannot be stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IfUnstored {
+    /// The script runs with a warning, because it may be the one that makes room on the disk.
+    Run,
+    /// The script does not start.
+    Refuse,
+}
+
+/// Job whose result is final, with everything that its files have to contain.
+#[derive(Debug)]
+pub struct EndedJob {
+    pub record: JobRecord,
+    /// Outcome of each handler, in the order of the configuration.
+    pub outcomes: Vec<JobOutcome>,
+}
+
 /// Request to start a script.
 #[derive(Debug)]
 pub struct Launch {
@@ -44,7 +68,7 @@ pub struct Launch {
     /// Event to pass to the script. `None` for checks and elections.
     pub event: Option<Arc<Event>>,
     /// Facts to store for the next agent, if the script belongs to a job.
-    pub job: Option<JobRecord>,
+    pub job: Option<JobStorage>,
     /// For the script of an election: the time until which no other member can take over.
     pub held_until: Option<Moment>,
 }
@@ -65,6 +89,8 @@ pub enum Action {
     Respond(QueryKey, Option<Vec<u8>>),
     /// Passes a report about jobs to the member.
     Report(JobUpdate),
+    /// Completes the files of a job, and records in them that its result is in the log.
+    Archive(EndedJob),
     Address(AddressTask),
 }
 
@@ -91,7 +117,7 @@ pub struct ExecutionEnd {
     pub outcome: JobOutcome,
     /// For checks and elections: one line with the output, and the reason if the script has failed.
     pub summary: String,
-    /// Whether the system could not create the process.
+    /// Whether the script is known not to have started.
     pub has_not_started: bool,
 }
 

@@ -2,12 +2,13 @@
 //! ones. Other jobs wait until a new execution of a health check has passed.
 
 use super::checks::{Check, CheckSchedule, RecentResult};
-use super::drains::{DrainMap, DrainProgress, DrainRequest, Drains};
-use super::execution::{Action, Launch, ScriptId};
+use super::drains::{DrainMap, DrainProgress, DrainRequest, Drains, ReplacedDrains};
+use super::execution::{Action, EndedJob, ExecutionEnd, IfUnstored, JobStorage, Launch, ScriptId};
 use super::handlers::{EventScript, HandlerQueues};
+use super::storage::DrainWrite;
 use crate::model::{
     Event, HostFacts, Job, JobId, JobOutcome, JobRecord, JobResult, JobUpdate, MAX_JOB_OUTPUT, Moment,
-    RebootEvidence, RebootVerdict, Text, judge_reboot,
+    RebootEvidence, RebootVerdict, RecoveredJob, Text, judge_reboot,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,6 +44,10 @@ struct RunningJob {
     deadline: Moment,
     /// Outcome of each handler that has ended, in the order of the configuration.
     outcomes: Vec<Option<JobOutcome>>,
+    /// Drains that apply again if no handler starts. `None` once a handler may have run.
+    replaced_drains: Option<ReplacedDrains>,
+    /// Whether the files of the job have to be completed when its result is in the log.
+    needs_archiving: bool,
 }
 
 #[derive(Debug)]
@@ -61,6 +66,9 @@ pub(super) struct ScriptJobs {
     is_stopping: bool,
     waiting: Vec<WaitingJob>,
     running: Vec<RunningJob>,
+    /// Jobs that have ended, until the member has logged their results. If the agent stops before that, its successor
+    /// logs them.
+    unlogged: Vec<EndedJob>,
     check_jobs: Vec<CheckJob>,
     drains: Drains,
 }
@@ -70,14 +78,16 @@ impl ScriptJobs {
         ScriptJobs { handler_timeout, host, ..ScriptJobs::default() }
     }
 
-    pub(super) fn recover(&mut self, drains: DrainMap, jobs: Vec<JobRecord>, actions: &mut Vec<Action>) {
+    pub(super) fn recover(&mut self, drains: DrainMap, jobs: Vec<RecoveredJob>, actions: &mut Vec<Action>) {
         self.drains.recover(drains);
-        for record in jobs {
-            actions.push(Action::Report(JobUpdate::Recovered(record.clone())));
+        for job in jobs {
+            actions.push(Action::Report(JobUpdate::Recovered(job.clone())));
             self.running.push(RunningJob {
-                outcomes: vec![None; record.parts],
-                record,
+                outcomes: vec![None; job.record.parts],
+                record: job.record,
                 deadline: Moment::ZERO,
+                replaced_drains: None,
+                needs_archiving: !job.is_logged,
             });
         }
     }
@@ -94,6 +104,10 @@ impl ScriptJobs {
 
     pub(super) fn drains(&self) -> &DrainMap {
         self.drains.current()
+    }
+
+    pub(super) fn is_drained(&self, check: &Text) -> bool {
+        self.drains.is_in_effect(check)
     }
 
     pub(super) fn enqueue(&mut self, job: Job, position: u64) {
@@ -123,8 +137,20 @@ impl ScriptJobs {
         actions.push(Action::Report(JobUpdate::Ended(job.id, outcome)));
     }
 
-    pub(super) fn handle_drains_published(&mut self, published: &DrainMap, now: Moment) {
-        self.drains.confirm_published(published, now);
+    /// Starts the time of the new drains that were stored, or refuses their jobs if the write has failed.
+    pub(super) fn handle_drain_write(&mut self, write: &DrainWrite, now: Moment, actions: &mut Vec<Action>) {
+        let Err(why) = &write.result else { return self.drains.confirm_published(&write.drains, now) };
+        while let Some(at) = self.waiting.iter().position(|job| self.drains.is_new_in(&write.drains, job.id))
+        {
+            let message = format!("the drain cannot be stored: {why}; the script has not run");
+            self.give_up(at, JobResult::Failed.with_message(message), actions);
+        }
+    }
+
+    pub(super) fn handle_logged(&mut self, id: JobId, actions: &mut Vec<Action>) {
+        if let Some(at) = self.unlogged.iter().position(|job| job.record.id == id) {
+            actions.push(Action::Archive(self.unlogged.remove(at)));
+        }
     }
 
     /// Ends a drain for an operator, unless its job is still at work.
@@ -181,7 +207,7 @@ impl ScriptJobs {
             }
             (DrainProgress::Until(_), _) if is_due && is_free => NextStep::Start(commands),
             (DrainProgress::Unpublished, _) if is_due => {
-                give_up(JobResult::Timeout, "the drain could not be announced and stored")
+                give_up(JobResult::Timeout, "the drain could not be stored in time")
             }
             _ if is_due => give_up(JobResult::Timeout, "the handler was busy with an earlier event"),
             (DrainProgress::NotBegun, None) if is_free => NextStep::Start(commands),
@@ -213,7 +239,7 @@ impl ScriptJobs {
 
     fn start(&mut self, at: usize, commands: Vec<Text>, now: Moment, actions: &mut Vec<Action>) {
         let WaitingJob { id, job: Job { query, time, caller, options }, .. } = self.waiting.remove(at);
-        self.drains.adopt(id, &query.name, options.check.as_ref(), &self.unfinished_jobs());
+        let replaced = self.drains.adopt(id, &query.name, options.check.as_ref(), &self.unfinished_jobs());
         let name = query.name.clone();
         let parts = commands.len();
         let boot = self.host.boot;
@@ -226,15 +252,22 @@ impl ScriptJobs {
             is_rollout: options.is_rollout,
             boot,
         };
+        let if_unstored = if options.needs_storage() { IfUnstored::Refuse } else { IfUnstored::Run };
         let event = Arc::new(Event::Query(query));
         let deadline = now + time.min(self.handler_timeout.unwrap_or(time));
         for (part, command) in commands.into_iter().enumerate() {
             let id = ScriptId::Job(id, part);
             let event = Some(Arc::clone(&event));
-            let job = Some(record.clone());
+            let job = Some(JobStorage { record: record.clone(), if_unstored });
             actions.push(Action::Start(Launch { id, command, deadline, event, job, held_until: None }));
         }
-        self.running.push(RunningJob { record, deadline: now + time, outcomes: vec![None; parts] });
+        self.running.push(RunningJob {
+            record,
+            deadline: now + time,
+            outcomes: vec![None; parts],
+            replaced_drains: Some(replaced),
+            needs_archiving: self.host.keeps_jobs,
+        });
     }
 
     pub(super) fn confirm_start(&self, id: JobId, actions: &mut Vec<Action>) {
@@ -246,7 +279,7 @@ impl ScriptJobs {
         &mut self,
         id: JobId,
         part: usize,
-        outcome: JobOutcome,
+        end: ExecutionEnd,
         now: Moment,
         actions: &mut Vec<Action>,
     ) {
@@ -254,13 +287,20 @@ impl ScriptJobs {
             return;
         };
         if let Some(place) = job.outcomes.get_mut(part) {
-            *place = Some(outcome);
+            *place = Some(end.outcome);
+        }
+        if !end.has_not_started {
+            job.replaced_drains = None;
         }
         if job.outcomes.contains(&None) {
             return;
         }
-        let RunningJob { record, outcomes, .. } = self.running.remove(at);
-        let Some(outcome) = outcomes.into_iter().flatten().reduce(combine_outcomes) else { return };
+        let RunningJob { record, outcomes, replaced_drains, needs_archiving, .. } = self.running.remove(at);
+        if let Some(replaced) = replaced_drains {
+            self.drains.restore(id, &replaced);
+        }
+        let outcomes: Vec<JobOutcome> = outcomes.into_iter().flatten().collect();
+        let Some(outcome) = outcomes.iter().cloned().reduce(combine_outcomes) else { return };
         let has_succeeded = if record.reboot {
             judge_reboot(&outcome, RebootEvidence::on_target(record.boot, self.host))
                 == RebootVerdict::Succeeded
@@ -269,6 +309,9 @@ impl ScriptJobs {
         };
         if has_succeeded {
             self.drains.succeed(id, now);
+        }
+        if needs_archiving {
+            self.unlogged.push(EndedJob { record, outcomes });
         }
         actions.push(Action::Report(JobUpdate::Ended(id, outcome)));
     }

@@ -7,11 +7,11 @@ use crate::node::Node;
 use crate::process::Pid;
 use crate::world::{Event, Start, World};
 use serf::messaging::event_filter::EventFilter;
-use serf::model::{HostFacts, JobEvent, JobId, JobResult, JobUpdate, Moment, Role, Tags, Text};
+use serf::model::{HostFacts, JobEvent, JobId, JobResult, JobUpdate, Moment, RecoveredJob, Role, Tags, Text};
 use serf::node::inputs::EventInput;
 use serf::tasks::{
-    Action, DrainMap, ElectionScript, EventScript, ExecutionEnd, OwnTags, ScriptConfig, ScriptId,
-    ScriptInput, Scripts, initial_tags,
+    Action, DrainFile, DrainWrite, ElectionScript, EventScript, ExecutionEnd, OwnTags, ScriptConfig,
+    ScriptId, ScriptInput, Scripts, initial_tags,
 };
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ pub(crate) enum Signal {
 pub(crate) struct Daemon {
     scripts: Scripts,
     tags: OwnTags,
-    published_drains: Option<DrainMap>,
+    drain_file: DrainFile,
     /// Signal that is stopping the agent.
     pub exit: Option<Signal>,
     wakes_at: Moment,
@@ -90,10 +90,10 @@ impl World {
         let facts = HostFacts { boot: Some(host.boot), keeps_jobs: host.keeps_jobs() };
         let mut scripts = Scripts::new(None, facts);
         if host.keeps_jobs() {
-            scripts.recover(
-                host.drains.clone(),
-                host.runs.iter().filter_map(|run| run.record.clone()).collect(),
-            );
+            let jobs = host.runs.iter().filter_map(|run| {
+                Some(RecoveredJob { record: run.record.clone()?, is_logged: run.is_logged })
+            });
+            scripts.recover(host.drains.clone(), jobs.collect());
             host.runs.iter_mut().filter(|run| run.record.is_some()).for_each(|run| run.owner = Some(pid));
             for run in host.runs.iter_mut().filter(|run| run.has_ended) {
                 run.owner = None;
@@ -104,7 +104,8 @@ impl World {
                 );
             }
         }
-        let daemon = Daemon { scripts, tags, published_drains: None, exit: None, wakes_at: Moment::NEVER };
+        let daemon =
+            Daemon { scripts, tags, drain_file: DrainFile::default(), exit: None, wakes_at: Moment::NEVER };
         host.daemon = Some(Box::new(daemon));
     }
 
@@ -177,6 +178,7 @@ impl World {
     pub(crate) fn signal(&mut self, at: HostId, signal: Signal) {
         let Some(daemon) = &mut self.hosts[at].daemon else { return };
         daemon.exit = Some(signal);
+        daemon.drain_file.retry.hurry();
         self.trace(|| format!("{} gets {signal:?}", self.hosts[at].name));
         match signal {
             Signal::Kill => self.crash(self.hosts[at].pid),
@@ -205,7 +207,8 @@ impl World {
         let Some(node) = &self.processes[pid].node else { return };
         let has_elections = !daemon.scripts.candidacies().is_empty()
             || !node.datagram_protocol.elections.lock().election_results().is_empty();
-        let due = self.processes[pid].clock.global(daemon.scripts.next_deadline());
+        let deadline = daemon.scripts.next_deadline().min(daemon.drain_file.retry.next_deadline());
+        let due = self.processes[pid].clock.global(deadline);
         assert!(due > self.now, "at {}, the scripts of process {pid} are due, but do nothing", self.now);
         if std::mem::replace(&mut daemon.wakes_at, due) != due && due != Moment::NEVER {
             self.calendar.enter(due, Event::Host(at));
@@ -237,6 +240,7 @@ impl World {
                 ScriptInput::Job(JobEvent::AwaitCheck { id, .. }) => {
                     self.note(at, || Fact::AwaitsCheck(id.run()))
                 }
+                ScriptInput::Job(JobEvent::Logged(id)) => self.hosts[at].logged_jobs.push(*id),
                 _ => {}
             }
             scripts.handle_input(input, now);
@@ -290,6 +294,10 @@ impl World {
         let input = match action {
             Action::Start(launch) => {
                 match launch.id {
+                    ScriptId::Job(..) if self.hosts[at].refuses(&launch) => {
+                        let end = ExecutionEnd::not_started("the disk is full".into());
+                        return scripts.finish_execution(&launch.id, end, clock.local(self.now));
+                    }
                     ScriptId::Job(id, _) => scripts.confirm_start(id),
                     ScriptId::Election(..) if self.hosts[at].cannot_launch => {
                         self.tally.count("scripts that could not be launched");
@@ -307,6 +315,10 @@ impl World {
                     _ => {}
                 }
                 return self.start_script(at, launch);
+            }
+            Action::Archive(job) => {
+                let files = self.hosts[at].runs.iter_mut().filter(|run| run.query == Some(job.record.id));
+                return files.for_each(|run| run.is_logged = true);
             }
             Action::Address(task) => {
                 let result = self.hosts[at].execute_address_step(task.step, clock, self.now);
@@ -332,19 +344,21 @@ impl World {
         self.with_node(pid, |node, now, out| node.handle_event_input(input, now, out));
     }
 
-    /// Announces the tags of checks and elections, and stores the drains. Returns whether anything has changed.
+    /// Stores the drains, and announces the tags of checks and elections. Returns whether anything has changed.
     fn publish_results(&mut self, at: HostId, daemon: &mut Daemon) -> bool {
-        let results = daemon.scripts.tags();
+        let pid = self.hosts[at].pid;
+        let now = self.processes[pid].clock.local(self.now);
         let drains = daemon.scripts.drains();
+        if daemon.drain_file.needs_write(drains, now) {
+            let write = DrainWrite { drains: drains.clone(), result: self.hosts[at].write_drains(drains) };
+            daemon.drain_file.record(&write, now);
+            self.processes[pid].script_inputs.push(ScriptInput::DrainsWritten(write));
+        }
+        let mut results = daemon.scripts.tags();
+        daemon.drain_file.add_stored_drains(&mut results);
         let has_new_tags = daemon.tags.update_results(results);
         if has_new_tags {
             self.announce_tags(at, &daemon.tags);
-        }
-        if daemon.published_drains.as_ref() != Some(drains) {
-            self.hosts[at].drains = drains.clone();
-            daemon.published_drains = Some(drains.clone());
-            let input = ScriptInput::DrainsPublished(drains.clone());
-            self.processes[self.hosts[at].pid].script_inputs.push(input);
         }
         has_new_tags
     }

@@ -8,10 +8,10 @@ use crate::releases::Release;
 use crate::world::{Event, World};
 use serf::election::{ADDRESS_EXPIRY_DELAY, AddressObstacle};
 use serf::membership::Config;
-use serf::model::{self, JobId, JobOutcome, JobRecord, JobResult, Moment, NodeName, Tags};
+use serf::model::{self, JobId, JobOutcome, JobRecord, JobResult, Moment, NodeName, Problem, Tags};
 use serf::tasks::{
-    AddressResult, AddressStep, Check, DrainMap, ElectionConfig, ElectionScript, EventScript, Launch,
-    ScriptId, address_lifetime,
+    AddressResult, AddressStep, Check, DrainMap, ElectionConfig, ElectionScript, EventScript, IfUnstored,
+    Launch, ScriptId, address_lifetime,
 };
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -41,6 +41,8 @@ pub(crate) struct Execution {
     pub ends: Moment,
     pub outcome: JobOutcome,
     pub has_ended: bool,
+    /// Whether the files of the job say that its result is in the log.
+    pub is_logged: bool,
 }
 
 impl Execution {
@@ -88,6 +90,10 @@ pub(crate) struct Host {
     pub maintenance: Option<&'static str>,
     pub has_snapshot: bool,
     pub drains: DrainMap,
+    /// Whether the disk has no room for new drains, or for the records of jobs.
+    pub is_disk_full: bool,
+    /// Jobs whose results the agents have logged.
+    pub logged_jobs: Vec<JobId>,
 
     // Behaviour of the scripts.
     pub handler_takes: Duration,
@@ -134,6 +140,8 @@ impl Host {
             maintenance: None,
             has_snapshot: false,
             drains: DrainMap::new(),
+            is_disk_full: false,
+            logged_jobs: Vec::new(),
             handler_takes: Duration::ZERO,
             handler_outcome: exit_with(0),
             is_service_down: false,
@@ -154,6 +162,21 @@ impl Host {
     /// Returns whether the next agent reports the jobs of the current one.
     pub(crate) fn keeps_jobs(&self) -> bool {
         self.has_snapshot && self.release == Release::Current
+    }
+
+    /// Stores the drains. As on a real disk, removing the file or leaving it as it is needs no room.
+    pub(crate) fn write_drains(&mut self, drains: &DrainMap) -> Result<(), Problem> {
+        if self.is_disk_full && !drains.is_empty() && *drains != self.drains {
+            return Err("the disk is full".into());
+        }
+        self.drains = drains.clone();
+        Ok(())
+    }
+
+    /// Returns whether the keeper of a job refuses to start this script.
+    pub(crate) fn refuses(&self, launch: &Launch) -> bool {
+        let needs_record = launch.job.as_ref().is_some_and(|job| job.if_unstored == IfUnstored::Refuse);
+        needs_record && self.keeps_jobs() && self.is_disk_full
     }
 
     /// Returns whether the election's `stop` cannot be launched, or takes longer than `stop_time`.
@@ -290,7 +313,7 @@ impl World {
                 model::Event::Query(query) => Some(JobId(query.key.id)),
                 _ => None,
             }),
-            record: launch.job.filter(|_| host.keeps_jobs()),
+            record: launch.job.map(|job| job.record).filter(|_| host.keeps_jobs() && !host.is_disk_full),
             owner: Some(host.pid),
             boot: host.boot,
             started: now,
@@ -298,6 +321,7 @@ impl World {
             ends: deadline.min(now + takes),
             outcome: if now + takes > deadline { JobResult::Timeout.with_message("") } else { outcome },
             has_ended: false,
+            is_logged: false,
         };
         // Without a record, a new agent cannot know that the script of an earlier one is still running.
         let is_copy = |other: &Execution| {

@@ -53,6 +53,8 @@ pub(super) struct Execution {
     guard: Option<Guard>,
     /// Search for the reason why the shell could not run the script.
     diagnosis: Option<Diagnosis>,
+    /// Whether the log says that the script runs without a record.
+    is_missing_record_logged: bool,
 }
 
 /// Whether any child of this process may have ended since the last call of [`Execution::poll`]. If none has, the poll
@@ -114,6 +116,7 @@ impl Execution {
             stop_reason: None,
             guard,
             diagnosis: None,
+            is_missing_record_logged: false,
         })
     }
 
@@ -122,6 +125,22 @@ impl Execution {
         match self.rules.outcome {
             OutcomeSource::ExitStatus => true,
             OutcomeSource::KeeperOutput => self.pipes.tail().bytes().starts_with(JobFiles::STARTED),
+        }
+    }
+
+    /// Warns once if the keeper has started the script without a record. The warning cannot wait for the outcome,
+    /// because the script may stop the agent.
+    fn log_missing_record(&mut self) {
+        if self.rules.outcome == OutcomeSource::KeeperOutput
+            && !self.is_missing_record_logged
+            && self.pipes.tail().bytes().starts_with(JobFiles::STARTED_WITHOUT_RECORD)
+        {
+            self.is_missing_record_logged = true;
+            log::warn!(
+                target: "agent",
+                "Script '{}' runs although its job cannot be stored, so a restart of the agent may lose its result",
+                self.script
+            );
         }
     }
 
@@ -140,6 +159,7 @@ impl Execution {
             };
         }
         let has_more_output = self.pipes.read_output(MAX_OUTPUT_PER_POLL);
+        self.log_missing_record();
         self.pipes.write_input();
         if now >= self.slow_at {
             self.slow_at = Moment::NEVER;
@@ -162,6 +182,7 @@ impl Execution {
 
     fn handle_exit(&mut self, now: Moment) -> ExecutionProgress {
         self.pipes.read_output(MAX_FINAL_OUTPUT);
+        self.log_missing_record();
         // The outcome that a keeper prints already contains the diagnosis of its script.
         if self.rules.outcome == OutcomeSource::ExitStatus
             && let Some(code) = self.process.exit_status().and_then(|status| status.code())
@@ -206,7 +227,9 @@ impl Execution {
             Reporting::Summary => summary = summarize_end(&outcome, self.process.exit_status()),
             Reporting::OutcomeOnly => {}
         }
-        ExecutionEnd { outcome, summary, has_not_started: false }
+        // A keeper that was killed may have started its script without printing the mark.
+        let has_exited = self.process.exit_status().is_some_and(|status| status.success());
+        ExecutionEnd { outcome, summary, has_not_started: has_exited && !self.has_script_started() }
     }
 
     fn outcome_of_process(&self) -> JobOutcome {

@@ -3,15 +3,18 @@
 //! | file | content |
 //! | --- | --- |
 //! | `ID-PART` | one handler of a job: its [`JobRecord`] as a line of JSON, and after its end its encoded outcome |
+//! | `ID-logged` | nothing; the file exists if an agent has logged the result of the job |
 //! | `drains` | the checks whose tags are drained, as JSON |
 //!
 //! The keeper of a handler writes its file, and locks it until the outcome is complete. So a file without a lock and
-//! without an outcome means that the keeper was killed, or that the host went down.
+//! without an outcome means that the keeper was killed, or that the host went down. When the job has ended, the agent
+//! adds what the keeper could not write (`archive.rs`).
 
 use crate::config::AgentConfig;
-use crate::model::{JobId, JobOutcome, JobRecord, JobResult, Moment, compact};
+use crate::model::{JobId, JobOutcome, JobRecord, JobResult, Moment, RecoveredJob, compact};
 use crate::system::atomic_file::{self, append_to_file_name};
-use crate::tasks::{DrainMap, Launch, ScriptId};
+use crate::system::with_context;
+use crate::tasks::{DrainMap, EndedJob, IfUnstored, Launch, ScriptId};
 use crate::wire::payload::job::JobState;
 use rustix::fs::{FlockOperation, flock};
 use std::collections::BTreeMap;
@@ -24,19 +27,21 @@ use std::process::Command;
 
 /// First argument of the program when it runs as a keeper. It is internal, and may change with each release.
 pub(crate) const KEEPER_FLAG: &str = "--keep-job";
+/// Argument of a keeper that must not start its script without a record.
+pub(super) const RECORD_REQUIRED: &str = "required";
 /// This program, even after an upgrade has replaced its file.
 const OWN_PROGRAM: &str = "/proc/self/exe";
 const DRAINS: &str = "drains";
 /// Number of finished jobs whose files are kept.
-const MAX_FINISHED_JOBS: usize = 16;
+pub(super) const MAX_FINISHED_JOBS: usize = 16;
 /// Maximum number of handlers of a job that is recovered, and maximum size of a file in bytes. Only damaged files
 /// exceed them.
 const MAX_PARTS: usize = 1024;
 const MAX_FILE_SIZE: u64 = 256 * 1024;
 
-/// Job that an earlier agent has started.
+/// Content of the files of a job that an earlier agent has started.
 pub(super) struct RecordedJob {
-    pub(super) record: JobRecord,
+    pub(super) job: RecoveredJob,
     /// Outcome of each handler, or `None` for a handler that is still running.
     pub(super) outcomes: Vec<Option<JobOutcome>>,
 }
@@ -60,6 +65,8 @@ pub(crate) struct JobFiles {
 impl JobFiles {
     /// First output of a keeper whose script has started. It differs from the first byte of an encoded outcome.
     pub(super) const STARTED: &[u8] = b"\n";
+    /// First output of a keeper whose script has started although its record is not stored. It is in no file.
+    pub(super) const STARTED_WITHOUT_RECORD: &[u8] = b"\n\n";
 
     /// Returns the folder that belongs to the snapshot of the agent, if it has one.
     pub(crate) fn beside_snapshot(config: &AgentConfig) -> Option<JobFiles> {
@@ -82,11 +89,16 @@ impl JobFiles {
 
     /// Returns the command that runs a script with a keeper. Returns `None` if the script is not a job.
     pub(super) fn keeper_command(&self, launch: &Launch, now: Moment) -> Option<Command> {
-        let (ScriptId::Job(job, part), Some(record)) = (&launch.id, &launch.job) else { return None };
+        let (ScriptId::Job(job, part), Some(storage)) = (&launch.id, &launch.job) else { return None };
         let mut command = self.waiting_command(*job, *part);
         let time = launch.deadline.since(now);
+        let need = match storage.if_unstored {
+            IfUnstored::Run => "optional",
+            IfUnstored::Refuse => RECORD_REQUIRED,
+        };
         command
-            .arg(serde_json::to_string(record).ok()?)
+            .arg(serde_json::to_string(&storage.record).ok()?)
+            .arg(need)
             .arg(time.as_millis().to_string())
             .arg(launch.command.as_os_str());
         Some(command)
@@ -94,7 +106,9 @@ impl JobFiles {
 
     /// Decodes the output of a keeper, or the end of its file.
     pub(super) fn decode_outcome(bytes: &[u8]) -> JobOutcome {
-        match JobState::decode(bytes.strip_prefix(JobFiles::STARTED).unwrap_or(bytes)) {
+        let encoded =
+            bytes.strip_prefix(JobFiles::STARTED_WITHOUT_RECORD).or(bytes.strip_prefix(JobFiles::STARTED));
+        match JobState::decode(encoded.unwrap_or(bytes)) {
             Some(JobState::Ended { outcome, .. }) => outcome,
             // Without the mark for its start, the script counts as failed. Otherwise a reboot would make it `ok`.
             _ if !bytes.starts_with(JobFiles::STARTED) => {
@@ -114,8 +128,9 @@ impl JobFiles {
             let missing = Some(JobFiles::decode_outcome(&[]));
             let is_this_file = |part: &usize| path.ends_with(file_name(record.id, *part));
             let Some(part) = (0..parts).find(is_this_file) else { continue };
+            let is_logged = self.logged_mark(record.id).exists();
             let job = jobs.entry(record.id).or_insert_with(|| RecordedJob {
-                record: JobRecord { parts, ..record },
+                job: RecoveredJob { record: JobRecord { parts, ..record }, is_logged },
                 outcomes: vec![missing; parts],
             });
             if let Some(outcome) = job.outcomes.get_mut(part) {
@@ -123,6 +138,42 @@ impl JobFiles {
             }
         }
         jobs.into_values().collect()
+    }
+
+    /// Returns the path of the mark for a job whose result is in the log. The name begins like those of the job's other
+    /// files, so that the mark is removed with them, also by release 1.2.0.
+    fn logged_mark(&self, job: JobId) -> PathBuf {
+        self.folder.join(format!("{:08x}-logged", job.0))
+    }
+
+    /// Marks a job as logged, and writes the files of its handlers that lack their outcomes.
+    pub(super) fn complete_job(&self, job: &EndedJob) -> io::Result<()> {
+        let complete = || -> io::Result<()> {
+            create_folder(&self.folder)?;
+            // The mark comes first, because an empty file usually fits on a full disk.
+            let mark = self.logged_mark(job.record.id);
+            if !mark.exists() {
+                atomic_file::create_private_file(&mark)?;
+            }
+            for (part, outcome) in job.outcomes.iter().enumerate() {
+                self.complete_part(&job.record, part, outcome)?;
+            }
+            Ok(())
+        };
+        complete().map_err(with_context(&self.folder.display().to_string()))
+    }
+
+    fn complete_part(&self, record: &JobRecord, part: usize, outcome: &JobOutcome) -> io::Result<()> {
+        let path = self.folder.join(file_name(record.id, part));
+        // A keeper that still runs writes the true outcome itself.
+        let is_complete = |file: JobFile| {
+            file.is_running || file.record.is_some() && JobFiles::decode_outcome(&file.rest) == *outcome
+        };
+        if read_job_file(&path).is_ok_and(is_complete) {
+            return Ok(());
+        }
+        let encoded = JobState::ended(outcome.clone()).encode();
+        atomic_file::replace(&path, &[&serde_json::to_vec(record)?, JobFiles::STARTED, &encoded].concat())
     }
 
     pub(super) fn read_drains(&self) -> DrainMap {
@@ -134,20 +185,18 @@ impl JobFiles {
         drains.unwrap_or_default()
     }
 
-    /// Stores the drains. A failure is only logged, because a full disk must not prevent the deploy that repairs it.
-    pub(crate) fn write_drains(&self, drains: &DrainMap) {
+    /// Stores the drains. This succeeds even on a full disk if there are none, or if the file has them already.
+    pub(crate) fn write_drains(&self, drains: &DrainMap) -> io::Result<()> {
         let path = self.folder.join(DRAINS);
-        let written = if !drains.is_empty() {
-            create_folder(&self.folder)
-                .and_then(|()| atomic_file::replace(&path, &serde_json::to_vec(drains)?))
-        } else if path.exists() {
-            fs::remove_file(&path)
-        } else {
+        let content = serde_json::to_vec(drains)?;
+        let written = if drains.is_empty() {
+            if path.exists() { fs::remove_file(&path) } else { Ok(()) }
+        } else if fs::read(&path).is_ok_and(|stored| stored == content) {
             Ok(())
+        } else {
+            create_folder(&self.folder).and_then(|()| atomic_file::replace(&path, &content))
         };
-        if let Err(why) = written {
-            log::error!(target: "agent", "Failed to store the drained checks in {}: {why}", path.display());
-        }
+        written.map_err(with_context(&path.display().to_string()))
     }
 }
 
@@ -205,10 +254,30 @@ pub(super) fn create_job_file(path: &Path, record: &[u8]) -> io::Result<File> {
         }
     }
     let mut file = atomic_file::create_private_file(path)?;
-    flock(&file, FlockOperation::LockExclusive)?;
-    file.write_all(&[record, JobFiles::STARTED].concat())?;
-    file.sync_data()?;
+    let written = flock(&file, FlockOperation::LockExclusive)
+        .map_err(io::Error::from)
+        .and_then(|()| file.write_all(&[record, JobFiles::STARTED].concat()))
+        .and_then(|()| file.sync_data());
+    if let Err(why) = written {
+        // The next attempt can only create a file that does not exist.
+        let _ = fs::remove_file(path);
+        return Err(why);
+    }
     // The error is ignored, because some file systems cannot sync a folder. A power failure can then lose the file.
     let _ = File::open(folder).and_then(|folder| folder.sync_all());
     Ok(file)
+}
+
+/// Adds the outcome to the file of a handler. If the disk is full, the outcome is stored without its output, so that it
+/// fits into the block of the record. Without any outcome, a reboot would turn a failure into a success.
+pub(super) fn append_outcome(mut file: &File, outcome: JobOutcome) -> io::Result<()> {
+    let length = file.metadata()?.len();
+    if file.write_all(&JobState::ended(outcome.clone()).encode()).is_err() {
+        let is_truncated = !outcome.output.is_empty();
+        file.set_len(length)?;
+        file.write_all(
+            &JobState::ended(JobOutcome { output: Vec::new(), is_truncated, ..outcome }).encode(),
+        )?;
+    }
+    file.sync_data()
 }

@@ -3,20 +3,23 @@
 //!
 //! The keeper prints [`JobFiles::STARTED`] when the script has started, and then the encoded outcome. An agent that has
 //! restarted meanwhile starts a second process, which waits for the keeper's file and prints the same.
+//!
+//! The record of the job is stored before the script starts. If that fails, [`IfUnstored`] decides whether it runs.
 
 use super::execution::{Children, Execution, ExecutionProgress};
 use super::invocation::Invocation;
-use super::job_files::{JobFiles, create_job_file, wait_for_keeper};
+use super::job_files::{JobFiles, RECORD_REQUIRED, append_outcome, create_job_file, wait_for_keeper};
 use super::kind::Kind;
 use super::orphans::register_sigchld;
 use super::running::SIGCHLD_TOKEN;
 use crate::daemon::signals::ignore_unused_signals;
-use crate::model::{JobOutcome, Text};
+use crate::model::{JobOutcome, JobResult, Text};
 use crate::system::clock::Clock;
 use crate::system::shell::shell_command;
 use crate::system::thread::{spawn_named, wait_for_events};
-use crate::tasks::ExecutionEnd;
+use crate::tasks::{ExecutionEnd, IfUnstored, WRITE_RETRY_INTERVAL};
 use crate::wire::payload::job::JobState;
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 use mio::{Events, Poll};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1};
 use std::ffi::OsString;
@@ -26,20 +29,39 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Maximum time to wait for the disk. After that, the job goes on without a record, because it may be the reboot that
-/// repairs the disk.
+/// Maximum time to wait for the disk. After that, the job goes on without a record, because its script may be the one
+/// that repairs the disk.
 const DISK_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum time to wait for a record without which the job is refused. It is longer, so that a busy disk rarely stops a
+/// rollout.
+const REQUIRED_RECORD_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Runs the keeper with the arguments after `--keep-job`: the file, the record, the time limit in milliseconds, and
-/// the script. With only the file, waits for the outcome of another keeper.
+/// Arguments of a keeper that runs a script.
+struct KeptJob {
+    path: PathBuf,
+    /// Record of the job, as a line of JSON.
+    record: Vec<u8>,
+    if_unstored: IfUnstored,
+    /// Maximum run time of the script.
+    time: Duration,
+    script: Text,
+}
+
+/// Runs the keeper with the arguments after `--keep-job`: the file, the record, whether the record is required, the time
+/// limit in milliseconds, and the script. With only the file, waits for the outcome of another keeper.
 pub(crate) fn run_keeper(arguments: &[OsString]) -> ExitCode {
     ignore_unused_signals();
     let output = match arguments {
         [path] => wait_for_keeper(Path::new(path)).unwrap_or_else(|_| JobFiles::STARTED.to_vec()),
-        [path, record, millis, script] => {
+        [path, record, need, millis, script] => {
             survive_signals();
-            let time = Duration::from_millis(millis.to_string_lossy().parse().unwrap_or_default());
-            keep_job(path.into(), record.as_encoded_bytes().to_vec(), time, script.as_encoded_bytes().into())
+            keep_job(KeptJob {
+                path: path.into(),
+                record: record.as_encoded_bytes().to_vec(),
+                if_unstored: if need == RECORD_REQUIRED { IfUnstored::Refuse } else { IfUnstored::Run },
+                time: Duration::from_millis(millis.to_string_lossy().parse().unwrap_or_default()),
+                script: script.as_encoded_bytes().into(),
+            })
         }
         _ => return ExitCode::FAILURE,
     };
@@ -61,27 +83,96 @@ fn print(bytes: &[u8]) {
     let _ = io::stdout().write_all(bytes).and_then(|()| io::stdout().flush());
 }
 
-/// Runs a script, and returns its encoded outcome.
-fn keep_job(path: PathBuf, record: Vec<u8>, time: Duration, script: Text) -> Vec<u8> {
+/// Runs a script unless its job has to be refused, and returns its encoded outcome.
+fn keep_job(job: KeptJob) -> Vec<u8> {
     let agent = std::os::unix::process::parent_id();
-    let (outcomes, to_store) = crossbeam_channel::bounded::<Vec<u8>>(1);
-    let (report, stored) = crossbeam_channel::bounded(2);
-    let store = move || {
-        let mut file = create_job_file(&path, &record).ok()?;
-        report.send(()).ok()?;
-        file.write_all(&to_store.recv().ok()?).and_then(|()| file.sync_data()).ok()
+    let KeptJob { path, record, if_unstored, time, script } = job;
+    let folder = path.parent().unwrap_or(&path).display().to_string();
+    let writer = FileWriter::spawn(path, record);
+    let timeout = match if_unstored {
+        IfUnstored::Run => DISK_TIMEOUT,
+        IfUnstored::Refuse => REQUIRED_RECORD_TIMEOUT,
     };
-    let writer = spawn_named("serf-job-file", move || store().unwrap_or_default());
-    // The wait also ends when the thread has ended, or could not start.
-    let wait_for_disk = || stored.recv_timeout(DISK_TIMEOUT).ok();
-    wait_for_disk();
-    let outcome = run_script(script, time, agent)
-        .unwrap_or_else(|why| ExecutionEnd::not_started(why.to_string()).outcome);
-    let encoded = JobState::ended(outcome).encode();
-    if writer.is_ok() && outcomes.send(encoded.clone()).is_ok() {
-        while wait_for_disk().is_some() {}
+    let run = |mark| {
+        run_script(&script, time, agent, mark)
+            .unwrap_or_else(|why| ExecutionEnd::not_started(why.to_string()).outcome)
+    };
+    let outcome = match (writer.wait_for_record(timeout), if_unstored) {
+        (Ok(()), _) => run(JobFiles::STARTED),
+        (Err(why), IfUnstored::Run) => {
+            let outcome = run(JobFiles::STARTED_WITHOUT_RECORD);
+            let separator = if outcome.message.is_empty() { "" } else { "; " };
+            let message = format!(
+                "{}{separator}warning: the job could not be stored: {folder}: {why}",
+                outcome.message
+            );
+            JobOutcome { message: message.into(), ..outcome }
+        }
+        (Err(why), IfUnstored::Refuse) => JobResult::Failed
+            .with_message(format!("the job cannot be stored: {folder}: {why}; the script has not run")),
+    };
+    writer.finish(outcome.clone());
+    JobState::ended(outcome).encode()
+}
+
+/// Handle of the thread that writes the file of the job. A disk that hangs then cannot delay the time limit.
+struct FileWriter {
+    outcomes: Sender<JobOutcome>,
+    /// Result of the first attempt to store the record. The channel closes when the thread ends or cannot start.
+    reports: Receiver<io::Result<()>>,
+}
+
+impl FileWriter {
+    fn spawn(path: PathBuf, record: Vec<u8>) -> FileWriter {
+        let (outcomes, to_store) = crossbeam_channel::bounded(1);
+        let (report, reports) = crossbeam_channel::bounded(1);
+        let _ = spawn_named("serf-job-file", move || write_job_file(&path, &record, &to_store, &report));
+        FileWriter { outcomes, reports }
     }
-    encoded
+
+    fn wait_for_record(&self, timeout: Duration) -> io::Result<()> {
+        match self.reports.recv_timeout(timeout) {
+            Ok(result) => result,
+            Err(RecvTimeoutError::Timeout) => Err(io::Error::other("the disk does not respond")),
+            Err(RecvTimeoutError::Disconnected) => Err(io::Error::other("no thread can be started")),
+        }
+    }
+
+    /// Passes the outcome to the thread, and waits for its end.
+    fn finish(self, outcome: JobOutcome) {
+        if self.outcomes.send(outcome).is_ok() {
+            while self.reports.recv_timeout(DISK_TIMEOUT).is_ok() {}
+        }
+    }
+}
+
+/// Stores the record, and later the outcome. If the record does not fit, it is tried again until the script has ended.
+fn write_job_file(
+    path: &Path,
+    record: &[u8],
+    outcomes: &Receiver<JobOutcome>,
+    report: &Sender<io::Result<()>>,
+) {
+    let mut file = None;
+    let first_attempt = create_job_file(path, record).map(|created| file = Some(created));
+    // The keeper closes its channels only when it exits.
+    let _ = report.send(first_attempt);
+    loop {
+        let received = match file {
+            Some(_) => outcomes.recv().map_err(RecvTimeoutError::from),
+            None => outcomes.recv_timeout(WRITE_RETRY_INTERVAL),
+        };
+        file = file.or_else(|| create_job_file(path, record).ok());
+        match received {
+            Ok(outcome) => {
+                // After a failure, the agent repeats the write and logs the error.
+                let _ = file.map(|file| append_outcome(&file, outcome));
+                return;
+            }
+            Err(RecvTimeoutError::Timeout) => {}
+            Err(RecvTimeoutError::Disconnected) => return,
+        }
+    }
 }
 
 /// Returns the shell commands that make `kill $PPID` in a script reach the agent, as it does without a keeper.
@@ -109,7 +200,8 @@ fn ppid_prefix(agent: u32) -> String {
     )
 }
 
-fn run_script(script: Text, time: Duration, agent: u32) -> io::Result<JobOutcome> {
+/// Runs a script to its end, and prints `mark` when it has started.
+fn run_script(script: &Text, time: Duration, agent: u32, mark: &[u8]) -> io::Result<JobOutcome> {
     let clock = Clock::start();
     let mut poll = Poll::new()?;
     let mut input = Vec::new();
@@ -120,7 +212,7 @@ fn run_script(script: Text, time: Duration, agent: u32) -> io::Result<JobOutcome
     let now = clock.now();
     let invocation = Invocation {
         kind: Kind::KeptJob,
-        script,
+        script: script.clone(),
         command,
         input,
         deadline: now + time,
@@ -128,7 +220,7 @@ fn run_script(script: Text, time: Duration, agent: u32) -> io::Result<JobOutcome
     };
     let mut execution =
         Execution::start(invocation, poll.registry(), now).map_err(|e| io::Error::other(e.message))?;
-    print(JobFiles::STARTED);
+    print(mark);
     let mut events = Events::with_capacity(4);
     loop {
         sigchld.pending().count();

@@ -5,8 +5,8 @@ use super::params::{MAX_TIMEOUT, OUTPUT_GRACE};
 use super::turn::Subject;
 use crate::messaging::event_filter::EventFilter;
 use crate::model::{
-    CheckFacts, HostFacts, Job, JobEvent, JobId, JobOptions, JobOutcome, JobRecord, JobResult, JobUpdate,
-    Moment, QueryEvent, QueryKey, RebootEvidence, RebootVerdict, Text, decode_utf8_lossy, judge_reboot,
+    CheckFacts, HostFacts, Job, JobEvent, JobId, JobOptions, JobOutcome, JobResult, JobUpdate, Moment,
+    QueryEvent, QueryKey, RebootEvidence, RebootVerdict, RecoveredJob, Text, decode_utf8_lossy, judge_reboot,
 };
 use crate::wire::message::{Query, Source};
 use crate::wire::payload::job::{Answer, JobKind, JobRequest, JobState, Purpose, Question, RunMessage};
@@ -60,10 +60,12 @@ struct KnownJob {
     /// Time until which the job keeps other rollouts of its handler from starting.
     claims_until: Moment,
     stage: JobStage,
+    /// Whether this agent or an earlier one has logged the result.
+    is_logged: bool,
 }
 
 impl KnownJob {
-    fn recovered(record: JobRecord) -> KnownJob {
+    fn recovered(RecoveredJob { record, is_logged }: RecoveredJob) -> KnownJob {
         KnownJob {
             id: record.id,
             kind: JobKind::Script(record.name),
@@ -72,6 +74,7 @@ impl KnownJob {
             origin: JobOrigin::EarlierProcess { boot: record.boot },
             claims_until: if record.is_rollout { Moment::NEVER } else { Moment::ZERO },
             stage: JobStage::Started,
+            is_logged,
             ..KnownJob::default()
         }
     }
@@ -90,6 +93,21 @@ impl KnownJob {
 
     fn has_ended(&self) -> bool {
         matches!(self.stage, JobStage::Ended { .. })
+    }
+
+    /// Logs the result of the job, unless an earlier agent has done so. Every result of this member becomes final here.
+    fn finalize(&mut self, outcome: &JobOutcome, out: &mut JobOutput) {
+        if self.is_logged {
+            return;
+        }
+        self.is_logged = true;
+        let level = if outcome.result == JobResult::Ok { log::Level::Info } else { log::Level::Warn };
+        let origin = match self.origin {
+            JobOrigin::ThisProcess => "",
+            JobOrigin::EarlierProcess { .. } => "; it began before this agent started",
+        };
+        log::log!(target: "agent", level, "{} has ended: {outcome}{origin}", self.label());
+        out.events.push(JobEvent::Logged(self.id));
     }
 
     /// Sends the state to the caller. A large output is sent once, over TCP, and is then forgotten.
@@ -306,6 +324,7 @@ impl Jobs {
             deadline,
             claims_until: if options.is_rollout { Moment::NEVER } else { Moment::ZERO },
             stage: JobStage::Waiting,
+            is_logged: false,
         };
         let user = user.map(|user| format!(" for the user '{user:.64}'")).unwrap_or_default();
         log::info!(target: "agent", "{} ({}) begins{user}, with the text {:?}", job.label(), query.source.addr, decode_utf8_lossy(&payload));
@@ -364,7 +383,7 @@ impl Jobs {
             JobUpdate::Host(host) => self.host = host,
             JobUpdate::ShutdownScheduled(is_scheduled) => self.is_shutdown_scheduled = is_scheduled,
             JobUpdate::Checks(checks) => self.checks = checks,
-            JobUpdate::Recovered(record) => self.jobs.push_back(KnownJob::recovered(record)),
+            JobUpdate::Recovered(job) => self.jobs.push_back(KnownJob::recovered(job)),
             JobUpdate::Draining(id, deadline) => {
                 self.set_stage(id, JobStage::Waiting, Some(deadline), now, out)
             }
@@ -388,13 +407,7 @@ impl Jobs {
     ) {
         let Some(job) = self.jobs.iter_mut().find(|job| job.id == id && !job.has_ended()) else { return };
         if let JobStage::Ended { outcome, .. } = &stage {
-            // Each start of the agent recovers the same finished jobs again, and nobody asks for most of them.
-            let level = match outcome.result {
-                _ if job.request.is_none() => log::Level::Debug,
-                JobResult::Ok => log::Level::Info,
-                _ => log::Level::Warn,
-            };
-            log::log!(target: "agent", level, "{} has ended: {outcome}", job.label());
+            job.finalize(outcome, out);
             let will_reboot = job.reboot && outcome.result == JobResult::Ok;
             let claim_end =
                 if will_reboot { job.deadline.min(now + REBOOT_CLAIM_TIME) } else { Moment::ZERO };

@@ -438,7 +438,10 @@ fn caller_of_release_1_1_0_learns_of_a_reboot_but_not_after_a_failure() {
         let mut target = Target::default();
         for update in [
             JobUpdate::Host(HostFacts { boot: Some(boot), keeps_jobs: true }),
-            JobUpdate::Recovered(JobRecord { id: JobId(4), boot: Some(1), ..JobRecord::default() }),
+            JobUpdate::Recovered(crate::model::RecoveredJob {
+                record: JobRecord { id: JobId(4), boot: Some(1), ..JobRecord::default() },
+                is_logged: false,
+            }),
             JobUpdate::Ended(JobId(4), result.with_message("")),
         ] {
             target.0.handle_update(update, Moment::ZERO, &mut JobOutput::default());

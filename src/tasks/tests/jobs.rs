@@ -1,7 +1,7 @@
 //! Tests of the order of jobs and events, and of drains.
 
 use super::*;
-use crate::model::{Job, JobOptions, JobRecord, QueryEvent, QueryKey};
+use crate::model::{Job, JobOptions, JobRecord, Problem, QueryEvent, QueryKey};
 
 impl Bench {
     fn with_deploy() -> Bench {
@@ -25,6 +25,11 @@ impl Bench {
             caller: "a".into(),
             options,
         }))))
+    }
+
+    /// Reports this result for a write of the current drains, and returns the actions.
+    fn write_drains(&mut self, result: Result<(), Problem>) -> String {
+        self.input(ScriptInput::DrainsWritten(DrainWrite { drains: self.scripts.drains().clone(), result }))
     }
 
     fn input(&mut self, input: ScriptInput) -> String {
@@ -101,20 +106,27 @@ fn drain_counts_from_its_announcement_and_a_withdrawal_undoes_it() {
     assert_eq!(bench.finish(Passing), "");
     assert_eq!(bench.tags(), "web=passing");
     let drain = || JobOptions { check: Some("web".into()), drain: S(5), ..JobOptions::default() };
+    assert_eq!(bench.request(2, drain()), "");
+    assert_eq!(bench.tags(), "web=passing", "the drain is not stored yet");
+    assert_eq!(bench.write_drains(Err("no space".into())), "2 failed");
+    assert!(bench.scripts.drains().is_empty());
+
     assert_eq!(bench.request(4, drain()), "");
+    bench.write_drains(Ok(()));
+    assert_eq!(bench.write_drains(Err("no space".into())), "", "an earlier write has stored the drain");
     assert_eq!(bench.tags(), "web=drained");
     bench.input(ScriptInput::Job(JobEvent::Withdraw(JobId(4))));
     assert_eq!(bench.tags(), "web=passing");
 
     bench.request(6, drain());
-    bench.input(ScriptInput::DrainsPublished(bench.scripts.drains().clone()));
+    bench.write_drains(Ok(()));
     bench.now += S(9);
     assert_eq!(bench.tick(), "6 timeout", "the agent was frozen");
     assert_eq!(bench.tags(), "web=passing", "the agent was frozen");
 
     bench.request(8, drain());
     bench.now += S(10);
-    assert_eq!(bench.input(ScriptInput::DrainsPublished(bench.scripts.drains().clone())), "");
+    assert_eq!(bench.write_drains(Ok(())), "");
     let announced = bench.now;
     assert_eq!(bench.wait(), "old");
     assert_eq!(bench.now, announced + S(5));
@@ -144,7 +156,7 @@ impl Bench {
         bench.tick();
         bench.finish(Passing);
         bench.request(4, JobOptions { check: Some("web".into()), drain: S(5), ..JobOptions::default() });
-        bench.input(ScriptInput::DrainsPublished(bench.scripts.drains().clone()));
+        bench.write_drains(Ok(()));
         assert_eq!(bench.wait(), "old");
         assert_eq!(bench.finish(Passing), "4 ok,check");
         bench
@@ -167,7 +179,8 @@ fn drain_stays_if_the_check_has_not_passed_in_time_even_after_a_restart() {
     assert_eq!(stored, r#"{"web":{"handler":"deploy","job":4,"awaits":"repair"}}"#);
     let mut next = Bench::new(|config| *config = bench.config.clone());
     let record = JobRecord { id: JobId(4), parts: 1, ..JobRecord::default() };
-    next.scripts.recover(serde_json::from_str(&stored).unwrap(), vec![record]);
+    next.scripts
+        .recover(serde_json::from_str(&stored).unwrap(), vec![RecoveredJob { record, is_logged: true }]);
     next.scripts.finish_execution(&ScriptId::Job(JobId(4), 0), ExecutionEnd::default(), next.now);
     next.tick();
     assert_eq!((next.finish(Passing), next.tags()), (String::new(), "web=drained".into()));

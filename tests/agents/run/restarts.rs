@@ -3,7 +3,9 @@
 use super::rollouts::assert_ends;
 use super::{run, wait_for_all, with_handlers};
 use crate::harness::notes::skip;
-use crate::harness::{Agent, Network, Scratch, check_throughout, command, serf_ctl, soon, wait_until};
+use crate::harness::{
+    Agent, Network, Scratch, Signal, check_throughout, command, serf_ctl, soon, wait_until,
+};
 use std::fs;
 use std::path::Path;
 use std::process::{Child, Stdio};
@@ -93,6 +95,25 @@ fn next_agent_reports_the_script_that_has_stopped_its_predecessor() {
     pair.restart(0);
     pair.continue_script();
     assert_ends(child, 0, "a: ok\n    before\n    after\n");
+}
+
+#[test]
+fn result_is_logged_once_even_if_nobody_asks_the_next_agent() {
+    const RESULT: &str = "Run 'upgrade' for a has ended: failed with status 7";
+    let mut pair = Pair::start(true, false);
+    let mut child = pair.upgrade(1, &[], "KILL exit 7");
+    child.kill().unwrap();
+    child.wait().unwrap();
+    pair.continue_script();
+    pair.restart(1);
+    pair.agents[1].wait_logged(1, RESULT);
+
+    pair.agents[1].stop(Signal::Terminate);
+    pair.restart(1);
+    // The results of earlier jobs would be in the log before that of a new one.
+    run(&pair.agents[0], "-node=b unknown").expect_failure();
+    pair.agents[1].wait_logged(1, "Run 'unknown' for a has ended");
+    assert_eq!(pair.agents[1].log_count(RESULT), 0);
 }
 
 #[test]
