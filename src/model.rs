@@ -38,8 +38,8 @@ pub use event::{
 pub use fnv::{FNV_START, fnv1a};
 pub use footprint::{ALLOC_OVERHEAD, Footprint};
 pub use job::{
-    CheckFacts, HostFacts, Job, JobEvent, JobId, JobOptions, JobOutcome, JobRecord, JobResult, JobUpdate,
-    MAX_JOB_OUTPUT, RebootEvidence, RebootVerdict, RecoveredJob, judge_reboot,
+    CheckDeadline, CheckFacts, HostFacts, Job, JobEvent, JobId, JobOptions, JobOutcome, JobRecord, JobResult,
+    JobUpdate, MAX_JOB_OUTPUT, RebootEvidence, RebootVerdict, RecoveredJob, judge_reboot,
 };
 pub use label::Label;
 pub use member::{Member, Status, Versions};
@@ -50,7 +50,7 @@ pub use number::parse_number;
 pub(crate) use problem::problem;
 pub use problem::{Context, Problem};
 pub use result_tag::{CheckState, ResultTag, TagKind, TagTally};
-pub use role::{Role, choose_leader};
+pub use role::{Role, Seat, choose_leader};
 pub use stamp::{
     Accuracy, ClockReading, ClusterId, ClusterTime, ClusterView, MAX_CLUSTER_CLOCKS, MAX_MAIN_CLOCKS, Stamp,
     Standing,

@@ -35,10 +35,11 @@ mod storage;
 mod tags;
 
 use crate::election::{Candidacy, ElectionResult};
+use crate::messaging::runs::MAX_TIMEOUT;
 use crate::model::compact::CollectMap;
 use crate::model::{
-    CheckFacts, CheckState, Event, EventProgress, HostFacts, JobEvent, JobId, JobUpdate, Moment,
-    RecoveredJob, ResultTag, Text, WaitingEvent,
+    CheckDeadline, CheckFacts, CheckState, Event, EventProgress, HostFacts, JobEvent, JobId, JobUpdate,
+    Moment, RecoveredJob, ResultTag, Seat, Text, WaitingEvent,
 };
 pub use addresses::{AddressConfig, AddressResult, AddressStep, AddressTask, address_lifetime};
 pub use checks::Check;
@@ -99,6 +100,8 @@ pub struct Scripts {
     maintenance: BTreeSet<Text>,
     /// State of the checks that was last reported to the member.
     reported_checks: BTreeMap<Text, CheckFacts>,
+    /// State of the elections that was last reported to the member. `None` before the first report.
+    reported_seats: Option<Vec<Seat>>,
     /// Actions for the next call of [`Scripts::tick`].
     actions: Vec<Action>,
 }
@@ -114,6 +117,7 @@ impl Scripts {
             elections: BTreeMap::new(),
             maintenance: BTreeSet::new(),
             reported_checks: BTreeMap::new(),
+            reported_seats: None,
             actions: vec![Action::Report(JobUpdate::Host(host))],
         }
     }
@@ -128,6 +132,9 @@ impl Scripts {
     pub fn configure(&mut self, config: &ScriptConfig, now: Moment) {
         self.handlers.configure(&config.handlers, &mut self.actions);
         self.jobs.configure(&config.checks, config.is_stopping);
+        if config.is_stopping {
+            self.actions.push(Action::Report(JobUpdate::Stopping));
+        }
         self.maintenance = config.maintenance.clone();
         let elections = if config.is_stopping { &[] } else { config.elections.as_slice() };
         for (name, check) in &mut self.checks {
@@ -146,6 +153,7 @@ impl Scripts {
 
     /// Removes all checks and elections when the agent shuts down. Event handlers keep running, but no job starts.
     pub fn shut_down(&mut self) {
+        self.actions.push(Action::Report(JobUpdate::Stopping));
         self.checks.clear();
         self.elections.clear();
         self.jobs.shut_down();
@@ -177,7 +185,7 @@ impl Scripts {
             ScriptInput::Event(event) => self.handlers.enqueue_event(&event, now, &mut self.actions),
             ScriptInput::Job(JobEvent::Run(job)) => self.jobs.enqueue(*job, self.handlers.next_position()),
             ScriptInput::Job(JobEvent::AwaitCheck { id, check, deadline }) => {
-                self.jobs.await_check(id, check, deadline, now)
+                self.await_check(id, check, deadline, now)
             }
             ScriptInput::Job(JobEvent::Withdraw(id)) => self.jobs.withdraw(id, &mut self.actions),
             ScriptInput::Job(JobEvent::WatchCheck(name)) => {
@@ -189,6 +197,20 @@ impl Scripts {
             ScriptInput::DrainsWritten(write) => self.jobs.handle_drain_write(&write, now, &mut self.actions),
             ScriptInput::EndDrain(check) => self.jobs.end_drain(&check),
         }
+    }
+
+    /// Starts a job that waits for a check. If the job gets more time than its caller has granted, reports that.
+    fn await_check(&mut self, id: JobId, check: Text, deadline: CheckDeadline, now: Moment) {
+        let extension = self.checks.get(&check).map_or(Duration::ZERO, CheckSchedule::time_for_successes);
+        let deadline = match deadline {
+            CheckDeadline::Default(at) if !extension.is_zero() => {
+                let extended = at + extension.min(MAX_TIMEOUT);
+                self.actions.push(Action::Report(JobUpdate::Started(id, extended)));
+                extended
+            }
+            CheckDeadline::Default(at) | CheckDeadline::Fixed(at) => at,
+        };
+        self.jobs.await_check(id, check, deadline, now);
     }
 
     /// Returns the number of events that were dropped from the handlers' queues since the last call.
@@ -278,6 +300,7 @@ impl Scripts {
             actions.extend(election.tick(election_result, check, self.maintenance.contains(name), now));
             !election.has_ended()
         });
+        self.report_seats(&mut actions);
         self.checks.retain(|_, check| {
             actions.extend(check.tick(now, rng));
             !check.has_ended()
@@ -295,6 +318,14 @@ impl Scripts {
         if !facts.clone().eq(self.reported_checks.iter().map(|(name, facts)| (name, *facts))) {
             self.reported_checks = facts.map(|(name, facts)| (name.clone(), facts)).collect_map();
             actions.push(Action::Report(JobUpdate::Checks(self.reported_checks.clone())));
+        }
+    }
+
+    fn report_seats(&mut self, actions: &mut Vec<Action>) {
+        let seats: Vec<Seat> = self.elections.values().filter_map(ElectionSchedule::seat).collect();
+        if self.reported_seats.as_ref() != Some(&seats) {
+            self.reported_seats = Some(seats.clone());
+            actions.push(Action::Report(JobUpdate::Seats(seats)));
         }
     }
 

@@ -37,6 +37,7 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
         BATCH.spec,
         CHECK.spec,
         DRAIN.spec,
+        PAUSE.spec,
         REBOOT.spec,
         EXPECT.spec,
         DRY_RUN.spec,
@@ -84,8 +85,9 @@ const STATUS: Flag<Text> = option(
 const TIMEOUT: Flag<Duration> = option(
     SettingKind::Duration,
     "--timeout",
-    "Give each batch this much time, for example '10m', including -check and -reboot. Scripts that take longer \
-     are ended. Without this flag, the time is one minute.",
+    "Give each batch this much time, for example '10m', including the waits for -check, -reboot and elections. \
+     Scripts that take longer are ended. Without this flag, the time is one minute, plus the time for the \
+     'successes' of the check.",
 )
 .into_flag();
 
@@ -101,7 +103,8 @@ const BATCH: Flag<Text> = option(
 const CHECK: Flag<Text> = option(
     SettingKind::Text,
     "--check",
-    "After the script, wait on each member until a new run of the check with this name has passed.",
+    "After the script, wait on each member until the check with this name has passed again, as often as its \
+     setting 'successes' says.",
 )
 .with_placeholder("name")
 .into_flag();
@@ -118,6 +121,14 @@ const DRAIN: Flag<Duration> = option(
     "--drain",
     "Take each member out of the tag of -check, and wait this long before its script starts, for example '5s'. \
      The member returns when the check passes. After a failure, it stays out.",
+)
+.into_flag();
+
+const PAUSE: Flag<Duration> = option(
+    SettingKind::Duration,
+    "--pause",
+    "Wait this long between two batches, for example '2m'. The rollout goes on only if the finished members have \
+     stayed alive, and their -check has kept passing.",
 )
 .into_flag();
 
@@ -245,6 +256,7 @@ fn parse_run_call(flags: &Flags) -> Result<RunCall, Failure> {
         filter_status: text(&STATUS)?,
         filter_tags,
         name: name.clone(),
+        pause: nanos(flags.duration_value(&PAUSE)),
         payload,
         reboot: flags.is_enabled(&REBOOT),
         resume: None,

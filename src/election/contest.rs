@@ -78,6 +78,8 @@ pub(super) struct Election {
     pub(super) warnings: Vec<String>,
     /// Whether this member may vote. It may not for some time after the start of the agent.
     can_vote: bool,
+    /// Whether this member refuses its vote to the leader, whose votes last longer than this member's own.
+    withholds_vote: bool,
     /// Earliest time of the next candidacy.
     next_try: Moment,
     /// Whether the last holder of this member's vote has chosen this member as the next candidate.
@@ -120,6 +122,7 @@ impl Election {
             settings_sent: None,
             warnings: Vec::new(),
             can_vote: false,
+            withholds_vote: false,
             contact_since: None,
             confirmed: None,
             last_requests: Moment::ZERO,
@@ -144,10 +147,11 @@ impl Election {
             held_until: self.holds.until,
             reunions: self.group.reunions,
             role: self.role_and_reason(now).0,
+            grants_votes: self.can_vote && !self.withholds_vote,
         };
         let summary = |result: &ElectionResult| {
             let for_address = self.candidacy.address_expires.and(Some((result.held_until, result.reunions)));
-            (result.term, result.lease_until == Moment::ZERO, result.role, for_address)
+            (result.term, result.lease_until == Moment::ZERO, result.role, result.grants_votes, for_address)
         };
         let has_changed = summary(&new) != summary(&self.result);
         self.result = new;
@@ -268,6 +272,8 @@ impl Election {
         let is_ready = self.candidacy.readiness == Readiness::Ready;
         self.ready_since = is_ready.then(|| self.ready_since.unwrap_or(ctx.now));
         self.can_vote = ctx.has_passed(voter.startup_delay_end(self.vote_hold_time(ctx.lease)));
+        self.withholds_vote =
+            voter.reserved_until(&self.candidacy.name).is_some_and(|until| !ctx.has_passed(until));
         let has_contact = self.num_responding(ctx.lease, ctx.now) >= self.majority_size();
         self.contact_since = has_contact.then(|| self.contact_since.unwrap_or(ctx.now));
         let stage = self.stage;

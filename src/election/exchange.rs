@@ -75,6 +75,9 @@ pub struct ElectionResult {
     pub reunions: u32,
     /// Role to publish in the tag of the election.
     pub role: Role,
+    /// Whether the delay after the start of the agent is over, in which this member grants no vote. Roles such as
+    /// `failed` and `maintenance` do not show that.
+    pub grants_votes: bool,
 }
 
 impl ElectionResult {

@@ -59,6 +59,12 @@ impl Voter {
         self.started + startup_voting_delay(hold)
     }
 
+    /// Returns the end of a vote that this member has reserved for the leader, but cannot grant yet. A witness has to
+    /// wait for the leader's `stop_time`, which can be longer than its own.
+    pub(super) fn reserved_until(&self, election: &Text) -> Option<Moment> {
+        self.latest_vote(election).filter(|vote| !vote.is_granted).map(|vote| vote.until)
+    }
+
     /// Returns the earliest time at which this member is free to grant any candidate a vote with the duration `hold`.
     pub(super) fn next_vote_time(&self, election: &Text, hold: Duration) -> Moment {
         self.bound_until(election).max(self.startup_delay_end(hold))

@@ -11,25 +11,32 @@
 //! process either has a record of the job and reports its state, or refuses the ticket.
 //!
 //! A run in batches, a *rollout*, also sends a question to all targets before each batch and about twice per second.
-//! The question reserves the handler for a few seconds, and the answer tells whether the target is healthy.
+//! The question reserves the handler for a few seconds, and the answer tells whether the target is healthy and votes.
 //!
 //! | file | content |
 //! | --- | --- |
 //! | `rollout` | the caller's phases: when the next batch starts, and when the run stops |
 //! | `mode` | the differences between a run on all targets at once, in batches and a dry run; the order of the targets |
 //! | `group` | the caller's questions to all targets, and what follows from the answers |
-//! | `turn` | the caller's steps for one target: script, reboot and check |
-//! | `known_jobs`, `claims` | the target's jobs, and the reservations of its handlers |
+//! | `target` | what the answers of one target have shown, and whether it is back as it was |
+//! | `voters` | the rules that keep a rollout from costing an election its leader |
+//! | `turn` | the caller's steps for one target: script, reboot, check and votes |
+//! | `waits` | the reports on what a run waits for |
+//! | `known_jobs`, `claims`, `own_state` | the target's jobs, the reservations of its handlers, its checks and elections |
 
 mod claims;
 mod group;
 mod known_jobs;
 mod mode;
+mod own_state;
 mod params;
 mod rollout;
+mod target;
 #[cfg(test)]
 mod tests;
 mod turn;
+mod voters;
+mod waits;
 
 #[cfg(feature = "internals")]
 pub use claims::CLAIM_TIME;

@@ -2,6 +2,7 @@
 
 use super::event::QueryEvent;
 use super::moment::Moment;
+use super::role::Seat;
 use super::text::Text;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -99,15 +100,24 @@ pub struct CheckFacts {
     pub is_out: bool,
 }
 
+/// Time at which a job stops waiting for a health check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CheckDeadline {
+    /// The user has chosen the timeout.
+    Fixed(Moment),
+    /// The time for the check's setting `successes` is added to this time.
+    Default(Moment),
+}
+
 /// Event of `serf run` that a member passes to its scripts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JobEvent {
     Run(Box<Job>),
-    /// Asks to wait until a new execution of a health check has passed.
+    /// Asks to wait until new executions of a health check have passed, as many as its setting `successes` says.
     AwaitCheck {
         id: JobId,
         check: Text,
-        deadline: Moment,
+        deadline: CheckDeadline,
     },
     /// Ends a job, unless its handlers have started.
     Withdraw(JobId),
@@ -125,10 +135,15 @@ pub enum JobUpdate {
     ShutdownScheduled(bool),
     /// State of all health checks, by name.
     Checks(BTreeMap<Text, CheckFacts>),
+    /// All elections in the configuration of this member.
+    Seats(Vec<Seat>),
+    /// The agent is stopping, so its checks and elections end.
+    Stopping,
     Recovered(RecoveredJob),
     /// The job has got its turn, and drains its host. It ends at this time at the latest.
     Draining(JobId, Moment),
-    /// The handlers of the job have started. They end at this time at the latest.
+    /// The handlers of the job have started, or its wait for a check has begun with an extended deadline. The job ends
+    /// at this time at the latest.
     Started(JobId, Moment),
     Ended(JobId, JobOutcome),
 }

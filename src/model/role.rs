@@ -1,5 +1,7 @@
 //! Roles of members in elections, which they publish as tags.
 
+use super::text::Text;
+
 /// Role of a member in an election, which is the value of its tag.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Role {
@@ -46,6 +48,16 @@ impl Role {
     pub fn claims_leadership(self) -> bool {
         matches!(self, Role::Active | Role::Changing)
     }
+}
+
+/// Place of a member in one election, as far as it matters for a rollout.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Seat {
+    pub election: Text,
+    /// Role of the member. In contrast to the tag, it is [`Role::Starting`] whenever the member grants no votes yet.
+    pub role: Role,
+    /// The member's setting `voters`, if it is set and known.
+    pub voters: Option<usize>,
 }
 
 /// Picks the leader from the alive members whose role tag is `active`. The callback `describe` returns whether a member

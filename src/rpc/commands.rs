@@ -118,6 +118,8 @@ commands! {
     "run" Run(RunCall) -> RunReply, Usual;
     /// The same as `run`. Agents that would ignore some of the fields refuse this name.
     "rollout" Rollout(RolloutCall) -> RunReply, Usual;
+    /// The same as `run`. Agents that would ignore `Pause` refuse this name.
+    "rollout-with-pause" PausingRollout(PausingRolloutCall) -> RunReply, Usual;
 }
 
 #[cfg(test)]
@@ -142,7 +144,7 @@ macro_rules! public_commands {
         impl Command {
             /// Returns the public [`RpcCommand`] that error messages show for this command.
             pub(super) fn to_public_command(self) -> RpcCommand {
-                match self { $( Command::$name => RpcCommand::$name, )* Command::Run | Command::Rollout => RpcCommand::Query }
+                match self { $( Command::$name => RpcCommand::$name, )* Command::Run | Command::Rollout | Command::PausingRollout => RpcCommand::Query }
             }
         }
     };
@@ -233,7 +235,8 @@ mod tests {
         assert_eq!(pick(|c| !c.properties().has_request_body), "members stats leave list-keys");
         assert_eq!(
             pick(|c| c.properties().has_reply_body),
-            "members members-filtered stats get-coordinate join install-key use-key remove-key list-keys run rollout"
+            "members members-filtered stats get-coordinate join install-key use-key remove-key list-keys run rollout \
+             rollout-with-pause"
         );
         assert_eq!(
             pick(|c| c.properties().timeout == ReplyTimeout::Long),

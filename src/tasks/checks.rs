@@ -3,6 +3,7 @@
 use super::execution::{Action, ExecutionEnd, ExecutionState, ScriptId};
 use crate::model::{CheckState, Moment, Text};
 use fastrand::Rng;
+use std::collections::VecDeque;
 use std::time::Duration;
 
 /// Minimum pause after an execution has timed out. The killed processes may need some time to exit, and would otherwise
@@ -36,7 +37,13 @@ pub struct Check {
 pub(super) enum RecentResult {
     /// No execution that counts has ended yet.
     Pending,
+    /// As many executions in a row have passed as the setting `successes` says.
     Passing,
+    /// The last execution has passed, but too few in a row.
+    Unconfirmed {
+        passed: usize,
+        needed: u32,
+    },
     NotPassing {
         output: String,
     },
@@ -63,6 +70,8 @@ pub(super) struct CheckSchedule {
     is_good: bool,
     /// Number of consecutive good results or consecutive bad results, including the last result.
     streak: u32,
+    /// Start times of the latest consecutive executions that have passed, at most as many as `successes` says.
+    good_starts: VecDeque<Moment>,
     /// Time until which a rollout watches the check.
     watched_until: Moment,
 }
@@ -79,6 +88,7 @@ impl CheckSchedule {
             self.config = config.cloned();
             self.due = None;
             self.streak = 0;
+            self.good_starts.clear();
         }
     }
 
@@ -113,6 +123,14 @@ impl CheckSchedule {
         let is_good = state == CheckState::Passing;
         self.streak = if is_good == self.is_good { self.streak.saturating_add(1) } else { 1 };
         self.is_good = is_good;
+        if is_good {
+            self.good_starts.push_back(self.started);
+            if self.good_starts.len() > check.successes as usize {
+                self.good_starts.pop_front();
+            }
+        } else {
+            self.good_starts.clear();
+        }
         self.output = end.summary;
         self.last_result = Some((self.started, now));
         let needed = if is_good { check.successes } else { check.failures };
@@ -127,17 +145,30 @@ impl CheckSchedule {
     /// schedules its next execution early.
     pub(super) fn poll_result_since(&mut self, since: Moment) -> RecentResult {
         let ended = self.last_result.filter(|(started, _)| *started >= since).map(|(_, ended)| ended);
-        if ended.is_some() && self.is_good && self.state == Some(CheckState::Passing) {
+        let passed = self.good_starts.len() - self.good_starts.partition_point(|started| *started < since);
+        let needed = self.config.as_ref().map_or(1, |check| check.successes);
+        if passed >= needed as usize {
             return RecentResult::Passing;
         }
         if self.execution == ExecutionState::None {
             self.due = self.due.min(Some(ended.map_or(since, |ended| ended + MAX_INTERVAL_DURING_JOB)));
         }
-        if ended.is_some() {
+        if passed > 0 {
+            RecentResult::Unconfirmed { passed, needed }
+        } else if ended.is_some() && !self.is_good {
             RecentResult::NotPassing { output: self.output.clone() }
         } else {
             RecentResult::Pending
         }
+    }
+
+    /// Returns the maximum time that a job needs for the good results after the first one.
+    pub(super) fn time_for_successes(&self) -> Duration {
+        let Some(check) = &self.config else { return Duration::ZERO };
+        check
+            .timeout
+            .saturating_add(MAX_INTERVAL_DURING_JOB)
+            .saturating_mul(check.successes.saturating_sub(1))
     }
 
     /// Makes the check run often for the next seconds, so that a rollout notices soon if it stops passing.

@@ -22,7 +22,7 @@ pub struct Drain {
 enum Awaits {
     /// The job has to succeed, including its reboot.
     Job,
-    /// An execution of the check has to pass that began after the success of the job.
+    /// The check has to pass as often as its setting `successes` says, after the success of the job.
     Check,
     /// The check has not passed in time. The caller has reported a failure, so only a later job counts.
     Repair,

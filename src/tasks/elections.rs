@@ -4,7 +4,7 @@
 use super::addresses::{AddressConfig, AddressResult, AddressSchedule, AddressStep, AddressTask};
 use super::execution::{Action, ElectionScript, ExecutionEnd, ExecutionState, Launch, ScriptId};
 use crate::election::{Candidacy, ElectionResult, Readiness, Reason, VotingRules};
-use crate::model::{CheckState, Moment, Role, Text, format_duration};
+use crate::model::{CheckState, Moment, Role, Seat, Text, format_duration};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -445,6 +445,17 @@ impl ElectionSchedule {
             role,
             finished_term: self.finished_term,
         }
+    }
+
+    /// Returns this member's place in the election, or `None` if the election was removed.
+    pub(super) fn seat(&self) -> Option<Seat> {
+        let result = &self.election_result;
+        let role = if result.grants_votes { result.role } else { Role::Starting };
+        (!self.is_removed).then(|| Seat {
+            election: self.config.name.clone(),
+            role,
+            voters: self.config.rules.voters,
+        })
     }
 
     /// Returns the role to publish in the tag of the election.

@@ -1,5 +1,5 @@
 //! Jobs of `serf run`. A job runs all handlers with its name at once, after their earlier events and before their later
-//! ones. Other jobs wait until a new execution of a health check has passed.
+//! ones. Other jobs wait until new executions of a health check have passed.
 
 use super::checks::{Check, CheckSchedule, RecentResult};
 use super::drains::{DrainMap, DrainProgress, DrainRequest, Drains, ReplacedDrains};
@@ -335,6 +335,9 @@ impl ScriptJobs {
                 RecentResult::NotPassing { output } => {
                     JobResult::Failed.with_message(format!("check '{name}' does not pass: {output}"))
                 }
+                RecentResult::Unconfirmed { passed, needed } => JobResult::Timeout.with_message(format!(
+                    "check '{name}' has passed only {passed} of {needed} times in a row"
+                )),
                 RecentResult::Pending => {
                     JobResult::Timeout.with_message(format!("check '{name}' has no result"))
                 }

@@ -1,11 +1,12 @@
 //! `serf run`: the selection of the targets, their results, and the report. `rollouts` tests batches, checks and
-//! drains, `restarts` the scripts that restart their agent or host, and `signals` how a script finds its agent.
-//! `full_disk` tests the jobs, drains and tags that cannot be stored.
+//! drains, `restarts` the scripts that restart their agent or host, `turns` when a member is back after its turn,
+//! `signals` how a script finds its agent, and `full_disk` the jobs, drains and tags that cannot be stored.
 
 mod full_disk;
 mod restarts;
 mod rollouts;
 mod signals;
+mod turns;
 
 use crate::harness::netns::Hosts;
 use crate::harness::notes::skip;

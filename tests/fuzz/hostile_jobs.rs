@@ -2,10 +2,10 @@
 
 use super::{Choices, Liar};
 use serf::messaging::runs::RUN_QUERY;
-use serf::model::{CheckFacts, HostFacts, JobOptions, JobOutcome, JobResult, Moment};
+use serf::model::{CheckFacts, HostFacts, JobOptions, JobOutcome, JobResult, Moment, Role, Seat};
 use serf::wire::message::{Query, QueryFilter};
 use serf::wire::payload::job::{
-    Answer, JobKind, JobRequest, JobState, Purpose, Question, RunMessage, Ticket,
+    Answer, JobKind, JobRequest, JobState, Purpose, Question, RunMessage, TargetFacts, Ticket,
 };
 use std::time::Duration;
 
@@ -35,6 +35,7 @@ impl<C: Choices> Liar<'_, C> {
             name: self.text(),
             check: self.coin().then(|| self.text()),
             drains: self.coin(),
+            wants_facts: self.coin(),
         }
     }
 
@@ -55,6 +56,7 @@ impl<C: Choices> Liar<'_, C> {
             payload: self.bytes(40),
             options: JobOptions { check, drain, reboot: self.coin(), is_rollout: self.coin() },
             is_withdrawal: self.choices.below(4) == 1,
+            has_default_timeout: self.coin(),
             is_legacy: self.choices.below(4) == 1,
         }
     }
@@ -90,6 +92,18 @@ impl<C: Choices> Liar<'_, C> {
             check: self.coin().then(|| CheckFacts { is_passing, is_out: self.coin() }),
             rival: (self.choices.below(4) == 1).then(|| self.text()),
             is_released: self.coin(),
+            facts: self.coin().then(|| self.target_facts()),
+        }
+    }
+
+    fn target_facts(&mut self) -> TargetFacts {
+        let voters = self.pick(&[None, Some(1), Some(usize::MAX)]);
+        let seat = Seat { election: self.text(), role: self.pick(&Role::ALL), voters };
+        TargetFacts {
+            uptime: self.duration(),
+            keeps_jobs: self.coin(),
+            check_lapses: self.pick(&[0, 1, u32::MAX]),
+            seats: vec![seat; self.pick(&[0, 1, 2])],
         }
     }
 

@@ -4,7 +4,8 @@
 
 mod laws;
 mod situations;
-mod trial;
+pub(crate) mod trial;
+pub(crate) mod turns;
 
 use crate::chaos::{run, runs};
 use crate::daemon::Signal;

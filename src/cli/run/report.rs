@@ -19,6 +19,8 @@ pub(super) struct Report {
     results: BTreeMap<Text, JobOutcome>,
     /// Batches that a dry run would start. `None` for a real run.
     planned: Option<Vec<Vec<Text>>>,
+    /// The agent's description of what the run waits for. Empty if it waits only for scripts.
+    wait: Text,
     /// Whether the agent has reported the end of the run.
     pub(super) has_ended: bool,
     /// Reason why the run has failed as a whole.
@@ -94,6 +96,9 @@ impl Report {
         if (self.has_ended || record.kind == RunRecord::STOPPING) && !record.message.is_empty() {
             self.stop_reason.get_or_insert(record.message.clone());
         }
+        if record.kind == RunRecord::WAITING {
+            self.wait = record.message.clone();
+        }
         if let Some(planned) = self.planned.as_mut().filter(|_| record.kind == RunRecord::BATCH) {
             planned.push(record.members.clone());
         }
@@ -133,10 +138,17 @@ impl Report {
         let done = self.results.len();
         let running = self.running.keys().collect::<Vec<_>>();
         let all = done + running.len() + self.waiting.len();
-        format!(
-            "{done} of {all} done; running: {}",
-            decode_utf8_lossy(&OutputReader::Person.format_name_list(&running))
-        )
+        let mut line = format!("{done} of {all} done");
+        if !self.wait.is_empty() {
+            line.extend(["; ", &escape_unsafe_chars(&self.wait.to_lossy())]);
+        }
+        if !running.is_empty() {
+            line.extend([
+                "; running: ",
+                &decode_utf8_lossy(&OutputReader::Person.format_name_list(&running)),
+            ]);
+        }
+        line
     }
 
     /// Prints the final report, and returns whether all members have succeeded. If the connection to the agent broke,

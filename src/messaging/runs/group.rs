@@ -1,30 +1,24 @@
 //! The targets of a rollout as a group. Before each batch, all of them have to confirm that they are reserved for this
-//! rollout, that they can run it, and that they are still healthy if they have had their turn.
+//! rollout, that they can run it, that they vote in their elections, and that they are still healthy if they have had
+//! their turn.
 
 use super::claims::describe_rival;
 use super::params::RunParams;
+use super::target::{Target, TargetStage};
 use super::turn::CANNOT_DRAIN;
+use super::voters::{ElectionTags, find_missing_successor};
+use super::waits::Wait;
 use crate::membership::{Members, Row};
 use crate::model::compact::CollectMap;
 use crate::model::{
-    CheckFacts, JobOutcome, JobResult, Moment, NodeName, Problem, ResultTag, Status, problem,
+    CheckFacts, JobOutcome, JobResult, Moment, NodeName, Problem, ResultTag, Status, Text, problem,
 };
 use crate::wire::payload::job::Answer;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum TargetStage {
-    #[default]
-    Waiting,
-    /// The target is in the current batch, or its result is a failure.
-    Other,
-    /// The target has succeeded.
-    Finished {
-        at: Moment,
-        /// Time until which the target may be down, because its script may have restarted the agent.
-        returns_by: Moment,
-    },
-}
+/// Maximum time to wait for the answer of a target before a batch, unless the timeout of the run is shorter.
+const MAX_SILENCE: Duration = Duration::from_secs(30);
 
 /// Targets that get a question.
 #[derive(Clone, Copy, Debug)]
@@ -41,13 +35,11 @@ enum AnswerSource {
     Tags,
 }
 
-#[derive(Debug, Default)]
-struct Target {
-    stage: TargetStage,
-    /// Send time of the latest question that the target has answered without an objection.
-    confirmed: Option<Moment>,
-    /// Whether the target's check does not pass, or the target is out of service for another reason.
-    is_out: bool,
+/// Target that must not have its turn yet, because no member can replace it as the leader of this election.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct HeldLeader {
+    pub(super) name: NodeName,
+    pub(super) election: Text,
 }
 
 /// Reason why a rollout must not go on.
@@ -66,12 +58,14 @@ pub(super) struct Targets {
     missing: BTreeSet<NodeName>,
     /// Send time from which questions count for the current round.
     round_from: Moment,
+    elections: ElectionTags,
 }
 
 impl Targets {
-    pub(super) fn new(names: &[NodeName]) -> Targets {
+    pub(super) fn new(names: &[NodeName], members: &Members) -> Targets {
         Targets {
             targets: names.iter().map(|name| (name.clone(), Target::default())).collect_map(),
+            elections: ElectionTags::read(members),
             ..Targets::default()
         }
     }
@@ -110,7 +104,7 @@ impl Targets {
     /// Moves a target to another stage, in which its earlier answers do not count.
     pub(super) fn set_stage(&mut self, name: &NodeName, stage: TargetStage) {
         if let Some(target) = self.targets.get_mut(name) {
-            *target = Target { stage, ..Target::default() };
+            target.set_stage(stage);
         }
     }
 
@@ -119,7 +113,34 @@ impl Targets {
     }
 
     pub(super) fn is_out(&self, name: &NodeName) -> bool {
-        self.targets.get(name).is_some_and(|target| target.is_out)
+        self.targets.get(name).is_some_and(|target| target.is_out == Some(true))
+    }
+
+    pub(super) fn get(&self, name: &NodeName) -> Option<&Target> {
+        self.targets.get(name)
+    }
+
+    /// Returns the targets that keep the next batch from starting, each with the reason.
+    pub(super) fn waits(&self) -> Vec<(&NodeName, Wait)> {
+        self.missing.iter().filter_map(|name| Some((name, self.targets.get(name)?.wait.clone()?))).collect()
+    }
+
+    /// Removes the leaders from a batch that no member outside of the batch can replace. Returns the first of them.
+    pub(super) fn hold_back_leaders(
+        &self,
+        batch: &mut Vec<NodeName>,
+        members: &Members,
+    ) -> Option<HeldLeader> {
+        let mut first = None;
+        for name in batch.clone() {
+            let seats = self.targets.get(&name).and_then(|target| target.seats_before.as_deref());
+            if let Some(election) = find_missing_successor(&name, seats.unwrap_or_default(), batch, members) {
+                // The leader stays in service, so it can replace the leader of another election in this batch.
+                batch.retain(|other| *other != name);
+                first.get_or_insert(HeldLeader { name, election: election.clone() });
+            }
+        }
+        first
     }
 
     pub(super) fn handle_answer(
@@ -151,6 +172,10 @@ impl Targets {
     ) -> Option<Objection> {
         let name = &row.name;
         let target = self.targets.get_mut(name)?;
+        let is_latest = answer.sent >= target.answered;
+        if is_latest {
+            target.record_answer(&answer, self.elections.seats_of(row, answer.facts.as_ref()));
+        }
         if let Some(rival) = &answer.rival {
             return Some(Objection::Stop(describe_rival(rival).into()));
         }
@@ -169,62 +194,88 @@ impl Targets {
                 return Some(Objection::Result(JobResult::Failed.with_message(why)));
             }
             TargetStage::Finished { at, .. } if answer.sent < at => return None,
-            TargetStage::Finished { .. } if params.check.is_some() && facts.is_passing != Some(true) => {
+            TargetStage::Finished { .. } if params.check.is_some() => {
+                let has_lapsed = is_latest && target.record_lapses(&answer);
                 // Tags can be outdated, and a check has no result just after a restart. The round waits for both.
-                let is_certain =
-                    source == AnswerSource::Target && (answer.check.is_none() || facts.is_passing.is_some());
-                return is_certain.then(|| Objection::Stop(describe_sick(name, params)));
+                let is_failing = source == AnswerSource::Target
+                    && (answer.check.is_none() || facts.is_passing == Some(false));
+                if has_lapsed || is_failing {
+                    return Some(Objection::Stop(describe_sick(name, params)));
+                }
+                if is_latest && facts.is_passing != Some(true) {
+                    target.wait = Some(Wait::Check);
+                }
             }
             TargetStage::Waiting | TargetStage::Other | TargetStage::Finished { .. } => {}
         }
         // A member that has restarted can answer before the table lists it as alive.
-        if row.status() == Status::Alive && target.confirmed <= Some(answer.sent) {
-            target.confirmed = Some(answer.sent);
-            target.is_out = params.check.is_some() && (facts.is_out || facts.is_passing != Some(true));
-            if answer.sent >= self.round_from {
-                self.missing.remove(name);
-            }
+        if !is_latest || row.status() != Status::Alive || target.stage == TargetStage::Other {
+            return None;
+        }
+        if target.wait.is_some() {
+            target.confirmed = None;
+            self.missing.insert(name.clone());
+            return None;
+        }
+        target.confirmed = Some(answer.sent);
+        // A restart of the agent leaves its check without a result for a moment. That must not change the order.
+        if facts.is_passing.is_some() || target.is_out.is_none() {
+            target.is_out = Some(params.check.is_some() && (facts.is_out || facts.is_passing != Some(true)));
+        }
+        if answer.sent >= self.round_from {
+            self.missing.remove(name);
         }
         None
     }
 
-    /// Returns the objections against the targets that are down. If the round has reached its `deadline`, there is
-    /// also an objection against each target whose answer is missing.
+    /// Returns the objections against the targets that are down, unless they may be restarting. During a round, which
+    /// ends at `deadline`, there is also an objection against each target that has not confirmed it in time.
     pub(super) fn find_absent(
-        &self,
+        &mut self,
         members: &Members,
         params: &RunParams,
-        deadline: Moment,
+        deadline: Option<Moment>,
         now: Moment,
     ) -> Vec<(NodeName, Objection)> {
-        let is_over = now >= deadline;
-        let objection = |(name, target): (&NodeName, &Target)| {
+        let mut objections = Vec::new();
+        for (name, target) in self.targets.iter_mut().filter(|(_, target)| target.stage != TargetStage::Other)
+        {
+            let silent_at = self.round_from.max(target.answered) + MAX_SILENCE;
+            let is_over = deadline.is_some_and(|deadline| now >= deadline.min(silent_at));
             let status = members.row(name).map(Row::status);
-            let is_silent = is_over && self.missing.contains(name);
-            let may_return =
-                matches!(target.stage, TargetStage::Finished { returns_by, .. } if now < returns_by);
-            let is_down = status != Some(Status::Alive) && (is_over || !may_return);
-            let objection = match target.stage {
-                TargetStage::Waiting if is_down => Objection::Result(JobResult::Down.with_message("")),
-                TargetStage::Waiting if is_silent => {
-                    Objection::Result(JobResult::Lost.with_message("the agent does not respond"))
+            if status == Some(Status::Alive) {
+                target.record_presence();
+                if is_over && self.missing.contains(name) {
+                    objections.push((name.clone(), object_to_delay(name, target, params)));
                 }
+            } else if target.record_absence(name, members, now) && !is_over {
+                target.wait = Some(Wait::Restart);
+                target.confirmed = None;
+                self.missing.insert(name.clone());
+            } else if target.stage == TargetStage::Waiting {
+                objections.push((name.clone(), Objection::Result(JobResult::Down.with_message(""))));
+            } else {
                 // A deployment that crashes hosts or shuts them down after a delay must not spread to all hosts.
-                TargetStage::Finished { .. } if is_down => {
-                    let what = if status == Some(Status::Failed) { "failed" } else { "left" };
-                    Objection::Stop(problem!("'{name}' has {what} after its turn"))
-                }
-                TargetStage::Finished { .. } if is_silent && params.check.is_some() => {
-                    Objection::Stop(describe_sick(name, params))
-                }
-                TargetStage::Finished { .. } if is_silent => {
-                    Objection::Stop(problem!("'{name}' does not respond after its turn"))
-                }
-                TargetStage::Waiting | TargetStage::Other | TargetStage::Finished { .. } => return None,
-            };
-            Some((name.clone(), objection))
-        };
-        self.targets.iter().filter_map(objection).collect()
+                let what = if status == Some(Status::Failed) { "failed" } else { "left" };
+                objections
+                    .push((name.clone(), Objection::Stop(problem!("'{name}' has {what} after its turn"))));
+            }
+        }
+        objections
+    }
+}
+
+/// Returns the objection against a target that is alive, but has not confirmed a round in time.
+fn object_to_delay(name: &NodeName, target: &Target, params: &RunParams) -> Objection {
+    match &target.wait {
+        Some(Wait::Vote(election)) => {
+            Objection::Stop(problem!("'{name}' does not vote in election '{election}'"))
+        }
+        _ if target.stage == TargetStage::Waiting => {
+            Objection::Result(JobResult::Lost.with_message("the agent does not respond"))
+        }
+        _ if params.check.is_some() => Objection::Stop(describe_sick(name, params)),
+        _ => Objection::Stop(problem!("'{name}' does not respond after its turn")),
     }
 }
 

@@ -1,17 +1,18 @@
 //! The jobs that this member has received, and its responses to their callers.
 
 use super::claims::{Claims, Needs, describe_rival};
+use super::own_state::OwnState;
 use super::params::{MAX_TIMEOUT, OUTPUT_GRACE};
 use super::turn::Subject;
 use crate::messaging::event_filter::EventFilter;
 use crate::model::{
-    CheckFacts, HostFacts, Job, JobEvent, JobId, JobOptions, JobOutcome, JobResult, JobUpdate, Moment,
+    CheckDeadline, HostFacts, Job, JobEvent, JobId, JobOptions, JobOutcome, JobResult, JobUpdate, Moment,
     QueryEvent, QueryKey, RebootEvidence, RebootVerdict, RecoveredJob, Text, decode_utf8_lossy, judge_reboot,
 };
 use crate::wire::message::{Query, Source};
 use crate::wire::payload::job::{Answer, JobKind, JobRequest, JobState, Purpose, Question, RunMessage};
 use fastrand::Rng;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 /// Maximum number of recorded jobs. At the limit, a new job replaces the oldest finished job.
@@ -164,7 +165,8 @@ pub struct Jobs {
     process: Option<u64>,
     host: HostFacts,
     is_shutdown_scheduled: bool,
-    checks: BTreeMap<Text, CheckFacts>,
+    is_stopping: bool,
+    own: OwnState,
     jobs: VecDeque<KnownJob>,
     claims: Claims,
     /// Issue time of the newest ticket whose job was evicted from `jobs`. Tickets issued up to this time are refused,
@@ -185,10 +187,14 @@ impl Jobs {
         out: &mut JobOutput,
     ) {
         let process = *self.process.get_or_insert_with(|| rng.u64(1..));
+        let is_ending = is_leaving || self.is_stopping;
         let state = match RunMessage::decode(&query.payload) {
             None => None,
             // A member that is about to end must not count as healthy, or as back from its reboot.
-            Some(RunMessage::TicketRequest | RunMessage::Question(_)) if is_leaving => None,
+            Some(RunMessage::TicketRequest) if is_ending => None,
+            Some(RunMessage::Question(question)) if is_ending && question.purpose != Purpose::Release => None,
+            // Its checks end before it does. The caller repeats the request, and gets the result from the next agent.
+            Some(RunMessage::Job(JobRequest { kind: JobKind::Check(_), .. })) if self.is_stopping => None,
             // Nor is a restart of the agent the reboot, if the real one is still to come.
             Some(RunMessage::TicketRequest)
                 if self.is_shutdown_scheduled && Subject::from_query_id(query.id) == Subject::Reboot =>
@@ -217,7 +223,7 @@ impl Jobs {
         &mut self,
         query: &Query,
         handlers: &[EventFilter],
-        Question { purpose, sent, name, check, drains }: Question,
+        Question { purpose, sent, name, check, drains, wants_facts }: Question,
         now: Moment,
         out: &mut JobOutput,
     ) -> Option<Answer> {
@@ -236,12 +242,17 @@ impl Jobs {
         if !has_room {
             return None;
         }
-        let facts = check.as_ref().and_then(|check| self.checks.get(check)).copied();
-        if purpose == Purpose::Watch && facts.is_some() {
+        let check_facts = check.as_ref().and_then(|check| self.own.check(check));
+        let facts = self.own.facts(check.as_ref(), self.host, now).filter(|_| wants_facts);
+        if purpose == Purpose::Watch && check_facts.is_some() {
             out.events.extend(check.map(JobEvent::WatchCheck));
         }
+        // A caller of release 1.2.0 does not wait for votes, but starts no batch without an answer.
+        if purpose == Purpose::Watch && !wants_facts && self.own.is_starting() {
+            return None;
+        }
         let is_released = purpose == Purpose::Release || self.claims.is_released(run);
-        Some(Answer { sent, has_handler, check: facts, rival, is_released })
+        Some(Answer { sent, has_handler, check: check_facts, rival, is_released, facts })
     }
 
     /// Handles a request for a job. Returns the response if it is not the state of the job.
@@ -305,7 +316,7 @@ impl Jobs {
     ) {
         let id = JobId(query.id);
         let refusal = self.find_refusal(id, handlers, &request, now);
-        let JobRequest { ticket, kind, payload, mut options, user, .. } = request;
+        let JobRequest { ticket, kind, payload, mut options, user, has_default_timeout, .. } = request;
         let caller = Text::from(&query.source.node);
         let time = ticket.deadline.since(ticket.issued).min(MAX_TIMEOUT);
         let deadline = ticket.issued + time;
@@ -333,7 +344,14 @@ impl Jobs {
             return self.handle_update(JobUpdate::Ended(id, outcome), now, out);
         }
         match kind {
-            JobKind::Check(check) => out.events.push(JobEvent::AwaitCheck { id, check, deadline }),
+            JobKind::Check(check) => {
+                let deadline = if has_default_timeout {
+                    CheckDeadline::Default(deadline)
+                } else {
+                    CheckDeadline::Fixed(deadline)
+                };
+                out.events.push(JobEvent::AwaitCheck { id, check, deadline });
+            }
             JobKind::Script(name) => {
                 self.claims.overtake_others(id, &needs_of(&name, &options), &caller);
                 options.drain = options.drain.min(MAX_TIMEOUT);
@@ -356,9 +374,12 @@ impl Jobs {
         if request.is_withdrawal {
             return Some(JobResult::Skipped.with_message(""));
         }
+        if self.is_stopping {
+            return Some(JobResult::Down.with_message("the agent is stopping"));
+        }
         let options = &request.options;
         match &request.kind {
-            JobKind::Check(check) if self.checks.contains_key(check) => None,
+            JobKind::Check(check) if self.own.check(check).is_some() => None,
             JobKind::Check(check) => {
                 Some(JobResult::Failed.with_message(format!("there is no check '{check}'")))
             }
@@ -366,8 +387,7 @@ impl Jobs {
                 Some(JobResult::NoHandler.with_message(""))
             }
             JobKind::Script(name) => {
-                if let Some(check) = options.check.as_ref().filter(|check| !self.checks.contains_key(*check))
-                {
+                if let Some(check) = options.check.as_ref().filter(|check| self.own.check(check).is_none()) {
                     let why = format!("there is no check '{check}'; the script has not run");
                     return Some(JobResult::Failed.with_message(why));
                 }
@@ -382,7 +402,9 @@ impl Jobs {
         match update {
             JobUpdate::Host(host) => self.host = host,
             JobUpdate::ShutdownScheduled(is_scheduled) => self.is_shutdown_scheduled = is_scheduled,
-            JobUpdate::Checks(checks) => self.checks = checks,
+            JobUpdate::Checks(checks) => self.own.update_checks(checks),
+            JobUpdate::Seats(seats) => self.own.update_seats(seats, now),
+            JobUpdate::Stopping => self.is_stopping = true,
             JobUpdate::Recovered(job) => self.jobs.push_back(KnownJob::recovered(job)),
             JobUpdate::Draining(id, deadline) => {
                 self.set_stage(id, JobStage::Waiting, Some(deadline), now, out)

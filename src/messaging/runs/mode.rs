@@ -1,8 +1,9 @@
 //! The three modes of a run. The mode decides whether the targets get questions, and how they form batches.
 
-use super::group::{Objection, Recipients, TargetStage, Targets};
+use super::group::{HeldLeader, Objection, Recipients, Targets};
 use super::params::{BatchSize, RunParams};
-use crate::membership::Row;
+use super::target::{Target, TargetStage};
+use crate::membership::{Members, Row};
 use crate::model::{Moment, NodeName};
 use crate::wire::payload::job::{Answer, Purpose};
 use std::collections::BTreeSet;
@@ -30,14 +31,14 @@ enum Rank {
 }
 
 impl Mode {
-    pub(super) fn new(params: &RunParams, targets: &[NodeName]) -> Mode {
+    pub(super) fn new(params: &RunParams, targets: &[NodeName], members: &Members) -> Mode {
         let size = params.batch_size().map(|size| match size {
             BatchSize::Members(count) => count.max(1),
             BatchSize::Percent(percent) => (targets.len() * percent / 100).max(1),
         });
         match size {
-            _ if params.is_dry => Mode::DryRun { size, group: Targets::new(targets) },
-            Some(size) => Mode::Batches { size, group: Targets::new(targets) },
+            _ if params.is_dry => Mode::DryRun { size, group: Targets::new(targets, members) },
+            Some(size) => Mode::Batches { size, group: Targets::new(targets, members) },
             None => Mode::AllAtOnce,
         }
     }
@@ -55,6 +56,11 @@ impl Mode {
             Mode::AllAtOnce => None,
             Mode::Batches { group, .. } | Mode::DryRun { group, .. } => Some(group),
         }
+    }
+
+    /// Returns what the answers of a target have shown, if the mode has questions.
+    pub(super) fn target(&self, name: &NodeName) -> Option<&Target> {
+        self.group()?.get(name)
     }
 
     /// Returns the number of targets whose answers are missing in the current round of questions.
@@ -116,13 +122,14 @@ impl Mode {
         }
     }
 
-    /// Removes the next batch from the waiting targets. `local` is the name of this member.
-    pub(super) fn take_batch(
+    /// Returns the next batch of the waiting targets, or the leader for which that batch has to wait.
+    pub(super) fn next_batch(
         &self,
-        waiting: &mut BTreeSet<NodeName>,
-        local: &NodeName,
+        waiting: &BTreeSet<NodeName>,
+        members: &Members,
         params: &RunParams,
-    ) -> Vec<NodeName> {
+    ) -> Result<Vec<NodeName>, HeldLeader> {
+        let local = members.local_name();
         let rollout = match self {
             Mode::AllAtOnce | Mode::DryRun { size: None, .. } => None,
             Mode::Batches { size, group } | Mode::DryRun { size: Some(size), group } => Some((*size, group)),
@@ -137,11 +144,15 @@ impl Mode {
         };
         let size = rollout.map_or(waiting.len(), |(size, _)| size);
         let first = waiting.iter().map(rank).min();
-        let batch: Vec<NodeName> =
+        let mut batch: Vec<NodeName> =
             waiting.iter().filter(|name| Some(rank(name)) == first).take(size).cloned().collect();
-        for name in &batch {
-            waiting.remove(name);
+        if let Some((_, group)) = rollout
+            && params.needs_successors()
+            && let Some(leader) = group.hold_back_leaders(&mut batch, members)
+            && batch.is_empty()
+        {
+            return Err(leader);
         }
-        batch
+        Ok(batch)
     }
 }

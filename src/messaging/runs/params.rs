@@ -9,6 +9,8 @@ pub const RUN_QUERY: &str = "_serf_run";
 pub const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 /// Grace period after a job's deadline, during which the job's output may still arrive over TCP.
 pub(crate) const OUTPUT_GRACE: Duration = Duration::from_secs(20);
+/// Time for which a target with a snapshot may be down while its agent restarts. No batch starts meanwhile.
+pub(super) const RESTART_TIME: Duration = Duration::from_secs(15);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BatchSize {
@@ -34,6 +36,10 @@ pub struct RunParams {
     pub reboot: bool,
     /// Maximum time for each batch.
     pub timeout: Duration,
+    /// Whether the user has not chosen `timeout`. Each target then adds the time for the `successes` of its check.
+    pub has_default_timeout: bool,
+    /// Time between two batches, in which the finished targets have to stay healthy.
+    pub pause: Duration,
     /// Time for which each target is out of the check's tag before its script starts. Zero leaves the tag alone.
     pub drain: Duration,
     /// Minimum number of targets that have to be alive at the start.
@@ -50,6 +56,11 @@ impl RunParams {
     /// Returns whether each target is taken out of the check's tag before its script starts.
     pub(super) fn drains(&self) -> bool {
         !self.drain.is_zero()
+    }
+
+    /// Returns whether a turn takes its target out of service, so that another member has to lead its elections.
+    pub(super) fn needs_successors(&self) -> bool {
+        self.drains() || self.reboot
     }
 
     /// Returns the size of the batches if the run is a rollout. A run that drains is always a rollout, because only a
@@ -79,6 +90,8 @@ pub enum RunProgress {
     Output { from: NodeName, output: Vec<u8>, is_truncated: bool },
     /// Result for these members, without the output.
     Result(Vec<NodeName>, JobOutcome),
+    /// Description of what the run waits for, or `None` if it waits only for scripts again.
+    Waiting(Option<Text>),
     /// The rollout starts no further script, for the reason that [`RunProgress::Done`] will repeat.
     Stopping(Problem),
     /// The last report. Contains the reason if the run has failed for a reason that no single result shows.

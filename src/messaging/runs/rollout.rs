@@ -1,10 +1,14 @@
 //! Coordination of `serf run` in the calling agent: starts one batch after the other, and decides when to stop.
 
+mod rounds;
+
 use super::claims::CLAIM_TIME;
-use super::group::{Objection, Recipients, TargetStage};
+use super::group::{HeldLeader, Objection, Recipients};
 use super::mode::Mode;
-use super::params::{RUN_QUERY, RunParams, RunProgress};
+use super::params::{RESTART_TIME, RUN_QUERY, RunParams, RunProgress};
+use super::target::TargetStage;
 use super::turn::{NO_STATUS, Poll, Subject, Turn, TurnContext};
+use super::waits::{Wait, WaitReports, describe_pause, describe_waits};
 use crate::membership::{Members, Row};
 use crate::model::{
     JobId, JobOutcome, JobResult, LamportTime, Moment, NodeName, Problem, QueryKey, Status, Text, problem,
@@ -25,10 +29,6 @@ const RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
 const INTERVAL_PER_TARGET: Duration = Duration::from_micros(200);
 /// Maximum of the added time, because reservations have to be renewed several times within [`CLAIM_TIME`].
 const MAX_ADDED_INTERVAL: Duration = Duration::from_secs(2);
-/// Maximum time to wait for the answers of all targets before a batch, unless the timeout of the run is shorter.
-const MAX_ROUND_TIME: Duration = Duration::from_secs(30);
-/// Time after its turn in which a target with a snapshot may restart. No batch starts while the target is down.
-const RESTART_TIME: Duration = Duration::from_secs(15);
 /// Maximum time to wait until the targets have confirmed withdrawals and the release of their handlers.
 const CLOSING_TIME: Duration = Duration::from_secs(2);
 /// Maximum number of names in a line of the log.
@@ -51,14 +51,18 @@ pub struct RunContext<'a> {
     pub out: &'a mut RolloutOutput,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 enum RolloutPhase {
     /// The run continues one of an earlier process. The first tick takes up the turn of this member.
     Resuming,
     /// The run waits for the turns of the current batch. Before the first batch, there are none.
     Batch,
+    /// The run watches the finished targets until this time, as `-pause` requests.
+    Pausing(Moment),
     /// The run waits for the answers of all targets, until this time.
     Asking(Moment),
+    /// The next target is a leader. The run waits for a member that can replace it, until this time.
+    Holding(HeldLeader, Moment),
     /// The run withdraws its jobs and releases the handlers, until this time.
     Closing(Moment),
     Done,
@@ -80,6 +84,9 @@ pub struct Rollout {
     /// Reason for the end of the run that no single result shows.
     error: Option<Problem>,
     is_cancelled: bool,
+    /// Longest time that a target has added to the default timeout for the `successes` of its check.
+    check_extension: Duration,
+    wait_reports: WaitReports,
     interval: Duration,
     next_poll: Moment,
     next_renewal: Moment,
@@ -95,7 +102,7 @@ impl Rollout {
     ) -> Result<Rollout, Problem> {
         let targets = std::mem::take(&mut params.targets);
         check_targets(&params, &targets, members)?;
-        let mode = Mode::new(&params, &targets);
+        let mode = Mode::new(&params, &targets, members);
         let phase = if params.resume.is_some() { RolloutPhase::Resuming } else { RolloutPhase::Batch };
         let mut rollout = Rollout {
             id: params.resume.unwrap_or(JobId(id)).run(),
@@ -109,6 +116,8 @@ impl Rollout {
             results: BTreeMap::new(),
             error: None,
             is_cancelled: false,
+            check_extension: Duration::ZERO,
+            wait_reports: WaitReports::default(),
             interval: FIRST_INTERVAL,
             next_poll: Moment::ZERO,
             next_renewal: Moment::ZERO,
@@ -175,6 +184,8 @@ impl Rollout {
         let is_complete = match self.phase {
             RolloutPhase::Resuming => true,
             RolloutPhase::Batch => self.turns.is_empty(),
+            RolloutPhase::Pausing(until) => return until.min(self.next_poll),
+            RolloutPhase::Holding(..) => false,
             RolloutPhase::Asking(_) | RolloutPhase::Closing(_) | RolloutPhase::Done => {
                 self.turns.is_empty() && self.mode.num_missing() == 0
             }
@@ -196,6 +207,14 @@ impl Rollout {
         if self.phase == RolloutPhase::Batch && self.turns.is_empty() {
             self.end_batch(ctx);
         }
+        match self.phase {
+            RolloutPhase::Pausing(_) | RolloutPhase::Holding(..) if self.has_failure() => self.close(ctx),
+            RolloutPhase::Pausing(until) if ctx.now >= until => {
+                self.begin_round(self.round_deadline(ctx.now), ctx.now)
+            }
+            RolloutPhase::Holding(_, until) => self.look_for_successor(until, ctx),
+            _ => {}
+        }
         if let RolloutPhase::Asking(until) = self.phase {
             self.check_answers(until, ctx);
         }
@@ -209,15 +228,41 @@ impl Rollout {
         {
             return self.finish(ctx);
         }
+        self.report_waits(ctx);
         let next_poll = ctx.now + self.interval + added_interval(self.turns.len() + self.mode.num_missing());
         let deadlines = self.turns.values().map(Turn::deadline).filter(|deadline| *deadline > ctx.now);
         self.next_poll = deadlines.fold(next_poll, Moment::min);
         self.interval = (self.interval * 2).min(MAX_INTERVAL);
     }
 
+    /// Tells the client what the run waits for, if that has changed.
+    fn report_waits(&mut self, ctx: &mut RunContext) {
+        let waits = match &self.phase {
+            RolloutPhase::Batch => {
+                let wait_of =
+                    |name, turn: &Turn| turn.wait(turn_context(&self.params, &self.mode, name, ctx));
+                self.turns.iter().filter_map(|(name, turn)| Some((name, wait_of(name, turn)?))).collect()
+            }
+            RolloutPhase::Asking(_) => self.mode.group().map(|group| group.waits()).unwrap_or_default(),
+            RolloutPhase::Holding(leader, _) => {
+                vec![(&leader.name, Wait::Successor(leader.election.clone()))]
+            }
+            RolloutPhase::Resuming
+            | RolloutPhase::Pausing(_)
+            | RolloutPhase::Closing(_)
+            | RolloutPhase::Done => Vec::new(),
+        };
+        let description = match self.phase {
+            RolloutPhase::Pausing(_) => Some(describe_pause(&self.params)),
+            _ => describe_waits(&waits, &self.params),
+        };
+        let label = self.label();
+        ctx.out.progress.extend(self.wait_reports.update(description, &label, ctx.now));
+    }
+
     fn resume_own_turn(&mut self, ctx: &mut RunContext) {
         let local = ctx.members.local_name();
-        self.turns.insert(local.clone(), Turn::resumed(turn_context(&self.params, local, ctx)));
+        self.turns.insert(local.clone(), Turn::resumed(turn_context(&self.params, &self.mode, local, ctx)));
         self.mode.set_stage(local, TargetStage::Other);
         self.waiting.remove(local);
         self.phase = RolloutPhase::Batch;
@@ -225,81 +270,6 @@ impl Rollout {
 
     fn has_failure(&self) -> bool {
         self.error.is_some() || self.results.keys().any(|result| *result != JobResult::Ok)
-    }
-
-    /// Decides what follows a batch, or the start of the run.
-    fn end_batch(&mut self, ctx: &mut RunContext) {
-        // With `-check`, the targets of a rollout have to confirm once more after the last batch that they are healthy.
-        let has_last_round = self.params.check.is_some() && self.mode.group().is_some();
-        // In a run on all targets at once, only this member's own reboot follows the first batch. A failure cancels
-        // that too.
-        if self.has_failure() || self.waiting.is_empty() && !has_last_round {
-            return self.close(ctx);
-        }
-        match &mut self.mode {
-            Mode::AllAtOnce => {
-                let is_down = |name: &&NodeName| !ctx.members.row(*name).is_some_and(Row::is_active);
-                let down = self.waiting.iter().filter(is_down).cloned().collect();
-                self.report_result(down, JobResult::Down.with_message(""), ctx);
-                self.start_batch(ctx);
-            }
-            Mode::Batches { group, .. } | Mode::DryRun { group, .. } => {
-                // In a large group, recent answers count again, so that the questions keep to their rate.
-                let age = added_interval(group.len()).min(ctx.now.since_start());
-                group.begin_round(Moment::from_start(ctx.now.since_start() - age));
-                self.phase = RolloutPhase::Asking(ctx.now + self.params.timeout.min(MAX_ROUND_TIME));
-                self.interval = FIRST_INTERVAL;
-            }
-        }
-    }
-
-    /// Starts the next batch if all targets have answered without an objection.
-    fn check_answers(&mut self, until: Moment, ctx: &mut RunContext) {
-        self.handle_absent_targets(until, ctx);
-        if ctx.members.is_leaving_for_good() {
-            self.error.get_or_insert_with(|| "the local agent is leaving".into());
-        }
-        if self.error.is_some() {
-            return self.close(ctx);
-        }
-        if self.mode.num_missing() > 0 {
-            return;
-        }
-        if self.has_failure() || self.waiting.is_empty() {
-            return self.close(ctx);
-        }
-        if let Some(group) = self.mode.group_mut()
-            && ctx.now.since(group.round_from()) > CLAIM_TIME / 2
-        {
-            // The reservations of the targets that answered first may expire soon.
-            return group.begin_round(ctx.now);
-        }
-        if self.params.reboot && self.is_local_out(ctx.members) {
-            self.error = Some(
-                "this host is out of service, but has to reboot last; run the command on another host".into(),
-            );
-            return self.close(ctx);
-        }
-        match self.mode {
-            Mode::AllAtOnce | Mode::Batches { .. } => self.start_batch(ctx),
-            Mode::DryRun { .. } => self.report_planned_batches(ctx),
-        }
-    }
-
-    /// Returns whether this member waits for its turn and is out of service, while another waiting target serves.
-    fn is_local_out(&self, members: &Members) -> bool {
-        let Some(group) = self.mode.group() else { return false };
-        self.waiting.contains(members.local_name())
-            && group.is_out(members.local_name())
-            && self.waiting.iter().any(|name| !group.is_out(name))
-    }
-
-    /// Handles the objections against the targets that are down, or have not answered by `deadline`.
-    fn handle_absent_targets(&mut self, deadline: Moment, ctx: &mut RunContext) {
-        let Some(group) = self.mode.group() else { return };
-        for (name, objection) in group.find_absent(ctx.members, &self.params, deadline, ctx.now) {
-            self.handle_objection(&name, objection, ctx);
-        }
     }
 
     fn handle_objection(&mut self, name: &NodeName, objection: Objection, ctx: &mut RunContext) {
@@ -320,15 +290,23 @@ impl Rollout {
         self.turns.values_mut().for_each(Turn::withdraw);
     }
 
-    fn start_batch(&mut self, ctx: &mut RunContext) {
-        let batch = self.mode.take_batch(&mut self.waiting, ctx.members.local_name(), &self.params);
+    /// Starts the next batch. If it consists of leaders that nobody can replace, holds it back until `deadline`.
+    fn start_batch(&mut self, deadline: Moment, ctx: &mut RunContext) {
+        let batch = match self.mode.next_batch(&self.waiting, ctx.members, &self.params) {
+            Ok(batch) => batch,
+            Err(leader) => {
+                self.phase = RolloutPhase::Holding(leader, deadline);
+                return;
+            }
+        };
         self.phase = RolloutPhase::Batch;
         self.ltime = ctx.ltime;
         self.interval = FIRST_INTERVAL;
         self.num_batches += 1;
         for name in &batch {
+            self.waiting.remove(name);
             self.mode.set_stage(name, TargetStage::Other);
-            self.turns.insert(name.clone(), Turn::new(turn_context(&self.params, name, ctx)));
+            self.turns.insert(name.clone(), Turn::new(turn_context(&self.params, &self.mode, name, ctx)));
         }
         if !batch.is_empty() {
             log::info!(target: "agent", "{}: batch {} is {}", self.label(), self.num_batches, format_names(batch.iter()));
@@ -339,7 +317,12 @@ impl Rollout {
     fn report_planned_batches(&mut self, ctx: &mut RunContext) {
         let all = self.waiting.iter().cloned().collect();
         while !self.waiting.is_empty() {
-            let batch = self.mode.take_batch(&mut self.waiting, ctx.members.local_name(), &self.params);
+            // A real run would wait for a successor, which may be ready by then.
+            let batch = self.mode.next_batch(&self.waiting, ctx.members, &self.params);
+            let batch = batch.unwrap_or_else(|leader| vec![leader.name]);
+            for name in &batch {
+                self.waiting.remove(name);
+            }
             ctx.out.progress.push(RunProgress::Batch(batch));
         }
         self.report_result(all, JobResult::Skipped.with_message("dry run"), ctx);
@@ -411,7 +394,7 @@ impl Rollout {
             recipients = Recipients::All;
             self.next_renewal = ctx.now + RENEWAL_INTERVAL + added_interval(group.len());
             // A rollout also stops in the middle of a batch, so that hosts that are still draining keep their version.
-            self.handle_absent_targets(Moment::NEVER, ctx);
+            self.handle_absent_targets(None, ctx);
         }
         for (name, purpose) in self.mode.questions(recipients) {
             match ctx.members.row(&name).filter(|row| row.is_active()) {
@@ -422,6 +405,7 @@ impl Rollout {
                         name: self.params.name.clone(),
                         check: self.params.check.clone(),
                         drains: self.params.drains(),
+                        wants_facts: true,
                     });
                     let query =
                         self.build_query(&name, Poll::Job(Subject::Question, question), ctx.members, ctx.now);
@@ -450,7 +434,7 @@ impl Rollout {
     /// Sends a target the query for its step, or reports its result if its turn has ended.
     fn poll_turn(&mut self, name: &NodeName, ctx: &mut RunContext) {
         let Some(turn) = self.turns.get_mut(name) else { return };
-        let poll = turn.poll(turn_context(&self.params, name, ctx));
+        let poll = turn.poll(turn_context(&self.params, &self.mode, name, ctx));
         self.end_turn_if_done(name, ctx);
         if let Some(poll) = poll
             && self.turns.contains_key(name)
@@ -470,6 +454,7 @@ impl Rollout {
             let returns_by = if turn.keeps_jobs() { ctx.now + RESTART_TIME } else { ctx.now };
             self.mode.set_stage(name, TargetStage::Finished { at: ctx.now, returns_by });
         }
+        self.check_extension = self.check_extension.max(turn.check_extension());
         self.turns.remove(name);
         self.report_result(vec![name.clone()], outcome, ctx);
     }
@@ -509,7 +494,9 @@ impl Rollout {
             return;
         }
         let Some(turn) = self.turns.get_mut(&name) else { return };
-        let Some(reaction) = turn.handle_response(response, turn_context(&self.params, &name, ctx)) else {
+        let Some(reaction) =
+            turn.handle_response(response, turn_context(&self.params, &self.mode, &name, ctx))
+        else {
             return;
         };
         if let Some(JobOutcome { output, is_truncated, .. }) = reaction.output
@@ -547,8 +534,14 @@ fn check_targets(params: &RunParams, targets: &[NodeName], members: &Members) ->
     }
 }
 
-fn turn_context<'a>(params: &'a RunParams, name: &NodeName, ctx: &RunContext<'a>) -> TurnContext<'a> {
-    TurnContext { params, row: ctx.members.row(name), now: ctx.now }
+fn turn_context<'a>(
+    params: &'a RunParams,
+    mode: &'a Mode,
+    name: &NodeName,
+    ctx: &RunContext<'a>,
+) -> TurnContext<'a> {
+    let is_local = name == ctx.members.local_name();
+    TurnContext { params, row: ctx.members.row(name), target: mode.target(name), is_local, now: ctx.now }
 }
 
 fn added_interval(targets: usize) -> Duration {

@@ -6,11 +6,12 @@ use super::*;
 use crate::membership::tests::{MS, S, TestMember, addr, alive, name};
 use crate::messaging::event_filter::EventFilter;
 use crate::model::{
-    CheckFacts, HostFacts, JobId, JobOutcome, JobRecord, JobResult, JobUpdate, LamportTime, Moment, Tags,
+    CheckFacts, HostFacts, JobId, JobOutcome, JobRecord, JobResult, JobUpdate, LamportTime, Moment, Role,
+    Seat, Tags,
 };
 use crate::wire::message::{Alive, Query, QueryResponse, ResponseKind, Source};
 use crate::wire::payload::job::{
-    Answer, JobKind, JobRequest, JobState, Purpose, Question, RunMessage, Ticket,
+    Answer, JobKind, JobRequest, JobState, Purpose, Question, RunMessage, TargetFacts, Ticket,
 };
 use fastrand::Rng;
 use std::time::Duration;
@@ -63,7 +64,10 @@ impl Caller {
             RunProgress::Batch(names) => Some(format!("batch {}", list(names))),
             RunProgress::Result(names, outcome) => Some(format!("{}: {outcome}", list(names))),
             RunProgress::Done(error) => error.map(|why| why.to_string()),
-            RunProgress::Started(_) | RunProgress::Output { .. } | RunProgress::Stopping(_) => None,
+            RunProgress::Started(_)
+            | RunProgress::Output { .. }
+            | RunProgress::Waiting(_)
+            | RunProgress::Stopping(_) => None,
         }));
     }
 
@@ -180,8 +184,14 @@ fn sick_targets_go_first_and_alone_and_have_to_stay_healthy() {
 fn rollout_does_not_go_on_after_its_reservations_were_released() {
     let mut target = Target::default();
     let mut ask = |purpose| {
-        let question =
-            Question { purpose, sent: Moment::ZERO + S(100), name: "x".into(), check: None, drains: false };
+        let question = Question {
+            purpose,
+            sent: Moment::ZERO + S(100),
+            name: "x".into(),
+            check: None,
+            drains: false,
+            wants_facts: true,
+        };
         target.receive(11, RunMessage::Question(question), 1).0.unwrap()
     };
     let answers = [Purpose::Claim, Purpose::Release, Purpose::Claim].map(&mut ask);
@@ -229,6 +239,84 @@ fn member_of_release_1_1_0_in_maintenance_goes_first_and_does_not_count_as_sick(
         caller.answer("a", true);
         caller.respond("b", Subject::Question, JobState::Restarted);
         assert_eq!(caller.take_reports(), expected, "{tag}");
+    }
+}
+
+impl Caller {
+    fn set_tag(&mut self, member: &str, incarnation: u32, tag: &str) {
+        let meta = Tags::from_pairs([tag]).unwrap().encode().unwrap();
+        self.table.receive_message(Alive { meta, ..alive(member, incarnation) }.into());
+    }
+
+    /// Starts a rollout on `a`, which has this role in an election that `b` leads, and lets its script succeed.
+    fn after_script_of_voter(tag: &str) -> Caller {
+        let mut caller = Caller::before_first_tick("a", |_| ());
+        caller.set_tag("a", 2, tag);
+        caller.set_tag("b", 2, "vip=active");
+        let batch = Some(BatchSize::Members(1));
+        let params = RunParams { targets: vec![name("a")], batch, timeout: S(60), ..RunParams::default() };
+        caller.rollout = Rollout::new(params, 8, 1024, &caller.table.members).unwrap();
+        caller.wait(Duration::ZERO);
+        caller.answer("a", true);
+        caller.respond("a", Subject::Script, ready(1, 1));
+        caller.respond("a", Subject::Script, JobState::ended(JobOutcome::default()));
+        assert_eq!(caller.take_reports(), "batch a");
+        caller
+    }
+}
+
+#[test]
+fn voter_of_release_1_2_0_is_judged_by_its_tag_once_that_has_had_time_to_arrive() {
+    let mut caller = Caller::after_script_of_voter("vip=standby");
+    caller.answer("a", true);
+    caller.wait(S(2));
+    for (incarnation, tag, expected) in [
+        (3, "vip=changing", ""),
+        (4, "vip=starting", ""),
+        (5, "vip=isolated", ""),
+        (6, "vip=standby", "a: ok"),
+    ] {
+        caller.set_tag("a", incarnation, tag);
+        caller.answer("a", true);
+        caller.wait(S(1));
+        assert_eq!(caller.take_reports(), expected, "{tag}");
+    }
+}
+
+#[test]
+fn witness_without_a_configuration_is_judged_by_its_uptime() {
+    let mut caller = Caller::after_script_of_voter("vip=witness");
+    for (uptime, expected) in [(S(3), ""), (S(4), "a: ok")] {
+        let facts = Some(TargetFacts { uptime, ..TargetFacts::default() });
+        let answer = Answer { sent: caller.now, has_handler: true, facts, ..Answer::default() };
+        caller.respond("a", Subject::Question, JobState::Answer(answer));
+        caller.wait(S(1));
+        assert_eq!(caller.take_reports(), expected);
+    }
+}
+
+#[test]
+fn caller_of_release_1_2_0_gets_no_answer_from_a_finished_target_that_cannot_vote_yet() {
+    for (role, wants_facts, is_answered) in
+        [(Role::Starting, false, false), (Role::Starting, true, true), (Role::Standby, false, true)]
+    {
+        let mut target = Target::default();
+        let seats = vec![Seat { election: "vip".into(), role, voters: None }];
+        target.0.handle_update(JobUpdate::Seats(seats), Moment::ZERO, &mut JobOutput::default());
+        let purpose = Purpose::Watch;
+        let question = Question {
+            purpose,
+            sent: Moment::ZERO,
+            name: "x".into(),
+            check: None,
+            drains: false,
+            wants_facts,
+        };
+        assert_eq!(
+            target.receive(11, RunMessage::Question(question), 1).0.is_some(),
+            is_answered,
+            "{role:?}"
+        );
     }
 }
 
@@ -385,7 +473,7 @@ impl Target {
         let purpose = Purpose::Claim;
         let sent = Moment::ZERO;
         let check = Some("web".into());
-        let question = Question { purpose, sent, name: handler.into(), check, drains };
+        let question = Question { purpose, sent, name: handler.into(), check, drains, wants_facts: true };
         let (Some(JobState::Answer(answer)), _) = self.receive(id, RunMessage::Question(question), 4) else {
             panic!("no answer")
         };

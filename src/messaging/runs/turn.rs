@@ -1,12 +1,13 @@
-//! The steps of one target in its batch: the script, the reboot and the check. A step ends with success only if the
-//! target has reported the fact that it waits for.
+//! The steps of one target in its batch: the script, the reboot, the check and the votes. A step ends with success only
+//! if the target has reported the fact that it waits for.
 
-use super::params::{OUTPUT_GRACE, RunParams};
+mod reboot;
+
+use super::params::{MAX_TIMEOUT, OUTPUT_GRACE, RESTART_TIME, RunParams};
+use super::target::Target;
+use super::waits::Wait;
 use crate::membership::Row;
-use crate::model::{
-    HostFacts, JobId, JobOptions, JobOutcome, JobResult, Moment, RebootEvidence, RebootVerdict, Status, Text,
-    judge_reboot,
-};
+use crate::model::{HostFacts, JobId, JobOptions, JobOutcome, JobResult, Moment, Text};
 use crate::wire::message::{QueryResponse, ResponseKind};
 use crate::wire::payload::job::{JobKind, JobRequest, JobState, RunMessage, Ticket};
 use std::mem::discriminant;
@@ -16,9 +17,6 @@ use std::time::Duration;
 const RESULT_GRACE: Duration = Duration::from_secs(4);
 /// Maximum time between the end of a script and the arrival of its large output, without [`OUTPUT_GRACE`].
 const MAX_OUTPUT_DELAY: Duration = Duration::from_secs(60);
-/// Time for which a host has to stay up if its script has restarted the agent before it ended. The script may have
-/// requested a reboot afterwards.
-const SETTLE_TIME: Duration = Duration::from_secs(10);
 /// A member that does not support jobs gets an ordinary query instead. The query is sent at most this many times.
 const PLAIN_COPIES: u8 = 4;
 /// Time within which all repetitions of an ordinary query are sent. It is short because a target that restarted in
@@ -69,6 +67,11 @@ enum Step {
     /// An earlier process of the caller has requested the script on its own host. This process asks for the outcome,
     /// but has no ticket, so that the script cannot start again.
     Resumed,
+    /// The agent has given up the job before its script started, because it was stopping. The caller asks for a ticket
+    /// of the next agent.
+    NextAgent {
+        refusal: JobOutcome,
+    },
     /// The script has ended with this outcome. The step lasts while the verdict on the reboot is `AwaitsBoot`.
     Reboot {
         script: JobOutcome,
@@ -80,6 +83,12 @@ enum Step {
     /// The caller asks for a ticket for the job that waits for the check.
     CheckTicket,
     Check(Ticket),
+    /// The target has succeeded with this outcome, but still has to vote in its elections. Its answers to the
+    /// questions of the rollout show that, if the questions were sent after `since`.
+    Votes {
+        outcome: JobOutcome,
+        since: Moment,
+    },
     Done(JobOutcome),
 }
 
@@ -109,6 +118,10 @@ pub(super) struct TurnContext<'a> {
     pub(super) params: &'a RunParams,
     /// Row of the target, or `None` if it was removed from the table.
     pub(super) row: Option<&'a Row>,
+    /// What the answers of the target have shown. `None` unless the run is a rollout.
+    pub(super) target: Option<&'a Target>,
+    /// Whether the target is this member, whose run ends together with its agent.
+    pub(super) is_local: bool,
     pub(super) now: Moment,
 }
 
@@ -128,13 +141,19 @@ pub(super) struct Turn {
     /// Time until which the script's output may still arrive over TCP. The next steps do not wait for it.
     output_due: Option<Moment>,
     is_withdrawn: bool,
+    /// Whether the turn has begun again, because the agent stopped before the script started. That happens only once.
+    is_second_attempt: bool,
+    /// Time at which the turn last saw the target as alive.
+    seen_up: Moment,
+    /// Time that the target has added to the default timeout for the `successes` of its check.
+    check_extension: Option<Duration>,
     /// Notes about earlier steps, for example that the script's output was lost. They are added to the final result.
     notes: Vec<Text>,
 }
 
 impl Turn {
     pub(super) fn new(ctx: TurnContext) -> Turn {
-        let TurnContext { params, row, now } = ctx;
+        let TurnContext { params, row, now, .. } = ctx;
         let is_plain =
             row.is_some_and(|row| !row.versions.supports_jobs()) && !params.reboot && params.check.is_none();
         Turn {
@@ -147,6 +166,9 @@ impl Turn {
             running_at: Moment::ZERO,
             output_due: None,
             is_withdrawn: false,
+            is_second_attempt: false,
+            seen_up: now,
+            check_extension: None,
             notes: Vec::new(),
         }
     }
@@ -177,8 +199,16 @@ impl Turn {
     /// Returns the query for the current step. Ends the step instead if it has timed out or the target is down.
     pub(super) fn poll(&mut self, ctx: TurnContext) -> Option<Poll> {
         let is_up = ctx.row.is_some_and(Row::is_active);
+        if is_up {
+            self.seen_up = ctx.now;
+        }
         if self.output_due.take_if(|due| !is_up || ctx.now >= *due).is_some() {
             self.notes.push("the output has not arrived".into());
+        }
+        if let Step::Votes { outcome, since } = &self.step
+            && ctx.target.is_some_and(|target| target.voted > Some(*since))
+        {
+            self.step = Step::Done(outcome.clone());
         }
         if let Some(outcome) = self.outcome_if_abandoned(is_up, ctx) {
             self.step = Step::Done(outcome);
@@ -191,19 +221,21 @@ impl Turn {
                 self.step = Step::Plain(copies - 1);
                 Poll::Plain(self.deadline)
             }
-            Step::ScriptTicket => Poll::Job(Subject::Script, RunMessage::TicketRequest),
+            Step::ScriptTicket | Step::NextAgent { .. } => {
+                Poll::Job(Subject::Script, RunMessage::TicketRequest)
+            }
             Step::Script(ticket) => self.poll_script(ticket, ctx.params),
             Step::Resumed => self.poll_script(Ticket::INVALID, ctx.params),
             Step::Reboot { .. } => Poll::Job(Subject::Reboot, RunMessage::TicketRequest),
             Step::CheckTicket => Poll::Job(Subject::Check, RunMessage::TicketRequest),
             Step::Check(ticket) => {
                 let kind = JobKind::Check(ctx.params.check.clone()?);
-                Poll::Job(
-                    Subject::Check,
-                    RunMessage::Job(JobRequest { ticket, kind, ..JobRequest::default() }),
-                )
+                // An agent that keeps restarting must not extend the turn again and again.
+                let has_default_timeout = ctx.params.has_default_timeout && self.check_extension.is_none();
+                let request = JobRequest { ticket, kind, has_default_timeout, ..JobRequest::default() };
+                Poll::Job(Subject::Check, RunMessage::Job(request))
             }
-            Step::Done(_) => return None,
+            Step::Votes { .. } | Step::Done(_) => return None,
         })
     }
 
@@ -223,9 +255,15 @@ impl Turn {
         let is_late = ctx.now >= self.deadline;
         let is_over = ctx.now >= self.deadline + RESULT_GRACE;
         let may_return = ctx.params.reboot || self.keeps_jobs();
+        let is_restarting = ctx.target.is_some_and(|target| target.keeps_jobs)
+            && !is_late
+            && ctx.now < self.seen_up + RESTART_TIME;
         Some(match &self.step {
             Step::Plain(_) if is_late || !is_up => Lost.with_message(format!("no response from {NO_STATUS}")),
-            Step::ScriptTicket if !is_up => Down.with_message(""),
+            Step::ScriptTicket if !is_up && !is_restarting => Down.with_message(""),
+            Step::NextAgent { refusal } if is_late || ctx.now >= self.seen_up + RESTART_TIME => {
+                refusal.clone()
+            }
             Step::ScriptTicket if is_late => Lost.with_message("the agent does not respond"),
             Step::Script(_) | Step::Resumed | Step::CheckTicket | Step::Check(_) if !is_up && !may_return => {
                 Lost.with_message("the member has failed or left")
@@ -244,8 +282,31 @@ impl Turn {
             Step::Reboot { .. } if is_late => Timeout.with_message("the agent has not restarted"),
             Step::CheckTicket if is_late => Timeout.with_message("the check has no result"),
             Step::Check(_) if is_over => Timeout.with_message("the check has no result"),
+            // The script has stopped the agent for good. The rollout notices that before its next batch.
+            Step::Votes { outcome, .. } if !is_up && !may_return => outcome.clone(),
+            Step::Votes { outcome, .. } if is_over => {
+                let why = match self.wait(ctx) {
+                    Some(Wait::Vote(election)) => {
+                        format!("the member does not vote in election '{election}'")
+                    }
+                    _ => "the agent has not returned".into(),
+                };
+                JobOutcome { exit_status: outcome.exit_status, ..Timeout.with_message(why) }
+            }
             _ => return None,
         })
+    }
+
+    /// Returns what the turn waits for, unless that is the script.
+    pub(super) fn wait(&self, ctx: TurnContext) -> Option<Wait> {
+        match self.step {
+            Step::Done(_) => None,
+            Step::NextAgent { .. } | Step::Reboot { .. } => Some(Wait::Restart),
+            _ if !ctx.row.is_some_and(Row::is_active) => Some(Wait::Restart),
+            Step::CheckTicket | Step::Check(_) => Some(Wait::Check),
+            Step::Votes { .. } => ctx.target?.wait.clone(),
+            Step::Plain(_) | Step::ScriptTicket | Step::Script(_) | Step::Resumed => None,
+        }
     }
 
     /// Handles a response of the target to any query of this turn. Returns `None` if the response is of no use.
@@ -258,6 +319,9 @@ impl Turn {
         let mut output = None;
         match Subject::from_query_id(response.id) {
             Subject::Script if self.step.awaits_script() => output = self.handle_script_state(state, ctx),
+            Subject::Script if matches!(self.step, Step::NextAgent { .. }) => {
+                self.handle_next_agent(state, ctx)
+            }
             Subject::Script => output = self.handle_late_output(state),
             Subject::Reboot => self.handle_return(state, ctx),
             Subject::Check if self.step.awaits_check() && state == JobState::Restarted => {
@@ -310,6 +374,14 @@ impl Turn {
                 self.running_at = ctx.now;
                 self.extend_deadline(time_left, ctx);
             }
+            // This may be a late copy of the response that has ended the first attempt, so it proves nothing.
+            JobState::Ended { outcome, .. }
+                if outcome.result == JobResult::Down && self.is_second_attempt => {}
+            JobState::Ended { outcome, .. }
+                if outcome.result == JobResult::Down && self.may_await_next_agent(ctx) =>
+            {
+                self.step = Step::NextAgent { refusal: outcome };
+            }
             JobState::Ended { mut outcome, output_follows, time_left, successor } => {
                 self.extend_deadline(time_left, ctx);
                 self.output_due = output_follows
@@ -334,6 +406,19 @@ impl Turn {
         None
     }
 
+    /// Returns whether a rollout waits for a restart of an agent that has given up the job because it was stopping.
+    fn may_await_next_agent(&self, ctx: TurnContext) -> bool {
+        ctx.target.is_some() && !ctx.is_local && self.keeps_jobs() && !self.is_withdrawn
+    }
+
+    /// Begins the turn again if the ticket is of another process than the one that has given up the job.
+    fn handle_next_agent(&mut self, state: JobState, ctx: TurnContext) {
+        if matches!(state, JobState::Ready { process, .. } if Some(process) != self.issuer) {
+            *self = Turn { step: Step::ScriptTicket, is_second_attempt: true, ..Turn::new(ctx) };
+            self.handle_script_state(state, ctx);
+        }
+    }
+
     /// Returns the complete outcome of the script if this state has it, and the turn still waits for the output.
     fn handle_late_output(&mut self, state: JobState) -> Option<JobOutcome> {
         let JobState::Ended { outcome, output_follows: false, .. } = state else { return None };
@@ -347,10 +432,17 @@ impl Turn {
             {
                 self.step = Step::Check(self.accept_ticket(process, issued, host, ctx.now));
             }
+            JobState::Running { has_started: Some(true), time_left }
+                if ctx.params.has_default_timeout && self.check_extension.is_none() =>
+            {
+                let extension = (ctx.now + time_left).since(self.deadline).min(MAX_TIMEOUT);
+                self.check_extension = Some(extension);
+                self.deadline += extension;
+            }
             JobState::Ended { outcome, .. } => {
                 // The script has exited with 0, unless a reboot may have ended it.
                 let exit_status = if ctx.params.reboot { None } else { Some(0) };
-                self.step = Step::Done(JobOutcome { exit_status, output: Vec::new(), ..outcome });
+                self.await_votes(JobOutcome { exit_status, output: Vec::new(), ..outcome }, ctx);
             }
             _ => {}
         }
@@ -387,68 +479,20 @@ impl Turn {
         }
     }
 
-    /// Starts waiting for the reboot, unless no reboot can turn the outcome of the script into a success.
-    fn start_reboot(&mut self, script: JobOutcome, successor: Option<u64>, ctx: TurnContext) {
-        let evidence =
-            RebootEvidence { script_boot: self.script_boot(), latest_boot: None, is_restart_final: false };
-        if judge_reboot(&script, evidence) == RebootVerdict::Failed {
-            self.step = Step::Done(script);
-            return;
-        }
-        if matches!(self.step, Step::Resumed) && successor.is_none() {
-            // The process that has started the script is this one: the client has only lost its connection.
-            self.step = Step::Done(JobResult::Lost.with_message("the agent has not restarted yet"));
-            return;
-        }
-        let mut settled_at = None;
-        if successor.is_some() && script.result == JobResult::Ok {
-            settled_at = Some(ctx.now + SETTLE_TIME);
-            self.deadline += SETTLE_TIME;
-        }
-        let reporter = successor.or(self.issuer);
-        self.step = Step::Reboot { script, reporter, settled_at };
-    }
-
-    /// Returns the boot of the host in which the script has started, if it is known.
-    fn script_boot(&self) -> Option<u64> {
-        self.host.and_then(|host| host.boot)
-    }
-
-    /// Handles the response of a target that has to reboot.
-    fn handle_return(&mut self, state: JobState, ctx: TurnContext) {
-        let JobState::Ready { process: responder, host, .. } = state else { return };
-        let Step::Reboot { script, reporter, settled_at } = &self.step else { return };
-        let is_new_process = Some(responder) != *reporter;
-        let evidence = RebootEvidence {
-            script_boot: self.script_boot(),
-            latest_boot: host.and_then(|host| host.boot),
-            is_restart_final: is_new_process || settled_at.is_some_and(|at| ctx.now >= at),
-        };
-        let is_alive = ctx.row.is_some_and(|row| row.is_alive() && row.status() == Status::Alive);
-        if judge_reboot(script, evidence) != RebootVerdict::Succeeded || !is_alive {
-            return;
-        }
-        // Without the facts about the host, as in a resumed turn, the first restart may have been the reboot.
-        let may_have_booted = evidence.has_booted() || is_new_process || self.host.is_none();
-        let note = if script.result != JobResult::Ok {
-            "the host has rebooted before the script ended"
-        } else if may_have_booted {
-            ""
-        } else {
-            "the script has only restarted the agent"
-        };
-        if Some(responder) != self.issuer {
-            // The process that had the output may be gone.
-            self.output_due = self.output_due.map(|due| due.min(ctx.now + RESULT_GRACE));
-        }
-        self.start_check(JobResult::Ok.with_message(note), ctx);
-    }
-
-    /// Starts waiting for the health check. If the run has none, the turn ends with `outcome`.
+    /// Starts waiting for the health check. If the run has none, `outcome` is final.
     fn start_check(&mut self, outcome: JobOutcome, ctx: TurnContext) {
         if ctx.params.check.is_some() {
             self.notes.push(outcome.message);
             self.step = Step::CheckTicket;
+        } else {
+            self.await_votes(outcome, ctx);
+        }
+    }
+
+    /// Ends the turn with `outcome`. In a rollout, a voter that has succeeded has to vote first.
+    fn await_votes(&mut self, outcome: JobOutcome, ctx: TurnContext) {
+        if outcome.result == JobResult::Ok && ctx.target.is_some_and(Target::may_be_voter) {
+            self.step = Step::Votes { outcome, since: ctx.now };
         } else {
             self.step = Step::Done(outcome);
         }
@@ -458,7 +502,7 @@ impl Turn {
     pub(super) fn withdraw(&mut self) {
         self.end_plain_copies();
         self.is_withdrawn = true;
-        if matches!(self.step, Step::ScriptTicket) {
+        if matches!(self.step, Step::ScriptTicket | Step::NextAgent { .. }) {
             self.step = Step::Done(JobResult::Skipped.with_message(""));
         }
     }
@@ -478,7 +522,8 @@ impl Turn {
             Step::Plain(_) | Step::ScriptTicket | Step::Script(_) | Step::Resumed => {
                 "the script is still running"
             }
-            Step::Reboot { .. } => "the agent has not restarted yet",
+            Step::NextAgent { .. } | Step::Reboot { .. } => "the agent has not restarted yet",
+            Step::Votes { .. } => "the member does not vote yet",
             Step::CheckTicket | Step::Check(_) => "the check has not passed yet",
             Step::Done(_) => return,
         };
@@ -499,6 +544,10 @@ impl Turn {
     /// Returns whether the target's agent may restart because of the script, and report its result afterwards.
     pub(super) fn keeps_jobs(&self) -> bool {
         self.host.is_some_and(|host| host.keeps_jobs)
+    }
+
+    pub(super) fn check_extension(&self) -> Duration {
+        self.check_extension.unwrap_or_default()
     }
 
     pub(super) fn deadline(&self) -> Moment {

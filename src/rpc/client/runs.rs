@@ -3,7 +3,7 @@
 use super::calls::Client;
 use super::error::{ClientError, Refusal};
 use crate::model::Text;
-use crate::rpc::record::{RolloutCall, RunCall, RunRecord, RunReply};
+use crate::rpc::record::{PausingRolloutCall, RolloutCall, RunCall, RunRecord, RunReply};
 use std::time::Duration;
 
 /// Iterator over the records of a run. The last item is the record `done`, or an error.
@@ -41,11 +41,16 @@ impl Client {
     pub fn run(mut self, call: &RunCall) -> Result<Run, ClientError> {
         self.stop_all_streams()?;
         let is_plain = call.drain == 0 && call.expect == 0 && call.resume.is_none() && !call.dry_run;
-        let reply = if is_plain { self.call(call) } else { self.call(&RolloutCall(call.clone())) };
+        let (reply, feature) = if call.pause != 0 {
+            (self.call(&PausingRolloutCall(call.clone())), "-pause")
+        } else if is_plain {
+            (self.call(call), "'run'")
+        } else {
+            (self.call(&RolloutCall(call.clone())), "-drain, -dry-run and -expect")
+        };
         let reply = reply.map_err(|error| match error.refusal() {
             Some(Refusal::UnsupportedCommand) => {
-                let what = if is_plain { "'run'" } else { "-drain, -dry-run and -expect" };
-                ClientError::Server(format!("this agent does not support {what}; upgrade it"))
+                ClientError::Server(format!("this agent does not support {feature}; upgrade it"))
             }
             _ => error,
         })?;

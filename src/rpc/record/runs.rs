@@ -30,6 +30,8 @@ record! {
         "Finished" finished: Vec<Text>,
         /// Name that selects the event handlers to run.
         "Name" name: Text,
+        /// Time between two batches in nanoseconds, in which the finished targets have to stay healthy.
+        "Pause" pause: i64,
         /// Standard input of the handlers.
         "Payload" payload: Vec<u8>,
         /// Whether the agent of each target has to restart after the script.
@@ -37,7 +39,7 @@ record! {
         /// `ID` of a rollout whose script has restarted the local agent. The rollout continues with this agent's
         /// result.
         "Resume" resume: Option<u32>,
-        /// Maximum time for each batch in nanoseconds, or 0 for one minute.
+        /// Maximum time for each batch in nanoseconds, or 0 for one minute and the time for the check's `successes`.
         "Timeout" timeout: i64,
     }
 }
@@ -51,6 +53,26 @@ impl Field for RolloutCall {
 
     fn read(r: &mut Reader) -> Result<Self, DecodeError> {
         RunCall::read(r).map(RolloutCall)
+    }
+
+    fn write(&self, out: &mut Vec<u8>) {
+        self.0.write(out);
+    }
+
+    #[cfg(test)]
+    fn describe_encoding(at: &str, lines: &mut Vec<String>) {
+        RunCall::describe_encoding(at, lines);
+    }
+}
+
+/// Request of `rollout-with-pause`. Release 1.2.0 would ignore `Pause`, but refuses this command.
+pub(crate) struct PausingRolloutCall(pub(crate) RunCall);
+
+impl Field for PausingRolloutCall {
+    const NAMES: &[&str] = RunCall::NAMES;
+
+    fn read(r: &mut Reader) -> Result<Self, DecodeError> {
+        RunCall::read(r).map(PausingRolloutCall)
     }
 
     fn write(&self, out: &mut Vec<u8>) {
@@ -91,7 +113,7 @@ record! {
         "Signal" signal: Option<u8>,
         /// Whether the beginning of the output is missing.
         "Truncated" truncated: bool,
-        /// `batch`, `output`, `result`, `stopping` or `done`.
+        /// `batch`, `output`, `result`, `waiting`, `stopping` or `done`.
         "Type" kind: String,
     }
 }
@@ -109,6 +131,8 @@ impl RunRecord {
     pub const OUTPUT: &str = "output";
     /// Type of the record with the result of members.
     pub const RESULT: &str = "result";
+    /// Type of the record whose message describes what the run waits for. An empty message ends the wait.
+    pub const WAITING: &str = "waiting";
     /// Type of the record that announces the failure of a rollout, while scripts may still be running.
     pub const STOPPING: &str = "stopping";
     /// Type of the last record.
@@ -135,6 +159,10 @@ impl RunRecord {
                 signal: outcome.signal,
                 ..about(RunRecord::RESULT, &names)
             },
+            // Clients of release 1.2.0 would take the members of any record for started.
+            RunProgress::Waiting(description) => {
+                RunRecord { message: description.unwrap_or_default(), ..about(RunRecord::WAITING, &[]) }
+            }
             RunProgress::Stopping(why) => {
                 RunRecord { message: why.to_string().into(), ..about(RunRecord::STOPPING, &[]) }
             }

@@ -37,6 +37,10 @@ impl RunRequest {
             return Err("-drain needs -check, which names the tag to take the hosts out of".into());
         }
         let drain = parse_time("drain time", call.drain)?;
+        if call.pause > 0 && call.batch.is_empty() {
+            return Err("-pause needs -batch, because it is the time between two batches".into());
+        }
+        let pause = parse_time("pause", call.pause)?;
         if let Some((key, _)) = call.filter_tags.iter().find(|(_, expression)| expression.is_empty()) {
             return Err(problem!("the expression for the tag '{key}' is empty"));
         }
@@ -63,6 +67,8 @@ impl RunRequest {
             check: Some(call.check).filter(|check| !check.is_empty()),
             reboot: call.reboot,
             timeout,
+            has_default_timeout: call.timeout == 0,
+            pause,
             drain,
             expect: usize::try_from(call.expect).unwrap_or(usize::MAX),
             is_dry: call.dry_run,

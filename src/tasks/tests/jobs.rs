@@ -163,7 +163,7 @@ impl Bench {
     }
 
     fn await_check(&mut self, time: Duration) -> String {
-        let deadline = self.now + time;
+        let deadline = CheckDeadline::Fixed(self.now + time);
         self.input(ScriptInput::Job(JobEvent::AwaitCheck { id: JobId(5), check: "web".into(), deadline }))
     }
 }

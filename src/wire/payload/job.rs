@@ -1,7 +1,9 @@
 //! Payloads of the query `_serf_run` and of its responses. `messaging/runs.rs` describes the protocol.
 
 use super::read_payload;
-use crate::model::{CheckFacts, HostFacts, JobOptions, JobOutcome, JobResult, MAX_JOB_OUTPUT, Moment, Text};
+use crate::model::{
+    CheckFacts, HostFacts, JobOptions, JobOutcome, JobResult, MAX_JOB_OUTPUT, Moment, Role, Seat, Text,
+};
 use crate::wire::msgpack::{DecodeError, Record, Writer};
 use std::time::Duration;
 
@@ -19,6 +21,7 @@ const HAS_FLAGS: u8 = 1;
 const IS_REBOOT: u8 = 2;
 const IS_ROLLOUT: u8 = 4;
 const IS_WITHDRAWAL: u8 = 8;
+const HAS_DEFAULT_TIMEOUT: u8 = 16;
 
 /// Maximum size of the message text in a job's outcome, in bytes. The limit ensures that a response without the job's
 /// output fits into a datagram.
@@ -57,7 +60,7 @@ pub enum RunMessage {
 pub enum JobKind {
     /// The job runs the event handlers with this name.
     Script(Text),
-    /// The job waits until a new execution of the health check with this name has passed.
+    /// The job waits until new executions of the health check with this name have passed.
     Check(Text),
 }
 
@@ -80,6 +83,8 @@ pub struct JobRequest {
     pub user: Option<Text>,
     /// Whether the job must not start any more.
     pub is_withdrawal: bool,
+    /// Whether the user has not chosen the deadline, so that a wait for a check may extend it.
+    pub has_default_timeout: bool,
     /// Whether the caller is of release 1.1.0, which expects [`JobState::Restarted`] after each restart.
     pub is_legacy: bool,
 }
@@ -95,6 +100,8 @@ pub struct Question {
     pub check: Option<Text>,
     /// Whether the run drains the tag of the check.
     pub drains: bool,
+    /// Whether the caller reads [`Answer::facts`]. Release 1.2.0 does not.
+    pub wants_facts: bool,
 }
 
 /// Effect of a [`Question`] on the target.
@@ -120,6 +127,21 @@ pub struct Answer {
     pub rival: Option<Text>,
     /// Whether the target no longer has a reservation for this rollout.
     pub is_released: bool,
+    /// `None` if the caller or the target is of release 1.2.0, or if the target runs no scripts.
+    pub facts: Option<TargetFacts>,
+}
+
+/// Facts from which the caller learns whether a target is back as it was before its turn.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TargetFacts {
+    /// Time since the start of the agent.
+    pub uptime: Duration,
+    /// See [`HostFacts::keeps_jobs`].
+    pub keeps_jobs: bool,
+    /// Number of times that the check has stopped passing since the start of the agent. It reveals a failure that
+    /// begins and ends between two answers.
+    pub check_lapses: u32,
+    pub seats: Vec<Seat>,
 }
 
 /// Response to `_serf_run`.
@@ -179,12 +201,14 @@ enum Value<'a> {
     Bytes(&'a [u8]),
     /// Boolean whose default is false.
     Switch(bool),
+    /// List of lists, each with the name of an election, the role, and the setting `voters` or 0.
+    Seats(&'a [Seat]),
 }
 
 /// Encodes a payload. Fields without a value are left out, because they are read as nil.
 fn encode(kind: u8, fields: &[(&str, Value)]) -> Vec<u8> {
     let is_set = |(_, value): &&(&str, Value)| {
-        !matches!(value, Value::Number(None) | Value::Bytes([]) | Value::Switch(false))
+        !matches!(value, Value::Number(None) | Value::Bytes([]) | Value::Switch(false) | Value::Seats([]))
     };
     let mut w = Writer::start_message(kind, fields.iter().filter(is_set).count());
     for (name, value) in fields.iter().filter(is_set) {
@@ -192,9 +216,36 @@ fn encode(kind: u8, fields: &[(&str, Value)]) -> Vec<u8> {
             Value::Number(number) => w.field(name).write_uint(number.unwrap_or_default()),
             Value::Bytes(bytes) => w.field(name).write_bytes(bytes),
             Value::Switch(is_on) => w.field(name).write_bool(is_on),
+            Value::Seats(seats) => write_seats(w.field(name), seats),
         }
     }
     w.out
+}
+
+fn write_seats(w: &mut Writer, seats: &[Seat]) {
+    w.write_list_len(seats.len());
+    for Seat { election, role, voters } in seats {
+        w.write_list_len(3);
+        w.write_bytes(election.as_bytes());
+        w.write_bytes(role.as_str().as_bytes());
+        w.write_uint(voters.unwrap_or(0) as u64);
+    }
+}
+
+fn read_seats(record: &Record) -> Result<Vec<Seat>, DecodeError> {
+    let mut list = record.field("Seats");
+    let mut seats = Vec::new();
+    for _ in 0..list.read_list_len()? {
+        let mut r = list.next_value()?;
+        r.read_list_len()?;
+        let election = r.read_bytes()?.into();
+        let word = r.read_bytes()?;
+        let role =
+            Role::ALL.into_iter().find(|role| role.as_str().as_bytes() == word).ok_or(UNKNOWN_VALUE)?;
+        let voters = Some(r.read_int()?).filter(|voters| *voters > 0);
+        seats.push(Seat { election, role, voters });
+    }
+    Ok(seats)
 }
 
 fn number(number: Option<impl Into<u64>>) -> Value<'static> {
@@ -248,6 +299,9 @@ impl JobRequest {
         if self.is_withdrawal {
             flags |= IS_WITHDRAWAL;
         }
+        if self.has_default_timeout {
+            flags |= HAS_DEFAULT_TIMEOUT;
+        }
         Some(flags)
     }
 }
@@ -256,7 +310,7 @@ impl RunMessage {
     pub fn encode(&self) -> Vec<u8> {
         match self {
             RunMessage::TicketRequest => Vec::new(),
-            RunMessage::Question(Question { purpose, sent, name, check, drains }) => encode(
+            RunMessage::Question(Question { purpose, sent, name, check, drains, wants_facts }) => encode(
                 REQUEST,
                 &[
                     ("Ask", number(Some(*purpose as u8))),
@@ -264,6 +318,7 @@ impl RunMessage {
                     ("Name", Value::Bytes(name.as_bytes())),
                     ("Check", optional_name(check)),
                     ("Drains", Value::Switch(*drains)),
+                    ("Facts", Value::Switch(*wants_facts)),
                 ],
             ),
             RunMessage::Job(request) => request.encode(),
@@ -283,7 +338,15 @@ impl RunMessage {
                 let purpose = purposes.into_iter().find(|p| *p as u8 == ask).ok_or(UNKNOWN_VALUE)?;
                 let sent = read_moment(r, "Sent")?;
                 let drains = r.field("Drains").read_bool()?;
-                return Ok(RunMessage::Question(Question { purpose, sent, name, check, drains }));
+                let wants_facts = r.field("Facts").read_bool()?;
+                return Ok(RunMessage::Question(Question {
+                    purpose,
+                    sent,
+                    name,
+                    check,
+                    drains,
+                    wants_facts,
+                }));
             }
             let issued = read_moment(r, "Issued")?;
             let deadline = read_moment(r, "Deadline")?;
@@ -299,10 +362,53 @@ impl RunMessage {
                 options: JobOptions { check, drain, reboot: has(IS_REBOOT), is_rollout: has(IS_ROLLOUT) },
                 user: read_name(r, "User")?,
                 is_withdrawal: has(IS_WITHDRAWAL),
+                has_default_timeout: has(HAS_DEFAULT_TIMEOUT),
                 is_legacy: !has(HAS_FLAGS),
             }))
         });
         message.ok()
+    }
+}
+
+impl Answer {
+    fn encode(&self) -> Vec<u8> {
+        let Answer { sent, has_handler, check, rival, is_released, facts } = self;
+        let rival = rival.as_ref().map(Text::as_bytes).unwrap_or_default();
+        let facts = facts.as_ref();
+        let fields = [
+            ("Sent", moment(*sent)),
+            ("Handler", Value::Switch(*has_handler)),
+            ("Out", number(check.map(|check| check.is_out))),
+            ("Passing", number(check.and_then(|check| check.is_passing))),
+            ("Rival", Value::Bytes(truncate_bytes(rival, MAX_MESSAGE_BYTES))),
+            ("Released", Value::Switch(*is_released)),
+            ("Keeps", number(facts.map(|facts| facts.keeps_jobs))),
+            ("Up", duration(facts.map_or(Duration::ZERO, |facts| facts.uptime))),
+            ("Lapses", number(facts.map(|facts| facts.check_lapses))),
+            ("Seats", Value::Seats(facts.map_or(&[], |facts| &facts.seats))),
+        ];
+        encode(ANSWER, &fields)
+    }
+
+    fn read(r: &Record) -> Result<Answer, DecodeError> {
+        let is_passing = read_flag(r, "Passing")?;
+        let facts = match read_flag(r, "Keeps")? {
+            Some(keeps_jobs) => Some(TargetFacts {
+                uptime: read_duration(r, "Up")?,
+                keeps_jobs,
+                check_lapses: r.field("Lapses").read_int()?,
+                seats: read_seats(r)?,
+            }),
+            None => None,
+        };
+        Ok(Answer {
+            sent: read_moment(r, "Sent")?,
+            has_handler: r.field("Handler").read_bool()?,
+            check: read_flag(r, "Out")?.map(|is_out| CheckFacts { is_passing, is_out }),
+            rival: read_name(r, "Rival")?,
+            is_released: r.field("Released").read_bool()?,
+            facts,
+        })
     }
 }
 
@@ -342,18 +448,7 @@ impl JobState {
             ),
             JobState::Restarted => encode(RESTARTED, &[]),
             JobState::Expired => encode(EXPIRED, &[]),
-            JobState::Answer(Answer { sent, has_handler, check, rival, is_released }) => {
-                let rival = rival.as_ref().map(Text::as_bytes).unwrap_or_default();
-                let fields = [
-                    ("Sent", moment(*sent)),
-                    ("Handler", Value::Switch(*has_handler)),
-                    ("Out", number(check.map(|check| check.is_out))),
-                    ("Passing", number(check.and_then(|check| check.is_passing))),
-                    ("Rival", Value::Bytes(truncate_bytes(rival, MAX_MESSAGE_BYTES))),
-                    ("Released", Value::Switch(*is_released)),
-                ];
-                encode(ANSWER, &fields)
-            }
+            JobState::Answer(answer) => answer.encode(),
         }
     }
 
@@ -380,16 +475,7 @@ impl JobState {
                 },
                 RESTARTED => JobState::Restarted,
                 EXPIRED => JobState::Expired,
-                ANSWER => {
-                    let is_passing = read_flag(r, "Passing")?;
-                    JobState::Answer(Answer {
-                        sent: read_moment(r, "Sent")?,
-                        has_handler: r.field("Handler").read_bool()?,
-                        check: read_flag(r, "Out")?.map(|is_out| CheckFacts { is_passing, is_out }),
-                        rival: read_name(r, "Rival")?,
-                        is_released: r.field("Released").read_bool()?,
-                    })
-                }
+                ANSWER => JobState::Answer(Answer::read(r)?),
                 _ => return Err(UNKNOWN_VALUE),
             })
         });
@@ -413,158 +499,4 @@ fn truncate_bytes(bytes: &[u8], count: usize) -> &[u8] {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use proptest::prelude::*;
-
-    fn at_nanos(nanos: u64) -> Moment {
-        Moment::from_start(Duration::from_nanos(nanos))
-    }
-
-    #[test]
-    fn requests_keep_their_released_bytes() {
-        let ticket = Ticket { process: 7, issued: at_nanos(8), deadline: at_nanos(9) };
-        let script = JobRequest { ticket, kind: JobKind::Script("deploy".into()), ..JobRequest::default() };
-        let check = JobRequest { ticket, kind: JobKind::Check("web".into()), ..JobRequest::default() };
-        let rollout = JobRequest {
-            payload: b"v2".to_vec(),
-            options: JobOptions {
-                check: Some("web".into()),
-                drain: Duration::from_nanos(6),
-                reboot: false,
-                is_rollout: true,
-            },
-            user: Some("root".into()),
-            ..script.clone()
-        };
-        let reboot = JobOptions { reboot: true, ..JobOptions::default() };
-        let question = |purpose| Question {
-            purpose,
-            sent: at_nanos(5),
-            name: "deploy".into(),
-            check: None,
-            drains: false,
-        };
-        let samples: [(RunMessage, &[u8]); 11] = [
-            (RunMessage::TicketRequest, b""),
-            (
-                RunMessage::Job(rollout),
-                b"\x40\x89\xa7Process\x07\xa6Issued\x08\xa8Deadline\x09\xa5Check\xa3web\xa4Name\xa6deploy\
-                  \xa7Payload\xa2v2\xa5Flags\x05\xa5Drain\x06\xa4User\xa4root",
-            ),
-            (
-                RunMessage::Job(JobRequest { options: reboot, ..script.clone() }),
-                b"\x40\x85\xa7Process\x07\xa6Issued\x08\xa8Deadline\x09\xa4Name\xa6deploy\xa5Flags\x03",
-            ),
-            (
-                RunMessage::Job(JobRequest { is_withdrawal: true, ..script.clone() }),
-                b"\x40\x85\xa7Process\x07\xa6Issued\x08\xa8Deadline\x09\xa4Name\xa6deploy\xa5Flags\x09",
-            ),
-            (
-                RunMessage::Job(JobRequest { is_legacy: true, ..script.clone() }),
-                b"\x40\x84\xa7Process\x07\xa6Issued\x08\xa8Deadline\x09\xa4Name\xa6deploy",
-            ),
-            (
-                RunMessage::Job(JobRequest { ticket: Ticket::INVALID, ..script }),
-                b"\x40\x85\xa7Process\x00\xa6Issued\x00\xa8Deadline\x00\xa4Name\xa6deploy\xa5Flags\x01",
-            ),
-            (
-                RunMessage::Job(check),
-                b"\x40\x86\xa7Process\x07\xa6Issued\x08\xa8Deadline\x09\xa7IsCheck\xc3\xa4Name\xa3web\xa5Flags\x01",
-            ),
-            (RunMessage::Question(question(Purpose::Look)), b"\x40\x83\xa3Ask\x01\xa4Sent\x05\xa4Name\xa6deploy"),
-            (RunMessage::Question(question(Purpose::Claim)), b"\x40\x83\xa3Ask\x02\xa4Sent\x05\xa4Name\xa6deploy"),
-            (
-                RunMessage::Question(Question { check: Some("web".into()), drains: true, ..question(Purpose::Watch) }),
-                b"\x40\x85\xa3Ask\x03\xa4Sent\x05\xa4Name\xa6deploy\xa5Check\xa3web\xa6Drains\xc3",
-            ),
-            (RunMessage::Question(question(Purpose::Release)), b"\x40\x83\xa3Ask\x04\xa4Sent\x05\xa4Name\xa6deploy"),
-        ];
-        for (message, bytes) in samples {
-            assert_eq!(message.encode(), bytes, "{message:?}");
-            assert_eq!(RunMessage::decode(bytes), Some(message));
-        }
-    }
-
-    /// The file of a finished job ends with the same bytes as the response [`JobState::Ended`].
-    #[test]
-    fn responses_keep_their_released_bytes() {
-        let time_left = Duration::from_nanos(6);
-        let host = HostFacts { boot: Some(3), keeps_jobs: true };
-        let success = JobOutcome { exit_status: Some(0), ..JobOutcome::default() };
-        let failure = JobOutcome {
-            signal: Some(15),
-            output: b"out".to_vec(),
-            is_truncated: true,
-            ..JobResult::Failed.with_message("why")
-        };
-        let answer = Answer {
-            sent: at_nanos(5),
-            has_handler: true,
-            check: Some(CheckFacts { is_passing: Some(true), is_out: false }),
-            rival: Some("b".into()),
-            is_released: true,
-        };
-        let samples: [(JobState, &[u8]); 9] = [
-            (JobState::Ready { process: 7, now: at_nanos(8), host: None }, b"\x41\x82\xa7Process\x07\xa3Now\x08"),
-            (
-                JobState::Ready { process: 7, now: at_nanos(8), host: Some(host) },
-                b"\x41\x84\xa7Process\x07\xa3Now\x08\xa5Keeps\x01\xa4Boot\x03",
-            ),
-            (JobState::Running { has_started: None, time_left: Duration::ZERO }, b"\x42\x80"),
-            (JobState::Running { has_started: Some(false), time_left }, b"\x42\x82\xa7Started\x00\xa4Left\x06"),
-            (JobState::ended(success), b"\x43\x82\xa6Result\xa2ok\xa6Status\x00"),
-            (
-                JobState::Ended { outcome: failure, output_follows: true, time_left, successor: Some(7) },
-                b"\x43\x88\xa6Result\xa6failed\xa6Signal\x0f\xa7Message\xa3why\xa6Output\xa3out\xa3Cut\xc3\
-                  \xa7Follows\xc3\xa4Left\x06\xa7Process\x07",
-            ),
-            (JobState::Restarted, b"\x44\x80"),
-            (JobState::Expired, b"\x45\x80"),
-            (
-                JobState::Answer(answer),
-                b"\x46\x86\xa4Sent\x05\xa7Handler\xc3\xa3Out\x00\xa7Passing\x01\xa5Rival\xa1b\xa8Released\xc3",
-            ),
-        ];
-        for (state, bytes) in samples {
-            assert_eq!(state.encode(), bytes, "{state:?}");
-            assert_eq!(JobState::decode(bytes), Some(state));
-        }
-    }
-
-    proptest! {
-        #[test]
-        fn damaged_payloads_never_panic(at in any::<prop::sample::Index>(), byte in any::<u8>()) {
-            let outcome = JobOutcome { signal: Some(9), output: vec![7; 40], ..JobResult::Failed.with_message("why") };
-            let time_left = Duration::from_secs(3);
-            let sent = Moment::NEVER;
-            let check = Some(Text::from("web"));
-            let facts = CheckFacts { is_passing: Some(false), is_out: true };
-            for state in [
-                JobState::Ended { outcome, output_follows: true, time_left, successor: Some(5) },
-                JobState::Ready { process: 1, now: sent, host: None },
-                JobState::Ready { process: 1, now: sent, host: Some(HostFacts { boot: Some(0), keeps_jobs: false }) },
-                JobState::Running { has_started: Some(false), time_left },
-                JobState::Answer(Answer { sent, has_handler: true, check: Some(facts), rival: check.clone(), is_released: true }),
-            ] {
-                let mut bytes = state.encode();
-                prop_assert_eq!(JobState::decode(&bytes), Some(state));
-                *at.get_mut(&mut bytes) = byte;
-                let _ = JobState::decode(&bytes);
-            }
-            let ticket = Ticket { process: u64::MAX, issued: Moment::ZERO, deadline: Moment::NEVER };
-            let options = JobOptions { check: check.clone(), drain: time_left, reboot: true, is_rollout: true };
-            let request = JobRequest { ticket, kind: JobKind::Script("deploy".into()), payload: vec![0xff], ..JobRequest::default() };
-            for message in [
-                RunMessage::Job(JobRequest { is_legacy: true, kind: JobKind::Check("web".into()), ..request.clone() }),
-                RunMessage::Job(JobRequest { options, is_withdrawal: true, ..request }),
-                RunMessage::Question(Question { purpose: Purpose::Release, sent, name: "deploy".into(), check, drains: true }),
-            ] {
-                let mut bytes = message.encode();
-                prop_assert_eq!(RunMessage::decode(&bytes), Some(message));
-                *at.get_mut(&mut bytes) = byte;
-                let _ = RunMessage::decode(&bytes);
-            }
-        }
-    }
-}
+mod tests;

@@ -22,10 +22,10 @@ use std::collections::BTreeSet;
 
 /// Actual effects of a run on one host.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Truth {
+pub(crate) struct Truth {
     /// End of the step in which the caller has started the host's batch.
     pub turn_began: Option<Moment>,
-    queued: Moment,
+    pub queued: Moment,
     is_withdrawn: bool,
     /// Agent that has drained the host, and has neither started nor given up the job.
     pub draining: Option<Pid>,
@@ -46,7 +46,7 @@ impl Truth {
 
 /// State of the service of a host, as its tag shows it.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Service {
+pub(crate) struct Service {
     /// Time since which the tag has not been `passing`.
     out_since: Option<Moment>,
     pub is_drained: bool,
@@ -248,7 +248,7 @@ impl Trial {
         service.out_since = None;
         let must_stay_out = service.kept_out_by.is_some_and(|pid| pid == host.pid || host.keeps_jobs());
         assert!(!must_stay_out, "law 6: at {time}, m{at} returns although no script has succeeded");
-        assert!(host.maintenance.is_none(), "law 7: at {time}, m{at} returns despite its maintenance");
+        assert!(host.maintenance != Some(CHECK), "law 7: at {time}, m{at} returns despite its maintenance");
     }
 
     pub(super) fn check_progress(&mut self, index: usize, progress: RunProgress) {
@@ -257,6 +257,7 @@ impl Trial {
         match progress {
             RunProgress::Started(_) => panic!("a second start"),
             RunProgress::Stopping(_) => {}
+            RunProgress::Waiting(description) => run.waits.extend(description.map(|text| text.to_string())),
             RunProgress::Batch(names) => {
                 let all_ok = run.results().iter().all(|result| *result == JobResult::Ok);
                 assert!(all_ok || run.params.batch.is_none(), "a batch starts after {:?}", run.results);
@@ -323,6 +324,7 @@ impl Trial {
             JobResult::Timeout => {
                 params.reboot
                     || params.check.is_some()
+                    || host.election.is_some()
                     || ended.is_none()
                     || has_ended_with(JobResult::Timeout)
             }

@@ -18,15 +18,15 @@ use serf::tasks::EventScript;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-pub(super) const MS: fn(u64) -> Duration = Duration::from_millis;
-pub(super) const S: fn(u64) -> Duration = Duration::from_secs;
-pub(super) const STEP: Duration = Duration::from_millis(50);
-pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
-pub(super) const HANDLER: &str = "deploy";
+pub(crate) const MS: fn(u64) -> Duration = Duration::from_millis;
+pub(crate) const S: fn(u64) -> Duration = Duration::from_secs;
+pub(crate) const STEP: Duration = Duration::from_millis(50);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
+pub(crate) const HANDLER: &str = "deploy";
 
 /// Effect of a script on its host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Effect {
+pub(crate) enum Effect {
     Signal(Signal),
     Reboot { is_orderly: bool },
     ServiceStarts,
@@ -34,7 +34,7 @@ pub(super) enum Effect {
 
 /// Behaviour of the handler in one turn. It stops the service when it starts. For other queries, it has no effects.
 #[derive(Clone, Debug)]
-pub(super) struct Script {
+pub(crate) struct Script {
     pub takes: Duration,
     pub outcome: JobOutcome,
     /// Effects, each with its time after the start of the script.
@@ -43,14 +43,14 @@ pub(super) struct Script {
 
 impl Script {
     /// Returns a script that succeeds, and starts the service again at its end.
-    pub(super) fn succeeding(takes: Duration) -> Script {
+    pub(crate) fn succeeding(takes: Duration) -> Script {
         Script { takes, outcome: exit_with(0), effects: vec![(takes, Effect::ServiceStarts)] }
     }
 }
 
 /// One `serf run`, as its client sees it, and what it has really done.
 #[derive(Debug)]
-pub(super) struct Run {
+pub(crate) struct Run {
     pub caller: HostId,
     pid: Pid,
     request: RequestId,
@@ -61,6 +61,8 @@ pub(super) struct Run {
     pub batches: Vec<Vec<NodeName>>,
     pub outputs: BTreeMap<NodeName, Vec<u8>>,
     pub results: BTreeMap<NodeName, JobOutcome>,
+    /// Descriptions of what the run has waited for.
+    pub waits: Vec<String>,
     /// Content of [`RunProgress::Done`], once it has arrived.
     pub end: Option<Result<(), String>>,
     /// Facts for each host.
@@ -69,18 +71,18 @@ pub(super) struct Run {
 
 impl Run {
     /// Returns the results in the order of the names.
-    pub(super) fn results(&self) -> Vec<JobResult> {
+    pub(crate) fn results(&self) -> Vec<JobResult> {
         self.results.values().map(|outcome| outcome.result).collect()
     }
 
-    pub(super) fn has_succeeded(&self) -> bool {
+    pub(crate) fn has_succeeded(&self) -> bool {
         self.end == Some(Ok(())) && self.results().iter().all(|result| *result == JobResult::Ok)
     }
 }
 
 type ScriptSource = Box<dyn Fn(&mut Rng, &Host) -> Script>;
 
-pub(super) struct Trial {
+pub(crate) struct Trial {
     pub world: World,
     pub runs: Vec<Run>,
     pub services: Vec<Service>,
@@ -94,13 +96,13 @@ pub(super) struct Trial {
     next_effects: Vec<Vec<(Duration, Effect)>>,
 }
 
-pub(super) fn handler(command: &str) -> Option<EventScript> {
+pub(crate) fn handler(command: &str) -> Option<EventScript> {
     Some(EventScript { filters: vec![EventFilter::Query(Some(HANDLER.into()))], script: command.into() })
 }
 
 impl Trial {
     /// Starts `n` hosts after `prepare` has adapted each. `script` chooses the behaviour of each run of the handler.
-    pub(super) fn new(
+    pub(crate) fn new(
         n: usize,
         seed: u64,
         mut prepare: impl FnMut(HostId, &mut Host),
@@ -137,12 +139,12 @@ impl Trial {
     }
 
     /// Returns the parameters of a run on all hosts, without options.
-    pub(super) fn params(&self) -> RunParams {
+    pub(crate) fn params(&self) -> RunParams {
         let targets = self.world.hosts.iter().map(|host| host.name.clone()).collect();
         RunParams { name: HANDLER.into(), targets, timeout: TIMEOUT, ..RunParams::default() }
     }
 
-    pub(super) fn host_of(&self, name: &NodeName) -> HostId {
+    pub(crate) fn host_of(&self, name: &NodeName) -> HostId {
         self.world.hosts.iter().position(|host| host.name == *name).expect("a host")
     }
 
@@ -161,7 +163,7 @@ impl Trial {
     }
 
     /// Starts a run, and returns its index in `runs`.
-    pub(super) fn start_run(&mut self, caller: HostId, params: RunParams) -> usize {
+    pub(crate) fn start_run(&mut self, caller: HostId, params: RunParams) -> usize {
         let (pid, request, id) = self.send_request(caller, params.clone());
         let n = self.world.hosts.len();
         let end = id.clone().err().map(Err);
@@ -177,6 +179,7 @@ impl Trial {
             batches: Vec::new(),
             outputs: BTreeMap::new(),
             results: BTreeMap::new(),
+            waits: Vec::new(),
             end,
             truth,
         });
@@ -206,7 +209,7 @@ impl Trial {
         }
     }
 
-    pub(super) fn cancel(&mut self, index: usize) {
+    pub(crate) fn cancel(&mut self, index: usize) {
         let Run { caller, pid, id: Ok(id), .. } = self.runs[index] else { return };
         if self.is_open(index) && self.world.is_running(caller) {
             self.world.trace(|| format!("{id:?} is cancelled"));
@@ -219,7 +222,7 @@ impl Trial {
     }
 
     /// Disconnects some hosts from the others.
-    pub(super) fn split(&mut self, some: &[HostId], length: Duration) {
+    pub(crate) fn split(&mut self, some: &[HostId], length: Duration) {
         let some: BTreeSet<_> = some.iter().map(|at| self.world.hosts[*at].addr).collect();
         let others: BTreeSet<_> =
             self.world.hosts.iter().map(|host| host.addr).filter(|addr| !some.contains(addr)).collect();
@@ -227,7 +230,7 @@ impl Trial {
         self.world.cut(LinkFault { from: others, to: some, loss: 1.0 }, length);
     }
 
-    pub(super) fn apply(&mut self, at: HostId, effect: Effect) {
+    pub(crate) fn apply(&mut self, at: HostId, effect: Effect) {
         self.world.trace(|| format!("m{at}: {effect:?}"));
         match effect {
             Effect::Signal(signal) => self.world.signal(at, signal),
@@ -251,7 +254,7 @@ impl Trial {
     }
 
     /// Stops the service and schedules the effects of a script that has started.
-    pub(super) fn begin_effects(&mut self, at: HostId, started: Moment) {
+    pub(crate) fn begin_effects(&mut self, at: HostId, started: Moment) {
         self.world.hosts[at].is_service_down = true;
         self.agenda
             .extend(self.next_effects[at].iter().map(|(after, effect)| (started + *after, at, *effect)));
@@ -261,11 +264,11 @@ impl Trial {
     // ---- time ----
 
     /// Returns whether the client of a run waits for its agent.
-    pub(super) fn is_open(&self, index: usize) -> bool {
+    pub(crate) fn is_open(&self, index: usize) -> bool {
         self.runs[index].end.is_none() && self.world.processes[self.runs[index].pid].node.is_some()
     }
 
-    pub(super) fn step(&mut self) {
+    pub(crate) fn step(&mut self) {
         self.observe();
         self.world.run_for(STEP);
         self.observe();
@@ -294,12 +297,12 @@ impl Trial {
         }
     }
 
-    pub(super) fn run_for(&mut self, length: Duration) {
+    pub(crate) fn run_for(&mut self, length: Duration) {
         (0..length.as_millis() / STEP.as_millis()).for_each(|_| self.step());
     }
 
     /// Advances the time until the run has ended or has lost its agent.
-    pub(super) fn finish(&mut self, index: usize) -> &Run {
+    pub(crate) fn finish(&mut self, index: usize) -> &Run {
         while self.is_open(index) {
             self.step();
         }
@@ -307,7 +310,7 @@ impl Trial {
     }
 
     /// Checks what has happened on the hosts, and what the callers have reported, since the last call.
-    pub(super) fn observe(&mut self) {
+    pub(crate) fn observe(&mut self) {
         let mut reports = Vec::new();
         for (index, run) in self.runs.iter().enumerate() {
             let own = self.world.processes[run.pid].run_progress.extract_if(.., |(id, _)| *id == run.request);

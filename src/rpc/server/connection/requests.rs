@@ -196,7 +196,7 @@ impl Connection {
             Command::Tags => Ok(AgentRequest::Tags(decode(body)?)),
             Command::Event => Ok(AgentRequest::Event(decode(body)?)),
             Command::Query => self.handle_query(seq, decode(body)?),
-            Command::Run | Command::Rollout => self.handle_run(seq, decode(body)?),
+            Command::Run | Command::Rollout | Command::PausingRollout => self.handle_run(seq, decode(body)?),
             Command::Respond => self.handle_respond(decode(body)?, now),
             Command::InstallKey => change_key(KeyOperation::Install, decode::<InstallKeyCall>(body)?.key),
             Command::UseKey => change_key(KeyOperation::Use, decode::<UseKeyCall>(body)?.key),

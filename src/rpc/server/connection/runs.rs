@@ -25,7 +25,8 @@ impl Connection {
     }
 
     /// Sends a progress record for a `run` request. These records never have to be dropped: the agent accepts large
-    /// script outputs only as fast as the client reads them, and the number of target members bounds the other records.
+    /// script outputs only as fast as the client reads them, and the number of target members and the timeout bound
+    /// the other records.
     pub(crate) fn deliver_run_progress(&mut self, call_id: CallId, progress: RunProgress) {
         self.large_response_bytes += progress.output_size();
         if let RunProgress::Started(targets) = &progress {

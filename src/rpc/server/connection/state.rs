@@ -150,7 +150,9 @@ impl Connection {
         if command == Command::Query && reply.error.is_empty() {
             self.queries.insert(seq, None);
         }
-        if matches!(command, Command::Run | Command::Rollout) && !reply.error.is_empty() {
+        if matches!(command, Command::Run | Command::Rollout | Command::PausingRollout)
+            && !reply.error.is_empty()
+        {
             self.runs.remove(&seq);
         }
         self.awaiting_reply = None;

@@ -1,0 +1,70 @@
+//! The state of this member's checks and elections, which it reports to the callers of rollouts.
+
+use crate::model::{CheckFacts, HostFacts, Moment, Role, Seat, Text};
+use crate::wire::payload::job::TargetFacts;
+use std::collections::BTreeMap;
+
+#[derive(Debug)]
+struct KnownCheck {
+    name: Text,
+    facts: CheckFacts,
+    /// See [`TargetFacts::check_lapses`].
+    lapses: u32,
+}
+
+#[derive(Debug)]
+struct KnownSeats {
+    /// Time of the first report, which the scripts send when the agent starts.
+    since: Moment,
+    seats: Vec<Seat>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct OwnState {
+    checks: Vec<KnownCheck>,
+    /// `None` until the scripts have reported the elections.
+    elections: Option<KnownSeats>,
+}
+
+impl OwnState {
+    pub(super) fn update_checks(&mut self, checks: BTreeMap<Text, CheckFacts>) {
+        let updated = checks.into_iter().map(|(name, facts)| {
+            let lapses = self.find_check(&name).map_or(0, |known| {
+                let has_lapsed = known.facts.is_passing == Some(true) && facts.is_passing == Some(false);
+                known.lapses.saturating_add(has_lapsed.into())
+            });
+            KnownCheck { name, facts, lapses }
+        });
+        self.checks = updated.collect();
+    }
+
+    pub(super) fn update_seats(&mut self, seats: Vec<Seat>, now: Moment) {
+        let since = self.elections.as_ref().map_or(now, |known| known.since);
+        self.elections = Some(KnownSeats { since, seats });
+    }
+
+    fn find_check(&self, name: &Text) -> Option<&KnownCheck> {
+        self.checks.iter().find(|check| check.name == *name)
+    }
+
+    /// Returns the state of a check, or `None` if this member has no such check.
+    pub(super) fn check(&self, name: &Text) -> Option<CheckFacts> {
+        self.find_check(name).map(|check| check.facts)
+    }
+
+    /// Returns whether the agent has just started, and grants no votes yet in one of its elections.
+    pub(super) fn is_starting(&self) -> bool {
+        self.elections.iter().flat_map(|known| &known.seats).any(|seat| seat.role == Role::Starting)
+    }
+
+    /// Returns the facts for a rollout with this check, or `None` if the scripts have not reported them.
+    pub(super) fn facts(&self, check: Option<&Text>, host: HostFacts, now: Moment) -> Option<TargetFacts> {
+        let KnownSeats { since, seats } = self.elections.as_ref()?;
+        Some(TargetFacts {
+            uptime: now.since(*since),
+            keeps_jobs: host.keeps_jobs,
+            check_lapses: check.and_then(|name| self.find_check(name)).map_or(0, |check| check.lapses),
+            seats: seats.clone(),
+        })
+    }
+}

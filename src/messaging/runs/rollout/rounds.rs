@@ -1,0 +1,122 @@
+//! The time between two batches: the pause, the round of questions, and the wait for a leader's successor.
+
+use super::{FIRST_INTERVAL, Rollout, RolloutPhase, RunContext, added_interval};
+use crate::membership::{Members, Row};
+use crate::messaging::runs::claims::CLAIM_TIME;
+use crate::messaging::runs::group::{HeldLeader, Objection};
+use crate::messaging::runs::mode::Mode;
+use crate::model::{JobResult, Moment, NodeName};
+use std::time::Duration;
+
+/// Minimum time for the answers of the targets after a leader has got a successor.
+const MIN_ROUND_TIME: Duration = Duration::from_secs(2);
+
+impl Rollout {
+    /// Decides what follows a batch, or the start of the run.
+    pub(super) fn end_batch(&mut self, ctx: &mut RunContext) {
+        // With `-check`, the targets of a rollout have to confirm once more after the last batch that they are healthy.
+        let has_last_round = self.params.check.is_some() && self.mode.group().is_some();
+        // In a run on all targets at once, only this member's own reboot follows the first batch. A failure cancels
+        // that too.
+        if self.has_failure() || self.waiting.is_empty() && !has_last_round {
+            return self.close(ctx);
+        }
+        let follows_batch = !self.results.is_empty() && !self.waiting.is_empty();
+        match self.mode {
+            Mode::AllAtOnce => {
+                let is_down = |name: &&NodeName| !ctx.members.row(*name).is_some_and(Row::is_active);
+                let down = self.waiting.iter().filter(is_down).cloned().collect();
+                self.report_result(down, JobResult::Down.with_message(""), ctx);
+                self.start_batch(Moment::NEVER, ctx);
+            }
+            Mode::Batches { .. } if follows_batch && !self.params.pause.is_zero() => {
+                self.phase = RolloutPhase::Pausing(ctx.now + self.params.pause);
+            }
+            Mode::Batches { .. } | Mode::DryRun { .. } => {
+                self.begin_round(self.round_deadline(ctx.now), ctx.now)
+            }
+        }
+    }
+
+    /// Returns the time by which a round that begins now has to permit the next batch.
+    pub(super) fn round_deadline(&self, now: Moment) -> Moment {
+        // A finished target whose agent restarts needs all the successes of its check again.
+        now + self.params.timeout + self.check_extension
+    }
+
+    /// Asks all targets whether the next batch may start.
+    pub(super) fn begin_round(&mut self, deadline: Moment, now: Moment) {
+        let Some(group) = self.mode.group_mut() else { return };
+        // In a large group, recent answers count again, so that the questions keep to their rate.
+        let age = added_interval(group.len()).min(now.since_start());
+        group.begin_round(Moment::from_start(now.since_start() - age));
+        self.phase = RolloutPhase::Asking(deadline);
+        self.interval = FIRST_INTERVAL;
+    }
+
+    /// Asks all targets again as soon as the next batch has no leader without a successor. Gives up at `deadline`.
+    pub(super) fn look_for_successor(&mut self, deadline: Moment, ctx: &mut RunContext) {
+        match self.mode.next_batch(&self.waiting, ctx.members, &self.params) {
+            Ok(_) if ctx.now < deadline => self.begin_round(deadline.max(ctx.now + MIN_ROUND_TIME), ctx.now),
+            Err(leader) if ctx.now < deadline => self.phase = RolloutPhase::Holding(leader, deadline),
+            Ok(_) | Err(_) => {
+                let RolloutPhase::Holding(HeldLeader { name, election }, _) = self.phase.clone() else {
+                    return;
+                };
+                let why =
+                    format!("no other member is standby in election '{election}'; the script has not run");
+                self.handle_objection(&name, Objection::Result(JobResult::Timeout.with_message(why)), ctx);
+                self.close(ctx);
+            }
+        }
+    }
+
+    /// Starts the next batch if all targets have answered without an objection.
+    pub(super) fn check_answers(&mut self, until: Moment, ctx: &mut RunContext) {
+        self.handle_absent_targets(Some(until), ctx);
+        if ctx.members.is_leaving_for_good() {
+            self.error.get_or_insert_with(|| "the local agent is leaving".into());
+        }
+        if self.error.is_some() {
+            return self.close(ctx);
+        }
+        if self.mode.num_missing() > 0 {
+            return;
+        }
+        if self.has_failure() || self.waiting.is_empty() {
+            return self.close(ctx);
+        }
+        if let Some(group) = self.mode.group_mut()
+            && ctx.now.since(group.round_from()) > CLAIM_TIME / 2
+        {
+            // The reservations of the targets that answered first may expire soon.
+            return group.begin_round(ctx.now);
+        }
+        if self.params.reboot && self.is_local_out(ctx.members) {
+            self.error = Some(
+                "this host is out of service, but has to reboot last; run the command on another host".into(),
+            );
+            return self.close(ctx);
+        }
+        match self.mode {
+            Mode::AllAtOnce | Mode::Batches { .. } => self.start_batch(until, ctx),
+            Mode::DryRun { .. } => self.report_planned_batches(ctx),
+        }
+    }
+
+    /// Returns whether this member waits for its turn and is out of service, while another waiting target serves.
+    fn is_local_out(&self, members: &Members) -> bool {
+        let Some(group) = self.mode.group() else { return false };
+        self.waiting.contains(members.local_name())
+            && group.is_out(members.local_name())
+            && self.waiting.iter().any(|name| !group.is_out(name))
+    }
+
+    /// Handles the objections against the targets that are down, or have not confirmed a round by its `deadline`.
+    pub(super) fn handle_absent_targets(&mut self, deadline: Option<Moment>, ctx: &mut RunContext) {
+        let Some(group) = self.mode.group_mut() else { return };
+        for (name, objection) in group.find_absent(ctx.members, &self.params, deadline, ctx.now) {
+            self.handle_objection(&name, objection, ctx);
+        }
+    }
+}

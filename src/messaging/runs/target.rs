@@ -1,0 +1,108 @@
+//! One target of a rollout: what its answers have shown, and whether it is back as it was before its turn.
+
+use super::params::RESTART_TIME;
+use super::voters::find_missing_vote;
+use super::waits::Wait;
+use crate::membership::{Members, Row};
+use crate::model::{Moment, NodeName, Seat, Status, Versions};
+use crate::wire::payload::job::Answer;
+use std::time::Duration;
+
+/// Time after which a change of a target's tags is expected to have reached the caller.
+const TAG_DELAY: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum TargetStage {
+    #[default]
+    Waiting,
+    /// The target is in the current batch, or its result is a failure.
+    Other,
+    /// The target has succeeded.
+    Finished {
+        at: Moment,
+        /// Time until which the target may be down, because its script may have restarted the agent.
+        returns_by: Moment,
+    },
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Target {
+    pub(super) stage: TargetStage,
+    /// Send time of the latest question that the target has answered.
+    pub(super) answered: Moment,
+    /// Send time of the latest question whose answer has permitted the next batch.
+    pub(super) confirmed: Option<Moment>,
+    /// Reason why the target keeps the next batch from starting, other than a missing answer.
+    pub(super) wait: Option<Wait>,
+    /// Whether the target's check does not pass, or the target is out of service for another reason. `None` until an
+    /// answer has confirmed the target in its current stage.
+    pub(super) is_out: Option<bool>,
+    /// Whether the target has a snapshot, and is of a release that reports this in its answers.
+    pub(super) keeps_jobs: bool,
+    /// Seats according to the latest answer before the target's turn. `None` if there was no such answer.
+    pub(super) seats_before: Option<Vec<Seat>>,
+    /// Latest time at which the target is known to have voted in all elections in which it has to.
+    pub(super) voted: Option<Moment>,
+    /// Number of lapses of the check in the first answer after the target's turn.
+    check_lapses: Option<u32>,
+    /// Time at which the caller has noticed that the target is down.
+    down_since: Option<Moment>,
+}
+
+impl Target {
+    /// Moves the target to another stage, in which its earlier answers do not count.
+    pub(super) fn set_stage(&mut self, stage: TargetStage) {
+        let seats_before = self.seats_before.take();
+        *self = Target { stage, keeps_jobs: self.keeps_jobs, seats_before, ..Target::default() };
+    }
+
+    /// Returns whether the target may have taken part in an election before its turn.
+    pub(super) fn may_be_voter(&self) -> bool {
+        self.seats_before.as_ref().is_none_or(|seats| !seats.is_empty())
+    }
+
+    /// Records the latest answer, and the seats that follow from it.
+    pub(super) fn record_answer(&mut self, answer: &Answer, seats: Vec<Seat>) {
+        self.answered = answer.sent;
+        self.keeps_jobs = answer.facts.as_ref().is_some_and(|facts| facts.keeps_jobs);
+        let has_had_turn = self.stage != TargetStage::Waiting;
+        let before = self.seats_before.as_deref().filter(|_| has_had_turn).unwrap_or_default();
+        self.wait = find_missing_vote(&seats, before).cloned().map(Wait::Vote);
+        let age = if answer.facts.is_some() { Duration::ZERO } else { TAG_DELAY };
+        let known_at = Moment::from_start(answer.sent.since_start().saturating_sub(age));
+        self.voted = self.wait.is_none().then_some(known_at);
+        if !has_had_turn {
+            self.seats_before = Some(seats);
+        }
+    }
+
+    /// Records the latest answer after the target's turn. Returns whether its check has stopped passing since the
+    /// previous one.
+    pub(super) fn record_lapses(&mut self, answer: &Answer) -> bool {
+        let Some(facts) = &answer.facts else { return false };
+        self.check_lapses.replace(facts.check_lapses).is_some_and(|known| facts.check_lapses > known)
+    }
+
+    /// Records that the table lists the target as alive.
+    pub(super) fn record_presence(&mut self) {
+        self.down_since = None;
+    }
+
+    /// Records that the target is down. Returns whether that may be a restart of its agent, which the rollout awaits.
+    ///
+    /// A target that fails without notice counts as restarting only just after its turn. Otherwise a version that
+    /// crashes its hosts after some time would spread to all of them.
+    pub(super) fn record_absence(&mut self, name: &NodeName, members: &Members, now: Moment) -> bool {
+        let down_since = *self.down_since.get_or_insert(now);
+        // With `native_only`, agents do not announce their shutdown.
+        let has_stopped = |row: &Row| {
+            row.status() != Status::Failed
+                || row.versions == Versions::STOPPED
+                || members.config().native_only
+        };
+        matches!(self.stage, TargetStage::Finished { returns_by, .. } if now < returns_by)
+            || self.keeps_jobs
+                && members.row(name).is_some_and(has_stopped)
+                && now < down_since + RESTART_TIME
+    }
+}

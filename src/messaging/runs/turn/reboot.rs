@@ -1,0 +1,69 @@
+//! The step of a turn in which the caller waits for the reboot of the target.
+
+use super::{RESULT_GRACE, Step, Turn, TurnContext};
+use crate::model::{JobOutcome, JobResult, RebootEvidence, RebootVerdict, Status, judge_reboot};
+use crate::wire::payload::job::JobState;
+use std::time::Duration;
+
+/// Time for which a host has to stay up if its script has restarted the agent before it ended. The script may have
+/// requested a reboot afterwards.
+const SETTLE_TIME: Duration = Duration::from_secs(10);
+
+impl Turn {
+    /// Starts waiting for the reboot, unless no reboot can turn the outcome of the script into a success.
+    pub(super) fn start_reboot(&mut self, script: JobOutcome, successor: Option<u64>, ctx: TurnContext) {
+        let evidence =
+            RebootEvidence { script_boot: self.script_boot(), latest_boot: None, is_restart_final: false };
+        if judge_reboot(&script, evidence) == RebootVerdict::Failed {
+            self.step = Step::Done(script);
+            return;
+        }
+        if matches!(self.step, Step::Resumed) && successor.is_none() {
+            // The process that has started the script is this one: the client has only lost its connection.
+            self.step = Step::Done(JobResult::Lost.with_message("the agent has not restarted yet"));
+            return;
+        }
+        let mut settled_at = None;
+        if successor.is_some() && script.result == JobResult::Ok {
+            settled_at = Some(ctx.now + SETTLE_TIME);
+            self.deadline += SETTLE_TIME;
+        }
+        let reporter = successor.or(self.issuer);
+        self.step = Step::Reboot { script, reporter, settled_at };
+    }
+
+    /// Returns the boot of the host in which the script has started, if it is known.
+    fn script_boot(&self) -> Option<u64> {
+        self.host.and_then(|host| host.boot)
+    }
+
+    /// Handles the response of a target that has to reboot.
+    pub(super) fn handle_return(&mut self, state: JobState, ctx: TurnContext) {
+        let JobState::Ready { process: responder, host, .. } = state else { return };
+        let Step::Reboot { script, reporter, settled_at } = &self.step else { return };
+        let is_new_process = Some(responder) != *reporter;
+        let evidence = RebootEvidence {
+            script_boot: self.script_boot(),
+            latest_boot: host.and_then(|host| host.boot),
+            is_restart_final: is_new_process || settled_at.is_some_and(|at| ctx.now >= at),
+        };
+        let is_alive = ctx.row.is_some_and(|row| row.is_alive() && row.status() == Status::Alive);
+        if judge_reboot(script, evidence) != RebootVerdict::Succeeded || !is_alive {
+            return;
+        }
+        // Without the facts about the host, as in a resumed turn, the first restart may have been the reboot.
+        let may_have_booted = evidence.has_booted() || is_new_process || self.host.is_none();
+        let note = if script.result != JobResult::Ok {
+            "the host has rebooted before the script ended"
+        } else if may_have_booted {
+            ""
+        } else {
+            "the script has only restarted the agent"
+        };
+        if Some(responder) != self.issuer {
+            // The process that had the output may be gone.
+            self.output_due = self.output_due.map(|due| due.min(ctx.now + RESULT_GRACE));
+        }
+        self.start_check(JobResult::Ok.with_message(note), ctx);
+    }
+}

@@ -1,0 +1,106 @@
+//! Rules that keep a rollout from costing an election its leader: a target has to vote again before the next one
+//! goes, and a leader goes only if another member can take over.
+
+use crate::membership::{Members, Row};
+use crate::model::{NodeName, ResultTag, Role, Seat, Status, TagKind, TagTally, Text, Versions};
+use crate::wire::payload::job::TargetFacts;
+use std::time::Duration;
+
+/// Time after which an agent that is a witness only by its tag counts as voting. Such an agent has no election in its
+/// configuration, and reports no role. With the default `stop_time`, it votes after a little more than three seconds.
+const TAG_WITNESS_DELAY: Duration = Duration::from_secs(4);
+
+/// Names of the tags that looked like elections when the rollout began.
+#[derive(Debug, Default)]
+pub(super) struct ElectionTags(Vec<Text>);
+
+impl ElectionTags {
+    pub(super) fn read(members: &Members) -> ElectionTags {
+        let all_tags =
+            || members.rows().filter(|row| row.status() != Status::Left).map(|row| row.meta.tags());
+        let mut tallies: Vec<(Text, TagTally)> = Vec::new();
+        for (key, value) in all_tags().flat_map(|tags| tags.0) {
+            if ResultTag::parse_role(&value).is_some() && tallies.iter().all(|(known, _)| *known != key) {
+                tallies.push((key, TagTally::default()));
+            }
+        }
+        for tags in all_tags() {
+            for (key, tally) in &mut tallies {
+                tags.0.get(key).into_iter().for_each(|value| tally.add(value));
+            }
+        }
+        tallies.retain(|(_, tally)| tally.kind() == TagKind::Election);
+        ElectionTags(tallies.into_iter().map(|(key, _)| key).collect())
+    }
+
+    /// Returns the places of a target in its elections. Without `facts`, they are derived from its tags.
+    pub(super) fn seats_of(&self, row: &Row, facts: Option<&TargetFacts>) -> Vec<Seat> {
+        let mut seats = facts.map(|facts| facts.seats.clone()).unwrap_or_default();
+        for election in &self.0 {
+            let role = match (published_role(row, election), facts) {
+                _ if find_seat(&seats, election).is_some() => continue,
+                (Some(role), None) => role,
+                (Some(Role::Witness), Some(facts)) if facts.uptime < TAG_WITNESS_DELAY => Role::Starting,
+                (Some(Role::Witness), Some(_)) => Role::Witness,
+                _ => continue,
+            };
+            seats.push(Seat { election: election.clone(), role, voters: None });
+        }
+        seats
+    }
+}
+
+fn published_role(row: &Row, election: &Text) -> Option<Role> {
+    ResultTag::parse_role(row.meta.tags().0.get(election)?)
+}
+
+fn find_seat<'a>(seats: &'a [Seat], election: &Text) -> Option<&'a Seat> {
+    seats.iter().find(|seat| seat.election == *election)
+}
+
+/// Returns an election in which a target does not vote yet. `before` has its seats before its turn, and is empty if it
+/// has not had its turn.
+///
+/// `starting` ends by itself. `isolated` counts only if the target has had contact before, because a rollout must be
+/// able to repair an election, and to set one up on one host after the other.
+pub(super) fn find_missing_vote<'a>(seats: &'a [Seat], before: &[Seat]) -> Option<&'a Text> {
+    let is_missing = |seat: &&Seat| {
+        let has_worked = find_seat(before, &seat.election)
+            .is_some_and(|earlier| matches!(earlier.role, Role::Active | Role::Standby | Role::Witness));
+        match seat.role {
+            Role::Starting => true,
+            // An agent of an earlier release shows `changing` before `starting`.
+            Role::Isolated | Role::Changing => has_worked,
+            Role::Active | Role::Standby | Role::Witness | Role::Failed | Role::Maintenance => false,
+        }
+    };
+    seats.iter().find(is_missing).map(|seat| &seat.election)
+}
+
+/// Returns an election that would have no leader if the target `name` went out of service together with `batch`.
+pub(super) fn find_missing_successor<'a>(
+    name: &NodeName,
+    seats: &'a [Seat],
+    batch: &[NodeName],
+    members: &Members,
+) -> Option<&'a Text> {
+    let mut led = seats.iter().filter(|seat| seat.role.claims_leadership());
+    led.find(|seat| !may_leader_go(name, seat, batch, members)).map(|seat| &seat.election)
+}
+
+/// Returns whether a member outside of the batch is `standby`, or the election has no other candidate.
+fn may_leader_go(leader: &NodeName, seat: &Seat, batch: &[NodeName], members: &Members) -> bool {
+    let mut witnesses = 0;
+    let mut has_candidate = false;
+    for row in members.rows().filter(|row| row.name != *leader && row.status() != Status::Left) {
+        let is_up = row.is_alive() && row.status() == Status::Alive && row.versions != Versions::STOPPED;
+        match published_role(row, &seat.election) {
+            Some(Role::Standby) if is_up && !batch.contains(&row.name) => return true,
+            Some(Role::Witness) => witnesses += 1,
+            Some(_) => has_candidate = true,
+            None => {}
+        }
+    }
+    // An agent removes the tag when it stops. Only the setting `voters` shows that it is missing.
+    !has_candidate && seat.voters.is_none_or(|voters| voters <= 1 + witnesses)
+}

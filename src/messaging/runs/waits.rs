@@ -1,0 +1,77 @@
+//! Reports on what a run waits for, apart from its scripts.
+
+use super::params::{RunParams, RunProgress};
+use crate::model::{Moment, NodeName, Text, format_duration};
+use std::time::Duration;
+
+/// Interval at which an unchanged report is repeated, so that the client can tell a long wait from a frozen agent.
+const REPETITION_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Event on a target that a run waits for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Wait {
+    /// The agent has to restart, or to return after it has stopped.
+    Restart,
+    Check,
+    /// The target has to vote in this election.
+    Vote(Text),
+    /// Another member has to be ready to replace the target as the leader of this election.
+    Successor(Text),
+}
+
+impl Wait {
+    fn describe(&self, name: &NodeName, params: &RunParams) -> String {
+        match self {
+            Wait::Restart => format!("waiting for '{name}' to restart"),
+            Wait::Check => {
+                format!(
+                    "waiting for check '{}' to pass on '{name}'",
+                    params.check.clone().unwrap_or_default()
+                )
+            }
+            Wait::Vote(election) => format!("waiting for '{name}' to vote in election '{election}'"),
+            Wait::Successor(election) => {
+                format!("waiting for a standby member to replace '{name}' in election '{election}'")
+            }
+        }
+    }
+}
+
+/// Describes the first of these waits, and counts the others.
+pub(super) fn describe_waits(waits: &[(&NodeName, Wait)], params: &RunParams) -> Option<String> {
+    let ((name, wait), others) = waits.split_first()?;
+    let first = wait.describe(name, params);
+    Some(if others.is_empty() { first } else { format!("{first}, and for {} more", others.len()) })
+}
+
+pub(super) fn describe_pause(params: &RunParams) -> String {
+    format!("pausing for {} before the next batch", format_duration(params.pause))
+}
+
+/// Latest description that the client has received.
+#[derive(Debug, Default)]
+pub(super) struct WaitReports {
+    description: Option<String>,
+    sent: Moment,
+}
+
+impl WaitReports {
+    /// Returns the report that is due for the current description. Logs a new description after `label`.
+    pub(super) fn update(
+        &mut self,
+        description: Option<String>,
+        label: &str,
+        now: Moment,
+    ) -> Option<RunProgress> {
+        let is_new = description != self.description;
+        if !is_new && (description.is_none() || now < self.sent + REPETITION_INTERVAL) {
+            return None;
+        }
+        if is_new && let Some(description) = &description {
+            log::info!(target: "agent", "{label} is {description}");
+        }
+        self.description = description.clone();
+        self.sent = now;
+        Some(RunProgress::Waiting(description.map(Text::from)))
+    }
+}
