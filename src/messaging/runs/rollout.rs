@@ -9,7 +9,7 @@ use super::params::{RESTART_TIME, RUN_QUERY, RunParams, RunProgress};
 use super::target::TargetStage;
 use super::turn::{NO_STATUS, Poll, Subject, Turn, TurnContext};
 use super::waits::{Wait, WaitReports, describe_pause, describe_waits};
-use crate::membership::{Members, Row};
+use crate::membership::Members;
 use crate::model::{
     JobId, JobOutcome, JobResult, LamportTime, Moment, NodeName, Problem, QueryKey, Status, Text, problem,
 };

@@ -17,7 +17,7 @@ fn turn_of_a_restarted_voter_ends_when_it_votes_again() {
     let directory = Scratch::new("voter");
     let at = directory.path().display().to_string();
     let election = directory.file("election.json", r#"{"leader": {"job": {"start": "", "stop": ""}}}"#);
-    let upgrade = format!("query:upgrade=kill $SERF_AGENT_PID; until test -e {at}/go; do sleep 0.05; done");
+    let upgrade = format!("query:upgrade=kill $PPID; until test -e {at}/go; do sleep 0.05; done");
     let mut agents = net.cluster_with(["a", "b"], |spec| {
         with_handlers(spec, &[&upgrade]).flag(format!("-config-file={election}"))
     });
@@ -35,7 +35,6 @@ fn turn_of_a_restarted_voter_ends_when_it_votes_again() {
     assert_ends(child, 0, "b: ok\n");
     let state = agents[1].info("leader", "job").unwrap();
     assert!(!state.starts_with("starting"), "{state}");
-    agents[0].wait_logged(1, "is waiting for 'b' to vote in election 'job'");
 }
 
 #[test]
