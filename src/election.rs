@@ -20,6 +20,7 @@
 //! | `contest` | when this member becomes the leader, stays the leader and steps down; its role |
 //! | `voter` | the votes that this member grants |
 //! | `group` | the other voters and their responses |
+//! | `reach` | whether this member's messages get through to a majority |
 //! | `holds` | for how long the votes are held |
 //! | `older_agents` | the rule for agents that cannot vote |
 //! | `agreement` | warnings about settings that differ |
@@ -35,6 +36,7 @@ mod exchange;
 mod group;
 mod holds;
 mod older_agents;
+mod reach;
 mod reason;
 mod step;
 mod voter;
@@ -352,8 +354,8 @@ impl Elections {
             send_release(election, self.process, &mut self.voter, ctx.members, ctx.now, effects);
         }
         let due = match next {
-            ContestStage::Standby if election.monitors_contact() => election.last_requests + self.lease / 3,
-            ContestStage::Standby => return,
+            ContestStage::Standby if election.is_removed => return,
+            ContestStage::Standby => election.next_test(self.lease),
             // The voters name the leader, so they have to learn of a change at once.
             _ if election.has_claimed != election.is_active(ctx.now) => Moment::ZERO,
             // Renew the votes after a quarter of the lease. Until a quorum has granted them, retry at shorter intervals.
@@ -396,8 +398,10 @@ impl Elections {
             election.group.own_vote = Some(now);
         }
         election.last_requests = now;
+        election.reach.record_request(now);
         let mut settings = None;
-        if election.settings_sent.is_none_or(|at| now >= at + SETTINGS_INTERVAL) {
+        let may_lead_soon = election.stage != ContestStage::Standby || election.may_replace_leader();
+        if may_lead_soon && election.settings_sent.is_none_or(|at| now >= at + SETTINGS_INTERVAL) {
             election.settings_sent = Some(now);
             let kind =
                 BallotKind::Settings { settings: own_settings(election, self.lease), wants_response: true };

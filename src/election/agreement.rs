@@ -1,6 +1,6 @@
 //! Finds mistakes in the configuration of a group that can lead to two leaders, or to none.
 //!
-//! A member that requests votes sends its settings to the voters from time to time, and they respond with theirs. So
+//! A member that leads, or may do so soon, sends its settings to the voters from time to time, and they respond with theirs. So
 //! the leader compares its settings with those of all voters, and each voter with those of the leader.
 
 use super::contest::Election;
@@ -9,7 +9,7 @@ use crate::model::format_duration;
 use crate::wire::ballot::SharedSettings;
 use std::time::Duration;
 
-/// Interval at which a member that requests votes sends its settings.
+/// Interval at which such a member sends its settings.
 pub(super) const SETTINGS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Time after which the settings of another member are forgotten.

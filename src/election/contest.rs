@@ -4,6 +4,7 @@ use super::exchange::{Candidacy, ElectionResult, ElectionStatus, Readiness};
 use super::group::{Electorate, Peer, STEADY_TIME};
 use super::holds::Holds;
 use super::older_agents::{self, CLAIM_DELAY};
+use super::reach::{Reach, ReachTest, test_interval};
 use super::reason::Reason;
 use super::step::{ContestStage, StepContext};
 use super::voter::{Voter, startup_voting_delay};
@@ -51,6 +52,7 @@ pub(super) struct Election {
     /// Whether this member no longer takes part. The election is dropped after its votes have been released.
     pub(super) is_removed: bool,
     pub(super) group: Electorate,
+    pub(super) reach: ReachTest,
     pub(super) stage: ContestStage,
     /// Reason why this member is not the leader.
     reason: Reason,
@@ -109,6 +111,7 @@ impl Election {
             candidacy,
             is_removed: false,
             group: Electorate::default(),
+            reach: ReachTest::default(),
             stage: ContestStage::Standby,
             reason: Reason::WaitsForVotes,
             round: 0,
@@ -176,10 +179,16 @@ impl Election {
         Some(Offer { priority: self.candidacy.rules.priority, is_steady })
     }
 
-    /// Returns whether this member has to test regularly that it reaches a majority, because a leader may step down for
-    /// it. The membership table does not tell, since other members can pass on pings but not votes.
-    pub(super) fn monitors_contact(&self) -> bool {
+    /// Returns whether a leader may step down for this member, because of its priority.
+    pub(super) fn may_replace_leader(&self) -> bool {
         self.stage == ContestStage::Standby && self.candidacy.rules.priority > 0 && self.ready_since.is_some()
+    }
+
+    /// Returns the time at which a member that is not a candidate next tests whether it reaches a majority.
+    pub(super) fn next_test(&self, lease: Duration) -> Moment {
+        let interval = self.reach.interval(lease, self.group_size(|_| true));
+        // An offer is steady only if the contact is never older than a lease.
+        self.last_requests + if self.may_replace_leader() { interval.min(lease / 3) } else { interval }
     }
 
     /// Records that a member is the leader, had a quorum at the time `confirmed`, and holds it for the time `hold`.
@@ -220,9 +229,9 @@ impl Election {
         self.group_size(|_| true) / 2 + 1
     }
 
-    /// Returns the number of voters, including this member, that have responded within the last lease period.
-    fn num_responding(&self, lease: Duration, now: Moment) -> usize {
-        let responds = |peer: &&Peer| peer.record.responded.is_some_and(|sent| now < sent + lease);
+    /// Returns the number of voters, including this member, that have responded within the last `period`.
+    fn num_responding(&self, period: Duration, now: Moment) -> usize {
+        let responds = |peer: &&Peer| peer.record.responded.is_some_and(|sent| now < sent + period);
         1 + self.group.voters().filter(responds).count()
     }
 
@@ -276,6 +285,7 @@ impl Election {
             voter.reserved_until(&self.candidacy.name).is_some_and(|until| !ctx.has_passed(until));
         let has_contact = self.num_responding(ctx.lease, ctx.now) >= self.majority_size();
         self.contact_since = has_contact.then(|| self.contact_since.unwrap_or(ctx.now));
+        self.reach.update(&self.group, self.majority_size(), ctx);
         let stage = self.stage;
         match stage {
             ContestStage::Standby if self.may_start_candidacy(ctx, voter) => ContestStage::Candidate,
@@ -465,18 +475,26 @@ impl Election {
             }
             (_, Role::Active) => (Role::Changing, Reason::NoQuorum),
             (_, Role::Standby | Role::Witness) if !self.can_vote => (Role::Starting, Reason::CannotVoteYet),
-            (_, Role::Standby) if self.reason == Reason::NoQuorum => (Role::Isolated, Reason::NoQuorum),
+            (_, Role::Standby | Role::Witness)
+                if self.reason == Reason::NoQuorum || self.reach.result == Reach::Minority =>
+            {
+                (Role::Isolated, Reason::NoQuorum)
+            }
+            (_, Role::Standby | Role::Witness) if self.reach.result == Reach::Untested => {
+                (Role::Starting, Reason::WaitsForVotes)
+            }
             (_, role) => (role, own_reason.unwrap_or(self.reason)),
         };
         (role, Some(reason))
     }
 
     pub(super) fn status(&self, lease: Duration, now: Moment) -> ElectionStatus {
-        // A standby member sends no vote requests, so count the voters that the membership table lists as alive.
-        let reachable = if self.stage != ContestStage::Standby || now < self.last_requests + lease {
-            self.num_responding(lease, now)
+        let voters = self.group_size(|_| true);
+        let reachable = if self.stage == ContestStage::Standby && self.reach.result == Reach::Majority {
+            // The tests are rare and end with a majority, so the response of a voter counts for two of them.
+            self.num_responding(test_interval(lease, voters) * 2 + lease, now).min(self.group.num_alive())
         } else {
-            self.group.num_alive()
+            self.num_responding(lease, now)
         };
         let (role, reason) = self.role_and_reason(now);
         ElectionStatus {
@@ -484,7 +502,7 @@ impl Election {
             role,
             reason,
             reachable,
-            voters: self.group_size(|_| true),
+            voters,
             leader: self.leader.clone().filter(|(_, until)| now < *until).map(|(name, _)| name),
             confirmed: self.confirmed,
             warnings: self.warnings.clone(),

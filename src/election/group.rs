@@ -78,11 +78,13 @@ impl Electorate {
         let peers = others.filter_map(|row| {
             let published = ResultTag::parse_role(&voter_tag(row, election)?);
             let role = published.unwrap_or(Role::Witness);
-            let new = PeerRecord { since: now, role_since: now, ..PeerRecord::default() };
+            let has_failed = row.status() == Status::Failed;
+            // This process cannot know who has joined since an earlier failure, but `voters` says how large the group is.
+            let is_replaced = has_failed && candidacy.rules.voters.is_some();
+            let new = PeerRecord { since: now, role_since: now, is_replaced, ..PeerRecord::default() };
             let mut record = self.peer(&row.name).map_or(new, |known| {
                 if known.role == role { known.record } else { PeerRecord { role_since: now, ..known.record } }
             });
-            let has_failed = row.status() == Status::Failed;
             // A failed member is considered replaced if another member is active at its address. Otherwise a host that
             // returns under a new name would count twice.
             record.is_replaced = has_failed && (record.is_replaced || members.has_active_member_at(row.addr));

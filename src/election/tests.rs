@@ -182,7 +182,7 @@ fn voter_supports_one_process_at_a_time() {
 #[test]
 fn member_leads_while_it_has_a_quorum() {
     let mut me = Candidate::with(Some(3), &[("w1", "standby"), ("w2", "witness")]);
-    assert_eq!(me.run(S(3)), 0);
+    assert_eq!(me.run(S(3)), 2, "it only tests once whether it reaches the voters");
     assert_eq!(me.description(), "starting: 3 of 3 voters respond: the agent has just started");
     me.run(MS(200));
     assert_eq!(me.description(), "active: 3 of 3 voters respond");
@@ -196,7 +196,7 @@ fn member_leads_while_it_has_a_quorum() {
     // A description that is requested before the next step does not rely on the outdated role.
     assert!(me.leads() && me.elections.statuses(before + S(2))[0].role == Role::Changing);
     me.run(S(10));
-    assert_eq!(me.description(), "standby: 1 of 3 voters respond: waits for votes");
+    assert_eq!(me.description(), "isolated: 1 of 3 voters respond: no quorum");
     ["w1", "w2"].into_iter().for_each(|node| me.member.dead(node, me.incarnation, "x"));
     assert!(
         me.run(S(60)) <= 2 * 2 * 60,
@@ -242,7 +242,7 @@ fn known_voters_enlarge_the_group_and_isolated_ones_do_not_count_without_its_siz
     let mut me = Candidate::with(Some(3), &[("w1", "witness"), ("w2", "witness"), ("w3", "witness")]);
     me.connected = vec!["w1"];
     me.run(S(10));
-    assert_eq!(me.description(), "standby: 2 of 4 voters respond: waits for votes");
+    assert_eq!(me.description(), "isolated: 2 of 4 voters respond: no quorum");
     let mut me = Candidate::with(None, &[("w1", "isolated")]);
     me.run(S(10));
     assert!(!me.leads());
@@ -251,10 +251,11 @@ fn known_voters_enlarge_the_group_and_isolated_ones_do_not_count_without_its_siz
 #[test]
 fn agents_that_cannot_vote_are_waited_for() {
     let mut me = Candidate::with(Some(3), &[("old", "active"), ("w", "witness")]);
-    assert_eq!(me.run(S(10)), 0);
+    assert_eq!(me.run(S(10)), 8, "it only tests every three seconds whether it reaches the voters");
     assert_eq!(me.description(), "standby: 3 of 3 voters respond: another member is the leader");
-    me.member.dead("old", me.incarnation, "x");
     me.connected = vec!["w"];
+    me.run(S(2));
+    me.member.dead("old", me.incarnation, "x");
     me.run(MS(950));
     assert_eq!(me.description(), "changing: 2 of 3 voters respond: takes over");
     me.run(MS(200));

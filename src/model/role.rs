@@ -14,7 +14,7 @@ pub enum Role {
     Changing,
     /// The member is the leader, and the election's `start` script has succeeded.
     Active,
-    /// The member sees too few alive voters to form a majority.
+    /// The member would be `Standby` or `Witness`, but does not reach a majority of the voters.
     Isolated,
     /// The election's `start` script has failed recently, its health check is not passing, or the host cannot hold the
     /// address.

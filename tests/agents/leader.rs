@@ -1,7 +1,8 @@
 //! Elections with real agents. The simulation tests splits and failures of many clusters
 //! (`tests/simulation/leader.rs`), and `address` tests floating addresses.
 
-use crate::harness::peers::hashicorp_serf;
+use crate::harness::netns::Hosts;
+use crate::harness::peers::{hashicorp_serf, tool};
 use crate::harness::{Agent, Network, Scratch, Signal, check_throughout, run, serf, soon, wait_until};
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 use std::fs;
@@ -92,6 +93,35 @@ fn task_moves_when_the_leader_stops_or_is_excluded() {
         shown if shown.code() == Some(1) && shown.stderr.contains("has no leader") => Ok(()),
         shown => Err(shown.to_string()),
     });
+}
+
+/// Pings over TCP keep such a voter alive, as in a container whose host forwards UDP to its predecessor.
+#[test]
+fn voter_that_receives_no_datagrams_is_isolated() {
+    let Some(nft) = tool("nft") else { return };
+    let Some(hosts) = Hosts::claim(3) else { return };
+    let firewall = |rules: &str| {
+        let status = hosts.command(nft.to_str().unwrap(), 3).arg(rules).status().unwrap();
+        assert!(status.success(), "{rules}");
+    };
+    firewall("table ip deaf { chain in { type filter hook input priority 0; udp dport 7946 drop; }; }");
+    let directory = Scratch::new("election-deaf");
+    let config = directory.file("job.json", r#"{"leader": {"job": {"voters": 3, "start": "", "stop": ""}}}"#);
+    let spec = |name, host| hosts.agent(name, host).flag(format!("-config-file={config}"));
+    let n1 = spec("n1", 1).start();
+    let _n2 = spec("n2", 2).join(hosts.gossip(1)).start();
+    let n3 = spec("n3", 3).join(hosts.gossip(1)).start();
+    wait_for_state(&n3, "isolated: 1 of 3 voters respond: no quorum");
+    wait_until(soon(), "the others see the role", || {
+        match n1.ctl(&["members", "-status=alive", "-tag=job=isolated", "-format=names"]) {
+            shown if shown.stdout == "n3\n" => Ok(()),
+            shown => Err(shown.to_string()),
+        }
+    });
+    assert_eq!(n3.log_count("Election 'job': standby"), 0, "{}", n3.log());
+
+    firewall("delete table ip deaf");
+    wait_for_state(&n3, "standby: 3 of 3 voters respond");
 }
 
 #[test]

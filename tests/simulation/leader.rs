@@ -1,6 +1,6 @@
 //! Elections in single situations. Each step of a [`Contest`] checks that there is at most one leader.
 
-mod contest;
+pub(crate) mod contest;
 mod random_faults;
 
 use crate::host::Host;
@@ -307,6 +307,41 @@ fn hosts_that_boot_in_a_split_elect_one_leader() {
         "{}",
         contest.describe()
     );
+}
+
+/// The others pass on the pings of such a member, so it stays alive.
+#[test]
+fn voter_whose_messages_reach_only_the_leader_is_isolated() {
+    for (seed, role) in [(0, Role::Standby), (1, Role::Witness), (2, Role::Standby), (3, Role::Witness)] {
+        let mut contest = Contest::settled(5, Some(5), seed, lan());
+        let others = contest.all_but(&[contest.leader()]);
+        let (voter, rest) = others.split_at(1);
+        contest.reload(voter[0], |host| config(host).is_witness = role == Role::Witness);
+        contest.run_for(S(1));
+        let (from, to) = if seed < 2 { (voter, rest) } else { (rest, voter) };
+        contest.cut(from, to, S(20));
+        contest.run_for(S(8));
+        let roles = |contest: &Contest, hosts: &[usize]| -> Vec<Role> {
+            hosts.iter().map(|at| contest.status(*at).expect("the host takes part").role).collect()
+        };
+        assert_eq!(roles(&contest, voter), [Role::Isolated], "{}", contest.describe());
+        assert_eq!(roles(&contest, rest), [Role::Standby; 3], "{}", contest.describe());
+        contest.run_for(S(13));
+        assert_eq!(roles(&contest, voter), [role], "{}", contest.describe());
+    }
+}
+
+#[test]
+fn lost_datagrams_do_not_isolate_a_voter() {
+    for (size, seed) in [(2, 0), (3, 1), (5, 2)] {
+        let mut contest = Contest::settled(size, Some(size), seed, lan());
+        contest.world.inject_faults(NetworkFaults { loss: 0.1, ..NetworkFaults::default() }, S(120));
+        for _ in 0..1200 {
+            contest.run_for(MS(100));
+            let is_isolated = |at| contest.status(at).is_some_and(|status| status.role == Role::Isolated);
+            assert!(!(0..size).any(is_isolated), "{}", contest.describe());
+        }
+    }
 }
 
 #[test]

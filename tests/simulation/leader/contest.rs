@@ -11,14 +11,14 @@ use serf::tasks::{AddressConfig, ElectionConfig};
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(super) const MS: fn(u64) -> Duration = Duration::from_millis;
-pub(super) const S: fn(u64) -> Duration = Duration::from_secs;
+pub(crate) const MS: fn(u64) -> Duration = Duration::from_millis;
+pub(crate) const S: fn(u64) -> Duration = Duration::from_secs;
 
 /// Resolution of the measurement.
-pub(super) const STEP: Duration = Duration::from_millis(10);
+pub(crate) const STEP: Duration = Duration::from_millis(10);
 
 /// Returns the election with its default settings.
-pub(super) fn election(voters: Option<usize>) -> ElectionConfig {
+pub(crate) fn election(voters: Option<usize>) -> ElectionConfig {
     let rules = VotingRules { voters, priority: 0, stop_time: S(1), timeout: S(5) };
     let name = "vip".into();
     let start = "start".into();
@@ -36,7 +36,7 @@ pub(super) fn election(voters: Option<usize>) -> ElectionConfig {
 }
 
 /// Gives an election a floating address. Without scripts, the election has the settings that the address alone implies.
-pub(super) fn add_address(config: &mut ElectionConfig, has_scripts: bool) {
+pub(crate) fn add_address(config: &mut ElectionConfig, has_scripts: bool) {
     let addresses = vec![Network::single([10, 0, 0, 100].into())];
     config.address = Some(Arc::new(AddressConfig { addresses, interface: None }));
     if !has_scripts {
@@ -48,7 +48,7 @@ pub(super) fn add_address(config: &mut ElectionConfig, has_scripts: bool) {
 
 impl Host {
     /// Returns whether nothing on this host keeps it from being the leader.
-    pub(super) fn is_healthy(&self) -> bool {
+    pub(crate) fn is_healthy(&self) -> bool {
         let is_candidate = self.election.as_ref().is_some_and(|election| !election.is_witness);
         is_candidate
             && self.maintenance.is_none()
@@ -59,26 +59,26 @@ impl Host {
             && !self.is_stopping()
     }
 
-    pub(super) fn is_stopping(&self) -> bool {
+    pub(crate) fn is_stopping(&self) -> bool {
         self.daemon.as_ref().is_some_and(|daemon| daemon.exit.is_some())
     }
 }
 
-pub(super) struct Contest {
+pub(crate) struct Contest {
     pub world: World,
     /// Time without a leader.
     pub vacant: Duration,
 }
 
 impl Contest {
-    pub(super) fn new(seed: u64, config: Config) -> Contest {
+    pub(crate) fn new(seed: u64, config: Config) -> Contest {
         let mut world = World::new(seed, config);
         world.expects_false_failures = true;
         Contest { world, vacant: Duration::ZERO }
     }
 
     /// Creates a cluster of `n` members with a leader.
-    pub(super) fn settled(n: usize, voters: Option<usize>, seed: u64, config: Config) -> Contest {
+    pub(crate) fn settled(n: usize, voters: Option<usize>, seed: u64, config: Config) -> Contest {
         let mut contest = Contest::new(seed, config);
         for number in 0..n {
             contest.add_host(&format!("m{number:02}"), Some(election(voters)), |_| ());
@@ -91,7 +91,7 @@ impl Contest {
     }
 
     /// Adds a host, and starts its agent after `prepare` has adapted the host.
-    pub(super) fn add_host(
+    pub(crate) fn add_host(
         &mut self,
         name: &str,
         election: Option<ElectionConfig>,
@@ -107,42 +107,42 @@ impl Contest {
     // ---- operations ----
 
     /// Starts the agent of a host, which joins any other member.
-    pub(super) fn boot(&mut self, at: usize, has_snapshot: bool) {
+    pub(crate) fn boot(&mut self, at: usize, has_snapshot: bool) {
         self.world.hosts[at].has_snapshot = has_snapshot;
         self.world.start_agent(at);
     }
 
-    pub(super) fn reload(&mut self, at: usize, change: impl FnOnce(&mut Host)) {
+    pub(crate) fn reload(&mut self, at: usize, change: impl FnOnce(&mut Host)) {
         self.world.reload(at, change);
     }
 
     /// Ends the agent after its `stop` script, with SIGINT or SIGTERM.
-    pub(super) fn shut_down(&mut self, at: usize, leaves: bool) {
+    pub(crate) fn shut_down(&mut self, at: usize, leaves: bool) {
         self.world.signal(at, if leaves { Signal::Interrupt } else { Signal::Terminate });
     }
 
     /// Kills the agent, while its host continues to run.
-    pub(super) fn kill(&mut self, at: usize) {
+    pub(crate) fn kill(&mut self, at: usize) {
         self.world.signal(at, Signal::Kill);
     }
 
-    pub(super) fn switch_off(&mut self, at: usize) {
+    pub(crate) fn switch_off(&mut self, at: usize) {
         self.world.switch_off(at, false);
     }
 
-    pub(super) fn pause(&mut self, at: usize, length: Duration) {
+    pub(crate) fn pause(&mut self, at: usize, length: Duration) {
         self.world.hosts[at].is_unattended = true;
         self.world.pause(self.world.hosts[at].pid, length);
     }
 
     /// Blocks the links from some hosts to others.
-    pub(super) fn cut(&mut self, from: &[usize], to: &[usize], length: Duration) {
+    pub(crate) fn cut(&mut self, from: &[usize], to: &[usize], length: Duration) {
         let addresses = |side: &[usize]| side.iter().map(|at| self.world.hosts[*at].addr).collect();
         self.world.cut(LinkFault { from: addresses(from), to: addresses(to), loss: 1.0 }, length);
     }
 
     /// Disconnects some hosts from the others.
-    pub(super) fn split(&mut self, some: &[usize], length: Duration) {
+    pub(crate) fn split(&mut self, some: &[usize], length: Duration) {
         let others = self.all_but(some);
         self.cut(some, &others, length);
         self.cut(&others, some, length);
@@ -150,23 +150,23 @@ impl Contest {
 
     // ---- observations ----
 
-    pub(super) fn all_but(&self, some: &[usize]) -> Vec<usize> {
+    pub(crate) fn all_but(&self, some: &[usize]) -> Vec<usize> {
         (0..self.world.hosts.len()).filter(|at| !some.contains(at)).collect()
     }
 
     /// Returns the number of times that a host has become the leader.
-    pub(super) fn terms(&self) -> u64 {
+    pub(crate) fn terms(&self) -> u64 {
         self.world.tally.get("terms")
     }
 
     /// Returns the hosts on which `start` has an effect, or which have the address.
-    pub(super) fn leaders(&self) -> Vec<usize> {
+    pub(crate) fn leaders(&self) -> Vec<usize> {
         let leads = |host: &Host| host.has_effect || self.world.now < host.address_until;
         (0..self.world.hosts.len()).filter(|at| leads(&self.world.hosts[*at])).collect()
     }
 
     /// Returns the state of the election on a host, if it takes part.
-    pub(super) fn status(&self, at: usize) -> Option<ElectionStatus> {
+    pub(crate) fn status(&self, at: usize) -> Option<ElectionStatus> {
         let process = &self.world.processes[self.world.hosts[at].pid];
         process
             .node
@@ -178,12 +178,12 @@ impl Contest {
             .pop()
     }
 
-    pub(super) fn leader(&self) -> usize {
+    pub(crate) fn leader(&self) -> usize {
         self.leaders()[0]
     }
 
     /// Returns the description of the election on each host.
-    pub(super) fn describe(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         let describe = |(at, host): (usize, &Host)| {
             let state = self.status(at).map(|it| it.to_string());
             let paused = self.world.processes[host.pid].paused;
@@ -197,7 +197,7 @@ impl Contest {
 
     // ---- time ----
 
-    pub(super) fn run_for(&mut self, length: Duration) {
+    pub(crate) fn run_for(&mut self, length: Duration) {
         let end = self.world.now + length;
         while self.world.now < end {
             self.step();
@@ -205,7 +205,7 @@ impl Contest {
     }
 
     /// Advances the time by one step, and checks that there is at most one leader.
-    pub(super) fn step(&mut self) {
+    pub(crate) fn step(&mut self) {
         self.world.run_for(STEP);
         for host in &mut self.world.hosts {
             host.has_effect &= !host.is_unattended || self.world.now < host.effect_limit;

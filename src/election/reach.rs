@@ -1,0 +1,62 @@
+//! Whether the messages of an election get through between this member and a majority of the voters.
+//!
+//! The membership table does not tell: pings also travel through other members and over TCP, but votes do not. Neither
+//! do the leader's requests, which prove only one direction. So each member sends requests of its own, which tie up no
+//! vote while it is not a candidate, and counts the responses.
+
+use super::group::Electorate;
+use super::step::StepContext;
+use crate::model::Moment;
+use std::time::Duration;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Reach {
+    /// The first requests are younger than a lease, and no majority has responded yet.
+    #[default]
+    Untested,
+    Majority,
+    /// No majority has responded for a lease.
+    Minority,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct ReachTest {
+    pub(super) result: Reach,
+    /// Time of the first request since a majority has last responded.
+    open_since: Option<Moment>,
+}
+
+/// Returns the time between two tests that succeed. It grows with the group, so that the tests of all members together
+/// cause about half of the traffic of the leader.
+pub(super) fn test_interval(lease: Duration, group_size: usize) -> Duration {
+    lease.saturating_mul(u32::try_from(group_size.max(2)).unwrap_or(u32::MAX)) / 2
+}
+
+impl ReachTest {
+    pub(super) fn record_request(&mut self, now: Moment) {
+        self.open_since.get_or_insert(now);
+    }
+
+    /// Evaluates the responses to the open requests.
+    pub(super) fn update(&mut self, group: &Electorate, majority: usize, ctx: &StepContext<'_>) {
+        let Some(open_since) = self.open_since else { return };
+        let is_recent = |sent: Moment| sent >= open_since && ctx.now < sent + ctx.lease;
+        if 1 + group.voters().filter(|peer| peer.record.responded.is_some_and(is_recent)).count() >= majority
+        {
+            self.result = Reach::Majority;
+            self.open_since = None;
+        } else if ctx.has_passed(open_since + ctx.lease) {
+            self.result = Reach::Minority;
+        }
+    }
+
+    /// Returns the time between the last requests of a member that is not a candidate, and its next ones.
+    pub(super) fn interval(&self, lease: Duration, group_size: usize) -> Duration {
+        match (self.result, self.open_since) {
+            (Reach::Majority, None) => test_interval(lease, group_size),
+            (Reach::Minority, _) => lease / 3,
+            // Many attempts within one lease, so that lost datagrams do not change the role.
+            (Reach::Untested, _) | (Reach::Majority, Some(_)) => lease / 8,
+        }
+    }
+}
