@@ -10,6 +10,7 @@
 //! * [`stream`]: messages over TCP; [`delta`]: messages of a delta sync; [`call_back`]: those of `serf init -join`.
 //! * [`coordinate`]: network coordinates in acks.
 //! * [`envelope`]: cluster label and encryption of datagrams and streams; [`seal`]: encryption and keyrings.
+//! * [`key_text`]: encryption keys in base64, without their ciphers.
 //! * `msgpack`: MessagePack, for HashiCorp's messages, tags and RPC; [`frame`]: the end of a value in a stream.
 //! * `stamps`: the clocks of a cluster and the stamps of events in a sync.
 //! * `tags`: tags in alive messages.
@@ -31,6 +32,7 @@ pub mod envelope;
 mod error;
 pub mod frame;
 mod hashicorp;
+pub mod key_text;
 pub mod message;
 pub(crate) mod msgpack;
 mod native;

@@ -5,7 +5,7 @@ use super::format::FORMAT;
 use crate::config::Flags;
 use crate::config::options::{CommandSpec, Operands};
 use crate::model::{Context, Problem};
-use crate::wire::seal::Key;
+use crate::wire::key_text::KeyText;
 use serde_json::json;
 use zeroize::Zeroizing;
 
@@ -22,14 +22,14 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
 /// Length of the generated key in bytes, for AES-256.
 const KEY_LEN: usize = 32;
 
-pub(super) fn random_key() -> Result<Key, Problem> {
+pub(super) fn random_key() -> Result<KeyText, Problem> {
     let mut bytes = Zeroizing::new([0u8; KEY_LEN]);
     getrandom::fill(&mut *bytes).context("Error reading random data")?;
-    Key::new(&*bytes).map_err(Problem::new)
+    KeyText::new(&*bytes).map_err(Problem::new)
 }
 
 pub(super) fn run(_flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
-    let key = random_key()?.to_base64();
+    let key = random_key()?;
     console.print_json(&json!({ "key": key.as_str() }))?;
     console.print_line(key.as_str())
 }

@@ -1,7 +1,7 @@
 //! Prepares error messages and warnings for output.
 
 use crate::model::lookalike_hint;
-use crate::wire::seal::Key;
+use crate::wire::key_text::KeyText;
 
 /// Redacts encryption keys, which can end up in a message if the user has put a key in the wrong place. Also adds a
 /// hint if the message contains a Unicode character that is easily mistaken for another.
@@ -16,7 +16,7 @@ pub(super) fn redact_keys(text: &str) -> String {
         // In base64, keys of 16 and 32 bytes have 24 and 44 characters and end with '='. Keys of 24 bytes have no
         // padding, so they cannot be told from ordinary words and are not redacted.
         let key = [44, 24].into_iter().filter_map(|length| word.get(word.len().checked_sub(length)?..));
-        let key = key.into_iter().find(|key| key.ends_with('=') && Key::from_base64(key).is_ok());
+        let key = key.into_iter().find(|key| key.ends_with('=') && KeyText::parse(key).is_ok());
         key.map_or_else(|| piece.to_string(), |key| piece.replace(key, "(a key)"))
     });
     pieces.collect()

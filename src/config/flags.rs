@@ -9,7 +9,7 @@ use super::options::{CommandSpec, DefaultValue, Flag, Operands, OptionSpec, Sett
 use crate::model::{
     Problem, Text, decode_utf8_lossy, describe_lookalike, parse_duration, parse_number, problem,
 };
-use crate::wire::seal::Key;
+use crate::wire::key_text::KeyText;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::time::Duration;
@@ -237,7 +237,7 @@ fn parse_value(option: &OptionSpec, text: Text) -> Result<Text, Problem> {
     let shown = text.to_lossy();
     let (value, expected) = match option.kind.syntax() {
         // Tags are public, so an encryption key must not become the name of a tag.
-        Syntax::Pair if Key::from_base64(&shown).is_ok() => return Err(STRAY_KEY.into()),
+        Syntax::Pair if KeyText::parse(&shown).is_ok() => return Err(STRAY_KEY.into()),
         Syntax::Text | Syntax::Pair => return Ok(text),
         // These are the values that Go's `strconv.ParseBool` accepts.
         Syntax::Switch => match &*shown {

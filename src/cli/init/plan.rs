@@ -9,7 +9,7 @@ use crate::cli::keygen::random_key;
 use crate::model::{Problem, problem};
 use crate::newcomer::{AskUntil, Newcomer, RefusalReason, SeedsError};
 use crate::wire::message::Source;
-use crate::wire::seal::Keyring;
+use crate::wire::seal::{Key, Keyring};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
@@ -46,7 +46,8 @@ impl Plan {
                 Some(NewKeyring { path: path.clone(), keys: token.keys.clone() })
             }
             (StoredKeys::Missing(path), None) => {
-                Some(NewKeyring { path: path.clone(), keys: Keyring::new(random_key()?) })
+                let key = Key::from_base64(random_key()?.as_str()).map_err(Problem::new)?;
+                Some(NewKeyring { path: path.clone(), keys: Keyring::new(key) })
             }
         };
         let expected_members = match token {
