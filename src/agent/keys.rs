@@ -4,6 +4,7 @@
 use crate::config::KeySource;
 use crate::config::text_file::{self, FileKind, FileProblem, TextFile, parse_key};
 use crate::system::{atomic_file, with_context};
+use crate::wire::payload::keys::KeyStorage;
 use crate::wire::seal::{Key, KeyError, Keyring, SharedKeyring};
 use serde::de::{self, Deserialize, Deserializer, Visitor};
 use std::fmt;
@@ -66,6 +67,10 @@ impl KeyringStore {
     /// Returns the keyring that encrypts and decrypts packets.
     pub(crate) fn keyring(&self) -> &SharedKeyring {
         &self.ring
+    }
+
+    pub(crate) fn storage(&self) -> KeyStorage {
+        if self.file.is_some() { KeyStorage::File } else { KeyStorage::Memory }
     }
 
     /// Changes the keyring. The file is written first, so that keys in use survive a crash. If an error occurs, the

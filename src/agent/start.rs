@@ -104,6 +104,7 @@ impl<'a> PreparedMember<'a> {
             },
             resolve_names: !config.disable_name_resolution,
             keyring: envelope.keyring.clone(),
+            key_storage: keys.as_ref().map(KeyringStore::storage).unwrap_or_default(),
             restored_clocks,
             ceilings: rules.ceilings,
         };

@@ -1,18 +1,25 @@
 //! `serf keys`: lists or changes the encryption keys of all members.
 
+mod rotate;
+
 use super::connection::{RPC_ADDR, RPC_AUTH, connect};
 use super::console::{Console, Failure};
 use super::format::{FORMAT, OutputReader, format_columns};
 use crate::config::Flags;
 use crate::config::options::{CommandSpec, Flag, Operands, SettingKind, option};
-use crate::model::Text;
-use crate::rpc::record::{AgentInfo, KeyResponse};
+use crate::model::{Status, Text};
+use crate::rpc::record::{AgentInfo, KeyResponse, MemberInfo};
 use crate::rpc::{ClientError, KeyAction, KeyOutcome};
+use rotate::{ASSUME_KEYRING_FILES, ROTATE, TIMEOUT};
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::io::{self, BufRead, IsTerminal, Read};
 
 /// Maximum size of a key on standard input, in bytes.
 const MAX_LINE_BYTES: u64 = 1024;
+/// End of the warning about members that a change has not reached.
+const MISSED_CHANGE: &str = " may have missed this change, and can be locked out. Repeat it when 'serf members' lists \
+                             all members as alive; see 'serf help security'";
 
 pub(super) const COMMAND: CommandSpec = CommandSpec {
     name: "keys",
@@ -20,11 +27,22 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
     operands: Operands::None,
     synopsis: "Lists or changes the encryption keys of the cluster",
     about: "Lists or changes the encryption keys of all members of the cluster. Set exactly one of the flags \
-            -install, -use, -remove and -list. To replace the key of a cluster, install the new key, then \
-            use it, then remove the old key. Continue with the next step only if the exit status is 0, which \
-            means that every running member has made the change. You can repeat each step. Write '-' instead \
-            of a key to read it from standard input, where other users cannot see it.",
-    options: &[INSTALL.spec, USE.spec, REMOVE.spec, LIST.spec, FORMAT.spec, RPC_ADDR.spec, RPC_AUTH.spec],
+            -rotate, -install, -use, -remove and -list. To replace the key of a cluster, use -rotate. To \
+            choose the key yourself, install it, then use it, then remove the old key. Continue with the next \
+            step only if the exit status is 0 and there is no warning about missed members. You can repeat \
+            each step. Write '-' instead of a key to read it from standard input, where other users cannot see it.",
+    options: &[
+        ROTATE.spec,
+        TIMEOUT.spec,
+        ASSUME_KEYRING_FILES.spec,
+        INSTALL.spec,
+        USE.spec,
+        REMOVE.spec,
+        LIST.spec,
+        FORMAT.spec,
+        RPC_ADDR.spec,
+        RPC_AUTH.spec,
+    ],
 };
 
 const INSTALL: Flag<Text> = option(
@@ -98,34 +116,76 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     }
     let key = |flag| flags.text_value(flag).filter(|key| !key.is_empty()).map(Text::to_string);
     let changes = CHANGES.iter().filter_map(|change| Some((change, key(change.0)?)));
-    match (changes.collect::<Vec<_>>().as_slice(), flags.is_enabled(&LIST)) {
+    let changes: Vec<_> = changes.collect();
+    if flags.is_enabled(&ROTATE) {
+        if !changes.is_empty() || flags.is_enabled(&LIST) {
+            return Err(Failure::Misuse(
+                "-rotate cannot be combined with -install, -use, -remove or -list".into(),
+            ));
+        }
+        return rotate::run(flags, console);
+    }
+    if flags.is_given(&TIMEOUT.spec) || flags.is_enabled(&ASSUME_KEYRING_FILES) {
+        return Err(Failure::Misuse("-timeout and -assume-keyring-files need -rotate".into()));
+    }
+    match (changes.as_slice(), flags.is_enabled(&LIST)) {
         ([], true) => list_keys(flags, console),
         ([((_, action, doing, done), key)], false) => {
             let key = &if key == "-" { read_key(console)? } else { key.clone() };
             let mut client = connect(flags)?;
             console.print_line(format!("==> {doing} on all members..."))?;
             let failed = format!("Error {}", doing.to_lowercase());
-            report_outcome(client.manage_keys(*action, key), &failed, console)?;
-            if let Some(warning) = client.agent_info().ok().and_then(|info| describe_missed_members(&info)) {
+            let before = client.members().map_err(|e| Failure::from_request(&failed, e))?;
+            let report = report_outcome(client.manage_keys(*action, key), &failed, console)?;
+            let after = client.members().unwrap_or_else(|_| before.clone());
+            if let Some(warning) = describe_missed_members(&before, &after, &report, console.error_reader) {
+                console.warn(&warning);
+            }
+            if let Some(warning) = client.agent_info().ok().and_then(|info| describe_lone_agent(&info)) {
                 console.warn(warning.as_bytes());
             }
             console.print_line(format!("==> Successfully {done}!"))
         }
-        ([], false) => Err(Failure::Misuse("One of -install, -use, -remove or -list is needed".into())),
+        ([], false) => {
+            Err(Failure::Misuse("One of -rotate, -install, -use, -remove or -list is needed".into()))
+        }
         _ => Err(Failure::Message("Only one of -install, -use, -remove, or -list allowed".into())),
     }
 }
 
 /// Returns a warning about members that a successful change has not reached. As with HashiCorp's command, they are no
 /// error.
-fn describe_missed_members(info: &AgentInfo) -> Option<&'static str> {
+///
+/// The function needs the lists of members from before and after the change, because either list alone can show a
+/// restarting member as alive.
+fn describe_missed_members(
+    before: &[MemberInfo],
+    after: &[MemberInfo],
+    report: &KeyResponse,
+    reader: OutputReader,
+) -> Option<Vec<u8>> {
+    const NUM_LISTS: i64 = 2;
+    let mut times_alive = BTreeMap::<Text, i64>::new();
+    for member in before.iter().chain(after) {
+        let earlier = times_alive.get(&member.name).copied().unwrap_or(0);
+        times_alive.insert(member.name.clone(), earlier + i64::from(member.status == Status::Alive.as_str()));
+    }
+    if usize::try_from(report.num_resp).is_ok_and(|responses| responses >= times_alive.len()) {
+        return None;
+    }
+    let missed: Vec<&Text> =
+        times_alive.iter().filter(|(_, times)| **times < NUM_LISTS).map(|(name, _)| name).collect();
+    let names = if missed.is_empty() { b"some members".to_vec() } else { reader.format_name_list(&missed) };
+    Some([&names, MISSED_CHANGE.as_bytes()].concat())
+}
+
+/// Returns a warning if the agent may belong to a cluster whose members it does not list.
+fn describe_lone_agent(info: &AgentInfo) -> Option<&'static str> {
     if info.awaits_first_join() {
         Some("this agent has not joined its cluster, so only its own keys have changed")
     } else if info.has_seeds.is_none() && info.members.is_some_and(|members| members.all == 1) {
         // The agent does not report whether it is meant to be alone.
         Some("this agent knows no other member, so only its own keys have changed")
-    } else if info.members.is_none_or(|members| members.failed > 0) {
-        Some("failed members have missed this change, and can be locked out; see 'serf help security'")
     } else {
         None
     }
@@ -203,7 +263,6 @@ fn format_messages(report: &KeyResponse, before: &str, reader: OutputReader) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::collections::BTreeMap;
 
     #[test]
     fn agent_that_is_alone_causes_a_warning_unless_it_reports_that_it_has_no_seeds() {
@@ -214,7 +273,36 @@ mod tests {
             ("serf.members=2", false),
         ] {
             let info = AgentInfo::from_entries(&format!("serf.failed=0 serf.left=0 {entries}"));
-            assert_eq!(describe_missed_members(&info).is_some(), expected, "{entries}");
+            assert_eq!(describe_lone_agent(&info).is_some(), expected, "{entries}");
+        }
+    }
+
+    #[test]
+    fn warning_names_the_members_that_were_not_alive_before_and_after_the_change() {
+        let list = |text: &str| -> Vec<MemberInfo> {
+            let members = text.split(' ').filter_map(|member| member.split_once('='));
+            members
+                .map(|(name, status)| MemberInfo {
+                    name: name.into(),
+                    status: status.into(),
+                    ..MemberInfo::default()
+                })
+                .collect()
+        };
+        for (before, after, num_resp, expected) in [
+            ("a=alive b=alive", "a=alive b=alive", 2, None),
+            ("a=alive b=left c=failed", "a=alive b=left c=failed", 1, Some("b, c")),
+            ("a=alive b=left", "a=alive b=alive", 1, Some("b")),
+            ("a=alive b=alive", "a=alive b=left", 1, Some("b")),
+            ("a=alive", "a=alive b=alive", 1, Some("b")),
+            ("a=alive b=leaving", "a=alive b=left", 2, None),
+            ("a=alive b=alive", "a=alive b=alive", 1, Some("some members")),
+        ] {
+            let report = KeyResponse { num_resp, ..KeyResponse::default() };
+            let warning =
+                describe_missed_members(&list(before), &list(after), &report, OutputReader::Program);
+            let expected = expected.map(|names| format!("{names}{MISSED_CHANGE}"));
+            assert_eq!(warning.map(|text| String::from_utf8(text).unwrap()), expected, "{before}; {after}");
         }
     }
 

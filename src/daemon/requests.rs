@@ -188,6 +188,7 @@ impl Requester for RpcRequester {
                 RpcReply::from_body::<ListKeysCall>(&(*report).into()).with_error(error)
             }
             EventReply::Keys(Err(why)) => RpcReply::from_error(why),
+            EventReply::Rotation(report) => RpcReply::from_body::<RotateKeyCall>(&report.into()),
         };
         self.rpc.reply(self.call_id, reply);
     }

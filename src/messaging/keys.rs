@@ -3,12 +3,21 @@
 //! A key is rotated in three steps, each of which is an internal query to all members: install the new key, use it, and
 //! remove the old one. Each step can be repeated. It must succeed on all members before the next one starts. Otherwise
 //! the next step would cut off the members that lack the new key.
+//!
+//! An operator can send the steps one by one. [`rotation`] decides when `serf keys -rotate` sends them.
+
+pub mod rotation;
+pub mod rotation_query;
 
 use super::query_params::QueryParams;
 use crate::model::{NodeName, Problem, QueryKey, Text};
 use crate::wire::base64_text::decode;
-use crate::wire::payload::keys::{NodeKeyResponse, read_key_request, read_key_response, write_key_request};
+use crate::wire::key_text::KeyText;
+use crate::wire::payload::keys::{
+    KeyRequest, KeyStorage, NodeKeyResponse, read_key_request, read_key_response, write_key_request,
+};
 use crate::wire::seal::{Key, KeyError, Keyring};
+use rotation_query::RotationQuery;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
@@ -30,7 +39,7 @@ pub enum KeyOperation {
 }
 
 impl KeyOperation {
-    const ALL: [KeyOperation; 3] = [KeyOperation::Install, KeyOperation::Use, KeyOperation::Remove];
+    pub const ALL: [KeyOperation; 3] = [KeyOperation::Install, KeyOperation::Use, KeyOperation::Remove];
 
     /// Returns the operation that a query with this name requests.
     pub fn from_query_name(name: &str) -> Option<KeyOperation> {
@@ -64,6 +73,7 @@ pub enum KeyCommand {
     /// An operation and its key in base64.
     Change(KeyOperation, Zeroizing<String>),
     List,
+    Rotation(RotationQuery),
 }
 
 impl fmt::Debug for KeyCommand {
@@ -71,6 +81,7 @@ impl fmt::Debug for KeyCommand {
         match self {
             KeyCommand::Change(step, _) => write!(f, "{step:?}"),
             KeyCommand::List => f.write_str("List"),
+            KeyCommand::Rotation(query) => f.write_str(query.name()),
         }
     }
 }
@@ -84,6 +95,7 @@ impl KeyCommand {
                 (step.query_name(), decode(text).map_err(|why| why.to_string())?)
             }
             KeyCommand::List => (LIST_KEYS_QUERY, Zeroizing::default()),
+            KeyCommand::Rotation(query) => return query.query_params(),
         };
         if let KeyCommand::Change(KeyOperation::Remove, _) = self {
             Key::new(&key).map_err(|why| why.to_string())?;
@@ -96,7 +108,7 @@ impl KeyCommand {
 #[derive(Clone, PartialEq, Eq)]
 pub struct KeyChange {
     pub step: KeyOperation,
-    key: Zeroizing<Vec<u8>>,
+    request: KeyRequest,
 }
 
 impl fmt::Debug for KeyChange {
@@ -109,11 +121,20 @@ impl KeyChange {
     /// Decodes the key change that a query requests. Returns `None` if the query is not a key change.
     pub fn parse(name: &str, payload: &[u8]) -> Option<Result<KeyChange, Problem>> {
         let step = KeyOperation::from_query_name(name)?;
-        Some(read_key_request(payload).map(|key| KeyChange { step, key }))
+        Some(read_key_request(payload).map(|request| KeyChange { step, request }))
     }
 
+    /// Changes the keyring. The step of a rotation is refused if the keyring has a key that the rotation does not
+    /// know, because a later rotation may be about to remove the key of this one.
     pub fn apply(&self, ring: &mut Keyring) -> Result<(), KeyError> {
-        let key = Key::new(&self.key);
+        if let Some(known_keys) = &self.request.known_keys {
+            for key in ring.keys() {
+                if !known_keys.contains(&KeyText::parse(&key.to_base64())?.checksum()) {
+                    return Err(KeyError::OtherChange);
+                }
+            }
+        }
+        let key = Key::new(&self.request.key);
         match (self.step, key) {
             (KeyOperation::Install, key) => ring.add(key?),
             (KeyOperation::Use, Ok(key)) => ring.make_primary(&key),
@@ -131,6 +152,8 @@ const MAX_ORDERED_CHANGES: usize = 64;
 /// Recent key changes, in the order of their queries. Changes can arrive out of order, and an older change must not
 /// undo a newer one. Otherwise this member could switch back to a key that the others have removed. The order is the
 /// same on all members, even for changes that were sent at the same time.
+///
+/// The order does not have to outlast a restart: a new process drops all queries from before its first sync.
 #[derive(Debug, Default)]
 pub struct KeyOrder {
     /// For each change, its operation and a hash of its key. Only a hash is kept, so that a key does not stay in memory
@@ -146,7 +169,7 @@ impl KeyOrder {
     /// Records a change and returns `true`. Returns `false` instead if the change would undo a later one.
     pub fn admit_change(&mut self, query: QueryKey, change: &KeyChange) -> bool {
         use KeyOperation::{Install, Remove, Use};
-        let key = self.hashes.hash_one(change.key.as_slice());
+        let key = self.hashes.hash_one(change.request.key.as_slice());
         let contradicts = |(later, later_key): &(KeyOperation, u64)| match (change.step, later) {
             (Use, Use) => key != *later_key,
             (Install | Use, Remove) | (Remove, Install | Use) => key == *later_key,
@@ -165,7 +188,7 @@ impl KeyOrder {
 
 /// Returns the response to `list-keys`, with at most `count` keys. If the keyring has more, the response's message
 /// states how many there are.
-pub fn list_keys(ring: Option<&Keyring>, count: usize) -> NodeKeyResponse {
+pub fn list_keys(ring: Option<&Keyring>, storage: KeyStorage, count: usize) -> NodeKeyResponse {
     let Some(ring) = ring else { return NodeKeyResponse::failed(NOTHING_TO_LIST) };
     let total = ring.len();
     let message = if count < total {
@@ -178,6 +201,7 @@ pub fn list_keys(ring: Option<&Keyring>, count: usize) -> NodeKeyResponse {
         message,
         keys: ring.keys().take(count).map(|key| key.to_base64().to_string()).collect(),
         primary: ring.primary().to_base64().to_string(),
+        storage,
     }
 }
 
@@ -210,9 +234,7 @@ impl KeyReport {
 
     pub fn add_response(&mut self, from: &NodeName, payload: &[u8]) {
         self.responses += 1;
-        let response = read_key_response(payload).unwrap_or_else(|why| {
-            NodeKeyResponse::failed(format!("Failed to decode key query response: {why}"))
-        });
+        let response = decode_response(payload);
         if !response.done {
             self.errors += 1;
         }
@@ -234,6 +256,12 @@ impl KeyReport {
             _ => Some(format!("{errors}/{nodes} nodes reported failure")),
         }
     }
+}
+
+/// Decodes the response of a member. An invalid response counts as a failure of that member.
+fn decode_response(payload: &[u8]) -> NodeKeyResponse {
+    read_key_response(payload)
+        .unwrap_or_else(|why| NodeKeyResponse::failed(format!("Failed to decode key query response: {why}")))
 }
 
 fn count_key(counts: &mut BTreeMap<String, usize>, key: String) {

@@ -18,13 +18,13 @@ use crate::membership::Members;
 use crate::messaging::coalesce::{Coalesced, MemberCoalescer, UserCoalescer};
 use crate::messaging::event_filter::{EventFilter, any_matches};
 use crate::messaging::event_rule::SkipReason;
-use crate::messaging::keys::{KeyOrder, KeyReport};
+use crate::messaging::keys::KeyOrder;
 use crate::messaging::name_vote::NameVote;
 use crate::messaging::queries::{Queries, QueryLimits};
 use crate::messaging::runs::{Jobs, RUN_QUERY, Rollout};
 use crate::messaging::user_events::{EventTooLarge, SyncedEvent, UserEvents};
 use crate::model::{
-    Ceilings, Event, LamportTime, MemberEvent, MemberEventKind, Moment, NodeName, QueryKey, Text, UserEvent,
+    Ceilings, Event, LamportTime, MemberEvent, MemberEventKind, Moment, QueryKey, Text, UserEvent,
 };
 use crate::node::inputs::{DatagramInput, EventInput, EventRequest, HistorySource, RequestId};
 use crate::node::output::EventOutput;
@@ -32,10 +32,12 @@ pub use crate::node::output::{EventReply, StartedQuery};
 use crate::node::snapshot::line::{Clocks, Line};
 use crate::telemetry::{RateLimit, counters, metrics};
 use crate::wire::message::{EventHistory, Message, Query};
+use crate::wire::payload::keys::KeyStorage;
 use crate::wire::seal::SharedKeyring;
 use fastrand::Rng;
+use keys::KeyResponses;
 use skipped::SkippedEvents;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,6 +53,8 @@ pub struct EventSettings {
     pub resolve_names: bool,
     /// Keyring for responses to the query that lists the keys. `None` if encryption is disabled.
     pub keyring: Option<SharedKeyring>,
+    /// Place where the owner keeps changes of the keyring.
+    pub key_storage: KeyStorage,
     /// Lamport clocks from the snapshot of the previous process.
     pub restored_clocks: Clocks,
     /// Maximum plausible Lamport times. Messages with higher Lamport times are ignored.
@@ -123,9 +127,10 @@ pub struct EventProtocol {
     pending: PendingRequests,
     /// Origin of each open query of this agent.
     query_owners: BTreeMap<QueryKey, QueryOwner>,
-    /// Responses received so far for the open queries about keys, and the members that have yet to respond.
-    key_reports: BTreeMap<QueryKey, (KeyReport, BTreeSet<NodeName>)>,
+    /// Responses received so far for the open queries about keys.
+    key_responses: BTreeMap<QueryKey, KeyResponses>,
     key_order: KeyOrder,
+    key_storage: KeyStorage,
     /// Runs that clients of this agent have started.
     rollouts: BTreeMap<RequestId, Rollout>,
     jobs: Jobs,
@@ -155,8 +160,9 @@ impl EventProtocol {
             admission: QueryAdmission::default(),
             pending: PendingRequests::default(),
             query_owners: BTreeMap::new(),
-            key_reports: BTreeMap::new(),
+            key_responses: BTreeMap::new(),
             key_order: KeyOrder::default(),
+            key_storage: settings.key_storage,
             rollouts: BTreeMap::new(),
             jobs: Jobs::default(),
             name_vote: NameVote::new(settings.resolve_names),

@@ -6,6 +6,7 @@
 
 use super::inputs::{DatagramInput, EventInput};
 use crate::membership::{StreamRequest, Transmit};
+use crate::messaging::keys::rotation_query::RotationReport;
 use crate::messaging::keys::{KeyChange, KeyReport};
 use crate::messaging::name_vote::NameLost;
 use crate::messaging::queries::QueryError;
@@ -124,6 +125,8 @@ pub enum EventReply {
     Responded(Result<(), QueryError>),
     /// Responses of all members to a key command, or the reason why the query was not sent.
     Keys(Result<Box<KeyReport>, Problem>),
+    /// Response of each member to a query of a rotation. If the query was not sent, the reply is [`EventReply::Keys`].
+    Rotation(RotationReport),
     Run(RunProgress),
 }
 
@@ -136,7 +139,10 @@ impl EventReply {
             EventReply::Run(progress) => {
                 matches!(progress, RunProgress::Started(Err(_)) | RunProgress::Done(_))
             }
-            EventReply::EventSent(_) | EventReply::Responded(_) | EventReply::Keys(_) => true,
+            EventReply::EventSent(_)
+            | EventReply::Responded(_)
+            | EventReply::Keys(_)
+            | EventReply::Rotation(_) => true,
         }
     }
 }

@@ -184,6 +184,7 @@ impl Field for Vec<u8> {
 pub(crate) trait Item: Field {}
 
 impl Item for f64 {}
+impl Item for u32 {}
 impl Item for Text {}
 
 impl<T: Item> Field for Vec<T> {

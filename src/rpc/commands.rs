@@ -114,6 +114,8 @@ commands! {
     "remove-key" RemoveKey(RemoveKeyCall) -> KeyResponse, Long;
     /// Lists the keys of running members.
     "list-keys" ListKeys(ListKeysCall) -> KeyResponse, Long;
+    /// Sends one query of a key rotation, and returns the response of each member.
+    "rotate-key" RotateKey(RotateKeyCall) -> RotateKeyReply, Long;
     /// Runs a handler on members and streams the results.
     "run" Run(RunCall) -> RunReply, Usual;
     /// The same as `run`. Agents that would ignore some of the fields refuse this name.
@@ -144,7 +146,10 @@ macro_rules! public_commands {
         impl Command {
             /// Returns the public [`RpcCommand`] that error messages show for this command.
             pub(super) fn to_public_command(self) -> RpcCommand {
-                match self { $( Command::$name => RpcCommand::$name, )* Command::Run | Command::Rollout | Command::PausingRollout => RpcCommand::Query }
+                match self {
+                    $( Command::$name => RpcCommand::$name, )*
+                    Command::Run | Command::Rollout | Command::PausingRollout | Command::RotateKey => RpcCommand::Query,
+                }
             }
         }
     };
@@ -235,12 +240,12 @@ mod tests {
         assert_eq!(pick(|c| !c.properties().has_request_body), "members stats leave list-keys");
         assert_eq!(
             pick(|c| c.properties().has_reply_body),
-            "members members-filtered stats get-coordinate join install-key use-key remove-key list-keys run rollout \
-             rollout-with-pause"
+            "members members-filtered stats get-coordinate join install-key use-key remove-key list-keys rotate-key run \
+             rollout rollout-with-pause"
         );
         assert_eq!(
             pick(|c| c.properties().timeout == ReplyTimeout::Long),
-            "force-leave join leave install-key use-key remove-key list-keys"
+            "force-leave join leave install-key use-key remove-key list-keys rotate-key"
         );
     }
 

@@ -16,6 +16,7 @@ mod coordinates;
 mod keys;
 mod members;
 mod messages;
+mod rotation;
 mod runs;
 mod session;
 
@@ -24,6 +25,7 @@ pub use coordinates::*;
 pub use keys::*;
 pub use members::*;
 pub use messages::*;
+pub(crate) use rotation::{RotateKeyCall, RotateKeyReply};
 pub use runs::*;
 pub use session::*;
 

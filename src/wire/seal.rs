@@ -98,6 +98,9 @@ pub enum KeyError {
     /// The keyring already contains [`MAX_KEYS`] keys.
     #[error("the keyring is full: at most {MAX_KEYS} keys")]
     Full,
+    /// The keyring contains a key that the requesting rotation does not know.
+    #[error("another change of the key is in progress")]
+    OtherChange,
 }
 
 impl Key {

@@ -4,11 +4,12 @@
 use crate::harness::peers::hashicorp_serf;
 use crate::harness::rpc::{Listener, client};
 use crate::harness::{
-    Agent, CommandOutput, Network, Scratch, Signal, check_exact_members, soon, wait_until, within,
+    Agent, CommandOutput, Network, Scratch, Signal, check_exact_members, serf_ctl, soon, wait_until, within,
 };
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -370,6 +371,69 @@ fn key_command_reports_what_it_has_not_changed() {
     b.kill();
     wait_until(soon(), "the command warns about b", || {
         let output = a.ctl(&["keys", "-install", NEW]);
-        if output.stderr.contains("failed members have missed") { Ok(()) } else { Err(output.to_string()) }
+        if output.stderr.contains("b may have missed this change") { Ok(()) } else { Err(output.to_string()) }
     });
+}
+
+#[test]
+fn single_steps_and_rotation_name_a_member_that_has_left() {
+    let net = Network::claim();
+    let scratch = Scratch::new("left");
+    let mut agents = start_with_keyrings(&net, &scratch, 2);
+    wait_for_all(&agents);
+    agents[1].signal(Signal::Interrupt);
+    agents[1].wait_exit(soon());
+    for step in [format!("-install={NEW}"), format!("-use={NEW}"), format!("-remove={UNKNOWN}")] {
+        let output = agents[0].ctl(&["keys", &step]);
+        output.expect_success();
+        assert!(output.stderr.starts_with("Warning: n2 may have missed this change"), "{output}");
+    }
+    let refusal = agents[0].ctl(&["keys", "-rotate"]).expect_failure();
+    assert!(refusal.contains("n2 (left)") && refusal.contains("force-leave -prune"), "{refusal}");
+    assert_eq!(read_keyring(&scratch, 1), [NEW, OLD]);
+}
+
+fn read_keyring(scratch: &Scratch, host: u8) -> Vec<String> {
+    serde_json::from_slice(&fs::read(scratch.path().join(format!("ring{host}"))).unwrap()).unwrap()
+}
+
+#[test]
+fn rotation_needs_keyring_files_and_outlasts_a_restart_of_its_agent() {
+    let net = Network::claim();
+    let scratch = Scratch::new("rotate");
+    let mut agents = start_with_keyrings(&net, &scratch, 2);
+    let mut fileless = net.agent("n3", 3).flag(format!("-encrypt={OLD}")).join(net.gossip(1)).start();
+    wait_until(soon(), "the command names the member without a file", || {
+        if agents[1].members()?.len() < 3 {
+            return Err("n3 is not listed".into());
+        }
+        let refusal = agents[1].ctl(&["keys", "-rotate", "-assume-keyring-files"]).expect_failure();
+        if refusal.contains("n3 (no keyring file)") { Ok(()) } else { Err(refusal) }
+    });
+    assert_eq!(read_keyring(&scratch, 1), [OLD]);
+    fileless.signal(Signal::Terminate);
+    fileless.wait_exit(soon());
+    let ring = scratch.file("ring3", &format!("[\"{OLD}\"]"));
+    agents.push(net.agent("n3", 3).flag(format!("-keyring-file={ring}")).join(net.gossip(1)).start());
+    wait_for_all(&agents);
+
+    let rpc_addr = format!("-rpc-addr={}", net.rpc(2));
+    let output = thread::scope(|scope| {
+        let command =
+            scope.spawn(|| Command::new(serf_ctl()).args(["keys", "-rotate", &rpc_addr]).output().unwrap());
+        // The command pauses after this step.
+        wait_until(soon(), "the primary key has changed", || {
+            if read_keyring(&scratch, 2)[0] == OLD { Err("the old key".into()) } else { Ok(()) }
+        });
+        agents[1].signal(Signal::Terminate);
+        agents[1].wait_exit(soon());
+        agents[1] = agents[1].spec().start();
+        command.join().unwrap()
+    });
+    assert!(output.status.success(), "{output:?}");
+    let ring = read_keyring(&scratch, 1);
+    assert!(ring.len() == 1 && ring[0] != OLD);
+    assert!((2..=3).all(|host| read_keyring(&scratch, host) == ring));
+    let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert!(!printed.contains(&ring[0]) && !printed.contains(OLD), "{printed}");
 }

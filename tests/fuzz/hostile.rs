@@ -271,6 +271,7 @@ impl<C: Choices> Liar<'_, C> {
                     message: self.pick(&["", "no"]).into(),
                     keys: (0..self.choices.below(3)).map(|_| self.pick(&keys).into()).collect(),
                     primary: self.pick(&keys).into(),
+                    ..NodeKeyResponse::default()
                 })
             }
             _ => self.bytes(40),

@@ -89,6 +89,7 @@ impl Environment {
             events: EventSettings {
                 user_events: UserEvents::new(user_events, Moment::ZERO, &mut fastrand::Rng::with_seed(1)),
                 query_limits: QueryLimits::default(),
+                key_storage: Default::default(),
                 resolve_names: true,
                 keyring: None,
                 restored_clocks: Clocks::default(),

@@ -51,12 +51,14 @@ impl World {
         self.with_node(pid, |node, now, out| node.start_query(params, request_id, now, out));
     }
 
-    /// Sends a key command to all members. The report is added to the `key_reports` of the process.
-    pub(crate) fn start_key_query(&mut self, pid: Pid, command: &KeyCommand) {
+    /// Sends a key command to all members. The report is added to the `key_reports` of the process, or to its
+    /// `rotation_reports` under the returned id.
+    pub(crate) fn start_key_query(&mut self, pid: Pid, command: &KeyCommand) -> RequestId {
         let request_id = self.processes[pid].next_request_id();
         self.processes[pid].listener.record_key_query();
         let input = EventInput::Request(request_id, EventRequest::StartKeyQuery(command.clone()));
         self.with_node(pid, |node, now, out| node.handle_event_input(input, now, out));
+        request_id
     }
 
     /// Sets the reaction of the event handlers to queries.
@@ -128,6 +130,9 @@ impl World {
                 self.processes[pid]
                     .listener
                     .record_key_report(*report.expect("the simulator's keys are base64"));
+            }
+            EventReply::Rotation(report) => {
+                self.processes[pid].listener.record_rotation_report(request_id, report);
             }
         }
     }

@@ -5,6 +5,7 @@ use crate::world::{Via, World};
 use serf::messaging::QueryProgress;
 use serf::messaging::coalesce::COALESCE_PERIOD;
 use serf::messaging::keys::KeyReport;
+use serf::messaging::keys::rotation_query::RotationReport;
 use serf::messaging::name_vote::MAX_VOTERS;
 use serf::messaging::queries::MAX_OUTBOUND_QUERIES;
 use serf::messaging::user_events::{MAX_BYTES, MAX_EVENTS};
@@ -94,6 +95,8 @@ pub(crate) struct DeliveryChecker {
     about_keys: usize,
     /// Reports of all finished key commands.
     pub key_reports: Vec<KeyReport>,
+    /// Reports of finished queries of rotations that their commands have not read yet.
+    pub rotation_reports: BTreeMap<RequestId, RotationReport>,
 }
 
 impl DeliveryChecker {
@@ -220,6 +223,11 @@ impl DeliveryChecker {
     pub(crate) fn record_key_report(&mut self, report: KeyReport) {
         self.about_keys -= 1;
         self.key_reports.push(report);
+    }
+
+    pub(crate) fn record_rotation_report(&mut self, request_id: RequestId, report: RotationReport) {
+        self.about_keys -= 1;
+        self.rotation_reports.insert(request_id, report);
     }
 
     fn progress(&mut self, key: QueryKey, progress: &QueryProgress) -> Result<(), DeliveryViolation> {

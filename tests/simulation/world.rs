@@ -27,6 +27,7 @@ use serf::node::event_protocol::EventSettings;
 use serf::node::snapshot::{Clocks, SnapshotState};
 use serf::tasks::ScriptInput;
 use serf::wire::message::EventHistory;
+use serf::wire::payload::keys::KeyStorage;
 use serf::wire::seal::{Keyring, SharedKeyring};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -226,6 +227,7 @@ impl World {
                 query_limits: QueryLimits::default(),
                 resolve_names: true,
                 keyring: process.keyring.clone(),
+                key_storage: KeyStorage::File,
                 restored_clocks: Clocks::default(),
                 ceilings: Ceilings::default(),
             },

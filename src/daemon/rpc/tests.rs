@@ -136,7 +136,7 @@ impl RequestExecutor for FakeAgent {
                 let _ = self.responses.send((query, payload));
                 self.sender.reply(call_id, RpcReply::from_result::<RespondCall>(result));
             }
-            AgentRequest::Keys(KeyCommand::Change(..)) => self.change_key(call_id),
+            AgentRequest::Keys(KeyCommand::Change(..) | KeyCommand::Rotation(_)) => self.change_key(call_id),
             AgentRequest::Keys(KeyCommand::List) => {
                 let response = KeyResponse { num_nodes: 2, ..KeyResponse::default() };
                 self.sender.reply(call_id, RpcReply::from_body::<ListKeysCall>(&response));

@@ -104,22 +104,22 @@ fn only_queries_for_key_changes_are_parsed() {
 #[test]
 fn key_list_is_truncated_with_a_message() {
     let ring = ring(&[OLD, NEW]);
-    let whole = list_keys(Some(&ring), 2);
+    let whole = list_keys(Some(&ring), KeyStorage::File, 2);
     assert_eq!(whole.keys, [OLD, NEW]);
     assert_eq!((whole.done, whole.message.as_str(), whole.primary.as_str()), (true, "", OLD));
-    let cut = list_keys(Some(&ring), 1);
+    let cut = list_keys(Some(&ring), KeyStorage::File, 1);
     assert_eq!(cut.keys, [OLD]);
     assert_eq!(cut.message, "truncated key list response, showing first 1 of 2 keys");
     assert_eq!((cut.done, cut.primary.as_str()), (true, OLD));
-    assert!(list_keys(Some(&ring), 0).keys.is_empty());
-    let none = list_keys(None, 2);
+    assert!(list_keys(Some(&ring), KeyStorage::File, 0).keys.is_empty());
+    let none = list_keys(None, KeyStorage::File, 2);
     assert_eq!((none.done, none.message.as_str()), (false, "Keyring is empty (encryption not enabled)"));
 }
 
 #[test]
 fn key_report_counts_responses_like_serf() {
-    let one = write_key_response(&list_keys(Some(&ring(&[OLD, NEW])), 2));
-    let other = write_key_response(&list_keys(Some(&ring(&[NEW])), 1));
+    let one = write_key_response(&list_keys(Some(&ring(&[OLD, NEW])), KeyStorage::File, 2));
+    let other = write_key_response(&list_keys(Some(&ring(&[NEW])), KeyStorage::File, 1));
     let mut report = KeyReport::new(3);
     report.add_response(&NodeName::new("a").unwrap(), &one);
     report.add_response(&NodeName::new("b").unwrap(), &other);
@@ -152,7 +152,7 @@ fn key_report_counts_responses_like_serf() {
     let mut report = KeyReport::new(1);
     report.add_response(
         &NodeName::new("a").unwrap(),
-        &write_key_response(&list_keys(Some(&ring(&[OLD, NEW])), 1)),
+        &write_key_response(&list_keys(Some(&ring(&[OLD, NEW])), KeyStorage::File, 1)),
     );
     assert_eq!(report.error_message(), None);
     assert_eq!(report.messages[&b"a"[..]], "truncated key list response, showing first 1 of 2 keys");
@@ -184,7 +184,7 @@ proptest! {
         let mut ring = ring(&[OLD]);
         for (step, seed) in steps {
             let key = Zeroizing::new(vec![seed; 16]);
-            let change = KeyChange { step: KeyOperation::ALL[step], key };
+            let change = KeyChange { step: KeyOperation::ALL[step], request: KeyRequest { key, known_keys: None } };
             let primary = ring.primary().to_base64();
             let done = change.apply(&mut ring).is_ok();
             if !(done && change.step == KeyOperation::Use) {

@@ -4,10 +4,12 @@
 //! block on a slow disk. The response to the query is sent once the change is complete.
 
 use super::{EventContext, EventProtocol, EventReply, QueryOwner};
+use crate::membership::Members;
 use crate::messaging::QueryProgress;
+use crate::messaging::keys::rotation_query::RotationResponses;
 use crate::messaging::keys::{self, KeyChange, KeyCommand, KeyOperation, KeyReport, NOTHING_TO_MODIFY};
 use crate::messaging::queries::QueryError;
-use crate::model::{Problem, QueryKey};
+use crate::model::{NodeName, Problem, QueryKey};
 use crate::node::inputs::RequestId;
 use crate::wire::message::ResponseKind;
 use crate::wire::payload::keys::{NodeKeyResponse, write_key_response};
@@ -20,6 +22,50 @@ const PARTIAL_KEY_CHANGE_ERROR: &str =
 /// Response to a key change that has arrived out of order, and would undo a later change.
 const OUTDATED_KEY_CHANGE_ERROR: &str =
     "a key change was refused because it would undo a later one; check the keys with 'serf keys -list'";
+
+/// Responses received so far for a query about keys.
+#[derive(Debug)]
+pub(super) enum KeyResponses {
+    /// Totals for a single command, and the members that have yet to respond.
+    Summary {
+        report: KeyReport,
+        expected: BTreeSet<NodeName>,
+    },
+    Rotation(RotationResponses),
+}
+
+impl KeyResponses {
+    fn new(command: &KeyCommand, members: &Members) -> KeyResponses {
+        if let KeyCommand::Rotation(query) = command {
+            return KeyResponses::Rotation(RotationResponses::new(query));
+        }
+        let listing = *command == KeyCommand::List;
+        let active = members.rows().filter(|row| row.is_active());
+        let expected: BTreeSet<_> = active.map(|row| row.name.clone()).collect();
+        KeyResponses::Summary { report: KeyReport { listing, ..KeyReport::new(expected.len()) }, expected }
+    }
+
+    fn add(&mut self, from: NodeName, payload: &[u8]) {
+        match self {
+            KeyResponses::Summary { report, expected } => {
+                // If the responder was not expected, add it to the total. Otherwise its response could hide that an
+                // expected member has not responded.
+                if !expected.remove(&from) {
+                    report.nodes += 1;
+                }
+                report.add_response(&from, payload);
+            }
+            KeyResponses::Rotation(responses) => responses.add(from, payload),
+        }
+    }
+
+    fn into_reply(self, members: &Members) -> EventReply {
+        match self {
+            KeyResponses::Summary { report, .. } => EventReply::Keys(Ok(Box::new(report))),
+            KeyResponses::Rotation(responses) => EventReply::Rotation(responses.into_report(members)),
+        }
+    }
+}
 
 impl EventProtocol {
     /// Sends a key command of an RPC client to all members.
@@ -35,12 +81,7 @@ impl EventProtocol {
         });
         match query {
             Ok(query) => {
-                let key = query.key();
-                let listing = *command == KeyCommand::List;
-                let active = ctx.members.rows().filter(|row| row.is_active());
-                let expected: BTreeSet<_> = active.map(|row| row.name.clone()).collect();
-                self.key_reports
-                    .insert(key, (KeyReport { listing, ..KeyReport::new(expected.len()) }, expected));
+                self.key_responses.insert(query.key(), KeyResponses::new(command, ctx.members));
                 self.broadcast_query(query, QueryOwner::Keys(request_id), ctx);
             }
             Err(error) => ctx.output.replies.push((request_id, EventReply::Keys(Err(error)))),
@@ -58,18 +99,14 @@ impl EventProtocol {
         match progress {
             QueryProgress::Ack { .. } => {}
             QueryProgress::Response { from, payload } => {
-                if let Some((report, expected)) = self.key_reports.get_mut(&key) {
-                    // If the responder was not expected, add it to the total. Otherwise its response could hide that an
-                    // expected member has not responded.
-                    if !expected.remove(&from) {
-                        report.nodes += 1;
-                    }
-                    report.add_response(&from, &payload);
+                if let Some(responses) = self.key_responses.get_mut(&key) {
+                    responses.add(from, &payload);
                 }
             }
             QueryProgress::Done => {
-                let report = Box::new(self.key_reports.remove(&key).unwrap_or_default().0);
-                ctx.output.replies.push((request_id, EventReply::Keys(Ok(report))));
+                if let Some(responses) = self.key_responses.remove(&key) {
+                    ctx.output.replies.push((request_id, responses.into_reply(ctx.members)));
+                }
             }
         }
     }
@@ -143,12 +180,12 @@ impl EventProtocol {
             log::info!(target: "serf", "Received list-keys query{permit}");
         }
         let Some(keyring) = keyring else {
-            let response = keys::list_keys(None, 0);
+            let response = keys::list_keys(None, self.key_storage, 0);
             self.log_key_error(&response.message, ctx);
             return self.send_key_response(key, &response, ctx);
         };
         for count in (0..=keyring.len()).rev() {
-            let response = keys::list_keys(Some(&keyring), count);
+            let response = keys::list_keys(Some(&keyring), self.key_storage, count);
             match self.send_response(key, ResponseKind::Payload, write_key_response(&response), ctx) {
                 Err(QueryError::ResponseTooLarge(_)) => {}
                 Ok(()) => {

@@ -43,6 +43,7 @@ impl TestEventProtocol {
             query_limits: QueryLimits::default(),
             resolve_names: true,
             keyring,
+            key_storage: KeyStorage::File,
             restored_clocks: Clocks::default(),
             ceilings: Ceilings::default(),
         };
@@ -121,6 +122,7 @@ fn describe(output: &EventOutput) -> Vec<String> {
             format!("keys {}/{}: {failed}", report.responses, report.nodes)
         }
         EventReply::Run(progress) => format!("{progress:?}"),
+        EventReply::Rotation(report) => format!("rotation: {} members", report.members.len()),
         EventReply::Keys(Err(why)) => format!("no keys: {why}"),
     });
     let events = output.events.iter().map(|event| match event {
@@ -543,6 +545,7 @@ fn response_of_a_new_member_does_not_replace_a_missing_one() {
     let query = find_query(&agent.start_key_query(&KeyCommand::List));
     let payload = crate::wire::payload::keys::write_key_response(&crate::messaging::keys::list_keys(
         Some(&keyring.load()),
+        KeyStorage::File,
         1,
     ));
     let ltime = query.ltime;

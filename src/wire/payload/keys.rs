@@ -3,10 +3,58 @@
 use super::read_payload;
 use crate::model::Problem;
 use crate::wire::msgpack::{Reader, Writer};
+use std::fmt;
 use zeroize::Zeroizing;
 
 const KEY_REQUEST: u8 = 7;
 const KEY_RESPONSE: u8 = 8;
+
+/// Place where a member keeps changes of its keys.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum KeyStorage {
+    /// The member writes each change to its keyring file before the change takes effect.
+    File,
+    /// The member loses all changes when it stops.
+    Memory,
+    /// HashiCorp's agents and releases before 1.3.0 do not report the place.
+    #[default]
+    Unreported,
+}
+
+impl KeyStorage {
+    /// Reads the optional field `Saved` of a message.
+    pub fn from_saved(saved: Option<bool>) -> KeyStorage {
+        match saved {
+            Some(true) => KeyStorage::File,
+            Some(false) => KeyStorage::Memory,
+            None => KeyStorage::Unreported,
+        }
+    }
+
+    /// Returns the value of the optional field `Saved` of a message.
+    pub fn to_saved(self) -> Option<bool> {
+        match self {
+            KeyStorage::File => Some(true),
+            KeyStorage::Memory => Some(false),
+            KeyStorage::Unreported => None,
+        }
+    }
+}
+
+/// Request to change a key (`keyRequest` in Serf).
+#[derive(Clone, PartialEq, Eq)]
+pub struct KeyRequest {
+    /// Key, whose size has not been checked.
+    pub key: Zeroizing<Vec<u8>>,
+    /// Checksums of all keys that the sending rotation knows. `None` for a change that is not part of a rotation.
+    pub known_keys: Option<Vec<u32>>,
+}
+
+impl fmt::Debug for KeyRequest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("KeyRequest")
+    }
+}
 
 /// Response of a member to a key query (`nodeKeyResponse` in Serf).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -19,6 +67,8 @@ pub struct NodeKeyResponse {
     pub keys: Vec<String>,
     /// Primary key of the member in base64. Only for `list-keys`.
     pub primary: String,
+    /// Place where the member keeps its keys. Only for `list-keys`.
+    pub storage: KeyStorage,
 }
 
 impl NodeKeyResponse {
@@ -35,19 +85,39 @@ pub fn write_key_request(key: &[u8]) -> Vec<u8> {
     w.out
 }
 
-/// Decodes the key from a key request, without checking its size.
-pub fn read_key_request(bytes: &[u8]) -> Result<Zeroizing<Vec<u8>>, Problem> {
-    read_payload(KEY_REQUEST, bytes, |r| Ok(r.field("Key").read_bytes()?.to_vec().into()))
+/// Encodes the key request of a rotation. HashiCorp's agents and releases before 1.3.0 ignore the field `KnownKeys`.
+pub fn write_rotation_request(key: &[u8], known_keys: &[u32]) -> Vec<u8> {
+    let mut w = Writer::start_message(KEY_REQUEST, 2);
+    w.field("Key").write_bytes(key);
+    w.field("KnownKeys").write_list_len(known_keys.len());
+    known_keys.iter().for_each(|checksum| w.write_uint(*checksum));
+    w.out
 }
 
-/// Encodes a response to a key query. The fields have the same order as in Serf.
+pub fn read_key_request(bytes: &[u8]) -> Result<KeyRequest, Problem> {
+    read_payload(KEY_REQUEST, bytes, |r| {
+        let mut known = r.field("KnownKeys");
+        let known_keys = if known.skip_nil() {
+            None
+        } else {
+            Some((0..known.read_list_len()?).map(|_| known.read_int()).collect::<Result<_, _>>()?)
+        };
+        Ok(KeyRequest { key: r.field("Key").read_bytes()?.to_vec().into(), known_keys })
+    })
+}
+
+/// Encodes a response to a key query. The fields have the same order as in Serf, which ignores `Saved`.
 pub fn write_key_response(response: &NodeKeyResponse) -> Vec<u8> {
-    let mut w = Writer::start_message(KEY_RESPONSE, 4);
+    let saved = response.storage.to_saved();
+    let mut w = Writer::start_message(KEY_RESPONSE, 4 + usize::from(saved.is_some()));
     w.field("Result").write_bool(response.done);
     w.field("Message").write_bytes(response.message.as_bytes());
     w.field("Keys").write_list_len_or_nil(response.keys.len());
     response.keys.iter().for_each(|key| w.write_bytes(key.as_bytes()));
     w.field("PrimaryKey").write_bytes(response.primary.as_bytes());
+    if let Some(saved) = saved {
+        w.field("Saved").write_bool(saved);
+    }
     w.out
 }
 
@@ -57,11 +127,14 @@ pub fn read_key_response(bytes: &[u8]) -> Result<NodeKeyResponse, Problem> {
     let text = |r: &mut Reader| r.read_bytes().map(|bytes| String::from_utf8_lossy(bytes).into_owned());
     read_payload(KEY_RESPONSE, bytes, |r| {
         let mut keys = r.field("Keys");
+        let mut saved = r.field("Saved");
+        let saved = if saved.skip_nil() { None } else { Some(saved.read_bool()?) };
         Ok(NodeKeyResponse {
             done: r.field("Result").read_bool()?,
             message: text(&mut r.field("Message"))?,
             keys: (0..keys.read_list_len()?).map(|_| text(&mut keys)).collect::<Result<_, _>>()?,
             primary: text(&mut r.field("PrimaryKey"))?,
+            storage: KeyStorage::from_saved(saved),
         })
     })
 }
@@ -75,7 +148,7 @@ mod tests {
     fn key_request_has_the_encoding_of_serf() {
         let bytes = write_key_request(b"0123456789abcdef");
         assert_eq!(bytes, b"\x07\x81\xa3Key\xb00123456789abcdef");
-        assert_eq!(**read_key_request(&bytes).unwrap(), *b"0123456789abcdef");
+        assert_eq!(**read_key_request(&bytes).unwrap().key, *b"0123456789abcdef");
         assert_eq!(write_key_request(b""), b"\x07\x81\xa3Key\xa0");
         // Key as nil, as binary data and as a string, and a request without the field.
         for (bytes, key) in [
@@ -84,8 +157,20 @@ mod tests {
             (b"\x07\x81\xa3Key\xa2\xff\x00", b"\xff\x00"),
             (b"\x07\x80", b""),
         ] {
-            assert_eq!(read_key_request(bytes).map(|key| key.to_vec()), Ok(key.to_vec()), "{bytes:?}");
+            assert_eq!(
+                read_key_request(bytes).map(|request| request.key.to_vec()),
+                Ok(key.to_vec()),
+                "{bytes:?}"
+            );
         }
+    }
+
+    #[test]
+    fn only_the_request_of_a_rotation_has_known_keys() {
+        let bytes = write_rotation_request(b"k", &[7, u32::MAX]);
+        assert_eq!(bytes, b"\x07\x82\xa3Key\xa1k\xa9KnownKeys\x92\x07\xce\xff\xff\xff\xff");
+        assert_eq!(read_key_request(&bytes).unwrap().known_keys, Some(vec![7, u32::MAX]));
+        assert_eq!(read_key_request(&write_key_request(b"k")).unwrap().known_keys, None);
     }
 
     #[test]
@@ -95,6 +180,7 @@ mod tests {
             message: String::new(),
             keys: vec!["a=".into(), "b=".into()],
             primary: "a=".into(),
+            storage: KeyStorage::Unreported,
         };
         let bytes = b"\x08\x84\xa6Result\xc3\xa7Message\xa0\xa4Keys\x92\xa2a=\xa2b=\xaaPrimaryKey\xa2a=";
         assert_eq!(write_key_response(&listed), bytes);
@@ -127,11 +213,13 @@ mod tests {
         #[test]
         fn read_reverses_write(
             done: bool,
+            saved: Option<bool>,
             message in ".{0,40}",
             keys in proptest::collection::vec(".{0,44}", 0..20),
             primary in ".{0,44}",
         ) {
-            let response = NodeKeyResponse { done, message, keys, primary };
+            let storage = KeyStorage::from_saved(saved);
+            let response = NodeKeyResponse { done, message, keys, primary, storage };
             prop_assert_eq!(read_key_response(&write_key_response(&response)), Ok(response));
         }
 

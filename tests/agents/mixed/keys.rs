@@ -112,6 +112,14 @@ fn keys_can_be_rotated_from_either_implementation() {
     }
     mixed.wait_for_agreement();
 
+    // HashiCorp's agents take part in `-rotate` if the operator confirms their keyring files.
+    let refusal = mixed.agent("o1").ctl(&["keys", "-rotate"]).expect_failure();
+    assert!(refusal.contains("h1, h2 (keyring file unknown)"), "{refusal}");
+    mixed.agent("o1").ctl(&["keys", "-rotate", "-assume-keyring-files"]).expect_success();
+    let read_keys = |name| serde_json::from_slice::<Vec<String>>(&fs::read(ring(name)).unwrap()).unwrap();
+    let kept = ["h1", "o1", "h2", "o2"].map(read_keys);
+    assert!(kept.iter().all(|keys| keys.len() == 1 && keys[0] != NEWER && *keys == kept[0]));
+
     // New agents with an old key must be rejected.
     for (name, through, old) in [("o3", "h1", OLD), ("h3", "o1", NEW), ("o4", "o1", NEW), ("h4", "h1", OLD)] {
         let through = mixed.agent(through).gossip();

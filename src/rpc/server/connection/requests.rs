@@ -202,6 +202,10 @@ impl Connection {
             Command::UseKey => change_key(KeyOperation::Use, decode::<UseKeyCall>(body)?.key),
             Command::RemoveKey => change_key(KeyOperation::Remove, decode::<RemoveKeyCall>(body)?.key),
             Command::ListKeys => Ok(AgentRequest::Keys(KeyCommand::List)),
+            Command::RotateKey => {
+                let query = decode::<RotateKeyCall>(body)?.into_query();
+                query.map(|query| AgentRequest::Keys(KeyCommand::Rotation(query)))
+            }
         };
         Ok(request.map(|request| Some(Request::Agent(request))))
     }

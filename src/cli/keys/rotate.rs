@@ -1,0 +1,235 @@
+//! `serf keys -rotate`: sends the queries of a [`Rotation`] to the agent, and prints the progress.
+
+use crate::cli::connection::{client_config, connect_to};
+use crate::cli::console::{Console, Failure};
+use crate::cli::format::OutputReader;
+use crate::cli::keygen::random_key;
+use crate::config::Flags;
+use crate::config::options::{Flag, SettingKind, option};
+use crate::messaging::keys::KeyOperation;
+use crate::messaging::keys::rotation::{
+    Blocker, Obstacle, PAUSE, Rotation, RotationAction, RotationError, RotationSettings,
+};
+use crate::messaging::keys::rotation_query::RotationReport;
+use crate::model::{Text, format_duration};
+use crate::rpc::record::RotateKeyCall;
+use crate::rpc::{Client, ClientConfig, ClientError, Refusal};
+use crate::system::clock::Clock;
+use serde_json::json;
+use std::time::Duration;
+
+pub(super) const ROTATE: Flag<bool> = option(
+    SettingKind::Switch,
+    "--rotate",
+    "Replace the keys of all members with one new key, which is not printed. All members have to be alive and \
+     have a keyring file. You can interrupt the command at any point, and repeat it.",
+)
+.into_flag();
+
+pub(super) const TIMEOUT: Flag<Duration> = option(
+    SettingKind::Duration,
+    "--timeout",
+    "Give each step of -rotate this much time, for example '10m', so that members can restart meanwhile. \
+     Without this flag, the time is two minutes.",
+)
+.into_flag();
+
+pub(super) const ASSUME_KEYRING_FILES: Flag<bool> = option(
+    SettingKind::Switch,
+    "--assume-keyring-files",
+    "Confirm for -rotate that HashiCorp's agents and releases before 1.3.0 have keyring files. They cannot \
+     report it. An agent without the file is locked out at its next start.",
+)
+.into_flag();
+
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(120);
+const FAILED: &str = "Error replacing the key";
+/// Maximum number of different obstacles in a message. Each member can report an error of its own.
+const MAX_LISTED_OBSTACLES: usize = 10;
+const UNFINISHED: &str =
+    "Members may have both the old and the new key, and keep working. Repeat the command to finish.";
+const GAVE_WAY: &str = "another change of the key is in progress, so this one has stopped without removing a key. If \
+                        the other one does not finish, repeat the command.";
+/// Advice on members that are not running.
+const ABSENCE_ADVICE: &str = "Start the agents that are not running. Remove a host that will not return with \
+                              'serf force-leave -prune NAME'.";
+
+/// Connection to the agent, which is opened again after the agent has restarted.
+struct AgentLink {
+    config: ClientConfig,
+    /// `None` after an error.
+    client: Option<Client>,
+}
+
+impl AgentLink {
+    fn send(&mut self, call: &RotateKeyCall) -> Result<RotationReport, ClientError> {
+        let mut client = match self.client.take() {
+            Some(client) => client,
+            None => Client::connect(&self.config)?,
+        };
+        let reply = client.call(call)?;
+        self.client = Some(client);
+        Ok(reply.into())
+    }
+}
+
+/// Prints lines about the progress, without repeating the previous one.
+struct Progress<'a, 'b> {
+    console: &'a mut Console<'b>,
+    timeout: Duration,
+    latest_step: String,
+    latest_wait: String,
+}
+
+impl Progress<'_, '_> {
+    fn print_step(&mut self, operation: KeyOperation) {
+        let line = match operation {
+            KeyOperation::Install => "==> Installing a new key on all members...",
+            KeyOperation::Use => "==> Changing the primary key on all members...",
+            KeyOperation::Remove => "==> Removing the old keys from all members...",
+        };
+        if self.latest_step != line {
+            // A closed pipe, as in `serf keys -rotate | head`, must not end the rotation as if it had succeeded.
+            let _ = self.console.print_line(line);
+            self.latest_step = line.into();
+        }
+    }
+
+    fn print_wait(&mut self, reason: String) {
+        if self.latest_wait != reason {
+            let timeout = format_duration(self.timeout);
+            let _ = self.console.print_line(format!("Waiting, at most {timeout} for this step: {reason}"));
+            self.latest_wait = reason;
+        }
+    }
+}
+
+pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
+    let settings = RotationSettings {
+        timeout: flags
+            .duration_value(&TIMEOUT)
+            .filter(|timeout| !timeout.is_zero())
+            .unwrap_or(DEFAULT_TIMEOUT),
+        assumes_keyring_files: flags.is_enabled(&ASSUME_KEYRING_FILES),
+    };
+    let config = client_config(flags);
+    let mut client = connect_to(&config)?;
+    if client.agent_info().map_err(explain_agent_error)?.awaits_first_join() {
+        return Err(Failure::with_context(
+            FAILED,
+            "this agent has not joined its cluster. No key has changed.",
+        ));
+    }
+    let mut progress = Progress {
+        console,
+        timeout: settings.timeout,
+        latest_step: String::new(),
+        latest_wait: String::new(),
+    };
+    let members = rotate(settings, AgentLink { config, client: Some(client) }, &mut progress)?;
+    console.print_json(&json!({ "members": members }))?;
+    console.print_line(format!("==> Successfully replaced the key! Members with the new key: {members}"))
+}
+
+/// Executes the actions of a rotation until it ends. Returns the number of members.
+fn rotate(
+    settings: RotationSettings,
+    mut agent: AgentLink,
+    progress: &mut Progress<'_, '_>,
+) -> Result<usize, Failure> {
+    let clock = Clock::start();
+    let mut rotation = Rotation::new(settings, clock.now());
+    let mut action = RotationAction::Survey;
+    loop {
+        let outcome = match action {
+            RotationAction::Survey => {
+                agent.send(&RotateKeyCall::survey()).map(|report| rotation.handle_survey(report, clock.now()))
+            }
+            RotationAction::Step(step) => {
+                progress.print_step(step.operation);
+                agent.send(&RotateKeyCall::from_step(step)).map(|report| Ok(rotation.handle_step(report)))
+            }
+            RotationAction::Pause(blockers) => {
+                if !blockers.is_empty() {
+                    progress.print_wait(describe_blockers(&blockers));
+                }
+                std::thread::sleep(PAUSE);
+                Ok(Ok(RotationAction::Survey))
+            }
+            RotationAction::CreateKey => Ok(rotation.begin(random_key()?, clock.now())),
+            RotationAction::Finish => return Ok(rotation.num_members()),
+        };
+        action = match outcome {
+            Ok(Ok(action)) => action,
+            Ok(Err(error)) => return Err(explain_rotation_error(&error, &rotation)),
+            Err(error) if rotation.waits_for_agent(clock.now()) => {
+                progress.print_wait(error.to_string());
+                RotationAction::Pause(Vec::new())
+            }
+            Err(error) if rotation.has_begun() => {
+                return Err(Failure::with_context(FAILED, format!("{error}. {UNFINISHED}")));
+            }
+            Err(error) => return Err(explain_agent_error(error)),
+        };
+    }
+}
+
+fn explain_agent_error(error: ClientError) -> Failure {
+    if error.refusal() == Some(Refusal::UnsupportedCommand) {
+        Failure::with_context(FAILED, "-rotate needs an agent of release 1.3.0 or later on this host")
+    } else {
+        Failure::from_request(FAILED, error)
+    }
+}
+
+fn explain_rotation_error(error: &RotationError, rotation: &Rotation) -> Failure {
+    let (reason, blockers) = match error {
+        RotationError::Refused(blockers) => ("", blockers),
+        RotationError::TimedOut(blockers) => ("the time is over: ", blockers),
+        RotationError::GaveWay => return Failure::with_context(FAILED, GAVE_WAY),
+    };
+    let state = if rotation.has_begun() { UNFINISHED } else { "No key has changed." };
+    let mut text = format!("{reason}{}. {state}", describe_blockers(blockers));
+    let mut given = Vec::new();
+    for advice in blockers.iter().filter_map(|blocker| advise(&blocker.obstacle)) {
+        if !given.contains(&advice) {
+            given.push(advice);
+            text.push('\n');
+            text.push_str(advice);
+        }
+    }
+    Failure::with_context(FAILED, text)
+}
+
+fn advise(obstacle: &Obstacle) -> Option<&'static str> {
+    match obstacle {
+        Obstacle::Failed | Obstacle::Left | Obstacle::NoResponse => Some(ABSENCE_ADVICE),
+        Obstacle::NoKeyringFile => Some("Set keyring_file on every host; see 'serf help security'."),
+        Obstacle::UnreportedStorage => Some(
+            "HashiCorp's agents and releases before 1.3.0 do not report it. If all of them have keyring_file set, \
+             add -assume-keyring-files.",
+        ),
+        Obstacle::Refused(_) | Obstacle::ForeignKey => None,
+    }
+}
+
+/// Names the members with their obstacles. Members with the same obstacle are listed together.
+fn describe_blockers(blockers: &[Blocker]) -> String {
+    let mut obstacles: Vec<&Obstacle> = Vec::new();
+    for blocker in blockers {
+        if obstacles.len() < MAX_LISTED_OBSTACLES && !obstacles.contains(&&blocker.obstacle) {
+            obstacles.push(&blocker.obstacle);
+        }
+    }
+    let mut text = Vec::new();
+    for obstacle in obstacles {
+        let affected = blockers.iter().filter(|blocker| blocker.obstacle == *obstacle);
+        let names: Vec<&Text> = affected.map(|blocker| &blocker.name).collect();
+        if !text.is_empty() {
+            text.extend_from_slice(b"; ");
+        }
+        text.extend_from_slice(&OutputReader::Person.format_name_list(&names));
+        text.extend_from_slice(&OutputReader::Person.escape(format!(" ({obstacle})")));
+    }
+    String::from_utf8_lossy(&text).into_owned()
+}
