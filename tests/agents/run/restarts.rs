@@ -81,8 +81,6 @@ fn next_agent_reports_the_script_that_has_stopped_its_predecessor() {
     let mut pair = Pair::start(true, false);
     let child = pair.upgrade(1, &[], "INT true");
     pair.restart(1);
-    let waiting = run(&pair.agents[0], "-node=b -timeout=1s upgrade 0").expect_failure();
-    assert!(waiting.starts_with("b: timeout (the handler was busy"), "{waiting}");
     pair.continue_script();
     assert_ends(child, 0, "b: ok\n    before\n    after\n");
 
@@ -95,6 +93,15 @@ fn next_agent_reports_the_script_that_has_stopped_its_predecessor() {
     pair.restart(0);
     pair.continue_script();
     assert_ends(child, 0, "a: ok\n    before\n    after\n");
+
+    // The script also keeps its handler busy. The second run would stop a rollout, so that ends first.
+    let mut child = pair.upgrade(1, &[], "INT true");
+    child.kill().unwrap();
+    child.wait().unwrap();
+    pair.restart(1);
+    let waiting = run(&pair.agents[0], "-node=b -timeout=1s upgrade 0").expect_failure();
+    assert!(waiting.starts_with("b: timeout (the handler was busy"), "{waiting}");
+    pair.continue_script();
 }
 
 #[test]
