@@ -55,6 +55,7 @@ mod released_library;
 mod reload;
 mod service_manager;
 mod startup;
+mod together;
 mod wakeups;
 
 // Commands and RPC clients
