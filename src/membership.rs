@@ -21,6 +21,8 @@
 //! | `reconnect`, `seeds`, `retry_join` | attempts to contact missing members |
 //! | `shutdown` | the last message before the agent stops without leaving |
 //! | `reaped_members` | members that were removed from the table, so that outdated messages do not add them again |
+//! | `departures` | failed, left and pruned members that this process has not witnessed |
+//! | `restoration` | the list of members from the snapshot |
 //! | `coordinates`, `vivaldi` | network coordinates |
 //! | `effects` | the actions that rules request |
 //!
@@ -35,6 +37,7 @@ mod conflict;
 mod contact;
 mod coordinates;
 mod delta;
+mod departures;
 mod detection_time;
 mod effects;
 mod intent;
@@ -44,6 +47,7 @@ pub(crate) mod push_pull;
 mod reaped_members;
 mod receive;
 mod reconnect;
+mod restoration;
 mod retry_join;
 mod rings;
 mod row;
@@ -64,6 +68,7 @@ pub use change_log::{ChangeFlag, Changes, MemberChange};
 pub use config::{Config, MAX_ACTIVE, Profile};
 pub use contact::Contact;
 pub(crate) use delta::{bucket_index, num_buckets, row_id};
+pub use departures::MAX_DEPARTURES;
 pub use effects::{Effects, StreamRequest, Target, TcpPingResult, Transmit};
 pub use probe::Prober;
 pub use push_pull::{PARTIAL_PUSH_PULL_ROWS, PushPullSchedule, RebroadcastBudget};
@@ -71,6 +76,9 @@ pub use push_pull::{PARTIAL_PUSH_PULL_ROWS, PushPullSchedule, RebroadcastBudget}
 pub use reaped_members::MAX_INTENTS;
 pub use receive::{handle_batch, handle_ping};
 pub use reconnect::ReconnectSchedule;
+#[cfg(feature = "internals")]
+pub use restoration::RESTORATION_TIMEOUT;
+pub use restoration::{DatedDeparture, Listing, PreviousMembers};
 pub use retry_join::RetryJoin;
 pub use rings::{
     Direction, REPAIR_RING, TREE_RING, first_member_in_range, members_between, neighbours, ring_position,

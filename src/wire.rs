@@ -28,6 +28,7 @@ pub mod compression;
 pub mod coordinate;
 pub mod datagram;
 pub mod delta;
+pub mod departures;
 pub mod envelope;
 mod error;
 pub mod frame;

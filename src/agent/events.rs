@@ -126,16 +126,20 @@ impl EventActor {
     fn fetch_member_events(&mut self) {
         {
             let table = self.shared.table.read();
-            if table.events.is_empty() && table.claimant.is_none() {
+            if table.events.is_empty() && table.relisted.is_empty() && table.claimant.is_none() {
                 return;
             }
         }
-        let (events, claimant) = {
-            let mut table = self.shared.table.write();
-            (std::mem::take(&mut table.events), table.claimant.take())
-        };
+        let mut table = self.shared.table.write();
+        let events = std::mem::take(&mut table.events);
+        let relisted = std::mem::take(&mut table.relisted);
+        let claimant = table.claimant.take();
+        drop(table);
         self.schedule_event_fetch();
-        self.run_protocol(|protocol, ctx| protocol.handle_member_events(events, claimant, ctx));
+        self.run_protocol(|protocol, ctx| {
+            protocol.handle_member_events(events, claimant, ctx);
+            protocol.handle_relisted_members(relisted, ctx);
+        });
     }
 
     /// Schedules a wake-up within [`EVENT_FETCH_INTERVAL`], so that other threads need not wake this thread for events

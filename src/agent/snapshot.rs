@@ -1,5 +1,5 @@
 //! The thread `serf-snapshot`, which writes the snapshot file. After a crash, the agent reads from this file which
-//! members were alive and what the Lamport times were.
+//! members it listed and what the Lamport times were.
 //!
 //! `serf-events` reports each change of a member, each query, and the user events that no script handles. The daemon's
 //! `serf-handlers` reports the other user events when it has queued them or has started their handlers. If anybody
@@ -25,6 +25,7 @@ pub(crate) use lock::is_snapshot_in_use;
 pub(crate) use sender::SnapshotSender;
 
 use super::table::SharedTable;
+use crate::membership::PreviousMembers;
 use crate::messaging::event_memory::EventMemory;
 use crate::model::{NodeName, WaitingEvent};
 use crate::node::snapshot::{Clocks, SnapshotState};
@@ -90,6 +91,11 @@ impl Snapshot {
     /// Returns the names and addresses of the members that were alive.
     pub(crate) fn last_alive_members(&self) -> Vec<(NodeName, SocketAddr)> {
         self.state.alive_members().map(|(name, addr)| (name.clone(), addr)).collect()
+    }
+
+    /// Returns the members that the previous process has listed.
+    pub(crate) fn previous_members(&self) -> PreviousMembers {
+        self.state.previous_members()
     }
 
     /// Starts the thread. When the thread is stopped, it writes the remaining changes.

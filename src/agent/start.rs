@@ -69,7 +69,8 @@ pub(crate) struct PreparedMember<'a> {
 }
 
 impl<'a> PreparedMember<'a> {
-    /// Creates a member with the given tags. At first, its membership table contains only the member itself.
+    /// Creates a member with the given tags. At first, its membership table contains only the member itself, and
+    /// the failed and left members of its snapshot.
     pub(crate) fn new(
         config: &'a AgentConfig,
         tags: Tags,
@@ -95,6 +96,8 @@ impl<'a> PreparedMember<'a> {
             UserEvents::new(user_event_settings(config, &rules, &envelope, snapshot.as_ref()), now, &mut rng);
         let mut members = Members::new(rules.clone(), me, now, &mut effects).map_err(io::Error::other)?;
         members.restore_lamport_clock(restored_clocks.member, now);
+        let listed = snapshot.as_ref().map(Snapshot::previous_members).unwrap_or_default();
+        members.restore(listed, user_events.standing(), now, &mut effects);
         let datagram_protocol = DatagramProtocol::new(&members, user_events.clone(), now, &mut rng);
         let settings = EventSettings {
             user_events: user_events.clone(),

@@ -68,6 +68,11 @@ impl AgentExecutor {
 }
 
 impl RequestExecutor for AgentExecutor {
+    /// Returns false while a restarted agent may lack members, because a command would silently omit them.
+    fn is_ready(&self) -> bool {
+        !self.handle.members().is_restoring()
+    }
+
     fn handle_request(&mut self, request: AgentRequest, call_id: CallId) -> Option<RpcReply> {
         match request {
             AgentRequest::Members(filter) => {

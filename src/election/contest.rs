@@ -335,7 +335,7 @@ impl Election {
             Some(reason)
         } else if self.is_removed || ctx.members.local_row().status() != Status::Alive {
             Some(Reason::Excluded)
-        } else if self.candidacy.rules.voters.is_none() && ctx.members.len() == 1 {
+        } else if self.candidacy.rules.voters.is_none() && ctx.members.has_witnessed_nobody() {
             // The agent has not joined its cluster yet, so the number of voters is unknown.
             Some(Reason::NoOtherMember)
         } else {

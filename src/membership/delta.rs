@@ -71,7 +71,9 @@ impl Members {
         if mentioned.is_empty() {
             return Vec::new();
         }
-        let left = self.rows_of_left_members().filter(|row| mentioned.contains(&name_hash(&row.name)));
+        let left = self
+            .rows_of_left_members()
+            .filter(|row| !row.is_secondhand && mentioned.contains(&name_hash(&row.name)));
         left.take(MAX_FAILED_HASHES).map(Row::to_peer_row).collect()
     }
 
@@ -102,7 +104,9 @@ impl Members {
         for row in theirs {
             let was_known = self.row(&row.node).is_some_and(Row::is_active);
             self.merge_row(row, budget, now, effects);
-            let Some(mine) = self.row(&row.node).or_else(|| self.reaped_members.reaped_row(&row.node)) else {
+            let Some(mine) =
+                self.witnessed_row(&row.node).or_else(|| self.reaped_members.reaped_row(&row.node))
+            else {
                 continue;
             };
             let is_present = matches!(row.state, PeerState::Alive | PeerState::Suspect);

@@ -135,6 +135,8 @@ pub struct Effects {
     pub broadcasts: Vec<Message>,
     /// Member events to deliver to event handlers, RPC streams and the log.
     pub events: Vec<MemberEvent>,
+    /// Members whose departure has changed without a member event, and which the snapshot has to record again.
+    pub relisted: Vec<NodeName>,
     /// TCP operations to start.
     pub streams: Vec<StreamRequest>,
     /// Address of another process that claims the name of this agent.

@@ -5,6 +5,7 @@
 //! broadcast the intent. A second copy of the intent is therefore ignored. Otherwise members would send it back and
 //! forth forever.
 
+use super::departures::RemovalCause;
 use super::effects::Effects;
 use super::row::State;
 use super::table::{LocalStatus, Members};
@@ -38,7 +39,7 @@ impl Members {
         if !self.witness_intent_time("join", &msg.node, msg.ltime, now) {
             return false;
         }
-        let Some(row) = self.rows.get(&msg.node) else {
+        let Some(row) = self.witnessed_row(&msg.node) else {
             let (is_new, returns) = self.reaped_members.record_join_intent(&msg.node, msg.ltime, now);
             if let Some(alive) = returns {
                 self.handle_alive(&alive, now, effects);
@@ -118,6 +119,9 @@ impl Members {
                 self.prune_member(&msg.node, now, effects);
             } else {
                 self.prunes.insert(msg.node.clone(), due, ());
+                if self.departure(&msg.node).is_some() {
+                    effects.relisted.push(msg.node.clone());
+                }
             }
         }
         true
@@ -127,6 +131,7 @@ impl Members {
     fn prune_member(&mut self, name: &NodeName, now: Moment, effects: &mut Effects) {
         if let Some(row) = self.remove_member(name, effects) {
             self.reaped_members.insert_pruned(&row, now);
+            self.record_removal(name, row.status_ltime, RemovalCause::Pruned, now, effects);
         }
     }
 

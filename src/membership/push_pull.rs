@@ -75,7 +75,7 @@ impl Members {
         let start = self.rows.name_at_probe_cursor();
         let others =
             self.rows.rows_after(start).chain(self.rows().take_while(|row| Some(&row.name) <= start));
-        let others = others.filter(|row| row.name != self.me).filter(is_sent);
+        let others = others.filter(|row| row.name != self.me && !row.is_secondhand).filter(is_sent);
         let all = [self.local_row()].into_iter().chain(others).chain(self.reaped_members.reaped_rows());
         let mut bytes = 0;
         let rows = all.take_while(|row| {
@@ -165,9 +165,10 @@ impl Members {
         if row.node != self.me && !self.is_compatible(&row.node, row.addr, &row.versions, now) {
             return;
         }
+        self.settle_awaited_member(row, now, effects);
         let incarnation = row.incarnation;
         let node = row.node.clone();
-        let is_newer = || self.row(&node).is_none_or(|mine| mine.incarnation < incarnation);
+        let is_newer = || self.witnessed_row(&node).is_none_or(|mine| mine.incarnation < incarnation);
         if row.state == PeerState::Alive || row.state == PeerState::Suspect && is_newer() {
             self.apply_alive(&row.alive_message(), rebroadcast, now, effects);
         }
@@ -221,6 +222,7 @@ impl Members {
                     });
                 }
             }
+            _ if mine.is_secondhand => {}
             _ if row.leaving => drop(self.apply_leave_intent(&leave, now, effects)),
             _ => drop(self.apply_join_intent(&join, now, effects)),
         }

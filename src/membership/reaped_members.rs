@@ -6,7 +6,7 @@
 //!   suspected, declared failed and removed, until the next outdated message arrives. Therefore the tombstone is kept
 //!   for longer than the row. In a push/pull, the member is still sent as failed or left. Other members do not add an
 //!   unknown member in this state, and the member itself can refute if it is alive.
-//! * **Pruned members** are not sent to others.
+//! * **Pruned members** are not sent in push/pulls.
 //! * **Recent intents** have arrived before the alive messages of their members.
 
 use super::row::Row;
@@ -129,6 +129,10 @@ impl ReapedMembers {
 
     pub(super) fn insert_reaped(&mut self, row: Box<Row>) {
         self.reaped.insert(row.name.clone(), row.state_since, row);
+    }
+
+    pub(super) fn forget_reaped(&mut self, name: &NodeName) {
+        self.reaped.remove(name);
     }
 
     pub(super) fn insert_pruned(&mut self, row: &Row, now: Moment) {

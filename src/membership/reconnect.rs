@@ -138,7 +138,7 @@ impl LeaveVerifier {
                 .next_left_member(self.last.as_ref())
                 .filter(|(since, _)| *since + LEAVE_CHECK_DELAY <= now);
             let Some((since, name)) = next.cloned() else { break };
-            if let Some(row) = members.row(&name).filter(|row| row.name != *members.local_name()) {
+            if let Some(row) = members.witnessed_row(&name).filter(|row| row.name != *members.local_name()) {
                 let is_proven = row.probes.has_responded();
                 let among = if is_proven { members.num_responsive_hosts() } else { members.num_active() };
                 let is_asked = members.local_status() == LocalStatus::Alive

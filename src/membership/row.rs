@@ -44,7 +44,8 @@ pub struct Row {
     /// Highest incarnation that was accepted, in any state.
     pub incarnation: Incarnation,
     pub state: State,
-    /// Time at which the member last became active, failed or left. Becoming a suspect does not change this time.
+    /// Time at which the member last became active, failed or left. Becoming a suspect does not change this time. In a
+    /// secondhand row, the time can precede the start of this process.
     pub state_since: Moment,
     /// Time at which the member was first seen at its current address. Later failures and returns do not change it.
     pub known_since: Moment,
@@ -55,6 +56,9 @@ pub struct Row {
     /// Whether the member was added shortly after a tombstone was evicted from the full table. If so, its name may
     /// really belong to the evicted member.
     pub may_have_taken_name: bool,
+    /// Whether this process knows the member only as failed or left, from its snapshot or from another member. The
+    /// protocol treats such a row as absent, see `departures`.
+    pub is_secondhand: bool,
     /// Results of this agent's probes of the member.
     pub probes: ProbeRecord,
     /// Network coordinate from the last ack of the member that contained a valid coordinate.
@@ -122,6 +126,7 @@ impl Row {
             leaving: false,
             status_ltime: LamportTime::ZERO,
             may_have_taken_name: false,
+            is_secondhand: false,
             probes: ProbeRecord::default(),
             coordinate: None,
             next_notice_at: Moment::ZERO,

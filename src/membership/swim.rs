@@ -47,7 +47,7 @@ impl Members {
                 format!("Ignoring an alive message for '{}' ({addr}): {why}", msg.node)
             });
         }
-        let Some(row) = self.rows.get(&msg.node) else {
+        let Some(row) = self.witnessed_row(&msg.node) else {
             return self.add_member(msg, addr, rebroadcast, now, effects);
         };
         if msg.incarnation == row.incarnation && row.addr == addr && row.is_active() {
@@ -191,6 +191,7 @@ impl Members {
                 warn_malformed_tags(&msg.node, &msg.meta);
             }
             row.state = State::Alive;
+            row.is_secondhand = false;
             if returns {
                 row.state_since = now;
                 row.leaving = false;
@@ -448,7 +449,7 @@ impl Members {
         effects: &mut Effects,
     ) -> Option<Incarnation> {
         let ceilings = self.config.ceilings;
-        let row = self.rows.get(node)?;
+        let row = self.witnessed_row(node)?;
         if accused < row.incarnation {
             if *node == self.me {
                 self.send_alive_to_accuser(from, now, effects);
@@ -491,7 +492,7 @@ impl Members {
         let mut messages = vec![Message::from(self.local_row().alive_message())];
         let Some(row) = self.rows.get_mut(accuser).filter(|row| now >= row.next_notice_at) else { return };
         row.next_notice_at = now + pause;
-        if !row.is_active() {
+        if !row.is_active() && !row.is_secondhand {
             let incarnation = row.incarnation;
             let node = accuser.clone();
             messages.push(Message::from(Suspect { incarnation, node, from }));

@@ -14,9 +14,11 @@ use super::awareness::Awareness;
 use super::change_log::{ChangeLog, LoggedRow};
 use super::config::Config;
 use super::contact::Silence;
+use super::departures::Removals;
 use super::effects::Effects;
 use super::name_reclaims::NameReclaims;
 use super::reaped_members::ReapedMembers;
+use super::restoration::Restoration;
 use super::row::{ProbeRecord, Row};
 use super::row_store::Rows;
 use super::time_indexed_map::TimeIndexedMap;
@@ -64,6 +66,8 @@ pub struct Members {
     /// member is still active, or has only just failed or left.
     pub(super) prunes: TimeIndexedMap<()>,
     pub(super) reaped_members: ReapedMembers,
+    pub(super) removals: Removals,
+    pub(super) restoration: Restoration,
     pub(super) name_reclaims: NameReclaims,
     pub(super) clock: LamportClock,
     pub(super) local_status: LocalStatus,
@@ -77,7 +81,7 @@ pub struct Members {
     pub(super) awareness: Awareness,
     /// Probes without a response, or `None` if another host has responded since the last one.
     silence: Option<Silence>,
-    /// Whether the table has ever contained another member.
+    /// Whether the table has ever contained another active member.
     pub has_joined: bool,
     /// Number of members that could confirm a suspicion, as all suspicions have stored it.
     pub(super) witnesses: u32,
@@ -123,6 +127,8 @@ impl Members {
             index: Index::default(),
             prunes: TimeIndexedMap::default(),
             reaped_members: ReapedMembers::default(),
+            removals: Removals::default(),
+            restoration: Restoration::default(),
             name_reclaims: NameReclaims::default(),
             clock,
             local_status: LocalStatus::Alive,
@@ -178,15 +184,23 @@ impl Members {
         Some(kind)
     }
 
-    /// Adds a member to the table, and emits its join event.
+    /// Adds an active member to the table in place of any secondhand row, and emits its join event.
     pub(super) fn insert(&mut self, row: Row, effects: &mut Effects) {
         let event = MemberEvent { kind: MemberEventKind::Join, member: row.to_member() };
+        self.remove_silently(&row.name);
+        self.has_joined |= row.name != self.me;
+        self.insert_silently(row);
+        self.emit_event(event, effects);
+    }
+
+    /// Adds a row without a member event.
+    pub(super) fn insert_silently(&mut self, row: Row) {
         let name = row.name.clone();
+        self.removals.remove(&name);
+        self.stop_awaiting(&name);
         self.index.update(&name, None, Some(IndexedRow::from_row(&row)));
         self.rows.insert(row);
-        self.has_joined |= self.len() > 1;
         self.log_change(&name, None);
-        self.emit_event(event, effects);
     }
 
     /// Updates the statistics about probes of a member and syncs with it.
@@ -202,11 +216,17 @@ impl Members {
         if *name == self.me {
             return None;
         }
+        let row = self.remove_silently(name)?;
+        self.emit_event(MemberEvent { kind: MemberEventKind::Reap, member: row.to_member() }, effects);
+        Some(row)
+    }
+
+    /// Removes the row of another member without a member event.
+    pub(super) fn remove_silently(&mut self, name: &NodeName) -> Option<Box<Row>> {
         let row = self.rows.remove(name)?;
         self.index.update(name, Some(IndexedRow::from_row(&row)), None);
         self.log_change(name, Some(LoggedRow::new(&row)));
         self.prunes.remove(name);
-        self.emit_event(MemberEvent { kind: MemberEventKind::Reap, member: row.to_member() }, effects);
         Some(row)
     }
 

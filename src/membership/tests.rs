@@ -6,6 +6,7 @@
 mod accusations;
 mod conflict;
 mod coordinates_in_acks;
+mod departures;
 mod intents;
 mod limits;
 mod ping_responses;

@@ -172,7 +172,7 @@ impl EventRule {
     }
 
     /// Handles the start of a sync. Call this before the events of the sync are judged.
-    pub fn meet(&mut self, encounter: Encounter<'_>, now: Moment) {
+    pub fn meet(&mut self, encounter: Encounter<'_>, now: Moment) -> Meeting {
         let standing = self.clocks.standing();
         let meeting = match encounter.cluster {
             Some(theirs) => self.clocks.meet(theirs, encounter.known_for, now),
@@ -190,7 +190,7 @@ impl EventRule {
             if !has_returned && (standing == Standing::Alone || is_stranger || meeting.has_changed_cluster) {
                 self.replay_until = now + SETTLING_TIME;
             }
-            return;
+            return meeting;
         }
         if meeting.has_new_clock || is_stranger || encounter.cluster.is_some() && !meeting.had_common_clock {
             // An earlier replay does not extend to the past of another cluster.
@@ -207,6 +207,7 @@ impl EventRule {
             self.min_time = encounter.event_ltime;
             self.is_recorded = false;
         }
+        meeting
     }
 
     pub fn standing(&self) -> Standing {

@@ -1,6 +1,7 @@
 //! The state of user events that several threads share: the Lamport clock, the recent events in `event_store`, and
 //! `event_rule`, which decides which of the new events are delivered.
 
+use super::cluster_clocks::Meeting;
 use super::event_memory::{ClusterRecord, EventMemory};
 use super::event_rule::{Encounter, EventRule, PastEvents, SkipReason};
 #[cfg(any(test, feature = "internals"))]
@@ -186,13 +187,13 @@ impl UserEvents {
     }
 
     /// Handles the clocks of another member at the start of a sync.
-    pub fn meet(&self, mut encounter: Encounter<'_>, now: Moment) {
+    pub fn meet(&self, mut encounter: Encounter<'_>, now: Moment) -> Meeting {
         let mut state = self.lock();
         // The Lamport clock is advanced at once, because an event of this agent must not fall below the minimum time.
         if !state.clock.witness(encounter.event_ltime.previous(), now) {
             encounter.event_ltime = LamportTime::ZERO;
         }
-        state.rule.meet(encounter, now);
+        state.rule.meet(encounter, now)
     }
 
     pub fn standing(&self) -> Standing {

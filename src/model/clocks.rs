@@ -90,6 +90,11 @@ impl Ceilings {
         self.start.saturating_add(now.since_start())
     }
 
+    /// Returns the wall-clock time. A clock that was before [`CEILING_EPOCH`] at the start counts from that date.
+    pub fn unix_time(self, now: Moment) -> Duration {
+        CEILING_EPOCH.saturating_add(self.time_since_epoch(now))
+    }
+
     /// Returns the maximum incarnation that a member may announce for itself.
     pub fn max_incarnation(self, now: Moment) -> Incarnation {
         let ceiling = INCARNATION_BASE.saturating_add(self.time_since_epoch(now).as_secs());

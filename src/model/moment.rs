@@ -8,33 +8,41 @@ use std::time::Duration;
 ///
 /// The protocol logic never reads a clock. Its caller, either a thread of the agent or the simulator, passes in the
 /// current time. This allows tests in virtual time.
+///
+/// A moment can precede the start of the clock, because a member may have failed before this process started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Moment(u64);
+pub struct Moment(i64);
 
 impl Moment {
     /// Start of the clock.
     pub const ZERO: Moment = Moment(0);
     /// A time that is later than any real deadline.
-    pub const NEVER: Moment = Moment(u64::MAX);
+    pub const NEVER: Moment = Moment(i64::MAX);
 
-    /// Returns the moment at the given offset from the start of the clock. Saturates after 584 years.
+    /// Returns the moment at the given offset from the start of the clock. Saturates after 292 years.
     pub fn from_start(since_start: Duration) -> Self {
-        Moment(u64::try_from(since_start.as_nanos()).unwrap_or(u64::MAX))
+        Moment(saturating_nanos(since_start))
     }
 
-    /// Returns the nanoseconds since the start of the clock.
+    /// Returns the nanoseconds since the start of the clock: zero for earlier moments, and `u64::MAX` for
+    /// [`Moment::NEVER`].
     pub fn as_nanos(self) -> u64 {
-        self.0
+        if self == Moment::NEVER { u64::MAX } else { u64::try_from(self.0).unwrap_or(0) }
     }
 
-    /// Returns the duration since the start of the clock.
+    /// Returns the duration since the start of the clock, or zero for earlier moments.
     pub fn since_start(self) -> Duration {
-        Duration::from_nanos(self.0)
+        Duration::from_nanos(self.as_nanos())
     }
 
     /// Returns the duration from `earlier` to `self`, or zero if `earlier` is later.
     pub fn since(self, earlier: Moment) -> Duration {
-        Duration::from_nanos(self.0.saturating_sub(earlier.0))
+        if self > earlier { Duration::from_nanos(self.0.abs_diff(earlier.0)) } else { Duration::ZERO }
+    }
+
+    /// Returns the moment that is `duration` earlier, which may precede the start of the clock.
+    pub fn minus(self, duration: Duration) -> Moment {
+        Moment(self.0.saturating_sub(saturating_nanos(duration)))
     }
 
     /// Returns the duration from `now` to `self`, or zero if `self` has passed.
@@ -43,12 +51,16 @@ impl Moment {
     }
 }
 
+fn saturating_nanos(duration: Duration) -> i64 {
+    i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX)
+}
+
 impl Add<Duration> for Moment {
     type Output = Moment;
 
     /// Adds a duration. Saturates at [`Moment::NEVER`].
     fn add(self, rhs: Duration) -> Moment {
-        Moment(self.0.saturating_add(u64::try_from(rhs.as_nanos()).unwrap_or(u64::MAX)))
+        Moment(self.0.saturating_add_unsigned(u64::try_from(rhs.as_nanos()).unwrap_or(u64::MAX)))
     }
 }
 
@@ -75,5 +87,9 @@ mod tests {
         let t = Moment::ZERO + Duration::from_millis(1500);
         assert_eq!(t.since(Moment::ZERO), Duration::from_millis(1500));
         assert_eq!(t.to_string(), "1.500s");
+        let before_start = t.minus(Duration::from_secs(60));
+        assert_eq!(t.since(before_start), Duration::from_secs(60));
+        assert_eq!(before_start.since_start(), Duration::ZERO);
+        assert_eq!(before_start + Duration::MAX, Moment::NEVER);
     }
 }

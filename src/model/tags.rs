@@ -1,6 +1,7 @@
 //! Tags of a member, which are pairs of a key and a value. `wire/tags.rs` encodes them.
 
 use super::text::{Text, decode_utf8_lossy, split_pair};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::BTreeMap;
 use std::fmt;
 use triomphe::ThinArc;
@@ -26,6 +27,18 @@ impl Meta {
 impl<T: AsRef<[u8]>> From<T> for Meta {
     fn from(bytes: T) -> Meta {
         Meta(ThinArc::from_header_and_slice((), bytes.as_ref()))
+    }
+}
+
+impl Serialize for Meta {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(self.as_bytes())
+    }
+}
+
+impl<'de> Deserialize<'de> for Meta {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Meta, D::Error> {
+        serde_bytes::deserialize::<Vec<u8>, D>(deserializer).map(Meta::from)
     }
 }
 

@@ -14,7 +14,7 @@ mod skipped;
 #[cfg(test)]
 mod tests;
 
-use crate::membership::Members;
+use crate::membership::{Listing, Members};
 use crate::messaging::coalesce::{Coalesced, MemberCoalescer, UserCoalescer};
 use crate::messaging::event_filter::{EventFilter, any_matches};
 use crate::messaging::event_rule::SkipReason;
@@ -24,12 +24,12 @@ use crate::messaging::queries::{Queries, QueryLimits};
 use crate::messaging::runs::{Jobs, RUN_QUERY, Rollout};
 use crate::messaging::user_events::{EventTooLarge, SyncedEvent, UserEvents};
 use crate::model::{
-    Ceilings, Event, LamportTime, MemberEvent, MemberEventKind, Moment, QueryKey, Text, UserEvent,
+    Ceilings, Event, LamportTime, MemberEvent, MemberEventKind, Moment, NodeName, QueryKey, Text, UserEvent,
 };
 use crate::node::inputs::{DatagramInput, EventInput, EventRequest, HistorySource, RequestId};
 use crate::node::output::EventOutput;
 pub use crate::node::output::{EventReply, StartedQuery};
-use crate::node::snapshot::line::{Clocks, Line};
+use crate::node::snapshot::line::{Clocks, Description, Line};
 use crate::telemetry::{RateLimit, counters, metrics};
 use crate::wire::message::{EventHistory, Message, Query};
 use crate::wire::payload::keys::KeyStorage;
@@ -258,6 +258,7 @@ impl EventProtocol {
     ) {
         // A snapshot with members but without this record would look like that of an earlier release.
         self.record_cluster(ctx);
+        ctx.output.snapshot_lines.push(Line::Date(ctx.members.date(ctx.now)));
         if let Some(claimant) = claimant {
             self.name_vote.handle_conflict(claimant, ctx.members, ctx.now);
         }
@@ -268,11 +269,17 @@ impl EventProtocol {
                 let finished = self.queries.handle_member_gone(&event.member.name);
                 self.finish_queries(finished, ctx);
             }
-            ctx.output.snapshot_lines.push(Line::from_event(&event));
+            record_member_event(&event, ctx);
             for events in self.member_coalescer.coalesce(event, ctx.now) {
                 emit_event(Event::Members(events), ctx);
             }
         }
+    }
+
+    /// Passes the members whose departure has changed without a member event to the snapshot. Call this after
+    /// [`EventProtocol::handle_member_events`].
+    pub fn handle_relisted_members(&self, names: impl IntoIterator<Item = NodeName>, ctx: &mut EventContext) {
+        names.into_iter().for_each(|name| record_listing(&name, ctx));
     }
 
     // ---- inputs ------------------------------------------------------------------------
@@ -427,6 +434,35 @@ impl EventProtocol {
             ctx.output.datagram_inputs.push(DatagramInput::MergedEvents(new_events));
         }
     }
+}
+
+/// Passes a member event to the snapshot.
+fn record_member_event(event: &MemberEvent, ctx: &mut EventContext) {
+    let member = &event.member;
+    let line = match event.kind {
+        _ if member.name == *ctx.members.local_name() => Some(Line::from_event(event)),
+        MemberEventKind::Join | MemberEventKind::Update => {
+            let description = Description { meta: member.meta.clone(), versions: member.versions };
+            Some(Line::Active(member.name.clone(), member.addr, description))
+        }
+        MemberEventKind::Leave | MemberEventKind::Failed => Some(Line::from_event(event)),
+        // A member that has not responded since a restart stays an address to rejoin. This host may be the one that is
+        // cut off.
+        MemberEventKind::Reap => None,
+    };
+    ctx.output.snapshot_lines.extend(line);
+    if event.kind.is_departure() {
+        record_listing(&member.name, ctx);
+    }
+}
+
+/// Passes the present departure of a member to the snapshot. If the member is active again, its join event follows.
+fn record_listing(name: &NodeName, ctx: &mut EventContext) {
+    let line = ctx.members.listing(name, ctx.now).map(|listing| match listing {
+        Listing::Departed(departure) => Line::Departed(Box::new(departure)),
+        Listing::Absent => Line::Unlisted(name.clone()),
+    });
+    ctx.output.snapshot_lines.extend(line);
 }
 
 /// Requests a broadcast to all members.

@@ -1,5 +1,5 @@
-//! Format and content of the snapshot file. A restarted agent reads from this file which members to rejoin, which user
-//! events and queries it has already received, and which user events still wait for event handlers.
+//! Format and content of the snapshot file. A restarted agent reads from this file which members to rejoin and to list,
+//! which user events and queries it has already received, and which user events still wait for event handlers.
 //!
 //! This module does no I/O; `agent/snapshot` reads and writes the file.
 
@@ -8,9 +8,11 @@ mod comment;
 pub mod field;
 mod in_place;
 pub mod line;
+mod member_lines;
 pub mod reader;
 pub mod size;
 pub mod state;
+mod stored_members;
 #[cfg(test)]
 mod tests;
 pub mod waiting;

@@ -6,6 +6,7 @@
 mod call_back;
 mod delta_dispatch;
 mod delta_session;
+mod departures;
 mod effects;
 mod encounter;
 mod failures;
@@ -49,6 +50,7 @@ use crate::wire::message::{
 use crate::wire::seal::SharedKeyring;
 use crate::wire::stream::StreamMessage;
 use delta_session::DeltaSession;
+use departures::DepartureSchedule;
 use fastrand::Rng;
 use join_state::Join;
 use large_responses::LargeResponses;
@@ -69,6 +71,10 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 pub struct StreamProtocol {
     pub push_pull_schedule: PushPullSchedule,
     reconnect: ReconnectSchedule,
+    departures: DepartureSchedule,
+    /// Whether this process has synced with another member. Until then, it cannot tell whether the members of its
+    /// snapshot belong to the cluster that it joins.
+    has_synced: bool,
     pub seeds: Seeds,
     /// Keys of this member, which `serf init` compares with its own.
     pub keyring: Option<SharedKeyring>,
@@ -88,6 +94,8 @@ impl StreamProtocol {
         StreamProtocol {
             push_pull_schedule: PushPullSchedule::new(members, now, rng),
             reconnect: ReconnectSchedule::new(members, now, rng),
+            departures: DepartureSchedule::new(),
+            has_synced: false,
             seeds: Seeds::new(members, now, rng),
             keyring: None,
             joins: BTreeMap::new(),
@@ -106,7 +114,8 @@ impl StreamProtocol {
     /// Returns when [`StreamProtocol::tick`] has to be called next.
     pub fn next_deadline(&self) -> Moment {
         let recovery = self.reconnect.next_deadline().min(self.seeds.next_deadline());
-        self.push_pull_schedule.next_deadline().min(recovery).min(self.large_responses.next_deadline())
+        let syncs = self.push_pull_schedule.next_deadline().min(self.departures.next_deadline());
+        syncs.min(recovery).min(self.large_responses.next_deadline())
     }
 
     /// Starts the syncs, reconnects and retries that are due.
@@ -118,6 +127,7 @@ impl StreamProtocol {
             self.start_request(request, effects);
         }
         effects.extend(seed.map(StreamEffect::LookUp));
+        self.departures.tick(members, rng, effects);
         self.large_responses.tick(now, effects);
     }
 
@@ -151,6 +161,7 @@ impl StreamProtocol {
             StreamMessage::Delta(message) => {
                 self.handle_sync_message(DeltaSessionId::Inbound(stream), peer, message, ctx);
             }
+            StreamMessage::DepartureRequest(request) => self.handle_departure_request(stream, request, ctx),
             StreamMessage::Ping(ping) if ping.node.as_bytes() == CALL_BACK.as_bytes() => {
                 let keys = self.keyring.as_ref().map_or(0, |keys| keys.load().checksum());
                 let reply = change_table(ctx, |members, rng, effects| {
@@ -176,9 +187,9 @@ impl StreamProtocol {
                 self.handle_user_message(message, peer, ctx);
                 ctx.effects.push(StreamEffect::Close(stream));
             }
-            StreamMessage::Ack(_) => {
+            StreamMessage::Ack(_) | StreamMessage::DeparturePage(_) => {
                 if let Some(permit) = self.allow_warning(peer, "response", ctx.now) {
-                    log::debug!(target: "memberlist", "{peer} sent an ack without a request{permit}");
+                    log::debug!(target: "memberlist", "{peer} sent a response without a request{permit}");
                 }
                 ctx.effects.push(StreamEffect::Close(stream));
             }
@@ -428,18 +439,14 @@ impl StreamProtocol {
             (StreamPurpose::Ping(seq_no), StreamMessage::Ack(ack)) if ack.seq_no == seq_no => {
                 ctx.output.datagram_inputs.push(DatagramInput::TcpPingResult(seq_no, TcpPingResult::Acked));
             }
+            (StreamPurpose::Departures { peer, pages }, StreamMessage::DeparturePage(page)) => {
+                self.handle_departure_page(peer, pages, page, ctx);
+            }
             (StreamPurpose::QueryResponse(id), StreamMessage::Ack(_)) => self.large_responses.handle_ack(id),
             (purpose, StreamMessage::Error(error)) => {
                 self.handle_stream_failure(purpose, peer, &StreamFailure::RejectedByPeer(error), ctx);
             }
-            (
-                purpose,
-                StreamMessage::PushPull(_)
-                | StreamMessage::Ping(_)
-                | StreamMessage::Ack(_)
-                | StreamMessage::Delta(_)
-                | StreamMessage::User(_),
-            ) => self.handle_stream_failure(purpose, peer, &StreamFailure::Unexpected, ctx),
+            (purpose, _) => self.handle_stream_failure(purpose, peer, &StreamFailure::Unexpected, ctx),
         }
     }
 

@@ -5,9 +5,9 @@
 //! reads the outbox for events, and the disseminator reads the outbox for broadcasts.
 
 pub use super::output::{FetchUrgency, Outgoing};
-use crate::membership::{Effects, Members};
+use crate::membership::{Effects, MAX_ACTIVE, MAX_DEPARTURES, Members};
 use crate::messaging::NotifyId;
-use crate::model::{Footprint, MemberEvent};
+use crate::model::{Footprint, MemberEvent, NodeName};
 use crate::telemetry::counters;
 use crate::wire::message::Message;
 use std::collections::VecDeque;
@@ -18,6 +18,9 @@ use std::ops::DerefMut;
 /// because the thread `serf-events` never blocks. The oldest events are then dropped and counted. The names and tags in
 /// the events share their memory with the table.
 pub const MAX_WAITING_EVENTS: usize = 30_000;
+
+/// Maximum number of relisted members that wait for `EventProtocol`. All members of a snapshot fit.
+const MAX_RELISTED: usize = MAX_ACTIVE + MAX_DEPARTURES;
 
 /// Maximum total size of the waiting broadcasts, in bytes. The outbox only fills up if the host is overloaded, or if
 /// thousands of members are merged at once. The oldest broadcasts are then dropped and counted.
@@ -65,6 +68,8 @@ pub struct Table {
     pub broadcasts: BroadcastOutbox,
     /// Member events to deliver to event handlers, RPC streams and the log, oldest first.
     pub events: VecDeque<MemberEvent>,
+    /// Members whose departure has changed without a member event, for the snapshot.
+    pub relisted: VecDeque<NodeName>,
     /// Address of another process that claims the name of this agent, if `EventProtocol` has not handled the conflict
     /// yet. Only the latest address is kept.
     pub claimant: Option<SocketAddr>,
@@ -87,12 +92,19 @@ fn fetch_urgency(effects: &Effects) -> FetchUrgency {
         if event.kind.is_departure() || event.is_drain() { FetchUrgency::Now } else { FetchUrgency::Soon }
     };
     let claimant = if effects.claimant.is_some() { FetchUrgency::Now } else { FetchUrgency::Nothing };
-    effects.events.iter().map(urgency).max().unwrap_or_default().max(claimant)
+    let relisted = if effects.relisted.is_empty() { FetchUrgency::Nothing } else { FetchUrgency::Soon };
+    effects.events.iter().map(urgency).max().unwrap_or_default().max(claimant).max(relisted)
 }
 
 impl Table {
     pub fn new(members: Members) -> Self {
-        Table { members, broadcasts: BroadcastOutbox::default(), events: VecDeque::new(), claimant: None }
+        Table {
+            members,
+            broadcasts: BroadcastOutbox::default(),
+            events: VecDeque::new(),
+            relisted: VecDeque::new(),
+            claimant: None,
+        }
     }
 
     /// Moves the events and broadcasts in `effects` to the outboxes, and returns the remaining actions. If `notify_id`
@@ -112,6 +124,11 @@ impl Table {
         self.events.extend(effects.events);
         while self.events.len() > MAX_WAITING_EVENTS {
             self.events.pop_front();
+            counters::MESSAGES_DROPPED.inc();
+        }
+        self.relisted.extend(effects.relisted);
+        while self.relisted.len() > MAX_RELISTED {
+            self.relisted.pop_front();
             counters::MESSAGES_DROPPED.inc();
         }
         out

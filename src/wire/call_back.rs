@@ -49,6 +49,8 @@ pub fn read_response(message: StreamMessage) -> CallBackResponse {
         StreamMessage::PushPull(_)
         | StreamMessage::Ping(_)
         | StreamMessage::Delta(_)
+        | StreamMessage::DepartureRequest(_)
+        | StreamMessage::DeparturePage(_)
         | StreamMessage::User(_) => CallBackResponse::UnknownFormat,
     }
 }

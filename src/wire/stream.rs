@@ -10,6 +10,7 @@
 
 use super::datagram::{Dialect, check_dialect};
 use super::delta::DeltaMessage;
+use super::departures::MAX_PAGE_FRAME;
 use super::error::WireError;
 use super::message::{Message, SerfMessage};
 use super::stamps::{self, Prefix};
@@ -29,6 +30,8 @@ const COMPARE: u8 = 0xa6;
 const IDS: u8 = 0xa7;
 const ROWS: u8 = 0xa8;
 const DONE: u8 = 0xa9;
+const DEPARTURE_REQUEST: u8 = 0xaa;
+const DEPARTURE_PAGE: u8 = 0xab;
 /// Bit in the type of a message whose body begins with the prefix of `stamps`.
 const WITH_STAMPS: u8 = 0x10;
 
@@ -38,10 +41,14 @@ const HEADER: usize = 9;
 /// only after decryption.
 pub const MAX_SEALED_FRAME: usize = HEADER + MAX_FRAME + super::seal::MAX_OVERHEAD;
 
-/// Encodes a message. Messages of a delta sync exist only in the native dialect, so `dialect` does not apply to them.
+/// Encodes a message. Delta syncs and departures exist only in the native dialect, so `dialect` does not apply to them.
 /// A message of a sync has the stamps of its events if, and only if, it has the clocks of the sender's cluster.
 pub fn encode(dialect: Dialect, message: &StreamMessage) -> Vec<u8> {
-    if dialect == Dialect::Hashicorp && !matches!(message, StreamMessage::Delta(_)) {
+    let is_native_only = matches!(
+        message,
+        StreamMessage::Delta(_) | StreamMessage::DepartureRequest(_) | StreamMessage::DeparturePage(_)
+    );
+    if dialect == Dialect::Hashicorp && !is_native_only {
         return hashicorp::stream::encode(message);
     }
     let mut out = vec![0; HEADER];
@@ -55,6 +62,8 @@ pub fn encode(dialect: Dialect, message: &StreamMessage) -> Vec<u8> {
             out.extend(native::encode(m));
             USER
         }
+        StreamMessage::DepartureRequest(m) => write_body_returning_tag(&mut out, DEPARTURE_REQUEST, m),
+        StreamMessage::DeparturePage(m) => write_body_returning_tag(&mut out, DEPARTURE_PAGE, m),
         StreamMessage::Delta(m) => match m {
             DeltaMessage::Hello(m) => write_body_returning_tag(&mut out, HELLO, m),
             DeltaMessage::Compare(m) => write_body_returning_tag(&mut out, COMPARE, m),
@@ -156,7 +165,8 @@ fn native_frame_len(buffer: &[u8]) -> Result<Option<usize>, WireError> {
         COMPARE | IDS | ROWS => MAX_DELTA_FRAME,
         USER => MAX_RESPONSE_FRAME,
         HELLO if tag & WITH_STAMPS != 0 => MAX_SMALL_FRAME + stamps::MAX_READINGS_BYTES,
-        PING | ACK | ERROR | HELLO => MAX_SMALL_FRAME,
+        PING | ACK | ERROR | HELLO | DEPARTURE_REQUEST => MAX_SMALL_FRAME,
+        DEPARTURE_PAGE => MAX_PAGE_FRAME,
         DONE => 0,
         other => return Err(WireError::UnknownType(other)),
     };
@@ -195,6 +205,10 @@ fn decode_body(tag: u8, body: &[u8]) -> Result<StreamMessage, WireError> {
         IDS => StreamMessage::Delta(DeltaMessage::Ids(native::read_body("ids", body)?)),
         ROWS => StreamMessage::Delta(DeltaMessage::Rows(native::read_body("rows", body)?)),
         DONE => StreamMessage::Delta(DeltaMessage::Done),
+        DEPARTURE_REQUEST => {
+            StreamMessage::DepartureRequest(native::read_body("request for departures", body)?)
+        }
+        DEPARTURE_PAGE => StreamMessage::DeparturePage(native::read_body("departures", body)?),
         _ => StreamMessage::Error(native::read_body("error", body)?),
     })
 }

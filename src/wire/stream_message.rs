@@ -1,6 +1,7 @@
 //! Messages over TCP, and their maximum sizes. The modules `stream` and `hashicorp::stream` implement the framing.
 
 use super::delta::DeltaMessage;
+use super::departures::{DeparturePage, DepartureRequest};
 use super::message::{Ack, Message, Ping, PushPull};
 
 /// Maximum size of the body of any message in bytes. Sufficient for a push/pull with about 50,000 members.
@@ -30,6 +31,9 @@ pub enum StreamMessage {
     Error(String),
     /// Message of a delta sync. Native dialect only.
     Delta(DeltaMessage),
+    /// Request for failed, left and pruned members. Native dialect only.
+    DepartureRequest(DepartureRequest),
+    DeparturePage(DeparturePage),
     /// Message of a type that is normally sent in a datagram. Native members accept any such message over TCP, but send
     /// only query responses that are too large for a datagram.
     User(Message),

@@ -1,5 +1,6 @@
 //! Snapshots: recovery after crashes, leaves and disk errors, and compatibility with HashiCorp's file format.
 
+mod departures;
 mod failing_disks;
 mod hashicorps_file;
 mod kills;
@@ -75,6 +76,7 @@ fn check_snapshot(path: &Path) -> Result<(), String> {
             "# cluster" | "# handled" | "# handled-before" | "# waiting" | "# more" | "# dequeued" => {
                 !value.is_empty()
             }
+            "# tags" | "# failed" | "# left" | "# pruned" | "# unlisted" | "# date" => !value.is_empty(),
             _ => false,
         };
         if !sound {

@@ -6,6 +6,8 @@
 // This file is included by its path, so the modules need explicit paths as well.
 #[path = "hostile_clocks.rs"]
 mod clocks;
+#[path = "hostile_departures.rs"]
+mod departures;
 #[path = "hostile_jobs.rs"]
 mod jobs;
 
@@ -325,7 +327,7 @@ impl<C: Choices> Liar<'_, C> {
 
     /// Returns a message for a stream.
     pub(crate) fn stream_message(&mut self) -> StreamMessage {
-        match self.choices.below(10) {
+        match self.choices.below(12) {
             0..5 => StreamMessage::PushPull(self.push_pull()),
             5 => {
                 StreamMessage::Ping(Ping { seq_no: self.number(), node: self.name(), source: self.source() })
@@ -336,7 +338,9 @@ impl<C: Choices> Liar<'_, C> {
             }
             7 => StreamMessage::Error("no".into()),
             8 => StreamMessage::User(self.message()),
-            _ => StreamMessage::Delta(self.difference()),
+            9 => StreamMessage::Delta(self.difference()),
+            10 => StreamMessage::DepartureRequest(self.departure_request()),
+            _ => StreamMessage::DeparturePage(self.departure_page()),
         }
     }
 

@@ -110,6 +110,8 @@ pub(crate) struct Observer {
     /// Members whose state was requested from the member itself. The reply can change a failed member to alive without
     /// a higher incarnation.
     pub confirmed: BTreeSet<NodeName>,
+    /// Members that have had a secondhand row. Until they join, events can report their leave and their removal.
+    pub secondhand: BTreeSet<NodeName>,
     /// Number of observed state changes.
     pub seen: Seen,
 }
@@ -130,6 +132,9 @@ impl Observer {
         let kind = event.kind;
         let status = event.member.status;
         let before = self.known.get(&subject).map(|k| k.reported);
+        if matches!(kind, Leave | Reap) && self.is_unannounced(&subject) {
+            return Ok(());
+        }
         let follows = match kind {
             Join => matches!(before, None | Some(Leave | Failed)),
             // An operator can mark a failed member as left.
@@ -160,6 +165,11 @@ impl Observer {
         Ok(())
     }
 
+    /// Returns whether the member has had a secondhand row, and has no other row now.
+    pub(crate) fn is_unannounced(&self, name: &NodeName) -> bool {
+        self.secondhand.contains(name) && !self.known.contains_key(name)
+    }
+
     /// Checks the events that are delivered to handlers after coalescing.
     pub(crate) fn check_delivery(&mut self, events: &MemberEvents) -> Result<(), MembershipViolation> {
         use MemberEventKind::{Reap, Update};
@@ -184,7 +194,7 @@ impl Observer {
         for subject in self.known.keys().chain(self.delivered.keys()) {
             let reported = self.known.get(subject).map(|k| k.reported);
             let delivered = self.delivered.get(subject).copied();
-            if reported != delivered {
+            if reported != delivered && !self.is_unannounced(subject) {
                 return Err(MembershipViolation::DeliveryDiffers {
                     subject: subject.clone(),
                     reported,

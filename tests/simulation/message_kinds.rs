@@ -168,6 +168,8 @@ impl Coverage {
             StreamMessage::Ack(_),
             StreamMessage::Error(_),
             StreamMessage::User(_),
+            StreamMessage::DepartureRequest(_),
+            StreamMessage::DeparturePage(_),
             StreamMessage::Delta(delta) => self.record_delta(delta),
         }
     }

@@ -57,12 +57,17 @@ fn responders_naming(world: &World, pid: Pid, addr: SocketAddr) -> BTreeSet<Node
     matching.map(|(.., response)| response.from.clone()).collect()
 }
 
-/// Checks that all votes have ended and all members keep their names. Then ends the attack and checks the recovery.
-fn check_names_are_kept(world: &mut World) {
+/// Checks that all votes have ended and all members keep their names.
+fn check_results_of_votes(world: &World) {
     assert_eq!(world.tally.get("names lost"), 0);
     for pid in 0..world.processes.len() {
         assert_eq!(world.node(pid).event_protocol.num_outbound_queries(), 0, "the vote of {pid} has ended");
     }
+}
+
+/// Checks the results of the votes. Then ends the attack and checks the recovery.
+fn check_names_are_kept(world: &mut World) {
+    check_results_of_votes(world);
     world.insiders.stop_listening();
     // The recovery checks need three members.
     if world.processes.len() < 3 {
@@ -179,7 +184,11 @@ fn new_member_keeps_its_name_although_invented_members_evict_its_tombstone() {
     deliver(&mut world, owner, CLAIMED, [claim(&node, 100)]);
     fakes.run_for(&mut world, Duration::from_secs(20));
     assert_eq!(responders_naming(&world, owner, CLAIMED).len(), OTHERS, "all voters list the impostor");
-    check_names_are_kept(&mut world);
+    check_results_of_votes(&world);
+    world.insiders.stop_listening();
+    // The others hear of the owner again only with its first sync after the failure of the impostor.
+    world.run_for(lan().push_pull_interval);
+    check_recovery(&mut world);
 }
 
 /// The claim arrives after the forged leave, but in most attempts before the refutation of the owner. The impostor
@@ -214,7 +223,8 @@ fn name_cannot_be_taken_over_by_a_forged_leave_and_a_claim() {
                     "the claim is stored"
                 );
             }
-            fakes.run_for(&mut world, Duration::from_millis(30));
+            // The owner refutes once per second. With this pause, no forged leave overtakes a refutation on its way.
+            fakes.run_for(&mut world, Duration::from_millis(28));
         }
         assert!(timely_attempts >= ATTEMPTS / 2, "{timely_attempts} claims arrived before the refutation");
         fakes.run_for(&mut world, VOTE_TIME);

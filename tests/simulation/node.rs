@@ -57,6 +57,8 @@ pub(crate) struct Outbox {
     pub closes: Vec<StreamId>,
     /// Member events before coalescing.
     pub member_events: Vec<MemberEvent>,
+    /// Members that have got a secondhand row, which no member event announces.
+    pub secondhand_members: Vec<NodeName>,
     /// Events for event handlers and monitors, after coalescing.
     pub delivered: Vec<Event>,
     /// Events of `serf run` for the scripts.
@@ -124,7 +126,7 @@ struct Rngs {
 }
 
 impl Node {
-    /// Starts a member. Its table contains only the member itself, which tries to rejoin the members of the snapshot.
+    /// Starts a member. It restores the list of its snapshot, and tries to rejoin the members that were alive.
     pub(crate) fn new(
         settings: NodeSettings,
         me: SelfDescription,
@@ -141,6 +143,7 @@ impl Node {
         let mut members = Members::new(settings.rules, me, now, &mut effects)?;
         members.restore_lamport_clock(known.clocks().member, now);
         let user_events = settings.events.user_events.clone();
+        members.restore(known.previous_members(), user_events.standing(), now, &mut effects);
         let datagram_protocol = DatagramProtocol::new(&members, user_events.clone(), now, &mut rng);
         let stream_protocol = StreamProtocol::new(&members, user_events.clone(), now, &mut rng);
         let event_settings = EventSettings { restored_clocks: known.clocks(), ..settings.events };

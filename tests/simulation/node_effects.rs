@@ -186,6 +186,7 @@ impl Node {
     pub(super) fn process_outboxes(&mut self, now: Moment, out: &mut Outbox) {
         while !self.table.broadcasts.is_empty()
             || !self.table.events.is_empty()
+            || !self.table.relisted.is_empty()
             || self.table.claimant.is_some()
         {
             out.queued += self.table.broadcasts.len() as u64;
@@ -196,10 +197,14 @@ impl Node {
             }
             let events = std::mem::take(&mut self.table.events);
             let claimant = self.table.claimant.take();
-            if !events.is_empty() || claimant.is_some() {
+            let relisted = std::mem::take(&mut self.table.relisted);
+            if !events.is_empty() || !relisted.is_empty() || claimant.is_some() {
+                let is_secondhand = |name: &&_| self.members().row(name).is_some_and(|row| row.is_secondhand);
+                out.secondhand_members.extend(relisted.iter().filter(is_secondhand).cloned());
                 out.member_events.extend(events.iter().cloned());
                 self.run_event_protocol(now, out, |protocol, ctx| {
-                    protocol.handle_member_events(events, claimant, ctx)
+                    protocol.handle_member_events(events, claimant, ctx);
+                    protocol.handle_relisted_members(relisted, ctx);
                 });
             }
         }

@@ -234,11 +234,13 @@ impl World {
             return;
         }
         let members = self.node(pid).members();
-        let list = &process.record.list;
-        self.assert_law(pid, members.len() == list.len(), || {
+        let list: Vec<_> =
+            process.record.list.iter().filter(|(name, _)| !process.observer.is_unannounced(name)).collect();
+        let rows = || members.rows().filter(|row| !row.is_secondhand);
+        self.assert_law(pid, rows().count() == list.len(), || {
             "law 4: the number of members differs".to_string()
         });
-        for (row, (name, (status, addr, meta))) in members.rows().zip(list) {
+        for (row, (name, (status, addr, meta))) in rows().zip(list) {
             // No event reports that a member has begun to leave.
             let actual = if row.is_active() { Status::Alive } else { row.status() };
             // A member that has left does not announce its new tags until it joins again.

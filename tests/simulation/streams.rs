@@ -315,6 +315,9 @@ impl World {
             (StreamPurpose::VerifyState { node, .. }, StreamMessage::PushPull(_)) => {
                 self.processes[opener].observer.confirmed.insert(node.clone());
             }
+            (StreamPurpose::Departures { .. }, StreamMessage::DeparturePage(_)) => {
+                self.tally.count("pages of departures")
+            }
             (_, StreamMessage::PushPull(_)) => self.tally.count("push/pulls done"),
             _ if self.insiders.includes(to) => {}
             (_, other) => panic!("{to} responds to a push/pull with {other:?}"),

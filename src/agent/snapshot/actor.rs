@@ -150,7 +150,7 @@ impl SnapshotActor {
 
     fn report_omission(&mut self, omission: Omission) {
         let lost = match omission {
-            Omission::Nothing | Omission::HandledEvents => return,
+            Omission::Nothing | Omission::MemberDetails | Omission::HandledEvents => return,
             Omission::WaitingEvents => "the user events that wait for handlers",
             Omission::SomeMembers => "some members and any user events that wait for handlers",
         };

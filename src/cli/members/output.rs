@@ -293,8 +293,7 @@ fn reason_to_distrust_list(info: &AgentInfo, is_empty: bool, connected: Option<D
         return Some(format!("the agent is isolated: it reaches none of {others} others"));
     }
     // An agent that does not report whether it has seeds, or has joined, may still be looking for its cluster.
-    let may_be_joining = members.all == 1
-        && info.has_joined != Some(true)
+    let may_be_joining = info.has_joined.map_or(members.all == 1, |has_joined| !has_joined)
         && (connected.is_some() || info.has_seeds != Some(false));
     // Without a time, the grace period would never end, so only an empty list is distrusted then.
     let is_early = connected.or(info.uptime).is_some_and(|time| time < ALONE_GRACE_PERIOD);

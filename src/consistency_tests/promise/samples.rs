@@ -16,6 +16,7 @@ use crate::node::snapshot::reader::SnapshotReader;
 use crate::wire::ballot::{Ballot, BallotKind, Offer, Precedence};
 use crate::wire::datagram::Packer;
 use crate::wire::delta::{Compare, DeltaMessage, Hello, Ids, Rows};
+use crate::wire::departures::{AgedDeparture, Departure, DeparturePage, DepartureRequest, Fate, LastKnown};
 use crate::wire::message::*;
 use crate::wire::stream::{self, StreamMessage};
 use crate::wire::{Dialect, WireError, broadcast_id, decode, encode, serf_encoded_size};
@@ -223,7 +224,33 @@ fn sample_stream_messages() -> Vec<(&'static str, StreamMessage)> {
         ("stream-done", StreamMessage::Delta(DeltaMessage::Done)),
     ];
     messages.extend(messages.clone().into_iter().filter_map(|(_, message)| add_stamps(message)));
+    messages.extend(sample_departure_messages());
     messages
+}
+
+fn sample_departure_messages() -> [(&'static str, StreamMessage); 2] {
+    let member = LastKnown {
+        addr: sample_source().addr,
+        meta: [71, 72].into(),
+        versions: sample_versions(),
+        incarnation: Incarnation(73),
+    };
+    let aged = |fate| AgedDeparture {
+        departure: Departure { node: name("db"), ltime: LamportTime(74), fate },
+        age_ms: 75,
+    };
+    let departures = [Fate::Failed(member.clone()), Fate::Left(member), Fate::Pruned].map(aged).into();
+    let request = DepartureRequest {
+        node: name("web"),
+        after: Some(name("a")),
+        salt: [8; 16],
+        sums: vec![76, 1 << 31],
+        invites_request: true,
+    };
+    [
+        ("stream-departure-request", StreamMessage::DepartureRequest(request)),
+        ("stream-departure-page", StreamMessage::DeparturePage(DeparturePage { departures, has_more: true })),
+    ]
 }
 
 /// Returns the sample as it is sent to members that support stamps, if it differs for them.

@@ -42,11 +42,19 @@ const MESSAGE_BATCH: usize = 256;
 /// Maximum number of bytes per read from a socket.
 const CHUNK: usize = 16 * 1024;
 
+/// Interval at which a starting agent is asked whether it is ready for clients.
+const READINESS_POLL_INTERVAL: Duration = Duration::from_millis(2);
+
 /// Number of the first client. Clients are numbered consecutively, and the number is also the client's mio token.
 const FIRST_CLIENT: u64 = 2;
 
 /// Executes the requests of RPC clients. None of the methods may block.
 pub(crate) trait RequestExecutor: Send {
+    /// Returns whether the agent can give complete replies. Until it can for the first time, new connections wait.
+    fn is_ready(&self) -> bool {
+        true
+    }
+
     /// Executes a request. Returns the reply, or `None` if the request takes longer. In this case an
     /// [`RpcMessage::Reply`] with the same `call_id` follows.
     ///
@@ -190,8 +198,10 @@ impl Actor for RpcActor {
             Events::with_capacity(MAX_CLIENTS + MAX_UNAUTHENTICATED_CLIENTS + MAX_REFUSED_CLIENTS);
         let mut chunk = vec![0; CHUNK];
         let mut busy = false;
+        let mut is_ready = self.executor.is_ready();
         loop {
-            let timeout = if busy { Some(Duration::ZERO) } else { self.poll_timeout() };
+            let idle_timeout = if is_ready { self.poll_timeout() } else { Some(READINESS_POLL_INTERVAL) };
+            let timeout = if busy { Some(Duration::ZERO) } else { idle_timeout };
             if !self.poll_sockets(&mut events, timeout) {
                 return;
             }
@@ -200,7 +210,10 @@ impl Actor for RpcActor {
                 return self.shut_down(&mut events, &mut chunk);
             }
             let more = self.process_messages(MESSAGE_BATCH);
-            self.accept_clients();
+            is_ready = is_ready || self.executor.is_ready();
+            if is_ready {
+                self.accept_clients();
+            }
             let serving = self.serve_clients(&mut chunk);
             self.cancel_unwanted_runs();
             busy = serving || more;

@@ -20,6 +20,7 @@ pub(super) struct IndexedRow {
     detection_level: Option<usize>,
     fingerprint: Fingerprint,
     text: usize,
+    is_secondhand_failure: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,6 +47,7 @@ impl IndexedRow {
             detection_level: row.is_active().then(|| row.versions.detection_time_level()),
             fingerprint: row.fingerprint(),
             text: row.name_and_tags_size(),
+            is_secondhand_failure: row.is_secondhand && matches!(row.state, State::Failed),
         }
     }
 }
@@ -56,6 +58,8 @@ pub(super) struct Index {
     pub suspects: ByTime,
     /// Failed members, ordered by the time of their failure.
     pub failed: ByTime,
+    /// Number of failed members with secondhand rows.
+    pub secondhand_failures: usize,
     pub left: ByTime,
     pub addresses: Addresses,
     /// Positions of the active members on the rings for tree broadcast and repair.
@@ -75,6 +79,10 @@ impl Index {
             let Some(row) = row else { continue };
             self.digests ^= row.fingerprint;
             self.text_size = if is_new { self.text_size + row.text } else { self.text_size - row.text };
+            if row.is_secondhand_failure {
+                let count = self.secondhand_failures;
+                self.secondhand_failures = if is_new { count + 1 } else { count - 1 };
+            }
             if let Some((set, at)) = self.time_index_for_row(row) {
                 let entry = (at, name.clone());
                 if is_new {

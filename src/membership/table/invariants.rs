@@ -21,6 +21,10 @@ impl Members {
         for (name, ()) in self.prunes.iter() {
             assert!(*name != self.me && self.row(name).is_some(), "{name} is to be pruned in vain");
         }
+        self.removals.check_invariants();
+        assert!(self.removals.len() <= MAX_TOMBSTONES, "too many removals");
+        assert!(self.removals.iter().all(|(name, _)| self.row(name).is_none()), "a removed member is listed");
+        assert!(self.rows().all(|row| !row.is_secondhand || !row.is_active()), "an active row is secondhand");
         let me = self.local_row();
         match self.local_status {
             LocalStatus::Alive => assert!(me.is_alive() && !me.leaving, "is not listed as alive by itself"),

@@ -2,8 +2,9 @@
 
 use super::index::ByTime;
 use super::{MAX_NAMES_AND_TAGS_BYTES, MAX_TOMBSTONES, Members};
+use crate::membership::departures::RemovalCause;
 use crate::membership::effects::Effects;
-use crate::membership::row::State;
+use crate::membership::row::{Row, State};
 use crate::membership::suspicion::Suspicion;
 use crate::model::{Moment, NodeName};
 use std::time::Duration;
@@ -24,6 +25,7 @@ impl Members {
             Some(self.name_reclaims.next_deadline()),
             self.deferred_incarnation_raise.map(|(at, _)| at),
             self.set_alive_at,
+            self.restoration_deadline(),
         ];
         deadlines.into_iter().flatten().min().unwrap_or(Moment::NEVER)
     }
@@ -47,6 +49,7 @@ impl Members {
         self.process_name_reclaims(now, effects);
         self.raise_incarnation_if_due(now, effects);
         self.rejoin_if_due(now, effects);
+        self.end_restoration_if_due(MAX_PER_TICK, now, effects);
         self.reap_expired_members(now, effects);
     }
 
@@ -102,9 +105,13 @@ impl Members {
                 self.record_reaped_failure(&name, since);
             }
             if let Some(row) = self.remove_member(&name, effects) {
-                self.reaped_members.insert_reaped(row);
+                self.record_removal(&name, row.status_ltime, RemovalCause::Reaped, now, effects);
+                if !row.is_secondhand {
+                    self.reaped_members.insert_reaped(row);
+                }
             }
         }
+        self.forget_old_removals(MAX_PER_TICK, now, effects);
         let reaped = self.config.reaped_retention(self.num_active());
         let others = self.config.recent_intent_timeout;
         self.reaped_members.remove_expired(reaped, others, MAX_PER_TICK, now);
@@ -147,6 +154,14 @@ impl Members {
             }
         }
         true
+    }
+
+    /// Returns whether the row of a failed or left member fits into the table without an eviction.
+    pub(in crate::membership) fn has_room_for_tombstone(&self, row: &Row) -> bool {
+        let [reaped, ..] = self.reaped_members.entry_counts();
+        let added = usize::from(self.row(&row.name).is_none());
+        self.num_failed() + self.num_left() + reaped + added <= MAX_TOMBSTONES
+            && self.index.text_size + row.name_and_tags_size() <= MAX_NAMES_AND_TAGS_BYTES
     }
 
     /// Removes tombstones beyond [`MAX_TOMBSTONES`], beginning with members that are already reaped.

@@ -48,6 +48,21 @@ impl Members {
         self.rows.get(name)
     }
 
+    /// Returns the row of a member unless it is secondhand.
+    pub(in crate::membership) fn witnessed_row(&self, name: &NodeName) -> Option<&Row> {
+        self.row(name).filter(|row| !row.is_secondhand)
+    }
+
+    /// Returns whether the table has no other member, apart from secondhand rows.
+    pub fn has_witnessed_nobody(&self) -> bool {
+        self.rows().all(|row| row.is_secondhand || row.name == self.me)
+    }
+
+    /// Returns whether any row has this address, even a secondhand one.
+    pub(crate) fn lists_address(&self, addr: SocketAddr) -> bool {
+        self.all_rows_at(addr).next().is_some()
+    }
+
     /// Returns all rows, ordered by name.
     pub fn rows(&self) -> impl Iterator<Item = &Row> {
         self.rows.rows_after(None)
@@ -147,7 +162,7 @@ impl Members {
     }
 
     /// Returns the total number of entries in the containers of the table, to detect unlimited growth. Claims to member
-    /// names are not counted, because their number has a small fixed limit.
+    /// names and removals are not counted, because their numbers have fixed limits.
     #[cfg(feature = "internals")]
     pub fn num_stored_entries(&self) -> usize {
         let rows = self.rows.len() + self.index.suspects.len() + self.num_failed() + self.num_left();
@@ -176,9 +191,10 @@ impl Members {
     }
 
     /// Returns the row with this name if it also has this address. Callers use this check before they send to an
-    /// address from a message. Otherwise an attacker could direct this agent's traffic at other hosts.
+    /// address from a message. Otherwise an attacker could direct this agent's traffic at other hosts. Secondhand rows
+    /// are ignored.
     pub fn row_at(&self, name: &NodeName, addr: SocketAddr) -> Option<&Row> {
-        self.row(name).filter(|row| row.addr == addr)
+        self.witnessed_row(name).filter(|row| row.addr == addr)
     }
 
     /// Returns the total size of all names and tags, in bytes.
@@ -213,8 +229,12 @@ impl Members {
     }
 
     /// Returns up to `MAX_CANDIDATES` rows with this address, including failed and left members. Active members that
-    /// have responded to a ping come first.
+    /// have responded to a ping come first. Secondhand rows are ignored.
     pub fn rows_at(&self, addr: SocketAddr) -> impl Iterator<Item = &Row> {
+        self.all_rows_at(addr).filter(|row| !row.is_secondhand)
+    }
+
+    fn all_rows_at(&self, addr: SocketAddr) -> impl Iterator<Item = &Row> {
         let names = self.index.addresses.names_at(addr).take(MAX_CANDIDATES);
         names.filter_map(|name| self.row(name)).filter(move |row| row.addr == addr)
     }
@@ -293,8 +313,9 @@ impl Members {
     /// The second condition prevents a false alarm on an agent that has just joined a large cluster and has probed only
     /// a few members so far.
     pub fn is_sybil_attack_likely(&self) -> bool {
+        let witnessed_failures = self.num_failed() - self.index.secondhand_failures;
         self.has_few_responsive_hosts()
-            && self.index.suspects.len() + self.num_failed() > self.num_responsive_hosts()
+            && self.index.suspects.len() + witnessed_failures > self.num_responsive_hosts()
     }
 
     /// Returns the number of hosts with at least one member that has responded to a ping. This is more reliable than
@@ -357,7 +378,9 @@ impl Members {
     pub fn is_gossip_target(&self, row: &Row, now: Moment) -> bool {
         match row.state {
             State::Alive | State::Suspect(_) => row.name != self.me,
-            State::Failed => now.since(row.state_since) <= self.config.gossip_to_failed_time,
+            State::Failed => {
+                !row.is_secondhand && now.since(row.state_since) <= self.config.gossip_to_failed_time
+            }
             State::Left => false,
         }
     }

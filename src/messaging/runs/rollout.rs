@@ -525,6 +525,10 @@ fn check_targets(params: &RunParams, targets: &[NodeName], members: &Members) ->
     if params.resume.is_some() && (!has_own_turn || params.is_dry) {
         return Err("a run can only be resumed in the turn of this member".into());
     }
+    // The client repeats its request. A restarted agent lists the targets as failed until it reaches one of them.
+    if params.resume.is_some() && members.num_active() <= 1 && rows().any(|row| row.is_secondhand) {
+        return Err("this agent has not reached its cluster since its restart".into());
+    }
     match rows().find(|row| row.is_active() && !row.versions.supports_jobs()) {
         Some(old) if params.reboot || params.check.is_some() => {
             Err(problem!("cannot wait for a check or a reboot: '{}' runs {NO_STATUS}", old.name))

@@ -19,6 +19,9 @@ pub const UPDATE_DELAY: Duration = Duration::from_millis(200);
 const MAX_WAITING_BYTES: usize = 64 * 1024;
 /// Interval after which the time of the cluster is written again, if other lines are written anyway.
 const CLUSTER_REFRESH_INTERVAL: Duration = Duration::from_secs(60);
+/// Maximum interval between two date lines. After a power failure, the last one dates the failures of the members that
+/// do not return.
+const DATE_INTERVAL: Duration = Duration::from_secs(3600);
 /// Minimum interval between two warnings about events for which there is no room.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -53,6 +56,10 @@ pub struct SnapshotBuffer {
     /// Latest record of the cluster, and the time at which it arrived. `None` until the first one arrives.
     reported_cluster: Option<(ClusterRecord, Moment)>,
     cluster_write: ClusterWrite,
+    /// Latest reported Unix time, and the time at which it arrived. `None` until the first one arrives.
+    reported_date: Option<(Duration, Moment)>,
+    /// Time from which the date is written even if no member has changed.
+    date_due: Moment,
     /// Whether this process has written a line by which older programs recognize a snapshot.
     is_recognizable: bool,
     update_at: Moment,
@@ -74,6 +81,8 @@ impl SnapshotBuffer {
             warning_limit: RateLimit::new(1, WARNING_INTERVAL),
             reported_cluster: None,
             cluster_write: ClusterWrite::WithFirstLines,
+            reported_date: None,
+            date_due: Moment::NEVER,
             is_recognizable: false,
             update_at: Moment::NEVER,
             has_dropped_lines: false,
@@ -84,9 +93,9 @@ impl SnapshotBuffer {
         &self.state
     }
 
-    /// Returns when [`SnapshotBuffer::update_clock`] has to be called next.
+    /// Returns when [`SnapshotBuffer::update_clock`] and [`SnapshotBuffer::take_lines`] have to be called next.
     pub fn next_deadline(&self) -> Moment {
-        self.update_at
+        self.update_at.min(self.date_due)
     }
 
     /// Records a change. `time` is the current value of the Lamport clock for joins and leaves.
@@ -104,8 +113,16 @@ impl SnapshotBuffer {
                 self.reported_cluster = Some((record.clone(), now));
                 self.cluster_write = ClusterWrite::Required;
             }
+            Line::Date(date) => {
+                self.reported_date = Some((*date, now));
+                self.date_due = self.date_due.min(now + DATE_INTERVAL);
+            }
             _ if !has_changed => {}
-            Line::Alive(..) | Line::NotAlive(_) => self.lines.extend(line.to_bytes()),
+            Line::Alive(..)
+            | Line::Active(..)
+            | Line::NotAlive(_)
+            | Line::Departed(_)
+            | Line::Unlisted(_) => self.lines.extend(line.to_bytes()),
             Line::Handled(key) => drop(self.unwritten_events.insert(*key)),
             Line::Leave => self.cluster_write = ClusterWrite::Required,
             Line::Clock(..) | Line::HandledBefore(_) => {}
@@ -159,8 +176,9 @@ impl SnapshotBuffer {
     }
 
     /// Records that the process stops, so that the next [`SnapshotBuffer::take_lines`] returns the final time of the
-    /// cluster.
+    /// cluster and the date.
     pub fn record_stop(&mut self) {
+        self.date_due = Moment::ZERO;
         if matches!(self.cluster_write, ClusterWrite::WithLinesFrom(_)) && !self.state.has_left_permanently()
         {
             self.cluster_write = ClusterWrite::AtStop;
@@ -172,6 +190,7 @@ impl SnapshotBuffer {
     /// A crash can cut the text off anywhere. The order of the lines ensures that `event-clock` is never ahead of the
     /// memory even then, and that a waiting event is stored before it counts as handled.
     pub fn take_lines(&mut self, now: Moment) -> Vec<u8> {
+        self.append_date_if_due(now);
         let clocks = self.state.clocks();
         let written = std::mem::replace(&mut self.written_clocks, clocks);
         let events = self.take_event_lines();
@@ -212,6 +231,20 @@ impl SnapshotBuffer {
             text.extend(Line::Leave.to_bytes());
         }
         text
+    }
+
+    /// Adds the date to the unwritten lines if members have changed, or if it is due anyway.
+    fn append_date_if_due(&mut self, now: Moment) {
+        if self.lines.is_empty() && now < self.date_due {
+            return;
+        }
+        self.date_due = Moment::NEVER;
+        if let Some((date, arrived_at)) = self.reported_date.filter(|_| self.state.members.has_list()) {
+            let line = Line::Date(date.saturating_add(now.since(arrived_at)));
+            self.state.record_change(&line);
+            self.lines.extend(line.to_bytes());
+            self.date_due = now + DATE_INTERVAL;
+        }
     }
 
     /// Returns the lines for the floor, if it has risen, and for the unwritten events that are still above it.

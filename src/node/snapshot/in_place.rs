@@ -12,9 +12,11 @@ use super::waiting_lines::encode_event;
 pub const DISABLED_GUARD: &[u8] = b"##";
 
 /// Part of the state for which there was no room. Each variant includes the earlier ones.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Omission {
     Nothing,
+    /// The tags of the members and the departures, which the other members can supply.
+    MemberDetails,
     /// A floor replaces the handled events.
     HandledEvents,
     WaitingEvents,
@@ -43,6 +45,7 @@ impl InPlaceContent {
         text.extend(Line::Cluster(state.cluster()).to_bytes());
         let mut room = room.checked_sub(text.len() + floor.len() + leave.len())?;
 
+        let mut addresses = Vec::new();
         let mut lacks_members = false;
         for (name, addr) in state.alive_members() {
             let line = Line::Alive(name.clone(), addr).to_bytes();
@@ -51,8 +54,10 @@ impl InPlaceContent {
                 break;
             }
             room -= line.len();
-            text.extend(line);
+            addresses.extend(line);
         }
+        let mut members = Vec::new();
+        state.members.encode(&mut members);
         let mut waiting = Vec::new();
         state.waiting.iter().for_each(|(key, event)| encode_event(key, event, &mut waiting));
         let mut keys = Line::HandledBefore(handled.floor()).to_bytes();
@@ -64,13 +69,16 @@ impl InPlaceContent {
             Omission::WaitingEvents
         } else if waiting.len() + keys.len() > room + floor.len() {
             Omission::HandledEvents
+        } else if waiting.len() + keys.len() + members.len() > room + floor.len() + addresses.len() {
+            Omission::MemberDetails
         } else {
             Omission::Nothing
         };
-        if matches!(omission, Omission::Nothing | Omission::HandledEvents) {
+        text.extend(if omission == Omission::Nothing { members } else { addresses });
+        if omission <= Omission::HandledEvents {
             text.extend(waiting);
         }
-        text.extend(if omission == Omission::Nothing { keys } else { floor });
+        text.extend(if omission <= Omission::MemberDetails { keys } else { floor });
         text.extend(leave);
         Some(InPlaceContent { text, omission })
     }
@@ -78,9 +86,10 @@ impl InPlaceContent {
 
 #[cfg(test)]
 mod tests {
+    use super::super::line::Description;
     use super::super::reader::SnapshotReader;
     use super::*;
-    use crate::model::{EventKey, HandlerKey, LamportTime, NodeName, UserEvent, WaitingEvent};
+    use crate::model::{EventKey, HandlerKey, LamportTime, NodeName, UserEvent, Versions, WaitingEvent};
 
     /// Returns a state with five members, the handled events 1 to 20, and one waiting event.
     fn example_state() -> SnapshotState {
@@ -88,7 +97,8 @@ mod tests {
         state.record_change(&Line::Cluster(state.cluster()));
         for host in 1..=5 {
             let name = NodeName::new(format!("n{host}")).unwrap();
-            state.record_change(&Line::Alive(name, ([10, 0, 0, host], 7946).into()));
+            let description = Description { meta: b"tags".into(), versions: Versions::OURS };
+            state.record_change(&Line::Active(name, ([10, 0, 0, host], 7946).into(), description));
         }
         for time in 1..=20 {
             state.record_change(&Line::Handled(EventKey { ltime: LamportTime(time), hash: 0 }));
@@ -111,23 +121,30 @@ mod tests {
     fn smaller_forms_fit_and_repeat_no_event() {
         let state = example_state();
         let mut omissions = Vec::new();
-        for room in (0..1100).rev() {
+        for room in (0..1300).rev() {
             let Some(InPlaceContent { text, omission }) = InPlaceContent::encode(&state, room) else { break };
             assert!(text.len() <= room);
             let read = replay([DISABLED_GUARD, &text[DISABLED_GUARD.len()..]]);
             if omission == Omission::Nothing {
                 assert_eq!(read, state);
+            } else if omission == Omission::MemberDetails {
+                assert_eq!(read.handled(), state.handled());
             } else {
                 assert_eq!(read.handled().floor(), LamportTime(21));
             }
-            let keeps_waiting = matches!(omission, Omission::Nothing | Omission::HandledEvents);
+            let keeps_waiting = omission <= Omission::HandledEvents;
             assert_eq!(read.waiting == state.waiting, keeps_waiting);
             assert_eq!(read.num_members() < 5, omission == Omission::SomeMembers);
             omissions.push(omission);
         }
         omissions.dedup();
-        let expected =
-            [Omission::Nothing, Omission::HandledEvents, Omission::WaitingEvents, Omission::SomeMembers];
+        let expected = [
+            Omission::Nothing,
+            Omission::MemberDetails,
+            Omission::HandledEvents,
+            Omission::WaitingEvents,
+            Omission::SomeMembers,
+        ];
         assert_eq!(omissions, expected);
     }
 

@@ -8,27 +8,47 @@
 //! query-clock: 7                  Lamport time of the last query
 //! leave                           all lines before this one are outdated
 //! coordinate: {…}                 written by old versions, ignored
-//! # a comment                     some have a meaning, see `comment` and `waiting_lines`
+//! # a comment                     some have a meaning, see `comment`, `member_lines` and `waiting_lines`
 //! ```
 //!
 //! `reader` reads whole files, and `state` applies the lines.
 
 use super::comment::{self, Comment};
 use super::field::{InvalidLine, parse_time, parse_utf8};
+use super::member_lines;
+use crate::membership::DatedDeparture;
 use crate::messaging::event_memory::ClusterRecord;
-use crate::model::{EventKey, LamportTime, MemberEvent, NodeName, canonical_addr, is_unicast};
+use crate::model::{
+    EventKey, LamportTime, MemberEvent, Meta, NodeName, Versions, canonical_addr, is_unicast,
+};
 use std::net::SocketAddr;
+use std::time::Duration;
 
 /// Maximum length of a line, in bytes. Longer lines are skipped with a warning, also by earlier releases.
 pub const MAX_LINE_BYTES: usize = 1024;
 
-/// Meaning of a line.
+/// Data of an active member that HashiCorp's format does not store.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Description {
+    pub meta: Meta,
+    pub versions: Versions,
+}
+
+/// Meaning of a line, or of a line with the tags that follow it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Line {
     /// The member is alive, and has this address.
     Alive(NodeName, SocketAddr),
     /// The member has failed or left.
     NotAlive(NodeName),
+    /// The member is alive, and has this address and description.
+    Active(NodeName, SocketAddr, Description),
+    /// The member is listed as failed or left, or was pruned.
+    Departed(Box<DatedDeparture>),
+    /// The member is not listed, although its address may still serve to rejoin.
+    Unlisted(NodeName),
+    /// The agent was running at this Unix time.
+    Date(Duration),
     /// The clock has reached this time.
     Clock(ClockKind, LamportTime),
     /// This agent has left the cluster.
@@ -53,7 +73,7 @@ impl Line {
     }
 
     /// Parses a line without its line feed. Returns `Ok(None)` for unknown comments and other lines that are ignored on
-    /// purpose.
+    /// purpose. The comments of `member_lines` have a parser of their own.
     pub fn parse(line: &[u8]) -> Result<Option<Line>, InvalidLine> {
         if line.starts_with(b"#") {
             return Ok(comment::parse(line)?.map(|comment| match comment {
@@ -96,6 +116,13 @@ impl Line {
                 [b"alive: ", name.as_bytes(), format!(" {addr}\n").as_bytes()].concat()
             }
             Line::NotAlive(name) => [b"not-alive: ", name.as_bytes(), b"\n"].concat(),
+            Line::Active(name, addr, Description { meta, versions }) => {
+                let tags = member_lines::encode_tags(meta, *versions);
+                [Line::Alive(name.clone(), *addr).to_bytes(), tags.into_bytes()].concat()
+            }
+            Line::Departed(departure) => member_lines::encode_departure(departure).into_bytes(),
+            Line::Unlisted(name) => member_lines::encode_unlisted(name).into_bytes(),
+            Line::Date(date) => member_lines::encode_date(*date).into_bytes(),
             Line::Clock(kind, time) => format!("{}: {time}\n", kind.prefix()).into_bytes(),
             Line::Leave => b"leave\n".to_vec(),
             Line::Cluster(record) => comment::encode_cluster(record).into_bytes(),
@@ -107,7 +134,9 @@ impl Line {
     /// Returns whether the line can be written. Names that contain a line feed or a null byte have no valid encoding.
     pub fn is_writable(&self) -> bool {
         match self {
-            Line::Alive(name, _) | Line::NotAlive(name) => !contains_newline_or_nul(name.as_bytes()),
+            Line::Alive(name, _) | Line::Active(name, ..) | Line::NotAlive(name) => {
+                !contains_newline_or_nul(name.as_bytes())
+            }
             _ => true,
         }
     }
@@ -126,7 +155,7 @@ fn parse_name(text: &[u8]) -> Result<NodeName, InvalidLine> {
     NodeName::new(text).map_err(|_| InvalidLine)
 }
 
-fn parse_address(text: &[u8]) -> Result<SocketAddr, InvalidLine> {
+pub(super) fn parse_address(text: &[u8]) -> Result<SocketAddr, InvalidLine> {
     let addr: SocketAddr = parse_utf8(text)?.parse().map_err(|_| InvalidLine)?;
     let reachable = addr.port() != 0 && is_unicast(addr.ip());
     if reachable { Ok(canonical_addr(addr)) } else { Err(InvalidLine) }

@@ -6,7 +6,8 @@
 
 use super::comment;
 use super::field::InvalidLine;
-use super::line::{Line, MAX_LINE_BYTES};
+use super::line::MAX_LINE_BYTES;
+use super::member_lines::{self, MemberParser};
 use super::size::FileSize;
 use super::state::SnapshotState;
 use super::waiting_lines::{self, WaitingParser};
@@ -24,6 +25,7 @@ pub struct SnapshotReader {
     /// Line that is being read. At most [`MAX_LINE_BYTES`] + 1 bytes are kept, which is enough to detect that a line is
     /// too long.
     line: Vec<u8>,
+    members: MemberParser,
     waiting: WaitingParser,
     read: u64,
     /// Size of the complete lines.
@@ -78,9 +80,9 @@ impl SnapshotReader {
 
     fn finish_line(&mut self) {
         self.classify_line(false);
-        // Text editors may have added a byte order mark or trailing white space.
+        // Text editors may have added a byte order mark.
         let line = self.line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&self.line);
-        let is_valid = match Line::parse(line).or_else(|InvalidLine| Line::parse(line.trim_ascii_end())) {
+        let is_valid = match self.members.parse(line) {
             _ if self.line.len() > MAX_LINE_BYTES => false,
             Ok(Some(line)) => self.state.replay_line(line),
             Ok(None) => self.waiting.replay_comment(line.trim_ascii_end(), &mut self.state.waiting).is_ok(),
@@ -101,8 +103,9 @@ impl SnapshotReader {
         let is_unique = UNIQUE_PREFIXES.iter().any(begins);
         let is_blank = line.iter().all(|byte| *byte == 0 || byte.is_ascii_whitespace());
         self.is_unique |= is_unique && !is_blank;
-        let is_common =
-            COMMON_PREFIXES.iter().chain(&comment::PREFIXES).chain(&waiting_lines::PREFIXES).any(begins);
+        let comments =
+            comment::PREFIXES.iter().chain(&member_lines::PREFIXES).chain(&waiting_lines::PREFIXES);
+        let is_common = COMMON_PREFIXES.iter().chain(comments).any(begins);
         self.has_others |= !is_unique && !is_blank && !is_common;
     }
 
@@ -124,7 +127,7 @@ impl SnapshotReader {
 
 #[cfg(test)]
 mod tests {
-    use super::super::line::ClockKind;
+    use super::super::line::{ClockKind, Line};
     use super::*;
     use crate::model::{LamportTime, NodeName, canonical_ip, is_unicast};
     use proptest::prelude::*;

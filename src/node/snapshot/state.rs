@@ -1,22 +1,19 @@
-//! State that a snapshot stores: the alive members, the Lamport clocks and the memory of user events. Also decides
+//! State that a snapshot stores: the members, the Lamport clocks and the memory of user events. Also decides
 //! which changes need a new line.
 
 use super::line::{ClockKind, Clocks, Line};
+use super::stored_members::StoredMembers;
 use super::waiting::WaitingEvents;
 use super::waiting_lines::encode_event;
-use crate::membership::MAX_ACTIVE;
+use crate::membership::PreviousMembers;
 use crate::messaging::event_memory::{Belonging, ClusterRecord, EventMemory, HandledEvents};
 use crate::model::{LamportTime, NodeName, WaitingEvent};
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-/// Maximum number of stored members, equal to the maximum number of active members in the table.
-pub const MAX_STORED_MEMBERS: usize = MAX_ACTIVE;
-
-/// Alive members, Lamport clocks and memory of user events, as stored in a snapshot.
+/// Members, Lamport clocks and memory of user events, as stored in a snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotState {
-    alive: BTreeMap<NodeName, SocketAddr>,
+    pub(super) members: StoredMembers,
     clocks: Clocks,
     /// `None` until a cluster line has been read or recorded.
     cluster: Option<ClusterRecord>,
@@ -36,7 +33,12 @@ impl SnapshotState {
 
     /// Returns the names and addresses of the alive members, ordered by name.
     pub fn alive_members(&self) -> impl Iterator<Item = (&NodeName, SocketAddr)> {
-        self.alive.iter().map(|(name, addr)| (name, *addr))
+        self.members.alive()
+    }
+
+    /// Returns the members that the agent has listed.
+    pub fn previous_members(&self) -> PreviousMembers {
+        self.members.to_previous()
     }
 
     pub fn clocks(&self) -> Clocks {
@@ -61,7 +63,7 @@ impl SnapshotState {
     }
 
     pub fn num_members(&self) -> usize {
-        self.alive.len()
+        self.members.num_alive()
     }
 
     /// Returns the `event-clock` that follows from the memory. Older programs ignore the memory, and repeat no event up
@@ -79,9 +81,13 @@ impl SnapshotState {
     /// as outdated.
     pub fn replay_line(&mut self, line: Line) -> bool {
         match line {
-            Line::Alive(name, _) if self.lacks_room_for(&name) => return false,
-            Line::Alive(name, addr) => drop(self.alive.insert(name, addr)),
-            Line::NotAlive(name) => drop(self.alive.remove(&name)),
+            _ if self.members.lacks_room_for(&line) => return false,
+            Line::Alive(..)
+            | Line::Active(..)
+            | Line::NotAlive(_)
+            | Line::Departed(_)
+            | Line::Unlisted(_)
+            | Line::Date(_) => drop(self.members.apply(&line)),
             Line::Clock(kind, time) => *self.clocks.time_mut(kind) = time,
             Line::Leave if self.rejoin => {}
             Line::Leave => {
@@ -101,7 +107,7 @@ impl SnapshotState {
     /// such a program wrote last, only the clock shows which events have run.
     pub(super) fn finish_replay(&mut self) {
         let clock = self.clocks.event;
-        let has_met_others = clock > LamportTime::ZERO || self.alive.len() > 1;
+        let has_met_others = clock > LamportTime::ZERO || self.num_members() > 1;
         if clock > self.derive_event_clock() || self.cluster.is_none() && has_met_others {
             let min_time = if clock == LamportTime::ZERO { clock } else { clock.next() };
             self.cluster = Some(ClusterRecord { belonging: Belonging::Undated, min_time, primary_key: None });
@@ -123,14 +129,17 @@ impl SnapshotState {
             Line::Cluster(record) => self.cluster.replace(record.clone()).as_ref() != Some(record),
             Line::Handled(key) => self.handled.insert(*key),
             Line::HandledBefore(floor) => self.handled.raise_floor(*floor),
-            _ if self.left => false,
+            Line::Date(_) => self.members.apply(line),
+            _ if self.left || self.members.lacks_room_for(line) => false,
             // An event clock that the memory does not explain would look like the work of an older program.
             Line::Clock(ClockKind::Event, time) => {
                 *time > self.clocks.event && self.handled.raise_floor(time.next())
             }
-            Line::Alive(name, _) if self.lacks_room_for(name) => false,
-            Line::Alive(name, addr) => self.alive.insert(name.clone(), *addr) != Some(*addr),
-            Line::NotAlive(name) => self.alive.remove(name).is_some(),
+            Line::Alive(..)
+            | Line::Active(..)
+            | Line::NotAlive(_)
+            | Line::Departed(_)
+            | Line::Unlisted(_) => self.members.apply(line),
             Line::Clock(kind, time) => {
                 let latest = self.clocks.time_mut(*kind);
                 let is_later = time > latest;
@@ -140,17 +149,13 @@ impl SnapshotState {
             Line::Leave => {
                 self.left = true;
                 if !self.rejoin {
-                    self.alive.clear();
+                    self.members = StoredMembers::default();
                 }
                 true
             }
         };
         self.clocks.event = self.derive_event_clock();
         has_changed
-    }
-
-    fn lacks_room_for(&self, name: &NodeName) -> bool {
-        self.alive.len() >= MAX_STORED_MEMBERS && !self.alive.contains_key(name)
     }
 
     /// Returns whether this agent has left the cluster.
@@ -168,8 +173,8 @@ impl SnapshotState {
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut text = Vec::new();
         self.waiting.iter().for_each(|(key, waiting)| encode_event(key, waiting, &mut text));
+        self.members.encode(&mut text);
         let mut append = |line: Line| text.extend(line.to_bytes());
-        self.alive.iter().for_each(|(name, addr)| append(Line::Alive(name.clone(), *addr)));
         if let Some(record) = &self.cluster {
             append(Line::Cluster(record.clone()));
         }
@@ -275,7 +280,7 @@ mod tests {
             if leaves && !rejoin {
                 prop_assert_eq!(replay(&compact, rejoin), SnapshotState::new(false));
             } else {
-                prop_assert_eq!(replay(&compact, rejoin).alive, state.alive);
+                prop_assert_eq!(replay(&compact, rejoin).members, state.members.clone());
                 prop_assert_eq!(replay(&compact, rejoin).clocks, state.clocks);
             }
         }

@@ -71,6 +71,8 @@ pub enum StreamPurpose {
     },
     /// Delta sync with a known member.
     DeltaSync(OutboundSessionId),
+    /// Request for departures to the member `peer`, which has already sent this number of pages.
+    Departures { peer: NodeName, pages: u32 },
     /// TCP ping for the prober, with its sequence number.
     Ping(u32),
     /// Query response that does not fit into a datagram.

@@ -2,9 +2,11 @@
 
 use super::StreamProtocol;
 use super::effects::StreamContext;
+use super::table_changes::change_table;
 use crate::membership::Row;
+use crate::messaging::cluster_clocks::Meeting;
 use crate::messaging::event_rule::{Encounter, Occasion, PastEvents};
-use crate::model::NodeName;
+use crate::model::{NodeName, Standing};
 use crate::wire::message::{EventHistory, PeerRow};
 use std::net::SocketAddr;
 
@@ -12,11 +14,11 @@ impl StreamProtocol {
     /// Compares the clocks with those of the member `sender`. Call this before the rows of the sync are merged, and
     /// before the response is built.
     pub(super) fn meet(
-        &self,
+        &mut self,
         sender: Option<&NodeName>,
         theirs: &EventHistory,
         occasion: Occasion,
-        ctx: &StreamContext,
+        ctx: &mut StreamContext,
     ) {
         let row = sender.and_then(|name| ctx.table.members.row(name)).filter(|row| row.is_active());
         // Other members can start a sync before the response to the join has arrived.
@@ -28,7 +30,12 @@ impl StreamProtocol {
             occasion,
             past_events: PastEvents::from_replay_flag(wants_replay),
         };
-        self.user_events.meet(encounter, ctx.now);
+        let standing = self.user_events.standing();
+        let meeting = self.user_events.meet(encounter, ctx.now);
+        if !self.has_synced && has_moved(standing, &encounter, meeting) {
+            change_table(ctx, |members, _, effects| members.forget_previous_cluster(effects));
+        }
+        self.has_synced = true;
     }
 
     /// Returns the occasion of a join, given the address that has responded and the rows in its response.
@@ -37,11 +44,26 @@ impl StreamProtocol {
         let was_former = |addr: &SocketAddr| self.former_addrs.contains(addr);
         // A seed can have another address than the one it advertises. The rows are evidence only while this agent is alone,
         // because a response repeats the rows of the request.
-        let lists_former = || members.len() <= 1 && rows.iter().any(|row| was_former(&row.addr));
-        if members.rows_at(peer).next().is_some() || was_former(&peer) || lists_former() {
+        let lists_former = || members.has_witnessed_nobody() && rows.iter().any(|row| was_former(&row.addr));
+        if members.lists_address(peer) || was_former(&peer) || lists_former() {
             Occasion::Other
         } else {
             Occasion::JoinOfStranger
         }
+    }
+}
+
+/// Returns whether the first sync shows that this host has moved to another cluster since its snapshot was written.
+/// `standing` is that of this agent before the sync.
+fn has_moved(standing: Standing, encounter: &Encounter<'_>, meeting: Meeting) -> bool {
+    // A new host that has met nobody joins this agent's cluster, whichever of the two has opened the stream.
+    let is_in_cluster = encounter.cluster.is_none_or(|theirs| theirs.standing != Standing::Alone);
+    let has_joined_stranger = encounter.occasion == Occasion::JoinOfStranger && is_in_cluster;
+    match standing {
+        Standing::Resumed => {
+            !meeting.had_common_clock && (meeting.has_changed_cluster || has_joined_stranger)
+        }
+        Standing::Undated => has_joined_stranger,
+        Standing::Alone | Standing::Connected => false,
     }
 }

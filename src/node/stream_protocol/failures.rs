@@ -69,6 +69,10 @@ impl StreamProtocol {
             StreamPurpose::JoinAddress(display_name) => {
                 log::debug!(target: "serf", "{display_name} ({peer}) is unreachable: {error}")
             }
+            StreamPurpose::Departures { peer: node, .. } => {
+                log::debug!(target: "serf", "{node} ({peer}) has not sent its failed and left members: {error}");
+                self.departures.retry();
+            }
             StreamPurpose::Ping(seq_no) => {
                 if let Some(permit) = self.allow_warning(peer, "ping", now) {
                     log::debug!(target: "memberlist", "Failed fallback TCP ping of {peer}: {error}{permit}");

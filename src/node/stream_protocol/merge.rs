@@ -27,6 +27,9 @@ impl StreamProtocol {
         if !is_from_myself {
             self.meet(sender.map(|row| &row.node), &event_history, occasion, ctx);
         }
+        if ctx.table.members.num_active() <= 1 || occasion == Occasion::JoinOfStranger {
+            self.departures.restart();
+        }
         ctx.table.members.witness_time(ltime, now);
         let mut budget = ctx.table.members.rebroadcast_budget(false);
         merge_in_chunks(&rows, ctx, |rows, ctx| {
@@ -38,6 +41,7 @@ impl StreamProtocol {
             change_table(ctx, |members, _, effects| members.merge_intents(intents, now, effects));
         });
         if !is_from_myself {
+            self.plan_departure_request(sender.map(|row| &row.node), ctx);
             ctx.output.event_inputs.extend(EventInput::from_remote_history(event_history, source));
         }
     }

@@ -95,8 +95,10 @@ pub(crate) fn encode(message: &StreamMessage) -> Vec<u8> {
             w.field("Error").write_bytes(error.as_bytes());
             w.out
         }
-        // Delta sync messages are always sent in the native dialect, see `stream::encode`.
-        StreamMessage::Delta(_) => Vec::new(),
+        // These messages are always sent in the native dialect, see `stream::encode`.
+        StreamMessage::Delta(_) | StreamMessage::DepartureRequest(_) | StreamMessage::DeparturePage(_) => {
+            Vec::new()
+        }
         StreamMessage::User(m) => {
             let inner = super::encode(m);
             let mut w = Writer::start_message(USER, 1);

@@ -110,6 +110,7 @@ fn recorded_streams_are_decoded_when_complete() {
             StreamMessage::Error(_) => "error",
             StreamMessage::User(_) => "user",
             StreamMessage::Delta(_) => "delta sync",
+            StreamMessage::DepartureRequest(_) | StreamMessage::DeparturePage(_) => "departures",
         };
         *kinds.entry(kind).or_default() += 1;
         if !matches!(message, StreamMessage::PushPull(_)) && bytes[0] != compression::COMPRESSED {

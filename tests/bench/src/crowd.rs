@@ -16,7 +16,7 @@ use serf::node::stream_protocol::{StreamContext, StreamEffect, StreamId, StreamP
 use serf::node::table::Table;
 use serf::wire::datagram::Packer;
 use serf::wire::message::{
-    Ack, Alive, DisseminationMessage, EventHistory, Forward, IHave, Message, Ping, ProbeMessage, Source,
+    Ack, Alive, Dead, DisseminationMessage, EventHistory, Forward, IHave, Message, Ping, ProbeMessage, Source,
 };
 use serf::wire::stream::{self, StreamMessage};
 use serf::wire::{self, Dialect};
@@ -29,9 +29,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 const AGENT: &str = "agent";
-const HOST: &str = "127.77.0.1";
+pub const HOST: &str = "127.77.0.1";
 /// Port of the simulated members.
-const PORT: u16 = 7946;
+pub const PORT: u16 = 7946;
 /// Duration of each measurement, first with an idle agent, then under load.
 const MEASURED: Duration = Duration::from_secs(30);
 /// Events per second under load.
@@ -203,7 +203,15 @@ impl Datagrams {
         Ok(())
     }
 
+    fn has_failed(&self, at: usize) -> bool {
+        let table = self.table.lock().expect("no panic");
+        table.members.row(name(at as u32 + 1)).is_some_and(|row| !row.is_active())
+    }
+
     fn handle_datagram(&mut self, at: usize, from: SocketAddr, bytes: &[u8]) -> Outcome<()> {
+        if self.has_failed(at) {
+            return Ok(());
+        }
         let mut messages = Vec::new();
         // The agent sends only valid messages.
         wire::decode_datagram(bytes, None, |message, _| messages.push(message))?;
@@ -242,6 +250,9 @@ impl Datagrams {
 
     fn ping(&mut self) -> Outcome<()> {
         let at = self.rng.usize(0..self.sockets.len());
+        if self.has_failed(at) {
+            return self.ping();
+        }
         let seq_no = self.rng.u32(..);
         let node = name(at as u32 + 1);
         let source = Source { node, addr: self.sockets[at].local_addr()? };
@@ -280,6 +291,7 @@ pub struct Crowd {
     pub agent: Agent,
     /// Time from the start of the agent until it listed all members.
     joined: Duration,
+    table: Arc<Mutex<Table>>,
     load: Arc<Mutex<Load>>,
     stop: Arc<AtomicBool>,
     serving: thread::JoinHandle<Result<(), String>>,
@@ -340,13 +352,28 @@ impl Crowd {
             let count = stats.get("serf").and_then(|serf| serf.get(&b"members"[..]));
             known = count.and_then(|count| count.to_lossy().parse().ok()).unwrap_or(0);
         }
-        Ok(Crowd { agent, joined: start.elapsed(), load, stop, serving })
+        Ok(Crowd { agent, joined: start.elapsed(), table, load, stop, serving })
+    }
+
+    /// Pings the agent once per second, as the members of an idle cluster do.
+    pub fn start_pinging(&self) {
+        self.load.lock().expect("no panic").pings = 1;
+    }
+
+    /// Makes a member fail: it responds no more, and the others declare it dead. `agent` is the address of the agent.
+    pub fn fail(&self, number: u32, agent: SocketAddr) -> Outcome<()> {
+        let dead = Dead { incarnation: Incarnation(1), node: name(number), from: name(1) };
+        let mut table = self.table.lock().expect("no panic");
+        table.members.mark_failed_or_left(&dead, Moment::ZERO, &mut Effects::default());
+        let socket = std::net::UdpSocket::bind((ip(1), 0))?;
+        socket.send_to(&wire::encode(Dialect::Native, &dead.into()), agent)?;
+        Ok(())
     }
 }
 
 /// Measures one agent in a cluster of this size.
 pub fn measure(program: &Program, members: u32) -> Outcome<Vec<Figure>> {
-    let Crowd { mut agent, joined, load, stop, serving } =
+    let Crowd { mut agent, joined, load, stop, serving, .. } =
         Crowd::start(program, HOST, members, PORT, |_| vec!["role=web".into()])?;
     let mut client = agent.client()?;
     load.lock().expect("no panic").pings = 1;

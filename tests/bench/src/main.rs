@@ -6,6 +6,7 @@
 mod cluster;
 mod crowd;
 mod dns;
+mod idle_crowd;
 mod run;
 mod scenarios;
 mod takeover;
@@ -27,9 +28,7 @@ struct Plan {
 fn main() -> ExitCode {
     let mut arguments = pico_args::Arguments::from_env();
     let done = match arguments.opt_value_from_str("--crowd") {
-        Ok(Some(members)) => run_alone(&mut arguments, &format!("agent among {members}: "), |program| {
-            crowd::measure(program, members)
-        }),
+        Ok(Some(members)) => run_crowd(&mut arguments, members),
         Ok(None) if arguments.contains("--dns") => run_alone(&mut arguments, "", dns::measure),
         Ok(None) if arguments.contains("--run") => run_alone(&mut arguments, "", run::measure),
         Ok(None) if arguments.contains("--takeover") => run_alone(&mut arguments, "", takeover::measure),
@@ -41,6 +40,20 @@ fn main() -> ExitCode {
         Err(why) => {
             eprintln!("bench: {why}");
             ExitCode::FAILURE
+        }
+    }
+}
+
+fn run_crowd(arguments: &mut pico_args::Arguments, members: u32) -> Outcome<()> {
+    match arguments.opt_value_from_str::<_, u32>("--failed")? {
+        None => run_alone(arguments, &format!("agent among {members}: "), |program| {
+            crowd::measure(program, members)
+        }),
+        Some(failed) if failed > members / 2 => Err("--failed must be at most half of --crowd".into()),
+        Some(failed) => {
+            run_alone(arguments, &format!("agent among {members}, {failed} failed: "), |program| {
+                idle_crowd::measure(program, members, failed)
+            })
         }
     }
 }

@@ -57,7 +57,8 @@ impl World {
         }
         queue.check_invariants(members.num_active());
         let names = self.own_incarnations.len();
-        let mut verdict = process.observer.table(members.rows().map(Into::into), &self.own_incarnations);
+        let announced = members.rows().filter(|row| !row.is_secondhand);
+        let mut verdict = process.observer.table(announced.map(Into::into), &self.own_incarnations);
         if !node.is_leaving() {
             verdict = verdict.and(membership_checks::check_local_member(members.local_row()));
         }

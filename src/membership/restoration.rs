@@ -1,0 +1,161 @@
+//! Restores the list of members from the snapshot of the previous process.
+//!
+//! Failed, left and pruned members are restored at once (see `departures`). Members that were active are *awaited*: most
+//! of them are still running, and appear with the first sync. Those about which nothing is heard have failed while this
+//! agent was stopped, possibly together with all others. They are then listed as failed, so that no rollout omits them.
+
+use super::effects::Effects;
+use super::table::Members;
+use crate::model::{LamportTime, Moment, NodeName, Standing};
+use crate::wire::departures::{Departure, Fate, LastKnown};
+use crate::wire::message::{PeerRow, PeerState};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Maximum time for which a restarted agent awaits the members of its snapshot. A rejoin takes milliseconds, and RPC
+/// clients wait meanwhile. A member that appears later is listed as failed until then.
+pub const RESTORATION_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Departure with its date.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DatedDeparture {
+    pub departure: Departure,
+    /// Unix time of the departure.
+    pub date: Duration,
+}
+
+/// Members that the previous process has listed.
+#[derive(Debug, Default)]
+pub struct PreviousMembers {
+    pub active: BTreeMap<NodeName, LastKnown>,
+    pub departed: Vec<DatedDeparture>,
+    /// Last Unix time at which the previous process is known to have run.
+    pub date: Duration,
+}
+
+/// Entry that the snapshot needs for a member that is not active.
+#[derive(Debug)]
+pub enum Listing {
+    Departed(DatedDeparture),
+    Absent,
+}
+
+/// Progress of the restoration. By default, there is nothing to restore.
+#[derive(Debug, Default)]
+pub(super) struct Restoration {
+    awaited: BTreeMap<NodeName, LastKnown>,
+    /// Whether the departures during the restart have yet to be requested from another member.
+    lacks_departures: bool,
+    /// Last time at which the awaited members were listed as active. Their failures are dated to this time, so that a
+    /// host that was off for long does not list members that all others have reaped.
+    last_seen: Moment,
+    deadline: Moment,
+    /// Time by which the wall clock is behind the date of the snapshot, as on a host without a battery for its clock.
+    clock_lag: Duration,
+}
+
+impl Members {
+    /// Restores the members of the previous process. Call this right after [`Members::new`].
+    ///
+    /// An agent whose `standing` is [`Standing::Alone`] despite its snapshot has probably moved to another cluster, and
+    /// restores nothing.
+    pub fn restore(
+        &mut self,
+        previous: PreviousMembers,
+        standing: Standing,
+        now: Moment,
+        effects: &mut Effects,
+    ) {
+        let PreviousMembers { mut active, departed, date } = previous;
+        active.remove(&self.me);
+        self.restoration.clock_lag = date.saturating_sub(self.config.ceilings.unix_time(now));
+        let today = self.date(now);
+        let has_moved = standing == Standing::Alone;
+        for DatedDeparture { departure, date } in departed {
+            let name = departure.node.clone();
+            if has_moved || !self.merge_departure(departure, today.saturating_sub(date), now, effects) {
+                effects.relisted.push(name);
+            }
+        }
+        let downtime = today.saturating_sub(date);
+        if has_moved || downtime >= self.config.reconnect_timeout {
+            return effects.relisted.extend(active.into_keys());
+        }
+        self.restoration.lacks_departures = !active.is_empty();
+        self.restoration.awaited = active;
+        self.restoration.last_seen = now.minus(downtime);
+        self.restoration.deadline = now + RESTORATION_TIMEOUT;
+    }
+
+    /// Returns whether the table may still lack members that it would have without the restart.
+    pub fn is_restoring(&self) -> bool {
+        self.restoration.lacks_departures || !self.restoration.awaited.is_empty()
+    }
+
+    /// Returns the current Unix time for the snapshot. It is never before the date of the previous snapshot.
+    pub fn date(&self, now: Moment) -> Duration {
+        self.config.ceilings.unix_time(now).saturating_add(self.restoration.clock_lag)
+    }
+
+    /// Returns what the snapshot has to store about a member, or `None` if the member is active or awaited.
+    pub fn listing(&self, name: &NodeName, now: Moment) -> Option<Listing> {
+        if let Some((departure, since)) = self.departure(name) {
+            // The snapshot stores whole milliseconds, and an unchanged date needs no new line.
+            let millis = self.date(now).saturating_sub(now.since(since)).as_millis();
+            let date = Duration::from_millis(u64::try_from(millis).unwrap_or(u64::MAX));
+            return Some(Listing::Departed(DatedDeparture { departure, date }));
+        }
+        (self.row(name).is_none() && !self.restoration.awaited.contains_key(name)).then_some(Listing::Absent)
+    }
+
+    /// Records that another member has sent its departures, or that none can.
+    pub(crate) fn record_departures_received(&mut self) {
+        self.restoration.lacks_departures = false;
+    }
+
+    /// Returns whether the member was awaited.
+    pub(super) fn stop_awaiting(&mut self, name: &NodeName) -> bool {
+        self.restoration.awaited.remove(name).is_some()
+    }
+
+    pub(super) fn take_awaited_names(&mut self) -> impl Iterator<Item = NodeName> + use<> {
+        std::mem::take(&mut self.restoration.awaited).into_keys()
+    }
+
+    /// Lists an awaited member at once if a sync reports it as failed or left. Earlier releases and HashiCorp's agents
+    /// send no departures, so only their rows can tell the two states apart.
+    pub(super) fn settle_awaited_member(&mut self, row: &PeerRow, now: Moment, effects: &mut Effects) {
+        let fate = match row.state {
+            PeerState::Alive | PeerState::Suspect => return,
+            PeerState::Dead => Fate::Failed,
+            PeerState::Left => Fate::Left,
+        };
+        if let Some(member) = self.restoration.awaited.remove(&row.node) {
+            self.assume_departure(row.node.clone(), fate(member), now, effects);
+        }
+    }
+
+    pub(super) fn restoration_deadline(&self) -> Option<Moment> {
+        self.is_restoring().then_some(self.restoration.deadline)
+    }
+
+    /// Lists up to `limit` awaited members as failed, if the time for them has expired.
+    pub(super) fn end_restoration_if_due(&mut self, limit: usize, now: Moment, effects: &mut Effects) {
+        if now < self.restoration.deadline {
+            return;
+        }
+        self.restoration.lacks_departures = false;
+        for _ in 0..limit {
+            let Some((name, member)) = self.restoration.awaited.pop_first() else { break };
+            self.assume_departure(name, Fate::Failed(member), now, effects);
+        }
+    }
+
+    /// Lists the departure of an awaited member with the earliest Lamport time, so that any real record replaces it.
+    fn assume_departure(&mut self, node: NodeName, fate: Fate, now: Moment, effects: &mut Effects) {
+        let departure = Departure { node: node.clone(), ltime: LamportTime::ZERO, fate };
+        if !self.merge_departure(departure, now.since(self.restoration.last_seen), now, effects) {
+            effects.relisted.push(node);
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! The members that a snapshot stores: the addresses to rejoin, and the list to restore.
+
+use super::line::{Description, Line};
+use crate::membership::{DatedDeparture, MAX_ACTIVE, MAX_DEPARTURES, PreviousMembers};
+use crate::model::compact::CollectMap;
+use crate::model::{Incarnation, NodeName};
+use crate::wire::departures::LastKnown;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct StoredMembers {
+    alive: BTreeMap<NodeName, AliveMember>,
+    /// Departures of members. A member that has not responded since a restart is also in `alive`, without a description.
+    departed: BTreeMap<NodeName, Box<DatedDeparture>>,
+    /// Last Unix time at which the agent is known to have run.
+    date: Duration,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct AliveMember {
+    addr: SocketAddr,
+    /// `None` if the member is not to be restored as active, or if an older program has recorded it.
+    description: Option<Description>,
+}
+
+impl StoredMembers {
+    pub(super) fn alive(&self) -> impl Iterator<Item = (&NodeName, SocketAddr)> {
+        self.alive.iter().map(|(name, member)| (name, member.addr))
+    }
+
+    pub(super) fn num_alive(&self) -> usize {
+        self.alive.len()
+    }
+
+    /// Returns whether a restart would restore any member. Only then does the date matter.
+    pub(super) fn has_list(&self) -> bool {
+        !self.departed.is_empty() || self.alive.values().any(|member| member.description.is_some())
+    }
+
+    pub(super) fn to_previous(&self) -> PreviousMembers {
+        let active = self.alive.iter().filter_map(|(name, member)| {
+            let Description { meta, versions } = member.description.clone()?;
+            let incarnation = Incarnation::default();
+            Some((name.clone(), LastKnown { addr: member.addr, meta, versions, incarnation }))
+        });
+        let departed = self.departed.values().map(|departure| DatedDeparture::clone(departure)).collect();
+        PreviousMembers { active: active.collect_map(), departed, date: self.date }
+    }
+
+    /// Returns whether the line would add more members than the membership table can have.
+    pub(super) fn lacks_room_for(&self, line: &Line) -> bool {
+        match line {
+            Line::Alive(name, _) | Line::Active(name, ..) => {
+                self.alive.len() >= MAX_ACTIVE && !self.alive.contains_key(name)
+            }
+            // The line for a new departure can precede the line for the one that it has evicted.
+            Line::Departed(dated) => {
+                self.departed.len() >= 2 * MAX_DEPARTURES
+                    && !self.departed.contains_key(&dated.departure.node)
+            }
+            _ => false,
+        }
+    }
+
+    /// Applies a line about members, and returns whether it has changed anything.
+    pub(super) fn apply(&mut self, line: &Line) -> bool {
+        match line {
+            Line::Alive(name, addr) => {
+                let description = self.alive.get(name).and_then(|member| member.description.clone());
+                self.insert_alive(name, AliveMember { addr: *addr, description })
+            }
+            Line::Active(name, addr, description) => {
+                self.insert_alive(name, AliveMember { addr: *addr, description: Some(description.clone()) })
+            }
+            Line::NotAlive(name) => self.alive.remove(name).is_some(),
+            Line::Departed(dated) => {
+                let name = &dated.departure.node;
+                self.remove_description(name);
+                self.departed.insert(name.clone(), dated.clone()).as_ref() != Some(dated)
+            }
+            Line::Unlisted(name) => {
+                let was_active = self.remove_description(name);
+                self.departed.remove(name).is_some() || was_active
+            }
+            Line::Date(date) => std::mem::replace(&mut self.date, *date) != *date,
+            Line::Clock(..) | Line::Leave | Line::Cluster(_) | Line::Handled(_) | Line::HandledBefore(_) => {
+                false
+            }
+        }
+    }
+
+    fn insert_alive(&mut self, name: &NodeName, member: AliveMember) -> bool {
+        let had_departed = self.departed.remove(name).is_some();
+        self.alive.insert(name.clone(), member.clone()) != Some(member) || had_departed
+    }
+
+    fn remove_description(&mut self, name: &NodeName) -> bool {
+        self.alive.get_mut(name).and_then(|member| member.description.take()).is_some()
+    }
+
+    /// Appends the lines for all members.
+    pub(super) fn encode(&self, text: &mut Vec<u8>) {
+        for (name, AliveMember { addr, description }) in &self.alive {
+            let line = match description {
+                Some(description) => Line::Active(name.clone(), *addr, description.clone()),
+                None => Line::Alive(name.clone(), *addr),
+            };
+            text.extend(line.to_bytes());
+        }
+        self.departed.values().for_each(|dated| text.extend(Line::Departed(dated.clone()).to_bytes()));
+        if self.has_list() {
+            text.extend(Line::Date(self.date).to_bytes());
+        }
+    }
+}
