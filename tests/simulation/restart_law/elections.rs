@@ -58,7 +58,7 @@ struct Trial {
 
 impl Trial {
     fn new(seed: u64) -> Trial {
-        let voters = Some(SIZE).filter(|_| seed % 2 == 0);
+        let voters = Some(SIZE).filter(|_| seed.is_multiple_of(2));
         let mut contest = Contest::settled(SIZE, voters, seed, lan());
         contest.world.hosts.iter_mut().for_each(|host| host.has_snapshot = true);
         Trial { contest, voters, running: (0..SIZE).collect(), failed: None }
