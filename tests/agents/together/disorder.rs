@@ -70,12 +70,7 @@ fn perform(incident: Incident, cluster: &Cluster, host: &Host, mut rng: Rng) {
                 cluster.events.lock().unwrap().push(name);
             }
         }
-        Incident::ToggleMaintenance => {
-            let mut is_in_maintenance = host.is_in_maintenance.lock().unwrap();
-            let change = if *is_in_maintenance { "-delete vip" } else { "-set vip=maintenance" };
-            wait_until(soon(), "the tag is stored", || machine.try_run(&format!("serf tags {change}")));
-            *is_in_maintenance ^= true;
-        }
+        Incident::ToggleMaintenance => toggle_maintenance(host),
         // The command may fail or be refused, but must lock no host out. An impatient operator interrupts it.
         Incident::RotateKeys => {
             println!("{:?}", machine.try_run("timeout -s INT 30 serf keys -rotate"));
@@ -108,6 +103,13 @@ fn perform(incident: Incident, cluster: &Cluster, host: &Host, mut rng: Rng) {
             cluster.network.reconnect_switches();
         }
     }
+}
+
+pub(super) fn toggle_maintenance(host: &Host) {
+    let mut is_in_maintenance = host.is_in_maintenance.lock().unwrap();
+    let change = if *is_in_maintenance { "-delete vip" } else { "-set vip=maintenance" };
+    wait_until(soon(), "the tag is stored", || host.machine.try_run(&format!("serf tags {change}")));
+    *is_in_maintenance ^= true;
 }
 
 /// Applies a signal or a restart to an agent that has started completely.

@@ -1,7 +1,7 @@
 //! The rounds, which take some minutes.
 
 use super::cluster::{ADDRESS, Cluster, SIZE};
-use super::disorder::{roll_out, run_round};
+use super::disorder::{roll_out, run_round, toggle_maintenance};
 use super::laws;
 use crate::harness::netns::Hosts;
 use crate::harness::wait_until;
@@ -22,6 +22,9 @@ fn all_features_keep_their_promises_under_restarts_and_faults() {
         laws::check_rollouts(&cluster);
         laws::check_rotation(&cluster);
         laws::check_exits(&cluster);
+        // The leader's turn in a deploy begins only when another member can take over.
+        let excluded = cluster.hosts.iter().filter(|host| *host.is_in_maintenance.lock().unwrap());
+        excluded.for_each(toggle_maintenance);
         // Most deploys of a round are stopped or refused. This one has to work, and to return all hosts to service.
         wait_until(laws::settling_time(), "a deploy succeeds", || {
             let report = roll_out(&cluster, &cluster.hosts[0], "none", "web");
