@@ -1,7 +1,7 @@
 //! Finds mistakes in the configuration of a group that can lead to two leaders, or to none.
 //!
-//! A member that leads, or may do so soon, sends its settings to the voters from time to time, and they respond with theirs. So
-//! the leader compares its settings with those of all voters, and each voter with those of the leader.
+//! A member that leads, or may do so soon, sends its settings to the voters from time to time, and they respond with
+//! theirs. So the leader compares its settings with those of all voters, and each voter with those of the leader.
 
 use super::contest::Election;
 use super::step::StepContext;
