@@ -23,6 +23,7 @@
 //! | `reaped_members` | members that were removed from the table, so that outdated messages do not add them again |
 //! | `departures` | failed, left and pruned members that this process has not witnessed |
 //! | `restoration` | the list of members from the snapshot |
+//! | `unlisted` | the state of these two: removed and awaited members |
 //! | `coordinates`, `vivaldi` | network coordinates |
 //! | `effects` | the actions that rules request |
 //!
@@ -60,6 +61,7 @@ mod table;
 #[cfg(test)]
 pub(crate) mod tests;
 mod time_indexed_map;
+mod unlisted;
 mod versions;
 mod vivaldi;
 
@@ -77,8 +79,7 @@ pub use reaped_members::MAX_INTENTS;
 pub use receive::{handle_batch, handle_ping};
 pub use reconnect::ReconnectSchedule;
 #[cfg(feature = "internals")]
-pub use restoration::RESTORATION_TIMEOUT;
-pub use restoration::{DatedDeparture, Listing, PreviousMembers};
+pub use restoration::{DatedDeparture, Listing, PreviousMembers, RESTORATION_TIMEOUT};
 pub use retry_join::RetryJoin;
 pub use rings::{
     Direction, REPAIR_RING, TREE_RING, first_member_in_range, members_between, neighbours, ring_position,

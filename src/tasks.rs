@@ -50,8 +50,7 @@ pub use elections::ElectionConfig;
 use elections::{ElectionSchedule, RequiredCheck};
 pub use event_names::EventSummary;
 pub use execution::{
-    Action, ElectionScript, EndedJob, ExecutionEnd, IfUnstored, JobStorage, Launch, ScriptId, StartError,
-    StartErrorKind,
+    Action, ElectionScript, EndedJob, ExecutionEnd, IfUnstored, Launch, ScriptId, StartError, StartErrorKind,
 };
 use fastrand::Rng;
 use handlers::HandlerQueues;

@@ -10,7 +10,8 @@ use crate::agent::{
 };
 use crate::channel::Receiver;
 use crate::config::KeySource;
-use crate::messaging::keys::{KeyCommand, KeyOperation};
+use crate::messaging::keys::KeyOperation;
+use crate::messaging::keys::command::KeyCommand;
 use crate::model::{NodeName, Status, Tags};
 use crate::node::inputs::EventRequest;
 use crate::node::output::EventReply;

@@ -14,7 +14,7 @@ use super::delta::{bucket_index, num_buckets};
 use super::effects::Effects;
 use super::row::{Row, State};
 use super::table::{MAX_TOMBSTONES, Members};
-use super::time_indexed_map::TimeIndexedMap;
+use super::unlisted::{Removal, RemovalCause};
 use crate::model::{Incarnation, LamportTime, MemberEventKind, Moment, NodeName, canonical_addr, compact};
 use crate::wire::delta::Salt;
 use crate::wire::departures::{
@@ -27,23 +27,6 @@ use std::time::Duration;
 
 /// Maximum number of departures: the failed and left members, and as many removed ones.
 pub const MAX_DEPARTURES: usize = 2 * MAX_TOMBSTONES;
-
-/// Members that were removed from the table, ordered by the time of their removal.
-pub(super) type Removals = TimeIndexedMap<Removal>;
-
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Removal {
-    /// Lamport time of the last intent about the member.
-    ltime: LamportTime,
-    cause: RemovalCause,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum RemovalCause {
-    /// The timeout has expired. Only this agent is affected, because other members may have longer timeouts.
-    Reaped,
-    Pruned,
-}
 
 /// Returns the values by which two departures of one member are ordered. They are Lamport times and incarnations rather
 /// than ages, because a host without a battery for its clock does not know for how long it was off.

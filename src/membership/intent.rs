@@ -5,10 +5,10 @@
 //! broadcast the intent. A second copy of the intent is therefore ignored. Otherwise members would send it back and
 //! forth forever.
 
-use super::departures::RemovalCause;
 use super::effects::Effects;
 use super::row::State;
 use super::table::{LocalStatus, Members};
+use super::unlisted::RemovalCause;
 use crate::model::{LamportTime, MemberEventKind, Moment, NodeName};
 use crate::telemetry::counters;
 use crate::wire::message::{Dead, JoinIntent, LeaveIntent, Message};

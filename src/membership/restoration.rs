@@ -40,20 +40,6 @@ pub enum Listing {
     Absent,
 }
 
-/// Progress of the restoration. By default, there is nothing to restore.
-#[derive(Debug, Default)]
-pub(super) struct Restoration {
-    awaited: BTreeMap<NodeName, LastKnown>,
-    /// Whether the departures during the restart have yet to be requested from another member.
-    lacks_departures: bool,
-    /// Last time at which the awaited members were listed as active. Their failures are dated to this time, so that a
-    /// host that was off for long does not list members that all others have reaped.
-    last_seen: Moment,
-    deadline: Moment,
-    /// Time by which the wall clock is behind the date of the snapshot, as on a host without a battery for its clock.
-    clock_lag: Duration,
-}
-
 impl Members {
     /// Restores the members of the previous process. Call this right after [`Members::new`].
     ///

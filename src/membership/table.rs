@@ -14,14 +14,13 @@ use super::awareness::Awareness;
 use super::change_log::{ChangeLog, LoggedRow};
 use super::config::Config;
 use super::contact::Silence;
-use super::departures::Removals;
 use super::effects::Effects;
 use super::name_reclaims::NameReclaims;
 use super::reaped_members::ReapedMembers;
-use super::restoration::Restoration;
 use super::row::{ProbeRecord, Row};
 use super::row_store::Rows;
 use super::time_indexed_map::TimeIndexedMap;
+use super::unlisted::{Removals, Restoration};
 use super::vivaldi::Vivaldi;
 use crate::model::{
     Incarnation, LamportClock, LamportTime, MemberEvent, MemberEventKind, Moment, NodeName, Tags, TagsError,

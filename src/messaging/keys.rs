@@ -6,22 +6,19 @@
 //!
 //! An operator can send the steps one by one. [`rotation`] decides when `serf keys -rotate` sends them.
 
+pub mod command;
 pub mod rotation;
 pub mod rotation_query;
 
-use super::query_params::QueryParams;
 use crate::model::{NodeName, Problem, QueryKey, Text};
-use crate::wire::base64_text::decode;
 use crate::wire::key_text::KeyText;
 use crate::wire::payload::keys::{
-    KeyRequest, KeyStorage, NodeKeyResponse, read_key_request, read_key_response, write_key_request,
+    KeyRequest, KeyStorage, NodeKeyResponse, read_key_request, read_key_response,
 };
 use crate::wire::seal::{Key, KeyError, Keyring};
-use rotation_query::RotationQuery;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
-use zeroize::Zeroizing;
 
 /// Response to a key change if encryption is not enabled on this agent.
 pub const NOTHING_TO_MODIFY: &str = "No keyring to modify (encryption not enabled)";
@@ -66,43 +63,6 @@ impl KeyOperation {
 
 /// Name of the internal query that lists the keys.
 pub const LIST_KEYS_QUERY: &str = "_serf_list-keys";
-
-/// An operator's command to change or list the keys of all members.
-#[derive(Clone, PartialEq, Eq)]
-pub enum KeyCommand {
-    /// An operation and its key in base64.
-    Change(KeyOperation, Zeroizing<String>),
-    List,
-    Rotation(RotationQuery),
-}
-
-impl fmt::Debug for KeyCommand {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            KeyCommand::Change(step, _) => write!(f, "{step:?}"),
-            KeyCommand::List => f.write_str("List"),
-            KeyCommand::Rotation(query) => f.write_str(query.name()),
-        }
-    }
-}
-
-impl KeyCommand {
-    /// Returns the parameters of the internal query for this command. The members validate the length of the key,
-    /// except for a removal, which would succeed with a truncated key and leave the real one valid.
-    pub fn query_params(&self) -> Result<QueryParams, Problem> {
-        let (name, key) = match self {
-            KeyCommand::Change(step, text) => {
-                (step.query_name(), decode(text).map_err(|why| why.to_string())?)
-            }
-            KeyCommand::List => (LIST_KEYS_QUERY, Zeroizing::default()),
-            KeyCommand::Rotation(query) => return query.query_params(),
-        };
-        if let KeyCommand::Change(KeyOperation::Remove, _) = self {
-            Key::new(&key).map_err(|why| why.to_string())?;
-        }
-        Ok(QueryParams { name: name.into(), payload: write_key_request(&key), ..QueryParams::default() })
-    }
-}
 
 /// A change of the keyring that a query requests from this agent.
 #[derive(Clone, PartialEq, Eq)]

@@ -6,6 +6,7 @@
 
 mod admission;
 mod internal;
+mod key_responses;
 mod keys;
 mod queries;
 mod requests;
@@ -35,7 +36,7 @@ use crate::wire::message::{EventHistory, Message, Query};
 use crate::wire::payload::keys::KeyStorage;
 use crate::wire::seal::SharedKeyring;
 use fastrand::Rng;
-use keys::KeyResponses;
+use key_responses::KeyResponses;
 use skipped::SkippedEvents;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -4,7 +4,8 @@
 use crate::membership::TcpPingResult;
 use crate::messaging::QueryParams;
 use crate::messaging::event_filter::EventFilter;
-use crate::messaging::keys::{KeyCommand, KeyOperation};
+use crate::messaging::keys::KeyOperation;
+use crate::messaging::keys::command::KeyCommand;
 use crate::messaging::runs::RunParams;
 use crate::model::{Footprint, JobId, JobUpdate, Problem, QueryKey, Text, UserEvent};
 use crate::wire::message::{EventHistory, Message, Query, QueryResponse, Relay, SerfMessage};

@@ -9,6 +9,7 @@ pub mod field;
 mod in_place;
 pub mod line;
 mod member_lines;
+mod member_parser;
 pub mod reader;
 pub mod size;
 pub mod state;

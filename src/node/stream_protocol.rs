@@ -6,6 +6,7 @@
 mod call_back;
 mod delta_dispatch;
 mod delta_session;
+mod departure_schedule;
 mod departures;
 mod effects;
 mod encounter;
@@ -50,7 +51,7 @@ use crate::wire::message::{
 use crate::wire::seal::SharedKeyring;
 use crate::wire::stream::StreamMessage;
 use delta_session::DeltaSession;
-use departures::DepartureSchedule;
+use departure_schedule::DepartureSchedule;
 use fastrand::Rng;
 use join_state::Join;
 use large_responses::LargeResponses;

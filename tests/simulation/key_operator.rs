@@ -2,7 +2,8 @@
 
 use crate::process::Pid;
 use crate::world::World;
-use serf::messaging::keys::{KeyChange, KeyCommand, KeyOperation};
+use serf::messaging::keys::command::KeyCommand;
+use serf::messaging::keys::{KeyChange, KeyOperation};
 use serf::wire::seal::{Key, Keyring};
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -8,7 +8,7 @@ use super::*;
 use crate::config::RpcAddress;
 use crate::messaging::QueryParams;
 use crate::messaging::event_filter::EventFilter;
-use crate::messaging::keys::KeyCommand;
+use crate::messaging::keys::command::KeyCommand;
 use crate::model::{
     Coordinate, Event, Incarnation, LamportTime, Member, MemberEventKind, MemberEvents, NodeName, QueryKey,
     Status, Tags, Text, UserEvent, Versions,

@@ -2,10 +2,10 @@
 
 use super::index::ByTime;
 use super::{MAX_NAMES_AND_TAGS_BYTES, MAX_TOMBSTONES, Members};
-use crate::membership::departures::RemovalCause;
 use crate::membership::effects::Effects;
 use crate::membership::row::{Row, State};
 use crate::membership::suspicion::Suspicion;
+use crate::membership::unlisted::RemovalCause;
 use crate::model::{Moment, NodeName};
 use std::time::Duration;
 

@@ -1,10 +1,12 @@
 //! Tests of key changes, from the operator's command to the summary of the responses.
 
+use super::command::KeyCommand;
 use super::*;
-use crate::wire::base64_text::NotBase64;
-use crate::wire::payload::keys::write_key_response;
+use crate::wire::base64_text::{NotBase64, decode};
+use crate::wire::payload::keys::{write_key_request, write_key_response};
 use crate::wire::seal::MAX_KEYS;
 use proptest::prelude::*;
+use zeroize::Zeroizing;
 
 const OLD: &str = "enjTwAFRe4IE71bOFhirzQ==";
 const NEW: &str = "HvY8ubRZMgafUOWvrOadwckVa1wN3QWAo46FVKbVN8o=";

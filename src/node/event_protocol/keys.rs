@@ -3,17 +3,17 @@
 //! Changes to the keyring run on the `serf-lifecycle` thread, because each one first writes the keyring file, which can
 //! block on a slow disk. The response to the query is sent once the change is complete.
 
+use super::key_responses::KeyResponses;
 use super::{EventContext, EventProtocol, EventReply, QueryOwner};
 use crate::membership::Members;
 use crate::messaging::QueryProgress;
-use crate::messaging::keys::rotation_query::RotationResponses;
-use crate::messaging::keys::{self, KeyChange, KeyCommand, KeyOperation, KeyReport, NOTHING_TO_MODIFY};
+use crate::messaging::keys::command::KeyCommand;
+use crate::messaging::keys::{self, KeyChange, KeyOperation, NOTHING_TO_MODIFY};
 use crate::messaging::queries::QueryError;
-use crate::model::{NodeName, Problem, QueryKey};
+use crate::model::{Problem, QueryKey};
 use crate::node::inputs::RequestId;
 use crate::wire::message::ResponseKind;
 use crate::wire::payload::keys::{NodeKeyResponse, write_key_response};
-use std::collections::BTreeSet;
 
 /// Response to a key change that is addressed to only some members. The change is rejected, because members with
 /// different keys could no longer communicate.
@@ -23,42 +23,7 @@ const PARTIAL_KEY_CHANGE_ERROR: &str =
 const OUTDATED_KEY_CHANGE_ERROR: &str =
     "a key change was refused because it would undo a later one; check the keys with 'serf keys -list'";
 
-/// Responses received so far for a query about keys.
-#[derive(Debug)]
-pub(super) enum KeyResponses {
-    /// Totals for a single command, and the members that have yet to respond.
-    Summary {
-        report: KeyReport,
-        expected: BTreeSet<NodeName>,
-    },
-    Rotation(RotationResponses),
-}
-
 impl KeyResponses {
-    fn new(command: &KeyCommand, members: &Members) -> KeyResponses {
-        if let KeyCommand::Rotation(query) = command {
-            return KeyResponses::Rotation(RotationResponses::new(query));
-        }
-        let listing = *command == KeyCommand::List;
-        let active = members.rows().filter(|row| row.is_active());
-        let expected: BTreeSet<_> = active.map(|row| row.name.clone()).collect();
-        KeyResponses::Summary { report: KeyReport { listing, ..KeyReport::new(expected.len()) }, expected }
-    }
-
-    fn add(&mut self, from: NodeName, payload: &[u8]) {
-        match self {
-            KeyResponses::Summary { report, expected } => {
-                // If the responder was not expected, add it to the total. Otherwise its response could hide that an
-                // expected member has not responded.
-                if !expected.remove(&from) {
-                    report.nodes += 1;
-                }
-                report.add_response(&from, payload);
-            }
-            KeyResponses::Rotation(responses) => responses.add(from, payload),
-        }
-    }
-
     fn into_reply(self, members: &Members) -> EventReply {
         match self {
             KeyResponses::Summary { report, .. } => EventReply::Keys(Ok(Box::new(report))),

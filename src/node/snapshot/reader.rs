@@ -7,7 +7,8 @@
 use super::comment;
 use super::field::InvalidLine;
 use super::line::MAX_LINE_BYTES;
-use super::member_lines::{self, MemberParser};
+use super::member_lines;
+use super::member_parser::MemberParser;
 use super::size::FileSize;
 use super::state::SnapshotState;
 use super::waiting_lines::{self, WaitingParser};

@@ -4,7 +4,7 @@ use super::filter::MemberFilter;
 use super::member_list::MemberList;
 use super::run_request::RunRequest;
 use crate::messaging::QueryParams;
-use crate::messaging::keys::KeyCommand;
+use crate::messaging::keys::command::KeyCommand;
 use crate::model::{QueryKey, Text};
 use crate::rpc::codec::{Field, encode};
 use crate::rpc::commands::Call;

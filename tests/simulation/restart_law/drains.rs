@@ -3,9 +3,6 @@
 //! An operator deploys to one host, sets its maintenance and deletes its tag, in a random order and with a disk that is
 //! sometimes full. The same operations then run again, with clean restarts of the host's agent at their steps. The
 //! results, the tag, the starts of the script and the log have to be the same.
-//!
-//! As the manual says, a job whose script has not started ends as `down` when its agent stops. The host then has to be
-//! as it was before, and the operator repeats the command.
 
 use crate::agreement::settling_bound;
 use crate::chaos::{run, runs};
@@ -102,7 +99,6 @@ struct View {
     /// Number of times that the tag has changed from `drained` or `maintenance` to `passing`.
     returns: usize,
     has_returned_during_script: bool,
-    has_withdrawal_changed_tag: bool,
     /// Tag that the caller lists in the end.
     tag: Option<ResultTag>,
 }
@@ -243,20 +239,8 @@ impl Cluster {
         std::mem::take(&mut self.view)
     }
 
-    /// Deploys, and repeats the command if the agent has stopped before the script. Returns the id of the last job.
+    /// Runs `serf run` to its end, and plays the effects of its script. Returns the id of the job.
     fn deploy(&mut self, deploy: Deploy) -> JobId {
-        let tag = self.tag_at(CALLER);
-        let job = self.run_command(deploy);
-        if self.view.result != Some(JobResult::Down) {
-            return job;
-        }
-        self.settle();
-        self.view = View { has_withdrawal_changed_tag: self.tag_at(CALLER) != tag, ..View::default() };
-        self.run_command(deploy)
-    }
-
-    /// Runs `serf run` to its end, and plays the effects of its script.
-    fn run_command(&mut self, deploy: Deploy) -> JobId {
         let host = self.target();
         host.is_disk_full = deploy.disk == Disk::Full;
         host.handler_takes = deploy.script_time;
@@ -272,6 +256,8 @@ impl Cluster {
                 && script.as_ref().is_none_or(|known| known.started != started.started)
             {
                 self.view.script_starts += 1;
+                // An agent that has stopped before the script has logged that, which is no result of the script.
+                self.target().logged_jobs.clear();
                 self.target().is_service_down = true;
                 self.target().is_disk_full = deploy.disk != Disk::HasRoom;
                 script = Some(started);

@@ -2,9 +2,10 @@
 
 use crate::process::Pid;
 use crate::world::World;
+use serf::messaging::keys::KeyOperation;
+use serf::messaging::keys::command::KeyCommand;
 use serf::messaging::keys::rotation::{PAUSE, Rotation, RotationAction, RotationError, RotationSettings};
 use serf::messaging::keys::rotation_query::RotationQuery;
-use serf::messaging::keys::{KeyCommand, KeyOperation};
 use serf::model::Moment;
 use serf::node::inputs::RequestId;
 use serf::wire::key_text::KeyText;

@@ -1,0 +1,38 @@
+//! What the table knows about members that have no row. The rules are in `departures` and `restoration`.
+
+use super::time_indexed_map::TimeIndexedMap;
+use crate::model::{LamportTime, Moment, NodeName};
+use crate::wire::departures::LastKnown;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Members that were removed from the table, ordered by the time of their removal.
+pub(super) type Removals = TimeIndexedMap<Removal>;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Removal {
+    /// Lamport time of the last intent about the member.
+    pub(super) ltime: LamportTime,
+    pub(super) cause: RemovalCause,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum RemovalCause {
+    /// The timeout has expired. Only this agent is affected, because other members may have longer timeouts.
+    Reaped,
+    Pruned,
+}
+
+/// Progress of the restoration. By default, there is nothing to restore.
+#[derive(Debug, Default)]
+pub(super) struct Restoration {
+    pub(super) awaited: BTreeMap<NodeName, LastKnown>,
+    /// Whether the departures during the restart have yet to be requested from another member.
+    pub(super) lacks_departures: bool,
+    /// Last time at which the awaited members were listed as active. Their failures are dated to this time, so that a
+    /// host that was off for long does not list members that all others have reaped.
+    pub(super) last_seen: Moment,
+    pub(super) deadline: Moment,
+    /// Time by which the wall clock is behind the date of the snapshot, as on a host without a battery for its clock.
+    pub(super) clock_lag: Duration,
+}

@@ -1,0 +1,177 @@
+//! Reads the lines that `member_lines` writes.
+
+use super::field::{InvalidLine, parse_time, parse_utf8};
+use super::line::{Description, Line, parse_address};
+use super::member_lines::{DATE, FAILED, LEFT, PREFIXES, PRUNED, TAGS, UNLISTED};
+use crate::membership::DatedDeparture;
+use crate::model::{Incarnation, MAX_META_LEN, Meta, NodeName, Versions};
+use crate::wire::base64_text;
+use crate::wire::departures::{Departure, Fate, LastKnown};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+/// Member whose tags may follow in the next line.
+#[derive(Debug)]
+enum Subject {
+    Active(NodeName, SocketAddr),
+    /// The tags and versions of the departure are still empty.
+    Departed(Box<DatedDeparture>),
+}
+
+/// Parser for the lines about members.
+#[derive(Debug, Default)]
+pub(super) struct MemberParser {
+    subject: Option<Subject>,
+}
+
+impl MemberParser {
+    /// Parses a line like [`Line::parse`], and also the comments about members. Call this for every line of the file.
+    /// A departure whose tags are missing after a crash is ignored.
+    pub(super) fn parse(&mut self, line: &[u8]) -> Result<Option<Line>, InvalidLine> {
+        let subject = self.subject.take();
+        let Some(prefix) = PREFIXES.iter().find(|prefix| line.starts_with(prefix)) else {
+            // Text editors may have added trailing white space.
+            let parsed = Line::parse(line).or_else(|InvalidLine| Line::parse(line.trim_ascii_end()))?;
+            if let Some(Line::Alive(name, addr)) = &parsed {
+                self.subject = Some(Subject::Active(name.clone(), *addr));
+            }
+            return Ok(parsed);
+        };
+        let fields: Vec<&str> = parse_utf8(&line[prefix.len()..])?.split_ascii_whitespace().collect();
+        let parsed = match (parse_utf8(prefix)?, &fields[..]) {
+            (TAGS, [versions]) => add_description(subject, parse_description(versions, "")?)?,
+            (TAGS, [versions, meta]) => add_description(subject, parse_description(versions, meta)?)?,
+            (prefix @ (FAILED | LEFT), [name, date, ltime, incarnation, addr]) => {
+                let member = LastKnown {
+                    addr: parse_address(addr.as_bytes())?,
+                    meta: Meta::from([]),
+                    versions: Versions::default(),
+                    incarnation: Incarnation(incarnation.parse().map_err(|_| InvalidLine)?),
+                };
+                let fate = if prefix == FAILED { Fate::Failed(member) } else { Fate::Left(member) };
+                self.subject = Some(Subject::Departed(parse_departure(name, date, ltime, fate)?));
+                return Ok(None);
+            }
+            (PRUNED, [name, date, ltime]) => {
+                Line::Departed(parse_departure(name, date, ltime, Fate::Pruned)?)
+            }
+            (UNLISTED, [name]) => Line::Unlisted(parse_name(name)?),
+            (DATE, [date]) => Line::Date(parse_date(date)?),
+            _ => return Err(InvalidLine),
+        };
+        Ok(Some(parsed))
+    }
+}
+
+fn add_description(subject: Option<Subject>, description: Description) -> Result<Line, InvalidLine> {
+    Ok(match subject.ok_or(InvalidLine)? {
+        Subject::Active(name, addr) => Line::Active(name, addr, description),
+        Subject::Departed(mut dated) => {
+            if let Fate::Failed(member) | Fate::Left(member) = &mut dated.departure.fate {
+                member.meta = description.meta;
+                member.versions = description.versions;
+            }
+            Line::Departed(dated)
+        }
+    })
+}
+
+fn parse_description(versions: &str, meta: &str) -> Result<Description, InvalidLine> {
+    let versions = base64_text::decode(versions).map_err(|_| InvalidLine)?;
+    let versions = Versions::from_bytes(versions[..].try_into().map_err(|_| InvalidLine)?);
+    let meta = base64_text::decode(meta).ok().filter(|meta| meta.len() <= MAX_META_LEN).ok_or(InvalidLine)?;
+    Ok(Description { meta: Meta::from(&meta[..]), versions })
+}
+
+fn parse_departure(
+    name: &str,
+    date: &str,
+    ltime: &str,
+    fate: Fate,
+) -> Result<Box<DatedDeparture>, InvalidLine> {
+    let departure = Departure { node: parse_name(name)?, ltime: parse_time(ltime.as_bytes())?, fate };
+    Ok(Box::new(DatedDeparture { departure, date: parse_date(date)? }))
+}
+
+fn parse_name(text: &str) -> Result<NodeName, InvalidLine> {
+    let name = base64_text::decode(text).map_err(|_| InvalidLine)?;
+    NodeName::new(&name[..]).map_err(|_| InvalidLine)
+}
+
+fn parse_date(text: &str) -> Result<Duration, InvalidLine> {
+    text.parse().map(Duration::from_millis).map_err(|_| InvalidLine)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::line::MAX_LINE_BYTES;
+    use super::super::{SnapshotReader, SnapshotState};
+    use super::*;
+    use crate::model::LamportTime;
+
+    fn name(text: impl AsRef<[u8]>) -> NodeName {
+        NodeName::new(text).unwrap()
+    }
+
+    fn departed(node: NodeName, fate: fn(LastKnown) -> Fate, meta: &[u8]) -> Line {
+        let addr = "[fd00:1111:2222:3333:4444:5555:6666:7777]:65535".parse().unwrap();
+        let member =
+            LastKnown { addr, meta: meta.into(), versions: Versions::OURS, incarnation: Incarnation::LAST };
+        let departure = Departure { node, ltime: LamportTime(1 << 63), fate: fate(member) };
+        Line::Departed(Box::new(DatedDeparture { departure, date: Duration::from_millis(1 << 41) }))
+    }
+
+    fn active(node: &str) -> Line {
+        let description = Description { meta: b"tags".into(), versions: Versions::OURS };
+        Line::Active(name(node), ([10, 0, 0, 1], 7946).into(), description)
+    }
+
+    fn replay(text: &[u8]) -> SnapshotState {
+        let mut reader = SnapshotReader::new(false);
+        reader.push(text);
+        reader.finish().state
+    }
+
+    fn summary(state: &SnapshotState) -> [usize; 2] {
+        let previous = state.previous_members();
+        [previous.active.len(), previous.departed.len()]
+    }
+
+    #[test]
+    fn longest_entries_have_short_lines_and_are_read_again() {
+        let lines = [
+            departed(name([b'\n'; 512]), Fate::Failed, &[0xff; MAX_META_LEN]),
+            departed(name("no tags"), Fate::Left, b""),
+            departed(name("pruned"), |_| Fate::Pruned, b""),
+            active("active"),
+            Line::Date(Duration::from_millis(7)),
+        ];
+        let mut state = SnapshotState::new(false);
+        lines.iter().for_each(|line| assert!(state.record_change(line)));
+        assert_eq!(summary(&state), [1, 3]);
+        for text in [lines.iter().flat_map(Line::to_bytes).collect(), state.to_bytes()] {
+            assert!(text.split(|byte| *byte == b'\n').all(|line| line.len() <= MAX_LINE_BYTES));
+            assert_eq!(replay(&text), state);
+        }
+    }
+
+    #[test]
+    fn latest_line_about_a_member_counts_also_if_an_older_program_wrote_it() {
+        let failed = departed(name("a"), Fate::Failed, b"tags").to_bytes();
+        let summarize = |parts: &[&[u8]]| summary(&replay(&parts.concat()));
+        let active = active("a").to_bytes();
+        assert_eq!(summarize(&[&active, &failed]), [0, 1]);
+        assert_eq!(summarize(&[&failed, &active]), [1, 0]);
+        assert_eq!(summarize(&[&failed, b"alive: a 10.0.0.1:7946\n"]), [0, 0]);
+        assert_eq!(summarize(&[&active, b"not-alive: a\n"]), [0, 0]);
+        assert_eq!(summarize(&[&failed, &Line::Unlisted(name("a")).to_bytes()]), [0, 0]);
+        assert_eq!(summarize(&[&failed, b"leave\n"]), [0, 0]);
+    }
+
+    #[test]
+    fn tags_belong_only_to_the_line_before_them() {
+        let text = departed(name("a"), Fate::Failed, b"tags").to_bytes();
+        let lines: Vec<&[u8]> = text.split_inclusive(|byte| *byte == b'\n').collect();
+        assert_eq!(summary(&replay(&[lines[0], b"clock: 1\n", lines[1]].concat())), [0, 0]);
+    }
+}
