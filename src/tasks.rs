@@ -250,7 +250,15 @@ impl Scripts {
             ScriptId::Handler(queue) => {
                 self.handlers.finish_execution(*queue, end.outcome, &mut self.actions)
             }
-            ScriptId::Job(job, part) => self.jobs.finish_execution(*job, *part, end, now, &mut self.actions),
+            ScriptId::Job(job, part) => {
+                if self.jobs.belongs_to_rollout(*job) {
+                    self.elections.values_mut().for_each(|election| election.retest_from = now);
+                    // The caller asks for the seats as soon as it has the outcome.
+                    let report = self.report_seats();
+                    self.actions.extend(report);
+                }
+                self.jobs.finish_execution(*job, *part, end, now, &mut self.actions)
+            }
             ScriptId::Check(name) => {
                 if let Some(check) = self.checks.get_mut(name) {
                     check.finish_execution(end, now);
@@ -299,7 +307,7 @@ impl Scripts {
             actions.extend(election.tick(election_result, check, self.maintenance.contains(name), now));
             !election.has_ended()
         });
-        self.report_seats(&mut actions);
+        actions.extend(self.report_seats());
         self.checks.retain(|_, check| {
             actions.extend(check.tick(now, rng));
             !check.has_ended()
@@ -320,12 +328,13 @@ impl Scripts {
         }
     }
 
-    fn report_seats(&mut self, actions: &mut Vec<Action>) {
+    /// Returns a report of the seats if they have changed.
+    fn report_seats(&mut self) -> Option<Action> {
         let seats: Vec<Seat> = self.elections.values().filter_map(ElectionSchedule::seat).collect();
-        if self.reported_seats.as_ref() != Some(&seats) {
+        (self.reported_seats.as_ref() != Some(&seats)).then(|| {
             self.reported_seats = Some(seats.clone());
-            actions.push(Action::Report(JobUpdate::Seats(seats)));
-        }
+            Action::Report(JobUpdate::Seats(seats))
+        })
     }
 
     /// Returns the time at which [`Scripts::tick`] has to be called, even without another input.

@@ -236,6 +236,7 @@ mod tests {
         let mut source = StatsSource::new(&config, true, ScriptStatus::default());
         let encoded = source.collect_stats(member.handle(), Some(true)).finish();
         let info = AgentInfo::from(decode::<Stats>(&encoded).unwrap());
+            retest_from: Moment::ZERO,
 
         assert_eq!(info.name, Some("a".into()));
         assert_eq!(info.version, Some(env!("CARGO_PKG_VERSION").into()));

@@ -1,6 +1,6 @@
 //! Rules for one election: when this member becomes the leader, stays the leader and steps down.
 
-use super::exchange::{Candidacy, ElectionResult, ElectionStatus, Readiness};
+use super::exchange::{Candidacy, ElectionResult, ElectionStatus, Readiness, TestedReach};
 use super::group::{Electorate, Peer, STEADY_TIME};
 use super::holds::Holds;
 use super::older_agents::{self, CLAIM_DELAY};
@@ -142,6 +142,8 @@ impl Election {
 
     /// Updates [`Election::result`] after a step. Returns whether the scripts have to learn of the change at once.
     pub(super) fn update_result(&mut self, lease: Duration, now: Moment) -> bool {
+        let since = self.candidacy.retest_from;
+        let reach = TestedReach { since, is_isolated: self.reach.result == Reach::Minority };
         let new = ElectionResult {
             name: std::mem::take(&mut self.result.name),
             term: self.term,
@@ -151,10 +153,12 @@ impl Election {
             reunions: self.group.reunions,
             role: self.role_and_reason(now).0,
             grants_votes: self.can_vote && !self.withholds_vote,
+            reach: (self.reach.valid_from >= since).then_some(reach),
         };
         let summary = |result: &ElectionResult| {
             let for_address = self.candidacy.address_expires.and(Some((result.held_until, result.reunions)));
-            (result.term, result.lease_until == Moment::ZERO, result.role, result.grants_votes, for_address)
+            let for_seat = (result.grants_votes, result.reach);
+            (result.term, result.lease_until == Moment::ZERO, result.role, for_seat, for_address)
         };
         let has_changed = summary(&new) != summary(&self.result);
         self.result = new;
@@ -186,7 +190,7 @@ impl Election {
 
     /// Returns the time at which a member that is not a candidate next tests whether it reaches a majority.
     pub(super) fn next_test(&self, lease: Duration) -> Moment {
-        let interval = self.reach.interval(lease, self.group_size(|_| true));
+        let interval = self.reach.interval(self.candidacy.retest_from, lease, self.group_size(|_| true));
         // An offer is steady only if the contact is never older than a lease.
         self.last_requests + if self.may_replace_leader() { interval.min(lease / 3) } else { interval }
     }

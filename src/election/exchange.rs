@@ -56,6 +56,16 @@ pub struct Candidacy {
     /// Latest term that is completely over, which includes running the `stop` script. Until a term is over in this
     /// sense, the member keeps renewing its votes.
     pub finished_term: u32,
+    /// Time at which a rollout has last changed this host, which may have cut it off from the voters.
+    pub retest_from: Moment,
+}
+
+/// Whether this member reaches a majority of the voters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TestedReach {
+    /// Value of [`Candidacy::retest_from`] after which the test has begun.
+    pub since: Moment,
+    pub is_isolated: bool,
 }
 
 /// Message from `Elections` to `Scripts`: the result of an election for this member. It replaces the previous message.
@@ -78,6 +88,8 @@ pub struct ElectionResult {
     /// Whether the delay after the start of the agent is over, in which this member grants no vote. Roles such as
     /// `failed` and `maintenance` do not show that.
     pub grants_votes: bool,
+    /// `None` while a requested test has no result.
+    pub reach: Option<TestedReach>,
 }
 
 impl ElectionResult {

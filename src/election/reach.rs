@@ -24,6 +24,8 @@ pub(super) struct ReachTest {
     pub(super) result: Reach,
     /// Time of the first request since a majority has last responded.
     open_since: Option<Moment>,
+    /// The result rests on requests from this time on.
+    pub(super) valid_from: Moment,
 }
 
 /// Returns the time between two tests that succeed. It grows with the group, so that the tests of all members together
@@ -44,19 +46,22 @@ impl ReachTest {
         if 1 + group.voters().filter(|peer| peer.record.responded.is_some_and(is_recent)).count() >= majority
         {
             self.result = Reach::Majority;
+            self.valid_from = open_since;
             self.open_since = None;
         } else if ctx.has_passed(open_since + ctx.lease) {
             self.result = Reach::Minority;
+            self.valid_from = ctx.now.minus(ctx.lease);
         }
     }
 
-    /// Returns the time between the last requests of a member that is not a candidate, and its next ones.
-    pub(super) fn interval(&self, lease: Duration, group_size: usize) -> Duration {
+    /// Returns the time between the last requests of a member that is not a candidate, and its next ones. A result
+    /// from before `retest_from` is tested again at once.
+    pub(super) fn interval(&self, retest_from: Moment, lease: Duration, group_size: usize) -> Duration {
         match (self.result, self.open_since) {
-            (Reach::Majority, None) => test_interval(lease, group_size),
+            (Reach::Majority, None) if self.valid_from >= retest_from => test_interval(lease, group_size),
             (Reach::Minority, _) => lease / 3,
             // Many attempts within one lease, so that lost datagrams do not change the role.
-            (Reach::Untested, _) | (Reach::Majority, Some(_)) => lease / 8,
+            (Reach::Untested | Reach::Majority, _) => lease / 8,
         }
     }
 }

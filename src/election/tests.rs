@@ -38,6 +38,7 @@ impl Candidate {
             readiness,
             role,
             finished_term: 0,
+            retest_from: Moment::ZERO,
         };
         let mut candidate = Candidate {
             member,

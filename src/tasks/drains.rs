@@ -14,6 +14,9 @@ pub struct Drain {
     /// Job whose success ends the drain.
     job: JobId,
     awaits: Awaits,
+    /// Time that the caller has given the check. The next agent allows it once more, unless the caller asks again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    check_time: Option<Duration>,
 }
 
 /// Next event that a drain waits for before it ends.
@@ -85,11 +88,16 @@ pub(super) struct Drains {
     preparations: Vec<Preparation>,
     /// Successes by the name of the check. A success outlasts its drain, because the caller may ask for the check later.
     successes: BTreeMap<Text, Success>,
+    /// Jobs of an earlier agent whose callers have not asked this agent for the check.
+    inherited: Vec<JobId>,
+    /// Time of the first poll, from which the checks of these jobs get their time.
+    resumed_at: Option<Moment>,
 }
 
 impl Drains {
     /// Takes over the drains that an earlier agent has stored.
     pub(super) fn recover(&mut self, stored: DrainMap) {
+        self.inherited = stored.values().map(|drain| drain.job).collect();
         self.current = stored;
     }
 
@@ -128,7 +136,12 @@ impl Drains {
     /// Takes the host out of the tag of a check. The drain must not be held by another job.
     pub(super) fn begin(&mut self, request: DrainRequest) {
         log::info!(target: "agent", "Check '{}' is drained for the run of '{:.128}'", request.check, request.handler);
-        let drain = Drain { handler: request.handler.clone(), job: request.job, awaits: Awaits::Job };
+        let drain = Drain {
+            handler: request.handler.clone(),
+            job: request.job,
+            awaits: Awaits::Job,
+            check_time: None,
+        };
         let previous = self.current.insert(request.check.clone(), drain);
         self.preparations.push(Preparation { request, until: None, previous });
     }
@@ -177,6 +190,7 @@ impl Drains {
                 replaced.insert(name.clone(), drain.clone());
                 drain.job = job;
                 drain.awaits = Awaits::Job;
+                drain.check_time = None;
             }
         }
         ReplacedDrains(replaced)
@@ -204,10 +218,30 @@ impl Drains {
         }
     }
 
+    /// Records for how long the caller of a job waits for the check.
+    pub(super) fn limit_check(&mut self, job: JobId, time: Duration) {
+        self.inherited.retain(|inherited| *inherited != job);
+        for drain in self.current.values_mut().filter(|drain| drain.job == job) {
+            drain.check_time = Some(time);
+        }
+    }
+
+    /// Gives up on the checks that an earlier agent has waited for, and whose time is over. Their callers have reported
+    /// a failure while no agent was running.
+    pub(super) fn fail_inherited_checks(&mut self, now: Moment) {
+        let waited = now.since(*self.resumed_at.get_or_insert(now));
+        for drain in self.current.values_mut().filter(|drain| self.inherited.contains(&drain.job)) {
+            if drain.check_time.take_if(|time| waited >= *time).is_some() {
+                drain.awaits = Awaits::Repair;
+            }
+        }
+    }
+
     /// Records that the check has not passed in time after a job. Its drains stay even if the check passes later.
     pub(super) fn fail(&mut self, job: JobId) {
         for drain in self.current.values_mut().filter(|drain| drain.job == job) {
             drain.awaits = Awaits::Repair;
+            drain.check_time = None;
         }
     }
 
@@ -383,6 +417,25 @@ mod tests {
     }
 
     #[test]
+    fn time_for_the_check_is_limited_across_a_restart_unless_the_caller_asks_again() {
+        let mut earlier = after_start();
+        earlier.succeed(FIRST, at(10));
+        earlier.limit_check(FIRST, Duration::from_secs(5));
+        for (is_asked_again, expected) in [(false, Awaits::Repair), (true, Awaits::Check)] {
+            let mut drains = Drains::default();
+            drains.recover(serde_json::from_str(&serde_json::to_string(earlier.current()).unwrap()).unwrap());
+            drains.fail_inherited_checks(at(20));
+            drains.fail_inherited_checks(at(24));
+            assert_eq!(state(&drains), Some((FIRST, Awaits::Check)));
+            if is_asked_again {
+                drains.limit_check(FIRST, Duration::from_secs(3));
+            }
+            drains.fail_inherited_checks(at(25));
+            assert_eq!(state(&drains), Some((FIRST, expected)));
+        }
+    }
+
+    #[test]
     fn after_a_failure_only_a_later_job_ends_the_drain() {
         let mut drains = after_start();
         drains.succeed(FIRST, at(1));
@@ -428,7 +481,7 @@ mod tests {
             (Awaits::Check, r#"{"web":{"handler":"deploy","job":4,"awaits":"check"}}"#),
             (Awaits::Repair, r#"{"web":{"handler":"deploy","job":4,"awaits":"repair"}}"#),
         ] {
-            let drain = Drain { handler: "deploy".into(), job: JobId(4), awaits };
+            let drain = Drain { handler: "deploy".into(), job: JobId(4), awaits, check_time: None };
             let drains = DrainMap::from([("web".into(), drain)]);
             assert_eq!(serde_json::to_string(&drains).unwrap(), stored);
             assert_eq!(serde_json::from_str::<DrainMap>(stored).unwrap(), drains);

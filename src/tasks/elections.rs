@@ -108,6 +108,8 @@ pub(super) struct ElectionSchedule {
     election_result: ElectionResult,
     /// Latest term that is completely over, which includes running the `stop` script.
     finished_term: u32,
+    /// See [`Candidacy::retest_from`].
+    pub(super) retest_from: Moment,
     condition: Condition,
 }
 
@@ -137,6 +139,7 @@ impl ElectionSchedule {
             failure: None,
             has_start_failed: false,
             finished_term: 0,
+            retest_from: Moment::ZERO,
             condition: Condition::excluded(Role::Witness, Reason::Excluded),
         }
     }
@@ -444,13 +447,19 @@ impl ElectionSchedule {
             readiness,
             role,
             finished_term: self.finished_term,
+            retest_from: self.retest_from,
         }
     }
 
-    /// Returns this member's place in the election, or `None` if the election was removed.
+    /// Returns this member's place in the election, or `None` if the election was removed. In contrast to the tag, it
+    /// shows in every role whether the member's votes are known to get through.
     pub(super) fn seat(&self) -> Option<Seat> {
         let result = &self.election_result;
-        let role = if result.grants_votes { result.role } else { Role::Starting };
+        let role = match result.reach.filter(|reach| reach.since == self.retest_from && result.grants_votes) {
+            None => Role::Starting,
+            Some(reach) if reach.is_isolated && !result.role.claims_leadership() => Role::Isolated,
+            Some(_) => result.role,
+        };
         (!self.is_removed).then(|| Seat {
             election: self.config.name.clone(),
             role,

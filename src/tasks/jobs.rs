@@ -110,6 +110,10 @@ impl ScriptJobs {
         self.drains.is_in_effect(check)
     }
 
+    pub(super) fn belongs_to_rollout(&self, id: JobId) -> bool {
+        self.running.iter().any(|job| job.record.id == id && job.record.is_rollout)
+    }
+
     pub(super) fn enqueue(&mut self, job: Job, position: u64) {
         self.waiting.push(WaitingJob { id: JobId(job.query.key.id), job, position });
     }
@@ -118,6 +122,7 @@ impl ScriptJobs {
         // The caller asks for the check only after it has seen the script and the reboot succeed. This member may not
         // know that yet: it has no record of the job, or its verdict was `AwaitsBoot` because only the agent restarted.
         self.drains.succeed(id.run(), now);
+        self.drains.limit_check(id.run(), deadline.since(now));
         // The execution of the check that ends a drain also ends this job. Otherwise, a host could be back and yet
         // fail.
         let since = self.drains.time_of_success(&check, id.run()).unwrap_or(now);
@@ -326,6 +331,7 @@ impl ScriptJobs {
         let mut poll = |name: &Text, since: Moment| {
             checks.get_mut(name).map_or(RecentResult::Pending, |check| check.poll_result_since(since))
         };
+        self.drains.fail_inherited_checks(now);
         self.drains.end_passing(|name, since| poll(name, since) == RecentResult::Passing);
         let mut reports = Vec::new();
         self.check_jobs.retain(|CheckJob { id, check: name, since, deadline }| {

@@ -100,6 +100,7 @@ impl<C: Choices> Liar<'_, C> {
         let voters = self.pick(&[None, Some(1), Some(usize::MAX)]);
         let seat = Seat { election: self.text(), role: self.pick(&Role::ALL), voters };
         TargetFacts {
+            process: self.pick(&[0, 1, u64::MAX]),
             uptime: self.duration(),
             keeps_jobs: self.coin(),
             check_lapses: self.pick(&[0, 1, u32::MAX]),

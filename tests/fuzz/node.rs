@@ -252,6 +252,7 @@ impl Environment {
             readiness,
             role,
             finished_term: 0,
+            retest_from: Moment::ZERO,
         };
         self.node.datagram_protocol.elections.lock().set_candidacies(vec![candidacy]);
         let tags = Tags::from_pairs([format!("{ELECTION}=standby")]).expect("a small tag");

@@ -179,6 +179,10 @@ impl Targets {
         if let Some(rival) = &answer.rival {
             return Some(Objection::Stop(describe_rival(rival).into()));
         }
+        if is_latest && matches!(target.stage, TargetStage::Finished { .. }) && target.record_uptime(&answer)
+        {
+            return Some(Objection::Stop(problem!("the agent of '{name}' keeps restarting after its turn")));
+        }
         let check = params.check.clone().unwrap_or_default();
         let facts = answer.check.unwrap_or_default();
         match target.stage {
@@ -220,7 +224,8 @@ impl Targets {
         target.confirmed = Some(answer.sent);
         // A restart of the agent leaves its check without a result for a moment. That must not change the order.
         if facts.is_passing.is_some() || target.is_out.is_none() {
-            target.is_out = Some(params.check.is_some() && (facts.is_out || facts.is_passing != Some(true)));
+            let is_unhealthy = params.check.is_some() && (facts.is_out || facts.is_passing != Some(true));
+            target.is_out = Some(is_unhealthy || target.was_isolated());
         }
         if answer.sent >= self.round_from {
             self.missing.remove(name);

@@ -243,7 +243,7 @@ impl Jobs {
             return None;
         }
         let check_facts = check.as_ref().and_then(|check| self.own.check(check));
-        let facts = self.own.facts(check.as_ref(), self.host, now).filter(|_| wants_facts);
+        let facts = self.own.facts(check.as_ref(), self.host, self.process?, now).filter(|_| wants_facts);
         if purpose == Purpose::Watch && check_facts.is_some() {
             out.events.extend(check.map(JobEvent::WatchCheck));
         }

@@ -58,9 +58,16 @@ impl OwnState {
     }
 
     /// Returns the facts for a rollout with this check, or `None` if the scripts have not reported them.
-    pub(super) fn facts(&self, check: Option<&Text>, host: HostFacts, now: Moment) -> Option<TargetFacts> {
+    pub(super) fn facts(
+        &self,
+        check: Option<&Text>,
+        host: HostFacts,
+        process: u64,
+        now: Moment,
+    ) -> Option<TargetFacts> {
         let KnownSeats { since, seats } = self.elections.as_ref()?;
         Some(TargetFacts {
+            process,
             uptime: now.since(*since),
             keeps_jobs: host.keeps_jobs,
             check_lapses: check.and_then(|name| self.find_check(name)).map_or(0, |check| check.lapses),

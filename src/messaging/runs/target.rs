@@ -4,12 +4,17 @@ use super::params::RESTART_TIME;
 use super::voters::find_missing_vote;
 use super::waits::Wait;
 use crate::membership::{Members, Row};
-use crate::model::{Moment, NodeName, Seat, Status, Versions};
+use crate::model::{Moment, NodeName, Role, Seat, Status, Versions};
 use crate::wire::payload::job::Answer;
 use std::time::Duration;
 
 /// Time after which a change of a target's tags is expected to have reached the caller.
 const TAG_DELAY: Duration = Duration::from_secs(1);
+
+/// Number of short lives in a row after which an agent counts as crashing, and the length of such a life. A service
+/// manager restarts a crashed agent too quickly for the other members to list it as failed.
+const MAX_SHORT_LIVES: u32 = 3;
+const SHORT_LIFE: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum TargetStage {
@@ -34,7 +39,7 @@ pub(super) struct Target {
     pub(super) confirmed: Option<Moment>,
     /// Reason why the target keeps the next batch from starting, other than a missing answer.
     pub(super) wait: Option<Wait>,
-    /// Whether the target's check does not pass, or the target is out of service for another reason. `None` until an
+    /// Whether the target's check does not pass, or the target is isolated or out of service. `None` until an
     /// answer has confirmed the target in its current stage.
     pub(super) is_out: Option<bool>,
     /// Whether the target has a snapshot, and is of a release that reports this in its answers.
@@ -45,6 +50,11 @@ pub(super) struct Target {
     pub(super) voted: Option<Moment>,
     /// Number of lapses of the check in the first answer after the target's turn.
     check_lapses: Option<u32>,
+    /// Process that has sent the latest answer after the target's turn, and its uptime.
+    process: Option<u64>,
+    uptime: Duration,
+    /// Number of agents in a row that have ended soon after their start, since the target's turn.
+    short_lives: u32,
     /// Time at which the caller has noticed that the target is down.
     down_since: Option<Moment>,
 }
@@ -66,7 +76,7 @@ impl Target {
         self.answered = answer.sent;
         self.keeps_jobs = answer.facts.as_ref().is_some_and(|facts| facts.keeps_jobs);
         let has_had_turn = self.stage != TargetStage::Waiting;
-        let before = self.seats_before.as_deref().filter(|_| has_had_turn).unwrap_or_default();
+        let before = if has_had_turn { self.seats_before.as_deref() } else { Some(&[][..]) };
         self.wait = find_missing_vote(&seats, before).cloned().map(Wait::Vote);
         let age = if answer.facts.is_some() { Duration::ZERO } else { TAG_DELAY };
         let known_at = Moment::from_start(answer.sent.since_start().saturating_sub(age));
@@ -81,6 +91,21 @@ impl Target {
     pub(super) fn record_lapses(&mut self, answer: &Answer) -> bool {
         let Some(facts) = &answer.facts else { return false };
         self.check_lapses.replace(facts.check_lapses).is_some_and(|known| facts.check_lapses > known)
+    }
+
+    /// Records the latest answer after the target's turn. Returns whether its agent keeps restarting.
+    pub(super) fn record_uptime(&mut self, answer: &Answer) -> bool {
+        let Some(facts) = &answer.facts else { return false };
+        if self.process.replace(facts.process).is_some_and(|earlier| earlier != facts.process) {
+            self.short_lives = if self.uptime < SHORT_LIFE { self.short_lives + 1 } else { 0 };
+        }
+        self.uptime = facts.uptime;
+        self.short_lives >= MAX_SHORT_LIVES
+    }
+
+    /// Returns whether the target has been isolated in one of its elections before its turn.
+    pub(super) fn was_isolated(&self) -> bool {
+        self.seats_before.iter().flatten().any(|seat| seat.role == Role::Isolated)
     }
 
     /// Records that the table lists the target as alive.

@@ -58,15 +58,17 @@ fn find_seat<'a>(seats: &'a [Seat], election: &Text) -> Option<&'a Seat> {
     seats.iter().find(|seat| seat.election == *election)
 }
 
-/// Returns an election in which a target does not vote yet. `before` has its seats before its turn, and is empty if it
-/// has not had its turn.
+/// Returns an election in which a target does not vote yet. `before` has its seats before its turn. It is empty if the
+/// target has not had its turn, and `None` if a restart of the caller has lost the seats.
 ///
-/// `starting` ends by itself. `isolated` counts only if the target has had contact before, because a rollout must be
-/// able to repair an election, and to set one up on one host after the other.
-pub(super) fn find_missing_vote<'a>(seats: &'a [Seat], before: &[Seat]) -> Option<&'a Text> {
+/// `starting` ends by itself. `isolated` does not count if the target is known to have had no contact before, because a
+/// rollout must be able to repair an election, and to set one up on one host after the other.
+pub(super) fn find_missing_vote<'a>(seats: &'a [Seat], before: Option<&[Seat]>) -> Option<&'a Text> {
     let is_missing = |seat: &&Seat| {
-        let has_worked = find_seat(before, &seat.election)
-            .is_some_and(|earlier| matches!(earlier.role, Role::Active | Role::Standby | Role::Witness));
+        let has_worked = before.is_none_or(|before| {
+            find_seat(before, &seat.election)
+                .is_some_and(|earlier| matches!(earlier.role, Role::Active | Role::Standby | Role::Witness))
+        });
         match seat.role {
             Role::Starting => true,
             // An agent of an earlier release shows `changing` before `starting`.

@@ -134,6 +134,8 @@ pub struct Answer {
 /// Facts from which the caller learns whether a target is back as it was before its turn.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TargetFacts {
+    /// Random id of the agent's process, as in its tickets.
+    pub process: u64,
     /// Time since the start of the agent.
     pub uptime: Duration,
     /// See [`HostFacts::keeps_jobs`].
@@ -383,6 +385,7 @@ impl Answer {
             ("Rival", Value::Bytes(truncate_bytes(rival, MAX_MESSAGE_BYTES))),
             ("Released", Value::Switch(*is_released)),
             ("Keeps", number(facts.map(|facts| facts.keeps_jobs))),
+            ("Process", number(facts.map(|facts| facts.process))),
             ("Up", duration(facts.map_or(Duration::ZERO, |facts| facts.uptime))),
             ("Lapses", number(facts.map(|facts| facts.check_lapses))),
             ("Seats", Value::Seats(facts.map_or(&[], |facts| &facts.seats))),
@@ -394,6 +397,7 @@ impl Answer {
         let is_passing = read_flag(r, "Passing")?;
         let facts = match read_flag(r, "Keeps")? {
             Some(keeps_jobs) => Some(TargetFacts {
+                process: r.field("Process").read_int()?,
                 uptime: read_duration(r, "Up")?,
                 keeps_jobs,
                 check_lapses: r.field("Lapses").read_int()?,

@@ -245,6 +245,7 @@ impl Cluster {
         host.is_disk_full = deploy.disk == Disk::Full;
         host.handler_takes = deploy.script_time;
         host.handler_outcome = exit_with((deploy.version == Version::ScriptFails).into());
+        let was_in_service = !self.is_out;
         let job = self.start_run(deploy);
         let drain_middle = self.world.now + DRAIN_TIME / 2;
         let mut script: Option<Execution> = None;
@@ -256,8 +257,11 @@ impl Cluster {
                 && script.as_ref().is_none_or(|known| known.started != started.started)
             {
                 self.view.script_starts += 1;
-                // An agent that has stopped before the script has logged that, which is no result of the script.
+                // An agent that has stopped before the script has logged that, and has put its host back as it was.
                 self.target().logged_jobs.clear();
+                if was_in_service {
+                    self.view.returns = 0;
+                }
                 self.target().is_service_down = true;
                 self.target().is_disk_full = deploy.disk != Disk::HasRoom;
                 script = Some(started);

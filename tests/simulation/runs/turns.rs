@@ -2,7 +2,8 @@
 
 use super::trial::{Effect, MS, S, Script, Trial};
 use crate::daemon::Signal;
-use crate::host::{CHECK, Host, HostId};
+use crate::host::{CHECK, Execution, Host, HostId};
+use crate::network::LinkFault;
 use fastrand::Rng;
 use serf::election::VotingRules;
 use serf::messaging::runs::{BatchSize, RunParams};
@@ -151,6 +152,51 @@ fn isolated_member_is_back_only_if_it_was_isolated_before() {
     assert_eq!(trial.finish(index).results(), [Ok]);
 }
 
+/// Cuts the links between a voter and the other voters, but not those to the caller.
+fn isolate(trial: &mut Trial, voter: HostId) {
+    let addr_of = |at: HostId| trial.world.hosts[at].addr;
+    let from = (0..CALLER).filter(|at| *at != voter).map(addr_of).collect();
+    let fault = LinkFault { from, to: [addr_of(voter)].into(), loss: 1.0 };
+    trial.world.cut(fault, S(600));
+}
+
+#[test]
+fn script_that_isolates_its_voter_stops_the_rollout() {
+    for voter in [LEADER, 1] {
+        for params in [rollout, draining] {
+            let mut trial = voters(deploy, |_, _| ());
+            let index = trial.start_run(CALLER, params(&trial, &[voter, 2]));
+            while !trial.world.hosts[voter].runs.iter().any(Execution::is_job) {
+                trial.step();
+            }
+            trial.run_for(MS(800));
+            isolate(&mut trial, voter);
+            assert_eq!(trial.finish(index).results(), [Timeout, Skipped], "voter {voter}");
+        }
+    }
+}
+
+#[test]
+fn own_host_has_to_vote_again_after_the_run_was_resumed() {
+    let mut trial = voters(restart_agent, |_, _| ());
+    election_of(&mut trial.world.hosts[1]).rules.voters = Some(7);
+    trial.world.reload(LEADER, |host| host.election = None);
+    trial.world.reload(2, |host| host.election = None);
+    let index = trial.start_run(1, rollout(&trial, &[1]));
+    trial.run_for(S(2));
+    assert_eq!(trial.finish(index).results(), [Timeout]);
+}
+
+#[test]
+fn isolated_voter_has_the_first_turn() {
+    let mut trial = voters(deploy, |_, _| ());
+    isolate(&mut trial, 2);
+    trial.run_for(S(10));
+    let params = rollout(&trial, &[1, 2]);
+    let index = trial.start_run(CALLER, params.clone());
+    assert_eq!(trial.finish(index).batches, [&params.targets[1..], &params.targets[..1]]);
+}
+
 #[test]
 fn leader_does_not_share_a_batch_with_the_only_standby_member() {
     let mut trial = voters(deploy, make_last_a_witness);
@@ -285,4 +331,15 @@ fn pause_ends_the_rollout_unless_the_finished_member_stays_healthy() {
         assert_eq!(trial.runs[0].end, Some(Err(expected.into())));
         assert_eq!(trial.runs[0].results(), [Ok, Skipped]);
     }
+}
+
+#[test]
+fn pause_ends_the_rollout_if_the_agent_keeps_crashing() {
+    let mut trial = in_pause(Some(CHECK));
+    trial.max_downtime = MS(200);
+    for _ in 0..5 {
+        trial.apply(0, Effect::Signal(Signal::Kill));
+        trial.run_for(S(4));
+    }
+    assert_eq!(trial.runs[0].end, Some(Err("the agent of 'm0' keeps restarting after its turn".into())));
 }

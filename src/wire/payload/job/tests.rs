@@ -129,7 +129,7 @@ proptest! {
         let check = Some(Text::from("web"));
         let facts = CheckFacts { is_passing: Some(false), is_out: true };
         let seats = vec![Seat { election: "vip".into(), role: Role::Standby, voters: Some(3) }];
-        let target = TargetFacts { uptime: time_left, keeps_jobs: false, check_lapses: 2, seats };
+        let target = TargetFacts { process: 7, uptime: time_left, keeps_jobs: false, check_lapses: 2, seats };
         for state in [
             JobState::Ended { outcome, output_follows: true, time_left, successor: Some(5) },
             JobState::Ready { process: 1, now: sent, host: None },
