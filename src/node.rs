@@ -34,7 +34,7 @@ pub mod table;
 
 pub use event_protocol::EventProtocol;
 pub use leave::GracefulLeave;
-pub use rejoin::Rejoin;
+pub use rejoin::{Rejoin, choose_former_members};
 #[cfg(feature = "internals")]
 pub use stream_protocol::StreamProtocol;
 pub use table::Table;

@@ -29,6 +29,7 @@ use crate::messaging::event_rule::PastEvents;
 use crate::messaging::queries::QueryLimits;
 use crate::messaging::user_events::{UserEventSettings, UserEvents};
 use crate::model::{Ceilings, Moment, Tags, WaitingEvent};
+use crate::node::choose_former_members;
 use crate::node::datagram_protocol::DatagramProtocol;
 use crate::node::event_protocol::EventSettings;
 use crate::node::inputs::RequestId;
@@ -85,9 +86,7 @@ impl<'a> PreparedMember<'a> {
         let open = |path| Snapshot::open(path, config.rejoin_after_leave, &config.node_name.to_lossy());
         let snapshot = config.snapshot_path.as_deref().map(open).transpose()?.flatten();
         let restored_clocks = snapshot.as_ref().map(Snapshot::lamport_clocks).unwrap_or_default();
-        let previous = snapshot.as_ref().map(Snapshot::last_alive_members).unwrap_or_default();
         let me = SelfDescription { name: config.node_name.clone(), addr: sockets.endpoints.advertise, tags };
-        let rejoin = Rejoin::begin(previous, (&me.name, me.addr), &mut rng);
 
         let rules = protocol_config(config, &envelope);
         let now = clock.now();
@@ -98,6 +97,9 @@ impl<'a> PreparedMember<'a> {
         members.restore_lamport_clock(restored_clocks.member, now);
         let listed = snapshot.as_ref().map(Snapshot::previous_members).unwrap_or_default();
         members.restore(listed, user_events.standing(), now, &mut effects);
+        let alive = snapshot.as_ref().map(Snapshot::last_alive_members).unwrap_or_default();
+        let former = choose_former_members(alive, &members, envelope.keyring.as_ref());
+        let rejoin = Rejoin::begin(former, (&config.node_name, sockets.endpoints.advertise), &mut rng);
         let datagram_protocol = DatagramProtocol::new(&members, user_events.clone(), now, &mut rng);
         let settings = EventSettings {
             user_events: user_events.clone(),

@@ -10,7 +10,7 @@ use crate::config::options::{CommandSpec, Flag, Operands, SettingKind, option};
 use crate::model::{Status, Text};
 use crate::rpc::record::{AgentInfo, KeyResponse, MemberInfo};
 use crate::rpc::{ClientError, KeyAction, KeyOutcome};
-use rotate::{ASSUME_KEYRING_FILES, ROTATE, TIMEOUT};
+use rotate::{ASSUME_KEYRING_FILES, EXPECT, LOST_MEMBERS, ROTATE, TIMEOUT};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, IsTerminal, Read};
@@ -34,6 +34,7 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
     options: &[
         ROTATE.spec,
         TIMEOUT.spec,
+        EXPECT.spec,
         ASSUME_KEYRING_FILES.spec,
         INSTALL.spec,
         USE.spec,
@@ -118,15 +119,18 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     let changes = CHANGES.iter().filter_map(|change| Some((change, key(change.0)?)));
     let changes: Vec<_> = changes.collect();
     if flags.is_enabled(&ROTATE) {
-        if !changes.is_empty() || flags.is_enabled(&LIST) {
+        if CHANGES.iter().any(|change| flags.is_given(&change.0.spec)) || flags.is_enabled(&LIST) {
             return Err(Failure::Misuse(
                 "-rotate cannot be combined with -install, -use, -remove or -list".into(),
             ));
         }
         return rotate::run(flags, console);
     }
-    if flags.is_given(&TIMEOUT.spec) || flags.is_enabled(&ASSUME_KEYRING_FILES) {
-        return Err(Failure::Misuse("-timeout and -assume-keyring-files need -rotate".into()));
+    if flags.is_given(&TIMEOUT.spec)
+        || flags.is_given(&EXPECT.spec)
+        || flags.is_enabled(&ASSUME_KEYRING_FILES)
+    {
+        return Err(Failure::Misuse("-timeout, -expect and -assume-keyring-files need -rotate".into()));
     }
     match (changes.as_slice(), flags.is_enabled(&LIST)) {
         ([], true) => list_keys(flags, console),
@@ -136,12 +140,15 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
             console.print_line(format!("==> {doing} on all members..."))?;
             let failed = format!("Error {}", doing.to_lowercase());
             let before = client.members().map_err(|e| Failure::from_request(&failed, e))?;
-            let report = report_outcome(client.manage_keys(*action, key), &failed, console)?;
+            let outcome = client.manage_keys(*action, key).map_err(|e| Failure::from_request(&failed, e))?;
             let after = client.members().unwrap_or_else(|_| before.clone());
-            if let Some(warning) = describe_missed_members(&before, &after, &report, console.error_reader) {
+            if let Some(warning) =
+                describe_missed_members(&before, &after, &outcome.response, console.error_reader)
+            {
                 console.warn(&warning);
             }
-            if let Some(warning) = client.agent_info().ok().and_then(|info| describe_lone_agent(&info)) {
+            report_outcome(Ok(outcome), &failed, console)?;
+            if let Some(warning) = client.agent_info().ok().and_then(|info| describe_incomplete_list(&info)) {
                 console.warn(warning.as_bytes());
             }
             console.print_line(format!("==> Successfully {done}!"))
@@ -153,8 +160,8 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     }
 }
 
-/// Returns a warning about members that a successful change has not reached. As with HashiCorp's command, they are no
-/// error.
+/// Returns a warning about members that a change has not reached. As with HashiCorp's command, only those that are
+/// listed as alive are an error.
 ///
 /// The function needs the lists of members from before and after the change, because either list alone can show a
 /// restarting member as alive.
@@ -180,9 +187,11 @@ fn describe_missed_members(
 }
 
 /// Returns a warning if the agent may belong to a cluster whose members it does not list.
-fn describe_lone_agent(info: &AgentInfo) -> Option<&'static str> {
+fn describe_incomplete_list(info: &AgentInfo) -> Option<&'static str> {
     if info.awaits_first_join() {
         Some("this agent has not joined its cluster, so only its own keys have changed")
+    } else if info.has_lost_list == Some(true) {
+        Some(LOST_MEMBERS)
     } else if info.has_seeds.is_none() && info.members.is_some_and(|members| members.all == 1) {
         // The agent does not report whether it is meant to be alone.
         Some("this agent knows no other member, so only its own keys have changed")
@@ -269,11 +278,12 @@ mod tests {
         for (entries, expected) in [
             ("serf.members=1 serf.has_seeds=true serf.has_joined=false", true),
             ("serf.members=1 serf.has_seeds=false serf.has_joined=false", false),
+            ("serf.members=3 serf.has_seeds=false serf.has_lost_list=true", true),
             ("serf.members=1", true),
             ("serf.members=2", false),
         ] {
             let info = AgentInfo::from_entries(&format!("serf.failed=0 serf.left=0 {entries}"));
-            assert_eq!(describe_lone_agent(&info).is_some(), expected, "{entries}");
+            assert_eq!(describe_incomplete_list(&info).is_some(), expected, "{entries}");
         }
     }
 

@@ -27,6 +27,8 @@ pub(super) struct StatsSource {
     checks: ScriptStatus,
     /// Whether gossip is encrypted.
     encrypted: bool,
+    /// The setting `encrypt_verify_outgoing`.
+    verifies_outgoing: bool,
     has_seeds: bool,
     /// Number of processors that were available to this process when it started.
     cpus: usize,
@@ -47,6 +49,7 @@ impl StatsSource {
             handlers: scripts_by_filter(config),
             checks,
             encrypted: config.keys != KeySource::None,
+            verifies_outgoing: config.encrypt_verify_outgoing,
             has_seeds,
             cpus,
             gauges_expire_at: Moment::ZERO,
@@ -120,6 +123,7 @@ impl StatsSource {
         out.add_formatted("contact", members.contact().as_str());
         out.add_formatted("has_cluster", handle.has_cluster());
         out.add_formatted("has_joined", members.has_joined);
+        out.add_formatted("has_lost_list", members.recent_loss(handle.now()).is_some());
         out.add_formatted("has_rpc_users", has_rpc_users);
         out.add_formatted("has_seeds", self.has_seeds);
         out.add_formatted("uptime", handle.now().since(members.local_row().known_since).as_secs());
@@ -130,6 +134,7 @@ impl StatsSource {
         out.add_formatted("event_queue", gauges.events.load(Relaxed));
         out.add_formatted("query_queue", gauges.queries.load(Relaxed));
         out.add_formatted("encrypted", self.encrypted);
+        out.add_formatted("encrypts_outgoing", self.encrypted && self.verifies_outgoing);
         if let Some(resets) = members.coordinate_resets() {
             out.add_formatted("coordinate_resets", resets);
         }
@@ -231,12 +236,12 @@ mod tests {
             readiness: Readiness::Ready,
             role: Role::Standby,
             finished_term: 0,
+            retest_from: Moment::ZERO,
         }]);
         counters::DATAGRAMS_SHED.inc();
         let mut source = StatsSource::new(&config, true, ScriptStatus::default());
         let encoded = source.collect_stats(member.handle(), Some(true)).finish();
         let info = AgentInfo::from(decode::<Stats>(&encoded).unwrap());
-            retest_from: Moment::ZERO,
 
         assert_eq!(info.name, Some("a".into()));
         assert_eq!(info.version, Some(env!("CARGO_PKG_VERSION").into()));

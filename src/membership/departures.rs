@@ -126,7 +126,9 @@ impl Members {
         effects: &mut Effects,
     ) -> bool {
         let node = departure.node.clone();
-        if self.witnessed_row(&node).is_some() || !self.admit_departure(&mut departure, now) {
+        let is_outdated =
+            self.witnessed_row(&node).is_some() || self.has_returned_since(&node, departure.ltime);
+        if is_outdated || !self.admit_departure(&mut departure, now) {
             return false;
         }
         if self.stop_awaiting(&node) {
@@ -176,7 +178,7 @@ impl Members {
     }
 
     /// Returns for how long a departure is kept.
-    fn retention(&self, fate: &Fate) -> Duration {
+    pub(super) fn retention(&self, fate: &Fate) -> Duration {
         match fate {
             Fate::Failed(_) => self.config.reconnect_timeout,
             Fate::Left(_) => self.config.tombstone_timeout,

@@ -63,6 +63,7 @@ impl Members {
         if stays {
             self.prunes.remove(&msg.node);
         }
+        effects.relisted.push(msg.node.clone());
         true
     }
 

@@ -5,7 +5,9 @@
 //! agent was stopped, possibly together with all others. They are then listed as failed, so that no rollout omits them.
 
 use super::effects::Effects;
+use super::row::Row;
 use super::table::Members;
+use super::unlisted::ActiveMember;
 use crate::model::{LamportTime, Moment, NodeName, Standing};
 use crate::wire::departures::{Departure, Fate, LastKnown};
 use crate::wire::message::{PeerRow, PeerState};
@@ -24,18 +26,30 @@ pub struct DatedDeparture {
     pub date: Duration,
 }
 
+/// Loss of the list of members: the agent has left without `rejoin_after_leave`, or was of a release that stores no list.
+/// Members that are not running may then be missing from the list, until they would have been reaped anyway.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ListLoss {
+    /// The loss took place at this Unix time.
+    At(Duration),
+    /// The loss counts from the start of the first process that can date it.
+    Undated,
+}
+
 /// Members that the previous process has listed.
 #[derive(Debug, Default)]
 pub struct PreviousMembers {
-    pub active: BTreeMap<NodeName, LastKnown>,
+    pub active: BTreeMap<NodeName, ActiveMember>,
     pub departed: Vec<DatedDeparture>,
     /// Last Unix time at which the previous process is known to have run.
     pub date: Duration,
+    pub loss: Option<ListLoss>,
 }
 
-/// Entry that the snapshot needs for a member that is not active.
+/// Entry that the snapshot needs for another member.
 #[derive(Debug)]
-pub enum Listing {
+pub enum Listing<'a> {
+    Active(&'a Row),
     Departed(DatedDeparture),
     Absent,
 }
@@ -52,10 +66,14 @@ impl Members {
         now: Moment,
         effects: &mut Effects,
     ) {
-        let PreviousMembers { mut active, departed, date } = previous;
+        let PreviousMembers { mut active, departed, date, loss } = previous;
         active.remove(&self.me);
         self.restoration.clock_lag = date.saturating_sub(self.config.ceilings.unix_time(now));
         let today = self.date(now);
+        self.restoration.loss_date = loss.map(|loss| match loss {
+            ListLoss::At(date) => date.min(today),
+            ListLoss::Undated => today,
+        });
         let has_moved = standing == Standing::Alone;
         for DatedDeparture { departure, date } in departed {
             let name = departure.node.clone();
@@ -63,14 +81,16 @@ impl Members {
                 effects.relisted.push(name);
             }
         }
+        // Members that had failed or left may be running by now.
+        self.restoration.lacks_departures = self.len() > 1;
+        self.restoration.deadline = now + RESTORATION_TIMEOUT;
         let downtime = today.saturating_sub(date);
         if has_moved || downtime >= self.config.reconnect_timeout {
             return effects.relisted.extend(active.into_keys());
         }
-        self.restoration.lacks_departures = !active.is_empty();
+        self.restoration.lacks_departures |= !active.is_empty();
         self.restoration.awaited = active;
         self.restoration.last_seen = now.minus(downtime);
-        self.restoration.deadline = now + RESTORATION_TIMEOUT;
     }
 
     /// Returns whether the table may still lack members that it would have without the restart.
@@ -78,25 +98,40 @@ impl Members {
         self.restoration.lacks_departures || !self.restoration.awaited.is_empty()
     }
 
+    /// Returns the latest loss of the list, if members may still be missing because of it.
+    pub fn recent_loss(&self, now: Moment) -> Option<ListLoss> {
+        let is_recent =
+            |date: &Duration| self.date(now).saturating_sub(*date) < self.retention(&Fate::Pruned);
+        self.restoration.loss_date.filter(is_recent).map(ListLoss::At)
+    }
+
     /// Returns the current Unix time for the snapshot. It is never before the date of the previous snapshot.
     pub fn date(&self, now: Moment) -> Duration {
         self.config.ceilings.unix_time(now).saturating_add(self.restoration.clock_lag)
     }
 
-    /// Returns what the snapshot has to store about a member, or `None` if the member is active or awaited.
-    pub fn listing(&self, name: &NodeName, now: Moment) -> Option<Listing> {
+    /// Returns what the snapshot has to store about a member, or `None` if the member is this one or is awaited.
+    pub fn listing(&self, name: &NodeName, now: Moment) -> Option<Listing<'_>> {
         if let Some((departure, since)) = self.departure(name) {
             // The snapshot stores whole milliseconds, and an unchanged date needs no new line.
             let millis = self.date(now).saturating_sub(now.since(since)).as_millis();
             let date = Duration::from_millis(u64::try_from(millis).unwrap_or(u64::MAX));
             return Some(Listing::Departed(DatedDeparture { departure, date }));
         }
-        (self.row(name).is_none() && !self.restoration.awaited.contains_key(name)).then_some(Listing::Absent)
+        if *name == self.me || self.restoration.awaited.contains_key(name) {
+            return None;
+        }
+        Some(self.row(name).map_or(Listing::Absent, Listing::Active))
     }
 
     /// Records that another member has sent its departures, or that none can.
     pub(crate) fn record_departures_received(&mut self) {
         self.restoration.lacks_departures = false;
+    }
+
+    /// Returns whether the previous process has seen a member return after the intent with this Lamport time.
+    pub(super) fn has_returned_since(&self, name: &NodeName, ltime: LamportTime) -> bool {
+        self.restoration.awaited.get(name).is_some_and(|awaited| ltime < awaited.ltime)
     }
 
     /// Returns whether the member was awaited.
@@ -113,11 +148,12 @@ impl Members {
     pub(super) fn settle_awaited_member(&mut self, row: &PeerRow, now: Moment, effects: &mut Effects) {
         let fate = match row.state {
             PeerState::Alive | PeerState::Suspect => return,
+            _ if self.has_returned_since(&row.node, row.status_ltime) => return,
             PeerState::Dead => Fate::Failed,
             PeerState::Left => Fate::Left,
         };
         if let Some(member) = self.restoration.awaited.remove(&row.node) {
-            self.assume_departure(row.node.clone(), fate(member), now, effects);
+            self.assume_departure(row.node.clone(), member, fate, now, effects);
         }
     }
 
@@ -133,13 +169,20 @@ impl Members {
         self.restoration.lacks_departures = false;
         for _ in 0..limit {
             let Some((name, member)) = self.restoration.awaited.pop_first() else { break };
-            self.assume_departure(name, Fate::Failed(member), now, effects);
+            self.assume_departure(name, member, Fate::Failed, now, effects);
         }
     }
 
-    /// Lists the departure of an awaited member with the earliest Lamport time, so that any real record replaces it.
-    fn assume_departure(&mut self, node: NodeName, fate: Fate, now: Moment, effects: &mut Effects) {
-        let departure = Departure { node: node.clone(), ltime: LamportTime::ZERO, fate };
+    /// Lists the departure of an awaited member. It has no incarnation, so that the record of a witness replaces it.
+    fn assume_departure(
+        &mut self,
+        node: NodeName,
+        ActiveMember { member, ltime }: ActiveMember,
+        fate: fn(LastKnown) -> Fate,
+        now: Moment,
+        effects: &mut Effects,
+    ) {
+        let departure = Departure { node: node.clone(), ltime, fate: fate(member) };
         if !self.merge_departure(departure, now.since(self.restoration.last_seen), now, effects) {
             effects.relisted.push(node);
         }

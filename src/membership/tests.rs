@@ -391,9 +391,10 @@ impl TestMember {
         self.effects = Effects::default();
     }
 
-    /// Checks that no actions are requested.
+    /// Checks that no actions are requested, apart from updates of the snapshot.
     #[track_caller]
     pub(crate) fn assert_no_effects(&self) {
-        assert_eq!(self.effects, Effects::default(), "unexpected actions");
+        let expected = Effects { relisted: self.effects.relisted.clone(), ..Effects::default() };
+        assert_eq!(self.effects, expected, "unexpected actions");
     }
 }

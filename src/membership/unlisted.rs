@@ -23,10 +23,18 @@ pub(super) enum RemovalCause {
     Pruned,
 }
 
+/// Member that was active when the snapshot was written.
+#[derive(Clone, Debug)]
+pub struct ActiveMember {
+    pub member: LastKnown,
+    /// Lamport time of the last intent about the member. Departures with an earlier time are outdated.
+    pub ltime: LamportTime,
+}
+
 /// Progress of the restoration. By default, there is nothing to restore.
 #[derive(Debug, Default)]
 pub(super) struct Restoration {
-    pub(super) awaited: BTreeMap<NodeName, LastKnown>,
+    pub(super) awaited: BTreeMap<NodeName, ActiveMember>,
     /// Whether the departures during the restart have yet to be requested from another member.
     pub(super) lacks_departures: bool,
     /// Last time at which the awaited members were listed as active. Their failures are dated to this time, so that a
@@ -35,4 +43,6 @@ pub(super) struct Restoration {
     pub(super) deadline: Moment,
     /// Time by which the wall clock is behind the date of the snapshot, as on a host without a battery for its clock.
     pub(super) clock_lag: Duration,
+    /// Unix time at which an earlier process has lost its list.
+    pub(super) loss_date: Option<Duration>,
 }

@@ -260,6 +260,7 @@ impl EventProtocol {
         // A snapshot with members but without this record would look like that of an earlier release.
         self.record_cluster(ctx);
         ctx.output.snapshot_lines.push(Line::Date(ctx.members.date(ctx.now)));
+        ctx.output.snapshot_lines.extend(ctx.members.recent_loss(ctx.now).map(Line::Forgot));
         if let Some(claimant) = claimant {
             self.name_vote.handle_conflict(claimant, ctx.members, ctx.now);
         }
@@ -277,7 +278,7 @@ impl EventProtocol {
         }
     }
 
-    /// Passes the members whose departure has changed without a member event to the snapshot. Call this after
+    /// Passes the members whose entry has changed without a member event to the snapshot. Call this after
     /// [`EventProtocol::handle_member_events`].
     pub fn handle_relisted_members(&self, names: impl IntoIterator<Item = NodeName>, ctx: &mut EventContext) {
         names.into_iter().for_each(|name| record_listing(&name, ctx));
@@ -443,7 +444,8 @@ fn record_member_event(event: &MemberEvent, ctx: &mut EventContext) {
     let line = match event.kind {
         _ if member.name == *ctx.members.local_name() => Some(Line::from_event(event)),
         MemberEventKind::Join | MemberEventKind::Update => {
-            let description = Description { meta: member.meta.clone(), versions: member.versions };
+            let ltime = ctx.members.row(&member.name).map(|row| row.status_ltime).unwrap_or_default();
+            let description = Description { meta: member.meta.clone(), versions: member.versions, ltime };
             Some(Line::Active(member.name.clone(), member.addr, description))
         }
         MemberEventKind::Leave | MemberEventKind::Failed => Some(Line::from_event(event)),
@@ -457,9 +459,14 @@ fn record_member_event(event: &MemberEvent, ctx: &mut EventContext) {
     }
 }
 
-/// Passes the present departure of a member to the snapshot. If the member is active again, its join event follows.
+/// Passes the present entry of a member to the snapshot.
 fn record_listing(name: &NodeName, ctx: &mut EventContext) {
     let line = ctx.members.listing(name, ctx.now).map(|listing| match listing {
+        Listing::Active(row) => {
+            let description =
+                Description { meta: row.meta.clone(), versions: row.versions, ltime: row.status_ltime };
+            Line::Active(name.clone(), row.addr, description)
+        }
         Listing::Departed(departure) => Line::Departed(Box::new(departure)),
         Listing::Absent => Line::Unlisted(name.clone()),
     });

@@ -4,7 +4,9 @@
 //! most of the stored members no longer exist. If no member responds, some addresses are kept as seeds, to which the
 //! agent reconnects periodically while it is alone.
 
+use crate::membership::Members;
 use crate::model::NodeName;
+use crate::wire::seal::SharedKeyring;
 use fastrand::Rng;
 use std::collections::BTreeSet;
 use std::fmt;
@@ -35,6 +37,21 @@ pub enum NextAttempt {
     /// No member has responded. Keep these addresses as seeds, because after a power failure the other members may
     /// still be starting.
     KeepSeeds(Vec<String>),
+}
+
+/// Returns the members to rejoin: those that were `alive` according to the snapshot.
+///
+/// The agent that was stopped last has none, although the others may be running again. It tries those that have left,
+/// but only with a key. Without one, it could draw in another cluster, to which such a host has moved.
+pub fn choose_former_members(
+    mut alive: Vec<(NodeName, SocketAddr)>,
+    members: &Members,
+    keyring: Option<&SharedKeyring>,
+) -> Vec<(NodeName, SocketAddr)> {
+    if keyring.is_some() && alive.iter().all(|(name, _)| name == members.local_name()) {
+        alive.extend(members.rows_of_left_members().map(|row| (row.name.clone(), row.addr)));
+    }
+    alive
 }
 
 impl Rejoin {

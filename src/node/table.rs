@@ -68,7 +68,7 @@ pub struct Table {
     pub broadcasts: BroadcastOutbox,
     /// Member events to deliver to event handlers, RPC streams and the log, oldest first.
     pub events: VecDeque<MemberEvent>,
-    /// Members whose departure has changed without a member event, for the snapshot.
+    /// Members whose departure or latest intent has changed without a member event, for the snapshot.
     pub relisted: VecDeque<NodeName>,
     /// Address of another process that claims the name of this agent, if `EventProtocol` has not handled the conflict
     /// yet. Only the latest address is kept.

@@ -1,6 +1,8 @@
 //! Checks that the output of `-format=json` matches the examples in `serf help commands`.
 
-use crate::harness::{Network, RunningCommand, check_exact_members, run, serf, soon, wait_until, within};
+use crate::harness::{
+    Network, RunningCommand, Scratch, check_exact_members, run, serf, soon, wait_until, within,
+};
 use serde_json::{Deserializer, Value};
 use std::path::Path;
 
@@ -70,9 +72,11 @@ fn compare(example: &Example, printed: &str) -> Result<(), String> {
 #[test]
 fn examples_of_the_manual_match_the_output() {
     let net = Network::claim();
+    let scratch = Scratch::new("examples");
     let key = run(&serf(), ["keygen"]).expect_success().trim().to_string();
     let agent = |name, host| {
-        let spec = net.agent(name, host).tag("role", "web").flag(format!("-encrypt={key}"));
+        let keyring = scratch.file(name, &format!("[\"{key}\"]"));
+        let spec = net.agent(name, host).tag("role", "web").flag(format!("-keyring-file={keyring}"));
         spec.flag("-event-handler=query:load=echo 0.25")
     };
     let web1 = agent("web-1", 1).start();

@@ -437,3 +437,49 @@ fn rotation_needs_keyring_files_and_outlasts_a_restart_of_its_agent() {
     let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     assert!(!printed.contains(&ring[0]) && !printed.contains(OLD), "{printed}");
 }
+
+#[test]
+fn rotation_needs_the_number_of_members_if_the_list_may_be_incomplete() {
+    let net = Network::claim();
+    let scratch = Scratch::new("forgotten");
+    let spec = |name: &str, host| {
+        let ring = scratch.file(&format!("ring{host}"), &format!("[\"{OLD}\"]"));
+        let snapshot = scratch.path().join(name);
+        net.agent(name, host)
+            .flag(format!("-keyring-file={ring}"))
+            .flag(format!("-snapshot={}", snapshot.display()))
+    };
+    let refusal = |agent: &Agent, flag: &str| agent.ctl(&["keys", "-rotate", flag]).expect_failure();
+    let mut agents = vec![spec("n1", 1).start()];
+    assert!(refusal(&agents[0], "-timeout=1m").contains("lists no other member"));
+    agents.push(spec("n2", 2).join(net.gossip(1)).start());
+    wait_for_all(&agents);
+    wait_until(soon(), "the snapshot lists the member", || {
+        match fs::read_to_string(scratch.path().join("n1")) {
+            Ok(text) if text.contains("# date") => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    });
+
+    // Without -rejoin, the leave erases the list. Another restart must not erase the doubt.
+    for signal in [Signal::Interrupt, Signal::Terminate] {
+        agents[0].stop(signal);
+        agents[0] = spec("n1", 1).join(net.gossip(2)).start();
+        wait_for_all(&agents);
+        assert!(refusal(&agents[0], "-timeout=1m").contains("add -expect=2"));
+    }
+    assert!(refusal(&agents[0], "-expect=3").contains("only 2 of the 3 expected members"));
+    agents[0].ctl(&["keys", "-rotate", "-expect=2"]).expect_success();
+}
+
+#[test]
+fn rotation_is_refused_while_the_agent_sends_unencrypted_messages() {
+    let net = Network::claim();
+    let scratch = Scratch::new("unencrypted");
+    let ring = scratch.file("ring", &format!("[\"{OLD}\"]"));
+    let settings = scratch.file("settings.json", r#"{"encrypt_verify_outgoing": false}"#);
+    let spec =
+        net.agent("n1", 1).flag(format!("-keyring-file={ring}")).flag(format!("-config-file={settings}"));
+    let refusal = spec.start().ctl(&["keys", "-rotate", "-expect=1"]).expect_failure();
+    assert!(refusal.contains("would send the keys unencrypted"), "{refusal}");
+}

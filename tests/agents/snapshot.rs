@@ -76,7 +76,9 @@ fn check_snapshot(path: &Path) -> Result<(), String> {
             "# cluster" | "# handled" | "# handled-before" | "# waiting" | "# more" | "# dequeued" => {
                 !value.is_empty()
             }
-            "# tags" | "# failed" | "# left" | "# pruned" | "# unlisted" | "# date" => !value.is_empty(),
+            "# details" | "# failed" | "# left" | "# pruned" | "# unlisted" | "# date" | "# forgot" => {
+                !value.is_empty()
+            }
             _ => false,
         };
         if !sound {

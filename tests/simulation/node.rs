@@ -16,6 +16,7 @@ use serf::messaging::{Gossip, QueryParams};
 use serf::model::{
     ClockReading, Event, EventProgress, JobEvent, MemberEvent, Moment, NodeName, QueryKey, Tags, TagsError,
 };
+use serf::node::choose_former_members;
 use serf::node::datagram_protocol::DatagramProtocol;
 use serf::node::event_protocol::{EventReply, EventSettings};
 use serf::node::inputs::RequestId;
@@ -126,7 +127,7 @@ struct Rngs {
 }
 
 impl Node {
-    /// Starts a member. It restores the list of its snapshot, and tries to rejoin the members that were alive.
+    /// Starts a member. It restores the list of its snapshot, and tries to rejoin its members.
     pub(crate) fn new(
         settings: NodeSettings,
         me: SelfDescription,
@@ -146,6 +147,7 @@ impl Node {
         members.restore(known.previous_members(), user_events.standing(), now, &mut effects);
         let datagram_protocol = DatagramProtocol::new(&members, user_events.clone(), now, &mut rng);
         let stream_protocol = StreamProtocol::new(&members, user_events.clone(), now, &mut rng);
+        let previous = choose_former_members(previous, &members, settings.events.keyring.as_ref());
         let event_settings = EventSettings { restored_clocks: known.clocks(), ..settings.events };
         let rejoin = Rejoin::begin(previous, (&name, addr), &mut rng);
         let mut node = Node {

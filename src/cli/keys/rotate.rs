@@ -12,7 +12,7 @@ use crate::messaging::keys::rotation::{
 };
 use crate::messaging::keys::rotation_query::RotationReport;
 use crate::model::{Text, format_duration};
-use crate::rpc::record::RotateKeyCall;
+use crate::rpc::record::{AgentInfo, RotateKeyCall};
 use crate::rpc::{Client, ClientConfig, ClientError, Refusal};
 use crate::system::clock::Clock;
 use serde_json::json;
@@ -42,14 +42,24 @@ pub(super) const ASSUME_KEYRING_FILES: Flag<bool> = option(
 )
 .into_flag();
 
+pub(super) const EXPECT: Flag<i64> = option(
+    SettingKind::Number,
+    "--expect",
+    "Let -rotate change nothing unless the agent lists at least this many members. The command asks for this flag if \
+     the agent cannot tell whether its list is complete.",
+)
+.into_flag();
+
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(120);
 const FAILED: &str = "Error replacing the key";
 /// Maximum number of different obstacles in a message. Each member can report an error of its own.
 const MAX_LISTED_OBSTACLES: usize = 10;
 const UNFINISHED: &str =
-    "Members may have both the old and the new key, and keep working. Repeat the command to finish.";
+    "Members may have both the old and the new key. Remove the cause, and repeat the command to finish.";
 const GAVE_WAY: &str = "another change of the key is in progress, so this one has stopped without removing a key. If \
                         the other one does not finish, repeat the command.";
+pub(super) const LOST_MEMBERS: &str =
+    "a recent restart or upgrade of this agent may have removed stopped hosts from its list";
 /// Advice on members that are not running.
 const ABSENCE_ADVICE: &str = "Start the agents that are not running. Remove a host that will not return with \
                               'serf force-leave -prune NAME'.";
@@ -105,20 +115,17 @@ impl Progress<'_, '_> {
 }
 
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
-    let settings = RotationSettings {
-        timeout: flags
-            .duration_value(&TIMEOUT)
-            .filter(|timeout| !timeout.is_zero())
-            .unwrap_or(DEFAULT_TIMEOUT),
-        assumes_keyring_files: flags.is_enabled(&ASSUME_KEYRING_FILES),
-    };
+    let timeout = flags.duration_value(&TIMEOUT).unwrap_or(DEFAULT_TIMEOUT);
+    if timeout < PAUSE {
+        return Err(Failure::Misuse(format!("-timeout has to be at least {}", format_duration(PAUSE))));
+    }
+    let settings =
+        RotationSettings { timeout, assumes_keyring_files: flags.is_enabled(&ASSUME_KEYRING_FILES) };
     let config = client_config(flags);
     let mut client = connect_to(&config)?;
-    if client.agent_info().map_err(explain_agent_error)?.awaits_first_join() {
-        return Err(Failure::with_context(
-            FAILED,
-            "this agent has not joined its cluster. No key has changed.",
-        ));
+    let info = client.agent_info().map_err(explain_agent_error)?;
+    if let Some(why) = find_local_obstacle(&info, flags.number_value(&EXPECT)) {
+        return Err(Failure::with_context(FAILED, format!("{why}. No key has changed.")));
     }
     let mut progress = Progress {
         console,
@@ -129,6 +136,31 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     let members = rotate(settings, AgentLink { config, client: Some(client) }, &mut progress)?;
     console.print_json(&json!({ "members": members }))?;
     console.print_line(format!("==> Successfully replaced the key! Members with the new key: {members}"))
+}
+
+/// Returns why a rotation must not begin on this agent. A member that is missing from its list would be locked out, so
+/// the operator has to state the number of members whenever the agent is in doubt.
+fn find_local_obstacle(info: &AgentInfo, expected: Option<i64>) -> Option<String> {
+    if info.awaits_first_join() {
+        return Some("this agent has not joined its cluster".into());
+    }
+    // The agent's reply to the survey explains a lack of keys or of support.
+    let listed =
+        info.members.filter(|_| info.is_encrypted == Some(true) && info.has_lost_list.is_some())?.all;
+    if info.encrypts_outgoing == Some(false) {
+        return Some(
+            "this agent would send the keys unencrypted, because encrypt_verify_outgoing is off".into(),
+        );
+    }
+    let doubt = match expected {
+        Some(expected) if i64::try_from(listed).is_ok_and(|listed| listed < expected) => {
+            return Some(format!("this agent lists only {listed} of the {expected} expected members"));
+        }
+        None if listed == 1 => "this agent lists no other member",
+        None if info.has_lost_list == Some(true) => LOST_MEMBERS,
+        Some(_) | None => return None,
+    };
+    Some(format!("{doubt}. If 'serf members' shows all hosts of the cluster, add -expect={listed}"))
 }
 
 /// Executes the actions of a rotation until it ends. Returns the number of members.
@@ -208,6 +240,14 @@ fn advise(obstacle: &Obstacle) -> Option<&'static str> {
         Obstacle::UnreportedStorage => Some(
             "HashiCorp's agents and releases before 1.3.0 do not report it. If all of them have keyring_file set, \
              add -assume-keyring-files.",
+        ),
+        Obstacle::MissedKey => Some(
+            "A host that has joined during the change is cut off. Stop its agent, move its keyring file aside, and \
+             run 'serf init -join' with a new token.",
+        ),
+        Obstacle::UnlistedKeys(_) => Some(
+            "If failed changes have left too many keys, remove those that no member encrypts with; see \
+             'serf keys -list' and 'serf keys -remove'.",
         ),
         Obstacle::Refused(_) | Obstacle::ForeignKey => None,
     }

@@ -3,6 +3,7 @@
 use super::*;
 use crate::membership::restoration::RESTORATION_TIMEOUT;
 use crate::membership::table::MAX_TOMBSTONES;
+use crate::membership::{ActiveMember, ListLoss};
 use crate::model::{Standing, Status};
 use crate::wire::departures::{Departure, DepartureRequest, Fate, LastKnown};
 
@@ -126,7 +127,8 @@ fn restored(standing: Standing, stopped_at: impl FnOnce(Duration) -> Duration) -
     let mut me = TestMember::alone();
     let date = stopped_at(me.members.date(me.now));
     let departed = vec![DatedDeparture { departure: departure("b", 1, Fate::Failed), date: date - S(60) }];
-    let previous = PreviousMembers { active: [(name("a"), last_known("a"))].into(), departed, date };
+    let active = ActiveMember { member: last_known("a"), ltime: LamportTime(5) };
+    let previous = PreviousMembers { active: [(name("a"), active)].into(), departed, date, loss: None };
     let mut effects = Effects::default();
     me.members.restore(previous, standing, me.now, &mut effects);
     me.members.tick(me.now, &mut effects);
@@ -156,11 +158,31 @@ fn nothing_is_restored_after_a_move_or_after_the_timeouts() {
 #[test]
 fn row_of_an_earlier_release_shows_that_an_awaited_member_has_left() {
     let mut me = restored(Standing::Undated, |today| today);
-    merge(
-        &mut me.members,
-        &push_pull(vec![peer_row("a", 5, PeerState::Left)]),
-        me.now,
-        &mut Effects::default(),
-    );
-    assert_eq!(status(&me, "a"), Some(Status::Left));
+    for (ltime, expected) in [(4, None), (6, Some(Status::Left))] {
+        let row = PeerRow { status_ltime: LamportTime(ltime), ..peer_row("a", 5, PeerState::Left) };
+        merge(&mut me.members, &push_pull(vec![row]), me.now, &mut Effects::default());
+        assert_eq!(status(&me, "a"), expected, "{ltime}");
+    }
+}
+
+#[test]
+fn leave_or_prune_before_the_last_return_does_not_hide_a_failure() {
+    let outdated = [departure("a", 4, Fate::Left), departure("a", 4, |_| Fate::Pruned)];
+    for (departure, delay) in outdated.iter().flat_map(|it| [(it, Duration::ZERO), (it, RESTORATION_TIMEOUT)])
+    {
+        let mut me = restored(Standing::Resumed, |today| today);
+        me.advance_table(delay);
+        me.members.merge_departure(departure.clone(), S(1), me.now, &mut Effects::default());
+        me.advance_table(RESTORATION_TIMEOUT);
+        assert_eq!(status(&me, "a"), Some(Status::Failed), "{departure:?} after {delay:?}");
+    }
+}
+
+#[test]
+fn loss_of_the_list_counts_for_as_long_as_members_stay_listed() {
+    let mut me = TestMember::alone();
+    let previous = PreviousMembers { loss: Some(ListLoss::Undated), ..PreviousMembers::default() };
+    me.members.restore(previous, Standing::Alone, me.now, &mut Effects::default());
+    assert_eq!(me.members.recent_loss(me.now + DAY / 2), Some(ListLoss::At(me.members.date(me.now))));
+    assert_eq!(me.members.recent_loss(me.now + DAY), None);
 }

@@ -61,8 +61,12 @@ pub enum Obstacle {
     NoResponse,
     NoKeyringFile,
     UnreportedStorage,
-    /// The member has responded with this error.
+    /// The member has responded to a step with this error.
     Refused(Text),
+    /// The member has responded to a survey with this error, or with only some of its keys.
+    UnlistedKeys(Text),
+    /// The member has joined too late to confirm the new key, with which the others encrypt by now.
+    MissedKey,
     /// The member has the key of a later rotation, which has not finished.
     ForeignKey,
 }
@@ -75,13 +79,15 @@ impl fmt::Display for Obstacle {
             Obstacle::NoResponse => "no response",
             Obstacle::NoKeyringFile => "no keyring file",
             Obstacle::UnreportedStorage => "keyring file unknown",
-            Obstacle::Refused(message) => return message.fmt(f),
+            Obstacle::MissedKey => "has missed the new key",
+            Obstacle::Refused(message) | Obstacle::UnlistedKeys(message) => return message.fmt(f),
             Obstacle::ForeignKey => "key of another rotation",
         })
     }
 }
 
-/// Reason why a rotation has ended early. In each case, all members can still decrypt the messages of all others.
+/// Reason why a rotation has ended early. In each case, all members that took part from its start can still decrypt the
+/// messages of all others.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RotationError {
     /// These members were not running at the start, or cannot take part.
@@ -259,7 +265,7 @@ impl Rotation {
     /// Returns why the rotation has to end at once because of this member's response to a survey.
     fn find_refusal(&self, member: &MemberReport, is_start: bool) -> Option<Obstacle> {
         match &member.response {
-            MemberResponse::Refused(message) => Some(Obstacle::Refused(message.clone())),
+            MemberResponse::Refused(message) => Some(Obstacle::UnlistedKeys(message.clone())),
             MemberResponse::Keys { storage: KeyStorage::Memory, .. } => Some(Obstacle::NoKeyringFile),
             MemberResponse::Keys { storage: KeyStorage::Unreported, .. }
                 if !self.settings.assumes_keyring_files =>
@@ -291,7 +297,15 @@ impl Rotation {
 
     /// Decides on the next action from the keys of all participants.
     fn decide(&mut self, now: Moment) -> Decision {
-        let unknown = self.list_blockers(&|participant| participant.keys.as_ref().err().cloned());
+        let has_switched = self.plan.as_ref().is_some_and(|plan| plan.furthest >= Plan::USE);
+        let unknown = self.list_blockers(&|participant| {
+            let obstacle = participant.keys.as_ref().err()?;
+            Some(if has_switched && participant.completed == 0 {
+                Obstacle::MissedKey
+            } else {
+                obstacle.clone()
+            })
+        });
         if !unknown.is_empty() {
             return self.wait_for(unknown, now);
         }

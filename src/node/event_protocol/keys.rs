@@ -26,7 +26,12 @@ const OUTDATED_KEY_CHANGE_ERROR: &str =
 impl KeyResponses {
     fn into_reply(self, members: &Members) -> EventReply {
         match self {
-            KeyResponses::Summary { report, .. } => EventReply::Keys(Ok(Box::new(report))),
+            KeyResponses::Summary { mut report, expected } => {
+                for name in &expected {
+                    report.messages.insert(name.into(), "no response".into());
+                }
+                EventReply::Keys(Ok(Box::new(report)))
+            }
             KeyResponses::Rotation(responses) => EventReply::Rotation(responses.into_report(members)),
         }
     }

@@ -122,6 +122,7 @@ impl SnapshotBuffer {
             | Line::Active(..)
             | Line::NotAlive(_)
             | Line::Departed(_)
+            | Line::Forgot(_)
             | Line::Unlisted(_) => self.lines.extend(line.to_bytes()),
             Line::Handled(key) => drop(self.unwritten_events.insert(*key)),
             Line::Leave => self.cluster_write = ClusterWrite::Required,

@@ -97,7 +97,8 @@ mod tests {
         state.record_change(&Line::Cluster(state.cluster()));
         for host in 1..=5 {
             let name = NodeName::new(format!("n{host}")).unwrap();
-            let description = Description { meta: b"tags".into(), versions: Versions::OURS };
+            let description =
+                Description { meta: b"tags".into(), versions: Versions::OURS, ltime: LamportTime(3) };
             state.record_change(&Line::Active(name, ([10, 0, 0, host], 7946).into(), description));
         }
         for time in 1..=20 {

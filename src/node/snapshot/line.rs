@@ -16,7 +16,7 @@
 use super::comment::{self, Comment};
 use super::field::{InvalidLine, parse_time, parse_utf8};
 use super::member_lines;
-use crate::membership::DatedDeparture;
+use crate::membership::{DatedDeparture, ListLoss};
 use crate::messaging::event_memory::ClusterRecord;
 use crate::model::{
     EventKey, LamportTime, MemberEvent, Meta, NodeName, Versions, canonical_addr, is_unicast,
@@ -32,6 +32,8 @@ pub const MAX_LINE_BYTES: usize = 1024;
 pub struct Description {
     pub meta: Meta,
     pub versions: Versions,
+    /// Lamport time of the last intent about the member.
+    pub ltime: LamportTime,
 }
 
 /// Meaning of a line, or of a line with the tags that follow it.
@@ -49,6 +51,8 @@ pub enum Line {
     Unlisted(NodeName),
     /// The agent was running at this Unix time.
     Date(Duration),
+    /// The agent has lost an earlier list of members.
+    Forgot(ListLoss),
     /// The clock has reached this time.
     Clock(ClockKind, LamportTime),
     /// This agent has left the cluster.
@@ -116,13 +120,14 @@ impl Line {
                 [b"alive: ", name.as_bytes(), format!(" {addr}\n").as_bytes()].concat()
             }
             Line::NotAlive(name) => [b"not-alive: ", name.as_bytes(), b"\n"].concat(),
-            Line::Active(name, addr, Description { meta, versions }) => {
-                let tags = member_lines::encode_tags(meta, *versions);
+            Line::Active(name, addr, Description { meta, versions, ltime }) => {
+                let tags = member_lines::encode_details(*ltime, *versions, meta);
                 [Line::Alive(name.clone(), *addr).to_bytes(), tags.into_bytes()].concat()
             }
             Line::Departed(departure) => member_lines::encode_departure(departure).into_bytes(),
             Line::Unlisted(name) => member_lines::encode_unlisted(name).into_bytes(),
             Line::Date(date) => member_lines::encode_date(*date).into_bytes(),
+            Line::Forgot(loss) => member_lines::encode_loss(*loss).into_bytes(),
             Line::Clock(kind, time) => format!("{}: {time}\n", kind.prefix()).into_bytes(),
             Line::Leave => b"leave\n".to_vec(),
             Line::Cluster(record) => comment::encode_cluster(record).into_bytes(),

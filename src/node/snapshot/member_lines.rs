@@ -3,45 +3,46 @@
 //!
 //! ```text
 //! alive: web-1 10.0.0.7:7946
-//! # tags: AUcCAgUF /4Gkcm9sZaN3ZWI=                        versions and tags of the member in the previous line
-//! # failed: ZGItMQ== 1798459258000 12 3 10.0.0.8:7946      name, date, Lamport time, incarnation, address
-//! # tags: AUcCAgUF /4Gkcm9sZaJkYg==
+//! # details: 9 AUcCAgUF /4Gkcm9sZaN3ZWI=                   Lamport time, versions and tags of the previous line's member
+//! # failed: ZGItMQ== 1798459258000 3 10.0.0.8:7946         name, date, incarnation, address
+//! # details: 12 AUcCAgUF /4Gkcm9sZaJkYg==
 //! # left: …                                                like `failed`
 //! # pruned: ZGItMg== 1798459260000 14                      name, date, Lamport time
 //! # unlisted: ZGItMw==                                     the earlier comments about the member are outdated
 //! # date: 1798459262000                                    the agent was running at this time
+//! # forgot: 1798459263000                                  the agent has lost its list; the date can be `undated`
 //! ```
 //!
-//! Dates are Unix times in milliseconds. Names, versions and tags are in base64. The tags have a line of their own,
+//! Dates are Unix times in milliseconds. Names, versions and tags are in base64. The details have a line of their own,
 //! because earlier releases warn about long lines. `member_parser` reads these lines.
 
-use crate::membership::DatedDeparture;
-use crate::model::{Meta, NodeName, Versions};
+use crate::membership::{DatedDeparture, ListLoss};
+use crate::model::{LamportTime, Meta, NodeName, Versions};
 use crate::wire::base64_text;
 use crate::wire::departures::{Fate, LastKnown};
 use std::time::Duration;
 
-pub(super) const TAGS: &str = "# tags: ";
+pub(super) const DETAILS: &str = "# details: ";
 pub(super) const FAILED: &str = "# failed: ";
 pub(super) const LEFT: &str = "# left: ";
 pub(super) const PRUNED: &str = "# pruned: ";
 pub(super) const UNLISTED: &str = "# unlisted: ";
 pub(super) const DATE: &str = "# date: ";
-pub(super) const PREFIXES: [&[u8]; 6] = [
-    TAGS.as_bytes(),
+pub(super) const FORGOT: &str = "# forgot: ";
+pub(super) const UNDATED: &str = "undated";
+pub(super) const PREFIXES: [&[u8]; 7] = [
+    DETAILS.as_bytes(),
     FAILED.as_bytes(),
     LEFT.as_bytes(),
     PRUNED.as_bytes(),
     UNLISTED.as_bytes(),
     DATE.as_bytes(),
+    FORGOT.as_bytes(),
 ];
 
-pub(super) fn encode_tags(meta: &Meta, versions: Versions) -> String {
-    format!(
-        "{TAGS}{} {}\n",
-        *base64_text::encode(&versions.to_bytes()),
-        *base64_text::encode(meta.as_bytes())
-    )
+pub(super) fn encode_details(ltime: LamportTime, versions: Versions, meta: &Meta) -> String {
+    let versions = base64_text::encode(&versions.to_bytes());
+    format!("{DETAILS}{ltime} {} {}\n", *versions, *base64_text::encode(meta.as_bytes()))
 }
 
 pub(super) fn encode_departure(DatedDeparture { departure, date }: &DatedDeparture) -> String {
@@ -51,12 +52,12 @@ pub(super) fn encode_departure(DatedDeparture { departure, date }: &DatedDepartu
         Fate::Pruned => PRUNED,
     };
     let name = base64_text::encode(departure.node.as_bytes());
-    let start = format!("{prefix}{} {} {}", *name, to_millis(*date), departure.ltime);
+    let start = format!("{prefix}{} {}", *name, to_millis(*date));
     match departure.fate.last_known() {
         Some(LastKnown { addr, meta, versions, incarnation }) => {
-            format!("{start} {incarnation} {addr}\n{}", encode_tags(meta, *versions))
+            format!("{start} {incarnation} {addr}\n{}", encode_details(departure.ltime, *versions, meta))
         }
-        None => start + "\n",
+        None => format!("{start} {}\n", departure.ltime),
     }
 }
 
@@ -66,6 +67,13 @@ pub(super) fn encode_unlisted(name: &NodeName) -> String {
 
 pub(super) fn encode_date(date: Duration) -> String {
     format!("{DATE}{}\n", to_millis(date))
+}
+
+pub(super) fn encode_loss(loss: ListLoss) -> String {
+    match loss {
+        ListLoss::At(date) => format!("{FORGOT}{}\n", to_millis(date)),
+        ListLoss::Undated => format!("{FORGOT}{UNDATED}\n"),
+    }
 }
 
 fn to_millis(date: Duration) -> u64 {

@@ -2,19 +2,19 @@
 
 use super::field::{InvalidLine, parse_time, parse_utf8};
 use super::line::{Description, Line, parse_address};
-use super::member_lines::{DATE, FAILED, LEFT, PREFIXES, PRUNED, TAGS, UNLISTED};
-use crate::membership::DatedDeparture;
-use crate::model::{Incarnation, MAX_META_LEN, Meta, NodeName, Versions};
+use super::member_lines::{DATE, DETAILS, FAILED, FORGOT, LEFT, PREFIXES, PRUNED, UNDATED, UNLISTED};
+use crate::membership::{DatedDeparture, ListLoss};
+use crate::model::{Incarnation, LamportTime, MAX_META_LEN, Meta, NodeName, Versions};
 use crate::wire::base64_text;
 use crate::wire::departures::{Departure, Fate, LastKnown};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Member whose tags may follow in the next line.
+/// Member whose details may follow in the next line.
 #[derive(Debug)]
 enum Subject {
     Active(NodeName, SocketAddr),
-    /// The tags and versions of the departure are still empty.
+    /// The Lamport time, the versions and the tags of the departure are still empty.
     Departed(Box<DatedDeparture>),
 }
 
@@ -26,7 +26,7 @@ pub(super) struct MemberParser {
 
 impl MemberParser {
     /// Parses a line like [`Line::parse`], and also the comments about members. Call this for every line of the file.
-    /// A departure whose tags are missing after a crash is ignored.
+    /// A departure whose details are missing after a crash is ignored.
     pub(super) fn parse(&mut self, line: &[u8]) -> Result<Option<Line>, InvalidLine> {
         let subject = self.subject.take();
         let Some(prefix) = PREFIXES.iter().find(|prefix| line.starts_with(prefix)) else {
@@ -39,9 +39,13 @@ impl MemberParser {
         };
         let fields: Vec<&str> = parse_utf8(&line[prefix.len()..])?.split_ascii_whitespace().collect();
         let parsed = match (parse_utf8(prefix)?, &fields[..]) {
-            (TAGS, [versions]) => add_description(subject, parse_description(versions, "")?)?,
-            (TAGS, [versions, meta]) => add_description(subject, parse_description(versions, meta)?)?,
-            (prefix @ (FAILED | LEFT), [name, date, ltime, incarnation, addr]) => {
+            (DETAILS, [ltime, versions]) => {
+                add_description(subject, parse_description(ltime, versions, "")?)?
+            }
+            (DETAILS, [ltime, versions, meta]) => {
+                add_description(subject, parse_description(ltime, versions, meta)?)?
+            }
+            (prefix @ (FAILED | LEFT), [name, date, incarnation, addr]) => {
                 let member = LastKnown {
                     addr: parse_address(addr.as_bytes())?,
                     meta: Meta::from([]),
@@ -49,14 +53,16 @@ impl MemberParser {
                     incarnation: Incarnation(incarnation.parse().map_err(|_| InvalidLine)?),
                 };
                 let fate = if prefix == FAILED { Fate::Failed(member) } else { Fate::Left(member) };
-                self.subject = Some(Subject::Departed(parse_departure(name, date, ltime, fate)?));
+                self.subject = Some(Subject::Departed(parse_departure(name, date, LamportTime::ZERO, fate)?));
                 return Ok(None);
             }
             (PRUNED, [name, date, ltime]) => {
-                Line::Departed(parse_departure(name, date, ltime, Fate::Pruned)?)
+                Line::Departed(parse_departure(name, date, parse_time(ltime.as_bytes())?, Fate::Pruned)?)
             }
             (UNLISTED, [name]) => Line::Unlisted(parse_name(name)?),
             (DATE, [date]) => Line::Date(parse_date(date)?),
+            (FORGOT, [UNDATED]) => Line::Forgot(ListLoss::Undated),
+            (FORGOT, [date]) => Line::Forgot(ListLoss::At(parse_date(date)?)),
             _ => return Err(InvalidLine),
         };
         Ok(Some(parsed))
@@ -67,6 +73,7 @@ fn add_description(subject: Option<Subject>, description: Description) -> Result
     Ok(match subject.ok_or(InvalidLine)? {
         Subject::Active(name, addr) => Line::Active(name, addr, description),
         Subject::Departed(mut dated) => {
+            dated.departure.ltime = description.ltime;
             if let Fate::Failed(member) | Fate::Left(member) = &mut dated.departure.fate {
                 member.meta = description.meta;
                 member.versions = description.versions;
@@ -76,20 +83,20 @@ fn add_description(subject: Option<Subject>, description: Description) -> Result
     })
 }
 
-fn parse_description(versions: &str, meta: &str) -> Result<Description, InvalidLine> {
+fn parse_description(ltime: &str, versions: &str, meta: &str) -> Result<Description, InvalidLine> {
     let versions = base64_text::decode(versions).map_err(|_| InvalidLine)?;
     let versions = Versions::from_bytes(versions[..].try_into().map_err(|_| InvalidLine)?);
     let meta = base64_text::decode(meta).ok().filter(|meta| meta.len() <= MAX_META_LEN).ok_or(InvalidLine)?;
-    Ok(Description { meta: Meta::from(&meta[..]), versions })
+    Ok(Description { meta: Meta::from(&meta[..]), versions, ltime: parse_time(ltime.as_bytes())? })
 }
 
 fn parse_departure(
     name: &str,
     date: &str,
-    ltime: &str,
+    ltime: LamportTime,
     fate: Fate,
 ) -> Result<Box<DatedDeparture>, InvalidLine> {
-    let departure = Departure { node: parse_name(name)?, ltime: parse_time(ltime.as_bytes())?, fate };
+    let departure = Departure { node: parse_name(name)?, ltime, fate };
     Ok(Box::new(DatedDeparture { departure, date: parse_date(date)? }))
 }
 
@@ -107,7 +114,7 @@ mod tests {
     use super::super::line::MAX_LINE_BYTES;
     use super::super::{SnapshotReader, SnapshotState};
     use super::*;
-    use crate::model::LamportTime;
+    use crate::messaging::event_memory::ClusterRecord;
 
     fn name(text: impl AsRef<[u8]>) -> NodeName {
         NodeName::new(text).unwrap()
@@ -122,7 +129,8 @@ mod tests {
     }
 
     fn active(node: &str) -> Line {
-        let description = Description { meta: b"tags".into(), versions: Versions::OURS };
+        let description =
+            Description { meta: b"tags".into(), versions: Versions::OURS, ltime: LamportTime(3) };
         Line::Active(name(node), ([10, 0, 0, 1], 7946).into(), description)
     }
 
@@ -166,6 +174,28 @@ mod tests {
         assert_eq!(summarize(&[&active, b"not-alive: a\n"]), [0, 0]);
         assert_eq!(summarize(&[&failed, &Line::Unlisted(name("a")).to_bytes()]), [0, 0]);
         assert_eq!(summarize(&[&failed, b"leave\n"]), [0, 0]);
+    }
+
+    #[test]
+    fn list_is_lost_by_a_leave_and_by_an_older_program_but_not_by_a_lone_agent() {
+        let cluster = Line::Cluster(ClusterRecord::default()).to_bytes();
+        let own = &[&cluster[..], b"alive: me 10.0.0.9:7946\n"].concat();
+        let listed = [&active("a").to_bytes()[..], b"# date: 7\n"].concat();
+        let older = b"alive: me 10.0.0.9:7946\nalive: a 10.0.0.1:7946\n";
+        let dated = Some(ListLoss::At(Duration::from_millis(7)));
+        let cases: [(&[&[u8]], _); 6] = [
+            (&[own, b"leave\n"], None),
+            (&[own, &listed], None),
+            (&[own, &listed, b"leave\n"], dated),
+            (&[own, &listed, b"leave\n", own, b"leave\n"], dated),
+            (&[older], Some(ListLoss::Undated)),
+            (&[older, b"leave\n"], Some(ListLoss::Undated)),
+        ];
+        for (case, (parts, expected)) in cases.into_iter().enumerate() {
+            let state = replay(&parts.concat());
+            assert_eq!(state.previous_members().loss, expected, "{case}");
+            assert_eq!(replay(&state.to_bytes()).previous_members().loss, expected, "{case}");
+        }
     }
 
     #[test]

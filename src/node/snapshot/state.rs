@@ -5,7 +5,7 @@ use super::line::{ClockKind, Clocks, Line};
 use super::stored_members::StoredMembers;
 use super::waiting::WaitingEvents;
 use super::waiting_lines::encode_event;
-use crate::membership::PreviousMembers;
+use crate::membership::{ListLoss, PreviousMembers};
 use crate::messaging::event_memory::{Belonging, ClusterRecord, EventMemory, HandledEvents};
 use crate::model::{LamportTime, NodeName, WaitingEvent};
 use std::net::SocketAddr;
@@ -14,6 +14,8 @@ use std::net::SocketAddr;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotState {
     pub(super) members: StoredMembers,
+    /// Latest loss of the list of members. It outlasts a leave.
+    loss: Option<ListLoss>,
     clocks: Clocks,
     /// `None` until a cluster line has been read or recorded.
     cluster: Option<ClusterRecord>,
@@ -38,7 +40,19 @@ impl SnapshotState {
 
     /// Returns the members that the agent has listed.
     pub fn previous_members(&self) -> PreviousMembers {
-        self.members.to_previous()
+        PreviousMembers { loss: self.loss, ..self.members.to_previous() }
+    }
+
+    /// Returns the latest loss of the list, if the agent now leaves and forgets its members.
+    fn loss_after_leave(&self) -> Option<ListLoss> {
+        if self.members.has_list() {
+            Some(ListLoss::At(self.members.date))
+        } else if self.cluster.is_none() && self.num_members() > 1 {
+            // An older program has written the members.
+            Some(ListLoss::Undated)
+        } else {
+            self.loss
+        }
     }
 
     pub fn clocks(&self) -> Clocks {
@@ -91,9 +105,11 @@ impl SnapshotState {
             Line::Clock(kind, time) => *self.clocks.time_mut(kind) = time,
             Line::Leave if self.rejoin => {}
             Line::Leave => {
-                *self =
-                    SnapshotState { waiting: std::mem::take(&mut self.waiting), ..SnapshotState::new(false) }
+                let loss = self.loss_after_leave();
+                let waiting = std::mem::take(&mut self.waiting);
+                *self = SnapshotState { loss, waiting, ..SnapshotState::new(false) }
             }
+            Line::Forgot(loss) => self.loss = Some(loss),
             Line::Cluster(record) => self.cluster = Some(record),
             Line::Handled(key) => drop(self.handled.insert(key)),
             Line::HandledBefore(floor) => drop(self.handled.raise_floor(floor)),
@@ -112,6 +128,9 @@ impl SnapshotState {
             let min_time = if clock == LamportTime::ZERO { clock } else { clock.next() };
             self.cluster = Some(ClusterRecord { belonging: Belonging::Undated, min_time, primary_key: None });
             self.handled.raise_floor(min_time);
+            if self.num_members() > 1 {
+                self.loss = Some(ListLoss::Undated);
+            }
         }
         self.clocks.event = self.derive_event_clock();
     }
@@ -130,6 +149,7 @@ impl SnapshotState {
             Line::Handled(key) => self.handled.insert(*key),
             Line::HandledBefore(floor) => self.handled.raise_floor(*floor),
             Line::Date(_) => self.members.apply(line),
+            Line::Forgot(loss) => self.loss.replace(*loss) != Some(*loss),
             _ if self.left || self.members.lacks_room_for(line) => false,
             // An event clock that the memory does not explain would look like the work of an older program.
             Line::Clock(ClockKind::Event, time) => {
@@ -149,6 +169,7 @@ impl SnapshotState {
             Line::Leave => {
                 self.left = true;
                 if !self.rejoin {
+                    self.loss = self.loss_after_leave();
                     self.members = StoredMembers::default();
                 }
                 true
@@ -164,7 +185,7 @@ impl SnapshotState {
     }
 
     /// Returns whether this agent has left the cluster and is not configured to rejoin. In this case, an empty snapshot
-    /// file has the same effect as a complete one, except for the waiting events.
+    /// file has the same effect as a complete one, except for the waiting events and the loss of the list.
     pub fn has_left_permanently(&self) -> bool {
         self.left && !self.rejoin
     }
@@ -175,6 +196,7 @@ impl SnapshotState {
         self.waiting.iter().for_each(|(key, waiting)| encode_event(key, waiting, &mut text));
         self.members.encode(&mut text);
         let mut append = |line: Line| text.extend(line.to_bytes());
+        self.loss.into_iter().for_each(|loss| append(Line::Forgot(loss)));
         if let Some(record) = &self.cluster {
             append(Line::Cluster(record.clone()));
         }
@@ -278,7 +300,7 @@ mod tests {
             prop_assert_eq!(replay(&lines, rejoin), replay(&compact, rejoin));
             prop_assert_eq!(replay(&lines, false), replay(&compact, false));
             if leaves && !rejoin {
-                prop_assert_eq!(replay(&compact, rejoin), SnapshotState::new(false));
+                prop_assert_eq!(replay(&compact, rejoin), SnapshotState { loss: state.loss, ..SnapshotState::new(false) });
             } else {
                 prop_assert_eq!(replay(&compact, rejoin).members, state.members.clone());
                 prop_assert_eq!(replay(&compact, rejoin).clocks, state.clocks);

@@ -1,7 +1,7 @@
 //! The members that a snapshot stores: the addresses to rejoin, and the list to restore.
 
 use super::line::{Description, Line};
-use crate::membership::{DatedDeparture, MAX_ACTIVE, MAX_DEPARTURES, PreviousMembers};
+use crate::membership::{ActiveMember, DatedDeparture, MAX_ACTIVE, MAX_DEPARTURES, PreviousMembers};
 use crate::model::compact::CollectMap;
 use crate::model::{Incarnation, NodeName};
 use crate::wire::departures::LastKnown;
@@ -15,7 +15,7 @@ pub(super) struct StoredMembers {
     /// Departures of members. A member that has not responded since a restart is also in `alive`, without a description.
     departed: BTreeMap<NodeName, Box<DatedDeparture>>,
     /// Last Unix time at which the agent is known to have run.
-    date: Duration,
+    pub(super) date: Duration,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,12 +41,13 @@ impl StoredMembers {
 
     pub(super) fn to_previous(&self) -> PreviousMembers {
         let active = self.alive.iter().filter_map(|(name, member)| {
-            let Description { meta, versions } = member.description.clone()?;
+            let Description { meta, versions, ltime } = member.description.clone()?;
             let incarnation = Incarnation::default();
-            Some((name.clone(), LastKnown { addr: member.addr, meta, versions, incarnation }))
+            let member = LastKnown { addr: member.addr, meta, versions, incarnation };
+            Some((name.clone(), ActiveMember { member, ltime }))
         });
         let departed = self.departed.values().map(|departure| DatedDeparture::clone(departure)).collect();
-        PreviousMembers { active: active.collect_map(), departed, date: self.date }
+        PreviousMembers { active: active.collect_map(), departed, date: self.date, loss: None }
     }
 
     /// Returns whether the line would add more members than the membership table can have.
@@ -85,9 +86,12 @@ impl StoredMembers {
                 self.departed.remove(name).is_some() || was_active
             }
             Line::Date(date) => std::mem::replace(&mut self.date, *date) != *date,
-            Line::Clock(..) | Line::Leave | Line::Cluster(_) | Line::Handled(_) | Line::HandledBefore(_) => {
-                false
-            }
+            Line::Forgot(_)
+            | Line::Clock(..)
+            | Line::Leave
+            | Line::Cluster(_)
+            | Line::Handled(_)
+            | Line::HandledBefore(_) => false,
         }
     }
 

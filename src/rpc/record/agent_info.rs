@@ -18,6 +18,8 @@ pub(crate) struct AgentInfo {
     /// Time since the start, rounded down to seconds. Reported since 1.2.0.
     pub(crate) uptime: Option<Duration>,
     pub(crate) is_encrypted: Option<bool>,
+    /// Whether the agent encrypts what it sends. Not reported up to 1.2.0.
+    pub(crate) encrypts_outgoing: Option<bool>,
     /// Whether the setting `rpc_users` is in effect. Reported since 1.2.0.
     pub(crate) has_rpc_users: Option<bool>,
     /// Whether the agent looks for members, from its settings or its snapshot. Reported since 1.2.0.
@@ -26,6 +28,8 @@ pub(crate) struct AgentInfo {
     pub(crate) has_joined: Option<bool>,
     /// Whether the agent belongs to a cluster, which it may know only from its snapshot. Not reported up to 1.2.0.
     pub(crate) has_cluster: Option<bool>,
+    /// Whether a recent restart or upgrade may have removed stopped members from the list. Not reported up to 1.2.0.
+    pub(crate) has_lost_list: Option<bool>,
     pub(crate) members: Option<MemberCounts>,
     /// Health score, where 0 is healthy.
     pub(crate) health_score: Option<u64>,
@@ -114,6 +118,8 @@ impl From<Stats> for AgentInfo {
             has_seeds: flag("has_seeds"),
             has_joined: flag("has_joined"),
             has_cluster: flag("has_cluster"),
+            has_lost_list: flag("has_lost_list"),
+            encrypts_outgoing: flag("encrypts_outgoing"),
             members: count_members(),
             health_score: number("serf", "health_score"),
             contact: contact.and_then(|word| Contact::ALL.into_iter().find(|known| *word == known.as_str())),

@@ -44,3 +44,26 @@ fn failed_member_stays_listed_after_restarts_until_it_is_pruned() {
     let rest = [("n1", "alive"), ("n2", "alive"), ("n4", "alive")];
     wait_until(soon(), "the member stays pruned", || check_exact_members(&[&n1, &n2, &n4], &rest));
 }
+
+#[test]
+fn agent_that_was_stopped_last_finds_the_members_that_run_again() {
+    let net = Network::claim();
+    let scratch = Scratch::new("last");
+    let spec = |name: &str, host| {
+        let snapshot = format!("-snapshot={}", scratch.path().join(name).display());
+        net.agent(name, host).flag(snapshot).flag("-rejoin").flag("-encrypt=enjTwAFRe4IE71bOFhirzQ==")
+    };
+    let mut n1 = spec("n1", 1).start();
+    let mut n2 = net.agent("n2", 2).flag("-encrypt=enjTwAFRe4IE71bOFhirzQ==").join(net.gossip(1)).start();
+    n2.stop(Signal::Interrupt);
+    wait_until(soon(), "the member has left", || {
+        check_exact_members(&[&n1], &[("n1", "alive"), ("n2", "left")])
+    });
+    n1.stop(Signal::Interrupt);
+
+    // Neither agent has a seed.
+    let n2 = spec("n2", 2).start();
+    let n1 = spec("n1", 1).start();
+    let all = [("n1", "alive"), ("n2", "alive")];
+    wait_until(soon(), "the agents find each other", || check_exact_members(&[&n1, &n2], &all));
+}

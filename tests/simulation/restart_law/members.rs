@@ -362,7 +362,7 @@ fn law_fails_without_any_of_the_stored_pieces() {
         Loss { previous_line: "", line }
     }
     const fn tags_after(previous_line: &'static str) -> Loss {
-        Loss { previous_line, line: "# tags" }
+        Loss { previous_line, line: "# details" }
     }
     // Each piece has a step that needs it. All hosts restart, because otherwise the others supply what is lost.
     const PIECES: [(&[Loss], Restart, Step); 5] = [

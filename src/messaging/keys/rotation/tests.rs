@@ -80,7 +80,7 @@ fn members_that_could_be_locked_out_are_named_at_the_start() {
         blocker("b", Obstacle::Failed),
         blocker("c", Obstacle::Left),
         blocker("d", Obstacle::NoKeyringFile),
-        blocker("e", Obstacle::Refused("truncated".into())),
+        blocker("e", Obstacle::UnlistedKeys("truncated".into())),
         blocker("f", Obstacle::UnreportedStorage),
     ];
     for assumes_keyring_files in [false, true] {
@@ -121,6 +121,19 @@ fn member_is_awaited_even_if_the_agent_no_longer_lists_it() {
     assert!(matches!(rotation.handle_survey(survey(&[&[NEW, OLD]]), START), Ok(RotationAction::Pause(_))));
     let expected = RotationError::TimedOut(vec![blocker("b", Obstacle::NoResponse)]);
     assert_eq!(rotation.handle_survey(survey(&[&[NEW, OLD]]), START + TIMEOUT).err(), Some(expected));
+}
+
+#[test]
+fn silent_member_that_has_joined_at_the_switch_is_named_as_cut_off() {
+    let mut rotation = rotation_at(Use, NEW);
+    rotation.handle_step(report([
+        MemberResponse::Confirmed,
+        MemberResponse::Confirmed,
+        MemberResponse::Missing,
+    ]));
+    let expected = RotationError::TimedOut(vec![blocker("c", Obstacle::MissedKey)]);
+    let lists = survey(&[&[NEW, OLD], &[NEW, OLD]]);
+    assert_eq!(rotation.handle_survey(lists, START + TIMEOUT).err(), Some(expected));
 }
 
 #[test]
