@@ -177,7 +177,10 @@ fn describe_missed_members(
         let earlier = times_alive.get(&member.name).copied().unwrap_or(0);
         times_alive.insert(member.name.clone(), earlier + i64::from(member.status == Status::Alive.as_str()));
     }
-    if usize::try_from(report.num_resp).is_ok_and(|responses| responses >= times_alive.len()) {
+    let is_refused_by_agent = report.num_resp == 0;
+    if is_refused_by_agent
+        || usize::try_from(report.num_resp).is_ok_and(|responses| responses >= times_alive.len())
+    {
         return None;
     }
     let missed: Vec<&Text> =

@@ -14,7 +14,7 @@ use super::delta::{bucket_index, num_buckets};
 use super::effects::Effects;
 use super::row::{Row, State};
 use super::table::{MAX_TOMBSTONES, Members};
-use super::unlisted::{Removal, RemovalCause};
+use super::unlisted::{ListOrigin, Removal, RemovalCause};
 use crate::model::{Incarnation, LamportTime, MemberEventKind, Moment, NodeName, canonical_addr, compact};
 use crate::wire::delta::Salt;
 use crate::wire::departures::{
@@ -43,6 +43,10 @@ fn keyed_hash(departure: &Departure, salt: &Salt) -> u64 {
     hasher.write(&incarnation.0.to_le_bytes());
     hasher.write(departure.node.as_bytes());
     hasher.finish()
+}
+
+fn to_millis(age: Duration) -> u64 {
+    u64::try_from(age.as_millis()).unwrap_or(u64::MAX)
 }
 
 impl Members {
@@ -94,7 +98,8 @@ impl Members {
         let theirs = &request.sums;
         let mut names = self.departed_names(request.after.as_ref());
         let own = self.sum_departures(&names, &request.salt, theirs.len());
-        let mut page = DeparturePage::default();
+        let loss_age_ms = self.age_of_loss(now).map(to_millis);
+        let mut page = DeparturePage { loss_age_ms, ..DeparturePage::default() };
         if own == *theirs {
             return Comparison { page, may_lack_departures: false };
         }
@@ -106,7 +111,7 @@ impl Members {
                 continue;
             }
             bytes += departure.max_encoded_size();
-            let age_ms = u64::try_from(now.since(since).as_millis()).unwrap_or(u64::MAX);
+            let age_ms = to_millis(now.since(since));
             page.departures.push(AgedDeparture { departure, age_ms });
             if bytes >= PAGE_BYTES {
                 page.has_more = true;
@@ -216,6 +221,14 @@ impl Members {
         true
     }
 
+    /// Returns the earliest Lamport time for a member that returns. A member that is reconnected sends no join intent,
+    /// so an earlier prune would otherwise take precedence over its next failure.
+    pub(super) fn supersede_prune(&mut self, name: &NodeName, now: Moment) -> LamportTime {
+        let prune = self.removals.get(name).filter(|removal| removal.cause == RemovalCause::Pruned);
+        let ltime = prune.map(|prune| prune.ltime.next());
+        ltime.filter(|ltime| self.clock.witness(*ltime, now)).unwrap_or_default()
+    }
+
     /// Records that a member was removed from the table at the time `at`.
     pub(super) fn record_removal(
         &mut self,
@@ -250,8 +263,11 @@ impl Members {
         }
     }
 
-    /// Drops everything that this process has not witnessed, because the host has moved to another cluster.
-    pub(crate) fn forget_previous_cluster(&mut self, effects: &mut Effects) {
+    /// Drops everything that this process has not witnessed, because the host seems to have moved to another cluster.
+    pub(crate) fn forget_previous_cluster(&mut self, now: Moment, effects: &mut Effects) {
+        if self.restoration.origin == ListOrigin::Own {
+            self.record_loss(Duration::ZERO, now, effects);
+        }
         effects.relisted.extend(self.take_awaited_names());
         let names: Vec<NodeName> = self.departed_names(None).into_iter().cloned().collect();
         for name in names {

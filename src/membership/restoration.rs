@@ -7,7 +7,7 @@
 use super::effects::Effects;
 use super::row::Row;
 use super::table::Members;
-use super::unlisted::ActiveMember;
+use super::unlisted::{ActiveMember, ListOrigin};
 use crate::model::{LamportTime, Moment, NodeName, Standing};
 use crate::wire::departures::{Departure, Fate, LastKnown};
 use crate::wire::message::{PeerRow, PeerState};
@@ -26,8 +26,11 @@ pub struct DatedDeparture {
     pub date: Duration,
 }
 
-/// Loss of the list of members: the agent has left without `rejoin_after_leave`, or was of a release that stores no list.
-/// Members that are not running may then be missing from the list, until they would have been reaped anyway.
+/// Loss of the list of members. Members that are not running may then be missing from the list, until they would have
+/// been reaped anyway.
+///
+/// **Whatever drops members, other than a timeout or a prune, records a loss**: a leave without `rejoin_after_leave`, a
+/// release that stores no list, and a move to another cluster, which a key that was replaced by hand resembles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ListLoss {
     /// The loss took place at this Unix time.
@@ -74,21 +77,27 @@ impl Members {
             ListLoss::At(date) => date.min(today),
             ListLoss::Undated => today,
         });
+        if active.is_empty() && departed.is_empty() {
+            return;
+        }
+        // However old the list is, its members may be running.
+        self.restoration.lacks_departures = true;
+        self.restoration.deadline = now + RESTORATION_TIMEOUT;
+        self.restoration.origin = ListOrigin::Own;
         let has_moved = standing == Standing::Alone;
+        if has_moved {
+            self.record_loss(Duration::ZERO, now, effects);
+        }
         for DatedDeparture { departure, date } in departed {
             let name = departure.node.clone();
             if has_moved || !self.merge_departure(departure, today.saturating_sub(date), now, effects) {
                 effects.relisted.push(name);
             }
         }
-        // Members that had failed or left may be running by now.
-        self.restoration.lacks_departures = self.len() > 1;
-        self.restoration.deadline = now + RESTORATION_TIMEOUT;
         let downtime = today.saturating_sub(date);
         if has_moved || downtime >= self.config.reconnect_timeout {
             return effects.relisted.extend(active.into_keys());
         }
-        self.restoration.lacks_departures |= !active.is_empty();
         self.restoration.awaited = active;
         self.restoration.last_seen = now.minus(downtime);
     }
@@ -100,9 +109,27 @@ impl Members {
 
     /// Returns the latest loss of the list, if members may still be missing because of it.
     pub fn recent_loss(&self, now: Moment) -> Option<ListLoss> {
-        let is_recent =
-            |date: &Duration| self.date(now).saturating_sub(*date) < self.retention(&Fate::Pruned);
-        self.restoration.loss_date.filter(is_recent).map(ListLoss::At)
+        self.age_of_loss(now).and(self.restoration.loss_date).map(ListLoss::At)
+    }
+
+    pub(super) fn age_of_loss(&self, now: Moment) -> Option<Duration> {
+        let age = self.date(now).saturating_sub(self.restoration.loss_date?);
+        (age < self.retention(&Fate::Pruned)).then_some(age)
+    }
+
+    pub(super) fn record_loss(&mut self, age: Duration, now: Moment, effects: &mut Effects) {
+        let date = self.date(now).saturating_sub(age);
+        self.restoration.loss_date = self.restoration.loss_date.max(Some(date));
+        // Any entry makes the snapshot store the loss.
+        effects.relisted.push(self.me.clone());
+    }
+
+    /// Takes over the loss that another member has reported with its departures, if this agent has no list of its own.
+    pub(crate) fn inherit_loss(&mut self, age: Option<Duration>, now: Moment, effects: &mut Effects) {
+        if self.restoration.origin == ListOrigin::None {
+            self.restoration.origin = ListOrigin::OtherMember;
+            age.into_iter().for_each(|age| self.record_loss(age, now, effects));
+        }
     }
 
     /// Returns the current Unix time for the snapshot. It is never before the date of the previous snapshot.

@@ -151,6 +151,7 @@ impl Members {
         row.is_mapped = msg.addr != addr;
         row.incarnation = msg.incarnation;
         (row.leaving, row.status_ltime) = self.reaped_members.take_recent_intent(&msg.node);
+        row.status_ltime = row.status_ltime.max(self.supersede_prune(&msg.node, now));
         row.native_only = self.config.native_only;
         row.may_have_taken_name = self.reaped_members.has_evicted_recently(now);
         self.insert(row, effects);

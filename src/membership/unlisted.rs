@@ -31,6 +31,17 @@ pub struct ActiveMember {
     pub ltime: LamportTime,
 }
 
+/// Source of what the list says about the time before this process.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum ListOrigin {
+    /// The agent has no list yet. It takes over that of the first member that it asks, with the gaps in it.
+    #[default]
+    None,
+    /// The snapshot had a list.
+    Own,
+    OtherMember,
+}
+
 /// Progress of the restoration. By default, there is nothing to restore.
 #[derive(Debug, Default)]
 pub(super) struct Restoration {
@@ -43,6 +54,7 @@ pub(super) struct Restoration {
     pub(super) deadline: Moment,
     /// Time by which the wall clock is behind the date of the snapshot, as on a host without a battery for its clock.
     pub(super) clock_lag: Duration,
-    /// Unix time at which an earlier process has lost its list.
+    pub(super) origin: ListOrigin,
+    /// Unix time at which members were last dropped from the list, other than by a timeout or a prune.
     pub(super) loss_date: Option<Duration>,
 }

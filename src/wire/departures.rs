@@ -102,4 +102,6 @@ pub struct DeparturePage {
     pub departures: Vec<AgedDeparture>,
     /// Whether the page was full, so that further departures may follow the last one.
     pub has_more: bool,
+    /// Time since the sender has lost an earlier list, if members may still be missing because of it.
+    pub loss_age_ms: Option<u64>,
 }

@@ -18,7 +18,11 @@ impl<C: Choices> Liar<'_, C> {
 
     pub(super) fn departure_page(&mut self) -> DeparturePage {
         let departures = (0..self.choices.below(12)).map(|_| self.aged_departure()).collect();
-        DeparturePage { departures, has_more: self.coin() }
+        DeparturePage {
+            departures,
+            has_more: self.coin(),
+            loss_age_ms: self.pick(&[None, Some(0), Some(u64::MAX)]),
+        }
     }
 
     fn aged_departure(&mut self) -> AgedDeparture {

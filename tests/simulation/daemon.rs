@@ -54,6 +54,7 @@ impl World {
     /// Starts the agent of a host, which joins any other member.
     pub(crate) fn start_agent(&mut self, at: HostId) {
         let host = &self.hosts[at];
+        let rejoins_after_leave = host.rejoins_after_leave;
         let last = self.processes.get(host.pid).filter(|_| host.has_snapshot);
         let snapshot = last.map(|process| process.snapshot.clone()).unwrap_or_default();
         let mut tags = configure_tags(&OwnTags::default(), host);
@@ -62,7 +63,7 @@ impl World {
         let addr = host.addr;
         let drift = host.drift;
         let usual = std::mem::replace(&mut self.config, host.settings.clone());
-        let start = Start { snapshot, tags: tags.effective_tags(), ..Start::default() };
+        let start = Start { snapshot, tags: tags.effective_tags(), rejoins_after_leave, ..Start::default() };
         let pid = self.start_with(&name, addr, start);
         self.config = usual;
         self.processes[pid].clock.drift = drift;

@@ -89,6 +89,7 @@ pub(crate) struct Host {
     /// Tag that an operator has set to `maintenance`.
     pub maintenance: Option<&'static str>,
     pub has_snapshot: bool,
+    pub rejoins_after_leave: bool,
     pub drains: DrainMap,
     /// Whether the disk has no room for new drains, or for the records of jobs.
     pub is_disk_full: bool,
@@ -142,6 +143,7 @@ impl Host {
             drains: DrainMap::new(),
             is_disk_full: false,
             logged_jobs: Vec::new(),
+            rejoins_after_leave: false,
             handler_takes: Duration::ZERO,
             handler_outcome: exit_with(0),
             is_service_down: false,

@@ -59,7 +59,7 @@ const UNFINISHED: &str =
 const GAVE_WAY: &str = "another change of the key is in progress, so this one has stopped without removing a key. If \
                         the other one does not finish, repeat the command.";
 pub(super) const LOST_MEMBERS: &str =
-    "a recent restart or upgrade of this agent may have removed stopped hosts from its list";
+    "a recent restart or upgrade may have removed stopped hosts from the list of members";
 /// Advice on members that are not running.
 const ABSENCE_ADVICE: &str = "Start the agents that are not running. Remove a host that will not return with \
                               'serf force-leave -prune NAME'.";
@@ -119,12 +119,16 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     if timeout < PAUSE {
         return Err(Failure::Misuse(format!("-timeout has to be at least {}", format_duration(PAUSE))));
     }
+    let expected = flags.number_value(&EXPECT);
+    if expected.is_some_and(|count| count < 1) {
+        return Err(Failure::Misuse("-expect has to be greater than 0".into()));
+    }
     let settings =
         RotationSettings { timeout, assumes_keyring_files: flags.is_enabled(&ASSUME_KEYRING_FILES) };
     let config = client_config(flags);
     let mut client = connect_to(&config)?;
     let info = client.agent_info().map_err(explain_agent_error)?;
-    if let Some(why) = find_local_obstacle(&info, flags.number_value(&EXPECT)) {
+    if let Some(why) = find_local_obstacle(&info, expected) {
         return Err(Failure::with_context(FAILED, format!("{why}. No key has changed.")));
     }
     let mut progress = Progress {

@@ -249,7 +249,10 @@ fn sample_departure_messages() -> [(&'static str, StreamMessage); 2] {
     };
     [
         ("stream-departure-request", StreamMessage::DepartureRequest(request)),
-        ("stream-departure-page", StreamMessage::DeparturePage(DeparturePage { departures, has_more: true })),
+        (
+            "stream-departure-page",
+            StreamMessage::DeparturePage(DeparturePage { departures, has_more: true, loss_age_ms: Some(7) }),
+        ),
     ]
 }
 

@@ -5,7 +5,7 @@ use crate::membership::restoration::RESTORATION_TIMEOUT;
 use crate::membership::table::MAX_TOMBSTONES;
 use crate::membership::{ActiveMember, ListLoss};
 use crate::model::{Standing, Status};
-use crate::wire::departures::{Departure, DepartureRequest, Fate, LastKnown};
+use crate::wire::departures::{Departure, DeparturePage, DepartureRequest, Fate, LastKnown};
 
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -149,10 +149,50 @@ fn ages_continue_across_a_restart_even_if_the_wall_clock_is_behind() {
 }
 
 #[test]
-fn nothing_is_restored_after_a_move_or_after_the_timeouts() {
-    for me in [restored(Standing::Alone, |today| today), restored(Standing::Resumed, |today| today - DAY)] {
-        assert_eq!((me.members.len(), me.members.is_restoring()), (1, false));
+fn nothing_is_restored_after_a_move_or_after_the_timeouts_but_commands_wait_for_the_rejoin() {
+    let moved = restored(Standing::Alone, |today| today);
+    let expired = restored(Standing::Resumed, |today| today - DAY);
+    for (me, is_loss) in [(moved, true), (expired, false)] {
+        assert_eq!((me.members.len(), me.members.is_restoring()), (1, true));
+        assert_eq!(me.members.recent_loss(me.now).is_some(), is_loss);
     }
+}
+
+/// Returns the response to a member that knows no departures.
+fn first_page(me: &TestMember) -> DeparturePage {
+    let request = DepartureRequest {
+        node: name("new"),
+        after: None,
+        salt: [0; 16],
+        sums: vec![0],
+        invites_request: false,
+    };
+    me.members.compare_departures(&request, me.now).page
+}
+
+#[test]
+fn only_an_agent_without_a_list_takes_over_the_loss_of_another_one() {
+    let age = first_page(&restored(Standing::Alone, |today| today)).loss_age_ms.map(Duration::from_millis);
+    for (mut me, expected) in
+        [(TestMember::alone(), true), (restored(Standing::Resumed, |today| today), false)]
+    {
+        me.members.inherit_loss(age, me.now, &mut Effects::default());
+        assert_eq!(me.members.recent_loss(me.now).is_some(), expected);
+    }
+}
+
+#[test]
+fn prune_does_not_hide_the_failure_of_a_member_that_was_reconnected_after_it() {
+    let prune = departure("a", 9, |_| Fate::Pruned);
+    let mut witness = TestMember::alone();
+    learn(&mut witness, prune.clone(), S(60));
+    witness.members.handle_alive(&alive("a", 2), witness.now, &mut Effects::default());
+    witness.dead("a", 2, "me");
+    let failure = first_page(&witness).departures.remove(0).departure;
+    let mut restarted = TestMember::alone();
+    learn(&mut restarted, failure, S(1));
+    learn(&mut restarted, prune, S(60));
+    assert_eq!(status(&restarted, "a"), Some(Status::Failed));
 }
 
 #[test]

@@ -67,7 +67,7 @@ pub(super) fn find_missing_vote<'a>(seats: &'a [Seat], before: Option<&[Seat]>) 
     let is_missing = |seat: &&Seat| {
         let has_worked = before.is_none_or(|before| {
             find_seat(before, &seat.election)
-                .is_some_and(|earlier| matches!(earlier.role, Role::Active | Role::Standby | Role::Witness))
+                .is_some_and(|earlier| !matches!(earlier.role, Role::Isolated | Role::Starting))
         });
         match seat.role {
             Role::Starting => true,

@@ -59,6 +59,8 @@ impl StreamProtocol {
         ctx: &mut StreamContext,
     ) {
         let now = ctx.now;
+        let loss_age = page.loss_age_ms.map(Duration::from_millis);
+        change_table(ctx, |members, _, effects| members.inherit_loss(loss_age, now, effects));
         let mut has_learned = false;
         merge_in_chunks(&page.departures, ctx, |departures, ctx| {
             change_table(ctx, |members, _, effects| {

@@ -33,7 +33,8 @@ impl StreamProtocol {
         let standing = self.user_events.standing();
         let meeting = self.user_events.meet(encounter, ctx.now);
         if !self.has_synced && has_moved(standing, &encounter, meeting) {
-            change_table(ctx, |members, _, effects| members.forget_previous_cluster(effects));
+            let now = ctx.now;
+            change_table(ctx, |members, _, effects| members.forget_previous_cluster(now, effects));
         }
         self.has_synced = true;
     }

@@ -4,6 +4,7 @@
 
 use crate::chaos::{run, runs};
 use crate::daemon::Signal;
+use crate::host::Host;
 use crate::leader::contest::{Contest, election};
 use crate::setup::lan;
 use crate::tally::Tally;
@@ -56,11 +57,20 @@ struct Trial {
     failed: Option<usize>,
 }
 
+/// Gives a host the settings of `serf init`.
+fn set_up(host: &mut Host) {
+    host.has_snapshot = true;
+    host.rejoins_after_leave = true;
+}
+
 impl Trial {
     fn new(seed: u64) -> Trial {
         let voters = Some(SIZE).filter(|_| seed.is_multiple_of(2));
         let mut contest = Contest::settled(SIZE, voters, seed, lan());
-        contest.world.hosts.iter_mut().for_each(|host| host.has_snapshot = true);
+        for host in &mut contest.world.hosts {
+            set_up(host);
+            contest.world.processes[host.pid].rejoins_after_leave = true;
+        }
         Trial { contest, voters, running: (0..SIZE).collect(), failed: None }
     }
 
@@ -82,9 +92,7 @@ impl Trial {
                 contest.switch_off(at);
                 contest.run_for(SETTLING_TIME);
                 let new = contest.world.hosts.len();
-                contest.add_host(&format!("new{new}"), Some(election(self.voters)), |host| {
-                    host.has_snapshot = true
-                });
+                contest.add_host(&format!("new{new}"), Some(election(self.voters)), set_up);
                 self.running.retain(|other| *other != at);
                 self.running.push(new);
             }

@@ -162,9 +162,9 @@ fn isolate(trial: &mut Trial, voter: HostId) {
 
 #[test]
 fn script_that_isolates_its_voter_stops_the_rollout() {
-    for voter in [LEADER, 1] {
+    for (voter, maintenance) in [(LEADER, None), (1, None), (1, Some(ELECTION))] {
         for params in [rollout, draining] {
-            let mut trial = voters(deploy, |_, _| ());
+            let mut trial = voters(deploy, |at, host| host.maintenance = maintenance.filter(|_| at == voter));
             let index = trial.start_run(CALLER, params(&trial, &[voter, 2]));
             while !trial.world.hosts[voter].runs.iter().any(Execution::is_job) {
                 trial.step();
