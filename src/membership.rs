@@ -78,7 +78,9 @@ pub use push_pull::{PARTIAL_PUSH_PULL_ROWS, PushPullSchedule, RebroadcastBudget}
 pub use reaped_members::MAX_INTENTS;
 pub use receive::{handle_batch, handle_ping};
 pub use reconnect::ReconnectSchedule;
-pub use restoration::{DatedDeparture, ListLoss, Listing, PreviousMembers, RESTORATION_TIMEOUT};
+#[cfg(feature = "internals")]
+pub use restoration::RESTORATION_TIMEOUT;
+pub use restoration::{DatedDeparture, ListLoss, Listing, PreviousMembers};
 pub use retry_join::RetryJoin;
 pub use rings::{
     Direction, REPAIR_RING, TREE_RING, first_member_in_range, members_between, neighbours, ring_position,
@@ -88,5 +90,4 @@ pub use seeds::{SeedOrigin, Seeds};
 #[cfg(feature = "internals")]
 pub use table::MAX_TOMBSTONES;
 pub use table::{LocalStatus, Members, SelfDescription};
-#[cfg(feature = "internals")]
 pub use unlisted::ActiveMember;
