@@ -168,7 +168,8 @@ fn file_is_replaced_after_too_many_lines_were_waiting() {
     run(actor, &sender);
     assert_eq!(
         fs::read_to_string(&path).unwrap(),
-        "alive: moving 10.0.0.199:7946\n# cluster: alone 0\n# handled-before: 9\nclock: 7\nevent-clock: 8\nquery-clock: 9\nleave\n"
+        "alive: moving 10.0.0.199:7946\n# forgot: undated\n# cluster: alone 0\n# handled-before: 9\n\
+         clock: 7\nevent-clock: 8\nquery-clock: 9\nleave\n"
     );
 }
 

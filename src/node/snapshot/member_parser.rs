@@ -183,11 +183,13 @@ mod tests {
         let listed = [&active("a").to_bytes()[..], b"# date: 7\n"].concat();
         let older = b"alive: me 10.0.0.9:7946\nalive: a 10.0.0.1:7946\n";
         let dated = Some(ListLoss::At(Duration::from_millis(7)));
-        let cases: [(&[&[u8]], _); 6] = [
+        let cases: [(&[&[u8]], _); 8] = [
             (&[own, b"leave\n"], None),
             (&[own, &listed], None),
             (&[own, &listed, b"leave\n"], dated),
             (&[own, &listed, b"leave\n", own, b"leave\n"], dated),
+            (&[older, b"not-alive: a\n"], Some(ListLoss::Undated)),
+            (&[own, &listed, b"alive: b 10.0.0.2:7946\nnot-alive: b\n"], Some(ListLoss::Undated)),
             (&[older], Some(ListLoss::Undated)),
             (&[older, b"leave\n"], Some(ListLoss::Undated)),
         ];

@@ -130,7 +130,7 @@ pub(super) fn check_rotation(cluster: &Cluster) {
     };
     let before: Vec<String> = cluster.hosts.iter().flat_map(keyring).collect();
     wait_until(settling_time(), "a rotation succeeds", || {
-        cluster.hosts[0].machine.try_run("serf keys -rotate")
+        cluster.hosts[0].machine.try_run(&format!("serf keys -rotate -expect={SIZE}"))
     });
     let after = keyring(&cluster.hosts[0]);
     assert!(after.len() == 1 && !before.contains(&after[0]), "{before:?} became {after:?}");
