@@ -11,7 +11,8 @@ use std::time::Duration;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct StoredMembers {
-    alive: BTreeMap<NodeName, AliveMember>,
+    /// The entries are boxed, because names often arrive in order, which leaves the nodes of the map half empty.
+    alive: BTreeMap<NodeName, Box<AliveMember>>,
     /// Departures of members. A member that has not responded since a restart is also in `alive`, without a description.
     departed: BTreeMap<NodeName, Box<DatedDeparture>>,
     /// Last Unix time at which the agent is known to have run.
@@ -97,7 +98,7 @@ impl StoredMembers {
 
     fn insert_alive(&mut self, name: &NodeName, member: AliveMember) -> bool {
         let had_departed = self.departed.remove(name).is_some();
-        self.alive.insert(name.clone(), member.clone()) != Some(member) || had_departed
+        self.alive.insert(name.clone(), Box::new(member.clone())).as_deref() != Some(&member) || had_departed
     }
 
     fn remove_description(&mut self, name: &NodeName) -> bool {
@@ -106,7 +107,8 @@ impl StoredMembers {
 
     /// Appends the lines for all members.
     pub(super) fn encode(&self, text: &mut Vec<u8>) {
-        for (name, AliveMember { addr, description }) in &self.alive {
+        for (name, member) in &self.alive {
+            let AliveMember { addr, description } = &**member;
             let line = match description {
                 Some(description) => Line::Active(name.clone(), *addr, description.clone()),
                 None => Line::Alive(name.clone(), *addr),
