@@ -240,7 +240,9 @@ impl SnapshotBuffer {
             return;
         }
         self.date_due = Moment::NEVER;
-        if let Some((date, arrived_at)) = self.reported_date.filter(|_| self.state.members.has_list()) {
+        // Lines about members without a date after them would look like the work of an older program.
+        let is_needed = !self.lines.is_empty() || self.state.members.has_list();
+        if let Some((date, arrived_at)) = self.reported_date.filter(|_| is_needed) {
             let line = Line::Date(date.saturating_add(now.since(arrived_at)));
             self.state.record_change(&line);
             self.lines.extend(line.to_bytes());

@@ -189,7 +189,7 @@ mod tests {
             (&[own, &listed, b"leave\n"], dated),
             (&[own, &listed, b"leave\n", own, b"leave\n"], dated),
             (&[older, b"not-alive: a\n"], Some(ListLoss::Undated)),
-            (&[own, &listed, b"alive: b 10.0.0.2:7946\nnot-alive: b\n"], Some(ListLoss::Undated)),
+            (&[own, &listed, b"not-alive: a\nalive: a 10.0.0.1:7946\n"], Some(ListLoss::Undated)),
             (&[older], Some(ListLoss::Undated)),
             (&[older, b"leave\n"], Some(ListLoss::Undated)),
         ];

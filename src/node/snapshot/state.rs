@@ -54,7 +54,7 @@ impl SnapshotState {
     /// writes no cluster line, and after a downgrade no date, which otherwise follows each change of the list.
     fn loss_so_far(&self) -> Option<ListLoss> {
         let is_of_older_program =
-            self.has_read_members && (self.cluster.is_none() || self.members.has_list());
+            self.has_read_members && (self.cluster.is_none() || !self.members.date.is_zero());
         if is_of_older_program { Some(ListLoss::Undated) } else { self.loss }
     }
 

@@ -35,7 +35,7 @@ impl StoredMembers {
         self.alive.len()
     }
 
-    /// Returns whether a restart would restore any member. Only then does the date matter.
+    /// Returns whether a restart would restore any member.
     pub(super) fn has_list(&self) -> bool {
         !self.departed.is_empty() || self.alive.values().any(|member| member.description.is_some())
     }
@@ -116,7 +116,7 @@ impl StoredMembers {
             text.extend(line.to_bytes());
         }
         self.departed.values().for_each(|dated| text.extend(Line::Departed(dated.clone()).to_bytes()));
-        if self.has_list() {
+        if !self.date.is_zero() {
             text.extend(Line::Date(self.date).to_bytes());
         }
     }
