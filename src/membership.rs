@@ -23,7 +23,7 @@
 //! | `reaped_members` | members that were removed from the table, so that outdated messages do not add them again |
 //! | `departures` | failed, left and pruned members that this process has not witnessed |
 //! | `restoration` | the list of members from the snapshot |
-//! | `unlisted` | the state of these two: removed and awaited members |
+//! | `unlisted` | state for removed and awaited members, which have no row |
 //! | `coordinates`, `vivaldi` | network coordinates |
 //! | `effects` | the actions that rules request |
 //!

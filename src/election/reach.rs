@@ -1,8 +1,8 @@
-//! Whether the messages of an election get through between this member and a majority of the voters.
+//! Tests whether the messages of an election get through between this member and a majority of the voters.
 //!
-//! The membership table does not tell: pings also travel through other members and over TCP, but votes do not. Neither
-//! do the leader's requests, which prove only one direction. So each member sends requests of its own, which tie up no
-//! vote while it is not a candidate, and counts the responses.
+//! The status in the membership table is no evidence, because pings also travel through other members and over TCP,
+//! and votes do not. The leader's requests prove only one direction. So each member sends requests of its own and counts
+//! the responses. Unless the member is a candidate, these requests tie up no vote.
 
 use super::group::Electorate;
 use super::step::StepContext;

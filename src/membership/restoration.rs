@@ -30,7 +30,7 @@ pub struct DatedDeparture {
 /// been reaped anyway.
 ///
 /// **Whatever drops members, other than a timeout or a prune, records a loss**: a leave without `rejoin_after_leave`, a
-/// release that stores no list, and a move to another cluster, which a key that was replaced by hand resembles.
+/// release that stores no list, and a move to another cluster. A key that was replaced by hand counts as a move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ListLoss {
     /// The loss took place at this Unix time.
@@ -120,7 +120,7 @@ impl Members {
     pub(super) fn record_loss(&mut self, age: Duration, now: Moment, effects: &mut Effects) {
         let date = self.date(now).saturating_sub(age);
         self.restoration.loss_date = self.restoration.loss_date.max(Some(date));
-        // Any entry makes the snapshot store the loss.
+        // The event protocol passes the loss to the snapshot whenever a member is relisted.
         effects.relisted.push(self.me.clone());
     }
 

@@ -1,4 +1,5 @@
-//! What the table knows about members that have no row. The rules are in `departures` and `restoration`.
+//! State for members that have no row in the table: removed members, and awaited members after a restart. The rules
+//! are in `departures` and `restoration`.
 
 use super::time_indexed_map::TimeIndexedMap;
 use crate::model::{LamportTime, Moment, NodeName};
@@ -31,14 +32,15 @@ pub struct ActiveMember {
     pub ltime: LamportTime,
 }
 
-/// Source of what the list says about the time before this process.
+/// Source of the entries for members that departed before this process started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum ListOrigin {
-    /// The agent has no list yet. It takes over that of the first member that it asks, with the gaps in it.
+    /// The agent has no list yet. It copies the list of the first member that it asks, and also inherits its loss.
     #[default]
     None,
     /// The snapshot had a list.
     Own,
+    /// The list was copied from another member.
     OtherMember,
 }
 

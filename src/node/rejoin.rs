@@ -41,8 +41,9 @@ pub enum NextAttempt {
 
 /// Returns the members to rejoin: those that were `alive` according to the snapshot.
 ///
-/// The agent that was stopped last has none, although the others may be running again. It tries those that have left,
-/// but only with a key. Without one, it could draw in another cluster, to which such a host has moved.
+/// If all other members had left before this agent stopped, it tries their addresses, because they may be running
+/// again. It does so only in a cluster with a key. Without a key, it could join a host that has moved, and thereby merge
+/// two clusters.
 pub fn choose_former_members(
     mut alive: Vec<(NodeName, SocketAddr)>,
     members: &Members,

@@ -148,7 +148,7 @@ fn find_local_obstacle(info: &AgentInfo, expected: Option<i64>) -> Option<String
     if info.awaits_first_join() {
         return Some("this agent has not joined its cluster".into());
     }
-    // The agent's reply to the survey explains a lack of keys or of support.
+    // An agent without a key, or of an earlier release, refuses the survey with a more precise error.
     let listed =
         info.members.filter(|_| info.is_encrypted == Some(true) && info.has_lost_list.is_some())?.all;
     if info.encrypts_outgoing == Some(false) {

@@ -33,7 +33,7 @@ pub struct RotationSettings {
     pub assumes_keyring_files: bool,
 }
 
-/// What the owner of a [`Rotation`] has to do next. The first action is `Survey`.
+/// Next action for the owner of a [`Rotation`]. The first action is `Survey`.
 pub enum RotationAction {
     /// Send a survey, and pass its report to [`Rotation::handle_survey`].
     Survey,

@@ -1,4 +1,5 @@
-//! One target of a rollout: what its answers have shown, and whether it is back as it was before its turn.
+//! State of a target of a rollout. It records the answers, which show whether the target is back as it was before its
+//! turn.
 
 use super::params::RESTART_TIME;
 use super::voters::find_missing_vote;

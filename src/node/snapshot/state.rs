@@ -50,8 +50,10 @@ impl SnapshotState {
         if self.members.has_list() { Some(ListLoss::At(self.members.date)) } else { self.loss_so_far() }
     }
 
-    /// Returns the latest loss of the list. An older program has not stored the members that had failed or left. It
-    /// writes no cluster line, and after a downgrade no date, which otherwise follows each change of the list.
+    /// Returns the latest loss of the list. There is one if an older program has written last, because such a program
+    /// stores no failed or left members.
+    ///
+    /// This program writes a cluster line, and a date after each change of the members. An older program writes neither.
     fn loss_so_far(&self) -> Option<ListLoss> {
         let is_of_older_program =
             self.has_read_members && (self.cluster.is_none() || !self.members.date.is_zero());

@@ -57,7 +57,7 @@ impl StoredMembers {
             Line::Alive(name, _) | Line::Active(name, ..) => {
                 self.alive.len() >= MAX_ACTIVE && !self.alive.contains_key(name)
             }
-            // The line for a new departure can precede the line for the one that it has evicted.
+            // A new departure can evict an old departure, whose `unlisted` line is written later.
             Line::Departed(dated) => {
                 self.departed.len() >= 2 * MAX_DEPARTURES
                     && !self.departed.contains_key(&dated.departure.node)

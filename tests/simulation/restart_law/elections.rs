@@ -42,7 +42,7 @@ enum Lost {
     Snapshot,
 }
 
-/// What `serf leader` and `serf info` show.
+/// State of the election, as `serf leader` and `serf info` show it.
 #[derive(Debug, PartialEq, Eq)]
 struct View {
     leaders: usize,

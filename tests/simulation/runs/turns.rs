@@ -1,4 +1,4 @@
-//! When the turn of a member begins and ends: elections, the `successes` of checks, and `-pause`.
+//! Tests of the beginning and the end of a turn: elections, the `successes` of checks, and `-pause`.
 
 use super::trial::{Effect, MS, S, Script, Trial};
 use crate::daemon::Signal;
