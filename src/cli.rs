@@ -75,7 +75,7 @@ const NO_SUCH_COMMAND: u8 = 127;
 pub const SERF: Program = Program {
     name: "serf",
     host_commands: HOST_COMMANDS,
-    keeper: Some(crate::daemon::run_keeper),
+    assistant: crate::daemon::run_assistant,
     client_commands: CLIENT_COMMANDS,
     topics: manual::TOPICS,
     metrics: metrics::markdown_table,
@@ -84,7 +84,7 @@ pub const SERF: Program = Program {
 pub const SERF_CTL: Program = Program {
     name: "serf-ctl",
     host_commands: &[],
-    keeper: None,
+    assistant: |_| None,
     client_commands: CLIENT_COMMANDS,
     topics: &[],
     metrics: Vec::new,
@@ -159,15 +159,14 @@ impl Program {
 
 /// Runs a program with the arguments and standard streams of the process. Returns the exit status.
 pub fn run_program(program: Program) -> ExitCode {
-    if let Some(run_keeper) = program.keeper
-        && std::env::args_os().nth(1).is_some_and(|argument| argument == crate::daemon::KEEPER_FLAG)
-    {
-        return run_keeper(&std::env::args_os().skip(2).collect::<Vec<_>>());
+    let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
+    if let Some(status) = (program.assistant)(&arguments) {
+        return status;
     }
     let mut out = std::io::stdout();
     let mut err = std::io::stderr();
     let mut console = Console::for_std_streams(&mut out, &mut err);
-    dispatch_command(program, std::env::args_os().skip(1).collect(), &mut console)
+    dispatch_command(program, arguments, &mut console)
 }
 
 /// Finds and runs the command, reports errors, and returns the exit status.

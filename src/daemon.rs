@@ -6,6 +6,7 @@
 //! | `process`, `main_loop`, `messages` | main | the logger and the exit status; the phases of the daemon: joining, serving, leaving |
 //! | `start`, `services` | | start and stop of the member and of the threads around it |
 //! | `changes`, `tags`, `leader` | main | reload of the configuration, changes of tags, the tags file, the end of elections |
+//! | `assistants` | | the entry of the processes that outlive the agent: keepers of jobs, and the sweeper of addresses |
 //! | `signals`, `limits` | | signals; warnings about resource limits |
 //! | `dump`, `notify`, `terminal` | | metrics on standard error, notifications to the service manager, messages to the terminal |
 //! | `executor/` | `serf-handlers` | runs event handlers, jobs, checks and the scripts of elections; reaps orphans |
@@ -16,6 +17,7 @@
 //! | `dns/` | `serf-dns` | the DNS server |
 #![allow(clippy::disallowed_methods, reason = "this layer does I/O")]
 
+mod assistants;
 mod changes;
 mod dns;
 mod dump;
@@ -41,7 +43,7 @@ mod terminal;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use executor::{KEEPER_FLAG, run_keeper};
+pub(crate) use assistants::run_assistant;
 pub(crate) use process::run;
 pub(crate) use start::check_config;
 pub(crate) use terminal::message_start;

@@ -9,7 +9,8 @@
 //! 3. **Vote.** A voter grants the request if its last vote has expired, or belongs to the same process.
 //! 4. **Lease.** A vote counts for one lease from the time at which its request was sent. A candidate needs more than
 //!    half of the group to become the leader, and a leader needs half of the group to continue. The leader renews its
-//!    votes four times per lease.
+//!    votes four to eight times per lease. A leader with an address and no `stop` script continues after the lease,
+//!    until the address has to go. `holds` explains why two members never act at the same time.
 //! 5. **Restart.** A voter forgets its vote when it restarts, so it does not vote until that vote has expired.
 //! 6. **Release.** A leader releases its votes after `stop` has ended, and a candidate releases them if it gets no
 //!    majority. The release is repeated. Voters ignore the release of an earlier round.
@@ -21,7 +22,7 @@
 //! | `voter` | the votes that this member grants |
 //! | `group` | the other voters and their responses |
 //! | `reach` | whether this member's messages get through to a majority |
-//! | `holds` | for how long the votes are held |
+//! | `holds` | for how long the votes are held, how often they are renewed, and why that is safe |
 //! | `older_agents` | the rule for agents that cannot vote |
 //! | `agreement` | warnings about settings that differ |
 //! | `reason` | why this member is not the leader |
@@ -48,8 +49,10 @@ use crate::wire::ballot::{Ballot, BallotKind, Precedence};
 use crate::wire::message::{Ack, Ping};
 use agreement::{SETTINGS_INTERVAL, own_settings, to_millis};
 use contest::{Election, Release};
+pub(crate) use exchange::MIN_ADDRESS_LIFETIME;
 pub use exchange::{
-    ADDRESS_EXPIRY_DELAY, Candidacy, ElectionResult, ElectionStatus, MAX_STOP_TIME, Readiness, VotingRules,
+    ADDRESS_EXPIRY_DELAY, Candidacy, DEFAULT_SPARE_TIME, ElectionResult, ElectionStatus, MAX_STOP_TIME,
+    Readiness, TermLimit, VotingRules,
 };
 use fastrand::Rng;
 use older_agents::Pings;
@@ -358,9 +361,10 @@ impl Elections {
             ContestStage::Standby => election.next_test(self.lease),
             // The voters name the leader, so they have to learn of a change at once.
             _ if election.has_claimed != election.is_active(ctx.now) => Moment::ZERO,
-            // Renew the votes after a quarter of the lease. Until a quorum has granted them, retry at shorter intervals.
+            // Until a quorum has granted a renewal, retry at shorter intervals.
             _ => {
-                let renewal = election.latest_quorum_time(ctx).map_or(Moment::ZERO, |at| at + self.lease / 4);
+                let interval = holds::renewal_interval(&election.candidacy, self.lease);
+                let renewal = election.latest_quorum_time(ctx).map_or(Moment::ZERO, |at| at + interval);
                 renewal.max(election.last_requests + self.lease / 16)
             }
         };

@@ -41,6 +41,7 @@ use crate::model::{
     CheckDeadline, CheckFacts, CheckState, Event, EventProgress, HostFacts, JobEvent, JobId, JobUpdate,
     Moment, RecoveredJob, ResultTag, Seat, Text, WaitingEvent,
 };
+pub(crate) use addresses::MAX_ADDRESS_LIFETIME;
 pub use addresses::{AddressConfig, AddressResult, AddressStep, AddressTask, address_lifetime};
 pub use checks::Check;
 use checks::CheckSchedule;

@@ -23,8 +23,8 @@ const MAX_SECTIONS: usize = 12;
 pub struct Program {
     pub(super) name: &'static str,
     pub(super) host_commands: &'static [CliCommand],
-    /// Function that runs when the agent starts this program as the keeper of a job.
-    pub(super) keeper: Option<fn(&[OsString]) -> ExitCode>,
+    /// Function that takes over if the arguments show that the agent has started this program for work of its own.
+    pub(super) assistant: fn(&[OsString]) -> Option<ExitCode>,
     pub(super) client_commands: &'static [CliCommand],
     pub(super) topics: &'static [Topic],
     pub(super) metrics: fn() -> Vec<String>,

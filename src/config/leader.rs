@@ -8,7 +8,7 @@ use super::cross_checks::tags_error;
 use super::json::{BOOLEAN, TEXT};
 use super::raw::{RawConfig, Value};
 use super::warning::ConfigWarning;
-use crate::election::{MAX_STOP_TIME, VotingRules};
+use crate::election::{DEFAULT_SPARE_TIME, MAX_STOP_TIME, VotingRules};
 use crate::model::compact::CollectMap;
 use crate::model::{Network, Problem, ResultTag, Role, Tags, Text, is_unicast, problem};
 use crate::tasks::{AddressConfig, Check, ElectionConfig};
@@ -86,15 +86,18 @@ fn parse_election(name: &Text, json: &[u8], checks: &[Check]) -> Result<Election
         None => values.required_text(key),
     };
     let second = Duration::from_secs(1);
-    // Removing an address takes no time.
+    // Removing an address takes no time, so the default only has to let the address outlast a pause.
     let needs_no_time = address.is_some() && script("stop")?.is_empty();
     let default_stop_time = if needs_no_time { Duration::ZERO } else { second };
     let stop_time = values.duration_or_default("stop_time", default_stop_time, Duration::ZERO)?;
+    let has_stop_time = values.parse_value("stop_time", TEXT, parse_json_string)?.is_some();
+    let spare_time = if needs_no_time && !has_stop_time { DEFAULT_SPARE_TIME } else { Duration::ZERO };
     let default_timeout = stop_time.max(second * 5);
     let rules = VotingRules {
         voters: values.optional_u32("voters")?.map(|voters| voters as usize),
         priority: values.optional_u32("priority")?.unwrap_or(0),
         stop_time,
+        spare_time,
         timeout: values.duration_or_default("timeout", default_timeout, Duration::from_millis(1))?,
     };
     if rules.voters == Some(0) {
@@ -204,6 +207,7 @@ mod tests {
                 voters: None,
                 priority: 0,
                 stop_time: Duration::from_secs(1),
+                spare_time: Duration::ZERO,
                 timeout: Duration::from_secs(5),
             },
         };
@@ -230,6 +234,9 @@ mod tests {
             r#"10.0.0.100/24 fd00::100/128 Some("eth1")"#
         );
         assert_eq!((both.stop.len(), both.rules.stop_time), (0, Duration::ZERO));
+        assert_eq!(both.rules.spare_time, DEFAULT_SPARE_TIME);
+        let fast = read("vip", r#"{"address": "10.0.0.100", "stop_time": "0s"}"#).unwrap().0;
+        assert_eq!(fast[0].rules.spare_time, Duration::ZERO);
         for (name, json, expected) in [
             ("vip", r#"{"address": "10.0.0.100/33"}"#, "address: '10.0.0.100/33' (expected an address"),
             ("vip", r#"{"address": []}"#, "address: [] (expected an address"),

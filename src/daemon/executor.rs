@@ -64,7 +64,7 @@ use fastrand::Rng;
 use invocation::{Invocation, LaunchContext};
 use job_files::RecordedJob;
 pub(crate) use job_files::{JobFiles, KEEPER_FLAG};
-pub(crate) use keeper::run_keeper;
+pub(super) use keeper::run_keeper;
 use mio::{Events, Poll, Token, Waker};
 use running::{RunningScripts, SIGCHLD_TOKEN};
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Executes the steps for the floating addresses of elections (`tasks/addresses.rs`) on this host's interfaces.
 
 mod announcer;
+mod sweeper;
 
 use crate::election::AddressObstacle;
 use crate::model::{Network, Text};
@@ -13,6 +14,8 @@ use announcer::Announcer;
 use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
+use sweeper::Sweeper;
+pub(super) use sweeper::{SWEEPER_FLAG, run_sweeper};
 
 /// Minimum interval between two errors of the same kind in the log.
 const ERROR_INTERVAL: Duration = Duration::from_secs(60);
@@ -24,6 +27,7 @@ pub(crate) type IsMemberAddress = Box<dyn Fn(IpAddr) -> bool + Send>;
 pub(super) struct FloatingAddresses {
     netlink: Option<Netlink>,
     announcer: Option<Announcer>,
+    sweeper: Sweeper,
     error_limit: RateLimit<usize>,
     clock: Clock,
 }
@@ -42,6 +46,7 @@ impl FloatingAddresses {
         FloatingAddresses {
             netlink: None,
             announcer: None,
+            sweeper: Sweeper::default(),
             error_limit: RateLimit::new(1, ERROR_INTERVAL),
             clock,
         }
@@ -52,6 +57,10 @@ impl FloatingAddresses {
         task: &AddressTask,
         is_member_address: &IsMemberAddress,
     ) -> AddressResult {
+        if let Err(why) = self.prepare_sweeper(task) {
+            self.log_error(&task.election, "start the sweeper for", &why);
+            return AddressResult::Unfit(AddressObstacle::NoSweeper);
+        }
         self.try_execute(task, is_member_address).unwrap_or_else(|why| {
             self.log_error(&task.election, "change", &why);
             if task.step == AddressStep::Inspect {
@@ -60,6 +69,16 @@ impl FloatingAddresses {
                 AddressResult::Refused
             }
         })
+    }
+
+    /// Makes sure that IPv6 addresses are removed in time if the agent is killed or frozen after this task.
+    fn prepare_sweeper(&mut self, task: &AddressTask) -> io::Result<()> {
+        match task.step {
+            _ if task.config.addresses.iter().all(|address| address.ip.is_ipv4()) => Ok(()),
+            AddressStep::Remove => Ok(()),
+            AddressStep::Inspect => self.sweeper.start().map(drop),
+            AddressStep::Hold { .. } => self.sweeper.activate(),
+        }
     }
 
     fn log_error(&mut self, election: &Text, verb: &'static str, why: &io::Error) {
@@ -111,18 +130,28 @@ impl FloatingAddresses {
             }
             announcer.prepare(*interface)?;
         }
-        let AddressStep::Hold { held_until, announces } = *step else { return Ok(AddressResult::Done) };
+        let AddressStep::Hold { held_until, renews, announces } = *step else {
+            return Ok(AddressResult::Done);
+        };
+        let is_present = |placement: &Placement| {
+            present
+                .iter()
+                .any(|it| (it.interface, it.network.ip) == (placement.interface, placement.address.ip))
+        };
+        let was_missing = !placements.iter().all(is_present);
+        let renews = renews || was_missing;
         let mut lifetime = Duration::ZERO;
-        let mut was_missing = false;
         for Placement { address, interface, has_route } in &placements {
             // Read the clock as late as possible, because the lifetime counts from the request.
             lifetime = address_lifetime(held_until, self.clock.now());
             if lifetime.is_zero() {
                 return Ok(AddressResult::Done);
             }
-            netlink
-                .add_floating(*interface, address.ip, lifetime.as_secs() as u32)
-                .map_err(with_context(&address.ip.to_string()))?;
+            if renews {
+                netlink
+                    .add_floating(*interface, address.ip, lifetime.as_secs() as u32)
+                    .map_err(with_context(&address.ip.to_string()))?;
+            }
             // The route can vanish while the address stays, for example if the interface is down for a moment.
             if !has_route
                 && *address != Network::single(address.ip)
@@ -130,8 +159,6 @@ impl FloatingAddresses {
             {
                 log::info!(target: "agent", "Election '{election}': added a route to {}/{}", address.first(), address.prefix_len);
             }
-            was_missing |=
-                !present.iter().any(|found| (found.interface, found.network.ip) == (*interface, address.ip));
         }
         let places: Vec<_> =
             placements.iter().map(|placement| (placement.interface, placement.address.ip)).collect();
@@ -141,7 +168,7 @@ impl FloatingAddresses {
         {
             self.log_error(election, "announce", &why);
         }
-        Ok(AddressResult::Held { lifetime, was_missing })
+        Ok(if renews { AddressResult::Held { lifetime, was_missing } } else { AddressResult::Done })
     }
 }
 

@@ -33,6 +33,15 @@ pub(crate) fn ignore_unused_signals() {
     });
 }
 
+/// Catches the signals that the agent acts on, in a process that has to outlive the agent. A shutdown sends SIGTERM to
+/// all processes, and a keeper then still has to record how its script has ended.
+pub(crate) fn survive_signals() {
+    for (_, signal) in Signal::ALL {
+        // Registering fails only for signals that cannot be caught.
+        let _ = signal_hook::flag::register(signal, std::sync::Arc::default());
+    }
+}
+
 /// A signal that the agent acts on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Signal {

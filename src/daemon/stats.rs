@@ -209,7 +209,7 @@ fn go_arch(arch: &'static str) -> &'static str {
 mod tests {
     use super::*;
     use crate::agent::{PreparedMember, Sockets};
-    use crate::election::{Candidacy, Readiness, VotingRules};
+    use crate::election::{Candidacy, Readiness, TermLimit, VotingRules};
     use crate::membership::Contact;
     use crate::model::Role;
     use crate::rpc::codec::decode;
@@ -228,11 +228,18 @@ mod tests {
         let timeout = Duration::from_secs(1);
         member.handle().elections().lock().set_candidacies(vec![Candidacy {
             name: vip.clone(),
-            rules: VotingRules { voters: Some(3), priority: 0, stop_time: timeout, timeout },
+            rules: VotingRules {
+                voters: Some(3),
+                priority: 0,
+                stop_time: timeout,
+                spare_time: Duration::ZERO,
+                timeout,
+            },
             is_witness: false,
             is_ending: false,
             address_digest: 0,
             address_expires: None,
+            term_limit: TermLimit::Lease,
             readiness: Readiness::Ready,
             role: Role::Standby,
             finished_term: 0,

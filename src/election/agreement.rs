@@ -25,6 +25,7 @@ pub(super) fn own_settings(election: &Election, lease: Duration) -> SharedSettin
     SharedSettings {
         voters: candidacy.rules.voters.map_or(0, |voters| voters as u32),
         lease_ms: if candidacy.is_witness { 0 } else { to_millis(lease) },
+        // The spare time is left out: it is safe if it differs, and release 1.2.0 would warn of the difference.
         stop_time_ms: to_millis(candidacy.rules.stop_time),
         address_digest: candidacy.address_digest,
     }

@@ -1,8 +1,10 @@
 //! Rules for one election: when this member becomes the leader, stays the leader and steps down.
 
-use super::exchange::{Candidacy, ElectionResult, ElectionStatus, Readiness, TestedReach};
+use super::exchange::{
+    ADDRESS_EXPIRY_DELAY, Candidacy, ElectionResult, ElectionStatus, Readiness, TermLimit, TestedReach,
+};
 use super::group::{Electorate, Peer, STEADY_TIME};
-use super::holds::Holds;
+use super::holds::{Holds, usual_hold};
 use super::older_agents::{self, CLAIM_DELAY};
 use super::reach::{Reach, ReachTest, test_interval};
 use super::reason::Reason;
@@ -148,7 +150,7 @@ impl Election {
             name: std::mem::take(&mut self.result.name),
             term: self.term,
             lease,
-            lease_until: if self.stage == ContestStage::Leader { self.lease_until } else { Moment::ZERO },
+            lease_until: if self.stage == ContestStage::Leader { self.term_end() } else { Moment::ZERO },
             held_until: self.holds.until,
             reunions: self.group.reunions,
             role: self.role_and_reason(now).0,
@@ -165,14 +167,26 @@ impl Election {
         has_changed
     }
 
-    /// Returns whether this member holds the lease and the election's `start` script has succeeded.
+    /// Returns the time at which the term of this member ends, unless it gets more votes.
+    fn term_end(&self) -> Moment {
+        match self.candidacy.term_limit {
+            TermLimit::Address if older_agents::are_absent(&self.group) => {
+                let removal = self.holds.until.since_start().saturating_sub(ADDRESS_EXPIRY_DELAY);
+                self.lease_until.max(Moment::from_start(removal))
+            }
+            // An ack holds no vote, so the successor may wait only for the lease.
+            TermLimit::Address | TermLimit::Lease => self.lease_until,
+        }
+    }
+
+    /// Returns whether this member's term has not ended and the election's `start` script has succeeded.
     pub(super) fn is_active(&self, now: Moment) -> bool {
-        self.stage == ContestStage::Leader && self.candidacy.role == Role::Active && now < self.lease_until
+        self.stage == ContestStage::Leader && self.candidacy.role == Role::Active && now < self.term_end()
     }
 
     /// Returns the time for which voters have to hold their votes for this member.
     pub(super) fn vote_hold_time(&self, lease: Duration) -> Duration {
-        lease + self.candidacy.rules.stop_time
+        usual_hold(&self.candidacy.rules, lease)
     }
 
     /// Returns this member's offer to become the leader, or `None` if the member is not ready.
@@ -435,16 +449,16 @@ impl Election {
 
     /// Extends the leader's lease based on the votes received so far, and returns the next stage.
     fn renew_lease(&mut self, ctx: &StepContext<'_>) -> ContestStage {
-        // Votes that arrive after the end of the lease do not renew the lease: another term may have begun in between.
-        let quorum_at = self.latest_quorum_time(ctx).filter(|_| ctx.now < self.lease_until);
+        // Votes that arrive after the end of the term do not renew the lease: another term may have begun in between.
+        let quorum_at = self.latest_quorum_time(ctx).filter(|_| ctx.now < self.term_end());
         // The lease never shrinks: the vote of a member that has just left remains valid.
         self.lease_until = self.lease_until.max(quorum_at.map_or(Moment::ZERO, |at| at + ctx.lease));
         self.holds.record_quorum(quorum_at, ctx.now);
-        if ctx.has_passed(self.lease_until) {
+        if ctx.has_passed(self.term_end()) {
             return ContestStage::Resigning(Reason::NoQuorum);
         }
         if let Some(at) = quorum_at.filter(|_| self.is_active(ctx.now)) {
-            self.record_leader(ctx.members.local_name(), at, ctx.lease);
+            self.record_leader(ctx.members.local_name(), at, self.term_end().since(at));
         }
         // After two clusters have merged, each of their leaders can have half of the votes. The leader whose name sorts
         // first continues.
@@ -473,7 +487,7 @@ impl Election {
         };
         let (role, reason) = match (self.stage, self.candidacy.role) {
             (ContestStage::Resigning(reason), _) => (Role::Changing, reason),
-            (ContestStage::Leader, _) if now >= self.lease_until => (Role::Changing, Reason::NoQuorum),
+            (ContestStage::Leader, _) if now >= self.term_end() => (Role::Changing, Reason::NoQuorum),
             (ContestStage::Claiming(_) | ContestStage::Leader, _) => {
                 (Role::Changing, own_reason.unwrap_or(Reason::TakesOver))
             }

@@ -7,6 +7,10 @@ use std::time::Duration;
 /// Maximum value of the setting `stop_time`.
 pub const MAX_STOP_TIME: Duration = Duration::from_secs(120);
 
+/// [`VotingRules::spare_time`] of an address without a `stop` script. With the default lease, the address outlasts a
+/// pause of 1.4 s, and still moves sooner than with the default settings of VRRP.
+pub const DEFAULT_SPARE_TIME: Duration = Duration::from_millis(900);
+
 /// Shortest lifetime that Linux accepts for an address.
 pub(crate) const MIN_ADDRESS_LIFETIME: Duration = Duration::from_secs(1);
 
@@ -23,8 +27,20 @@ pub struct VotingRules {
     pub priority: u32,
     /// Time that an unreachable leader is given to run its `stop` script before another member takes over.
     pub stop_time: Duration,
+    /// Time beyond the lease for which the votes are held if `stop_time` is not set, so that an address outlasts a
+    /// pause. Unlike `stop_time`, it is cut to what is safe with any settings of the other members.
+    pub spare_time: Duration,
     /// Maximum run time of each script.
     pub timeout: Duration,
+}
+
+/// Time at which the term of a leader ends if it gets no more votes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TermLimit {
+    /// The term ends with the lease, which leaves the whole `stop_time` to the `stop` script.
+    Lease,
+    /// The leader has an address and no `stop` script, so the term lasts for as long as the address can stay.
+    Address,
 }
 
 /// Whether a member may become the leader.
@@ -50,6 +66,7 @@ pub struct Candidacy {
     /// End of the lifetime of the floating address on this host, or zero if the host does not have it. `None` in an
     /// election without an address.
     pub address_expires: Option<Moment>,
+    pub term_limit: TermLimit,
     pub readiness: Readiness,
     /// Role of this member based on the state of the election's scripts, without regard to the votes.
     pub role: Role,
@@ -76,8 +93,8 @@ pub struct ElectionResult {
     pub term: u32,
     /// Time for which a vote counts.
     pub lease: Duration,
-    /// End of this term's lease, at which the `stop` script has to begin. Without an address, renewals of the lease
-    /// send no notification, so fetch the current value before acting on it.
+    /// End of this term according to its [`TermLimit`], at which the `stop` script has to begin. Without an address,
+    /// renewals of the lease send no notification, so fetch the current value before acting on it.
     pub lease_until: Moment,
     /// Time until which the votes rule out another leader. Whatever the leader sets up has to expire by then.
     pub held_until: Moment,

@@ -1,12 +1,56 @@
 //! The time for which a candidate asks the voters to hold their votes, and the time until which they do.
+//!
+//! # Why two members never act at the same time
+//!
+//! 1. **A vote is held for the requested time**, which is called the *hold*. The candidate counts it from the sending
+//!    of the request. The voter counts it from the later arrival, and adds a margin for the drift of the clocks. So no
+//!    other member gets a majority before [`Holds::until`].
+//! 2. **A restart frees no vote early.** A voter that has restarted grants no vote for [`MIN_STARTUP_VOTING_DELAY`], or
+//!    for the hold of the next candidate if that is longer. All releases with votes do that. A hold is therefore safe
+//!    if it is not longer than this minimum, or if all candidates have it. The lease plus `stop_time` is the same on all
+//!    candidates whenever it is longer, as the manual demands. Whatever this module adds to that sum ends at the
+//!    minimum, so it is safe beside members that add less or nothing, such as those of release 1.2.0.
+//! 3. **Everything ends by [`Holds::until`], even without the agent.** The lifetime of an address ends
+//!    [`ADDRESS_EXPIRY_DELAY`] earlier (`tasks/addresses.rs`), and `start` receives the time as `SERF_LEASE_MS`. This
+//!    covers an agent that is killed or frozen. For IPv6, the kernel alone can be later, so a second process helps it
+//!    (`daemon/floating/sweeper.rs`).
+//! 4. **A running leader stops in time.** With a `stop` script, its term ends with the lease, which is `stop_time`
+//!    before the end of the hold. With only an address to remove, it ends [`ADDRESS_EXPIRY_DELAY`] before the end of
+//!    the hold, or with the lease if that is later.
+//! 5. **A term has no gaps.** Votes extend a term only if they arrive before its end. Up to then, no other term can
+//!    have begun.
+//!
+//! # Which pauses an address outlasts
+//!
+//! The address can stay until [`ADDRESS_EXPIRY_DELAY`] before the end of the hold. A pause can begin when the votes are
+//! one [`renewal_interval`] old, and after a loss of packets the next request follows within a sixteenth of the lease.
+//! With the default hold of 2.9 s, that leaves 1.5 s. A takeover needs the hold and its margin, less the age of the
+//! votes. So frequent renewals buy the same calm at half the price of a longer hold.
 
-use super::exchange::{ADDRESS_EXPIRY_DELAY, MIN_ADDRESS_LIFETIME};
+use super::exchange::{ADDRESS_EXPIRY_DELAY, Candidacy, MIN_ADDRESS_LIFETIME, VotingRules};
 use super::voter::MIN_STARTUP_VOTING_DELAY;
 use crate::model::Moment;
 use std::time::Duration;
 
 /// Minimum time for which the votes have to be held when the leader adds or renews an address.
 const ADDRESS_HOLD: Duration = MIN_ADDRESS_LIFETIME.saturating_add(ADDRESS_EXPIRY_DELAY);
+
+/// Preferred interval at which a leader with an address renews its votes.
+const ADDRESS_VOTE_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Returns the hold that follows from the settings of an election.
+pub(super) fn usual_hold(rules: &VotingRules, lease: Duration) -> Duration {
+    (lease + rules.stop_time).max(MIN_STARTUP_VOTING_DELAY.min(lease + rules.spare_time))
+}
+
+/// Returns the age at which a leader renews its votes.
+pub(super) fn renewal_interval(candidacy: &Candidacy, lease: Duration) -> Duration {
+    if candidacy.address_expires.is_some() { address_vote_interval(lease) } else { lease / 4 }
+}
+
+fn address_vote_interval(lease: Duration) -> Duration {
+    ADDRESS_VOTE_INTERVAL.clamp(lease / 8, lease / 4)
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Holds {
@@ -36,8 +80,9 @@ impl Holds {
         }
         // The hold time counts from the request, but the address is renewed only after the responses have arrived.
         let round_trip = self.last_quorum.map_or(lease / 8, |(_, round_trip)| round_trip);
+        let time_to_renew = address_vote_interval(lease) / 2 + round_trip * 2;
         // A longer time than the voting delay would be unsafe, because a voter that restarts forgets the vote.
-        usual.max(MIN_STARTUP_VOTING_DELAY.min(ADDRESS_HOLD + lease / 8 + round_trip * 2))
+        usual.max(MIN_STARTUP_VOTING_DELAY.min(ADDRESS_HOLD + time_to_renew))
     }
 
     pub(super) fn record_request(&mut self, hold: Duration, lease: Duration, now: Moment) {

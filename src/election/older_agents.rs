@@ -19,6 +19,11 @@ pub(super) const CLAIM_DELAY: Duration = Duration::from_millis(200);
 /// may be the previous leader, and may still be running its `stop` script.
 const CLAIM_DELAY_AFTER_FAILURE: Duration = Duration::from_secs(1);
 
+/// Returns whether all members of the group can vote.
+pub(super) fn are_absent(group: &Electorate) -> bool {
+    group.voters().all(|peer| peer.can_vote)
+}
+
 /// Returns whether the group contains an agent that can become the leader without votes.
 pub(super) fn has_candidate(group: &Electorate) -> bool {
     group.voters().any(|peer| !peer.can_vote && peer.role != Role::Witness)

@@ -67,6 +67,7 @@ pub enum AddressObstacle {
     NoNetwork,
     NoLink,
     NoIpv6,
+    NoSweeper,
     TakenByProgram,
     TakenByMember,
 }
@@ -85,6 +86,9 @@ impl Display for AddressObstacle {
             }
             AddressObstacle::NoLink => "the interface of the address has no link",
             AddressObstacle::NoIpv6 => "the sysctl disable_ipv6 is set for the interface of the address",
+            AddressObstacle::NoSweeper => {
+                "the agent cannot start the process that removes expired IPv6 addresses; see its log"
+            }
             AddressObstacle::TakenByProgram => {
                 "another program has put the address on this host; remove it with 'ip address del'"
             }

@@ -25,7 +25,7 @@ impl Candidate {
         let connected = others.iter().map(|(name, _)| *name).collect();
         let member = TestMember::alone();
         let elections = Elections::new(S(1), member.now);
-        let rules = VotingRules { voters, priority: 0, stop_time: S(1), timeout: S(5) };
+        let rules = VotingRules { voters, priority: 0, stop_time: S(1), spare_time: S(0), timeout: S(5) };
         let role = Role::Standby;
         let readiness = Readiness::Ready;
         let candidacy = Candidacy {
@@ -35,6 +35,7 @@ impl Candidate {
             is_ending: false,
             address_digest: 0,
             address_expires: None,
+            term_limit: TermLimit::Lease,
             readiness,
             role,
             finished_term: 0,

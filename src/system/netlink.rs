@@ -55,6 +55,8 @@ pub(crate) struct InterfaceAddress {
     /// Whether the address has no network, expires and is not meant for new connections, like those of
     /// [`Netlink::add_floating`].
     pub(crate) is_floating: bool,
+    /// Whether the lifetime of the address has ended, although the kernel has not removed the address yet.
+    pub(crate) has_expired: bool,
 }
 
 #[derive(Debug)]
@@ -218,6 +220,7 @@ fn address_request(interface: u32, Network { ip, prefix_len }: Network) -> Vec<u
 fn parse_address(body: &[u8]) -> Option<InterfaceAddress> {
     let [_, prefix_len, flags, _] = read_at(body, 0)?;
     let mut ip = None;
+    let mut has_expired = false;
     let mut rest = body.get(8..)?;
     while let Some(length) = read_at(rest, 0).map(|length| usize::from(u16::from_ne_bytes(length))) {
         let kind = u16::from_ne_bytes(read_at(rest, 2)?);
@@ -226,11 +229,15 @@ fn parse_address(body: &[u8]) -> Option<InterfaceAddress> {
         if kind == IFA_LOCAL || kind == IFA_ADDRESS && ip.is_none() {
             ip = read_at::<16>(value, 0).map(IpAddr::from).or(read_at::<4>(value, 0).map(IpAddr::from));
         }
+        if kind == IFA_CACHEINFO {
+            let valid_seconds = u32::from_ne_bytes(read_at(value, 4)?);
+            has_expired = valid_seconds == 0;
+        }
         rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
     }
     let network = Network { ip: ip?, prefix_len };
     let is_floating = flags & (IFA_F_DEPRECATED | IFA_F_PERMANENT) == IFA_F_DEPRECATED
         && network == Network::single(network.ip);
     let interface = u32::from_ne_bytes(read_at(body, 4)?);
-    Some(InterfaceAddress { interface, network, is_floating })
+    Some(InterfaceAddress { interface, network, is_floating, has_expired })
 }

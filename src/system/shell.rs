@@ -14,6 +14,9 @@ use std::time::Duration;
 
 pub(crate) const SHELL: &str = "/bin/sh";
 
+/// Path of this program, even after an upgrade has replaced its file.
+pub(crate) const OWN_PROGRAM: &str = "/proc/self/exe";
+
 /// Time between SIGTERM and SIGKILL for a command that has run for too long.
 pub(crate) const TERM_GRACE: Duration = Duration::from_secs(2);
 
@@ -24,6 +27,13 @@ pub(crate) const REAP_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) fn shell_command(script: &Text) -> Command {
     let mut command = Command::new(SHELL);
     command.arg("-c").arg(script.as_os_str());
+    command
+}
+
+/// Returns the command that runs this program, with `name` as its name in the list of processes.
+pub(crate) fn own_program(name: &str) -> Command {
+    let mut command = Command::new(OWN_PROGRAM);
+    command.arg0(name);
     command
 }
 

@@ -2,14 +2,27 @@
 //!
 //! The leader adds them with a lifetime that ends before its votes do. So the kernel removes them before another member
 //! can take over, even if the agent is killed or frozen.
+//!
+//! The leader checks the addresses often, but renews them only as often as their lifetime demands. Each renewal is a
+//! change of an address for the other programs on the host, and some of them wait until such changes have ceased.
 
-use crate::election::{ADDRESS_EXPIRY_DELAY, AddressObstacle, ElectionResult};
+use crate::election::{ADDRESS_EXPIRY_DELAY, AddressObstacle, ElectionResult, MIN_ADDRESS_LIFETIME};
 use crate::model::{FNV_START, Moment, Network, Text, fnv1a};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Interval at which the leader renews the addresses, and thereby notices a lost link or a missing address.
-const RENEWAL_INTERVAL: Duration = Duration::from_millis(250);
+/// Interval at which the leader checks the addresses, and thereby notices a lost link or a missing address.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// Interval at which the leader renews addresses with a long lifetime. ntpd looks for new addresses only after two
+/// seconds without a change.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(3);
+/// Remaining lifetime below which each check renews the addresses, so that they outlast a short stall of the agent.
+const LIFETIME_RESERVE: Duration = Duration::from_secs(2);
+/// Maximum lifetime of an address. A timer of Linux can be late by an eighth of its duration, and for longer lifetimes
+/// that can exceed [`ADDRESS_EXPIRY_DELAY`].
+pub(crate) const MAX_ADDRESS_LIFETIME: Duration = Duration::from_secs(10);
+/// Time that the last renewal with the same votes may take to reach the kernel.
+const LAST_RENEWAL_MARGIN: Duration = Duration::from_millis(25);
 /// Interval at which the other members check that they could hold the addresses.
 const INSPECTION_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum interval between two announcements. After a takeover, the interval doubles until it reaches this value.
@@ -47,10 +60,11 @@ impl AddressConfig {
 pub enum AddressStep {
     /// Check that this host could hold them.
     Inspect,
-    /// Add or renew them with the [`address_lifetime`] for `held_until`. Announce them if `announces` is set, or if one
-    /// was missing.
+    /// Check that this host still holds them. Give them the [`address_lifetime`] for `held_until` if `renews` is set,
+    /// and announce them if `announces` is set. Do both if one was missing.
     Hold {
         held_until: Moment,
+        renews: bool,
         announces: bool,
     },
     Remove,
@@ -67,7 +81,7 @@ pub struct AddressTask {
 /// Result of an [`AddressTask`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AddressResult {
-    /// The inspection or the removal has succeeded, or no lifetime was left for a renewal.
+    /// The inspection or the removal has succeeded, or a renewal was not needed or had no lifetime left.
     Done,
     Held {
         lifetime: Duration,
@@ -82,7 +96,14 @@ pub enum AddressResult {
 /// Returns the longest lifetime, in whole seconds, with which an address is gone by `held_until`. Zero means that the
 /// address must not be added.
 pub fn address_lifetime(held_until: Moment, now: Moment) -> Duration {
-    Duration::from_secs(held_until.since(now + ADDRESS_EXPIRY_DELAY).as_secs())
+    MAX_ADDRESS_LIFETIME.min(Duration::from_secs(held_until.since(now + ADDRESS_EXPIRY_DELAY).as_secs()))
+}
+
+/// Returns the latest time for a renewal with votes that are held until `held_until`. Lifetimes are whole seconds, so
+/// without a renewal at this time, the addresses would expire earlier than the votes demand.
+fn last_renewal_time(held_until: Moment) -> Moment {
+    let needed = MIN_ADDRESS_LIFETIME + ADDRESS_EXPIRY_DELAY + LAST_RENEWAL_MARGIN;
+    Moment::from_start(held_until.since_start().saturating_sub(needed))
 }
 
 #[derive(Debug, Default)]
@@ -93,7 +114,11 @@ pub(super) struct AddressSchedule {
     gone_at: Moment,
     /// End of the lifetime of the addresses. `None` unless the last renewal has succeeded.
     pub(super) expires: Option<Moment>,
-    /// Earliest time of the next renewal or inspection.
+    /// Time of the last renewal that has succeeded.
+    renewed: Moment,
+    /// Time of the leader's last check.
+    checked: Moment,
+    /// Time of the next regular check or inspection.
     due: Moment,
     /// Earliest time of the next removal, after one has failed.
     removal_due: Moment,
@@ -119,6 +144,22 @@ impl AddressSchedule {
 
     pub(super) fn is_clear(&self) -> bool {
         self.present.is_none()
+    }
+
+    /// Returns the time of the leader's next check.
+    fn next_check(&self, held_until: Moment) -> Moment {
+        let last_renewal = last_renewal_time(held_until);
+        if self.checked < last_renewal { self.due.min(last_renewal) } else { self.due }
+    }
+
+    fn needs_renewal(&self, held_until: Moment, now: Moment) -> bool {
+        let Some(expires) = self.expires else { return true };
+        let gain = (now + address_lifetime(held_until, now)).since(expires);
+        let is_regular = now >= self.renewed + RENEWAL_INTERVAL && gain >= MIN_ADDRESS_LIFETIME;
+        let is_urgent = expires.since(now) < LIFETIME_RESERVE && !gain.is_zero();
+        // After `stop_time` has been lowered, the old lifetime can end later than the votes.
+        let is_too_long = held_until < self.gone_at;
+        is_regular || is_urgent || is_too_long
     }
 
     /// Returns the next step, if one is due. `is_wanted` is set if this host should have the addresses.
@@ -160,21 +201,26 @@ impl AddressSchedule {
             // Hosts on the other side of a partition have missed the announcements.
             self.announcements = (now, now);
         }
-        if may_renew && (now >= self.due || self.present.as_ref() != Some(config)) {
+        let held_until = votes.held_until;
+        let is_new = self.present.as_ref() != Some(config);
+        if may_renew && (is_new || now >= self.next_check(held_until)) {
+            let renews = is_new || self.needs_renewal(held_until, now);
             let (since, next) = &mut self.announcements;
             let announces = now >= *next;
             if announces {
                 *next = now + now.since(*since).min(MAX_ANNOUNCEMENT_INTERVAL);
             }
             self.present = Some(Arc::clone(config));
-            self.gone_at = votes.held_until;
-            self.due = now + RENEWAL_INTERVAL;
-            return task(config, AddressStep::Hold { held_until: votes.held_until, announces });
+            self.gone_at = held_until;
+            self.checked = now;
+            self.due = now + CHECK_INTERVAL;
+            return task(config, AddressStep::Hold { held_until, renews, announces });
         } else if self.present.is_none() && now >= self.due {
             self.due = now + INSPECTION_INTERVAL;
             return task(config, AddressStep::Inspect);
         }
-        self.deadline = self.expires.filter(|_| !may_renew).unwrap_or(self.due);
+        self.deadline =
+            if may_renew { self.next_check(held_until) } else { self.expires.unwrap_or(self.due) };
         None
     }
 
@@ -185,7 +231,7 @@ impl AddressSchedule {
                 self.due = now;
                 self.expires = self.expires.filter(|_| self.present.is_some());
             }
-            (AddressStep::Remove, _) => self.removal_due = now + RENEWAL_INTERVAL,
+            (AddressStep::Remove, _) => self.removal_due = now + CHECK_INTERVAL,
             (_, AddressResult::Held { lifetime, was_missing }) => {
                 if was_missing && self.expires.is_some() {
                     log::warn!(target: "agent", "Election '{}': the address was missing, and has been added again", task.election);
@@ -193,6 +239,7 @@ impl AddressSchedule {
                 if was_missing {
                     self.announcements = (now, now);
                 }
+                self.renewed = now;
                 self.expires = Some(now + lifetime);
                 self.obstacle = None;
             }

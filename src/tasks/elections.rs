@@ -3,7 +3,7 @@
 
 use super::addresses::{AddressConfig, AddressResult, AddressSchedule, AddressStep, AddressTask};
 use super::execution::{Action, ElectionScript, ExecutionEnd, ExecutionState, Launch, ScriptId};
-use crate::election::{Candidacy, ElectionResult, Readiness, Reason, VotingRules};
+use crate::election::{Candidacy, ElectionResult, Readiness, Reason, TermLimit, VotingRules};
 use crate::model::{CheckState, Moment, Role, Seat, Text, format_duration};
 use std::sync::Arc;
 use std::time::Duration;
@@ -174,6 +174,21 @@ impl ElectionSchedule {
         }
     }
 
+    fn term_limit(&self) -> TermLimit {
+        let has_old_stop = self.old_stop.as_ref().is_some_and(|(script, _)| !script.is_empty());
+        let has_stop = has_old_stop || !self.config.stop.is_empty();
+        if has_stop || self.config.address.is_none() { TermLimit::Lease } else { TermLimit::Address }
+    }
+
+    /// Returns the maximum time for which the `start` script or the address waits for more recent votes. The wait must
+    /// not end a term in a pause that the term would outlast.
+    fn max_postponement(&self) -> Duration {
+        match self.term_limit() {
+            TermLimit::Lease => self.election_result.lease,
+            TermLimit::Address => self.election_result.lease + self.config.rules.stop_time,
+        }
+    }
+
     /// Returns the name of the check that has to be passing.
     pub(super) fn required_check(&self) -> Option<&Text> {
         self.config.check.as_ref()
@@ -245,7 +260,7 @@ impl ElectionSchedule {
                 self.phase = TermPhase::Stopping(reason)
             }
             (TermPhase::Starting | TermPhase::Active, None)
-                if self.postponed_since.is_some_and(|at| now >= at + votes.lease) =>
+                if self.postponed_since.is_some_and(|at| now >= at + self.max_postponement()) =>
             {
                 log::warn!(
                     target: "agent",
@@ -444,6 +459,7 @@ impl ElectionSchedule {
             is_witness: *is_witness,
             address_digest: address.as_deref().map_or(0, AddressConfig::digest),
             address_expires: has_address.then(|| expires.unwrap_or(Moment::ZERO)),
+            term_limit: self.term_limit(),
             readiness,
             role,
             finished_term: self.finished_term,

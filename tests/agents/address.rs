@@ -1,5 +1,7 @@
 //! Floating addresses on virtual hosts. The simulation tests the times (`tests/simulation/leader.rs`).
 
+mod release;
+
 use crate::harness::netns::{AddressHolders, Hosts};
 use crate::harness::peers::tool;
 use crate::harness::virtual_host::{Machine, boot, examples};

@@ -5,7 +5,7 @@ use super::hostile::{Choices, ELECTION, Liar, Scene};
 use super::simulated::Node;
 use super::simulated::NodeSettings;
 use super::simulated::Outbox;
-use serf::election::{Candidacy, Readiness, VotingRules};
+use serf::election::{Candidacy, Readiness, TermLimit, VotingRules};
 use serf::membership::{Config, Profile, SelfDescription};
 use serf::messaging::event_filter::EventFilter;
 use serf::messaging::queries::QueryLimits;
@@ -237,6 +237,7 @@ impl Environment {
             voters: [None, Some(2), Some(3)][script.below(3)],
             priority: 0,
             stop_time,
+            spare_time: Duration::ZERO,
             timeout,
         };
         let name = ELECTION.into();
@@ -249,6 +250,7 @@ impl Environment {
             is_ending: false,
             address_digest: 0,
             address_expires: (script.below(2) == 0).then_some(Moment::ZERO),
+            term_limit: [TermLimit::Lease, TermLimit::Address][script.below(2)],
             readiness,
             role,
             finished_term: 0,

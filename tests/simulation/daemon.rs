@@ -276,7 +276,7 @@ impl World {
             host.effect_limit = host.effect_limit.max(limit);
             host.is_unattended = true;
         }
-        if elections.lock().set_candidacies(scripts.candidacies()) {
+        if elections.lock().set_candidacies(self.hosts[at].release.adapt_candidacies(scripts.candidacies())) {
             is_busy = true;
             self.with_node(pid, Node::tick);
         }

@@ -201,7 +201,10 @@ impl Host {
             AddressStep::Remove => self.address_until = Moment::ZERO,
             _ if !self.has_link => return AddressResult::Unfit(AddressObstacle::NoLink),
             AddressStep::Inspect => {}
-            AddressStep::Hold { held_until, announces } => {
+            AddressStep::Hold { renews: false, announces, .. } if now < self.address_until => {
+                self.announcements += u32::from(announces);
+            }
+            AddressStep::Hold { held_until, announces, .. } => {
                 let lifetime = address_lifetime(held_until, clock.local(now));
                 let was_missing = self.address_until <= now;
                 assert!(!lifetime.is_zero(), "the kernel refuses an address without a lifetime");

@@ -1,12 +1,13 @@
 //! Elections in single situations. Each step of a [`Contest`] checks that there is at most one leader.
 
 pub(crate) mod contest;
+mod pauses;
 mod random_faults;
 
 use crate::host::Host;
 use crate::network::NetworkFaults;
 use crate::setup::{lan, percentiles};
-use contest::{Contest, MS, S, add_address, election};
+use contest::{Contest, MS, S, add_address, election, set_stop_time};
 use serf::election::{AddressObstacle, Reason};
 use serf::membership::Config;
 use serf::model::{Moment, NodeName, Role, Versions};
@@ -464,12 +465,19 @@ fn with_address(seed: u64, settings: Config) -> Contest {
 #[test]
 fn address_expires_before_the_next_leader_adds_it() {
     let detection = |millis| lan().with_detection_time(MS(millis));
-    for (settings, limit) in
-        [(lan(), 2500), (detection(1000), 2300), (detection(500), 2300), (detection(20_000), 9000)]
-    {
+    for (settings, stop_time, limit) in [
+        (lan(), None, 3020),
+        (lan(), Some(S(0)), 2250),
+        (detection(1000), None, 2300),
+        (detection(500), None, 2300),
+        (detection(20_000), None, 9000),
+    ] {
         let takeover = |seed| {
             let mut contest = with_address(seed, settings.clone());
             let leader = contest.leader();
+            if let Some(stop_time) = stop_time {
+                (0..3).for_each(|at| contest.reload(at, |host| set_stop_time(config(host), stop_time)));
+            }
             contest.run_for(S(20));
             assert_eq!(contest.vacant, Duration::ZERO, "the address has lapsed");
             if seed % 2 == 0 {
@@ -511,7 +519,7 @@ fn address_is_announced_after_a_takeover_and_a_partition_and_moves_with_the_link
 fn address_does_not_outlast_a_lowered_stop_time() {
     let mut contest = with_address(0, lan());
     for (stop_time, wait) in [(S(20), S(25)), (S(0), S(1))] {
-        (0..3).for_each(|at| contest.reload(at, |host| config(host).rules.stop_time = stop_time));
+        (0..3).for_each(|at| contest.reload(at, |host| set_stop_time(config(host), stop_time)));
         contest.run_for(wait);
     }
     let leader = contest.leader();

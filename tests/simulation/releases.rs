@@ -4,6 +4,7 @@
 use crate::host::Fact;
 use crate::process::Pid;
 use crate::world::World;
+use serf::election::{Candidacy, TermLimit};
 use serf::messaging::runs::RUN_QUERY;
 use serf::model::{JobId, JobOptions, NodeName, Versions};
 use serf::wire::datagram::Packer;
@@ -34,6 +35,17 @@ impl Release {
     /// Returns whether a member of this release gets an ordinary query instead of a job.
     pub(crate) fn is_plain(self) -> bool {
         matches!(self, Release::WithoutJobs | Release::Hashicorp)
+    }
+
+    /// Removes what earlier releases lack: their votes have no spare time, and their terms end with the lease.
+    pub(crate) fn adapt_candidacies(self, mut candidacies: Vec<Candidacy>) -> Vec<Candidacy> {
+        if self != Release::Current {
+            for candidacy in &mut candidacies {
+                candidacy.rules.spare_time = Duration::ZERO;
+                candidacy.term_limit = TermLimit::Lease;
+            }
+        }
+        candidacies
     }
 }
 

@@ -13,6 +13,7 @@
 use crate::config::AgentConfig;
 use crate::model::{JobId, JobOutcome, JobRecord, JobResult, Moment, RecoveredJob, compact};
 use crate::system::atomic_file::{self, append_to_file_name};
+use crate::system::shell::{OWN_PROGRAM, own_program};
 use crate::system::with_context;
 use crate::tasks::{DrainMap, EndedJob, IfUnstored, Launch, ScriptId};
 use crate::wire::payload::job::JobState;
@@ -21,7 +22,6 @@ use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::DirBuilderExt;
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -29,8 +29,6 @@ use std::process::Command;
 pub(crate) const KEEPER_FLAG: &str = "--keep-job";
 /// Argument of a keeper that must not start its script without a record.
 pub(super) const RECORD_REQUIRED: &str = "required";
-/// This program, even after an upgrade has replaced its file.
-const OWN_PROGRAM: &str = "/proc/self/exe";
 const DRAINS: &str = "drains";
 /// Number of finished jobs whose files are kept.
 pub(super) const MAX_FINISHED_JOBS: usize = 16;
@@ -82,8 +80,8 @@ impl JobFiles {
 
     /// Returns the command that prints the outcome of a running handler as soon as it has one.
     pub(super) fn waiting_command(&self, job: JobId, part: usize) -> Command {
-        let mut command = Command::new(OWN_PROGRAM);
-        command.arg0("serf-job").arg(KEEPER_FLAG).arg(self.folder.join(file_name(job, part)));
+        let mut command = own_program("serf-job");
+        command.arg(KEEPER_FLAG).arg(self.folder.join(file_name(job, part)));
         command
     }
 

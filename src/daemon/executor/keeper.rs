@@ -12,7 +12,7 @@ use super::job_files::{JobFiles, RECORD_REQUIRED, append_outcome, create_job_fil
 use super::kind::Kind;
 use super::orphans::register_sigchld;
 use super::running::SIGCHLD_TOKEN;
-use crate::daemon::signals::ignore_unused_signals;
+use crate::daemon::signals::{ignore_unused_signals, survive_signals};
 use crate::model::{JobOutcome, JobResult, Text};
 use crate::system::clock::Clock;
 use crate::system::shell::shell_command;
@@ -21,12 +21,10 @@ use crate::tasks::{ExecutionEnd, IfUnstored, WRITE_RETRY_INTERVAL};
 use crate::wire::payload::job::JobState;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 use mio::{Events, Poll};
-use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1};
 use std::ffi::OsString;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// Maximum time to wait for the disk. After that, the job goes on without a record, because its script may be the one
@@ -49,7 +47,7 @@ struct KeptJob {
 
 /// Runs the keeper with the arguments after `--keep-job`: the file, the record, whether the record is required, the time
 /// limit in milliseconds, and the script. With only the file, waits for the outcome of another keeper.
-pub(crate) fn run_keeper(arguments: &[OsString]) -> ExitCode {
+pub(in crate::daemon) fn run_keeper(arguments: &[OsString]) -> ExitCode {
     ignore_unused_signals();
     let output = match arguments {
         [path] => wait_for_keeper(Path::new(path)).unwrap_or_else(|_| JobFiles::STARTED.to_vec()),
@@ -67,15 +65,6 @@ pub(crate) fn run_keeper(arguments: &[OsString]) -> ExitCode {
     };
     print(&output);
     ExitCode::SUCCESS
-}
-
-/// Catches the signals that the agent acts on. A shutdown sends SIGTERM to all processes, and the keeper then has to
-/// record how the script has ended.
-fn survive_signals() {
-    for signal in [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1] {
-        // Registering fails only for signals that cannot be caught.
-        let _ = signal_hook::flag::register(signal, Arc::default());
-    }
 }
 
 /// Writes to the agent. An error only means that the agent has ended.

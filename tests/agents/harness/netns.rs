@@ -216,6 +216,11 @@ pub(crate) struct AddressHolders {
 }
 
 impl AddressHolders {
+    /// Returns how often the address has been added, renewed or removed.
+    pub(crate) fn num_changes(&self) -> usize {
+        self.monitor.text().matches(&format!(" inet {}/", self.address)).count()
+    }
+
     /// Returns the holders at the start, and after each change. The last entry is the current state.
     pub(crate) fn history(&self) -> Vec<BTreeSet<u8>> {
         let text = self.monitor.text();

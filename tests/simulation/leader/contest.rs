@@ -4,7 +4,7 @@ use crate::daemon::Signal;
 use crate::host::{CHECK, Host, service_check};
 use crate::network::LinkFault;
 use crate::world::World;
-use serf::election::{ElectionStatus, VotingRules};
+use serf::election::{DEFAULT_SPARE_TIME, ElectionStatus, VotingRules};
 use serf::membership::Config;
 use serf::model::Network;
 use serf::tasks::{AddressConfig, ElectionConfig};
@@ -19,7 +19,7 @@ pub(crate) const STEP: Duration = Duration::from_millis(10);
 
 /// Returns the election with its default settings.
 pub(crate) fn election(voters: Option<usize>) -> ElectionConfig {
-    let rules = VotingRules { voters, priority: 0, stop_time: S(1), timeout: S(5) };
+    let rules = VotingRules { voters, priority: 0, stop_time: S(1), spare_time: S(0), timeout: S(5) };
     let name = "vip".into();
     let start = "start".into();
     let stop = "stop".into();
@@ -42,8 +42,16 @@ pub(crate) fn add_address(config: &mut ElectionConfig, has_scripts: bool) {
     if !has_scripts {
         config.start = Default::default();
         config.stop = Default::default();
-        config.rules.stop_time = Default::default();
+        config.rules.stop_time = Duration::ZERO;
+        config.rules.spare_time = DEFAULT_SPARE_TIME;
     }
+}
+
+/// Sets `stop_time` as a configuration file does.
+pub(crate) fn set_stop_time(config: &mut ElectionConfig, stop_time: Duration) {
+    config.rules.stop_time = stop_time;
+    config.rules.spare_time = Duration::ZERO;
+    config.rules.timeout = config.rules.timeout.max(stop_time);
 }
 
 impl Host {

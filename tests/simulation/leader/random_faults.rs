@@ -4,13 +4,14 @@
 //! * A leader steps down only for a member that then leads, unless a further fault occurs ([`Run::check_handover`]).
 //! * There is a leader within [`MAX_VACANCY`] whenever a majority is connected and one of its members is healthy.
 //!
-//! `SERF_SIM_RUNS=2000` runs 2,000 seeds.
+//! In a third of the runs, some agents behave like release 1.2.0. `SERF_SIM_RUNS=2000` runs 2,000 seeds.
 
-use super::contest::{Contest, MS, S, STEP, add_address, election};
+use super::contest::{Contest, MS, S, STEP, add_address, election, set_stop_time};
 use crate::chaos::{run, runs};
 use crate::daemon::INTERRUPT_TIME;
 use crate::host::Host;
 use crate::network::NetworkFaults;
+use crate::releases::Release;
 use crate::setup::{by_effort, lan};
 use crate::tally::Tally;
 use fastrand::Rng;
@@ -42,7 +43,7 @@ struct Run {
     was_handing_over: bool,
 }
 
-fn pick<T: Copy>(rng: &mut Rng, values: &[T]) -> T {
+pub(super) fn pick<T: Copy>(rng: &mut Rng, values: &[T]) -> T {
     values[rng.usize(..values.len())]
 }
 
@@ -56,6 +57,8 @@ impl Run {
         // A lease plus `stop_time` above three seconds has to be the same on all hosts.
         let has_long_stop_time = rng.u8(..8) == 0;
         let has_address = rng.bool();
+        let has_scripts = rng.bool();
+        let is_upgrading = rng.u8(..3) == 0;
         for number in 0..n {
             let mut config = election(Some(n));
             config.rules.priority = pick(&mut rng, &[0, 0, 0, 1, 2]);
@@ -65,11 +68,20 @@ impl Run {
             let detection_time = S(if has_long_stop_time { 5 } else { pick(&mut rng, &[1, 3, 5, 5]) });
             let longest_stop = config.rules.stop_time - INTERRUPT_TIME - STEP * 4;
             if has_address && !config.is_witness {
-                add_address(&mut config, has_long_stop_time || !seed.is_multiple_of(3));
+                let stop_time = config.rules.stop_time;
+                add_address(&mut config, has_scripts);
+                if has_long_stop_time {
+                    set_stop_time(&mut config, stop_time);
+                } else if !has_scripts && rng.bool() {
+                    set_stop_time(&mut config, pick(&mut rng, &[Duration::ZERO, stop_time]));
+                }
             }
             elections.push(config.clone());
             contest.add_host(&format!("m{number}"), Some(config), |host| {
                 host.settings = lan().with_detection_time(detection_time);
+                if is_upgrading && rng.bool() {
+                    host.release = Release::WithoutStamps;
+                }
                 host.drift = pick(&mut rng, &[-0.01, 0.0, 0.01]);
                 host.start_takes = MS(pick(&mut rng, &[10, 100, 1500]));
                 host.stop_takes = pick(&mut rng, &[STEP, longest_stop, longest_stop]);
@@ -262,7 +274,8 @@ impl Run {
             self.contest.world.is_running(at) && hosts[at].election.is_some() && !hosts[at].is_stopping()
         };
         let reaches = |a: usize, b: usize| {
-            let row = world.node(hosts[a].pid).members().row(&hosts[b].name);
+            // A process has not joined a member that it knows only from its snapshot or from a list of failures.
+            let row = world.node(hosts[a].pid).members().row(&hosts[b].name).filter(|row| !row.is_secondhand);
             let is_known =
                 row.is_some_and(|row| row.status() != Status::Left && row.meta.tags().value("vip").is_some());
             is_known && (a == b || world.network.loss(hosts[a].addr, hosts[b].addr) == 0.0)

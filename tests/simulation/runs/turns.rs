@@ -29,7 +29,7 @@ pub(crate) fn election() -> ElectionConfig {
         address: None,
         check: Some(CHECK.into()),
         is_witness: false,
-        rules: VotingRules { voters: Some(3), priority: 0, stop_time: S(1), timeout: S(5) },
+        rules: VotingRules { voters: Some(3), priority: 0, stop_time: S(1), spare_time: S(0), timeout: S(5) },
     }
 }
 

@@ -1,0 +1,196 @@
+//! The pauses that a floating address outlasts, and the limits that keep the longer times safe.
+//!
+//! `SERF_SIM_RUNS=2000` runs 2,000 seeds.
+
+use super::config;
+use super::contest::{Contest, MS, S, STEP, add_address, election, set_stop_time};
+use super::random_faults::pick;
+use crate::chaos::{run, runs};
+use crate::host::Host;
+use crate::releases::Release;
+use crate::setup::{by_effort, lan};
+use crate::tally::Tally;
+use fastrand::Rng;
+use serf::election::ADDRESS_EXPIRY_DELAY;
+use serf::membership::{Config, Profile};
+use serf::model::Moment;
+use std::time::Duration;
+
+/// Longest pause in which an address with a `stop_time` of 8 s is still renewed rarely.
+const QUIET_PAUSE: Duration = Duration::from_secs(5);
+
+/// A configuration of the address, and the pause that the manual states for it.
+#[derive(Clone, Copy)]
+struct Setting {
+    name: &'static str,
+    stop_time: Option<Duration>,
+    start: &'static str,
+    stop: &'static str,
+    pause: Duration,
+}
+
+const DEFAULT: Setting =
+    Setting { name: "default", stop_time: None, start: "", stop: "", pause: Duration::from_millis(1400) };
+const FAST: Setting =
+    Setting { name: "fast", stop_time: Some(Duration::ZERO), pause: Duration::from_millis(700), ..DEFAULT };
+const CALM: Setting = Setting {
+    name: "calm",
+    stop_time: Some(Duration::from_secs(8)),
+    pause: Duration::from_secs(7),
+    ..DEFAULT
+};
+const SETTINGS: [Setting; 6] = [
+    DEFAULT,
+    FAST,
+    CALM,
+    Setting { name: "default with `start`", start: "start", ..DEFAULT },
+    Setting { name: "default with both scripts", start: "start", stop: "stop", ..DEFAULT },
+    Setting { name: "calm with `start`", start: "start", ..CALM },
+];
+
+fn configure(host: &mut Host, setting: Setting) {
+    let config = config(host);
+    add_address(config, !setting.stop.is_empty());
+    config.start = setting.start.into();
+    config.stop = setting.stop.into();
+    if let Some(stop_time) = setting.stop_time {
+        set_stop_time(config, stop_time);
+    }
+}
+
+/// Creates a cluster whose address has been on one host for a random time.
+fn settle(size: usize, setting: Setting, timings: Config, rng: &mut Rng) -> Contest {
+    let mut contest = Contest::new(rng.u64(..), timings);
+    for number in 0..size {
+        contest.add_host(&format!("m{number}"), Some(election(Some(size))), |host| {
+            configure(host, setting);
+            host.drift = pick(rng, &[-0.01, 0.0, 0.01]);
+        });
+    }
+    while contest.leaders().is_empty() {
+        assert!(contest.world.now < Moment::ZERO + S(60), "no leader: {}", contest.describe());
+        contest.step();
+    }
+    contest.run_for(S(2) + MS(rng.u64(..6000)));
+    contest
+}
+
+/// Advances the time, and checks that the lifetime of the leader's address never ends. Returns the times of renewals.
+fn expect_no_lapse(contest: &mut Contest, leader: usize, length: Duration) -> Vec<Moment> {
+    let mut renewals = Vec::new();
+    let end = contest.world.now + length;
+    while contest.world.now < end {
+        let before = contest.world.hosts[leader].address_until;
+        contest.step();
+        let now = contest.world.now;
+        let until = contest.world.hosts[leader].address_until;
+        // The simulated kernel removes the address as late as it may, but a real one usually does so at once.
+        assert!(now + ADDRESS_EXPIRY_DELAY < until, "a lapse at {now}: {}", contest.describe());
+        renewals.extend((until != before).then_some(now));
+    }
+    renewals
+}
+
+fn run_pause(seed: u64) -> (Tally, Duration) {
+    let mut rng = Rng::with_seed(seed);
+    let setting = SETTINGS[seed as usize % SETTINGS.len()];
+    let mut contest = settle(pick(&mut rng, &[3, 3, 4, 5]), setting, lan(), &mut rng);
+    let leader = contest.leader();
+    let others = contest.all_but(&[leader]);
+    for at in &others {
+        contest.world.hosts[*at].release = pick(&mut rng, &[Release::Current, Release::WithoutStamps]);
+    }
+    let shorter = MS(rng.u64(1..setting.pause.as_millis() as u64));
+    let length = pick(&mut rng, &[setting.pause, setting.pause, setting.pause.min(QUIET_PAUSE), shorter]);
+    let mut renewals = expect_no_lapse(&mut contest, leader, S(4));
+    if rng.bool() {
+        contest.world.tally.count("pauses");
+        others.iter().for_each(|at| contest.pause(*at, length));
+    } else {
+        contest.world.tally.count("losses of all packets");
+        let all = contest.all_but(&[]);
+        contest.cut(&all, &all, length);
+    }
+    renewals.extend(expect_no_lapse(&mut contest, leader, length + S(12)));
+    if setting.stop_time == CALM.stop_time && length <= QUIET_PAUSE {
+        // The clock of the leader can be 1 % fast.
+        let is_rare = |pair: &[Moment]| pair[1].since(pair[0]) >= MS(2970) - STEP;
+        assert!(renewals.windows(2).all(is_rare), "renewals at {renewals:?}");
+    }
+    contest.world.tally.count(setting.name);
+    (contest.world.tally, length)
+}
+
+#[test]
+fn healthy_leader_keeps_its_address_through_one_pause_or_one_loss_of_all_packets() {
+    let expected = [&SETTINGS.map(|setting| setting.name)[..], &["pauses", "losses of all packets"]].concat();
+    run("leader::pauses::healthy", 0..runs(by_effort(24, 120)), &expected, run_pause);
+}
+
+/// The other voters forget their votes at the worst time, and wait only for the times of release 1.2.0.
+fn run_upgrade(seed: u64) -> (Tally, Duration) {
+    let mut rng = Rng::with_seed(seed);
+    let profiles = [Profile::Lan, Profile::Wan, Profile::Local].map(Config::for_profile);
+    let detection_times = [1000, 6000, 7500].map(|millis| lan().with_detection_time(MS(millis)));
+    let all_timings = [profiles, detection_times].concat();
+    let timings = all_timings[seed as usize % all_timings.len()].clone();
+    let hold = S(3).max(timings.probe_interval * 2);
+    let mut contest = settle(3, DEFAULT, timings, &mut rng);
+    let leader = contest.leader();
+    let others = contest.all_but(&[leader]);
+    for at in &others {
+        contest.world.hosts[*at].release = Release::WithoutStamps;
+    }
+    contest.run_for(S(6));
+    for at in contest.all_but(&[]) {
+        assert_eq!(contest.status(at).expect("the host takes part").warnings, [""; 0]);
+    }
+    contest.split(&[leader], S(1000));
+    for at in &others {
+        contest.kill(*at);
+        contest.boot(*at, true);
+    }
+    // Otherwise both can wait for a connection to the old leader until its votes have long expired.
+    contest.world.join(contest.world.hosts[others[0]].pid, contest.world.hosts[others[1]].addr);
+    // The address stays longest if the agent ends after its last renewal, but before it removes the address.
+    contest.run_for(hold - MS(rng.u64(1000..2000)));
+    if rng.bool() {
+        contest.kill(leader);
+    } else {
+        contest.pause(leader, S(1000));
+    }
+    contest.run_for(S(15));
+    assert!(contest.leaders().iter().any(|at| others.contains(at)), "{}", contest.describe());
+    (contest.world.tally, hold)
+}
+
+#[test]
+fn default_is_safe_beside_restarted_voters_of_release_1_2_0_with_all_timings() {
+    run("leader::pauses::default", 0..runs(by_effort(12, 60)), &[], run_upgrade);
+}
+
+#[test]
+fn stop_script_keeps_its_whole_stop_time_even_if_a_reload_has_added_it() {
+    let mut contest = settle(3, CALM, lan(), &mut Rng::with_seed(0));
+    let leader = contest.leader();
+    contest.reload(leader, |host| {
+        configure(host, Setting { start: "start", stop: "stop", ..CALM });
+        host.stop_takes = MS(7950);
+    });
+    contest.run_for(S(1));
+    assert!(contest.world.hosts[leader].has_effect);
+    contest.split(&[leader], S(100));
+    contest.run_for(S(12));
+    assert_ne!(contest.leader(), leader);
+}
+
+#[test]
+fn lost_link_is_noticed_between_two_rare_renewals() {
+    for seed in 0..4 {
+        let mut contest = settle(3, CALM, lan(), &mut Rng::with_seed(seed));
+        let leader = contest.leader();
+        contest.world.hosts[leader].has_link = false;
+        contest.run_for(MS(400));
+        assert!(contest.leaders().iter().any(|at| *at != leader), "{}", contest.describe());
+    }
+}
