@@ -31,7 +31,11 @@ fn main() -> ExitCode {
         Ok(Some(members)) => run_crowd(&mut arguments, members),
         Ok(None) if arguments.contains("--dns") => run_alone(&mut arguments, "", dns::measure),
         Ok(None) if arguments.contains("--run") => run_alone(&mut arguments, "", run::measure),
-        Ok(None) if arguments.contains("--takeover") => run_alone(&mut arguments, "", takeover::measure),
+        Ok(None) if arguments.contains("--takeover") => {
+            arguments.values_from_str("--part").map_err(Into::into).and_then(|parts: Vec<String>| {
+                run_alone(&mut arguments, "", |program| takeover::measure(program, &parts))
+            })
+        }
         Ok(None) => plan(arguments).and_then(|plan| run(&plan)),
         Err(why) => Err(why.into()),
     };

@@ -1,105 +1,238 @@
-//! Measures how long a floating address needs to move away from a host that is cut off, beside keepalived.
-//!
-//! `scripts/bench` runs this in namespaces with an empty `/run`. The hosts, files and processes end with the
-//! namespaces.
+//! Measures a floating address: how soon it moves, beside keepalived; which pauses and losses it outlasts; and whether
+//! two hosts ever have it.
 
-use crate::cluster::{Outcome, Program, TIMEOUT};
+mod hosts;
+
+use crate::cluster::{Outcome, Program};
 use crate::scenarios::{Figure, median};
-use std::process::{Command, Stdio};
+use hosts::{Group, HOSTS, IPV4, IPV6, Network, all_but, shell};
 use std::time::{Duration, Instant};
-use std::{fs, thread};
+use std::{fs, hint, thread};
 
-const HOSTS: [u8; 3] = [1, 2, 3];
 const ROUNDS: u32 = 10;
-const ADDRESS: &str = "10.99.0.100/32";
+/// Time after a takeover in which the old holder returns to the group.
+const SETTLING_TIME: Duration = Duration::from_secs(8);
+/// Resolution of the tolerated pause.
+const PAUSE_STEP: Duration = Duration::from_millis(100);
+const LOSS_TIME: Duration = Duration::from_secs(600);
 
-/// Runs a shell script, and returns its output.
-fn shell(script: &str) -> Outcome<String> {
-    let output = Command::new("sh").args(["-ec", script]).output()?;
-    if !output.status.success() {
-        return Err(format!("'{script}' has failed: {}", String::from_utf8_lossy(&output.stderr)).into());
-    }
-    Ok(String::from_utf8(output.stdout)?)
+/// A name for the command line, and the function that measures this part.
+type Part = (&'static str, fn(&Program, &Network) -> Outcome<Vec<Figure>>);
+
+const PARTS: [Part; 4] = [
+    ("default", measure_default),
+    ("stop-times", measure_stop_times),
+    ("holders", measure_holders),
+    ("loss", measure_loss),
+];
+
+/// Failure of the host that has the address.
+#[derive(Clone, Copy)]
+enum Fault {
+    Cut,
+    Kill,
+    Freeze,
 }
 
-/// Waits until exactly one of these hosts has the address, and returns that host.
-fn wait_for_holder(group: &str, hosts: &[u8]) -> Outcome<u8> {
-    let start = Instant::now();
-    while start.elapsed() < TIMEOUT {
-        let mut holders = Vec::new();
-        for host in hosts {
-            holders.extend(shell(&format!("ip -n {group}{host} addr"))?.contains(ADDRESS).then_some(*host));
+/// Runs the parts with these names, or all parts if there are no names.
+pub fn measure(program: &Program, names: &[String]) -> Outcome<Vec<Figure>> {
+    let known = PARTS.map(|(name, _)| name);
+    if let Some(unknown) = names.iter().find(|name| !known.contains(&name.as_str())) {
+        return Err(format!("takeover has no part '{unknown}'; use one of: {}", known.join(" ")).into());
+    }
+    let network = Network::build()?;
+    let mut figures = Vec::new();
+    for (name, measure) in PARTS {
+        if names.is_empty() || names.iter().any(|wanted| wanted == name) {
+            eprintln!("takeover: {name}");
+            figures.extend(measure(program, &network)?);
         }
-        if let [holder] = holders[..] {
-            return Ok(holder);
-        }
-        thread::sleep(Duration::from_millis(10));
     }
-    Err(format!("the group '{group}' has no single holder of the address").into())
+    Ok(figures)
 }
 
-/// Starts three hosts on a bridge, each with the command that `command_for` returns for its number. Returns the median
-/// seconds from cutting off the holder of the address until another host has it.
-fn measure_group(group: &str, command_for: impl Fn(u8) -> Outcome<Vec<String>>) -> Outcome<f64> {
-    shell(&format!("ip link add {group} up type bridge"))?;
-    for host in HOSTS {
-        let name = format!("{group}{host}");
-        shell(&format!(
-            "ip netns add {name}; ip link add {name} up master {group} type veth peer name eth0 netns {name}
-             ip -n {name} link set lo up; ip -n {name} link set eth0 up
-             ip -n {name} addr add 10.99.0.{host}/24 dev eth0"
-        ))?;
-        let mut command = Command::new("ip");
-        command.args(["netns", "exec", &name]).args(command_for(host)?);
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
-    }
-    let mut seconds = Vec::new();
-    for round in 0..ROUNDS {
-        wait_for_holder(group, &HOSTS)?;
-        // Lets the group settle. The growing pause spreads the cuts over the interval of the holder's messages.
-        thread::sleep(Duration::from_secs(8) + Duration::from_secs(1) * round / ROUNDS);
-        let old = wait_for_holder(group, &HOSTS)?;
-        let others: Vec<u8> = HOSTS.into_iter().filter(|host| *host != old).collect();
-        shell(&format!("ip link set {group}{old} nomaster"))?;
-        let start = Instant::now();
-        wait_for_holder(group, &others)?;
-        seconds.push(start.elapsed().as_secs_f64());
-        shell(&format!("ip link set {group}{old} master {group}"))?;
-    }
-    Ok(median(seconds))
+fn measure_default(program: &Program, network: &Network) -> Outcome<Vec<Figure>> {
+    let election = format!(r#""address": "{IPV4}""#);
+    let usual = measure_times(network, start_agents(program, &election, "")?)?;
+    let fast = measure_takeover(network, &mut start_agents(program, &election, "-detection-time=1s")?)?;
+    let keepalived = measure_takeover(network, &mut Group::start(keepalived_command)?)?;
+    Ok(vec![
+        ("takeover of a floating address among 3 hosts (s)", usual.takeover),
+        ("takeover with `detection_time` 1s (s)", fast),
+        ("takeover with keepalived and its default settings (s)", keepalived),
+        ("takeover, divided by that of keepalived", usual.takeover / keepalived),
+        ("takeover with `detection_time` 1s, divided by that of keepalived", fast / keepalived),
+        ("pause of the other voters without a lapse (s)", usual.pause),
+    ])
 }
 
-pub fn measure(program: &Program) -> Outcome<Vec<Figure>> {
-    let configure = |keys: &str| {
-        fs::write("/run/vip.json", format!(r#"{{"leader": {{"vip": {{"voters": 3, {keys}}}}}}}"#))
+fn measure_stop_times(program: &Program, network: &Network) -> Outcome<Vec<Figure>> {
+    let measure = |stop_time: &str| {
+        let election = format!(r#""address": "{IPV4}", "stop_time": "{stop_time}""#);
+        measure_times(network, start_agents(program, &election, "")?)
     };
-    configure(&format!(r#""address": "{ADDRESS}""#))?;
-    // Release 1.1.0 needs scripts.
-    if shell(&format!("'{}' agent -check-config -config-file=/run/vip.json", program.path.display())).is_err()
-    {
-        let start = format!("ip addr replace {ADDRESS} dev eth0");
-        let stop = format!("ip addr del {ADDRESS} dev eth0");
-        configure(&format!(r#""interval": "1s", "start": "{start}", "stop": "{stop}""#))?;
+    let fast = measure("0s")?;
+    let calm = measure("8s")?;
+    Ok(vec![
+        ("takeover with `stop_time` 0s (s)", fast.takeover),
+        ("pause without a lapse with `stop_time` 0s (s)", fast.pause),
+        ("takeover with `stop_time` 8s (s)", calm.takeover),
+        ("pause without a lapse with `stop_time` 8s (s)", calm.pause),
+    ])
+}
+
+fn measure_holders(program: &Program, network: &Network) -> Outcome<Vec<Figure>> {
+    let ipv4_before = network.histories().ipv4.overlap;
+    let ipv6_before = network.histories().ipv6.overlap;
+    let ipv6_removals_before = network.histories().ipv6.removals;
+    let mut group = start_agents(program, &format!(r#""address": ["{IPV4}", "{IPV6}"]"#), "")?;
+    for round in 0..ROUNDS {
+        for fault in [Fault::Cut, Fault::Kill, Fault::Freeze] {
+            force_takeover(network, &mut group, fault, round)?;
+        }
     }
-    let agent = |host: u8, flags: &str| {
+    // An overlap counts when it ends.
+    thread::sleep(SETTLING_TIME);
+    drop(group);
+    network.wait_until(|holders| holders.is_empty())?;
+    let histories = network.histories();
+    if histories.ipv6.removals - ipv6_removals_before < ROUNDS * 3 {
+        return Err("the IPv6 address has not moved with the IPv4 address".into());
+    }
+    Ok(vec![
+        (
+            "two holders of an IPv4 address in 30 failures (s)",
+            (histories.ipv4.overlap - ipv4_before).as_secs_f64(),
+        ),
+        (
+            "two holders of an IPv6 address in 30 failures (s)",
+            (histories.ipv6.overlap - ipv6_before).as_secs_f64(),
+        ),
+    ])
+}
+
+fn measure_loss(program: &Program, network: &Network) -> Outcome<Vec<Figure>> {
+    let _group = start_agents(program, &format!(r#""address": "{IPV4}""#), "")?;
+    settle(network, 0)?;
+    let run_nft = |rules: &str| {
+        HOSTS.into_iter().try_for_each(|host| shell(&format!("ip netns exec h{host} nft '{rules}'")))
+    };
+    let before = network.histories().ipv4.removals;
+    run_nft(
+        "add table inet loss; add chain inet loss input { type filter hook input priority 0; }; \
+         add rule inet loss input iifname eth0 numgen random mod 10 == 0 drop",
+    )?;
+    let end = Instant::now() + LOSS_TIME;
+    let cores = thread::available_parallelism()?.get();
+    thread::scope(|scope| {
+        for _ in 0..cores {
+            scope.spawn(|| {
+                while Instant::now() < end {
+                    hint::spin_loop();
+                }
+            });
+        }
+    });
+    run_nft("delete table inet loss")?;
+    let lapses = network.histories().ipv4.removals - before;
+    Ok(vec![("lapses in ten minutes with 10 % packet loss and busy cores", lapses.into())])
+}
+
+/// Starts agents whose election has these keys.
+fn start_agents(program: &Program, keys: &str, flags: &str) -> Outcome<Group> {
+    fs::write("/run/vip.json", format!(r#"{{"leader": {{"vip": {{"voters": 3, {keys}}}}}}}"#))?;
+    Group::start(|host| {
         let line = format!(
-            "agent -node=n{host} -bind=10.99.0.{host} -retry-join=10.99.0.1 -config-file=/run/vip.json {flags}"
+            "agent -node=n{host} -bind=10.99.0.{host} -retry-join=10.99.0.{} -config-file=/run/vip.json {flags}",
+            host % 3 + 1
         );
         let arguments = line.split_whitespace().map(String::from);
         Ok([program.path.display().to_string()].into_iter().chain(arguments).collect())
-    };
-    let keepalived = |host: u8| {
-        let instance = format!("interface eth0\nvirtual_router_id 7\npriority {}", 103 - host);
-        let text = format!("vrrp_instance vip {{\n{instance}\nvirtual_ipaddress {{\n{ADDRESS}\n}}\n}}\n");
-        fs::write(format!("/run/{host}.conf"), text)?;
-        let line = format!("keepalived -n -P -f /run/{host}.conf -p /run/{host}.pid -r /run/{host}.vrrp");
-        Ok(line.split(' ').map(String::from).collect())
-    };
-    let usual = measure_group("usual", |host| agent(host, ""))?;
-    let fast = measure_group("fast", |host| agent(host, "-detection-time=1s"))?;
-    Ok(vec![
-        ("takeover of a floating address among 3 hosts (s)", usual),
-        ("takeover with `detection_time` 1s (s)", fast),
-        ("takeover with keepalived and its default settings (s)", measure_group("vrrp", keepalived)?),
-    ])
+    })
+}
+
+fn keepalived_command(host: u8) -> Outcome<Vec<String>> {
+    let instance = format!("interface eth0\nvirtual_router_id 7\npriority {}", 103 - host);
+    let text = format!("vrrp_instance vip {{\n{instance}\nvirtual_ipaddress {{\n{IPV4}\n}}\n}}\n");
+    fs::write(format!("/run/{host}.conf"), text)?;
+    let line = format!("keepalived -n -P -f /run/{host}.conf -p /run/{host}.pid -r /run/{host}.vrrp");
+    Ok(line.split(' ').map(String::from).collect())
+}
+
+/// Lets the group settle, and returns the holder of the address. The time grows with the round, which spreads the
+/// faults over the interval of the holder's messages.
+fn settle(network: &Network, round: u32) -> Outcome<u8> {
+    network.wait_for_holder()?;
+    thread::sleep(SETTLING_TIME + Duration::from_secs(1) * round / ROUNDS);
+    network.wait_for_holder()
+}
+
+/// Makes the holder of the address fail until another host has the address. Returns the time that this has taken.
+fn force_takeover(network: &Network, group: &mut Group, fault: Fault, round: u32) -> Outcome<Duration> {
+    let old = settle(network, round)?;
+    match fault {
+        Fault::Cut => shell(&format!("ip link set port{old} nomaster"))?,
+        Fault::Kill => group.signal("KILL", &[old])?,
+        Fault::Freeze => group.signal("STOP", &[old])?,
+    }
+    let start = Instant::now();
+    let end = network.wait_until(|holders| holders.iter().any(|host| *host != old))?;
+    if !matches!(fault, Fault::Cut) {
+        // An agent that returns removes its old addresses, which would hide that the kernel has kept them.
+        thread::sleep(Duration::from_secs(2));
+    }
+    match fault {
+        Fault::Cut => shell(&format!("ip link set port{old} master switch"))?,
+        Fault::Kill => group.restart(old)?,
+        Fault::Freeze => group.signal("CONT", &[old])?,
+    }
+    Ok(end - start)
+}
+
+/// Returns the median seconds from cutting off the holder of the address until another host has it.
+fn measure_takeover(network: &Network, group: &mut Group) -> Outcome<f64> {
+    let seconds = |round| Ok(force_takeover(network, group, Fault::Cut, round)?.as_secs_f64());
+    Ok(median((0..ROUNDS).map(seconds).collect::<Outcome<_>>()?))
+}
+
+/// The two times between which `stop_time` chooses, in seconds.
+struct Times {
+    takeover: f64,
+    pause: f64,
+}
+
+fn measure_times(network: &Network, mut group: Group) -> Outcome<Times> {
+    let takeover = measure_takeover(network, &mut group)?;
+    Ok(Times { takeover, pause: measure_pause(network, &group)?.as_secs_f64() })
+}
+
+/// Returns the longest pause of the other voters that the address outlasts [`ROUNDS`] times in a row.
+fn measure_pause(network: &Network, group: &Group) -> Outcome<Duration> {
+    // The search begins with a pause that lasts until the address lapses.
+    let others = all_but(settle(network, 0)?);
+    group.signal("STOP", &others)?;
+    let start = Instant::now();
+    let until_lapse = network.wait_until(|holders| holders.is_empty())? - start;
+    group.signal("CONT", &others)?;
+    let mut pause = PAUSE_STEP * until_lapse.div_duration_f64(PAUSE_STEP) as u32;
+    while !pause.is_zero() && !outlasts_pauses(network, group, pause)? {
+        pause -= PAUSE_STEP;
+    }
+    Ok(pause)
+}
+
+fn outlasts_pauses(network: &Network, group: &Group, pause: Duration) -> Outcome<bool> {
+    let others = all_but(settle(network, 0)?);
+    let before = network.histories().ipv4.removals;
+    for round in 0..ROUNDS {
+        group.signal("STOP", &others)?;
+        thread::sleep(pause);
+        group.signal("CONT", &others)?;
+        // The growing time spreads the pauses over the interval of the votes.
+        thread::sleep(Duration::from_secs(3) + Duration::from_millis(500) * round / ROUNDS);
+        if network.histories().ipv4.removals != before {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
