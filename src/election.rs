@@ -25,6 +25,8 @@
 //! | `holds` | for how long the votes are held, how often they are renewed, and why that is safe |
 //! | `older_agents` | the rule for agents that cannot vote |
 //! | `agreement` | warnings about settings that differ |
+//! | `watch` | whether this member can be reached in the network of the floating addresses |
+//! | `inquiries` | the messages for `watch` |
 //! | `reason` | why this member is not the leader |
 //! | `exchange`, `step` | types for the callers, and for all rules |
 //!
@@ -36,11 +38,13 @@ mod contest;
 mod exchange;
 mod group;
 mod holds;
+mod inquiries;
 mod older_agents;
 mod reach;
 mod reason;
 mod step;
 mod voter;
+mod watch;
 
 use crate::membership::{Effects, Members, Row, Target, Transmit};
 use crate::model::{Moment, Role};
@@ -52,7 +56,7 @@ use contest::{Election, Release};
 pub(crate) use exchange::MIN_ADDRESS_LIFETIME;
 pub use exchange::{
     ADDRESS_EXPIRY_DELAY, Candidacy, DEFAULT_SPARE_TIME, ElectionResult, ElectionStatus, MAX_STOP_TIME,
-    Readiness, TermLimit, VotingRules,
+    Observation, Readiness, TermLimit, VotingRules,
 };
 use fastrand::Rng;
 use older_agents::Pings;
@@ -136,6 +140,8 @@ impl Elections {
                     {
                         *expires = new;
                     }
+                    // An observation can wait for the next step, which the requests of the leader cause soon.
+                    known.candidacy.observation.clone_from(&new.observation);
                     if known.candidacy == new {
                         continue;
                     }
@@ -226,14 +232,7 @@ impl Elections {
                 }
             }
             BallotKind::Release(precedence) => {
-                self.voter.release_vote(&ballot, precedence, now);
-                let is_free = self
-                    .voter
-                    .latest_vote(&ballot.election)
-                    .is_none_or(|vote| vote.holder != ballot.from || vote.released.is_some());
-                if let Some(election) = election.filter(|_| is_free) {
-                    election.record_resignation(&ballot.from);
-                }
+                handle_release(election, &mut self.voter, &ballot, precedence, now);
             }
             BallotKind::Settings { settings, wants_response } => {
                 let Some(election) = election else { return };
@@ -244,6 +243,13 @@ impl Elections {
                     let settings = own_settings(election, self.lease);
                     let kind = BallotKind::Settings { settings, wants_response: false };
                     let response = Ballot { from: members.local_name().clone(), kind, ..ballot };
+                    send_ballot(response, sender, effects);
+                }
+            }
+            BallotKind::Inquiry { .. } | BallotKind::Sighting { .. } => {
+                let Some(election) = election else { return };
+                if let Some(response) = inquiries::handle_ballot(election, ballot, self.process, members, now)
+                {
                     send_ballot(response, sender, effects);
                 }
             }
@@ -309,6 +315,8 @@ impl Elections {
                 election.group.update_from_table(&election.candidacy, members, now);
             }
             self.advance_election(election, &ctx, rng, effects);
+            election.watch.update(&election.candidacy, &election.group, election.confirmed, now);
+            inquiries::send_if_due(election, self.process, &ctx, effects);
             agreement::update_warnings(election, &ctx);
             let is_releasing =
                 |release: &Release| release.ends_term && !ctx.has_passed(release.since + LAST_RELEASE_TIME);
@@ -430,6 +438,22 @@ impl Elections {
                 send_ballot(settings, row, effects);
             }
         }
+    }
+}
+
+fn handle_release(
+    election: Option<&mut Election>,
+    voter: &mut Voter,
+    ballot: &Ballot,
+    precedence: Precedence,
+    now: Moment,
+) {
+    voter.release_vote(ballot, precedence, now);
+    let is_free = voter
+        .latest_vote(&ballot.election)
+        .is_none_or(|vote| vote.holder != ballot.from || vote.released.is_some());
+    if let Some(election) = election.filter(|_| is_free) {
+        election.record_resignation(&ballot.from);
     }
 }
 

@@ -45,7 +45,7 @@ pub use label::Label;
 pub use member::{Member, Status, Versions};
 pub use moment::Moment;
 pub use name::{MAX_STRICT_NAME_LEN, NodeName};
-pub use network::Network;
+pub use network::{HardwareAddress, Network};
 pub use number::parse_number;
 pub(crate) use problem::problem;
 pub use problem::{Context, Problem};

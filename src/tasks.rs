@@ -13,6 +13,8 @@
 //! | `checks` | a [`Check`] runs at an interval; the result is a tag |
 //! | `elections` | an [`ElectionConfig`] runs `start` while this member has the lease, and `stop` afterwards; the role is a tag |
 //! | `addresses` | the leader of an election holds the addresses of an [`AddressConfig`] |
+//! | `tenure` | the lapses of these addresses are counted |
+//! | `questions` | each candidate asks for these addresses in their network |
 //! | `tags` | [`OwnTags`] merges these tags with those of the configuration and of the operator |
 //!
 //! The owner executes the [`Action`]s of [`Scripts::tick`], and then passes [`Scripts::take_progress`] to the snapshot.
@@ -30,9 +32,11 @@ mod execution;
 mod handlers;
 mod jobs;
 mod progress;
+mod questions;
 mod responses;
 mod storage;
 mod tags;
+mod tenure;
 
 use crate::election::{Candidacy, ElectionResult};
 use crate::messaging::runs::MAX_TIMEOUT;
@@ -59,6 +63,7 @@ use handlers::HandlerQueues;
 pub use handlers::MAX_QUEUED_BYTES;
 pub use handlers::{EventScript, MAX_QUEUED_EVENTS};
 use jobs::ScriptJobs;
+pub use questions::{Arrivals, Asker, WatchResult, WatchStep, WatchTask};
 #[cfg(test)]
 pub(crate) use responses::RESPONSE_MARGIN;
 use std::collections::{BTreeMap, BTreeSet};
@@ -280,6 +285,13 @@ impl Scripts {
         }
     }
 
+    /// Records the result of an [`Action::Watch`].
+    pub fn finish_watch_step(&mut self, task: &WatchTask, result: WatchResult, now: Moment) {
+        if let Some(election) = self.elections.get_mut(&task.election) {
+            election.finish_watch_step(result, now);
+        }
+    }
+
     /// Returns what has to be done now, given the current election results. Afterwards, pass the result of
     /// [`Scripts::candidacies`] to `Elections::set_candidacies`.
     pub fn tick(&mut self, election_results: &[ElectionResult], now: Moment, rng: &mut Rng) -> Vec<Action> {
@@ -306,6 +318,7 @@ impl Scripts {
                 }
             };
             actions.extend(election.tick(election_result, check, self.maintenance.contains(name), now));
+            actions.extend(election.next_watch_task(now).map(Action::Watch));
             !election.has_ended()
         });
         actions.extend(self.report_seats());

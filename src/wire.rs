@@ -39,6 +39,7 @@ pub(crate) mod msgpack;
 mod native;
 pub mod payload;
 pub mod seal;
+pub mod sighting;
 mod stamps;
 pub mod stream;
 mod stream_message;

@@ -67,6 +67,21 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot write its snapshot. Is the disk full?"
 
+      - alert: SerfAddressLapses
+        expr: increase(serf_election_address_lapses_total[15m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has lost the floating address of '{{ $labels.name }}' without handing over."
+          description: "Its votes were late, or another program removed the address. See `serf help elections`."
+
+      - alert: SerfAddressConflict
+        expr: max by (name) (serf_election_address_conflict) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "A host that is not the leader answers for the floating address of '{{ $labels.name }}'."
+          description: "`serf info` on the leader shows the hardware address of that host."
+
       - alert: SerfHandlersFail
         expr: increase(serf_handlers_failed_total[15m]) + increase(serf_handlers_timed_out_total[15m]) > 0
         labels: { severity: warning }

@@ -46,11 +46,16 @@ fn parse_addresses(values: &ObjectValues<'_>) -> Result<Option<AddressConfig>, P
                     || !address.contains(IpAddr::V4(ip.to_bits().wrapping_add(1).into()))
             }
             IpAddr::V4(_) => false,
-            IpAddr::V6(ip) => ip.to_ipv4_mapped().is_some() || ip.is_unicast_link_local(),
+            IpAddr::V6(ip) => ip.to_ipv4_mapped().is_some(),
         };
         if is_reserved || !is_unicast(address.ip) || address.ip.is_loopback() {
             return Err(problem!(
                 "address: '{text}' cannot move between hosts (expected an unused address of your network)"
+            ));
+        }
+        if address.is_ipv6_link_local() && interface.is_none() {
+            return Err(problem!(
+                "address: '{text}' is link-local, so it fits every interface; set \"interface\""
             ));
         }
         // The agent may add a route to the network, which would take the traffic for much of the Internet.
@@ -124,6 +129,21 @@ fn parse_election(name: &Text, json: &[u8], checks: &[Check]) -> Result<Election
     Ok(ElectionConfig { name, start, stop, interval, address, check, is_witness, rules })
 }
 
+/// Returns an address that occurs twice. A link-local address may occur once for each interface.
+fn find_repeated_address(elections: &[ElectionConfig]) -> Option<IpAddr> {
+    let mut seen = Vec::new();
+    for config in elections.iter().filter_map(|election| election.address.as_ref()) {
+        for address in &config.addresses {
+            let scoped = (address.ip, config.interface.as_ref().filter(|_| address.is_ipv6_link_local()));
+            if seen.contains(&scoped) {
+                return Some(address.ip);
+            }
+            seen.push(scoped);
+        }
+    }
+    None
+}
+
 /// Returns the elections from the configuration files. If two have the same name, the last one wins. Elections and
 /// checks publish tags, so this fails if those tags and the configured tags together exceed the size limit.
 pub(super) fn read_elections(
@@ -151,14 +171,10 @@ pub(super) fn read_elections(
         tags.encode().map_err(|why| tags_error(source, &why))?;
         elections.retain(|known| known.name != *name);
         elections.push(election);
-        let mut seen = Vec::new();
-        let floating = elections.iter().filter_map(|known| known.address.as_ref());
-        for address in floating.flat_map(|config| &config.addresses) {
-            if seen.contains(&address.ip) {
-                let why = format!("Invalid election '{name}': address: {} is configured twice", address.ip);
-                return Err(source.error_message(why));
-            }
-            seen.push(address.ip);
+        if let Some(ip) = find_repeated_address(&elections) {
+            return Err(
+                source.error_message(format!("Invalid election '{name}': address: {ip} is configured twice"))
+            );
         }
     }
     let lacks_voters = |election: &&ElectionConfig| election.rules.voters.is_none() && !election.is_witness;
@@ -242,6 +258,12 @@ mod tests {
             ("vip", r#"{"address": []}"#, "address: [] (expected an address"),
             ("vip", r#"{"address": "10.0.0.0/24"}"#, "'10.0.0.0/24' cannot move between hosts"),
             ("vip", r#"{"address": "10.0.0.255/24"}"#, "cannot move between hosts"),
+            (
+                "vip",
+                r#"{"address": "fe80::1/64"}"#,
+                r#"is link-local, so it fits every interface; set "interface""#,
+            ),
+            ("vip", r#"{"address": ["fe80::1", "fe80::1/64"], "interface": "eth0"}"#, "configured twice"),
             ("vip", r#"{"address": "127.0.0.2"}"#, "cannot move between hosts"),
             ("vip", r#"{"address": ["10.0.0.1/24", "10.0.0.1"]}"#, "10.0.0.1 is configured twice"),
             (

@@ -1,14 +1,20 @@
 //! Executes the steps for the floating addresses of elections (`tasks/addresses.rs`) on this host's interfaces.
 
 mod announcer;
+#[cfg(target_os = "linux")]
+mod frames;
 mod sweeper;
+#[cfg(target_os = "linux")]
+mod watcher;
 
 use crate::election::AddressObstacle;
 use crate::model::{Network, Text};
 use crate::system::clock::Clock;
 use crate::system::netlink::{InterfaceAddress, Netlink};
 use crate::system::with_context;
-use crate::tasks::{AddressConfig, AddressResult, AddressStep, AddressTask, address_lifetime};
+use crate::tasks::{
+    AddressConfig, AddressResult, AddressStep, AddressTask, WatchResult, WatchTask, address_lifetime,
+};
 use crate::telemetry::RateLimit;
 use announcer::Announcer;
 use std::io;
@@ -30,6 +36,8 @@ pub(super) struct FloatingAddresses {
     sweeper: Sweeper,
     error_limit: RateLimit<usize>,
     clock: Clock,
+    #[cfg(target_os = "linux")]
+    watcher: watcher::Watcher,
 }
 
 /// Place of an address on this host.
@@ -49,7 +57,26 @@ impl FloatingAddresses {
             sweeper: Sweeper::default(),
             error_limit: RateLimit::new(1, ERROR_INTERVAL),
             clock,
+            #[cfg(target_os = "linux")]
+            watcher: watcher::Watcher::default(),
         }
+    }
+
+    /// Executes a step of the questions for an address. It fails until an inspection has opened the sockets.
+    #[cfg(target_os = "linux")]
+    pub(super) fn watch(&mut self, task: &WatchTask) -> WatchResult {
+        let (Some(netlink), Some(announcer)) = (&mut self.netlink, &self.announcer) else {
+            return WatchResult::Failed;
+        };
+        self.watcher.execute(task, netlink, announcer).unwrap_or_else(|why| {
+            self.log_error(&task.election, "ask for", &why);
+            WatchResult::Failed
+        })
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    pub(super) fn watch(&mut self, _: &WatchTask) -> WatchResult {
+        WatchResult::Failed
     }
 
     pub(super) fn execute(
@@ -95,8 +122,12 @@ impl FloatingAddresses {
         let netlink = self.netlink.take().map_or_else(Netlink::open, Ok)?;
         let netlink = self.netlink.insert(netlink);
         let all = netlink.addresses()?;
-        let is_configured =
-            |found: &&InterfaceAddress| config.addresses.iter().any(|it| it.ip == found.network.ip);
+        let named = config.interface.as_ref().and_then(|name| netlink.interface_index(name));
+        let is_configured = |found: &&InterfaceAddress| {
+            // On another interface, the same link-local address is another address.
+            let is_in_scope = !found.network.is_ipv6_link_local() || named == Some(found.interface);
+            is_in_scope && config.addresses.iter().any(|it| it.ip == found.network.ip)
+        };
         let present: Vec<_> = all.iter().filter(is_configured).collect();
         if *step == AddressStep::Remove {
             for found in present.iter().filter(|found| found.is_floating) {
@@ -120,7 +151,7 @@ impl FloatingAddresses {
         if let Some(obstacle) = find_obstacle(config, &present, is_member_address) {
             return Ok(AddressResult::Unfit(obstacle));
         }
-        let placements = match place_addresses(config, &all, netlink, announcer) {
+        let placements = match place_addresses(config, &all, netlink) {
             Ok(placements) => placements,
             Err(obstacle) => return Ok(AddressResult::Unfit(obstacle)),
         };
@@ -217,9 +248,8 @@ fn place_addresses(
     config: &AddressConfig,
     all: &[InterfaceAddress],
     netlink: &mut Netlink,
-    announcer: &Announcer,
 ) -> Result<Vec<Placement>, AddressObstacle> {
-    let find_interface = |name: &String| announcer.interface_index(name).ok_or(AddressObstacle::NoInterface);
+    let find_interface = |name: &String| netlink.interface_index(name).ok_or(AddressObstacle::NoInterface);
     let named = config.interface.as_ref().map(find_interface).transpose()?;
     let place = |address: &Network| {
         let own =

@@ -25,6 +25,7 @@ fn update_election_gauges(handle: &Handle) {
     let mut roles = Vec::new();
     let mut voters = Vec::new();
     let mut reachable = Vec::new();
+    let mut conflicts = Vec::new();
     let statuses = handle.elections().lock().statuses(handle.now());
     for status in statuses {
         let name = status.name.to_lossy().into_owned();
@@ -32,11 +33,13 @@ fn update_election_gauges(handle: &Handle) {
             roles.push((name.clone(), role.as_str(), usize::from(role == status.role)));
         }
         voters.push((name.clone(), "", status.voters));
+        conflicts.push((name.clone(), "", usize::from(status.has_intruder)));
         reachable.push((name, "", status.reachable));
     }
     metrics::ELECTION_ROLE.set(roles);
     metrics::ELECTION_VOTERS.set(voters);
     metrics::ELECTION_REACHABLE.set(reachable);
+    metrics::ADDRESS_CONFLICT.set(conflicts);
 }
 
 /// Updates the gauges for this process's thread count and memory use. Both are 0 on systems without `/proc`.

@@ -451,6 +451,7 @@ fn voter_names_the_leader_that_its_votes_confirm() {
         voters,
         confirmed,
         warnings,
+        has_intruder: false,
     }];
     agent.check(&[("job.leader.serf", A, EMPTY)]);
     agent.elections[0].leader = Some(name("b"));

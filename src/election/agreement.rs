@@ -68,6 +68,7 @@ pub(super) fn update_warnings(election: &mut Election, ctx: &StepContext<'_>) {
         };
         warnings.push(format!("'{name}' has {difference}; configure all of them alike"));
     }
+    election.watch.add_warnings(&mut warnings);
     for warning in warnings.iter().filter(|warning| !election.warnings.contains(warning)) {
         log::warn!(target: "agent", "Election '{}': {warning}", election.candidacy.name);
     }

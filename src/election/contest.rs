@@ -10,6 +10,7 @@ use super::reach::{Reach, ReachTest, test_interval};
 use super::reason::Reason;
 use super::step::{ContestStage, StepContext};
 use super::voter::{Voter, startup_voting_delay};
+use super::watch::{AddressWatch, lacks_answers};
 use crate::model::{Moment, NodeName, Role, Status};
 use crate::telemetry::metrics;
 use crate::wire::ballot::{Offer, Precedence};
@@ -55,6 +56,7 @@ pub(super) struct Election {
     pub(super) is_removed: bool,
     pub(super) group: Electorate,
     pub(super) reach: ReachTest,
+    pub(super) watch: AddressWatch,
     pub(super) stage: ContestStage,
     /// Reason why this member is not the leader.
     reason: Reason,
@@ -78,7 +80,7 @@ pub(super) struct Election {
     pub(super) release: Option<Release>,
     /// Time at which this member last sent its settings to the voters.
     pub(super) settings_sent: Option<Moment>,
-    /// Mistakes in the configuration of the group, which have been logged.
+    /// Mistakes in the configuration of the group or its network, which have been logged.
     pub(super) warnings: Vec<String>,
     /// Whether this member may vote. It may not for some time after the start of the agent.
     can_vote: bool,
@@ -114,6 +116,7 @@ impl Election {
             is_removed: false,
             group: Electorate::default(),
             reach: ReachTest::default(),
+            watch: AddressWatch::default(),
             stage: ContestStage::Standby,
             reason: Reason::WaitsForVotes,
             round: 0,
@@ -156,13 +159,15 @@ impl Election {
             role: self.role_and_reason(now).0,
             grants_votes: self.can_vote && !self.withholds_vote,
             reach: (self.reach.valid_from >= since).then_some(reach),
+            is_unreachable: self.watch.is_unreachable(),
         };
         let summary = |result: &ElectionResult| {
             let for_address = self.candidacy.address_expires.and(Some((result.held_until, result.reunions)));
             let for_seat = (result.grants_votes, result.reach);
             (result.term, result.lease_until == Moment::ZERO, result.role, for_seat, for_address)
         };
-        let has_changed = summary(&new) != summary(&self.result);
+        let has_changed =
+            summary(&new) != summary(&self.result) || new.is_unreachable != self.result.is_unreachable;
         self.result = new;
         has_changed
     }
@@ -193,7 +198,8 @@ impl Election {
     pub(super) fn leadership_offer(&self, now: Moment) -> Option<Offer> {
         let since = self.ready_since.filter(|_| self.can_vote)?;
         let is_steady =
-            self.contact_since.is_some_and(|contact| now.since(since.max(contact)) >= STEADY_TIME);
+            self.contact_since.is_some_and(|contact| now.since(since.max(contact)) >= STEADY_TIME)
+                && !lacks_answers(&self.candidacy);
         Some(Offer { priority: self.candidacy.rules.priority, is_steady })
     }
 
@@ -524,6 +530,7 @@ impl Election {
             leader: self.leader.clone().filter(|(_, until)| now < *until).map(|(name, _)| name),
             confirmed: self.confirmed,
             warnings: self.warnings.clone(),
+            has_intruder: self.watch.intruder().is_some(),
         }
     }
 
@@ -532,7 +539,11 @@ impl Election {
         let (role, reason) = self.role_and_reason(now);
         if self.logged != Some((role, reason)) {
             self.logged = Some((role, reason));
-            let level = if reason == Some(Reason::NoQuorum) { log::Level::Warn } else { log::Level::Info };
+            let level = if matches!(reason, Some(Reason::NoQuorum | Reason::Unreachable)) {
+                log::Level::Warn
+            } else {
+                log::Level::Info
+            };
             log::log!(target: "agent", level, "Election '{}': {}", self.candidacy.name, self.status(lease, now));
         }
     }

@@ -1,7 +1,9 @@
 //! The two messages that `Elections` and `Scripts` exchange, and the status for operators.
 
 use super::reason::Reason;
-use crate::model::{Moment, NodeName, Role, Text};
+use crate::model::{HardwareAddress, Moment, NodeName, Role, Text};
+use crate::wire::sighting::Sighting;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Maximum value of the setting `stop_time`.
@@ -53,6 +55,17 @@ pub enum Readiness {
     Excluded(Reason),
 }
 
+/// What this member sees when it asks for the floating addresses in their network.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Observation {
+    /// Part of the observation that other members get.
+    pub sighting: Sighting<Moment>,
+    /// Hardware addresses of all interfaces of this host.
+    pub own_hardware: Vec<HardwareAddress>,
+    /// Number of questions in a row that have not been answered.
+    pub misses: usize,
+}
+
 /// Message from `Scripts` to `Elections`: the state of this member in one election. It replaces the previous message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidacy {
@@ -73,6 +86,8 @@ pub struct Candidacy {
     /// Latest term that is completely over, which includes running the `stop` script. Until a term is over in this
     /// sense, the member keeps renewing its votes.
     pub finished_term: u32,
+    /// Result of the questions for the floating addresses. `None` until this member has asked for its current addresses.
+    pub observation: Option<Arc<Observation>>,
     /// Time at which a rollout has last changed this host, which may have cut it off from the voters.
     pub retest_from: Moment,
 }
@@ -107,6 +122,8 @@ pub struct ElectionResult {
     pub grants_votes: bool,
     /// `None` while a requested test has no result.
     pub reach: Option<TestedReach>,
+    /// Whether other candidates cannot reach this member in the network of the floating addresses.
+    pub is_unreachable: bool,
 }
 
 impl ElectionResult {
@@ -133,8 +150,10 @@ pub struct ElectionStatus {
     pub leader: Option<NodeName>,
     /// Latest time at which a leader is known to have had a quorum.
     pub confirmed: Option<Moment>,
-    /// Descriptions of the mistakes in the configuration of the group.
+    /// Descriptions of the mistakes in the configuration of the group or its network.
     pub warnings: Vec<String>,
+    /// Whether a host that is not the leader answers for a floating address.
+    pub has_intruder: bool,
 }
 
 impl std::fmt::Display for ElectionStatus {

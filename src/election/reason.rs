@@ -32,6 +32,8 @@ pub enum Reason {
     LateVotes,
     /// The kernel has refused the address for a reason that an inspection would not find.
     AddressRefused,
+    /// The network of the floating addresses works between other candidates, but not for this member.
+    Unreachable,
     Address(AddressObstacle),
 }
 
@@ -53,6 +55,9 @@ impl Display for Reason {
             Reason::StartFailed => "the script 'start' has failed",
             Reason::LateVotes => "the votes arrive too late",
             Reason::AddressRefused => "the address could not be added",
+            Reason::Unreachable => {
+                "the other candidates do not reach this host in the network of the address"
+            }
             Reason::Address(obstacle) => return obstacle.fmt(f),
         })
     }

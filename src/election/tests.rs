@@ -40,6 +40,7 @@ impl Candidate {
             role,
             finished_term: 0,
             retest_from: Moment::ZERO,
+            observation: None,
         };
         let mut candidate = Candidate {
             member,

@@ -187,6 +187,12 @@ impl Versions {
         self.supports_native_dialect() && self.has_feature(Versions::ELECTION_SETTINGS)
     }
 
+    /// Returns whether the member reports what it sees in the network of a floating address. That was added in the same
+    /// protocol version as stamps.
+    pub fn supports_sightings(&self) -> bool {
+        self.supports_native_dialect() && self.has_feature(Versions::STAMPS)
+    }
+
     pub fn supports_stamps(&self) -> bool {
         self.has_feature(Versions::STAMPS)
     }

@@ -1,5 +1,6 @@
-//! An IP address with the prefix length of its network.
+//! An IP address with the prefix length of its network, and the hardware address of an interface.
 
+use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::net::IpAddr;
 
@@ -34,6 +35,11 @@ impl Network {
         }
     }
 
+    /// Returns whether this is an IPv6 address that has a meaning only together with an interface.
+    pub fn is_ipv6_link_local(self) -> bool {
+        matches!(self.ip, IpAddr::V6(ip) if ip.is_unicast_link_local())
+    }
+
     pub fn contains(self, ip: IpAddr) -> bool {
         Network { ip, ..self }.first() == self.first()
     }
@@ -42,6 +48,18 @@ impl Network {
 impl fmt::Display for Network {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.ip, self.prefix_len)
+    }
+}
+
+/// An Ethernet address.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct HardwareAddress(pub [u8; 6]);
+
+impl fmt::Display for HardwareAddress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [first, rest @ ..] = self.0;
+        write!(f, "{first:02x}")?;
+        rest.iter().try_for_each(|byte| write!(f, ":{byte:02x}"))
     }
 }
 

@@ -3,7 +3,7 @@
 //!
 //! The kernel has queued its reply when a request has been sent, so no function waits for one.
 
-use crate::model::Network;
+use crate::model::{HardwareAddress, Network};
 use rustix::io::Errno;
 use std::io;
 use std::net::IpAddr;
@@ -33,6 +33,10 @@ const IFA_F_NODAD: u32 = 0x2;
 const IFA_F_DEPRECATED: u8 = 0x20;
 const IFA_F_PERMANENT: u8 = 0x80;
 const IFA_F_NOPREFIXROUTE: u32 = 0x200;
+// Attribute, type and flag of interfaces.
+const IFLA_ADDRESS: u16 = 1;
+const ARPHRD_ETHER: u16 = 1;
+const IFF_NOARP: u32 = 0x80;
 // Attributes of routes.
 const RTA_DST: u16 = 1;
 const RTA_OIF: u16 = 4;
@@ -103,6 +107,26 @@ impl Netlink {
         let mut read_flags = |body: &[u8]| flags = read_at(body, 8).map_or(0, u32::from_ne_bytes);
         self.get(RTM_GETLINK, request.as_flattened(), &mut read_flags)?;
         Ok(flags & IFF_LOWER_UP != 0)
+    }
+
+    /// Returns the hardware address of an interface, or `None` unless it uses Ethernet with ARP.
+    #[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "only Linux has floating addresses"))]
+    pub(crate) fn ethernet_address(&mut self, interface: u32) -> io::Result<Option<HardwareAddress>> {
+        let mut found = None;
+        let request = [0, interface, 0, 0].map(u32::to_ne_bytes);
+        self.get(RTM_GETLINK, request.as_flattened(), &mut |body| found = parse_ethernet_address(body))?;
+        Ok(found)
+    }
+
+    /// Returns the index of the interface with this name, if there is one.
+    #[cfg(target_os = "linux")]
+    pub(crate) fn interface_index(&self, name: &str) -> Option<u32> {
+        rustix::net::netdevice::name_to_index(&self.socket, name).ok()
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    pub(crate) fn interface_index(&self, _: &str) -> Option<u32> {
+        None
     }
 
     /// Returns whether this process may change addresses. The kernel checks that before it looks for the interface.
@@ -188,7 +212,7 @@ fn ignore(kind: io::ErrorKind, result: io::Result<()>) -> io::Result<bool> {
     result.map(|()| true).or_else(|why| if why.kind() == kind { Ok(false) } else { Err(why) })
 }
 
-pub(super) fn read_at<const N: usize>(bytes: &[u8], at: usize) -> Option<[u8; N]> {
+pub(crate) fn read_at<const N: usize>(bytes: &[u8], at: usize) -> Option<[u8; N]> {
     bytes.get(at..)?.first_chunk().copied()
 }
 
@@ -215,6 +239,17 @@ fn address_request(interface: u32, Network { ip, prefix_len }: Network) -> Vec<u
     push_attribute(&mut request, IFA_LOCAL, &octets(ip));
     push_attribute(&mut request, IFA_ADDRESS, &octets(ip));
     request
+}
+
+fn parse_ethernet_address(body: &[u8]) -> Option<HardwareAddress> {
+    let link_type = u16::from_ne_bytes(read_at(body, 2)?);
+    let flags = u32::from_ne_bytes(read_at(body, 8)?);
+    let mut rest = body.get(16..).filter(|_| link_type == ARPHRD_ETHER && flags & IFF_NOARP == 0)?;
+    while u16::from_ne_bytes(read_at(rest, 2)?) != IFLA_ADDRESS {
+        let length = usize::from(u16::from_ne_bytes(read_at(rest, 0)?));
+        rest = rest.get(length.max(4).next_multiple_of(4)..)?;
+    }
+    read_at(rest, 4).map(HardwareAddress)
 }
 
 fn parse_address(body: &[u8]) -> Option<InterfaceAddress> {

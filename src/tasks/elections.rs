@@ -3,8 +3,11 @@
 
 use super::addresses::{AddressConfig, AddressResult, AddressSchedule, AddressStep, AddressTask};
 use super::execution::{Action, ElectionScript, ExecutionEnd, ExecutionState, Launch, ScriptId};
+use super::questions::{QuestionSchedule, WatchResult, WatchTask};
+use super::tenure::Tenure;
 use crate::election::{Candidacy, ElectionResult, Readiness, Reason, TermLimit, VotingRules};
 use crate::model::{CheckState, Moment, Role, Seat, Text, format_duration};
+use crate::telemetry::metrics::ADDRESS_LAPSES;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -82,6 +85,9 @@ pub(super) struct ElectionSchedule {
     phase: TermPhase,
     execution: ExecutionState,
     address: AddressSchedule,
+    tenure: Tenure,
+    /// Questions for the addresses. `None` in an election without an address.
+    questions: Option<QuestionSchedule>,
     /// Time at which the `start` script runs next.
     due: Moment,
     /// Time at which the `start` script next checks whether the votes are recent enough.
@@ -124,6 +130,8 @@ impl ElectionSchedule {
                 TermPhase::Stopping(Reason::AgentStarted)
             },
             address: AddressSchedule::new(config.address.clone()),
+            tenure: Tenure::default(),
+            questions: None,
             election_result: ElectionResult::initial(config.name.clone(), config.is_witness),
             config,
             is_removed: false,
@@ -227,6 +235,9 @@ impl ElectionSchedule {
                 Condition::excluded(Role::Witness, Reason::Excluded)
             }
             (_, Some(obstacle), _) => Condition::excluded(Role::Failed, Reason::Address(obstacle)),
+            _ if self.election_result.is_unreachable => {
+                Condition::excluded(Role::Failed, Reason::Unreachable)
+            }
             (RequiredCheck::Result(CheckState::Warning | CheckState::Critical), ..) => {
                 Condition::excluded(Role::Failed, Reason::CheckNotPassing)
             }
@@ -287,7 +298,41 @@ impl ElectionSchedule {
             _ if self.old_stop.is_some() => (None, false),
             phase => (self.config.address.clone(), matches!(phase, TermPhase::Starting | TermPhase::Active)),
         };
-        self.address.tick(config.as_ref(), is_wanted, &self.election_result, now)
+        let task = self.address.tick(config.as_ref(), is_wanted, &self.election_result, now);
+        if self.address.expires.is_none() {
+            let is_voluntary = match self.phase {
+                TermPhase::Starting | TermPhase::Active => false,
+                TermPhase::Stopping(reason) | TermPhase::Clearing(reason) => {
+                    !matches!(reason, Reason::NoQuorum | Reason::LateVotes)
+                }
+                TermPhase::Idle => true,
+            };
+            self.tenure
+                .record_loss(&self.config.name, self.config.address.as_ref().filter(|_| !is_voluntary));
+        }
+        task
+    }
+
+    /// Returns the next step of the questions for the addresses, if one is due. A member asks even if it cannot lead,
+    /// because the others need its sighting.
+    pub(super) fn next_watch_task(&mut self, now: Moment) -> Option<WatchTask> {
+        if self.questions.as_ref().map(|questions| &questions.config) != self.config.address.as_ref() {
+            self.questions = self.config.address.clone().map(QuestionSchedule::new);
+            // Prometheus sees no increase in a counter that begins at 1.
+            ADDRESS_LAPSES.add(&self.config.name.to_lossy(), 0);
+        }
+        let questions = self.questions.as_mut()?;
+        if self.address.obstacle.is_some() {
+            questions.suspend(now);
+            return None;
+        }
+        questions.tick(&self.config.name, self.tenure.held_since(&questions.config), now)
+    }
+
+    pub(super) fn finish_watch_step(&mut self, result: WatchResult, now: Moment) {
+        if let Some(questions) = &mut self.questions {
+            questions.finish_step(result, now);
+        }
     }
 
     /// Returns the script to start or to interrupt, if any.
@@ -406,6 +451,13 @@ impl ElectionSchedule {
 
     pub(super) fn finish_address_step(&mut self, task: &AddressTask, result: AddressResult, now: Moment) {
         self.address.finish_step(task, result, now);
+        if let AddressResult::Held { was_missing, .. } = result {
+            self.tenure.record_hold(&task.election, &task.config, was_missing, now);
+            // The kernel removes routes together with their source address, so `start` has to set them up again.
+            if was_missing {
+                self.due = now;
+            }
+        }
         if result == AddressResult::Refused && matches!(task.step, AddressStep::Hold { .. }) {
             self.fail(Reason::AddressRefused, now);
         }
@@ -431,7 +483,8 @@ impl ElectionSchedule {
             (TermPhase::Idle, Some((at, _))) => at + FAILURE_PENALTY_TIME,
             (TermPhase::Idle | TermPhase::Stopping(_) | TermPhase::Clearing(_), _) => Moment::NEVER,
         };
-        let others = [self.stop_retry.filter(|_| is_idle), self.overdue.map(|(at, _)| at)];
+        let question = self.questions.as_ref().filter(|_| self.address.obstacle.is_none()).map(|it| it.due);
+        let others = [self.stop_retry.filter(|_| is_idle), self.overdue.map(|(at, _)| at), question];
         others.into_iter().flatten().fold(by_phase.min(self.address.deadline), Moment::min)
     }
 
@@ -464,6 +517,7 @@ impl ElectionSchedule {
             role,
             finished_term: self.finished_term,
             retest_from: self.retest_from,
+            observation: self.questions.as_ref().and_then(|questions| questions.observation.clone()),
         }
     }
 

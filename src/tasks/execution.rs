@@ -1,6 +1,7 @@
 //! An execution of a script: the request to start or to interrupt it, and its result.
 
 use super::addresses::AddressTask;
+use super::questions::WatchTask;
 use crate::model::{
     CheckState, Event, JobId, JobOutcome, JobRecord, JobResult, JobUpdate, Moment, QueryKey, Text,
 };
@@ -92,6 +93,7 @@ pub enum Action {
     /// Completes the files of a job, and records in them that its result is in the log.
     Archive(EndedJob),
     Address(AddressTask),
+    Watch(WatchTask),
 }
 
 /// Whether another attempt to start a script can succeed.

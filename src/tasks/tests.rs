@@ -99,7 +99,11 @@ impl Bench {
             Action::Report(JobUpdate::Ended(id, outcome)) => {
                 Some(format!("{} {}", id.0, outcome.result.as_str()))
             }
-            Action::Respond(..) | Action::Report(_) | Action::Archive(_) | Action::Address(_) => None,
+            Action::Respond(..)
+            | Action::Report(_)
+            | Action::Archive(_)
+            | Action::Address(_)
+            | Action::Watch(_) => None,
         };
         let text = actions.into_iter().filter_map(describe).collect::<Vec<_>>().join(",");
         self.scripts.take_progress();

@@ -160,8 +160,13 @@ impl CounterFamily {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Increases the counter of a name by 1. Allocates memory only for new names.
+    /// Increases the counter of a name by 1.
     pub fn inc(&self, name: &str) {
+        self.add(name, 1);
+    }
+
+    /// Increases the counter of a name. Allocates memory only for new names.
+    pub fn add(&self, name: &str, amount: usize) {
         let mut counts = self.lock();
         let end = name.char_indices().map(|(at, c)| at + c.len_utf8()).take_while(|end| *end <= MAX_NAME_LEN);
         let mut name = &name[..end.last().unwrap_or(0)];
@@ -169,8 +174,8 @@ impl CounterFamily {
             name = OTHERS;
         }
         match counts.iter_mut().find(|(known, _)| known == name) {
-            Some((_, count)) => *count = count.wrapping_add(1),
-            None => counts.push((name.to_string(), 1)),
+            Some((_, count)) => *count = count.wrapping_add(amount),
+            None => counts.push((name.to_string(), amount)),
         }
     }
 

@@ -41,12 +41,14 @@ metrics! { FAMILIES, CounterFamily(CounterFamily):
     USER_EVENTS_BY_NAME = "user_events_by_name" as "serf.events", "User events seen for the first time, by name.";
     QUERIES_BY_NAME = "queries_by_name" as "serf.queries", "Queries seen for the first time, by name.";
     LEADER_CHANGES = "election_leader_changes", "New leaders that this voter has seen, by the name of the election.";
+    ADDRESS_LAPSES = "election_address_lapses", "Times that this leader has lost its floating address without handing over, by the name of the election.";
 }
 
 metrics! { GAUGE_FAMILIES, GaugeFamily(GaugeFamily):
     ELECTION_ROLE = "election_role", "1 for the role of this member and 0 for the other roles, by the name of the election and the role.";
     ELECTION_VOTERS = "election_voters", "Size of the group, by the name of the election.";
     ELECTION_REACHABLE = "election_reachable_voters", "Voters that this member reaches, including itself, by the name of the election.";
+    ADDRESS_CONFLICT = "election_address_conflict", "1 while a host that is not the leader answers for a floating address, by the name of the election.";
 }
 
 /// Processor time of this process, in milliseconds.

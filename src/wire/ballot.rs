@@ -1,5 +1,6 @@
 //! Messages of elections (`election.rs`). They exist only in the native dialect.
 
+use super::sighting::{Claim, Sighting};
 use crate::model::{NodeName, Text};
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +18,7 @@ pub struct Ballot {
     pub kind: BallotKind,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BallotKind {
     /// Requests or renews a vote.
     Request {
@@ -45,6 +46,17 @@ pub enum BallotKind {
         /// Whether the receiver has to respond with its own settings.
         wants_response: bool,
     },
+    /// Requests what a candidate sees in the network of the floating addresses.
+    Inquiry {
+        /// Time at which the inquiry was sent, on the sender's clock, in nanoseconds. The response repeats it.
+        sent: u64,
+        /// Checksum of the floating addresses. A member with other addresses does not respond.
+        address_digest: u32,
+        /// Answer of a host that is not the leader. Only the leader can recognise one.
+        intruder: Option<Claim>,
+    },
+    /// Responds to an inquiry.
+    Sighting { sent: u64, sighting: Box<Sighting<u32>> },
 }
 
 /// Settings of an election that have to be the same on all voters.

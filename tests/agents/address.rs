@@ -1,6 +1,7 @@
 //! Floating addresses on virtual hosts. The simulation tests the times (`tests/simulation/leader.rs`).
 
 mod release;
+mod watch;
 
 use crate::harness::netns::{AddressHolders, Hosts};
 use crate::harness::peers::tool;

@@ -12,8 +12,8 @@ mod departures;
 mod jobs;
 
 use serf::model::{
-    Ceilings, ClockReading, Coordinate, Incarnation, LamportTime, MAX_ERROR, MAX_EXTENT, Member, Moment,
-    NodeName, QueryKey, Status, Tags, Text, UserEvent, Versions,
+    Ceilings, ClockReading, Coordinate, HardwareAddress, Incarnation, LamportTime, MAX_ERROR, MAX_EXTENT,
+    Member, Moment, NodeName, QueryKey, Status, Tags, Text, UserEvent, Versions,
 };
 use serf::wire::ballot::{Ballot, BallotKind, Offer, Precedence, SharedSettings};
 use serf::wire::coordinate;
@@ -26,6 +26,7 @@ use serf::wire::message::{
 };
 use serf::wire::payload::keys::{NodeKeyResponse, write_key_request, write_key_response};
 use serf::wire::payload::write_conflict_response;
+use serf::wire::sighting::{self, Claim, MAX_SIGHTED_HOSTS, Neighbour, Sighting};
 use serf::wire::stream::StreamMessage;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -296,7 +297,7 @@ impl<C: Choices> Liar<'_, C> {
             Some(Ballot { process, round, .. }) => (process, round, self.moment().as_nanos()),
             None => (self.word(), self.pick(&[0, 1, 2, u32::MAX]), self.moment().as_nanos()),
         };
-        let kind = match self.choices.below(6) {
+        let kind = match self.choices.below(8) {
             0 | 1 => {
                 let hold_ms = self.millis();
                 let confirmed_ms = self.coin().then(|| self.millis());
@@ -317,10 +318,33 @@ impl<C: Choices> Liar<'_, C> {
                 };
                 BallotKind::Settings { settings, wants_response: self.coin() }
             }
+            5 => {
+                let intruder = self.coin().then(|| self.claim());
+                BallotKind::Inquiry { sent, address_digest: self.millis(), intruder }
+            }
+            6 => BallotKind::Sighting { sent, sighting: Box::new(self.sighting()) },
             _ => BallotKind::Release(self.pick(&[Precedence::ByName, Precedence::First, Precedence::Later])),
         };
         let election = self.pick(&[ELECTION, ELECTION, ELECTION, "version", ""]).into();
         Ballot { election, from: self.name(), process, round, kind }
+    }
+
+    fn claim(&mut self) -> Claim {
+        Claim { address: self.addr().ip(), hardware: HardwareAddress([self.pick(&[0, 2, 255]); 6]) }
+    }
+
+    fn sighting(&mut self) -> Sighting<u32> {
+        let answer = sighting::Answer { claim: self.claim(), asked: self.millis() };
+        let neighbour = Neighbour { hardware: self.claim().hardware, is_steady: self.coin() };
+        Sighting {
+            hardware: self.claim().hardware,
+            last_asked: self.millis(),
+            window_start: self.coin().then(|| self.millis()),
+            held_since: self.coin().then(|| self.millis()),
+            all_answered: self.coin().then(|| self.millis()),
+            answers: vec![answer; self.pick(&[0, 1, MAX_SIGHTED_HOSTS + 1])],
+            neighbours: vec![neighbour; self.pick(&[0, 1, MAX_SIGHTED_HOSTS + 1])],
+        }
     }
 
     // ---- streams -------------------------------------------------------------------------

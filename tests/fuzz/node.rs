@@ -255,6 +255,7 @@ impl Environment {
             role,
             finished_term: 0,
             retest_from: Moment::ZERO,
+            observation: None,
         };
         self.node.datagram_protocol.elections.lock().set_candidacies(vec![candidacy]);
         let tags = Tags::from_pairs([format!("{ELECTION}=standby")]).expect("a small tag");
@@ -425,7 +426,7 @@ fn random_inputs_reach_votes_and_jobs() {
         let mut environment = Environment::new();
         while !script.0.is_empty() && !environment.has_ended {
             environment.step(&mut script);
-            let mut kinds = environment.scene.ballots.iter().map(|ballot| ballot.kind);
+            let mut kinds = environment.scene.ballots.iter().map(|ballot| &ballot.kind);
             has_voted |= kinds.any(|kind| matches!(kind, BallotKind::Response { is_granted: true, .. }));
             has_started_job |= !environment.jobs.is_empty();
         }

@@ -325,6 +325,10 @@ impl World {
                 let result = self.hosts[at].execute_address_step(task.step, clock, self.now);
                 return scripts.finish_address_step(&task, result, clock.local(self.now));
             }
+            Action::Watch(task) => {
+                let result = self.execute_watch_step(at, task.step);
+                return scripts.finish_watch_step(&task, result, clock.local(self.now));
+            }
             Action::Interrupt(id) => {
                 for run in self.hosts[at].runs.iter_mut().filter(|run| run.id == id) {
                     run.ends = run.ends.min(self.now + INTERRUPT_TIME);

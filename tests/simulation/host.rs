@@ -5,6 +5,7 @@ use crate::chronicle::Entry;
 use crate::daemon::{Daemon, Signal};
 use crate::process::{Pid, ProcessClock};
 use crate::releases::Release;
+use crate::switch::Port;
 use crate::world::{Event, World};
 use serf::election::{ADDRESS_EXPIRY_DELAY, AddressObstacle};
 use serf::membership::Config;
@@ -107,6 +108,7 @@ pub(crate) struct Host {
     pub cannot_launch: bool,
     /// Whether the interface of the floating address has a link.
     pub has_link: bool,
+    pub port: Port,
 
     /// Whether the election's `start` has begun and its `stop` has not ended.
     pub has_effect: bool,
@@ -152,6 +154,7 @@ impl Host {
             stop_takes: Duration::from_millis(50),
             cannot_launch: false,
             has_link: true,
+            port: Port::default(),
             address_until: Moment::ZERO,
             announcements: 0,
             has_effect: false,

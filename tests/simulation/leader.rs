@@ -2,6 +2,7 @@
 
 pub(crate) mod contest;
 mod pauses;
+mod ports;
 mod random_faults;
 
 use crate::host::Host;

@@ -61,6 +61,7 @@ mod scenario;
 mod script_checks;
 mod setup;
 mod streams;
+mod switch;
 mod tally;
 mod tree_broadcast;
 mod world;

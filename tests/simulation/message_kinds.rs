@@ -48,7 +48,7 @@ impl Coverage {
             Message::Probe(P::Nack(_)),
             Message::Probe(P::TcpProbeRequest(_)),
             Message::Probe(P::TcpProbeRefused(_)),
-            Message::Probe(P::Ballot(ballot)) => self.record_ballot(ballot.kind),
+            Message::Probe(P::Ballot(ballot)) => self.record_ballot(&ballot.kind),
             Message::Membership(M::Alive(_)),
             Message::Membership(M::Suspect(_)),
             Message::Membership(M::Dead(dead)) => cover!(self, dead.from == dead.node, true, false),
@@ -76,7 +76,7 @@ impl Coverage {
         cover!(self, coordinate::decode(&ack.payload), Ok(Some(_)), Ok(None), Err(_));
     }
 
-    fn record_ballot(&mut self, kind: BallotKind) {
+    fn record_ballot(&mut self, kind: &BallotKind) {
         cover! { self, kind,
             BallotKind::Request { confirmed_ms: Some(_), .. },
             BallotKind::Request { confirmed_ms: None, .. },
@@ -85,6 +85,8 @@ impl Coverage {
             BallotKind::Release(precedence) => cover!(self, precedence, Precedence::ByName, Precedence::First, Precedence::Later),
             BallotKind::Settings { wants_response: true, .. },
             BallotKind::Settings { wants_response: false, .. },
+            BallotKind::Inquiry { intruder, .. } => cover!(self, intruder, Some(_), None),
+            BallotKind::Sighting { sighting, .. } => cover!(self, sighting.window_start, Some(_), None),
         }
     }
 

@@ -8,8 +8,8 @@ use crate::consistency_tests::UPDATE;
 use crate::membership::ring_position;
 use crate::membership::tests::{TestMember, name};
 use crate::model::{
-    Accuracy, ClockReading, ClusterId, ClusterTime, ClusterView, Incarnation, LamportTime, Stamp, Standing,
-    Text, UserEvent, Versions,
+    Accuracy, ClockReading, ClusterId, ClusterTime, ClusterView, HardwareAddress, Incarnation, LamportTime,
+    Stamp, Standing, Text, UserEvent, Versions,
 };
 use crate::node::snapshot::line::Clocks;
 use crate::node::snapshot::reader::SnapshotReader;
@@ -18,12 +18,29 @@ use crate::wire::datagram::Packer;
 use crate::wire::delta::{Compare, DeltaMessage, Hello, Ids, Rows};
 use crate::wire::departures::{AgedDeparture, Departure, DeparturePage, DepartureRequest, Fate, LastKnown};
 use crate::wire::message::*;
+use crate::wire::sighting::{self, Claim, Neighbour, Sighting};
 use crate::wire::stream::{self, StreamMessage};
 use crate::wire::{Dialect, WireError, broadcast_id, decode, encode, serf_encoded_size};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
 // Fields of the same type have different values, so that the tests detect swapped fields.
+
+fn sample_claim() -> Claim {
+    Claim { address: [10, 0, 0, 100].into(), hardware: HardwareAddress([2, 0, 0, 0, 0, 1]) }
+}
+
+fn sample_sighting() -> Sighting<u32> {
+    Sighting {
+        hardware: HardwareAddress([2, 0, 0, 0, 0, 2]),
+        last_asked: 250,
+        window_start: Some(3000),
+        held_since: None,
+        all_answered: Some(4000),
+        answers: vec![sighting::Answer { claim: sample_claim(), asked: 5000 }],
+        neighbours: vec![Neighbour { hardware: HardwareAddress([2, 0, 0, 0, 0, 3]), is_steady: true }],
+    }
+}
 
 fn sample_source() -> Source {
     Source { node: name("ask-\u{fc}"), addr: "[fd00::7]:7947".parse().unwrap() }
@@ -117,6 +134,11 @@ fn sample_messages() -> Vec<(&'static str, Message)> {
             ballot(BallotKind::Response { sent: 1 << 36, is_granted: true, offer: Some(offer) }),
         ),
         ("vote-release", ballot(BallotKind::Release(Precedence::First))),
+        (
+            "inquiry",
+            ballot(BallotKind::Inquiry { sent: 1 << 37, address_digest: 77, intruder: Some(sample_claim()) }),
+        ),
+        ("sighting", ballot(BallotKind::Sighting { sent: 1 << 38, sighting: Box::new(sample_sighting()) })),
         ("suspect", Suspect { incarnation: Incarnation(8), node: name("db"), from: name("web") }.into()),
         (
             "alive",

@@ -1,6 +1,8 @@
 //! Tells the other hosts on a link that an address is now on this host: by gratuitous ARP for IPv4 (RFC 5227), and by an
 //! unsolicited neighbour advertisement for IPv6 (RFC 4861). Otherwise they would keep sending to the previous holder.
 
+#[cfg(target_os = "linux")]
+use crate::model::HardwareAddress;
 use std::io;
 use std::net::IpAddr;
 
@@ -15,6 +17,9 @@ pub(super) struct Announcer {
     /// Interfaces for which `links` has been read.
     #[cfg(target_os = "linux")]
     prepared: Vec<u32>,
+    /// Prepared interfaces on which this host is an IPv6 router.
+    #[cfg(target_os = "linux")]
+    routing: Vec<u32>,
 }
 
 #[cfg(target_os = "linux")]
@@ -26,12 +31,8 @@ impl Announcer {
             socket: socket_with(AddressFamily::PACKET, SocketType::RAW, flags, None)?,
             links: Vec::new(),
             prepared: Vec::new(),
+            routing: Vec::new(),
         })
-    }
-
-    /// Returns the index of the interface with this name, if there is one.
-    pub(super) fn interface_index(&self, name: &str) -> Option<u32> {
-        rustix::net::netdevice::name_to_index(&self.socket, name).ok()
     }
 
     /// Reads what is needed for announcements on an interface, unless it is known.
@@ -39,6 +40,7 @@ impl Announcer {
         if !self.prepared.contains(&interface) {
             self.read_links()?;
             self.prepared.push(interface);
+            self.read_forwarding(interface);
         }
         Ok(())
     }
@@ -50,19 +52,47 @@ impl Announcer {
         Ok(())
     }
 
+    /// Reads whether this host forwards IPv6 packets on an interface. If that fails, the last result stays.
+    fn read_forwarding(&mut self, interface: u32) {
+        let Ok(name) = rustix::net::netdevice::index_to_name(&self.socket, interface) else { return };
+        let Ok(setting) = std::fs::read(format!("/proc/sys/net/ipv6/conf/{name}/forwarding")) else { return };
+        self.routing.retain(|known| *known != interface);
+        if setting != b"0\n" {
+            self.routing.push(interface);
+        }
+    }
+
+    /// Returns the hardware addresses that the interfaces of this host had at the last announcement or preparation.
+    pub(super) fn hardware_addresses(&self) -> impl Iterator<Item = HardwareAddress> {
+        self.links.iter().filter_map(|link| link.addr().map(HardwareAddress))
+    }
+
+    /// Sends an Ethernet frame on a prepared interface, unless the interface has no Ethernet address.
+    pub(super) fn send_frame(&self, interface: u32, frame: &[u8]) -> io::Result<()> {
+        use nix::sys::socket::{MsgFlags, sendto};
+        use std::os::fd::AsRawFd;
+        if let Some(link) = self.link(interface) {
+            sendto(self.socket.as_raw_fd(), frame, link, MsgFlags::empty())?;
+        }
+        Ok(())
+    }
+
+    fn link(&self, interface: u32) -> Option<&nix::sys::socket::LinkAddr> {
+        self.links.iter().find(|link| link.ifindex() == interface as usize)
+    }
+
     /// Announces addresses, each on the interface with the given index, and returns the first error. Links without
     /// Ethernet addresses, such as tunnels, need no announcement.
     pub(super) fn announce(&mut self, addresses: &[(u32, IpAddr)]) -> io::Result<()> {
-        use nix::sys::socket::{MsgFlags, sendto};
-        use std::os::fd::AsRawFd;
         // A hardware address can change, for example that of a bond.
         let mut result = self.read_links();
-        for link in &self.links {
-            for (_, ip) in addresses.iter().filter(|(interface, _)| *interface as usize == link.ifindex()) {
-                let frame = build_frame(*ip, link.addr().unwrap_or_default());
-                let sent = sendto(self.socket.as_raw_fd(), &frame, link, MsgFlags::empty());
-                result = result.and(sent.map(drop).map_err(io::Error::from));
+        for &(interface, ip) in addresses {
+            let Some(own) = self.link(interface).and_then(|link| link.addr()) else { continue };
+            if ip.is_ipv6() {
+                self.read_forwarding(interface);
             }
+            let frame = build_frame(ip, own, self.routing.contains(&interface));
+            result = result.and(self.send_frame(interface, &frame));
         }
         result
     }
@@ -72,10 +102,6 @@ impl Announcer {
 impl Announcer {
     pub(super) fn open() -> io::Result<Announcer> {
         Err(io::ErrorKind::Unsupported.into())
-    }
-
-    pub(super) fn interface_index(&self, _: &str) -> Option<u32> {
-        None
     }
 
     pub(super) fn prepare(&mut self, _: u32) -> io::Result<()> {
@@ -89,7 +115,7 @@ impl Announcer {
 
 /// Returns the Ethernet frame that announces an address.
 #[cfg(target_os = "linux")]
-fn build_frame(ip: IpAddr, own: [u8; 6]) -> Vec<u8> {
+fn build_frame(ip: IpAddr, own: [u8; 6], is_router: bool) -> Vec<u8> {
     match ip {
         IpAddr::V4(ip) => {
             // The type of the frame, then: Ethernet, IPv4, the lengths of their addresses, and "request".
@@ -102,14 +128,18 @@ fn build_frame(ip: IpAddr, own: [u8; 6]) -> Vec<u8> {
             const ICMP: u8 = 58;
             // The type of the frame, then the IPv6 header without its addresses.
             const HEADER: [u8; 10] = [0x86, 0xdd, 0x60, 0, 0, 0, 0, LENGTH, ICMP, 255];
-            // An advertisement with the flag "override", and the option "target link-layer address".
+            const OVERRIDE: u8 = 0x20;
+            const ROUTER: u8 = 0x80;
+            // Hosts stop using a gateway whose advertisement lacks the flag "router".
+            let flags = if is_router { OVERRIDE | ROUTER } else { OVERRIDE };
+            // An advertisement with the option "target link-layer address".
             let packet = |checksum: [u8; 2]| {
                 [
                     &ip.octets()[..],
                     &ALL_NODES,
                     &[136, 0],
                     &checksum,
-                    &[0x20, 0, 0, 0],
+                    &[flags, 0, 0, 0],
                     &ip.octets(),
                     &[2, 1],
                     &own,

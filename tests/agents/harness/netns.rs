@@ -93,6 +93,28 @@ impl Hosts {
         Ok(())
     }
 
+    /// Connects all hosts to the switch `second` by an interface `eth1`, which has no IPv4 address.
+    pub(crate) fn add_second_network(&self) {
+        let run = |namespace: &str, line: &str| {
+            in_namespace(namespace, line).unwrap_or_else(|why| panic!("no second network: {why}"));
+        };
+        run(&self.switches(), "link add second up type bridge");
+        for host in 1..=self.count {
+            let namespace = self.namespace(host);
+            run(
+                &self.switches(),
+                &format!("link add second{host} up master second type veth peer name eth1 netns {namespace}"),
+            );
+            run(&namespace, "link set eth1 up");
+        }
+    }
+
+    /// Changes the switch port of a host's `eth1` with these arguments of `ip link set`.
+    pub(crate) fn set_second_port(&self, host: u8, change: &str) {
+        let done = in_namespace(&self.switches(), &format!("link set second{host} {change}"));
+        done.unwrap_or_else(|why| panic!("the second port of {host} does not change: {why}"));
+    }
+
     /// Checks whether a host is connected to the left switch.
     pub(crate) fn is_left(&self, host: u8) -> bool {
         host <= self.count / 2

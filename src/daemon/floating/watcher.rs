@@ -1,0 +1,188 @@
+//! Asks for floating addresses in their network, and receives the answers and the questions of other candidates
+//! (`tasks/questions.rs`).
+//!
+//! The sockets are not polled, so other traffic never wakes the thread. They are emptied before each question, which
+//! leaves room for its answer even in a busy network.
+
+use super::announcer::Announcer;
+use super::frames::{self, Packet, PacketKind};
+use super::{is_near, place_addresses};
+use crate::model::HardwareAddress;
+use crate::system::netlink::Netlink;
+use crate::tasks::{AddressConfig, Arrivals, Asker, WatchResult, WatchStep, WatchTask};
+use nix::sys::socket::{
+    ControlMessageOwned, MsgFlags, SockaddrIn6, SockaddrStorage, recvmsg, sendto, setsockopt, sockopt,
+};
+use rustix::io::Errno;
+use rustix::net::{AddressFamily, Protocol, SocketFlags, SocketType, ipproto, socket_with};
+use std::io::{self, IoSliceMut};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddrV6};
+use std::num::NonZero;
+use std::os::fd::{AsRawFd, OwnedFd};
+
+/// Maximum number of packets that are read from a socket in one step.
+const MAX_READS: usize = 1024;
+/// Maximum number of packets that wait for their election. The oldest ones are dropped.
+const MAX_ARRIVED: usize = 256;
+/// Type of a frame that is meant for another host or another VLAN.
+const PACKET_OTHERHOST: u8 = 3;
+const FLAGS: SocketFlags = SocketFlags::CLOEXEC.union(SocketFlags::NONBLOCK);
+
+/// Question for an address on one interface.
+struct Question {
+    address: IpAddr,
+    /// Index of the interface.
+    interface: u32,
+    hardware: HardwareAddress,
+    /// Own IPv4 address in the network of `address`. Switches that inspect ARP can drop requests without one.
+    source: Option<Ipv4Addr>,
+}
+
+#[derive(Default)]
+pub(super) struct Watcher {
+    /// Socket that receives ARP packets.
+    arp: Option<OwnedFd>,
+    icmpv6: Option<OwnedFd>,
+    /// Addresses for which this host has asked, each with the index of its interface.
+    watched: Vec<(u32, IpAddr)>,
+    /// Packets about these addresses that have not been collected, each with the index of its interface.
+    arrived: Vec<(u32, Packet)>,
+}
+
+impl Watcher {
+    pub(super) fn execute(
+        &mut self,
+        WatchTask { config, address, step, .. }: &WatchTask,
+        netlink: &mut Netlink,
+        announcer: &Announcer,
+    ) -> io::Result<WatchResult> {
+        let all = netlink.addresses()?;
+        let single = AddressConfig { addresses: vec![*address], interface: config.interface.clone() };
+        let placement = place_addresses(&single, &all, netlink).ok().and_then(|mut it| it.pop());
+        let Some(interface) = placement.map(|it| it.interface) else { return Ok(WatchResult::Failed) };
+        if *step == WatchStep::Collect {
+            return Ok(WatchResult::Collected(self.collect(config, address.ip, interface)));
+        }
+        let Some(hardware) = netlink.ethernet_address(interface)? else {
+            return Ok(WatchResult::Unwatchable);
+        };
+        let near =
+            all.iter().filter(|own| own.interface == interface && !own.is_floating && is_near(own, address));
+        let source = near.map(|own| own.network.ip).find_map(|ip| match ip {
+            IpAddr::V4(ip) => Some(ip),
+            IpAddr::V6(_) => None,
+        });
+        self.ask(&Question { address: address.ip, interface, hardware, source }, announcer)?;
+        let own_hardware = announcer.hardware_addresses().chain([hardware]).collect();
+        Ok(WatchResult::Asked(Asker { hardware, own_hardware }))
+    }
+
+    /// Sends a question. A packet that the interface does not accept counts as lost, and is no error.
+    fn ask(&mut self, question: &Question, announcer: &Announcer) -> io::Result<()> {
+        let Question { address, interface, hardware, source } = *question;
+        if !self.watched.contains(&(interface, address)) {
+            self.watched.push((interface, address));
+        }
+        self.receive();
+        self.arrived.retain(|(at, packet)| {
+            (*at, packet.address, packet.kind) != (interface, address, PacketKind::Answer)
+        });
+        match address {
+            IpAddr::V4(target) => {
+                self.arp = Some(self.arp.take().map_or_else(open_arp_socket, Ok)?);
+                let request =
+                    frames::build_arp_request(target, source.unwrap_or(Ipv4Addr::UNSPECIFIED), hardware);
+                let _ = announcer.send_frame(interface, &request);
+            }
+            IpAddr::V6(target) => {
+                let socket = self.icmpv6.take().map_or_else(open_icmpv6_socket, Ok)?;
+                solicit(self.icmpv6.insert(socket), target, interface, hardware)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns who has answered the last question for `address`, and who has asked for any address in `config`. Only
+    /// packets at this interface count.
+    fn collect(&mut self, config: &AddressConfig, address: IpAddr, interface: u32) -> Arrivals {
+        self.receive();
+        let mut arrivals = Arrivals::default();
+        self.arrived.retain(|(at, packet)| {
+            if *at != interface || config.addresses.iter().all(|it| it.ip != packet.address) {
+                return true;
+            }
+            match packet.kind {
+                PacketKind::Question => arrivals.askers.push(packet.sender),
+                PacketKind::Answer if packet.address == address => arrivals.answerers.push(packet.sender),
+                PacketKind::Answer => {}
+            }
+            false
+        });
+        arrivals
+    }
+
+    /// Moves the packets that matter from the sockets to `arrived`.
+    fn receive(&mut self) {
+        for socket in self.arp.iter().chain(&self.icmpv6) {
+            let packets =
+                std::iter::repeat_with(|| read_packet(socket)).take(MAX_READS).map_while(Result::ok);
+            for (interface, packet) in packets.flatten() {
+                // Only candidates send questions with the mark, so these are few.
+                let matters = packet.kind == PacketKind::Question
+                    || self.watched.contains(&(interface, packet.address));
+                if matters && !self.arrived.contains(&(interface, packet)) {
+                    self.arrived.push((interface, packet));
+                }
+            }
+        }
+        self.arrived.drain(..self.arrived.len().saturating_sub(MAX_ARRIVED));
+    }
+}
+
+/// Reads a packet from either socket. Returns it with the index of its interface, or `None` if it is neither a question
+/// nor an answer.
+fn read_packet(socket: &OwnedFd) -> nix::Result<Option<(u32, Packet)>> {
+    let mut buffer = [0; 128];
+    let mut control = nix::cmsg_space!(nix::libc::in6_pktinfo);
+    let mut slices = [IoSliceMut::new(&mut buffer)];
+    let message =
+        recvmsg::<SockaddrStorage>(socket.as_raw_fd(), &mut slices, Some(&mut control), MsgFlags::empty())?;
+    let link = message.address.and_then(|from| from.as_link_addr().copied());
+    let ipv6_interface = message.cmsgs()?.find_map(|control| match control {
+        ControlMessageOwned::Ipv6PacketInfo(info) => Some(info.ipi6_ifindex),
+        _ => None,
+    });
+    let length = message.bytes;
+    let bytes = buffer.get(..length).unwrap_or_default();
+    Ok(match link {
+        Some(link) if link.pkttype() == PACKET_OTHERHOST => None,
+        Some(link) => u32::try_from(link.ifindex()).ok().zip(frames::parse_arp(bytes)),
+        None => ipv6_interface.zip(frames::parse_discovery(bytes)),
+    })
+}
+
+fn open_arp_socket() -> io::Result<OwnedFd> {
+    let protocol = NonZero::new(u16::from_ne_bytes(frames::ARP_PROTOCOL).into()).map(Protocol::from_raw);
+    Ok(socket_with(AddressFamily::PACKET, SocketType::DGRAM, FLAGS, protocol)?)
+}
+
+fn open_icmpv6_socket() -> io::Result<OwnedFd> {
+    let socket = socket_with(AddressFamily::INET6, SocketType::RAW, FLAGS, Some(ipproto::ICMPV6))?;
+    // Hosts ignore a solicitation with any other hop limit.
+    setsockopt(&socket, sockopt::Ipv6MulticastHops, &255)?;
+    setsockopt(&socket, sockopt::Ipv6RecvPacketInfo, &true)?;
+    rustix::net::sockopt::set_ipv6_multicast_loop(&socket, false)?;
+    Ok(socket)
+}
+
+fn solicit(socket: &OwnedFd, target: Ipv6Addr, interface: u32, hardware: HardwareAddress) -> io::Result<()> {
+    let group = frames::solicited_node_group(target);
+    // The questions of the other candidates go to the same group.
+    match rustix::net::sockopt::set_ipv6_add_membership(socket, &group, interface) {
+        Ok(()) | Err(Errno::ADDRINUSE) => {}
+        Err(why) => return Err(why.into()),
+    }
+    let to = SockaddrIn6::from(SocketAddrV6::new(group, 0, 0, interface));
+    let _ = sendto(socket.as_raw_fd(), &frames::build_solicitation(target, hardware), &to, MsgFlags::empty());
+    Ok(())
+}

@@ -1,0 +1,114 @@
+//! Floating addresses as other hosts see them. The simulation tests the rules (`tests/simulation/leader/ports.rs`).
+
+use super::{start_agents, wait_for_state, wait_for_success};
+use crate::harness::netns::Hosts;
+use crate::harness::virtual_host::{Machine, boot};
+use crate::harness::{Agent, soon, wait_until};
+
+fn hardware_address(machine: &Machine) -> String {
+    machine.run("ip -br link show eth0").split_whitespace().nth(2).unwrap().to_string()
+}
+
+#[track_caller]
+fn wait_for_metric(machine: &Machine, line: &str) {
+    let request =
+        r#"bash -c 'exec 3<>/dev/tcp/127.0.0.1/7374; printf "GET /metrics HTTP/1.0\r\n\r\n" >&3; cat <&3'"#;
+    wait_for_success(machine, &format!("{request} | grep -Fx '{line}'"));
+}
+
+#[track_caller]
+fn wait_for_warning(agent: &Agent, expected: &str) {
+    wait_until(soon(), expected, || {
+        agent
+            .info("leader_warnings", "vip")
+            .and_then(|it| if it.contains(expected) { Ok(()) } else { Err(it) })
+    });
+    agent.wait_logged(1, expected);
+}
+
+/// Breaks and repairs the switch port of the leader.
+fn check_broken_port(address: &str) {
+    let Some(hosts) = Hosts::claim(3) else { return };
+    let machines: [Machine; 3] = boot(&hosts);
+    hosts.add_second_network();
+    let config =
+        format!(r#"{{"leader": {{"vip": {{"voters": 3, "address": "{address}", "interface": "eth1"}}}}}}"#);
+    let agents = start_agents(&hosts, &machines, &config);
+    let find_leader = |except| {
+        let leads = |at: &usize| agents[*at].info("leader", "vip").is_ok_and(|it| it.starts_with("active"));
+        wait_until(soon(), "a member leads", || {
+            (0..3).filter(|at| Some(*at) != except).find(leads).ok_or(String::new())
+        })
+    };
+    let old = find_leader(None);
+    hosts.set_second_port(old as u8 + 1, "nomaster");
+    wait_for_state(&agents[old], "do not reach this host in the network of the address");
+    let new = find_leader(Some(old));
+    wait_for_success(&machines[new], &format!("ip addr show eth1 | grep ' {address}/'"));
+    wait_for_state(&agents[old], "failed: ");
+    hosts.set_second_port(old as u8 + 1, "master second");
+    wait_for_state(&agents[old], "standby: ");
+    assert!(agents.iter().all(|agent| agent.log_count("is not the leader; remove") == 0));
+}
+
+#[test]
+fn leader_that_does_not_answer_in_the_network_of_the_address_hands_over() {
+    check_broken_port("10.50.0.100");
+}
+
+#[test]
+fn lapse_runs_start_again_and_another_host_with_the_address_is_named() {
+    let Some(hosts) = Hosts::claim(2) else { return };
+    let [machine, stranger] = boot(&hosts);
+    machine.write(
+        "etc/serf/vip.json",
+        r#"{"leader": {"vip": {"voters": 1, "address": "10.99.0.100/24", "interval": "1h",
+            "start": "ip route replace 10.8.0.0/24 dev eth0 src 10.99.0.100"}}}"#,
+    );
+    stranger.run("ip addr add 10.99.0.100/24 dev eth0");
+    let agent = machine.agent(&hosts, 1, &["-config-dir=/etc/serf", "-http-addr=127.0.0.1:7374"]);
+    wait_for_state(&agent, "active");
+    // The kernel deletes the route together with its source address.
+    machine.run("ip route | grep 10.8.0.0 && ip addr del 10.99.0.100/32 dev eth0");
+    wait_for_success(&machine, "ip route | grep 10.8.0.0");
+    wait_for_metric(&machine, r#"serf_election_address_lapses_total{name="vip"} 1"#);
+
+    wait_for_warning(&agent, &format!("{} answers for 10.99.0.100", hardware_address(&stranger)));
+    wait_for_metric(&machine, r#"serf_election_address_conflict{name="vip"} 1"#);
+}
+
+#[test]
+fn link_local_address_of_a_gateway_belongs_to_its_interface() {
+    let Some(hosts) = Hosts::claim(2) else { return };
+    let [machine, client] = boot(&hosts);
+    machine.run(
+        "echo 1 > /proc/sys/net/ipv6/conf/all/forwarding; ip link add spare up type veth peer name plug; \
+         ip link set plug up; ip addr add fe80::1/64 dev plug nodad",
+    );
+    client.run("ip neigh add fe80::1 dev eth0 lladdr 02:00:00:00:00:01 router nud stale");
+    let election = |name, interface| {
+        format!(r#""{name}": {{"voters": 1, "address": "fe80::1/64", "interface": "{interface}"}}"#)
+    };
+    let configure = |elections: &[String]| {
+        machine.write("etc/serf/vip.json", &format!(r#"{{"leader": {{{}}}}}"#, elections.join(",")));
+    };
+    configure(&[election("vip", "eth0"), election("other", "spare")]);
+    let agent = machine.agent(&hosts, 1, &["-config-dir=/etc/serf"]);
+    wait_for_success(&client, &format!("ip neigh | grep '^fe80::1 .*{} router'", hardware_address(&machine)));
+    wait_for_success(&machine, "ip addr show spare | grep fe80::1/128");
+
+    configure(&[election("vip", "eth0")]);
+    machine.run("kill -HUP $(pidof serf)");
+    wait_for_success(&machine, "! ip addr show spare | grep fe80::1/");
+    client.run("ip addr add fe80::1/64 dev eth0 nodad");
+    wait_for_warning(&agent, &format!("{} answers for fe80::1", hardware_address(&client)));
+    machine.run("ip addr show plug | grep fe80::1/64");
+    assert_eq!(agent.log_count("the address was missing"), 0);
+}
+
+mod release {
+    #[test]
+    fn leader_that_does_not_answer_for_an_ipv6_address_hands_over() {
+        super::check_broken_port("fd50::100");
+    }
+}
