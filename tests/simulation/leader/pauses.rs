@@ -9,6 +9,7 @@ use crate::chaos::{run, runs};
 use crate::host::Host;
 use crate::releases::Release;
 use crate::setup::{by_effort, lan};
+use crate::switch::PortState;
 use crate::tally::Tally;
 use fastrand::Rng;
 use serf::election::ADDRESS_EXPIRY_DELAY;
@@ -91,6 +92,10 @@ fn expect_no_lapse(contest: &mut Contest, leader: usize, length: Duration) -> Ve
     renewals
 }
 
+fn set_ports(contest: &mut Contest, state: PortState) {
+    contest.world.hosts.iter_mut().for_each(|host| host.port.state = state);
+}
+
 fn run_pause(seed: u64) -> (Tally, Duration) {
     let mut rng = Rng::with_seed(seed);
     let setting = SETTINGS[seed as usize % SETTINGS.len()];
@@ -110,8 +115,11 @@ fn run_pause(seed: u64) -> (Tally, Duration) {
         contest.world.tally.count("losses of all packets");
         let all = contest.all_but(&[]);
         contest.cut(&all, &all, length);
+        set_ports(&mut contest, PortState::Dead);
     }
-    renewals.extend(expect_no_lapse(&mut contest, leader, length + S(12)));
+    renewals.extend(expect_no_lapse(&mut contest, leader, length));
+    set_ports(&mut contest, PortState::Working);
+    renewals.extend(expect_no_lapse(&mut contest, leader, S(12)));
     if setting.stop_time == CALM.stop_time && length <= QUIET_PAUSE {
         // The clock of the leader can be 1 % fast.
         let is_rare = |pair: &[Moment]| pair[1].since(pair[0]) >= MS(2970) - STEP;
@@ -193,4 +201,13 @@ fn lost_link_is_noticed_between_two_rare_renewals() {
         contest.run_for(MS(400));
         assert!(contest.leaders().iter().any(|at| *at != leader), "{}", contest.describe());
     }
+}
+
+#[test]
+fn unreachable_leader_hands_over_without_waiting_for_a_long_stop_time() {
+    let mut contest = settle(3, CALM, lan(), &mut Rng::with_seed(0));
+    let leader = contest.leader();
+    contest.world.hosts[leader].port.state = PortState::Dead;
+    contest.run_for(MS(5500));
+    assert_ne!(contest.leader(), leader);
 }
