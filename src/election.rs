@@ -27,6 +27,7 @@
 //! | `agreement` | warnings about settings that differ |
 //! | `watch` | whether this member can be reached in the network of the floating addresses |
 //! | `inquiries` | the messages for `watch` |
+//! | `ballots` | how a message is built and sent |
 //! | `reason` | why this member is not the leader |
 //! | `exchange`, `step` | types for the callers, and for all rules |
 //!
@@ -34,6 +35,7 @@
 //! [`Scripts`](crate::tasks::Scripts), and returns an [`ElectionResult`].
 
 mod agreement;
+mod ballots;
 mod contest;
 mod exchange;
 mod group;
@@ -46,12 +48,12 @@ mod step;
 mod voter;
 mod watch;
 
-use crate::membership::{Effects, Members, Row, Target, Transmit};
+use crate::membership::{Effects, Members, Row};
 use crate::model::{Moment, Role};
-use crate::wire::Dialect;
-use crate::wire::ballot::{Ballot, BallotKind, Precedence};
+use crate::wire::ballot::{Ballot, BallotKind, Precedence, to_millis};
 use crate::wire::message::{Ack, Ping};
-use agreement::{SETTINGS_INTERVAL, own_settings, to_millis};
+use agreement::{SETTINGS_INTERVAL, own_settings};
+use ballots::{build_ballot, send_ballot};
 use contest::{Election, Release};
 pub(crate) use exchange::MIN_ADDRESS_LIFETIME;
 pub use exchange::{
@@ -459,19 +461,6 @@ fn handle_release(
 
 fn table_version(members: &Members) -> TableVersion {
     (members.digest(), members.num_failed(), members.num_left())
-}
-
-fn build_ballot(election: &Election, process: u64, kind: BallotKind, members: &Members) -> Ballot {
-    let name = election.candidacy.name.clone();
-    let from = members.local_name().clone();
-    Ballot { election: name, from, process, round: election.round, kind }
-}
-
-fn send_ballot(ballot: Ballot, to: &Row, effects: &mut Effects) {
-    // `Row::target` selects HashiCorp's dialect for suspected and failed members. Override it, because election
-    // messages exist only in the native dialect.
-    let to = Target { dialect: Dialect::Native, ..to.target() };
-    effects.transmits.push(Transmit::new(to, vec![ballot.into()]));
 }
 
 /// Ends the current round, and chooses the voter that should be the next candidate.

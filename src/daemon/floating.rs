@@ -3,6 +3,7 @@
 mod announcer;
 #[cfg(target_os = "linux")]
 mod frames;
+mod placement;
 mod sweeper;
 #[cfg(target_os = "linux")]
 mod watcher;
@@ -17,6 +18,8 @@ use crate::tasks::{
 };
 use crate::telemetry::RateLimit;
 use announcer::Announcer;
+pub(crate) use placement::find_misplaced_address;
+use placement::{Placement, place_addresses};
 use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -38,15 +41,6 @@ pub(super) struct FloatingAddresses {
     clock: Clock,
     #[cfg(target_os = "linux")]
     watcher: watcher::Watcher,
-}
-
-/// Place of an address on this host.
-struct Placement {
-    address: Network,
-    /// Index of the interface.
-    interface: u32,
-    /// Whether the interface has another address whose network contains this one. The agent then adds no route.
-    has_route: bool,
 }
 
 impl FloatingAddresses {
@@ -228,40 +222,4 @@ fn find_obstacle(
         return Some(AddressObstacle::NoIpv6);
     }
     None
-}
-
-fn is_near(own: &InterfaceAddress, address: &Network) -> bool {
-    own.network.contains(address.ip) || address.contains(own.network.ip)
-}
-
-/// Returns an address for which no interface of this host is in its network or configured.
-pub(crate) fn find_misplaced_address(config: &AddressConfig) -> Option<IpAddr> {
-    let all = Netlink::open().and_then(|mut netlink| netlink.addresses());
-    let all = all.ok().filter(|_| config.interface.is_none())?;
-    let has_place = |address: &Network| all.iter().any(|own| !own.is_floating && is_near(own, address));
-    config.addresses.iter().find(|address| !has_place(address)).map(|address| address.ip)
-}
-
-/// Finds the interface for each address: the configured one, or that with the smallest network that contains it. Of
-/// several such interfaces, one with a link is preferred.
-fn place_addresses(
-    config: &AddressConfig,
-    all: &[InterfaceAddress],
-    netlink: &mut Netlink,
-) -> Result<Vec<Placement>, AddressObstacle> {
-    let find_interface = |name: &String| netlink.interface_index(name).ok_or(AddressObstacle::NoInterface);
-    let named = config.interface.as_ref().map(find_interface).transpose()?;
-    let place = |address: &Network| {
-        let own =
-            all.iter().filter(|own| !own.is_floating && named.is_none_or(|named| named == own.interface));
-        let near = own.filter(|own| is_near(own, address));
-        let best = near.max_by_key(|own| {
-            let has_link = netlink.has_link(own.interface).unwrap_or(false);
-            (own.network.contains(address.ip), own.network.prefix_len, has_link)
-        });
-        let interface = named.or(best.map(|own| own.interface)).ok_or(AddressObstacle::NoNetwork)?;
-        let has_route = best.is_some_and(|own| own.network.contains(address.ip));
-        Ok(Placement { address: *address, interface, has_route })
-    };
-    config.addresses.iter().map(place).collect()
 }

@@ -6,7 +6,7 @@
 use super::contest::Election;
 use super::step::StepContext;
 use crate::model::format_duration;
-use crate::wire::ballot::SharedSettings;
+use crate::wire::ballot::{SharedSettings, to_millis};
 use std::time::Duration;
 
 /// Interval at which such a member sends its settings.
@@ -14,11 +14,6 @@ pub(super) const SETTINGS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Time after which the settings of another member are forgotten.
 const SETTINGS_LIFETIME: Duration = Duration::from_secs(16);
-
-/// Rounds a time up to whole milliseconds.
-pub(super) fn to_millis(time: Duration) -> u32 {
-    u32::try_from(time.as_micros().div_ceil(1000)).unwrap_or(u32::MAX)
-}
 
 pub(super) fn own_settings(election: &Election, lease: Duration) -> SharedSettings {
     let candidacy = &election.candidacy;

@@ -1,8 +1,8 @@
 //! Requests the sightings of the other candidates for `watch`, and responds to their requests.
 
+use super::ballots::{build_ballot, send_ballot};
 use super::contest::Election;
 use super::step::StepContext;
-use super::{build_ballot, send_ballot};
 use crate::membership::{Effects, Members};
 use crate::model::{Moment, Role};
 use crate::wire::ballot::{Ballot, BallotKind};

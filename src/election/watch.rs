@@ -16,12 +16,11 @@
 //!
 //! Nothing here affects the guarantee of a single leader: the result only keeps a member from leading.
 
-use super::agreement::to_millis;
 use super::exchange::{Candidacy, Observation};
 use super::group::Electorate;
 use super::step::StepContext;
 use crate::model::{Moment, NodeName};
-use crate::wire::ballot::BallotKind;
+use crate::wire::ballot::{BallotKind, to_millis};
 use crate::wire::sighting::{Claim, Sighting};
 use std::time::Duration;
 

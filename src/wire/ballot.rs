@@ -3,6 +3,12 @@
 use super::sighting::{Claim, Sighting};
 use crate::model::{NodeName, Text};
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// Rounds a time up to whole milliseconds, the unit of the durations in a ballot.
+pub(crate) fn to_millis(time: Duration) -> u32 {
+    u32::try_from(time.as_micros().div_ceil(1000)).unwrap_or(u32::MAX)
+}
 
 /// Message between a candidate and a voter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,7 +6,7 @@
 
 use super::announcer::Announcer;
 use super::frames::{self, Packet, PacketKind};
-use super::{is_near, place_addresses};
+use super::placement::{is_near, place_addresses};
 use crate::model::HardwareAddress;
 use crate::system::netlink::Netlink;
 use crate::tasks::{AddressConfig, Arrivals, Asker, WatchResult, WatchStep, WatchTask};

@@ -1,0 +1,53 @@
+//! Finds the interface of this host on which a floating address belongs.
+
+use crate::election::AddressObstacle;
+use crate::model::Network;
+use crate::system::netlink::{InterfaceAddress, Netlink};
+use crate::tasks::AddressConfig;
+use std::net::IpAddr;
+
+/// Place of an address on this host.
+pub(super) struct Placement {
+    pub(super) address: Network,
+    /// Index of the interface.
+    pub(super) interface: u32,
+    /// Whether the interface has another address whose network contains this one. The agent then adds no route.
+    pub(super) has_route: bool,
+}
+
+/// Returns whether the network of one of the two addresses contains the other address.
+pub(super) fn is_near(own: &InterfaceAddress, address: &Network) -> bool {
+    own.network.contains(address.ip) || address.contains(own.network.ip)
+}
+
+/// Returns an address for which no interface of this host is in its network or configured.
+pub(crate) fn find_misplaced_address(config: &AddressConfig) -> Option<IpAddr> {
+    let all = Netlink::open().and_then(|mut netlink| netlink.addresses());
+    let all = all.ok().filter(|_| config.interface.is_none())?;
+    let has_place = |address: &Network| all.iter().any(|own| !own.is_floating && is_near(own, address));
+    config.addresses.iter().find(|address| !has_place(address)).map(|address| address.ip)
+}
+
+/// Finds the interface for each address: the configured one, or that with the smallest network that contains it. Of
+/// several such interfaces, one with a link is preferred.
+pub(super) fn place_addresses(
+    config: &AddressConfig,
+    all: &[InterfaceAddress],
+    netlink: &mut Netlink,
+) -> Result<Vec<Placement>, AddressObstacle> {
+    let find_interface = |name: &String| netlink.interface_index(name).ok_or(AddressObstacle::NoInterface);
+    let named = config.interface.as_ref().map(find_interface).transpose()?;
+    let place = |address: &Network| {
+        let own =
+            all.iter().filter(|own| !own.is_floating && named.is_none_or(|named| named == own.interface));
+        let near = own.filter(|own| is_near(own, address));
+        let best = near.max_by_key(|own| {
+            let has_link = netlink.has_link(own.interface).unwrap_or(false);
+            (own.network.contains(address.ip), own.network.prefix_len, has_link)
+        });
+        let interface = named.or(best.map(|own| own.interface)).ok_or(AddressObstacle::NoNetwork)?;
+        let has_route = best.is_some_and(|own| own.network.contains(address.ip));
+        Ok(Placement { address: *address, interface, has_route })
+    };
+    config.addresses.iter().map(place).collect()
+}
