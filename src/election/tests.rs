@@ -1,6 +1,7 @@
 //! Tests of one member's elections. `tests/simulation/leader.rs` tests whole clusters.
 
 use super::*;
+use crate::membership::Transmit;
 use crate::membership::tests::{MS, S, TestMember, addr, alive, name};
 use crate::model::{NodeName, Tags, Versions};
 use crate::wire::message::{Alive, Message, ProbeMessage};

@@ -52,11 +52,6 @@ fn check_broken_port(address: &str) {
 }
 
 #[test]
-fn leader_that_does_not_answer_in_the_network_of_the_address_hands_over() {
-    check_broken_port("10.50.0.100");
-}
-
-#[test]
 fn lapse_runs_start_again_and_another_host_with_the_address_is_named() {
     let Some(hosts) = Hosts::claim(2) else { return };
     let [machine, stranger] = boot(&hosts);
@@ -107,6 +102,11 @@ fn link_local_address_of_a_gateway_belongs_to_its_interface() {
 }
 
 mod release {
+    #[test]
+    fn leader_that_does_not_answer_in_the_network_of_the_address_hands_over() {
+        super::check_broken_port("10.50.0.100");
+    }
+
     #[test]
     fn leader_that_does_not_answer_for_an_ipv6_address_hands_over() {
         super::check_broken_port("fd50::100");
