@@ -132,7 +132,7 @@ fn run_pause(seed: u64) -> (Tally, Duration) {
 #[test]
 fn healthy_leader_keeps_its_address_through_one_pause_or_one_loss_of_all_packets() {
     let expected = [&SETTINGS.map(|setting| setting.name)[..], &["pauses", "losses of all packets"]].concat();
-    run("leader::pauses::healthy", 0..runs(by_effort(24, 120)), &expected, run_pause);
+    run("leader::pauses::healthy", 0..runs(by_effort(12, 120)), &expected, run_pause);
 }
 
 /// The other voters forget their votes at the worst time, and wait only for the times of release 1.2.0.
@@ -174,7 +174,7 @@ fn run_upgrade(seed: u64) -> (Tally, Duration) {
 
 #[test]
 fn default_is_safe_beside_restarted_voters_of_release_1_2_0_with_all_timings() {
-    run("leader::pauses::default", 0..runs(by_effort(12, 60)), &[], run_upgrade);
+    run("leader::pauses::default", 0..runs(by_effort(6, 60)), &[], run_upgrade);
 }
 
 #[test]

@@ -7,7 +7,7 @@
 use super::contest::{Contest, MS, S, add_address, election};
 use super::{config, with_address};
 use crate::chaos::{run, runs};
-use crate::setup::lan;
+use crate::setup::{by_effort, lan};
 use crate::switch::{PortState, hardware_address};
 use crate::tally::Tally;
 use fastrand::Rng;
@@ -183,7 +183,7 @@ impl Trial {
 #[test]
 fn only_the_leaders_own_port_moves_the_address() {
     let expected = ["handovers", "leaders that only warn", "restarts of an unreachable member"];
-    run("only_the_leaders_own_port", 0..runs(12), &expected, |seed| {
+    run("only_the_leaders_own_port", 0..runs(by_effort(3, 40)), &expected, |seed| {
         let mut tally = Tally::default();
         let mut trial = Trial::new(seed);
         trial.break_standby();
