@@ -317,7 +317,8 @@ impl Elections {
                 election.group.update_from_table(&election.candidacy, members, now);
             }
             self.advance_election(election, &ctx, rng, effects);
-            election.watch.update(&election.candidacy, &election.group, election.confirmed, now);
+            let vacancy_start = election.vacancy_start(self.lease);
+            election.watch.update(&election.candidacy, &election.group, vacancy_start, now);
             inquiries::send_if_due(election, self.process, &ctx, effects);
             agreement::update_warnings(election, &ctx);
             let is_releasing =

@@ -59,7 +59,7 @@ impl FloatingAddresses {
     /// Executes a step of the questions for an address. It fails until an inspection has opened the sockets.
     #[cfg(target_os = "linux")]
     pub(super) fn watch(&mut self, task: &WatchTask) -> WatchResult {
-        let (Some(netlink), Some(announcer)) = (&mut self.netlink, &self.announcer) else {
+        let (Some(netlink), Some(announcer)) = (&mut self.netlink, &mut self.announcer) else {
             return WatchResult::Failed;
         };
         self.watcher.execute(task, netlink, announcer).unwrap_or_else(|why| {

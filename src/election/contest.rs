@@ -10,7 +10,7 @@ use super::reach::{Reach, ReachTest, test_interval};
 use super::reason::Reason;
 use super::step::{ContestStage, StepContext};
 use super::voter::{Voter, startup_voting_delay};
-use super::watch::{AddressWatch, lacks_answers};
+use super::watch::{self, AddressWatch};
 use crate::model::{Moment, NodeName, Role, Status};
 use crate::telemetry::metrics;
 use crate::wire::ballot::{Offer, Precedence};
@@ -194,12 +194,17 @@ impl Election {
         usual_hold(&self.candidacy.rules, lease)
     }
 
+    /// Returns the time from which the address counts as vacant, unless a leader gets a quorum.
+    pub(super) fn vacancy_start(&self, lease: Duration) -> Moment {
+        watch::vacancy_start(self.confirmed, self.vote_hold_time(lease))
+    }
+
     /// Returns this member's offer to become the leader, or `None` if the member is not ready.
     pub(super) fn leadership_offer(&self, now: Moment) -> Option<Offer> {
         let since = self.ready_since.filter(|_| self.can_vote)?;
         let is_steady =
             self.contact_since.is_some_and(|contact| now.since(since.max(contact)) >= STEADY_TIME)
-                && !lacks_answers(&self.candidacy);
+                && self.watch.is_proven(&self.candidacy, since);
         Some(Offer { priority: self.candidacy.rules.priority, is_steady })
     }
 

@@ -16,7 +16,8 @@ pub(super) fn send_if_due(
     effects: &mut Effects,
 ) {
     let Some(process) = process else { return };
-    let Some(kind) = election.watch.next_inquiry(&election.candidacy, election.confirmed, ctx) else {
+    let vacancy_start = election.vacancy_start(ctx.lease);
+    let Some(kind) = election.watch.next_inquiry(&election.candidacy, vacancy_start, ctx) else {
         return;
     };
     let inquiry = build_ballot(election, process, kind, ctx.members);

@@ -11,15 +11,22 @@
 //!   these two can lead, because an address that nobody holds is no better.
 //! * Any other member gets no answer, while another candidate gets answers.
 //!
-//! Between only two hosts, nobody can tell which side is broken, so both only warn. An unreachable member is reached
-//! again when all addresses answer it. Without a leader, it is enough that it exchanges questions with a candidate.
+//! Between only two hosts, nobody can tell which side is broken, so both only warn.
+//!
+//! The verdict lasts only while it helps another member to serve the address. So it ends when the address is vacant,
+//! when the leader answers nobody either, or when all addresses answer this member. Once the faults stop changing, the
+//! candidates therefore try one after the other, until one is answered. After each term without answers, a member waits
+//! twice as long for its next try, so that the address comes to rest in a network that filters all answers.
+//!
+//! A leader is *mute* if it is unreachable although its questions arrive. The answers that it gets later say nothing
+//! about such a fault. So it waits for its next try in any case, and does not replace a leader because of its priority.
 //!
 //! Nothing here affects the guarantee of a single leader: the result only keeps a member from leading.
 
 use super::exchange::{Candidacy, Observation};
 use super::group::Electorate;
 use super::step::StepContext;
-use crate::model::{Moment, NodeName};
+use crate::model::{HardwareAddress, Moment, NodeName};
 use crate::wire::ballot::{BallotKind, to_millis};
 use crate::wire::sighting::{Claim, Sighting};
 use std::time::Duration;
@@ -34,21 +41,19 @@ const DOUBT_MISSES: usize = 4;
 const DOUBT_TIME: Duration = Duration::from_secs(3);
 /// Time after a takeover in which a late answer can still come from the previous leader.
 const TAKEOVER_MARGIN: Duration = Duration::from_secs(1);
-/// Time after the last sign of a leader from which no answers can be expected. It is longer than a usual takeover.
-const VACANCY_TIME: Duration = Duration::from_secs(6);
-/// Minimum time for which a leader is unreachable if its link works, but its kernel does not answer. Nothing shows the
-/// end of such a fault, so the member can only try again.
-const MUTE_LEADER_PENALTY: Duration = Duration::from_secs(60);
+/// Time after the end of a leader's votes in which the other candidates can take over, before the address is vacant.
+const VACANCY_TIME: Duration = Duration::from_secs(4);
+/// Time between the first term without answers and the next try. It doubles with each further such term.
+const FIRST_RETRY_DELAY: Duration = Duration::from_secs(30);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(3600);
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Verdict {
-    /// Nothing shows that this member is unreachable.
-    #[default]
-    Trusted,
-    /// Another candidate has had answers since this time, but this member has not.
-    Doubted(Moment),
-    /// Only contact after this time ends the verdict.
-    Unreachable(Moment),
+/// Record of the terms without answers that this member has had since it was last answered as the leader.
+#[derive(Debug, Default)]
+struct FailedTerms {
+    retry_delay: Duration,
+    next_try: Moment,
+    /// Whether this member was mute in the last term, and no broken port has explained that since.
+    was_mute: bool,
 }
 
 /// Sighting of another candidate. Its times are converted to this member's clock, and are never too late.
@@ -71,7 +76,12 @@ enum Silence {
 
 #[derive(Debug, Default)]
 pub(super) struct AddressWatch {
-    verdict: Verdict,
+    unreachable_since: Option<Moment>,
+    /// Time since which another candidate has had answers, but this member has not.
+    doubted_since: Option<Moment>,
+    failed_terms: FailedTerms,
+    /// Hardware addresses of this host, including former ones whose answers are still reported.
+    own_hardware: Vec<HardwareAddress>,
     reports: Vec<Report>,
     next_inquiry: Moment,
     /// Time of the latest question of another candidate that this host has answered.
@@ -93,15 +103,28 @@ fn held_since(candidacy: &Candidacy, now: Moment) -> Option<Moment> {
     candidacy.observation.as_ref()?.sighting.held_since.filter(|_| has_address)
 }
 
-/// Returns whether the recent questions of this member have gone unanswered. Such a member does not replace a leader,
-/// whatever its priority is.
-pub(super) fn lacks_answers(candidacy: &Candidacy) -> bool {
-    candidacy.observation.as_ref().is_some_and(|own| own.misses >= DOUBT_MISSES)
+/// Returns the time at which the address is vacant, if a leader last had a quorum at the time `confirmed`, and its votes
+/// are held for the time `hold`.
+pub(super) fn vacancy_start(confirmed: Option<Moment>, hold: Duration) -> Moment {
+    confirmed.map_or(Moment::ZERO, |at| at + hold + VACANCY_TIME)
+}
+
+/// Returns the start of the window of this member's questions, if none of them has been answered.
+fn silent_since(own: &Observation) -> Option<Moment> {
+    own.sighting.window_start.filter(|start| own.sighting.answers.iter().all(|answer| answer.asked < *start))
 }
 
 impl AddressWatch {
     pub(super) fn is_unreachable(&self) -> bool {
-        matches!(self.verdict, Verdict::Unreachable(_))
+        self.unreachable_since.is_some()
+    }
+
+    /// Returns whether this member can be expected to serve the addresses as well as a leader that it would replace
+    /// because of its priority. Only answers since the time `ready_since` count.
+    pub(super) fn is_proven(&self, candidacy: &Candidacy, ready_since: Moment) -> bool {
+        let is_answered =
+            |own: &Observation| own.misses < DOUBT_MISSES && own.sighting.all_answered >= Some(ready_since);
+        !self.failed_terms.was_mute && candidacy.observation.as_deref().is_none_or(is_answered)
     }
 
     pub(super) fn intruder(&self) -> Option<Claim> {
@@ -112,12 +135,12 @@ impl AddressWatch {
     pub(super) fn next_inquiry(
         &mut self,
         candidacy: &Candidacy,
-        leader_confirmed: Option<Moment>,
+        vacancy_start: Moment,
         ctx: &StepContext<'_>,
     ) -> Option<BallotKind> {
-        current_observation(candidacy, ctx.now)?;
+        let own = current_observation(candidacy, ctx.now)?;
         let is_holder = held_since(candidacy, ctx.now).is_some();
-        let has_doubts = lacks_answers(candidacy) && !is_vacant(leader_confirmed, ctx.now);
+        let has_doubts = own.misses >= DOUBT_MISSES && ctx.now < vacancy_start;
         if !(is_holder || has_doubts || self.is_unreachable()) || !ctx.has_passed(self.next_inquiry) {
             return None;
         }
@@ -153,48 +176,56 @@ impl AddressWatch {
         }
     }
 
-    /// Updates the verdict and the warnings. `leader_confirmed` is the latest time at which a leader had a quorum.
+    /// Updates the verdict and the warnings.
     pub(super) fn update(
         &mut self,
         candidacy: &Candidacy,
         group: &Electorate,
-        leader_confirmed: Option<Moment>,
+        vacancy_start: Moment,
         now: Moment,
     ) {
         self.reports.retain(|report| now < report.sighting.last_asked + SIGHTING_LIFETIME);
         self.intruder.take_if(|(_, reported)| now >= *reported + SIGHTING_LIFETIME);
         self.silence = None;
-        if candidacy.observation.is_none() {
-            // The addresses are new, or nobody can ask for them.
-            self.verdict = Verdict::Trusted;
-        }
-        let Some(own) = current_observation(candidacy, now) else { return };
-        self.verdict = match (self.verdict, held_since(candidacy, now)) {
-            (Verdict::Unreachable(since), _) => {
-                let has_contact = is_vacant(leader_confirmed, now)
-                    && now >= since
-                    && self.reports.iter().any(|report| report.sighting.is_in_contact_with(&own.sighting));
-                let is_reached = has_contact || own.sighting.all_answered > Some(since);
-                if is_reached { Verdict::Trusted } else { self.verdict }
-            }
-            (Verdict::Trusted | Verdict::Doubted(_), Some(held_since)) => {
+        let is_vacant = now >= vacancy_start;
+        match (current_observation(candidacy, now), held_since(candidacy, now)) {
+            (Some(_), Some(_)) if self.is_unreachable() => {}
+            (Some(own), Some(held_since)) => {
                 self.evaluate_answers(own, held_since, now);
-                self.judge_holder(own, held_since, group, now)
+                if !is_vacant {
+                    self.judge_holder(held_since, group, now);
+                }
             }
-            (Verdict::Trusted | Verdict::Doubted(_), None) => self.judge_standby(own, now),
-        };
+            (Some(own), None) => self.judge_standby(own, now),
+            (None, _) => {}
+        }
+        // Without an observation, the addresses are new, or nobody can ask for them.
+        if is_vacant || candidacy.observation.is_none() {
+            self.unreachable_since = None;
+        }
     }
 
     /// Sorts the answers that all candidates have received into those of this host, and those of intruders.
     fn evaluate_answers(&mut self, own: &Observation, held_since: Moment, now: Moment) {
-        let is_own = |claim: &Claim| own.own_hardware.contains(&claim.hardware);
         let reported = self.reports.iter().flat_map(|report| &report.sighting.answers);
+        self.own_hardware.retain(|known| {
+            !own.own_hardware.contains(known) && reported.clone().any(|it| it.claim.hardware == *known)
+        });
+        self.own_hardware.extend_from_slice(&own.own_hardware);
+        let is_own = |claim: &Claim| self.own_hardware.contains(&claim.hardware);
         let last_answer =
             reported.clone().filter(|answer| is_own(&answer.claim)).map(|answer| answer.asked).max();
         self.last_answer = self.last_answer.max(last_answer);
+        let settled = held_since + TAKEOVER_MARGIN;
+        let has_all_answers = |report: &Report| report.sighting.all_answered >= Some(settled);
+        if last_answer >= Some(settled) && self.reports.iter().any(has_all_answers) {
+            self.failed_terms = FailedTerms::default();
+        }
+        // This host lists its interfaces with each question, so a later answer can come from a new one.
+        let period = settled..=own.sighting.last_asked;
         let foreign = reported
             .chain(&own.sighting.answers)
-            .filter(|answer| !is_own(&answer.claim) && answer.asked >= held_since + TAKEOVER_MARGIN)
+            .filter(|answer| !is_own(&answer.claim) && period.contains(&answer.asked))
             .map(|answer| answer.claim);
         // The warning keeps its text for as long as the same host answers.
         let known = self.intruder().filter(|known| foreign.clone().any(|it| it.hardware == known.hardware));
@@ -203,56 +234,57 @@ impl AddressWatch {
         }
     }
 
-    fn judge_holder(
-        &mut self,
-        own: &Observation,
-        held_since: Moment,
-        group: &Electorate,
-        now: Moment,
-    ) -> Verdict {
+    fn judge_holder(&mut self, held_since: Moment, group: &Electorate, now: Moment) {
+        self.doubted_since = None;
         let has_no_answer = |report: &&Report| {
             let is_answered = |start| {
                 let mut answers = report.sighting.answers.iter();
-                answers.any(|it| it.asked >= start && own.own_hardware.contains(&it.claim.hardware))
+                answers.any(|it| it.asked >= start && self.own_hardware.contains(&it.claim.hardware))
             };
             report.sighting.window_start.is_some_and(|start| start >= held_since && !is_answered(start))
         };
         let unanswered = self.reports.iter().filter(has_no_answer);
         self.silence = unanswered.clone().next().map(|report| Silence::At(report.from.clone()));
-        let receives_own_questions = |report: &Report| {
-            report.sighting.neighbours.iter().any(|neighbour| own.own_hardware.contains(&neighbour.hardware))
-        };
-        let accusers = unanswered.filter(|report| {
-            // A network that passes questions, but has never passed an answer, may do the same to the next leader.
-            let may_be_filtered = receives_own_questions(report) && report.sighting.all_answered.is_none();
-            self.last_answer < report.sighting.window_start && !may_be_filtered
-        });
-        let successor = accusers.clone().find(|report| {
+        let accusers = unanswered.filter(|report| self.last_answer < report.sighting.window_start);
+        let has_successor = accusers.clone().any(|report| {
             let can_lead = group.peer(&report.from).is_some_and(|peer| peer.record.offer.is_some());
             can_lead && accusers.clone().any(|other| other.sighting.is_in_contact_with(&report.sighting))
         });
-        match successor {
-            Some(report) if receives_own_questions(report) => Verdict::Unreachable(now + MUTE_LEADER_PENALTY),
-            Some(_) => Verdict::Unreachable(now),
-            None => Verdict::Trusted,
+        if has_successor {
+            let mut heard = accusers.flat_map(|report| &report.sighting.neighbours);
+            let was_mute = heard.any(|neighbour| self.own_hardware.contains(&neighbour.hardware));
+            let retry_delay = (self.failed_terms.retry_delay * 2).clamp(FIRST_RETRY_DELAY, MAX_RETRY_DELAY);
+            self.failed_terms = FailedTerms { retry_delay, next_try: now + retry_delay, was_mute };
+            self.unreachable_since = Some(now);
         }
     }
 
-    fn judge_standby(&mut self, own: &Observation, now: Moment) -> Verdict {
-        let is_silent = |start: &Moment| own.sighting.answers.iter().all(|answer| answer.asked < *start);
-        let Some(silent_since) = own.sighting.window_start.filter(is_silent) else { return Verdict::Trusted };
+    fn judge_standby(&mut self, own: &Observation, now: Moment) {
+        let may_try = now >= self.failed_terms.next_try;
+        let Some(silent_since) = silent_since(own) else {
+            self.doubted_since = None;
+            if may_try || !self.failed_terms.was_mute {
+                self.unreachable_since.take_if(|since| own.sighting.all_answered > Some(*since));
+            }
+            return;
+        };
         let has_held =
             |report: &&Report| report.sighting.held_since.is_some_and(|since| since <= silent_since);
         self.silence = self.reports.iter().find(has_held).map(|report| Silence::From(report.from.clone()));
         let others = self.reports.iter().filter(|report| report.sighting.held_since.is_none());
-        let answered = others.filter_map(|report| report.sighting.all_answered).max();
-        match (self.verdict, answered.filter(|at| *at >= silent_since)) {
-            (_, None) => Verdict::Trusted,
-            (Verdict::Doubted(since), Some(at)) if at.min(own.sighting.last_asked) >= since + DOUBT_TIME => {
-                Verdict::Unreachable(now)
+        let answered = others.clone().filter_map(|report| report.sighting.all_answered).max();
+        if let Some(answered) = answered.filter(|at| *at >= silent_since) {
+            let doubted_since = *self.doubted_since.get_or_insert(now);
+            if answered.min(own.sighting.last_asked) >= doubted_since + DOUBT_TIME {
+                self.unreachable_since = Some(now);
+                self.failed_terms.was_mute = false;
             }
-            (Verdict::Doubted(_), Some(_)) => self.verdict,
-            (Verdict::Trusted | Verdict::Unreachable(_), Some(_)) => Verdict::Doubted(now),
+        } else {
+            self.doubted_since = None;
+            let mut answers = others.flat_map(|report| &report.sighting.answers);
+            if may_try && answers.all(|answer| answer.asked < silent_since) {
+                self.unreachable_since = None;
+            }
         }
     }
 
@@ -274,8 +306,4 @@ impl AddressWatch {
             None => {}
         }
     }
-}
-
-fn is_vacant(leader_confirmed: Option<Moment>, now: Moment) -> bool {
-    leader_confirmed.is_none_or(|at| now >= at + VACANCY_TIME)
 }

@@ -146,6 +146,11 @@ impl AddressSchedule {
         self.present.is_none()
     }
 
+    /// Begins a new series of announcements with the leader's next check.
+    pub(super) fn restart_announcements(&mut self, now: Moment) {
+        self.announcements = (now, now);
+    }
+
     /// Returns the time of the leader's next check.
     fn next_check(&self, held_until: Moment) -> Moment {
         let last_renewal = last_renewal_time(held_until);
@@ -199,7 +204,7 @@ impl AddressSchedule {
         };
         if std::mem::replace(&mut self.reunions, votes.reunions) != votes.reunions {
             // Hosts on the other side of a partition have missed the announcements.
-            self.announcements = (now, now);
+            self.restart_announcements(now);
         }
         let held_until = votes.held_until;
         let is_new = self.present.as_ref() != Some(config);
@@ -237,7 +242,7 @@ impl AddressSchedule {
                     log::warn!(target: "agent", "Election '{}': the address was missing, and has been added again", task.election);
                 }
                 if was_missing {
-                    self.announcements = (now, now);
+                    self.restart_announcements(now);
                 }
                 self.renewed = now;
                 self.expires = Some(now + lifetime);

@@ -332,6 +332,9 @@ impl ElectionSchedule {
     pub(super) fn finish_watch_step(&mut self, result: WatchResult, now: Moment) {
         if let Some(questions) = &mut self.questions {
             questions.finish_step(result, now);
+            if std::mem::take(&mut questions.has_new_hardware) {
+                self.address.restart_announcements(now);
+            }
         }
     }
 

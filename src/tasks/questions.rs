@@ -90,6 +90,10 @@ pub(super) struct QuestionSchedule {
     /// Time of the next step.
     pub(super) due: Moment,
     asker: Asker,
+    /// For each address, the hardware address from which this host has last asked for it.
+    senders: Vec<Option<HardwareAddress>>,
+    /// Whether one of these hardware addresses has changed. The caller resets it.
+    pub(super) has_new_hardware: bool,
     held_since: Option<Moment>,
     /// The last [`WINDOW_QUESTIONS`] rounds, beginning with the oldest.
     rounds: Vec<Round>,
@@ -107,6 +111,8 @@ impl QuestionSchedule {
     pub(super) fn new(config: Arc<AddressConfig>) -> QuestionSchedule {
         QuestionSchedule {
             answered: vec![None; config.addresses.len()],
+            senders: vec![None; config.addresses.len()],
+            has_new_hardware: false,
             config,
             position: 0,
             open_since: None,
@@ -158,6 +164,7 @@ impl QuestionSchedule {
     pub(super) fn finish_step(&mut self, result: WatchResult, now: Moment) {
         match (result, self.open_since.take()) {
             (WatchResult::Asked(asker), _) => {
+                self.record_sender(asker.hardware);
                 self.asker = asker;
                 self.open_since = Some(now);
                 self.due = now + ANSWER_TIMEOUT;
@@ -165,6 +172,15 @@ impl QuestionSchedule {
             (WatchResult::Collected(arrivals), Some(asked)) => self.finish_round(arrivals, asked, now),
             (WatchResult::Unwatchable, _) => self.record_answer(now),
             (WatchResult::Collected(_), None) | (WatchResult::Failed, _) => {}
+        }
+    }
+
+    fn record_sender(&mut self, hardware: HardwareAddress) {
+        let previous = self.senders.get_mut(self.position).and_then(|sender| sender.replace(hardware));
+        if previous.is_some_and(|previous| previous != hardware) {
+            self.has_new_hardware = true;
+            // The other addresses of the interface must not report the same change again.
+            self.senders.iter_mut().filter(|it| **it == previous).for_each(|it| *it = Some(hardware));
         }
     }
 

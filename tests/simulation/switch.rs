@@ -25,6 +25,8 @@ pub(crate) struct Port {
     pub loss: f64,
     /// Whether another program on the host answers for the floating addresses.
     pub is_intruder: bool,
+    /// Whether the host ignores questions, as with the sysctl `arp_ignore`.
+    pub is_mute: bool,
     arrivals: Arrivals,
 }
 
@@ -50,7 +52,8 @@ impl World {
             if !host.port.arrivals.askers.contains(&hardware) {
                 host.port.arrivals.askers.push(hardware);
             }
-            if (self.now < host.address_until || host.port.is_intruder) && self.passes_frame(other, at) {
+            let answers = self.now < host.address_until && !host.port.is_mute;
+            if (answers || host.port.is_intruder) && self.passes_frame(other, at) {
                 self.hosts[at].port.arrivals.answerers.push(hardware_address(other));
             }
         }

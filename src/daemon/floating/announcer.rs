@@ -45,7 +45,8 @@ impl Announcer {
         Ok(())
     }
 
-    fn read_links(&mut self) -> io::Result<()> {
+    /// Reads the hardware addresses of all interfaces. If that fails, the last result stays.
+    pub(super) fn read_links(&mut self) -> io::Result<()> {
         // This list is the only source of a socket address for a link that needs no unsafe code.
         let links = nix::ifaddrs::getifaddrs()?.filter_map(|entry| entry.address?.as_link_addr().copied());
         self.links = links.filter(|link| link.hatype() == nix::libc::ARPHRD_ETHER).collect();
@@ -62,7 +63,7 @@ impl Announcer {
         }
     }
 
-    /// Returns the hardware addresses that the interfaces of this host had at the last announcement or preparation.
+    /// Returns the hardware addresses that the interfaces of this host had when they were last read.
     pub(super) fn hardware_addresses(&self) -> impl Iterator<Item = HardwareAddress> {
         self.links.iter().filter_map(|link| link.addr().map(HardwareAddress))
     }

@@ -54,7 +54,7 @@ impl Watcher {
         &mut self,
         WatchTask { config, address, step, .. }: &WatchTask,
         netlink: &mut Netlink,
-        announcer: &Announcer,
+        announcer: &mut Announcer,
     ) -> io::Result<WatchResult> {
         let all = netlink.addresses()?;
         let single = AddressConfig { addresses: vec![*address], interface: config.interface.clone() };
@@ -73,6 +73,10 @@ impl Watcher {
             IpAddr::V6(_) => None,
         });
         self.ask(&Question { address: address.ip, interface, hardware, source }, announcer)?;
+        if all.iter().any(|own| own.is_floating && own.network.ip == address.ip) {
+            // A new interface answers for the address as well. The question counts even if the list stays old.
+            let _ = announcer.read_links();
+        }
         let own_hardware = announcer.hardware_addresses().chain([hardware]).collect();
         Ok(WatchResult::Asked(Asker { hardware, own_hardware }))
     }

@@ -3,6 +3,8 @@
 //! * No broken port of another member unseats a leader, whatever the priorities are. Neither does an outage of all ports.
 //! * A leader with a broken port hands over if two other candidates reach each other, and otherwise warns.
 //! * It then stays `failed` until its port works, and does not lead after a restart either.
+//! * Once the faults stop changing, the address ends up on a host that answers, if the hosts can find one. Otherwise it
+//!   moves ever more rarely. A verdict never leaves the election without a leader.
 
 use super::contest::{Contest, MS, S, add_address, election};
 use super::{config, with_address};
@@ -89,10 +91,8 @@ impl Trial {
         Trial { leader: contest.leader(), contest, rng, candidates }
     }
 
-    fn break_port(&mut self, at: usize) -> PortState {
-        let fault = FAULTS[self.rng.usize(..FAULTS.len())];
-        self.contest.world.hosts[at].port.state = fault;
-        fault
+    fn break_port(&mut self, at: usize) {
+        self.contest.world.hosts[at].port.state = FAULTS[self.rng.usize(..FAULTS.len())];
     }
 
     fn set_priority(&mut self, at: usize, priority: u32) {
@@ -151,7 +151,7 @@ impl Trial {
     fn break_leader(&mut self, tally: &mut Tally) -> Duration {
         let old = self.leader;
         self.set_priority(old, 9);
-        let fault = self.break_port(old);
+        self.break_port(old);
         if self.candidates == 2 {
             tally.count("leaders that only warn");
             self.keep_leader(S(15));
@@ -173,11 +173,92 @@ impl Trial {
             self.keep_leader(S(25));
             assert!(is_settled(&self.contest), "{}", self.contest.describe());
         }
-        // The others have received the questions of such a leader, so they cannot tell when its fault has ended.
-        self.repair(old, if fault == PortState::CannotReceive { S(60) } else { S(15) });
+        self.repair(old, S(15));
         run_until(&mut self.contest, S(15), "the priority counts again", |it| it.leaders() == [old]);
         took
     }
+
+    /// Gives each candidate a random priority and random faults. One of them keeps its link.
+    fn shuffle_faults(&mut self) {
+        let linked = self.rng.usize(..self.candidates);
+        let mute_share = [0.0, 0.4, 0.7, 1.0][self.rng.usize(..4)];
+        for at in 0..self.candidates {
+            let host = &mut self.contest.world.hosts[at];
+            host.has_link = at == linked || self.rng.f64() < 0.85;
+            host.port.is_mute = self.rng.f64() < mute_share;
+            host.port.state = PortState::Working;
+            if self.rng.f64() < 0.25 {
+                self.break_port(at);
+            }
+            let priority = self.rng.u32(..3);
+            self.set_priority(at, priority);
+        }
+    }
+
+    /// Returns whether the hosts can find one that answers: whichever host leads without answering, two others have
+    /// working ports, and one host with such a port is not mute.
+    fn can_find_answering_host(&self) -> bool {
+        let hosts = self.contest.world.hosts[..self.candidates].iter();
+        let working = hosts.filter(|host| host.has_link && host.port.state == PortState::Working);
+        let answering = working.clone().filter(|host| !host.port.is_mute).count();
+        answering >= 2 || answering == 1 && working.count() >= 3
+    }
+
+    /// Returns whether a host would answer another candidate.
+    fn answers(&self, at: usize) -> bool {
+        let hosts = &self.contest.world.hosts[..self.candidates];
+        let port = &hosts[at].port;
+        let in_network = hosts.iter().filter(|host| host.has_link && host.port.state == port.state);
+        !port.is_mute
+            && matches!(port.state, PortState::Working | PortState::WrongVlan)
+            && in_network.count() >= 2
+    }
+
+    /// Runs the cluster, checks that it is never long without a leader, and returns how often the leader has changed.
+    fn count_moves(&mut self, length: Duration) -> usize {
+        let end = self.contest.world.now + length;
+        let mut moves = 0;
+        while self.contest.world.now < end {
+            self.contest.step();
+            run_until(&mut self.contest, S(12), "a member leads", |it| !it.leaders().is_empty());
+            let previous = std::mem::replace(&mut self.leader, self.contest.leader());
+            moves += usize::from(previous != self.leader);
+        }
+        moves
+    }
+}
+
+#[test]
+fn address_ends_up_on_a_host_that_answers() {
+    run("address_ends_up_on_a_host_that_answers", 0..runs(by_effort(3, 40)), &[], |seed| {
+        let mut tally = Tally::default();
+        let mut trial = Trial::new(seed);
+        for _ in 0..trial.rng.usize(1..=3) {
+            trial.shuffle_faults();
+            let length = MS(trial.rng.u64(1000..25_000));
+            trial.count_moves(length);
+        }
+        let start = trial.contest.world.now;
+        if trial.can_find_answering_host() {
+            tally.count("searches for a host that answers");
+            while trial.count_moves(S(45)) > 0 || !trial.answers(trial.leader) {
+                assert!(trial.contest.world.now < start + S(300), "no end{}", trial.contest.describe());
+            }
+        } else {
+            // The delays leave each host three tries in this time, and a priority can add a move.
+            let moves = trial.count_moves(S(150));
+            assert!(moves <= trial.candidates * 4, "{moves} moves{}", trial.contest.describe());
+        }
+        (tally, trial.contest.world.now.since(start))
+    });
+}
+
+#[test]
+fn mute_host_does_not_use_its_priority_again() {
+    let mut trial = (0..).map(Trial::new).find(|trial| trial.candidates == 3).expect("an endless range");
+    trial.set_priority(trial.leader, 9);
+    trial.contest.world.hosts[trial.leader].port.is_mute = true;
+    assert_eq!(trial.count_moves(S(70)), 1);
 }
 
 #[test]
@@ -203,7 +284,7 @@ fn leader_stays_while_one_candidate_reaches_it() {
 }
 
 #[test]
-fn unreachable_leader_stays_until_another_member_can_lead_and_recovers_without_a_leader() {
+fn unreachable_leader_stays_until_another_member_can_lead_and_returns_to_a_vacancy() {
     let mut contest = with_address(0, lan());
     let leader = contest.leader();
     let others = contest.all_but(&[leader]);
@@ -216,9 +297,9 @@ fn unreachable_leader_stays_until_another_member_can_lead_and_recovers_without_a
     set_maintenance(&mut contest, None);
     run_until(&mut contest, S(3), "the leader hands over", |it| is_unreachable(it, leader));
     set_maintenance(&mut contest, Some("vip"));
-    run_while(&mut contest, S(15), "the old leader is `failed`", |it| is_unreachable(it, leader));
-    contest.world.hosts[leader].port.state = PortState::Working;
-    run_until(&mut contest, S(8), "the old leader returns", |it| it.leaders() == [leader]);
+    run_until(&mut contest, S(10), "the old leader returns", |it| {
+        it.leaders() == [leader] && !is_unreachable(it, leader)
+    });
 }
 
 #[test]
