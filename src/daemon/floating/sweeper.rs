@@ -46,8 +46,15 @@ impl Sweeper {
         Ok(socket)
     }
 
-    /// Makes the sweeper sweep for [`SWEEP_TIME`]. Fails if the sweeper has long ceased to read its input.
+    /// Makes the sweeper sweep for [`SWEEP_TIME`]. Replaces a sweeper that has long ceased to read its input.
     pub(super) fn activate(&mut self) -> io::Result<()> {
+        if self.start()?.write_all(&[0]).is_ok() {
+            return Ok(());
+        }
+        if let Some((mut child, _)) = self.process.take() {
+            // The agent must not wait for a process that hangs. These calls fail only if the sweeper has been reaped.
+            let _ = child.kill().and_then(|()| child.try_wait());
+        }
         self.start()?.write_all(&[0])
     }
 }
