@@ -238,9 +238,6 @@ impl AddressSchedule {
             }
             (AddressStep::Remove, _) => self.removal_due = now + CHECK_INTERVAL,
             (_, AddressResult::Held { lifetime, was_missing }) => {
-                if was_missing && self.expires.is_some() {
-                    log::warn!(target: "agent", "Election '{}': the address was missing, and has been added again", task.election);
-                }
                 if was_missing {
                     self.restart_announcements(now);
                 }

@@ -26,7 +26,9 @@ impl Tenure {
         was_missing: bool,
         now: Moment,
     ) {
-        if was_missing {
+        // After a reload, a missing address can also be a new one.
+        if was_missing && self.held_since(config).is_some() {
+            log::warn!(target: "agent", "Election '{election}': the address was missing, and has been added again");
             self.record_loss(election, Some(config));
         }
         if self.held_since(config).is_none() {
