@@ -57,8 +57,8 @@ use ballots::{build_ballot, send_ballot};
 use contest::{Election, Release};
 pub(crate) use exchange::MIN_ADDRESS_LIFETIME;
 pub use exchange::{
-    ADDRESS_EXPIRY_DELAY, Candidacy, DEFAULT_SPARE_TIME, ElectionResult, ElectionStatus, MAX_STOP_TIME,
-    Observation, Readiness, TermLimit, VotingRules,
+    ADDRESS_EXPIRY_DELAY, Asking, Candidacy, DEFAULT_SPARE_TIME, ElectionResult, ElectionStatus,
+    LeaderHardware, MAX_STOP_TIME, Observation, Readiness, TermLimit, VotingRules,
 };
 use fastrand::Rng;
 use older_agents::Pings;
@@ -143,7 +143,7 @@ impl Elections {
                         *expires = new;
                     }
                     // An observation can wait for the next step, which the requests of the leader cause soon.
-                    known.candidacy.observation.clone_from(&new.observation);
+                    known.candidacy.observations.clone_from(&new.observations);
                     if known.candidacy == new {
                         continue;
                     }
@@ -250,8 +250,7 @@ impl Elections {
             }
             BallotKind::Inquiry { .. } | BallotKind::Sighting { .. } => {
                 let Some(election) = election else { return };
-                if let Some(response) = inquiries::handle_ballot(election, ballot, self.process, members, now)
-                {
+                for response in inquiries::handle_ballot(election, ballot, self.process, members, now) {
                     send_ballot(response, sender, effects);
                 }
             }
@@ -317,8 +316,7 @@ impl Elections {
                 election.group.update_from_table(&election.candidacy, members, now);
             }
             self.advance_election(election, &ctx, rng, effects);
-            let vacancy_start = election.vacancy_start(self.lease);
-            election.watch.update(&election.candidacy, &election.group, vacancy_start, now);
+            inquiries::update_watch(election, &ctx);
             inquiries::send_if_due(election, self.process, &ctx, effects);
             agreement::update_warnings(election, &ctx);
             let is_releasing =

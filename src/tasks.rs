@@ -14,7 +14,7 @@
 //! | `elections` | an [`ElectionConfig`] runs `start` while this member has the lease, and `stop` afterwards; the role is a tag |
 //! | `addresses` | the leader of an election holds the addresses of an [`AddressConfig`] |
 //! | `tenure` | the lapses of these addresses are counted |
-//! | `questions` | each candidate asks for these addresses in their network |
+//! | `segments`, `questions` | each candidate asks for these addresses, on each of their interfaces |
 //! | `tags` | [`OwnTags`] merges these tags with those of the configuration and of the operator |
 //!
 //! The owner executes the [`Action`]s of [`Scripts::tick`], and then passes [`Scripts::take_progress`] to the snapshot.
@@ -34,6 +34,7 @@ mod jobs;
 mod progress;
 mod questions;
 mod responses;
+mod segments;
 mod storage;
 mod tags;
 mod tenure;
@@ -288,7 +289,7 @@ impl Scripts {
     /// Records the result of an [`Action::Watch`].
     pub fn finish_watch_step(&mut self, task: &WatchTask, result: WatchResult, now: Moment) {
         if let Some(election) = self.elections.get_mut(&task.election) {
-            election.finish_watch_step(result, now);
+            election.finish_watch_step(task, result, now);
         }
     }
 
@@ -318,7 +319,7 @@ impl Scripts {
                 }
             };
             actions.extend(election.tick(election_result, check, self.maintenance.contains(name), now));
-            actions.extend(election.next_watch_task(now).map(Action::Watch));
+            actions.extend(election.next_watch_tasks(now).into_iter().map(Action::Watch));
             !election.has_ended()
         });
         actions.extend(self.report_seats());

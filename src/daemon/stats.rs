@@ -244,7 +244,7 @@ mod tests {
             role: Role::Standby,
             finished_term: 0,
             retest_from: Moment::ZERO,
-            observation: None,
+            observations: Vec::new(),
         }]);
         counters::DATAGRAMS_SHED.inc();
         let mut source = StatsSource::new(&config, true, ScriptStatus::default());

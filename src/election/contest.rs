@@ -160,14 +160,16 @@ impl Election {
             grants_votes: self.can_vote && !self.withholds_vote,
             reach: (self.reach.valid_from >= since).then_some(reach),
             is_unreachable: self.watch.is_unreachable(),
+            leader_hardware: self.watch.leader_hardware.clone(),
         };
         let summary = |result: &ElectionResult| {
             let for_address = self.candidacy.address_expires.and(Some((result.held_until, result.reunions)));
             let for_seat = (result.grants_votes, result.reach);
             (result.term, result.lease_until == Moment::ZERO, result.role, for_seat, for_address)
         };
-        let has_changed =
-            summary(&new) != summary(&self.result) || new.is_unreachable != self.result.is_unreachable;
+        let has_changed = summary(&new) != summary(&self.result)
+            || new.is_unreachable != self.result.is_unreachable
+            || new.leader_hardware != self.result.leader_hardware;
         self.result = new;
         has_changed
     }
@@ -236,6 +238,11 @@ impl Election {
             self.next_handover = Moment::ZERO;
             self.lacks_contact = false;
         }
+    }
+
+    /// Returns the name of the latest known leader, even if its votes have expired.
+    pub(super) fn last_leader(&self) -> Option<&NodeName> {
+        self.leader.as_ref().map(|(name, _)| name)
     }
 
     /// Records that a member has declared that it is not the leader.

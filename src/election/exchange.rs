@@ -3,6 +3,7 @@
 use super::reason::Reason;
 use crate::model::{HardwareAddress, Moment, NodeName, Role, Text};
 use crate::wire::sighting::Sighting;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -55,15 +56,50 @@ pub enum Readiness {
     Excluded(Reason),
 }
 
-/// What this member sees when it asks for the floating addresses in their network.
+/// What this member sees when it asks for the floating addresses on one interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Observation {
+    pub addresses: Vec<IpAddr>,
     /// Part of the observation that other members get.
     pub sighting: Sighting<Moment>,
     /// Hardware addresses of all interfaces of this host.
     pub own_hardware: Vec<HardwareAddress>,
-    /// Number of questions in a row that have not been answered.
-    pub misses: usize,
+    pub asking: Asking,
+}
+
+/// Whether an interface can send questions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Asking {
+    Possible {
+        /// Number of questions in a row that the leader has not answered.
+        misses: usize,
+    },
+    Impossible,
+}
+
+/// Hardware addresses from which the leader answers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LeaderHardware {
+    /// The addresses that a leader has named last.
+    Reported(Vec<HardwareAddress>),
+    /// The leader runs a release that names none, so every answer may be its own.
+    Unreported,
+}
+
+impl Default for LeaderHardware {
+    fn default() -> LeaderHardware {
+        LeaderHardware::Reported(Vec::new())
+    }
+}
+
+impl LeaderHardware {
+    /// Returns whether an answer with this hardware address counts as the leader's.
+    pub(crate) fn accepts(&self, hardware: HardwareAddress) -> bool {
+        match self {
+            LeaderHardware::Reported(known) => known.contains(&hardware),
+            LeaderHardware::Unreported => true,
+        }
+    }
 }
 
 /// Message from `Scripts` to `Elections`: the state of this member in one election. It replaces the previous message.
@@ -86,8 +122,8 @@ pub struct Candidacy {
     /// Latest term that is completely over, which includes running the `stop` script. Until a term is over in this
     /// sense, the member keeps renewing its votes.
     pub finished_term: u32,
-    /// Result of the questions for the floating addresses. `None` until this member has asked for its current addresses.
-    pub observation: Option<Arc<Observation>>,
+    /// Results of the questions for the current floating addresses, one for each interface on which this member has asked.
+    pub observations: Vec<Arc<Observation>>,
     /// Time at which a rollout has last changed this host, which may have cut it off from the voters.
     pub retest_from: Moment,
 }
@@ -124,6 +160,7 @@ pub struct ElectionResult {
     pub reach: Option<TestedReach>,
     /// Whether other candidates cannot reach this member in the network of the floating addresses.
     pub is_unreachable: bool,
+    pub leader_hardware: LeaderHardware,
 }
 
 impl ElectionResult {

@@ -2,11 +2,22 @@
 
 use super::ballots::{build_ballot, send_ballot};
 use super::contest::Election;
+use super::exchange::LeaderHardware;
 use super::step::StepContext;
 use crate::membership::{Effects, Members};
 use crate::model::{Moment, Role};
 use crate::wire::ballot::{Ballot, BallotKind};
 use std::time::Duration;
+
+/// Lets the watch draw its conclusions from the sightings that have arrived.
+pub(super) fn update_watch(election: &mut Election, ctx: &StepContext<'_>) {
+    let leader = election.last_leader().and_then(|name| ctx.members.row(name));
+    if leader.is_some_and(|row| !row.versions.supports_sightings()) {
+        election.watch.leader_hardware = LeaderHardware::Unreported;
+    }
+    let vacancy_start = election.vacancy_start(ctx.lease);
+    election.watch.update(&election.candidacy, &election.group, vacancy_start, ctx.now);
+}
 
 /// Sends an inquiry to all candidates, if one is due. `process` is the id of this process.
 pub(super) fn send_if_due(
@@ -29,36 +40,36 @@ pub(super) fn send_if_due(
     }
 }
 
-/// Handles an inquiry or a sighting, and returns the response, if any.
+/// Handles an inquiry or a sighting, and returns the responses.
 pub(super) fn handle_ballot(
     election: &mut Election,
     ballot: Ballot,
     process: Option<u64>,
     members: &Members,
     now: Moment,
-) -> Option<Ballot> {
-    election.group.peer(&ballot.from)?;
+) -> Vec<Ballot> {
+    if election.group.peer(&ballot.from).is_none() {
+        return Vec::new();
+    }
     match ballot.kind {
-        BallotKind::Inquiry { sent, address_digest, intruder }
+        BallotKind::Inquiry { sent, address_digest, note }
             if address_digest == election.candidacy.address_digest =>
         {
-            let sighting = Box::new(election.watch.handle_inquiry(&election.candidacy, intruder, now)?);
-            Some(Ballot {
+            let response = |sighting| Ballot {
+                election: ballot.election.clone(),
                 from: members.local_name().clone(),
-                kind: BallotKind::Sighting { sent, sighting },
+                kind: BallotKind::Sighting { sent, sighting: Box::new(sighting) },
                 ..ballot
-            })
+            };
+            election.watch.handle_inquiry(&election.candidacy, note, now).into_iter().map(response).collect()
         }
         BallotKind::Sighting { sent, sighting }
             if Some(ballot.process) == process && sent <= now.as_nanos() =>
         {
-            election.watch.handle_sighting(
-                &ballot.from,
-                Moment::from_start(Duration::from_nanos(sent)),
-                &sighting,
-            );
-            None
+            let sent = Moment::from_start(Duration::from_nanos(sent));
+            election.watch.handle_sighting(&ballot.from, sent, &sighting);
+            Vec::new()
         }
-        _ => None,
+        _ => Vec::new(),
     }
 }

@@ -41,7 +41,7 @@ impl Candidate {
             role,
             finished_term: 0,
             retest_from: Moment::ZERO,
-            observation: None,
+            observations: Vec::new(),
         };
         let mut candidate = Candidate {
             member,

@@ -3,7 +3,8 @@
 
 use super::addresses::{AddressConfig, AddressResult, AddressSchedule, AddressStep, AddressTask};
 use super::execution::{Action, ElectionScript, ExecutionEnd, ExecutionState, Launch, ScriptId};
-use super::questions::{QuestionSchedule, WatchResult, WatchTask};
+use super::questions::{WatchResult, WatchTask};
+use super::segments::Segments;
 use super::tenure::Tenure;
 use crate::election::{Candidacy, ElectionResult, Readiness, Reason, TermLimit, VotingRules};
 use crate::model::{CheckState, Moment, Role, Seat, Text, format_duration};
@@ -87,7 +88,7 @@ pub(super) struct ElectionSchedule {
     address: AddressSchedule,
     tenure: Tenure,
     /// Questions for the addresses. `None` in an election without an address.
-    questions: Option<QuestionSchedule>,
+    questions: Option<Segments>,
     /// Time at which the `start` script runs next.
     due: Moment,
     /// Time at which the `start` script next checks whether the votes are recent enough.
@@ -313,28 +314,26 @@ impl ElectionSchedule {
         task
     }
 
-    /// Returns the next step of the questions for the addresses, if one is due. A member asks even if it cannot lead,
+    /// Returns the steps of the questions for the addresses that are due. A member asks even if it cannot lead,
     /// because the others need its sighting.
-    pub(super) fn next_watch_task(&mut self, now: Moment) -> Option<WatchTask> {
+    pub(super) fn next_watch_tasks(&mut self, now: Moment) -> Vec<WatchTask> {
         if self.questions.as_ref().map(|questions| &questions.config) != self.config.address.as_ref() {
-            self.questions = self.config.address.clone().map(QuestionSchedule::new);
+            self.questions = self.config.address.clone().map(Segments::new);
             // Prometheus sees no increase in a counter that begins at 1.
             ADDRESS_LAPSES.add(&self.config.name.to_lossy(), 0);
         }
-        let questions = self.questions.as_mut()?;
+        let Some(questions) = &mut self.questions else { return Vec::new() };
         if self.address.obstacle.is_some() {
             questions.suspend(now);
-            return None;
+            return Vec::new();
         }
         questions.tick(&self.config.name, self.tenure.held_since(&questions.config), now)
     }
 
-    pub(super) fn finish_watch_step(&mut self, result: WatchResult, now: Moment) {
-        if let Some(questions) = &mut self.questions {
-            questions.finish_step(result, now);
-            if std::mem::take(&mut questions.has_new_hardware) {
-                self.address.restart_announcements(now);
-            }
+    pub(super) fn finish_watch_step(&mut self, task: &WatchTask, result: WatchResult, now: Moment) {
+        let Some(questions) = &mut self.questions else { return };
+        if questions.finish_step(task, result, &self.election_result.leader_hardware, now) {
+            self.address.restart_announcements(now);
         }
     }
 
@@ -486,7 +485,11 @@ impl ElectionSchedule {
             (TermPhase::Idle, Some((at, _))) => at + FAILURE_PENALTY_TIME,
             (TermPhase::Idle | TermPhase::Stopping(_) | TermPhase::Clearing(_), _) => Moment::NEVER,
         };
-        let question = self.questions.as_ref().filter(|_| self.address.obstacle.is_none()).map(|it| it.due);
+        let question = self
+            .questions
+            .as_ref()
+            .filter(|_| self.address.obstacle.is_none())
+            .and_then(Segments::next_deadline);
         let others = [self.stop_retry.filter(|_| is_idle), self.overdue.map(|(at, _)| at), question];
         others.into_iter().flatten().fold(by_phase.min(self.address.deadline), Moment::min)
     }
@@ -520,7 +523,7 @@ impl ElectionSchedule {
             role,
             finished_term: self.finished_term,
             retest_from: self.retest_from,
-            observation: self.questions.as_ref().and_then(|questions| questions.observation.clone()),
+            observations: self.questions.as_ref().map(Segments::observations).unwrap_or_default(),
         }
     }
 

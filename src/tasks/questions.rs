@@ -1,12 +1,12 @@
-//! Decides when a candidate asks for the floating addresses in their network, and sums up what arrives.
+//! Decides when a candidate asks for the floating addresses of one segment (`segments.rs`), and sums up what arrives.
 //! `election/watch.rs` draws the conclusions.
 //!
 //! The candidate asks for one address at a time, so that a long list does not exceed the rate limits of switches. It
-//! repeats a question until it is answered. The leader asks as well, but expects no answer: any that it gets comes from
-//! another host with the address.
+//! repeats a question until the leader answers it. The leader asks as well, but expects no answer: any that it gets comes
+//! from another host with the address.
 
 use super::addresses::AddressConfig;
-use crate::election::Observation;
+use crate::election::{Asking, LeaderHardware, Observation};
 use crate::model::{HardwareAddress, Moment, Network, Text};
 use crate::wire::sighting::{Answer, Claim, MAX_SIGHTED_HOSTS, Neighbour, Sighting};
 use std::sync::Arc;
@@ -46,19 +46,21 @@ pub struct WatchTask {
 pub enum WatchResult {
     Asked(Asker),
     Collected(Arrivals),
-    /// The address is on a link without hardware addresses, such as a tunnel.
-    Unwatchable,
+    /// The interface cannot send the question: it does not use ARP, like a tunnel, or has no IPv6 address as a source.
+    Unwatchable(Asker),
     /// The question could not be prepared, so nothing is known about the address.
     Failed,
 }
 
-/// Hardware addresses of this host.
+/// Interfaces of this host at the time of a question.
 #[derive(Clone, Debug, Default)]
 pub struct Asker {
-    /// Hardware address of the interface that has sent the question.
+    /// Hardware address of the interface of the question, or zeros if it does not use ARP.
     pub hardware: HardwareAddress,
     /// Hardware addresses of all interfaces. Linux answers on each interface that receives a question.
     pub own_hardware: Vec<HardwareAddress>,
+    /// For each address of the election, the index of its interface.
+    pub interfaces: Vec<u32>,
 }
 
 /// Senders of the frames that have arrived at the interface of an address.
@@ -79,28 +81,32 @@ struct Round {
     askers: Vec<HardwareAddress>,
 }
 
-/// Questions for one configuration of addresses.
+/// What the questions have shown about one address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Finding {
+    /// The value is the time of the last question that the leader has answered.
+    Answered(Option<Moment>),
+    Unwatchable,
+}
+
+/// Questions for the addresses of one segment.
 #[derive(Debug)]
 pub(super) struct QuestionSchedule {
-    pub(super) config: Arc<AddressConfig>,
+    pub(super) addresses: Vec<Network>,
     /// Index of the address for the current question.
     position: usize,
     /// Time of the question that waits for its answer.
     open_since: Option<Moment>,
     /// Time of the next step.
     pub(super) due: Moment,
-    asker: Asker,
-    /// For each address, the hardware address from which this host has last asked for it.
-    senders: Vec<Option<HardwareAddress>>,
-    /// Whether one of these hardware addresses has changed. The caller resets it.
-    pub(super) has_new_hardware: bool,
+    asker: Option<Asker>,
     held_since: Option<Moment>,
     /// The last [`WINDOW_QUESTIONS`] rounds, beginning with the oldest.
     rounds: Vec<Round>,
-    /// Number of questions in a row that have not been answered.
+    /// Number of questions in a row that the leader has not answered.
     misses: usize,
-    /// For each address, the time of the last question that has been answered.
-    answered: Vec<Option<Moment>>,
+    /// One entry for each address.
+    findings: Vec<Finding>,
     /// Latest answer of each host, beginning with the newest.
     answers: Vec<Answer<Moment>>,
     /// Summary after the last round. `None` before the first one.
@@ -108,16 +114,14 @@ pub(super) struct QuestionSchedule {
 }
 
 impl QuestionSchedule {
-    pub(super) fn new(config: Arc<AddressConfig>) -> QuestionSchedule {
+    pub(super) fn new(addresses: Vec<Network>) -> QuestionSchedule {
         QuestionSchedule {
-            answered: vec![None; config.addresses.len()],
-            senders: vec![None; config.addresses.len()],
-            has_new_hardware: false,
-            config,
+            findings: vec![Finding::Answered(None); addresses.len()],
+            addresses,
             position: 0,
             open_since: None,
             due: Moment::ZERO,
-            asker: Asker::default(),
+            asker: None,
             held_since: None,
             rounds: Vec::new(),
             misses: 0,
@@ -126,13 +130,8 @@ impl QuestionSchedule {
         }
     }
 
-    /// Returns the next step, if one is due. `held_since` is set while this host has the addresses.
-    pub(super) fn tick(
-        &mut self,
-        election: &Text,
-        held_since: Option<Moment>,
-        now: Moment,
-    ) -> Option<WatchTask> {
+    /// Returns the next step and its address, if one is due. `held_since` is set while this host has the addresses.
+    pub(super) fn tick(&mut self, held_since: Option<Moment>, now: Moment) -> Option<(Network, WatchStep)> {
         if self.held_since != held_since {
             // The holder's own questions have no answers, and must not count as misses afterwards.
             self.held_since = held_since;
@@ -143,13 +142,11 @@ impl QuestionSchedule {
                 observation.sighting.window_start = None;
             }
         }
-        let address = *self.config.addresses.get(self.position).filter(|_| now >= self.due)?;
+        let address = *self.addresses.get(self.position).filter(|_| now >= self.due)?;
         self.due = now + QUESTION_INTERVAL;
-        let step = if self.open_since.is_some() { WatchStep::Collect } else { WatchStep::Ask };
-        Some(WatchTask { election: election.clone(), config: Arc::clone(&self.config), address, step })
+        Some((address, if self.open_since.is_some() { WatchStep::Collect } else { WatchStep::Ask }))
     }
 
-    /// Stops the questions while this host cannot use the interface. The next call of `tick` resumes them.
     pub(super) fn suspend(&mut self, now: Moment) {
         self.forget_rounds();
         self.due = self.due.min(now);
@@ -161,44 +158,63 @@ impl QuestionSchedule {
         self.open_since = None;
     }
 
-    pub(super) fn finish_step(&mut self, result: WatchResult, now: Moment) {
+    /// Records the result of a step. Returns whether the hardware address of the interface has changed.
+    pub(super) fn finish_step(&mut self, result: WatchResult, leader: &LeaderHardware, now: Moment) -> bool {
+        let previous = self.asker.as_ref().map(|asker| asker.hardware);
         match (result, self.open_since.take()) {
             (WatchResult::Asked(asker), _) => {
-                self.record_sender(asker.hardware);
-                self.asker = asker;
+                self.asker = Some(asker);
+                if let Some(finding @ Finding::Unwatchable) = self.findings.get_mut(self.position) {
+                    *finding = Finding::Answered(None);
+                }
                 self.open_since = Some(now);
                 self.due = now + ANSWER_TIMEOUT;
             }
-            (WatchResult::Collected(arrivals), Some(asked)) => self.finish_round(arrivals, asked, now),
-            (WatchResult::Unwatchable, _) => self.record_answer(now),
+            (WatchResult::Collected(arrivals), Some(asked)) => {
+                self.finish_round(arrivals, asked, leader, now)
+            }
+            (WatchResult::Unwatchable(asker), _) => {
+                self.asker = Some(asker);
+                self.finish_address(Finding::Unwatchable);
+                if self.asking() == Asking::Impossible {
+                    // The others may be able to ask, so this member still takes part in the inquiries.
+                    self.forget_rounds();
+                    self.summarize(now, now);
+                }
+            }
             (WatchResult::Collected(_), None) | (WatchResult::Failed, _) => {}
         }
+        previous.is_some_and(|previous| previous != self.hardware())
     }
 
-    fn record_sender(&mut self, hardware: HardwareAddress) {
-        let previous = self.senders.get_mut(self.position).and_then(|sender| sender.replace(hardware));
-        if previous.is_some_and(|previous| previous != hardware) {
-            self.has_new_hardware = true;
-            // The other addresses of the interface must not report the same change again.
-            self.senders.iter_mut().filter(|it| **it == previous).for_each(|it| *it = Some(hardware));
+    fn hardware(&self) -> HardwareAddress {
+        self.asker.as_ref().map(|asker| asker.hardware).unwrap_or_default()
+    }
+
+    fn asking(&self) -> Asking {
+        if self.findings.iter().all(|finding| *finding == Finding::Unwatchable) {
+            Asking::Impossible
+        } else {
+            Asking::Possible { misses: self.misses }
         }
     }
 
     /// Records that the current address needs no further question, and turns to the next address.
-    fn record_answer(&mut self, asked: Moment) {
-        if let Some(answered) = self.answered.get_mut(self.position) {
-            *answered = Some(asked);
+    fn finish_address(&mut self, new: Finding) {
+        if let Some(finding) = self.findings.get_mut(self.position) {
+            *finding = new;
         }
         self.misses = 0;
         self.turn_to_next_address();
     }
 
     fn turn_to_next_address(&mut self) {
-        self.position = (self.position + 1) % self.config.addresses.len().max(1);
+        self.position = (self.position + 1) % self.addresses.len().max(1);
     }
 
-    fn finish_round(&mut self, Arrivals { answerers, askers }: Arrivals, asked: Moment, now: Moment) {
-        let Some(address) = self.config.addresses.get(self.position).map(|address| address.ip) else {
+    fn finish_round(&mut self, arrivals: Arrivals, asked: Moment, leader: &LeaderHardware, now: Moment) {
+        let Arrivals { answerers, askers } = arrivals;
+        let Some(address) = self.addresses.get(self.position).map(|address| address.ip) else {
             return;
         };
         for &hardware in &answerers {
@@ -207,47 +223,57 @@ impl QuestionSchedule {
         }
         if self.held_since.is_some() {
             self.turn_to_next_address();
-        } else if answerers.is_empty() {
-            self.misses = self.misses.saturating_add(1);
+        } else if answerers.iter().any(|answerer| leader.accepts(*answerer)) {
+            self.finish_address(Finding::Answered(Some(asked)));
         } else {
-            self.record_answer(asked);
+            self.misses = self.misses.saturating_add(1);
         }
         if self.rounds.len() == WINDOW_QUESTIONS {
             self.rounds.remove(0);
         }
-        self.rounds.push(Round { asked, hardware: self.asker.hardware, askers });
+        self.rounds.push(Round { asked, hardware: self.hardware(), askers });
         let is_in_doubt = (1..WINDOW_QUESTIONS).contains(&self.misses);
         self.due = if is_in_doubt { now } else { asked + QUESTION_INTERVAL };
         self.drop_old_answers(now);
-        self.observation = Some(Arc::new(self.summarize(asked, now)));
+        self.summarize(asked, now);
     }
 
     /// Drops the answers from before the window, unless their address may not have had its next turn yet.
     fn drop_old_answers(&mut self, now: Moment) {
-        let two_turns = QUESTION_INTERVAL * 2 * self.config.addresses.len() as u32;
+        let two_turns = QUESTION_INTERVAL * 2 * self.addresses.len() as u32;
         let oldest = self.rounds.first().map_or(now, |round| round.asked).min(now.minus(two_turns));
         self.answers.retain(|answer| answer.asked >= oldest);
         self.answers.truncate(MAX_SIGHTED_HOSTS);
     }
 
-    fn summarize(&self, last_asked: Moment, now: Moment) -> Observation {
+    fn summarize(&mut self, last_asked: Moment, now: Moment) {
+        let addresses: Vec<_> = self.addresses.iter().map(|address| address.ip).collect();
+        let (Some(&segment), Some(asker)) = (addresses.first(), &self.asker) else { return };
+        let answered = self.findings.iter().filter_map(|finding| match finding {
+            Finding::Answered(at) => Some(*at),
+            Finding::Unwatchable => None,
+        });
         let is_window_full = self.rounds.len() == WINDOW_QUESTIONS;
         let sighting = Sighting {
-            hardware: self.asker.hardware,
+            segment,
+            hardware: asker.hardware,
             last_asked,
             window_start: self.rounds.first().filter(|_| is_window_full).map(|round| round.asked),
             held_since: self.held_since,
-            all_answered: self.answered.iter().min().copied().flatten(),
+            last_answered: answered.clone().max().flatten(),
+            all_answered: answered.min().flatten(),
             answers: self.answers.clone(),
             neighbours: self.neighbours(now),
         };
-        Observation { sighting, own_hardware: self.asker.own_hardware.clone(), misses: self.misses }
+        let own_hardware = asker.own_hardware.clone();
+        let observation = Observation { addresses, sighting, own_hardware, asking: self.asking() };
+        self.observation = Some(Arc::new(observation));
     }
 
     /// Returns the neighbours with the lowest hardware addresses. In a large group, all candidates thereby list the same
     /// ones, and some of them list each other.
     fn neighbours(&self, now: Moment) -> Vec<Neighbour> {
-        let rounds = self.rounds.iter().filter(|round| round.hardware == self.asker.hardware);
+        let rounds = self.rounds.iter().filter(|round| round.hardware == self.hardware());
         let recent = rounds.clone().filter(|round| now < round.asked + NEIGHBOUR_LIFETIME);
         let mut neighbours: Vec<Neighbour> = Vec::new();
         for &hardware in recent.flat_map(|round| &round.askers) {

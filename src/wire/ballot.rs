@@ -1,6 +1,6 @@
 //! Messages of elections (`election.rs`). They exist only in the native dialect.
 
-use super::sighting::{Claim, Sighting};
+use super::sighting::{LeaderNote, Sighting};
 use crate::model::{NodeName, Text};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -58,10 +58,10 @@ pub enum BallotKind {
         sent: u64,
         /// Checksum of the floating addresses. A member with other addresses does not respond.
         address_digest: u32,
-        /// Answer of a host that is not the leader. Only the leader can recognise one.
-        intruder: Option<Claim>,
+        /// `None` unless the sender holds the addresses.
+        note: Option<LeaderNote>,
     },
-    /// Responds to an inquiry.
+    /// Responds to an inquiry, for one interface of the sender.
     Sighting { sent: u64, sighting: Box<Sighting<u32>> },
 }
 

@@ -7,10 +7,24 @@ use std::net::IpAddr;
 /// Maximum number of answers, and of neighbours, in a [`Sighting`].
 pub const MAX_SIGHTED_HOSTS: usize = 8;
 
-/// Result of a candidate's recent questions (ARP requests and neighbour solicitations). `T` is a `Moment` in memory,
-/// and an age in milliseconds in a message.
+/// Maximum number of hardware addresses in a [`LeaderNote`]. Each of 64 floating addresses can have its own interface.
+pub const MAX_LEADER_HARDWARE: usize = 64 + MAX_SIGHTED_HOSTS;
+
+/// What only the leader knows about the answers that the candidates get.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeaderNote {
+    /// Hardware addresses whose answers show that the leader serves the addresses.
+    pub hardware: Vec<HardwareAddress>,
+    /// Answer of another host.
+    pub intruder: Option<Claim>,
+}
+
+/// Result of a candidate's recent questions (ARP requests and neighbour solicitations) on one interface. `T` is a
+/// `Moment` in memory, and an age in milliseconds in a message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sighting<T> {
+    /// First of the floating addresses that belong on the interface.
+    pub segment: IpAddr,
     /// Hardware address from which the candidate has sent its last question.
     pub hardware: HardwareAddress,
     /// Time of the last question that has been evaluated.
@@ -20,11 +34,13 @@ pub struct Sighting<T> {
     pub window_start: Option<T>,
     /// Time since which the candidate itself has held the addresses without an interruption.
     pub held_since: Option<T>,
-    /// Latest time since which each of the addresses has been answered.
+    /// Time of the last question that the leader has answered.
+    pub last_answered: Option<T>,
+    /// Latest time since which the leader has answered for each of the addresses.
     pub all_answered: Option<T>,
     /// Latest answer of each host that has answered recently.
     pub answers: Vec<Answer<T>>,
-    /// Other candidates whose questions currently arrive at the interface of the last question.
+    /// Other candidates whose questions currently arrive at the interface.
     pub neighbours: Vec<Neighbour>,
 }
 
@@ -56,14 +72,21 @@ impl<T: Copy> Sighting<T> {
         let convert_answer =
             |answer: &Answer<T>| Answer { claim: answer.claim, asked: convert(answer.asked) };
         Sighting {
+            segment: self.segment,
             hardware: self.hardware,
             last_asked: convert(self.last_asked),
             window_start: self.window_start.map(&convert),
             held_since: self.held_since.map(&convert),
+            last_answered: self.last_answered.map(&convert),
             all_answered: self.all_answered.map(&convert),
             answers: self.answers.iter().take(MAX_SIGHTED_HOSTS).map(convert_answer).collect(),
             neighbours: self.neighbours.iter().take(MAX_SIGHTED_HOSTS).copied().collect(),
         }
+    }
+
+    /// Returns whether the questions from this hardware address currently arrive.
+    pub fn hears(&self, hardware: HardwareAddress) -> bool {
+        self.neighbours.iter().any(|neighbour| neighbour.hardware == hardware)
     }
 
     /// Returns whether each of two candidates steadily receives the questions of the other.

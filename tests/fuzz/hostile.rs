@@ -26,7 +26,9 @@ use serf::wire::message::{
 };
 use serf::wire::payload::keys::{NodeKeyResponse, write_key_request, write_key_response};
 use serf::wire::payload::write_conflict_response;
-use serf::wire::sighting::{self, Claim, MAX_SIGHTED_HOSTS, Neighbour, Sighting};
+use serf::wire::sighting::{
+    self, Claim, LeaderNote, MAX_LEADER_HARDWARE, MAX_SIGHTED_HOSTS, Neighbour, Sighting,
+};
 use serf::wire::stream::StreamMessage;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -319,8 +321,11 @@ impl<C: Choices> Liar<'_, C> {
                 BallotKind::Settings { settings, wants_response: self.coin() }
             }
             5 => {
-                let intruder = self.coin().then(|| self.claim());
-                BallotKind::Inquiry { sent, address_digest: self.millis(), intruder }
+                let note = self.coin().then(|| LeaderNote {
+                    hardware: vec![self.claim().hardware; self.pick(&[0, 1, MAX_LEADER_HARDWARE + 1])],
+                    intruder: self.coin().then(|| self.claim()),
+                });
+                BallotKind::Inquiry { sent, address_digest: self.millis(), note }
             }
             6 => BallotKind::Sighting { sent, sighting: Box::new(self.sighting()) },
             _ => BallotKind::Release(self.pick(&[Precedence::ByName, Precedence::First, Precedence::Later])),
@@ -337,10 +342,12 @@ impl<C: Choices> Liar<'_, C> {
         let answer = sighting::Answer { claim: self.claim(), asked: self.millis() };
         let neighbour = Neighbour { hardware: self.claim().hardware, is_steady: self.coin() };
         Sighting {
+            segment: self.claim().address,
             hardware: self.claim().hardware,
             last_asked: self.millis(),
             window_start: self.coin().then(|| self.millis()),
             held_since: self.coin().then(|| self.millis()),
+            last_answered: self.coin().then(|| self.millis()),
             all_answered: self.coin().then(|| self.millis()),
             answers: vec![answer; self.pick(&[0, 1, MAX_SIGHTED_HOSTS + 1])],
             neighbours: vec![neighbour; self.pick(&[0, 1, MAX_SIGHTED_HOSTS + 1])],

@@ -255,7 +255,7 @@ impl Environment {
             role,
             finished_term: 0,
             retest_from: Moment::ZERO,
-            observation: None,
+            observations: Vec::new(),
         };
         self.node.datagram_protocol.elections.lock().set_candidacies(vec![candidacy]);
         let tags = Tags::from_pairs([format!("{ELECTION}=standby")]).expect("a small tag");

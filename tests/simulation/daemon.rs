@@ -326,7 +326,7 @@ impl World {
                 return scripts.finish_address_step(&task, result, clock.local(self.now));
             }
             Action::Watch(task) => {
-                let result = self.execute_watch_step(at, task.step);
+                let result = self.execute_watch_step(at, &task);
                 return scripts.finish_watch_step(&task, result, clock.local(self.now));
             }
             Action::Interrupt(id) => {

@@ -85,7 +85,7 @@ impl Coverage {
             BallotKind::Release(precedence) => cover!(self, precedence, Precedence::ByName, Precedence::First, Precedence::Later),
             BallotKind::Settings { wants_response: true, .. },
             BallotKind::Settings { wants_response: false, .. },
-            BallotKind::Inquiry { intruder, .. } => cover!(self, intruder, Some(_), None),
+            BallotKind::Inquiry { note, .. } => cover!(self, note, Some(_), None),
             BallotKind::Sighting { sighting, .. } => cover!(self, sighting.window_start, Some(_), None),
         }
     }

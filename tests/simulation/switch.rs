@@ -1,10 +1,18 @@
-//! The network of the floating addresses, in which candidates ask for them. The gossip has another network.
+//! The networks of the floating addresses, in which candidates ask for them. The gossip has another network.
+//!
+//! Each host has a port in each of [`NETWORKS`] networks. The third byte of an address is the number of its network.
 
 use crate::host::HostId;
 use crate::releases::Release;
 use crate::world::World;
-use serf::model::HardwareAddress;
-use serf::tasks::{Arrivals, Asker, WatchResult, WatchStep};
+use serf::model::{HardwareAddress, Network};
+use serf::tasks::{Arrivals, Asker, WatchResult, WatchStep, WatchTask};
+use std::net::IpAddr;
+
+pub(crate) const NETWORKS: usize = 2;
+
+/// Router in the wrong VLAN that answers every question, as with proxy ARP.
+const PROXY: HardwareAddress = HardwareAddress([2, 0, 0, 0, 9, 9]);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum PortState {
@@ -17,55 +25,104 @@ pub(crate) enum PortState {
     Dead,
 }
 
-/// The switch port of a host. It keeps its link in every state.
+/// The switch ports of a host. They keep their link in every state.
 #[derive(Debug, Default)]
 pub(crate) struct Port {
     pub state: PortState,
+    /// Network whose port works whatever `state` is.
+    pub spared_network: Option<usize>,
     /// Share of the frames for this host that are lost.
     pub loss: f64,
     /// Whether another program on the host answers for the floating addresses.
     pub is_intruder: bool,
     /// Whether the host ignores questions, as with the sysctl `arp_ignore`.
     pub is_mute: bool,
-    arrivals: Arrivals,
+    /// Whether a router answers this host while its port is in the wrong VLAN.
+    pub has_proxy: bool,
+    /// Whether another interface of the host, which always works, also answers the questions in each network.
+    pub has_twin: bool,
+    /// Whether the interfaces do not use ARP, so that the host neither asks nor answers.
+    pub lacks_arp: bool,
+    arrivals: [Arrivals; NETWORKS],
 }
 
+impl Port {
+    fn state_in(&self, network: usize) -> PortState {
+        if self.spared_network == Some(network) { PortState::Working } else { self.state }
+    }
+}
+
+/// Returns the hardware address of a host's ports. It is the same in all networks, as with tagged VLANs.
 pub(crate) fn hardware_address(at: HostId) -> HardwareAddress {
     HardwareAddress([2, 0, 0, 0, 0, at as u8])
 }
 
+fn twin_address(at: HostId) -> HardwareAddress {
+    HardwareAddress([2, 0, 0, 0, 1, at as u8])
+}
+
+fn network_of(address: &Network) -> usize {
+    match address.ip {
+        IpAddr::V4(ip) => ip.octets()[2].into(),
+        IpAddr::V6(_) => 0,
+    }
+}
+
 impl World {
-    pub(crate) fn execute_watch_step(&mut self, at: HostId, step: WatchStep) -> WatchResult {
+    pub(crate) fn execute_watch_step(&mut self, at: HostId, task: &WatchTask) -> WatchResult {
         if self.hosts[at].release != Release::Current {
-            return WatchResult::Unwatchable;
+            return WatchResult::Failed;
         }
-        if step == WatchStep::Collect {
-            return WatchResult::Collected(std::mem::take(&mut self.hosts[at].port.arrivals));
+        let network = network_of(&task.address);
+        if task.step == WatchStep::Collect {
+            return WatchResult::Collected(std::mem::take(&mut self.hosts[at].port.arrivals[network]));
         }
-        let hardware = hardware_address(at);
-        self.hosts[at].port.arrivals.answerers.clear();
-        for other in (0..self.hosts.len()).filter(|other| *other != at) {
-            if !self.passes_frame(at, other) {
-                continue;
-            }
-            let host = &mut self.hosts[other];
-            if !host.port.arrivals.askers.contains(&hardware) {
-                host.port.arrivals.askers.push(hardware);
-            }
-            let answers = self.now < host.address_until && !host.port.is_mute;
-            if (answers || host.port.is_intruder) && self.passes_frame(other, at) {
-                self.hosts[at].port.arrivals.answerers.push(hardware_address(other));
-            }
+        let asker = Asker {
+            hardware: hardware_address(at),
+            own_hardware: vec![hardware_address(at), twin_address(at)],
+            interfaces: task.config.addresses.iter().map(|address| network_of(address) as u32).collect(),
+        };
+        if self.hosts[at].port.lacks_arp {
+            return WatchResult::Unwatchable(asker);
         }
-        WatchResult::Asked(Asker { hardware, own_hardware: vec![hardware] })
+        self.hosts[at].port.arrivals[network].answerers = self.ask(at, network);
+        WatchResult::Asked(asker)
     }
 
-    fn passes_frame(&mut self, from: HostId, to: HostId) -> bool {
+    /// Delivers a question, and returns the senders of the answers.
+    fn ask(&mut self, at: HostId, network: usize) -> Vec<HardwareAddress> {
+        let hardware = hardware_address(at);
+        let state = self.hosts[at].port.state_in(network);
+        let mut answerers = Vec::new();
+        if state == PortState::WrongVlan && self.hosts[at].port.has_proxy {
+            answerers.push(PROXY);
+        }
+        for other in (0..self.hosts.len()).filter(|other| *other != at) {
+            let host = &self.hosts[other];
+            let answers = self.now < host.address_until && !host.port.is_mute && !host.port.lacks_arp;
+            if answers && host.port.has_twin && state == PortState::Working {
+                answerers.push(twin_address(other));
+            }
+            if !self.passes_frame(at, other, network) {
+                continue;
+            }
+            let port = &mut self.hosts[other].port;
+            if !port.arrivals[network].askers.contains(&hardware) {
+                port.arrivals[network].askers.push(hardware);
+            }
+            if (answers || port.is_intruder) && self.passes_frame(other, at, network) {
+                answerers.push(hardware_address(other));
+            }
+        }
+        answerers
+    }
+
+    fn passes_frame(&mut self, from: HostId, to: HostId, network: usize) -> bool {
         use PortState::{CannotReceive, CannotSend, Working, WrongVlan};
         let sender = &self.hosts[from];
         let receiver = &self.hosts[to];
         let is_connected = matches!(
-            (sender.port.state, receiver.port.state),
+            (sender.port.state_in(network), receiver.port.state_in(network)),
             (Working | CannotReceive, Working | CannotSend) | (WrongVlan, WrongVlan)
         );
         let is_lost = receiver.port.loss > 0.0 && self.rng.f64() < receiver.port.loss;

@@ -18,7 +18,7 @@ use crate::wire::datagram::Packer;
 use crate::wire::delta::{Compare, DeltaMessage, Hello, Ids, Rows};
 use crate::wire::departures::{AgedDeparture, Departure, DeparturePage, DepartureRequest, Fate, LastKnown};
 use crate::wire::message::*;
-use crate::wire::sighting::{self, Claim, Neighbour, Sighting};
+use crate::wire::sighting::{self, Claim, LeaderNote, Neighbour, Sighting};
 use crate::wire::stream::{self, StreamMessage};
 use crate::wire::{Dialect, WireError, broadcast_id, decode, encode, serf_encoded_size};
 use std::collections::BTreeMap;
@@ -30,12 +30,18 @@ fn sample_claim() -> Claim {
     Claim { address: [10, 0, 0, 100].into(), hardware: HardwareAddress([2, 0, 0, 0, 0, 1]) }
 }
 
+fn sample_leader_note() -> LeaderNote {
+    LeaderNote { hardware: vec![HardwareAddress([2, 0, 0, 0, 0, 4])], intruder: Some(sample_claim()) }
+}
+
 fn sample_sighting() -> Sighting<u32> {
     Sighting {
+        segment: [10, 0, 0, 99].into(),
         hardware: HardwareAddress([2, 0, 0, 0, 0, 2]),
         last_asked: 250,
         window_start: Some(3000),
         held_since: None,
+        last_answered: Some(3500),
         all_answered: Some(4000),
         answers: vec![sighting::Answer { claim: sample_claim(), asked: 5000 }],
         neighbours: vec![Neighbour { hardware: HardwareAddress([2, 0, 0, 0, 0, 3]), is_steady: true }],
@@ -136,7 +142,11 @@ fn sample_messages() -> Vec<(&'static str, Message)> {
         ("vote-release", ballot(BallotKind::Release(Precedence::First))),
         (
             "inquiry",
-            ballot(BallotKind::Inquiry { sent: 1 << 37, address_digest: 77, intruder: Some(sample_claim()) }),
+            ballot(BallotKind::Inquiry {
+                sent: 1 << 37,
+                address_digest: 77,
+                note: Some(sample_leader_note()),
+            }),
         ),
         ("sighting", ballot(BallotKind::Sighting { sent: 1 << 38, sighting: Box::new(sample_sighting()) })),
         ("suspect", Suspect { incarnation: Incarnation(8), node: name("db"), from: name("web") }.into()),

@@ -57,31 +57,40 @@ impl Watcher {
         announcer: &mut Announcer,
     ) -> io::Result<WatchResult> {
         let all = netlink.addresses()?;
-        let single = AddressConfig { addresses: vec![*address], interface: config.interface.clone() };
-        let placement = place_addresses(&single, &all, netlink).ok().and_then(|mut it| it.pop());
-        let Some(interface) = placement.map(|it| it.interface) else { return Ok(WatchResult::Failed) };
+        let Ok(placements) = place_addresses(config, &all, netlink) else { return Ok(WatchResult::Failed) };
+        let Some(interface) = placements.iter().find(|it| it.address == *address).map(|it| it.interface)
+        else {
+            return Ok(WatchResult::Failed);
+        };
         if *step == WatchStep::Collect {
             return Ok(WatchResult::Collected(self.collect(config, address.ip, interface)));
         }
-        let Some(hardware) = netlink.ethernet_address(interface)? else {
-            return Ok(WatchResult::Unwatchable);
+        if all.iter().any(|own| own.is_floating && own.network.ip == address.ip) {
+            // A new interface answers for the address as well. The question counts even if the list stays old.
+            let _ = announcer.read_links();
+        }
+        let hardware = netlink.ethernet_address(interface)?;
+        let asker = Asker {
+            hardware: hardware.unwrap_or_default(),
+            own_hardware: announcer.hardware_addresses().chain(hardware).collect(),
+            interfaces: placements.iter().map(|placement| placement.interface).collect(),
         };
+        let Some(hardware) = hardware else { return Ok(WatchResult::Unwatchable(asker)) };
         let near =
             all.iter().filter(|own| own.interface == interface && !own.is_floating && is_near(own, address));
         let source = near.map(|own| own.network.ip).find_map(|ip| match ip {
             IpAddr::V4(ip) => Some(ip),
             IpAddr::V6(_) => None,
         });
-        self.ask(&Question { address: address.ip, interface, hardware, source }, announcer)?;
-        if all.iter().any(|own| own.is_floating && own.network.ip == address.ip) {
-            // A new interface answers for the address as well. The question counts even if the list stays old.
-            let _ = announcer.read_links();
+        match self.ask(&Question { address: address.ip, interface, hardware, source }, announcer) {
+            Ok(()) => Ok(WatchResult::Asked(asker)),
+            Err(why) if why.kind() == io::ErrorKind::AddrNotAvailable => Ok(WatchResult::Unwatchable(asker)),
+            Err(why) => Err(why),
         }
-        let own_hardware = announcer.hardware_addresses().chain([hardware]).collect();
-        Ok(WatchResult::Asked(Asker { hardware, own_hardware }))
     }
 
-    /// Sends a question. A packet that the interface does not accept counts as lost, and is no error.
+    /// Sends a question. A packet that the interface does not accept counts as lost, and is no error. The error
+    /// `AddrNotAvailable` means that the interface has no IPv6 address from which it could ask.
     fn ask(&mut self, question: &Question, announcer: &Announcer) -> io::Result<()> {
         let Question { address, interface, hardware, source } = *question;
         if !self.watched.contains(&(interface, address)) {
@@ -187,6 +196,8 @@ fn solicit(socket: &OwnedFd, target: Ipv6Addr, interface: u32, hardware: Hardwar
         Err(why) => return Err(why.into()),
     }
     let to = SockaddrIn6::from(SocketAddrV6::new(group, 0, 0, interface));
-    let _ = sendto(socket.as_raw_fd(), &frames::build_solicitation(target, hardware), &to, MsgFlags::empty());
-    Ok(())
+    match sendto(socket.as_raw_fd(), &frames::build_solicitation(target, hardware), &to, MsgFlags::empty()) {
+        Err(why @ nix::Error::EADDRNOTAVAIL) => Err(why.into()),
+        Ok(_) | Err(_) => Ok(()),
+    }
 }

@@ -102,13 +102,37 @@ fn link_local_address_of_a_gateway_belongs_to_its_interface() {
 }
 
 mod release {
+    use super::*;
+
+    #[test]
+    fn priority_counts_on_an_interface_that_cannot_ask() {
+        let Some(hosts) = Hosts::claim(2) else { return };
+        let machines: [Machine; 2] = boot(&hosts);
+        hosts.add_second_network();
+        let config = |priority| {
+            format!(
+                r#"{{"leader": {{"vip": {{"voters": 2, "address": "fd50::100", "interface": "eth1", "priority": {priority}}}}}}}"#
+            )
+        };
+        for machine in &machines {
+            machine.run("ip -6 addr flush dev eth1");
+        }
+        let agents = start_agents(&hosts, &machines, &config(0));
+        let leads = |at: &usize| agents[*at].info("leader", "vip").is_ok_and(|it| it.starts_with("active"));
+        let standby = 1 - wait_until(soon(), "a member leads", || (0..2).find(leads).ok_or(String::new()));
+        machines[standby].write("etc/serf/vip.json", &config(9));
+        machines[standby].run("kill -HUP $(pidof serf)");
+        wait_for_state(&agents[standby], "active");
+        assert!(agents.iter().all(|agent| agent.log_count("check the switch ports") == 0));
+    }
+
     #[test]
     fn leader_that_does_not_answer_in_the_network_of_the_address_hands_over() {
-        super::check_broken_port("10.50.0.100");
+        check_broken_port("10.50.0.100");
     }
 
     #[test]
     fn leader_that_does_not_answer_for_an_ipv6_address_hands_over() {
-        super::check_broken_port("fd50::100");
+        check_broken_port("fd50::100");
     }
 }

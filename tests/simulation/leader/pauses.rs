@@ -211,3 +211,24 @@ fn unreachable_leader_hands_over_without_waiting_for_a_long_stop_time() {
     contest.run_for(MS(5500));
     assert_ne!(contest.leader(), leader);
 }
+
+#[test]
+fn silence_in_a_tolerated_pause_of_the_leader_causes_no_handover_afterwards() {
+    for seed in 0..8 {
+        let mut rng = Rng::with_seed(seed);
+        let mut contest = settle(3, CALM, lan(), &mut rng);
+        let leader = contest.leader();
+        let terms = contest.terms();
+        let length = MS(rng.u64(2500..4500));
+        if seed % 2 == 0 {
+            contest.pause(leader, length);
+        } else {
+            contest.split(&[leader], length);
+        }
+        contest.world.hosts[leader].port.state = PortState::Dead;
+        contest.run_for(length);
+        contest.world.hosts[leader].port.state = PortState::Working;
+        contest.run_for(S(10));
+        assert_eq!(contest.terms(), terms, "seed {seed}{}", contest.describe());
+    }
+}

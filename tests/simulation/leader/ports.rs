@@ -2,6 +2,8 @@
 //!
 //! * No broken port of another member unseats a leader, whatever the priorities are. Neither does an outage of all ports.
 //! * A leader with a broken port hands over if two other candidates reach each other, and otherwise warns.
+//! * That also holds if the addresses are in two networks, of which one or both fail, and if a router or another
+//!   interface of the leader answers instead of the broken port.
 //! * It then stays `failed` until its port works, and does not lead after a restart either.
 //! * Once the faults stop changing, the address ends up on a host that answers, if the hosts can find one. Otherwise it
 //!   moves ever more rarely. A verdict never leaves the election without a leader.
@@ -10,7 +12,7 @@ use super::contest::{Contest, MS, S, add_address, election};
 use super::{config, with_address};
 use crate::chaos::{run, runs};
 use crate::setup::{by_effort, lan};
-use crate::switch::{PortState, hardware_address};
+use crate::switch::{NETWORKS, PortState, hardware_address};
 use crate::tally::Tally;
 use fastrand::Rng;
 use serf::election::Reason;
@@ -69,14 +71,19 @@ impl Trial {
         let candidates = rng.usize(2..=5);
         let voters = (candidates + rng.usize(..=2)).max(3);
         let loss = [0.0, 0.1, 0.2][rng.usize(..3)];
-        let addresses: Vec<_> =
-            (0..rng.u8(1..=3)).map(|last| Network::single([10, 0, 0, 100 + last].into())).collect();
+        let networks = rng.u8(1..=NETWORKS as u8);
+        let count = rng.u8(networks..=3);
+        let addresses = (0..count).map(|n| Network::single([10, 0, n % networks, 100 + n].into())).collect();
+        let has_proxy = rng.bool();
+        let has_twins = rng.u8(..4) == 0;
         let address = Arc::new(AddressConfig { addresses, interface: None });
         let has_scripts = rng.bool();
         let mut contest = Contest::new(seed, lan());
         for number in 0..voters {
             contest.add_host(&format!("m{number}"), Some(election(Some(voters))), |host| {
                 host.port.loss = loss;
+                host.port.has_proxy = has_proxy;
+                host.port.has_twin = has_twins;
                 host.drift = [-0.01, 0.0, 0.01][rng.usize(..3)];
                 if number < candidates {
                     add_address(config(host), has_scripts);
@@ -152,6 +159,7 @@ impl Trial {
         let old = self.leader;
         self.set_priority(old, 9);
         self.break_port(old);
+        self.contest.world.hosts[old].port.spared_network = self.rng.bool().then_some(1);
         if self.candidates == 2 {
             tally.count("leaders that only warn");
             self.keep_leader(S(15));
@@ -160,7 +168,10 @@ impl Trial {
             return Duration::ZERO;
         }
         tally.count("handovers");
-        let limit = if self.contest.world.hosts[old].port.loss > 0.0 { S(15) } else { MS(5500) };
+        let port = &self.contest.world.hosts[old].port;
+        let usual = if port.loss > 0.0 { S(15) } else { MS(5500) };
+        // While a twin answers for a working network, the others accept its answers, and ask only once per second.
+        let limit = if port.has_twin { usual + S(12) } else { usual };
         let has_moved = |contest: &Contest| contest.leaders().iter().any(|at| *at != old);
         let took = run_until(&mut self.contest, limit, "another member leads", has_moved);
         self.leader = self.contest.leader();
@@ -262,6 +273,27 @@ fn mute_host_does_not_use_its_priority_again() {
 }
 
 #[test]
+fn leader_without_arp_hands_over_and_does_not_use_its_priority_again() {
+    let mut trial = (0..).map(Trial::new).find(|trial| trial.candidates == 3).expect("an endless range");
+    trial.set_priority(trial.leader, 9);
+    trial.contest.world.hosts[trial.leader].port.lacks_arp = true;
+    assert_eq!(trial.count_moves(S(70)), 1);
+}
+
+#[test]
+fn priority_counts_if_no_host_can_ask() {
+    let mut contest = with_address(0, lan());
+    contest.world.hosts.iter_mut().for_each(|host| host.port.lacks_arp = true);
+    let standby = (contest.leader() + 1) % 3;
+    contest.run_for(S(2));
+    contest.kill(standby);
+    contest.boot(standby, true);
+    contest.reload(standby, |host| config(host).rules.priority = 9);
+    run_until(&mut contest, S(15), "the priority counts", |it| it.leaders() == [standby]);
+    run_while(&mut contest, S(10), "nobody warns", |it| (0..3).all(|at| !warns(it, at, "")));
+}
+
+#[test]
 fn only_the_leaders_own_port_moves_the_address() {
     let expected = ["handovers", "leaders that only warn", "restarts of an unreachable member"];
     run("only_the_leaders_own_port", 0..runs(by_effort(3, 40)), &expected, |seed| {
@@ -318,7 +350,7 @@ fn intruder_is_named_but_a_previous_leader_is_not() {
         count(it) == 3 && it.leaders() == [leader]
     });
     contest.world.hosts[3].port.is_intruder = false;
-    run_until(&mut contest, S(25), "the warnings end", |it| count(it) == 0);
+    run_until(&mut contest, S(12), "the warnings end", |it| count(it) == 0);
 }
 
 #[test]
