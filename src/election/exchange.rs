@@ -56,7 +56,7 @@ pub enum Readiness {
     Excluded(Reason),
 }
 
-/// What this member sees when it asks for the floating addresses on one interface.
+/// Result of this member's questions for the floating addresses on one interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Observation {
     pub addresses: Vec<IpAddr>,

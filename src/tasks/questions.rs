@@ -81,7 +81,7 @@ struct Round {
     askers: Vec<HardwareAddress>,
 }
 
-/// What the questions have shown about one address.
+/// Result of the questions for one address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Finding {
     /// The value is the time of the last question that the leader has answered.
@@ -105,7 +105,7 @@ pub(super) struct QuestionSchedule {
     rounds: Vec<Round>,
     /// Number of questions in a row that the leader has not answered.
     misses: usize,
-    /// One entry for each address.
+    /// Findings in the order of `addresses`.
     findings: Vec<Finding>,
     /// Latest answer of each host, beginning with the newest.
     answers: Vec<Answer<Moment>>,

@@ -1,4 +1,4 @@
-//! What a candidate sees when it asks for the floating addresses in their network (`election/watch.rs`).
+//! Reports about the questions for floating addresses, which candidates exchange (`election/watch.rs`).
 
 use crate::model::HardwareAddress;
 use serde::{Deserialize, Serialize};
@@ -10,7 +10,7 @@ pub const MAX_SIGHTED_HOSTS: usize = 8;
 /// Maximum number of hardware addresses in a [`LeaderNote`]. Each of 64 floating addresses can have its own interface.
 pub const MAX_LEADER_HARDWARE: usize = 64 + MAX_SIGHTED_HOSTS;
 
-/// What only the leader knows about the answers that the candidates get.
+/// Information from the leader with which the candidates interpret their answers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaderNote {
     /// Hardware addresses whose answers show that the leader serves the addresses.

@@ -5,7 +5,7 @@ use crate::model::HardwareAddress;
 use crate::system::netlink::read_at;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// Bytes that tell the questions of candidates from those of other hosts, which ignore them. They are the padding of an
+/// Bytes that distinguish the questions of candidates from other questions. Hosts ignore them. They are the padding of an
 /// ARP request, and the nonce of a neighbour solicitation.
 const MARK: [u8; 6] = *b"serf\0\x01";
 

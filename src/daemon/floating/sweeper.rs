@@ -98,7 +98,7 @@ pub(in crate::daemon) fn run_sweeper() -> io::Result<()> {
     Ok(())
 }
 
-/// Removes the floating IPv6 addresses that have expired. Returns the number of those that remain.
+/// Removes the floating IPv6 addresses that have expired. Returns the number of remaining addresses.
 fn sweep(netlink: &mut Netlink) -> io::Result<usize> {
     let mut remaining = 0;
     for address in netlink.addresses()?.iter().filter(|it| it.is_floating && it.network.ip.is_ipv6()) {

@@ -78,7 +78,7 @@ pub(super) struct SegmentWatch {
     /// Time since which another candidate has had answers, but this member has not.
     doubted_since: Option<Moment>,
     failed_terms: Option<FailedTerms>,
-    /// Those hardware addresses of this host whose answers show that it serves the addresses.
+    /// Hardware addresses of this host whose answers show that it serves the floating addresses.
     pub(super) serving_hardware: Vec<HardwareAddress>,
     reports: Vec<Report>,
     /// Time of the latest question of another candidate that this host has answered.
