@@ -19,7 +19,7 @@ use crate::tasks::{
 use crate::telemetry::RateLimit;
 use announcer::Announcer;
 pub(crate) use placement::find_misplaced_address;
-use placement::{Placement, place_addresses};
+use placement::{LinkLocalPlaces, Placement, place_addresses};
 use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -37,6 +37,7 @@ pub(super) struct FloatingAddresses {
     netlink: Option<Netlink>,
     announcer: Option<Announcer>,
     sweeper: Sweeper,
+    link_local: LinkLocalPlaces,
     error_limit: RateLimit<usize>,
     clock: Clock,
     #[cfg(target_os = "linux")]
@@ -49,6 +50,7 @@ impl FloatingAddresses {
             netlink: None,
             announcer: None,
             sweeper: Sweeper::default(),
+            link_local: LinkLocalPlaces::default(),
             error_limit: RateLimit::new(1, ERROR_INTERVAL),
             clock,
             #[cfg(target_os = "linux")]
@@ -119,7 +121,9 @@ impl FloatingAddresses {
         let named = config.interface.as_ref().and_then(|name| netlink.interface_index(name));
         let is_configured = |found: &&InterfaceAddress| {
             // On another interface, the same link-local address is another address.
-            let is_in_scope = !found.network.is_ipv6_link_local() || named == Some(found.interface);
+            let is_in_scope = !found.network.is_ipv6_link_local()
+                || named == Some(found.interface)
+                || self.link_local.contains(config, found.interface);
             is_in_scope && config.addresses.iter().any(|it| it.ip == found.network.ip)
         };
         let present: Vec<_> = all.iter().filter(is_configured).collect();
@@ -127,21 +131,12 @@ impl FloatingAddresses {
             for found in present.iter().filter(|found| found.is_floating) {
                 netlink.remove(found.interface, found.network)?;
             }
+            self.link_local.remove(config);
             return Ok(AddressResult::Done);
         }
-        let announcer = match self.announcer.take() {
-            Some(announcer) => announcer,
-            None if !netlink.may_change_addresses() => {
-                return Ok(AddressResult::Unfit(AddressObstacle::NoRights));
-            }
-            None => match Announcer::open() {
-                Err(why) if why.kind() == io::ErrorKind::PermissionDenied => {
-                    return Ok(AddressResult::Unfit(AddressObstacle::NoRights));
-                }
-                opened => opened?,
-            },
+        let Some(announcer) = open_announcer(&mut self.announcer, netlink)? else {
+            return Ok(AddressResult::Unfit(AddressObstacle::NoRights));
         };
-        let announcer = self.announcer.insert(announcer);
         if let Some(obstacle) = find_obstacle(config, &present, is_member_address) {
             return Ok(AddressResult::Unfit(obstacle));
         }
@@ -172,6 +167,7 @@ impl FloatingAddresses {
             if lifetime.is_zero() {
                 return Ok(AddressResult::Done);
             }
+            self.link_local.insert(*address, config, *interface);
             if renews {
                 netlink
                     .add_floating(*interface, address.ip, lifetime.as_secs() as u32)
@@ -195,6 +191,20 @@ impl FloatingAddresses {
         }
         Ok(if renews { AddressResult::Held { lifetime, was_missing } } else { AddressResult::Done })
     }
+}
+
+/// Opens the announcer, unless it is open. Returns `None` if this process lacks the rights for floating addresses.
+fn open_announcer<'a>(
+    slot: &'a mut Option<Announcer>,
+    netlink: &mut Netlink,
+) -> io::Result<Option<&'a mut Announcer>> {
+    if slot.is_none() && netlink.may_change_addresses() {
+        match Announcer::open() {
+            Err(why) if why.kind() == io::ErrorKind::PermissionDenied => {}
+            opened => *slot = Some(opened?),
+        }
+    }
+    Ok(slot.as_mut())
 }
 
 /// Returns why the addresses must not be added, whatever the state of the links is. `present` contains those that this

@@ -15,6 +15,46 @@ pub(super) struct Placement {
     pub(super) has_route: bool,
 }
 
+/// Link-local addresses that this process has added and not removed. Such an address is identified by its interface, and
+/// the index still finds it after the interface has been renamed.
+#[derive(Default)]
+pub(super) struct LinkLocalPlaces(Vec<LinkLocalPlace>);
+
+#[derive(PartialEq, Eq)]
+struct LinkLocalPlace {
+    ip: IpAddr,
+    /// The setting `interface`.
+    name: Option<String>,
+    index: u32,
+}
+
+impl LinkLocalPlace {
+    fn belongs_to(&self, config: &AddressConfig) -> bool {
+        self.name == config.interface && config.addresses.iter().any(|address| address.ip == self.ip)
+    }
+}
+
+impl LinkLocalPlaces {
+    /// Records an address, if it is link-local.
+    pub(super) fn insert(&mut self, address: Network, config: &AddressConfig, index: u32) {
+        if address.is_ipv6_link_local() {
+            let place = LinkLocalPlace { ip: address.ip, name: config.interface.clone(), index };
+            if !self.0.contains(&place) {
+                self.0.push(place);
+            }
+        }
+    }
+
+    /// Returns whether one of the addresses has been added to the interface with this index.
+    pub(super) fn contains(&self, config: &AddressConfig, index: u32) -> bool {
+        self.0.iter().any(|place| place.index == index && place.belongs_to(config))
+    }
+
+    pub(super) fn remove(&mut self, config: &AddressConfig) {
+        self.0.retain(|place| !place.belongs_to(config));
+    }
+}
+
 /// Returns whether the network of one of the two addresses contains the other address.
 pub(super) fn is_near(own: &InterfaceAddress, address: &Network) -> bool {
     own.network.contains(address.ip) || address.contains(own.network.ip)
