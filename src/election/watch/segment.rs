@@ -189,7 +189,9 @@ impl SegmentWatch {
             report.sighting.window_start.is_some_and(|start| start >= earliest && !is_answered(start))
         };
         let unanswered = self.reports.iter().filter(has_no_answer);
-        self.silence = unanswered.clone().next().map(|report| Silence::At(report.from.clone()));
+        // After a change of this host's hardware address, only the candidate knows that the earlier answers counted.
+        let agrees = |report: &&Report| report.sighting.last_answered < report.sighting.window_start;
+        self.silence = unanswered.clone().find(agrees).map(|report| Silence::At(report.from.clone()));
         let accusers = unanswered.filter(|report| self.last_answer < report.sighting.window_start);
         let has_successor = accusers.clone().any(|report| {
             let can_lead = group.peer(&report.from).is_some_and(|peer| peer.record.offer.is_some());
@@ -218,8 +220,9 @@ impl SegmentWatch {
             }
             return;
         };
-        let has_held =
-            |report: &&Report| report.sighting.held_since.is_some_and(|since| since <= silent_since);
+        let has_held = |report: &&Report| {
+            report.sighting.held_since.is_some_and(|since| since.max(report.unbroken_since) <= silent_since)
+        };
         self.silence = self.reports.iter().find(has_held).map(|report| Silence::From(report.from.clone()));
         let mut others = self.reports.iter().filter(|report| report.sighting.held_since.is_none());
         let answered = others.clone().filter_map(|report| report.sighting.all_answered).max();
