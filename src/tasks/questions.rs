@@ -25,8 +25,9 @@ const STEADY_ROUNDS: usize = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WatchStep {
-    /// Discard earlier answers for the address, and ask for it.
-    Ask,
+    /// Listen for the questions for all addresses of the segment, discard earlier answers for this address, and ask for
+    /// it. If `rejoins` is set, leave and join the multicast groups of the questions first.
+    Ask { rejoins: bool },
     /// Report what has arrived.
     Collect,
 }
@@ -144,7 +145,13 @@ impl QuestionSchedule {
         }
         let address = *self.addresses.get(self.position).filter(|_| now >= self.due)?;
         self.due = now + QUESTION_INTERVAL;
-        Some((address, if self.open_since.is_some() { WatchStep::Collect } else { WatchStep::Ask }))
+        // An interface that was removed for a moment has lost its groups, and the socket does not show that. Switches see
+        // each change of a group, so it happens only once per window, and only when the neighbours matter.
+        let rejoins = self.misses % WINDOW_QUESTIONS == 2;
+        Some((
+            address,
+            if self.open_since.is_some() { WatchStep::Collect } else { WatchStep::Ask { rejoins } },
+        ))
     }
 
     pub(super) fn suspend(&mut self, now: Moment) {

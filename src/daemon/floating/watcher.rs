@@ -6,7 +6,7 @@
 
 use super::announcer::Announcer;
 use super::frames::{self, Packet, PacketKind};
-use super::placement::{is_near, place_addresses};
+use super::placement::{Placement, is_near, place_addresses};
 use crate::model::HardwareAddress;
 use crate::system::netlink::Netlink;
 use crate::tasks::{AddressConfig, Arrivals, Asker, WatchResult, WatchStep, WatchTask};
@@ -14,6 +14,7 @@ use nix::sys::socket::{
     ControlMessageOwned, MsgFlags, SockaddrIn6, SockaddrStorage, recvmsg, sendto, setsockopt, sockopt,
 };
 use rustix::io::Errno;
+use rustix::net::sockopt::{set_ipv6_add_membership, set_ipv6_drop_membership};
 use rustix::net::{AddressFamily, Protocol, SocketFlags, SocketType, ipproto, socket_with};
 use std::io::{self, IoSliceMut};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddrV6};
@@ -62,9 +63,9 @@ impl Watcher {
         else {
             return Ok(WatchResult::Failed);
         };
-        if *step == WatchStep::Collect {
+        let WatchStep::Ask { rejoins } = *step else {
             return Ok(WatchResult::Collected(self.collect(config, address.ip, interface)));
-        }
+        };
         if all.iter().any(|own| own.is_floating && own.network.ip == address.ip) {
             // A new interface answers for the address as well. The question counts even if the list stays old.
             let _ = announcer.read_links();
@@ -76,6 +77,10 @@ impl Watcher {
             interfaces: placements.iter().map(|placement| placement.interface).collect(),
         };
         let Some(hardware) = hardware else { return Ok(WatchResult::Unwatchable(asker)) };
+        // The other candidates may be asking for any address of the segment.
+        for placement in placements.iter().filter(|it| it.interface == interface) {
+            self.listen(placement, rejoins)?;
+        }
         let near =
             all.iter().filter(|own| own.interface == interface && !own.is_floating && is_near(own, address));
         let source = near.map(|own| own.network.ip).find_map(|ip| match ip {
@@ -86,6 +91,25 @@ impl Watcher {
             Ok(()) => Ok(WatchResult::Asked(asker)),
             Err(why) if why.kind() == io::ErrorKind::AddrNotAvailable => Ok(WatchResult::Unwatchable(asker)),
             Err(why) => Err(why),
+        }
+    }
+
+    /// Makes sure that the questions and answers for an address are received.
+    fn listen(&mut self, Placement { address, interface, .. }: &Placement, rejoins: bool) -> io::Result<()> {
+        let IpAddr::V6(ip) = address.ip else {
+            self.arp = Some(self.arp.take().map_or_else(open_arp_socket, Ok)?);
+            return Ok(());
+        };
+        let socket = self.icmpv6.take().map_or_else(open_icmpv6_socket, Ok)?;
+        let socket = &*self.icmpv6.insert(socket);
+        let group = frames::solicited_node_group(ip);
+        if rejoins {
+            // This fails only if the socket is not in the group.
+            let _ = set_ipv6_drop_membership(socket, &group, *interface);
+        }
+        match set_ipv6_add_membership(socket, &group, *interface) {
+            Ok(()) | Err(Errno::ADDRINUSE) => Ok(()),
+            Err(why) => Err(why.into()),
         }
     }
 
@@ -102,14 +126,13 @@ impl Watcher {
         });
         match address {
             IpAddr::V4(target) => {
-                self.arp = Some(self.arp.take().map_or_else(open_arp_socket, Ok)?);
                 let request =
                     frames::build_arp_request(target, source.unwrap_or(Ipv4Addr::UNSPECIFIED), hardware);
                 let _ = announcer.send_frame(interface, &request);
             }
             IpAddr::V6(target) => {
-                let socket = self.icmpv6.take().map_or_else(open_icmpv6_socket, Ok)?;
-                solicit(self.icmpv6.insert(socket), target, interface, hardware)?;
+                let socket = self.icmpv6.as_ref().ok_or(io::ErrorKind::NotConnected)?;
+                solicit(socket, target, interface, hardware)?;
             }
         }
         Ok(())
@@ -190,11 +213,6 @@ fn open_icmpv6_socket() -> io::Result<OwnedFd> {
 
 fn solicit(socket: &OwnedFd, target: Ipv6Addr, interface: u32, hardware: HardwareAddress) -> io::Result<()> {
     let group = frames::solicited_node_group(target);
-    // The questions of the other candidates go to the same group.
-    match rustix::net::sockopt::set_ipv6_add_membership(socket, &group, interface) {
-        Ok(()) | Err(Errno::ADDRINUSE) => {}
-        Err(why) => return Err(why.into()),
-    }
     let to = SockaddrIn6::from(SocketAddrV6::new(group, 0, 0, interface));
     match sendto(socket.as_raw_fd(), &frames::build_solicitation(target, hardware), &to, MsgFlags::empty()) {
         Err(why @ nix::Error::EADDRNOTAVAIL) => Err(why.into()),

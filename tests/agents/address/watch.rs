@@ -101,8 +101,40 @@ fn link_local_address_of_a_gateway_belongs_to_its_interface() {
     assert_eq!(agent.log_count("the address was missing"), 0);
 }
 
+#[test]
+fn link_local_address_is_removed_from_an_interface_that_has_been_renamed() {
+    let Some(hosts) = Hosts::claim(1) else { return };
+    let [machine] = boot(&hosts);
+    machine.run("ip link add spare up type veth peer name plug; ip link set plug up");
+    machine.write(
+        "etc/serf/vip.json",
+        r#"{"leader": {"vip": {"voters": 1, "address": "fe80::1/64", "interface": "spare"}}}"#,
+    );
+    let agent = machine.agent(&hosts, 1, &["-config-dir=/etc/serf"]);
+    wait_for_success(&machine, "ip addr show spare | grep fe80::1/128");
+    // Older kernels rename only an interface that is down, which loses its IPv6 addresses anyway.
+    machine.run("ip link set spare name other || { ip link set spare down; ip link set spare name other; }");
+    wait_for_state(&agent, "failed: ");
+    machine.run("! ip addr show other | grep fe80::1/");
+}
+
 mod release {
     use super::*;
+
+    #[test]
+    fn standby_listens_for_all_addresses_while_nobody_answers_even_if_its_interface_has_returned() {
+        let Some(hosts) = Hosts::claim(1) else { return };
+        let [machine] = boot(&hosts);
+        hosts.add_second_network();
+        // Without a majority, nobody holds the addresses, and the questions never get beyond the first one.
+        let config = r#"{"leader": {"vip": {"voters": 3, "address": ["10.50.0.100", "fd50::100"], "interface": "eth1"}}}"#;
+        let _agents = start_agents(&hosts, std::slice::from_ref(&machine), config);
+        let is_listening = "ip maddr show eth1 | grep ff02::1:ff00:100";
+        wait_for_success(&machine, is_listening);
+        // An interface with such a small MTU loses IPv6 with all its groups, like one that is removed.
+        machine.run(&format!("ip link set eth1 mtu 1000 && ! {is_listening} && ip link set eth1 mtu 1500"));
+        wait_for_success(&machine, is_listening);
+    }
 
     #[test]
     fn priority_counts_on_an_interface_that_cannot_ask() {
