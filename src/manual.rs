@@ -22,9 +22,12 @@ pub(crate) mod search;
 mod table;
 mod text;
 
+use crate::model::compressed::compressed_text;
+use std::sync::LazyLock;
 pub(crate) use text::wrap_words;
-use weezl::BitOrder;
-use weezl::decode::Decoder;
+
+/// Texts of all topics, separated by NUL characters.
+static TEXTS: LazyLock<String> = LazyLock::new(|| compressed_text!("manual"));
 
 /// Purpose of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,8 +45,8 @@ pub(crate) struct Topic {
     pub(crate) name: &'static str,
     /// Aliases of the topic: the names of earlier topics that were merged into it.
     pub(crate) others: &'static [&'static str],
-    /// Text, as `scripts/compress_texts.rs` writes it.
-    compressed: &'static [u8],
+    /// Reference to [`TEXTS`]. If the methods used the static directly, `serf-ctl` would contain the texts.
+    texts: &'static LazyLock<String>,
 }
 
 macro_rules! topics {
@@ -53,7 +56,7 @@ macro_rules! topics {
             kind: TopicKind::$kind,
             name: $name,
             others: &[$($($other),+)?],
-            compressed: include_bytes!(concat!(env!("OUT_DIR"), "/", $name, ".lzw")),
+            texts: &TEXTS,
         }),+];
     };
 }
@@ -90,8 +93,8 @@ impl Topic {
 
     /// Returns the text in Markdown.
     pub(crate) fn text(&self) -> String {
-        let bytes = Decoder::new(BitOrder::Lsb, 8).decode(self.compressed);
-        String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned()
+        let title = format!("# {}: ", self.name);
+        self.texts.split('\0').find(|text| text.starts_with(&title)).unwrap_or_default().to_string()
     }
 
     /// Returns the description from the first line.

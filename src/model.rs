@@ -4,6 +4,7 @@
 mod address;
 mod clocks;
 pub(crate) mod compact;
+pub(crate) mod compressed;
 mod coordinate;
 mod duration;
 mod event;

@@ -7,6 +7,7 @@ use super::state::HttpState;
 use crate::agent::Handle;
 use crate::daemon::gauges;
 use crate::membership::{Contact, LocalStatus};
+use crate::model::compressed::compressed_text;
 use crate::model::{Problem, Text};
 use crate::rpc::record::MembersFilteredCall;
 use crate::rpc::server::filter::MemberFilter;
@@ -15,18 +16,11 @@ use crate::telemetry::{counters, report};
 use std::net::IpAddr;
 use std::sync::LazyLock;
 use subtle::ConstantTimeEq;
-use weezl::BitOrder;
-use weezl::decode::Decoder;
 
 /// HTML of the status page, which uses no external resources. The placeholder `NONCE` on its script and style sheet is
 /// replaced with a random value for each request. The browser runs no script without this nonce, so text from the
 /// network, such as a member's name, cannot inject code.
-static STATUS_PAGE: LazyLock<String> = LazyLock::new(|| {
-    // `scripts/compress_texts.rs` creates this file from `status.html`.
-    let compressed = include_bytes!(concat!(env!("OUT_DIR"), "/status.lzw"));
-    String::from_utf8_lossy(&Decoder::new(BitOrder::Lsb, 8).decode(compressed).unwrap_or_default())
-        .into_owned()
-});
+static STATUS_PAGE: LazyLock<String> = LazyLock::new(|| compressed_text!("status"));
 
 /// Statuses of the members that Prometheus scrapes by default. Failed members are included, so that Prometheus
 /// reports them as down.

@@ -1,7 +1,7 @@
 //! Unicode tables: general categories and case folding.
 
+use crate::model::compressed::compressed_text;
 use std::sync::LazyLock;
-use unicode_general_category::{GeneralCategory, get_general_category};
 
 /// Upper bound of the search for characters with upper-case and lower-case forms. Higher code points have no case.
 const LAST_WITH_CASE: char = '\u{1FFFF}';
@@ -9,17 +9,27 @@ const LAST_WITH_CASE: char = '\u{1FFFF}';
 /// Set of characters, as a list of inclusive ranges.
 pub(super) type CharSet = Vec<(char, char)>;
 
-/// Ranges of characters with the same general category. The table is computed when an expression first needs it.
-static CATEGORY_RANGES: LazyLock<Vec<(char, char, GeneralCategory)>> = LazyLock::new(|| {
-    let mut runs: Vec<(char, char, GeneralCategory)> = Vec::new();
-    for c in '\0'..=char::MAX {
-        let category = get_general_category(c);
-        match runs.last_mut() {
-            Some((_, last, before)) if *before == category => *last = c,
-            _ => runs.push((c, c, category)),
-        }
-    }
-    runs
+/// Range of characters with the same general category.
+struct CategoryRange {
+    first: char,
+    last: char,
+    /// Abbreviation of the category, for example `Lu`.
+    category: &'static str,
+}
+
+/// Category and number of characters of each range, one range per line, in the order of the characters.
+static CATEGORY_LINES: LazyLock<String> = LazyLock::new(|| compressed_text!("categories"));
+
+/// Ranges of all characters. The table is computed when an expression first needs it.
+static CATEGORY_RANGES: LazyLock<Vec<CategoryRange>> = LazyLock::new(|| {
+    let mut chars = '\0'..=char::MAX;
+    let parse_line = |line: &'static str| {
+        let (category, count) = line.split_once(' ')?;
+        let mut range = chars.by_ref().take(count.parse().ok()?);
+        let first = range.next()?;
+        Some(CategoryRange { first, last: range.last().unwrap_or(first), category })
+    };
+    CATEGORY_LINES.lines().filter_map(parse_line).collect()
 });
 
 /// Pairs of (case-folded form, character) for every character that has case variants. The table is computed when an
@@ -38,13 +48,11 @@ static CASES: LazyLock<Vec<(char, char)>> = LazyLock::new(|| {
 /// set, returns the complement of that set. Returns `None` if the name is invalid.
 pub(super) fn chars_in_category(name: &str, others: bool) -> Option<CharSet> {
     // In Go, unassigned characters (`Cn`) belong to no category.
-    let is_meant = |(_, _, category): &(char, char, GeneralCategory)| {
-        let short = category.abbreviation();
-        name == "Any" || short != "Cn" && short.starts_with(name)
-    };
+    let is_meant =
+        |range: &CategoryRange| name == "Any" || range.category != "Cn" && range.category.starts_with(name);
     let parts = CATEGORY_RANGES.chunk_by(|a, b| is_meant(a) == is_meant(b));
     let wanted = parts.filter(|runs| runs.first().is_some_and(is_meant) != others);
-    let pairs = wanted.filter_map(|runs| Some((runs.first()?.0, runs.last()?.1)));
+    let pairs = wanted.filter_map(|runs| Some((runs.first()?.first, runs.last()?.last)));
     (!name.is_empty() && CATEGORY_RANGES.iter().any(is_meant)).then(|| pairs.collect())
 }
 
@@ -81,4 +89,16 @@ fn fold_case(c: char) -> char {
     }
     let upper = single_char_or(c.to_uppercase(), c);
     single_char_or(upper.to_lowercase(), upper)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use unicode_general_category::get_general_category;
+
+    #[test]
+    fn ranges_list_every_character_with_its_category() {
+        let listed = CATEGORY_RANGES.iter().flat_map(|it| (it.first..=it.last).map(|c| (c, it.category)));
+        assert!(listed.eq(('\0'..=char::MAX).map(|c| (c, get_general_category(c).abbreviation()))));
+    }
 }
