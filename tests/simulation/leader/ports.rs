@@ -296,7 +296,7 @@ fn priority_counts_if_no_host_can_ask() {
 #[test]
 fn only_the_leaders_own_port_moves_the_address() {
     let expected = ["handovers", "leaders that only warn", "restarts of an unreachable member"];
-    run("only_the_leaders_own_port", 0..runs(by_effort(3, 40)), &expected, |seed| {
+    run("only_the_leaders_own_port", 0..runs(by_effort(8, 40)), &expected, |seed| {
         let mut tally = Tally::default();
         let mut trial = Trial::new(seed);
         trial.break_standby();
