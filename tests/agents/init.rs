@@ -321,6 +321,8 @@ fn refused_host_names_the_cause_and_changes_nothing() {
         &format!(r#"{{"encrypt_key": {}}}"#, first.run("tr -d '[] \\n' < /var/lib/serf/keyring")),
     );
     second.run("hostname n1; /etc/init.d/serf restart");
+    // The service's script can stop the agent only after it has begun to listen.
+    wait_for_members(second, "", "n1");
     assert!(join(second, &token).unwrap_err().contains("belongs to the member"));
     second.run("/etc/init.d/serf stop; hostname n2; rm /etc/serf/key.json /var/lib/serf/snapshot; serf init");
     let key = second.run("cat /var/lib/serf/keyring");
