@@ -3,6 +3,7 @@
 //! | file | contents |
 //! | --- | --- |
 //! | `agent`, `init` | start an agent, and set up its host |
+//! | `as_root` | runs a program as root for a script of the agent |
 //! | `completion` | scripts that complete commands in a shell |
 //! | `event`, `force_leave`, `info`, `join`, `keygen`, `keys`, `leader`, `leave`, `members`, `monitor`, `query`, `reachability`, `rtt`, `run`, `tags`, `top`, `version` | the command with this name |
 //! | `help`, `man` | `help WORD` prints a command's help or a topic of the manual; `help -man PAGE` prints a manual page |
@@ -25,6 +26,7 @@
 #![allow(clippy::disallowed_methods)] // Commands may touch files, clocks and sockets.
 
 mod agent;
+mod as_root;
 mod completion;
 mod connection;
 mod console;
@@ -80,7 +82,7 @@ pub const SERF: Program = Program {
     topics: manual::TOPICS,
     metrics: metrics::markdown_table,
 };
-/// The program `serf-ctl` with all commands except `agent` and `init`.
+/// The program `serf-ctl` with all commands except `agent`, `as-root` and `init`.
 pub const SERF_CTL: Program = Program {
     name: "serf-ctl",
     host_commands: &[],
@@ -93,6 +95,7 @@ pub const SERF_CTL: Program = Program {
 /// Commands that need the code of the agent.
 const HOST_COMMANDS: &[CliCommand] = &[
     CliCommand { spec: &options::AGENT, action: Action::Agent(agent::run) },
+    client_command(&as_root::COMMAND, as_root::run),
     client_command(&init::COMMAND, init::run),
 ];
 
@@ -218,6 +221,7 @@ fn dispatch_command(program: Program, mut arguments: Vec<OsString>, console: &mu
             return ExitCode::SUCCESS;
         }
         Err(Failure::Output(error)) => console.report_error(&format!("Error writing output: {error}")),
+        Err(Failure::Status(status)) => return ExitCode::from(status),
         Err(Failure::Printed) => console.report_as_json(None),
         Err(Failure::Message(text)) => console.report_error(&text),
         Err(Failure::NoAuthKey(text)) => console.report_error_with_hint(&text, connection::AUTH_KEY_HINT),

@@ -11,6 +11,7 @@
 //! | `reading` | converts values to the types of the configuration |
 //! | `cross_checks`, `addresses`, `encryption`, `handlers`, `checks`, `leader` | settings that need more than the option table |
 //! | `agent` | the validated [`AgentConfig`], and which of its settings a reload changes |
+//! | `exposure` | whether hosts without a key can make the agent run its scripts |
 //! | `error_text` | prepares error messages for output |
 //!
 //! Architecture invariant: this module does not print, open sockets or end the process. `cli/` does.
@@ -21,6 +22,7 @@ mod checks;
 mod cross_checks;
 mod encryption;
 mod error_text;
+mod exposure;
 mod files;
 pub(crate) mod flags;
 mod handlers;
@@ -40,5 +42,6 @@ pub use agent::AgentConfig;
 pub use cross_checks::MdnsConfig;
 pub use encryption::KeySource;
 pub(crate) use error_text::sanitize_message;
+pub(crate) use exposure::Exposure;
 pub use flags::Flags;
 pub(crate) use flags::{Parsed, parse_arguments};

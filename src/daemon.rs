@@ -44,6 +44,7 @@ mod terminal;
 mod tests;
 
 pub(crate) use assistants::run_assistant;
+pub(crate) use executor::is_script_variable;
 pub(crate) use process::run;
 pub(crate) use start::check_config;
 pub(crate) use terminal::message_start;

@@ -67,6 +67,7 @@ topics![
     Guide "running" takes in "containers" "logs" "minimal",
     Guide "joining" takes in "names" "snapshot",
     Guide "events" takes in "handlers",
+    Guide "root",
     Guide "checks",
     Guide "rollouts",
     Guide "recipes",

@@ -1,4 +1,4 @@
-//! `serf-ctl`: all commands except `agent` and `init`, for hosts that only send RPC commands to agents on other hosts.
+//! `serf-ctl`: all commands except `agent`, `as-root` and `init`, for hosts that only control agents on other hosts.
 
 use serf::{SERF_CTL, run_program};
 use std::process::ExitCode;

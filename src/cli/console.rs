@@ -23,6 +23,8 @@ pub(super) enum Failure {
     Output(io::Error),
     /// The command failed, and its output already explains the failure.
     Printed,
+    /// The command has run a program, which has failed with this exit status.
+    Status(u8),
     /// The command failed for this reason.
     Message(String),
     /// The agent requires an auth key, and the command has sent none. A hint follows this message.

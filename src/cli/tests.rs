@@ -60,11 +60,11 @@ fn closed_pipe_is_success_and_full_disk_is_an_error() {
 }
 
 #[test]
-fn serf_ctl_has_all_commands_except_agent_and_init() {
+fn serf_ctl_has_all_commands_except_those_for_the_host() {
     let names = |p: Program| p.commands().map(|c| c.spec.name).collect::<Vec<_>>();
     let all: Vec<&str> = commands().iter().map(|c| c.name).collect();
     assert_eq!(names(SERF), all);
-    let without: Vec<&str> = all.into_iter().filter(|n| !["agent", "init"].contains(n)).collect();
+    let without: Vec<&str> = all.into_iter().filter(|n| !["agent", "as-root", "init"].contains(n)).collect();
     assert_eq!(names(SERF_CTL), without);
     let refused = ran(SERF_CTL, &["agent"]);
     assert_eq!(refused.code, ExitCode::from(127));

@@ -270,7 +270,7 @@ impl AgentConfig {
         if is_open && (has_key || has_handlers) {
             warn("every user of this host can command the cluster; set \"rpc_users\": []");
         }
-        if has_handlers && !(has_key && self.encrypt_verify_incoming) && !self.bind.ip().is_loopback() {
+        if has_handlers && self.is_gossip_open() {
             warn("every host that reaches this agent can run its event handlers; require a key");
         }
         warnings

@@ -60,6 +60,7 @@ use crate::tasks::{
 };
 use crate::telemetry::{RateLimit, counters};
 use archive::Archive;
+pub(crate) use environment::is_script_variable;
 use fastrand::Rng;
 use invocation::{Invocation, LaunchContext};
 use job_files::RecordedJob;
@@ -391,6 +392,7 @@ impl ExecutorActor {
         let context = LaunchContext {
             me: &(self.settings.local_member)(),
             response_limit: self.settings.response_limit,
+            exposure: self.settings.status.exposure(),
             job_files: self.settings.job_files.as_ref().filter(|files| files.can_keep_jobs()),
             now,
         };

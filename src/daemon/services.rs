@@ -44,6 +44,7 @@ impl Services {
     ) -> io::Result<Services> {
         let handle = member.handle();
         let scripts = ScriptStatus::default();
+        scripts.set_exposure(config.exposure());
         let lists = ListBudget::default();
         // HTTP and DNS start before the RPC listener, because users' scripts take an open RPC port as the sign that all
         // servers are ready.
@@ -103,6 +104,7 @@ impl Services {
         if let Some(http) = &self.http {
             http.set_auth_key(auth_key.clone());
         }
+        self.executor.sender.status().set_exposure(config.exposure());
         self.rpc.sender.send(RpcMessage::Access { auth_key, users: config.rpc_users.clone() });
     }
 

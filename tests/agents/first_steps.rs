@@ -253,6 +253,8 @@ fn installation_from_source_contains_all_files() {
         "usr/local/share/fish/vendor_completions.d/serf.fish",
         "etc/serf/agent.json",
         "etc/systemd/system/serf.service",
+        "etc/systemd/system/serf-root.socket",
+        "etc/systemd/system/serf-root@.service",
     ];
     for file in files {
         let length = std::fs::metadata(scratch.path().join(file)).map_or(0, |file| file.len());

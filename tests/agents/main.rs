@@ -36,6 +36,7 @@ mod run;
 
 // The agent and its host
 mod addresses;
+mod as_root;
 mod check_config;
 mod child_processes;
 mod containers;

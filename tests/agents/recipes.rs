@@ -17,13 +17,6 @@ use std::time::Duration;
 /// Heading of the recipe for deploys.
 const DEPLOY: &str = "A deploy, one host after the other";
 
-/// Stands in for systemd and the unit `serf-deploy@`.
-const FAKE_SYSTEMCTL: &str = r#"#!/bin/sh
-[ "$1" = start ] || exec cat /run/status
-/usr/local/bin/install-version "$(basename "${2#*@}" .service)" > "/run/${2%.service}.out" 2>&1
-echo $? > /run/status; exit "$(cat /run/status)"
-"#;
-
 /// Returns the only example below a heading.
 fn recipe(heading: &str) -> String {
     let [recipe] = steps(heading);
@@ -194,19 +187,18 @@ fn with_web_servers(claim: fn(u8) -> Option<Hosts>, act: impl FnOnce(&Machine)) 
     let Some(hosts) = claim(6) else { return };
     let machines: [Machine; 6] = boot(&hosts);
     let [balancer, servers @ ..] = &machines;
-    let [handler, _] = steps(DEPLOY);
+    let [script, install_script, handler, _] = steps(DEPLOY);
     let mut agents = vec![balancer.agent(&hosts, 1, &[])];
     for (number, server) in (2..).zip(servers) {
         server.write("etc/serf/deploy.json", &handler);
-        server.write("etc/serf/deploy.sh", &examples("running", "Let a handler do one thing as root")[2]);
-        server.write("bin/systemctl", FAKE_SYSTEMCTL);
-        server.run(&format!("chmod +x {}/bin/systemctl", server.files.path().display()));
+        server.write("etc/deploy", &script);
+        server.run(&format!("cd /etc; mkdir -m 755 serf/root\n{install_script}"));
         server.write("etc/serf/check.json", &check_config());
         // The server is gone for a moment, and the version `bad` has no pages. The script waits for the new server,
         // which starts slowly on a busy machine.
         let install = "#!/bin/sh\n[ ! -e /run/pid ] || kill $(cat /run/pid)\nmkdir -p /run/$1; cd /run/$1\n\
                        [ $1 = bad ] || { printf $1 > name; echo well > health; }\n\
-                       (sleep 0.3; exec python3 -m http.server 80) > /dev/null 2>&1 &\necho $! > /run/pid\n\
+                       setsid sh -c 'sleep 0.3; exec python3 -m http.server 80' > /dev/null 2>&1 &\necho $! > /run/pid\n\
                        until curl -s localhost > /dev/null; do sleep 0.2; done";
         server.write("etc/install", install);
         server.run("install /etc/install /usr/local/bin/install-version; /usr/local/bin/install-version v1");
@@ -224,7 +216,7 @@ fn with_web_servers(claim: fn(u8) -> Option<Hosts>, act: impl FnOnce(&Machine)) 
 }
 
 fn deploy_good_and_bad_version(balancer: &Machine) {
-    let [_, deploy] = steps(DEPLOY);
+    let [_, _, _, deploy] = steps(DEPLOY);
     let report = |arguments: &str| {
         let command =
             balancer.start_recipe(&format!("{} || true", deploy.trim().replace("deploy v1.2", arguments)));
@@ -247,7 +239,7 @@ fn leader_reboots_one_host_after_the_other_and_itself_last() {
     let machines: [Machine; 3] = boot(&hosts);
     let directory = Scratch::new("reboots");
     let reboots = directory.file("reboots", "");
-    let [handler, job] = steps("Nightly reboots, one host after the other");
+    let [prepare, handler, job] = steps("Nightly reboots, one host after the other");
     let election = examples("elections", "Run a job on one host").remove(0);
     let seeds = [2, 3].map(|host| format!("-retry-join={}", hosts.ip(host)));
     let start = |at: usize| {
@@ -256,8 +248,10 @@ fn leader_reboots_one_host_after_the_other_and_itself_last() {
     for machine in &machines {
         machine.write("etc/serf/reboot.json", &handler);
         machine.write("etc/serf/cron.json", &election);
-        machine.write("bin/systemctl", &format!("#!/bin/sh\nhostname >> {reboots}"));
-        machine.run(&format!("chmod +x {}/bin/systemctl", machine.files.path().display()));
+        // The fake comes first in the search path of the program.
+        machine.write("etc/reboot", &format!("#!/bin/sh\nhostname >> {reboots}"));
+        machine.run("mount -t tmpfs -o mode=755 none /usr/local/sbin; install /etc/reboot /usr/local/sbin");
+        machine.run(&format!("mkdir -m 755 /etc/serf/root\n{prepare}"));
     }
     // With cron's search path, the script finds the program and reports that no agent is running.
     machines[0].run("ln -s $(command -v serf) /usr/local/bin/");

@@ -1,9 +1,43 @@
 //! Environment variables and standard input of a script, in the format of HashiCorp's Serf.
 
+use crate::config::Exposure;
 use crate::model::{Event, Member, Text};
+
+const EVENT: &str = "SERF_EVENT";
+const SELF_NAME: &str = "SERF_SELF_NAME";
+const SELF_ROLE: &str = "SERF_SELF_ROLE";
+const USER_EVENT: &str = "SERF_USER_EVENT";
+const USER_LTIME: &str = "SERF_USER_LTIME";
+const QUERY_NAME: &str = "SERF_QUERY_NAME";
+const QUERY_LTIME: &str = "SERF_QUERY_LTIME";
+const TAG_PREFIX: &str = "SERF_TAG_";
+/// Variable with the process id of the agent. Only jobs get it, because only their parent can be another process.
+pub(super) const AGENT_PID: &str = "SERF_AGENT_PID";
+pub(super) const LEASE_MS: &str = "SERF_LEASE_MS";
 
 /// Value of `SERF_EVENT` for health checks and the scripts of elections.
 const CHECK: &str = "check";
+
+/// Returns whether the agent sets a variable of this name for its scripts. `serf as-root` passes on only these, so the
+/// value of none of them may influence a shell or the loader.
+pub(crate) fn is_script_variable(name: &[u8]) -> bool {
+    const NAMES: [&str; 10] = [
+        EVENT,
+        SELF_NAME,
+        SELF_ROLE,
+        USER_EVENT,
+        USER_LTIME,
+        QUERY_NAME,
+        QUERY_LTIME,
+        AGENT_PID,
+        LEASE_MS,
+        Exposure::VARIABLE,
+    ];
+    match name.strip_prefix(TAG_PREFIX.as_bytes()) {
+        Some(tag) => tag.iter().all(|byte| matches!(byte, b'A'..=b'Z' | b'0'..=b'9' | b'_')),
+        None => NAMES.iter().any(|known| known.as_bytes() == name),
+    }
+}
 
 /// Returns the value of `SERF_EVENT`.
 pub(super) fn event_type(event: Option<&Event>) -> &'static str {
@@ -16,20 +50,20 @@ pub(super) fn script_environment(me: &Member, event: Option<&Event>) -> Vec<(Str
     let tags = me.meta.tags();
     let role = tags.value("role").cloned().unwrap_or_default();
     let mut variables = vec![
-        ("SERF_EVENT".to_string(), event_type(event).into()),
-        ("SERF_SELF_NAME".to_string(), Text::from(&me.name)),
-        ("SERF_SELF_ROLE".to_string(), role),
+        (EVENT.to_string(), event_type(event).into()),
+        (SELF_NAME.to_string(), Text::from(&me.name)),
+        (SELF_ROLE.to_string(), role),
     ];
     variables.extend(tags.0.into_iter().map(|(name, value)| (tag_variable_name(&name), value)));
     match event {
         None | Some(Event::Members(_)) => {}
         Some(Event::User(event)) => {
-            variables.push(("SERF_USER_EVENT".to_string(), event.name.clone()));
-            variables.push(("SERF_USER_LTIME".to_string(), event.ltime.to_string().into()));
+            variables.push((USER_EVENT.to_string(), event.name.clone()));
+            variables.push((USER_LTIME.to_string(), event.ltime.to_string().into()));
         }
         Some(Event::Query(query)) => {
-            variables.push(("SERF_QUERY_NAME".to_string(), query.name.clone()));
-            variables.push(("SERF_QUERY_LTIME".to_string(), query.key.ltime.to_string().into()));
+            variables.push((QUERY_NAME.to_string(), query.name.clone()));
+            variables.push((QUERY_LTIME.to_string(), query.key.ltime.to_string().into()));
         }
     }
     // An environment variable cannot contain a NUL. Tags with a NUL are left out, so that the script can still run.
@@ -50,7 +84,7 @@ fn tag_variable_name(tag: &Text) -> String {
         'ſ' => 'S',
         _ => '_',
     });
-    "SERF_TAG_".chars().chain(sanitised).collect()
+    TAG_PREFIX.chars().chain(sanitised).collect()
 }
 
 /// Returns the script's standard input: one line per member for a member event, and otherwise the payload with a final

@@ -1,9 +1,10 @@
 //! Decides how the agent runs a script: the kind of its execution, the command, its environment and its input.
 
-use super::environment::{event_type, script_environment, script_input};
+use super::environment::{AGENT_PID, LEASE_MS, event_type, script_environment, script_input};
 use super::guard::Guard;
 use super::job_files::JobFiles;
 use super::kind::Kind;
+use crate::config::Exposure;
 use crate::model::{JobRecord, Member, Moment, Text};
 use crate::system::children::SERVICE_MANAGER_VARIABLES;
 use crate::system::shell::shell_command;
@@ -13,9 +14,6 @@ use std::time::Duration;
 
 /// Time after the deadline of a job at which the agent ends its keeper, which should have ended the job by then.
 const KEEPER_GRACE: Duration = Duration::from_secs(10);
-
-/// Variable with the process id of the agent. Only jobs get it, because only their parent can be another process.
-const AGENT_PID: &str = "SERF_AGENT_PID";
 
 /// Everything that is needed to start an execution.
 pub(super) struct Invocation {
@@ -35,6 +33,7 @@ pub(super) struct LaunchContext<'a> {
     pub(super) me: &'a Member,
     /// Maximum size of a query response, in bytes.
     pub(super) response_limit: usize,
+    pub(super) exposure: Exposure,
     /// Place for the records of jobs, if jobs have keepers.
     pub(super) job_files: Option<&'a JobFiles>,
     pub(super) now: Moment,
@@ -84,8 +83,9 @@ impl Invocation {
 }
 
 fn set_environment(command: &mut Command, launch: &Launch, context: &LaunchContext<'_>) {
+    command.env(Exposure::VARIABLE, context.exposure.as_str());
     if let Some(held_until) = launch.held_until {
-        command.env("SERF_LEASE_MS", held_until.since(context.now).as_millis().to_string());
+        command.env(LEASE_MS, held_until.since(context.now).as_millis().to_string());
     }
     if launch.job.is_some() {
         command.env(AGENT_PID, std::process::id().to_string());

@@ -1,0 +1,225 @@
+//! The caller: sends the request, copies the standard streams, and ends as the program has ended.
+
+use super::listener::MAX_PARALLEL_CALLS;
+use super::permission::CallerRefusal;
+use super::protocol::{Ending, Outputs, Reply, Request, SOCKET};
+use super::runner::spawn_runner;
+use super::supervision::STOP_SIGNALS;
+use crate::cli::console::Failure;
+use crate::cli::interrupt::call_on_signal;
+use crate::daemon::is_script_variable;
+use crate::model::{Context, Problem, Text, problem};
+use crate::system::accounts::Accounts;
+use crate::system::children::is_ignored;
+use crate::system::shell::{REAP_TIMEOUT, TERM_GRACE};
+use crate::system::thread::spawn_named;
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::io::{ioctl_fionread, retry_on_intr};
+use rustix::process::geteuid;
+use signal_hook::consts::{SIGINT, SIGKILL, SIGTERM};
+use signal_hook::low_level::emulate_default_handler;
+use std::ffi::{OsString, c_int};
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::net::Shutdown;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::process::Stdio;
+
+/// Size of the buffer for copying a stream, in bytes.
+const CHUNK_BYTES: usize = 8 * 1024;
+/// Number that a shell adds to a signal to get an exit status.
+const SIGNAL_STATUS_BASE: u8 = 128;
+
+/// Runs the program with this name. Only the runner checks the name, so that an invalid one is logged too.
+pub(super) fn call(name: &Text) -> Result<(), Failure> {
+    let socket = if geteuid().is_root() { start_own_runner()? } else { connect()? };
+    let pipes = request_start(&socket, name)?;
+    let Outcome { ending, output_error } = attend_program(&socket, pipes)
+        .map_err(|why| problem!("'{name}' has started, but its result is unknown: {why}"))?;
+    match ending {
+        Ending::Exited { status: 0 } => output_error.map_or(Ok(()), |error| Err(error.into())),
+        Ending::Exited { status } => Err(Failure::Status(status)),
+        Ending::Killed { signal } => {
+            // The agent then reports the signal, as for any script. Other signals could leave a core dump.
+            if [SIGINT, SIGKILL, SIGTERM].contains(&signal.into()) {
+                let _ = emulate_default_handler(signal.into());
+            }
+            Err(Failure::Status(SIGNAL_STATUS_BASE.saturating_add(signal)))
+        }
+    }
+}
+
+/// Starts a runner as a child. Even root needs that second process, because a killed caller cannot end the program.
+fn start_own_runner() -> Result<UnixStream, Problem> {
+    let own_program = std::env::current_exe().context("Error finding this program in /proc")?;
+    let start = || {
+        let (socket, connection) = UnixStream::pair()?;
+        spawn_runner(&own_program, connection, Stdio::null()).map(|runner| (socket, runner))
+    };
+    let (socket, mut runner) = start().context("Error starting a process for the call")?;
+    // Without the thread, the runner is reaped when this process has exited.
+    let _ = spawn_named("serf-reaper", move || drop(runner.wait()));
+    Ok(socket)
+}
+
+fn connect() -> Result<UnixStream, Problem> {
+    UnixStream::connect(SOCKET).map_err(|why| match why.kind() {
+        io::ErrorKind::PermissionDenied => Problem::new(CallerRefusal::OtherUser),
+        io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => explain_missing_listener(),
+        _ => problem!("Error connecting to {SOCKET}: {why}"),
+    })
+}
+
+fn explain_missing_listener() -> Problem {
+    if Path::new("/run/systemd/system").exists() {
+        return problem!("Nothing listens at {SOCKET}. Run 'sudo systemctl restart serf-root.socket'.");
+    }
+    problem!(
+        "Nothing listens at {SOCKET}. If '{0}' is the agent's user, let this host run 'serf as-root -listen -user={0}' \
+         as root, as a service. 'serf help root' has the lines for each service manager.",
+        Accounts::read().user_name(geteuid().as_raw())
+    )
+}
+
+/// Sends the request, and returns the pipes of the started program.
+fn request_start(socket: &UnixStream, name: &Text) -> Result<Vec<OwnedFd>, Problem> {
+    let to_text = |text: OsString| Text::from(text.into_encoded_bytes());
+    let variables = std::env::vars_os().filter(|(name, _)| is_script_variable(name.as_encoded_bytes()));
+    let request = Request {
+        name: name.clone(),
+        outputs: compare_outputs(),
+        variables: variables.map(|(name, value)| (to_text(name), to_text(value))).collect(),
+    };
+    match request.send(socket) {
+        Err(why) if why.kind() != io::ErrorKind::BrokenPipe => {
+            return Err(problem!("Error sending the name and the variables: {why}"));
+        }
+        // A listener that refuses the call closes the connection at once, and its reply can still be read.
+        Ok(()) | Err(_) => {}
+    }
+    let mut pipes = Vec::new();
+    match Reply::receive(socket, &mut pipes) {
+        Ok(Reply::Started) => Ok(pipes),
+        Ok(Reply::Refused(why)) => Err(why),
+        Ok(Reply::Ended(_)) | Err(_) => Err(problem!(
+            "The call of '{name}' was closed without a reply. This happens if {MAX_PARALLEL_CALLS} calls are already \
+             running. Otherwise, the system log has the reason."
+        )),
+    }
+}
+
+fn compare_outputs() -> Outputs {
+    let identify = |stream: BorrowedFd<'_>| rustix::fs::fstat(stream).ok().map(|it| (it.st_dev, it.st_ino));
+    if identify(io::stdout().as_fd()) == identify(io::stderr().as_fd()) {
+        Outputs::Shared
+    } else {
+        Outputs::Separate
+    }
+}
+
+/// Result of a program that has started.
+struct Outcome {
+    ending: Ending,
+    /// Error that has kept a part of the output from reaching its stream.
+    output_error: Option<io::Error>,
+}
+
+/// Copies the streams of a running program until it has ended.
+fn attend_program(socket: &UnixStream, pipes: Vec<OwnedFd>) -> io::Result<Outcome> {
+    let mut pipes = pipes.into_iter().map(File::from);
+    let (Some(input), Some(output)) = (pipes.next(), pipes.next()) else {
+        return Err(io::Error::other("this process has too many open files"));
+    };
+    let mut outputs = vec![OutputCopy::new(output, io::stdout().as_fd())?];
+    if let Some(pipe) = pipes.next() {
+        outputs.push(OutputCopy::new(pipe, io::stderr().as_fd())?);
+    }
+    forward_stop_signals(socket.try_clone()?)?;
+    let source = duplicate(io::stdin().as_fd())?;
+    // An error only ends the input: a program may exit without reading it.
+    spawn_named("serf-input", move || while copy_chunk(&source, &input).is_ok_and(|length| length > 0) {})?;
+    copy_outputs(socket, &mut outputs)?;
+    let output_error = outputs.into_iter().find_map(|output| output.error);
+    match Reply::receive(socket, &mut Vec::new()) {
+        Ok(Reply::Ended(ending)) => Ok(Outcome { ending, output_error }),
+        Ok(Reply::Refused(_) | Reply::Started) | Err(_) => Err(io::Error::other("the connection was closed")),
+    }
+}
+
+fn duplicate(stream: BorrowedFd<'_>) -> io::Result<File> {
+    stream.try_clone_to_owned().map(File::from)
+}
+
+/// Makes a signal end the program instead of this process. The agent takes the exit of this process for the end of the
+/// script, and may then start another script that must not overlap with the program.
+fn forward_stop_signals(socket: UnixStream) -> io::Result<()> {
+    let signals: Vec<c_int> = STOP_SIGNALS.into_iter().filter(|signal| !is_ignored(*signal)).collect();
+    call_on_signal(&signals, move |signal| {
+        let _ = socket.shutdown(Shutdown::Write);
+        // The main thread exits meanwhile, unless its output or the runner is blocked.
+        std::thread::sleep(TERM_GRACE + REAP_TIMEOUT);
+        let _ = emulate_default_handler(signal);
+    })
+}
+
+/// Copy of a pipe from the program to a standard stream.
+struct OutputCopy {
+    /// `None` after the end of the output, or after an error. The program then notices that its pipe is closed.
+    pipe: Option<File>,
+    target: File,
+    error: Option<io::Error>,
+}
+
+impl OutputCopy {
+    fn new(pipe: File, target: BorrowedFd<'_>) -> io::Result<OutputCopy> {
+        Ok(OutputCopy { pipe: Some(pipe), target: duplicate(target)?, error: None })
+    }
+
+    /// Copies at least the bytes that are in the pipe now, but does not wait for more.
+    fn copy_available(&mut self) {
+        let Some(pipe) = &self.pipe else { return };
+        let mut remaining = ioctl_fionread(pipe).unwrap_or_default();
+        while remaining > 0 {
+            match copy_chunk(pipe, &self.target) {
+                Ok(length @ 1..) => remaining = remaining.saturating_sub(length as u64),
+                result => {
+                    self.error = result.err();
+                    self.pipe = None;
+                    return;
+                }
+            }
+        }
+    }
+}
+
+/// Copies the output until the runner has replied. The end of the pipes cannot be awaited, because a daemon that the
+/// program has started may keep them open.
+fn copy_outputs(socket: &UnixStream, outputs: &mut [OutputCopy]) -> io::Result<()> {
+    loop {
+        let pipes = outputs.iter().filter_map(|output| output.pipe.as_ref());
+        let mut polled: Vec<_> = pipes.map(|pipe| PollFd::new(pipe, PollFlags::IN)).collect();
+        polled.push(PollFd::new(socket, PollFlags::IN));
+        retry_on_intr(|| poll(&mut polled, None))?;
+        let mut events: Vec<PollFlags> = polled.iter().map(PollFd::revents).collect();
+        let has_replied = events.pop().is_some_and(|events| !events.is_empty());
+        for (output, events) in outputs.iter_mut().filter(|output| output.pipe.is_some()).zip(events) {
+            output.copy_available();
+            if events.contains(PollFlags::HUP) {
+                output.pipe = None;
+            }
+        }
+        if has_replied {
+            return Ok(());
+        }
+    }
+}
+
+/// Copies the bytes of one read, and returns their number.
+fn copy_chunk(mut source: &File, mut target: &File) -> io::Result<usize> {
+    let mut chunk = [0; CHUNK_BYTES];
+    let length = source.read(&mut chunk)?;
+    target.write_all(&chunk[..length])?;
+    Ok(length)
+}

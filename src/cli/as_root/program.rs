@@ -1,0 +1,112 @@
+//! Decides which files may run: those that nobody but root can change or replace.
+
+use crate::model::{Problem, Text, problem};
+use std::ffi::OsString;
+use std::fs::{self, Metadata};
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+const FOLDER: &str = "/etc/serf/root";
+/// Maximum length of a name, in bytes.
+const MAX_NAME_LEN: usize = 64;
+/// Maximum number of links on the way to a program, as in Linux.
+const MAX_LINKS: usize = 40;
+
+/// Name of a file in [`FOLDER`]. It cannot lead out of the folder, and is safe to log.
+pub(super) struct ProgramName(Text);
+
+impl ProgramName {
+    pub(super) fn parse(name: &[u8]) -> Result<ProgramName, Problem> {
+        let is_plain = name.len() <= MAX_NAME_LEN
+            && name.first().is_some_and(u8::is_ascii_alphanumeric)
+            && name.iter().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(byte));
+        if is_plain {
+            return Ok(ProgramName(name.into()));
+        }
+        Err(problem!(
+            "Invalid name '{}'. Give the name of a file in {FOLDER}: at most {MAX_NAME_LEN} letters, digits, dots, \
+             dashes and underscores, with a letter or a digit at the beginning.",
+            name[..name.len().min(MAX_NAME_LEN)].escape_ascii()
+        ))
+    }
+
+    pub(super) fn text(&self) -> &Text {
+        &self.0
+    }
+
+    pub(super) fn path(&self) -> PathBuf {
+        Path::new(FOLDER).join(self.0.as_os_str())
+    }
+}
+
+/// Returns the path of a program without links, if only root can influence which file that is and what it contains.
+///
+/// The check goes from `/` downwards, and looks into a folder only after the folder has passed. So nobody but root can
+/// change a part that has been checked, and the result still holds when the program starts.
+pub(super) fn find_trusted_program(name: &ProgramName) -> Result<PathBuf, Problem> {
+    let mut remaining = reversed_parts(&name.path());
+    let mut checked = PathBuf::new();
+    let mut links = 0;
+    while let Some(part) = remaining.pop() {
+        if part == ".." {
+            checked.pop();
+            continue;
+        }
+        // The part `/` of an absolute link replaces the whole path.
+        let path = checked.join(part);
+        let metadata = fs::symlink_metadata(&path).map_err(|why| explain_read_error(name, &path, &why))?;
+        check_ownership(&path, &metadata)?;
+        if metadata.is_symlink() {
+            links += 1;
+            if links > MAX_LINKS {
+                return Err(problem!("{} is in a loop of links. Correct the link.", path.display()));
+            }
+            let target = fs::read_link(&path).map_err(|why| explain_read_error(name, &path, &why))?;
+            remaining.append(&mut reversed_parts(&target));
+        } else {
+            checked = path;
+        }
+    }
+    let metadata = fs::metadata(&checked).map_err(|why| explain_read_error(name, &checked, &why))?;
+    if !metadata.is_file() {
+        return Err(problem!("{} is not a regular file. Put a program in its place.", checked.display()));
+    }
+    if metadata.mode() & 0o111 == 0 {
+        return Err(problem!("{0} is not executable. Run 'sudo chmod +x {0}'.", checked.display()));
+    }
+    Ok(checked)
+}
+
+fn reversed_parts(path: &Path) -> Vec<OsString> {
+    path.iter().rev().filter(|part| *part != ".").map(OsString::from).collect()
+}
+
+fn check_ownership(path: &Path, metadata: &Metadata) -> Result<(), Problem> {
+    let path = path.display();
+    if metadata.uid() != 0 {
+        return Err(problem!(
+            "{path} does not belong to root. Check its content and run 'sudo chown -h root {path}', or keep the \
+             program elsewhere."
+        ));
+    }
+    // The mode of a link has no effect. The bits of the group also show what an access control list grants.
+    if !metadata.is_symlink() && metadata.mode() & 0o022 != 0 {
+        return Err(problem!(
+            "{path} can be written by others than root. Check its content and run 'sudo chmod go-w {path}', or keep \
+             the program elsewhere."
+        ));
+    }
+    Ok(())
+}
+
+fn explain_read_error(name: &ProgramName, path: &Path, why: &io::Error) -> Problem {
+    if why.kind() != io::ErrorKind::NotFound {
+        return problem!("Error reading {}: {why}", path.display());
+    }
+    problem!(
+        "{} does not exist. Install the program with 'sudo install -D -m 755 FILE {}'.",
+        path.display(),
+        name.path().display()
+    )
+}

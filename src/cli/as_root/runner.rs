@@ -1,0 +1,157 @@
+//! The runner: the process of root that handles one call.
+
+use super::permission::{CallerFacts, check_caller};
+use super::program::{ProgramName, find_trusted_program};
+use super::protocol::{Ending, Outputs, Reply, Request, SOCKET};
+use super::supervision::{CallerState, STOP_SIGNALS, catch_signals, read_caller_state, supervise};
+use crate::config::{AgentConfig, Exposure, Flags};
+use crate::model::{Context, Problem, problem};
+use crate::system::accounts::Accounts;
+use crate::system::children::reset_inherited_files_and_signals;
+use crate::system::service::CONFIG_FOLDER;
+use crate::system::shell::SHELL;
+use crate::system::socket_owner::unix_peer;
+use rustix::fs::Mode;
+use rustix::io::Errno;
+use std::io::{self, Write};
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::fs::MetadataExt;
+use std::os::unix::net::{UnixDatagram, UnixStream};
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+const ROOT: u32 = 0;
+const SEARCH_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+/// Priority of the lines for syslog: the facility `authpriv`, as for sudo, and the level `notice`.
+const SYSLOG_PRIORITY: u8 = 10 * 8 + 5;
+/// Maximum time to wait for a syslog daemon that does not read.
+const SYSLOG_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// Starts a runner for a connection. It gets a process group of its own, so that it survives the signals for the group
+/// of its parent, and can end the program.
+pub(super) fn spawn_runner(own_program: &Path, connection: UnixStream, log: Stdio) -> io::Result<Child> {
+    let mut command = Command::new(own_program);
+    command.args(["as-root", "-serve"]).env_clear().process_group(0);
+    command.stdin(OwnedFd::from(connection)).stdout(Stdio::null()).stderr(log).spawn()
+}
+
+/// Handles the call whose connection is standard input. A refusal is not an error of the runner.
+pub(super) fn serve() -> Result<(), Problem> {
+    reset_inherited_files_and_signals(|_| false);
+    rustix::process::umask(Mode::WGRP | Mode::WOTH);
+    let socket =
+        UnixStream::from(io::stdin().as_fd().try_clone_to_owned().context("Error reading the call")?);
+    socket.local_addr().context("With -serve, standard input has to be a Unix socket")?;
+    let mut signals = catch_signals(&STOP_SIGNALS).context("Error handling signals")?;
+    let user = unix_peer(&socket);
+    let caller = user.map_or_else(|| "an unknown user".into(), |uid| Accounts::read().user_name(uid));
+    let call = match start_call(&socket, user, &caller) {
+        Ok(call) => call,
+        Err(why) => {
+            log_call(&format!("Refused a call of {caller}: {why}"));
+            // Sending fails only if the caller is gone.
+            let _ = Reply::Refused(why).send(&socket, &[]);
+            return Ok(());
+        }
+    };
+    let Call { name, program, pipes } = call;
+    if Reply::Started.send(&socket, &pipes.iter().map(AsFd::as_fd).collect::<Vec<_>>()).is_err() {
+        // Without its pipes, the program must not go on. The supervision treats the caller as gone.
+        let _ = socket.shutdown(std::net::Shutdown::Both);
+    }
+    drop(pipes);
+    let ending = supervise(program, &socket, &mut signals).context("Error waiting for the program")?;
+    let path = name.path();
+    log_call(&match ending {
+        Ending::Exited { status } => format!("{} has exited with status {status}", path.display()),
+        Ending::Killed { signal } => format!("{} was ended by signal {signal}", path.display()),
+    });
+    let _ = Reply::Ended(ending).send(&socket, &[]);
+    Ok(())
+}
+
+/// Call whose program has started.
+struct Call {
+    name: ProgramName,
+    program: Child,
+    /// The caller's ends of the pipes, in the order of [`Reply::Started`].
+    pipes: Vec<OwnedFd>,
+}
+
+fn start_call(socket: &UnixStream, user: Option<u32>, caller: &str) -> Result<Call, Problem> {
+    let request = Request::receive(socket).context("Error reading the request")?;
+    let name = ProgramName::parse(request.name.as_bytes())?;
+    let not_run = |why: Problem| problem!("'{}' has not run. {why}", name.text());
+    if user != Some(ROOT) {
+        check_caller(read_caller_facts(user, &request)).map_err(Problem::new).map_err(not_run)?;
+    }
+    let file = find_trusted_program(&name).map_err(not_run)?;
+    // A runner can start late. The script that has called may have been replaced by another one meanwhile.
+    if read_caller_state(socket) != CallerState::Waiting {
+        return Err(not_run("The caller has stopped waiting.".into()));
+    }
+    let path = name.path();
+    log_call(&format!("Running {} for {caller}", path.display()));
+    let mut pipes = Vec::new();
+    // Programs such as busybox and systemctl act on the name by which they are called.
+    let started = match spawn_program(Command::new(&file).arg0(&path), &request, &mut pipes) {
+        // Like a shell, treat a file without the line `#!` as a shell script.
+        Err(why) if Errno::from_io_error(&why) == Some(Errno::NOEXEC) => {
+            spawn_program(Command::new(SHELL).arg(&file), &request, &mut pipes)
+        }
+        started => started,
+    };
+    let program = started.map_err(|why| {
+        not_run(problem!(
+            "Error starting {}: {why}. If it is a script, check its first line.",
+            file.display()
+        ))
+    })?;
+    Ok(Call { name, program, pipes })
+}
+
+fn read_caller_facts(user: Option<u32>, request: &Request) -> CallerFacts {
+    let config = AgentConfig::load(&Flags::for_config_folder(CONFIG_FOLDER), true);
+    let reported = request.variables.iter().find(|(name, _)| *name == Exposure::VARIABLE);
+    CallerFacts {
+        user,
+        agent_user: std::fs::symlink_metadata(SOCKET).ok().map(|socket| socket.uid()),
+        configured: config.ok().map(|(config, _warnings)| config.exposure()),
+        reported: reported.and_then(|(_, value)| Exposure::parse(value.as_bytes())),
+    }
+}
+
+/// Starts the program in a process group of its own, and sets `pipes` to the caller's ends of its pipes.
+fn spawn_program(command: &mut Command, request: &Request, pipes: &mut Vec<OwnedFd>) -> io::Result<Child> {
+    command.env_clear().env("PATH", SEARCH_PATH).env("HOME", "/root").current_dir("/").process_group(0);
+    for (name, value) in &request.variables {
+        command.env(name.as_os_str(), value.as_os_str());
+    }
+    let (program_input, input) = io::pipe()?;
+    let (output, program_output) = io::pipe()?;
+    *pipes = vec![input.into(), output.into()];
+    let program_errors = match request.outputs {
+        Outputs::Shared => program_output.try_clone()?,
+        Outputs::Separate => {
+            let (errors, program_errors) = io::pipe()?;
+            pipes.push(errors.into());
+            program_errors
+        }
+    };
+    command.stdin(program_input).stdout(program_output).stderr(program_errors).spawn()
+}
+
+/// Sends a line to syslog, or else to standard error. A log that fails does not prevent the call, because the program
+/// may be the one that repairs the host.
+pub(super) fn log_call(text: &str) {
+    let line = format!("serf-as-root[{}]: {text}", std::process::id());
+    let sent = UnixDatagram::unbound().and_then(|socket| {
+        socket.set_write_timeout(Some(SYSLOG_TIMEOUT))?;
+        socket.send_to(format!("<{SYSLOG_PRIORITY}>{line}").as_bytes(), "/dev/log")
+    });
+    if sent.is_err() {
+        let _ = io::stderr().write_all(format!("{line}\n").as_bytes());
+    }
+}

@@ -1,0 +1,103 @@
+//! Ties the life of a program and of its process group to the caller.
+//!
+//! | event | what happens to the process group |
+//! | --- | --- |
+//! | the caller asks for the end, or the runner receives a signal | SIGTERM, and SIGKILL after [`TERM_GRACE`] |
+//! | the program exits | SIGKILL after [`TERM_GRACE`], in which a daemon that it has started can leave the group |
+//! | the caller is gone | SIGKILL |
+
+use super::protocol::Ending;
+use crate::system::shell::TERM_GRACE;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
+use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM};
+use signal_hook::iterator::backend::SignalDelivery;
+use signal_hook::iterator::exfiltrator::SignalOnly;
+use std::ffi::c_int;
+use std::io;
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::ExitStatusExt;
+use std::process::Child;
+use std::time::Instant;
+
+/// Signals with which the caller and the runner are asked to end the program.
+pub(super) const STOP_SIGNALS: [c_int; 4] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM];
+
+/// Interval at which an ending process group is checked. No signal reports the exit of a grandchild.
+const GROUP_POLL_INTERVAL: Timespec = Timespec { tv_sec: 0, tv_nsec: 10_000_000 };
+
+pub(super) type Signals = SignalDelivery<UnixStream, SignalOnly>;
+
+/// Catches SIGCHLD and the `others`, and returns them as something that `poll` can wait for.
+pub(super) fn catch_signals(others: &[c_int]) -> io::Result<Signals> {
+    let (read, write) = UnixStream::pair()?;
+    SignalDelivery::with_pipe(read, write, SignalOnly, others.iter().chain(&[SIGCHLD]))
+}
+
+/// State of the caller after it has sent its request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum CallerState {
+    Waiting,
+    AsksForEnd,
+    Gone,
+}
+
+pub(super) fn read_caller_state(socket: &UnixStream) -> CallerState {
+    let mut polled = [PollFd::new(socket, PollFlags::IN)];
+    let result = rustix::io::retry_on_intr(|| poll(&mut polled, Some(&Timespec::default())));
+    let events = polled[0].revents();
+    if result.is_err() || events.intersects(PollFlags::HUP | PollFlags::ERR) {
+        CallerState::Gone
+    } else if events.is_empty() {
+        CallerState::Waiting
+    } else {
+        CallerState::AsksForEnd
+    }
+}
+
+/// Waits until the program, which leads a process group, and the rest of that group have ended.
+pub(super) fn supervise(
+    mut program: Child,
+    socket: &UnixStream,
+    signals: &mut Signals,
+) -> io::Result<Ending> {
+    let group = Pid::from_child(&program);
+    // Sending a signal fails only if no process is left.
+    let send = |signal| kill_process_group(group, signal).unwrap_or_default();
+    let mut kill_at = None;
+    loop {
+        let is_signalled = signals.pending().filter(|signal| *signal != SIGCHLD).count() > 0;
+        let has_exited = !matches!(program.try_wait(), Ok(None));
+        // The id of the group cannot be reused while one of its processes exists.
+        if has_exited && test_kill_process_group(group).is_err() {
+            break;
+        }
+        let caller = read_caller_state(socket);
+        if caller == CallerState::Gone || kill_at.is_some_and(|time| Instant::now() >= time) {
+            send(Signal::KILL);
+            break;
+        }
+        let is_end_requested = is_signalled || caller == CallerState::AsksForEnd;
+        if kill_at.is_none() && (is_end_requested || has_exited) {
+            kill_at = Some(Instant::now() + TERM_GRACE);
+            if is_end_requested {
+                send(Signal::TERM);
+            }
+        }
+        // A half-closed socket stays readable, so it is watched only until the end begins. After an error, the next
+        // round checks everything again.
+        let mut polled = [PollFd::new(signals.get_read(), PollFlags::IN), PollFd::new(socket, PollFlags::IN)];
+        let _ = match kill_at {
+            None => poll(&mut polled, None),
+            Some(_) => poll(&mut polled[..1], Some(&GROUP_POLL_INTERVAL)),
+        };
+    }
+    // The program may have moved to another process group. The call does nothing if the program has been reaped.
+    let _ = program.kill();
+    let status = program.wait()?;
+    match (status.code(), status.signal()) {
+        (Some(status), _) => Ok(Ending::Exited { status: status as u8 }),
+        (None, Some(signal)) => Ok(Ending::Killed { signal: signal as u8 }),
+        (None, None) => Err(io::ErrorKind::InvalidData.into()),
+    }
+}

@@ -1,0 +1,49 @@
+//! Whether hosts without a key can make an agent run its scripts.
+
+use super::addresses::RpcAddress;
+use super::agent::AgentConfig;
+use super::encryption::KeySource;
+
+/// Access that hosts without a key have to an agent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Exposure {
+    /// Other hosts can join or command the agent without a key.
+    Open,
+    /// Other hosts need a key, or cannot reach the agent.
+    Closed,
+}
+
+impl Exposure {
+    /// Variable in which an agent passes its exposure to its scripts.
+    pub(crate) const VARIABLE: &str = "SERF_AGENT_ACCESS";
+
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            Exposure::Open => "open",
+            Exposure::Closed => "closed",
+        }
+    }
+
+    pub(crate) fn parse(word: &[u8]) -> Option<Exposure> {
+        [Exposure::Open, Exposure::Closed].into_iter().find(|exposure| exposure.as_str().as_bytes() == word)
+    }
+}
+
+impl AgentConfig {
+    pub(crate) fn exposure(&self) -> Exposure {
+        if self.is_gossip_open() || self.is_rpc_open() { Exposure::Open } else { Exposure::Closed }
+    }
+
+    /// Returns whether other hosts can join without a key.
+    pub(super) fn is_gossip_open(&self) -> bool {
+        let requires_key = self.keys != KeySource::None && self.encrypt_verify_incoming;
+        let is_local = self.bind.ip().is_loopback() || self.interface.as_deref() == Some("lo");
+        !requires_key && !is_local
+    }
+
+    /// Returns whether other hosts can send commands without an auth key.
+    fn is_rpc_open(&self) -> bool {
+        let is_reachable = matches!(self.rpc_addr, RpcAddress::Tcp(addr) if !addr.ip().is_loopback());
+        is_reachable && self.rpc_auth.is_none() && self.rpc_users.is_none()
+    }
+}
