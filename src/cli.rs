@@ -5,7 +5,7 @@
 //! | `agent`, `init` | start an agent, and set up its host |
 //! | `as_root` | runs a program as root for a script of the agent |
 //! | `completion` | scripts that complete commands in a shell |
-//! | `event`, `force_leave`, `info`, `join`, `keygen`, `keys`, `leader`, `leave`, `members`, `monitor`, `query`, `reachability`, `rtt`, `run`, `tags`, `top`, `version` | the command with this name |
+//! | `event`, `force_leave`, `info`, `jobs`, `join`, `keygen`, `keys`, `leader`, `leave`, `members`, `monitor`, `query`, `reachability`, `rtt`, `run`, `tags`, `top`, `version` | the command with this name |
 //! | `help`, `man` | `help WORD` prints a command's help or a topic of the manual; `help -man PAGE` prints a manual page |
 //! | `usage` | formats the help of a command |
 //! | `connection` | connects client commands to an agent |
@@ -37,6 +37,7 @@ mod help;
 mod info;
 mod init;
 mod interrupt;
+mod jobs;
 mod join;
 mod keygen;
 mod keys;
@@ -109,6 +110,7 @@ const CLIENT_COMMANDS: &[CliCommand] = &[
     client_command(&event::COMMAND, event::run),
     client_command(&force_leave::COMMAND, force_leave::run),
     client_command(&info::COMMAND, info::run),
+    client_command(&jobs::COMMAND, jobs::run),
     client_command(&join::COMMAND, join::run),
     client_command(&keygen::COMMAND, keygen::run),
     client_command(&keys::COMMAND, keys::run),

@@ -24,6 +24,7 @@ mod dump;
 mod executor;
 mod floating;
 mod gauges;
+mod history;
 mod http;
 mod leader;
 mod limits;

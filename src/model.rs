@@ -11,6 +11,7 @@ mod event;
 pub mod expression;
 mod fnv;
 mod footprint;
+mod history;
 mod job;
 mod label;
 mod member;
@@ -38,6 +39,10 @@ pub use event::{
 };
 pub use fnv::{FNV_START, fnv1a};
 pub use footprint::{ALLOC_OVERHEAD, Footprint};
+pub use history::{
+    Audience, CallerPart, HistoryEntry, HistoryRequest, HistoryStorage, MemberHistory, ResultGroup, RunLabel,
+    RunPart, RunSelection, TargetPart, TargetStep,
+};
 pub use job::{
     CheckDeadline, CheckFacts, HostFacts, Job, JobEvent, JobId, JobOptions, JobOutcome, JobRecord, JobResult,
     JobUpdate, MAX_JOB_OUTPUT, RebootEvidence, RebootVerdict, RecoveredJob, judge_reboot,

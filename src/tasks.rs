@@ -304,6 +304,7 @@ impl Scripts {
         let finished_checks = self.jobs.poll_checks(&mut self.checks, now);
         // The member has to know that a check passes before it reports this to a caller, who then asks again.
         self.report_checks(&mut actions);
+        self.jobs.report_drains(&mut actions);
         actions.extend(finished_checks);
         self.elections.retain(|name, election| {
             let election_result =

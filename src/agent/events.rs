@@ -4,7 +4,7 @@
 //! for this consumer are dropped.
 
 use super::channels::{EVENT_FETCH_INTERVAL, ToEvents, ToLifecycle, ToSync};
-use super::hooks::{EndReason, OnEnd, OnEvent, OnJobEvent, Requester};
+use super::hooks::{EndReason, OnEnd, OnEvent, OnHistory, OnJobEvent, Requester};
 use super::shared_state::SharedState;
 use super::snapshot::SnapshotSender;
 use crate::channel::ParkedReceiver;
@@ -29,6 +29,7 @@ pub(crate) struct EventActor {
     pub messages: ParkedReceiver<ToEvents>,
     pub on_event: OnEvent,
     pub on_job_event: OnJobEvent,
+    pub on_history: OnHistory,
     pub on_end: OnEnd,
     /// Callers that wait for replies, by the id of their request.
     pub requesters: BTreeMap<RequestId, Box<dyn Requester>>,
@@ -166,6 +167,7 @@ impl EventActor {
     fn execute_output(&mut self, output: EventOutput) {
         let EventOutput {
             snapshot_lines,
+            history_file,
             datagram_inputs,
             hashicorp_joined,
             outgoing,
@@ -188,6 +190,7 @@ impl EventActor {
                 self.user_events_in_batch += 1;
             }
         }
+        history_file.into_iter().for_each(&self.on_history);
         self.shared.send_datagram_inputs(datagram_inputs);
         if hashicorp_joined {
             // If the channel is full, the new member is synced by a regular push/pull instead.

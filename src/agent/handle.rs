@@ -7,8 +7,8 @@ use crate::election::SharedElections;
 use crate::membership::{ChangeFlag, Changes, Members};
 use crate::messaging::event_filter::EventFilter;
 use crate::model::{
-    EventProgress, JobId, JobUpdate, LamportTime, Member, Moment, NodeName, QueryKey, Standing, Tags,
-    TagsError,
+    EventProgress, JobId, JobUpdate, LamportTime, Member, MemberHistory, Moment, NodeName, QueryKey,
+    Standing, Tags, TagsError,
 };
 use crate::node::inputs::{DatagramInput, EventInput, EventRequest};
 use crate::node::output::EventReply;
@@ -195,6 +195,11 @@ impl Handle {
         {
             counters::MESSAGES_DROPPED.inc();
         }
+    }
+
+    /// Passes the stored history for `serf jobs` to the member. Call this before [`Handle::update_jobs`].
+    pub(crate) fn restore_history(&self, stored: MemberHistory) {
+        self.0.channels.events.force_send(EventInput::StoredHistory(Box::new(stored)).into());
     }
 
     /// Reports the progress of the jobs of `serf run`. The report bypasses the channel's limit, which is safe because

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 pub(super) type OnEvent = Box<dyn FnMut(&Arc<Event>) + Send>;
 pub(super) type OnJobEvent = Box<dyn Fn(JobEvent) + Send>;
+pub(super) type OnHistory = Box<dyn Fn(Vec<u8>) + Send>;
 pub(super) type OnEnd = Arc<dyn Fn(EndReason) + Send + Sync>;
 /// Callback that receives the current time and returns the time at which it should be called next.
 pub(crate) type Watchdog = Box<dyn FnMut(Moment) -> Moment + Send>;
@@ -18,6 +19,8 @@ pub(crate) struct Hooks {
     pub(crate) on_event: OnEvent,
     /// Receives the events of `serf run`, in order. The owner reports their progress to `Handle::update_jobs`.
     pub(crate) on_job_event: OnJobEvent,
+    /// Receives each new content of the file with the history, if the owner has called `Handle::restore_history`.
+    pub(crate) on_history: OnHistory,
     /// Receives the reason why the member cannot continue. The owner then has to stop the member.
     pub(crate) on_end: OnEnd,
     /// Called when the state of this member in a leader election has changed.
@@ -34,6 +37,7 @@ impl Hooks {
         Hooks {
             on_event: Box::new(on_event),
             on_job_event: Box::new(drop),
+            on_history: Box::new(drop),
             on_end: Arc::new(on_end),
             on_election_results: Box::new(|| ()),
             watchdog: None,

@@ -189,6 +189,7 @@ impl<'a> PreparedMember<'a> {
             messages: ends.events,
             on_event: hooks.on_event,
             on_job_event: hooks.on_job_event,
+            on_history: hooks.on_history,
             on_end: Arc::clone(on_end),
             requesters: BTreeMap::new(),
             last_request: RequestId(0),

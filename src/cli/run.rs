@@ -12,8 +12,10 @@ use crate::rpc::record::RunCall;
 use crate::rpc::{ClientError, Run};
 use crate::system::{children, thread};
 use report::Report;
+pub(super) use report::{format_result_group, format_success_count};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
+use std::collections::BTreeMap;
 use std::ffi::c_int;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -55,14 +57,14 @@ const FORMAT: Flag<Text> = option(
 .default(DefaultValue::Text("text"))
 .into_flag();
 
-const NODE: Flag<Vec<Text>> = option(
+pub(super) const NODE: Flag<Vec<Text>> = option(
     SettingKind::MemberName,
     "--node",
     "Select the member with this name. Without -node and -tag, all members are selected.",
 )
 .into_flag();
 
-const TAG: Flag<Vec<Text>> = option(
+pub(super) const TAG: Flag<Vec<Text>> = option(
     SettingKind::Text,
     "--tag",
     "Select only members with a certain tag. The text after '=' is a regular expression, which has to match the \
@@ -220,6 +222,17 @@ fn resume_run(
     reply
 }
 
+/// Returns the expressions of `-tag`, by the name of their tag.
+pub(super) fn parse_tag_filters(flags: &Flags) -> Result<BTreeMap<Text, Text>, Failure> {
+    let filters = Tags::from_pairs(flags.text_values(&TAG)).map_err(|e| Failure::with_context("Error", e))?.0;
+    if filters.len() < flags.text_values(&TAG).len() {
+        return Err(Failure::Misuse(
+            "-tag has the same key twice. For either value, write 'key=one|two'.".into(),
+        ));
+    }
+    Ok(filters)
+}
+
 fn parse_run_call(flags: &Flags) -> Result<RunCall, Failure> {
     // Reject empty flag values. Otherwise `-batch="$UNSET"` would run the handler on all members at once.
     let text = |flag: &Flag<Text>| match flags.text_value(flag) {
@@ -228,13 +241,7 @@ fn parse_run_call(flags: &Flags) -> Result<RunCall, Failure> {
         }
         text => Ok(text.cloned().unwrap_or_default()),
     };
-    let filter_tags =
-        Tags::from_pairs(flags.text_values(&TAG)).map_err(|e| Failure::with_context("Error", e))?.0;
-    if filter_tags.len() < flags.text_values(&TAG).len() {
-        return Err(Failure::Misuse(
-            "-tag has the same key twice. For either value, write 'key=one|two'.".into(),
-        ));
-    }
+    let filter_tags = parse_tag_filters(flags)?;
     if let Some(message) = describe_flag_like_operand(flags) {
         return Err(Failure::Misuse(message));
     }

@@ -6,11 +6,12 @@ use super::stats::StatsSource;
 use crate::agent::{Handle, Requester, SubmitError};
 use crate::channel::Mailbox;
 use crate::messaging::event_filter::EventFilter;
-use crate::model::{JobId, NodeName, Text};
+use crate::messaging::runs::{RunParams, SurveyParams};
+use crate::model::{JobId, NodeName, Problem, Text};
 use crate::node::inputs::EventRequest;
 use crate::node::output::EventReply;
 use crate::rpc::record::*;
-use crate::rpc::server::{AgentRequest, CallId, ListBudget, MemberList, RpcReply};
+use crate::rpc::server::{AgentRequest, CallId, ListBudget, MemberList, RpcReply, RunRequest, Selection};
 use crate::telemetry::{LogLine, Logger};
 use log::LevelFilter;
 use std::collections::BTreeMap;
@@ -49,6 +50,11 @@ impl AgentExecutor {
             let result = result.map(joined).map_err(|why| why.format_as_list());
             rpc.reply(call_id, RpcReply::from_result::<JoinCall>(result));
         });
+    }
+
+    fn select_members(&self, selection: Selection) -> Result<Vec<NodeName>, Problem> {
+        let members = self.handle.matching_members(|member| selection.may_select(member));
+        selection.select(members.into_iter().map(|(member, _)| member))
     }
 
     fn requester_for(&self, call_id: CallId) -> RpcRequester {
@@ -118,12 +124,23 @@ impl RequestExecutor for AgentExecutor {
                 reply_if_refused(self.handle.respond_to_query(query, payload, self.requester_for(call_id)))
             }
             AgentRequest::Run(request) => {
-                let members = self.handle.matching_members(|member| request.may_target(member));
-                match request.select_targets(members.into_iter().map(|(member, _)| member)) {
-                    Ok(params) => self.submit_to_member(EventRequest::StartRun(Box::new(params)), call_id),
+                let RunRequest { params, selection } = *request;
+                match self.select_members(selection) {
+                    Ok(targets) => {
+                        let params = RunParams { targets, ..params };
+                        self.submit_to_member(EventRequest::StartRun(Box::new(params)), call_id)
+                    }
                     Err(why) => Some(RpcReply::from_error(why)),
                 }
             }
+            AgentRequest::Jobs(selection, request) => match self.select_members(*selection) {
+                Ok(members) if members.is_empty() => Some(RpcReply::from_error("no member matches")),
+                Ok(members) => {
+                    let params = SurveyParams { members, request };
+                    self.submit_to_member(EventRequest::StartSurvey(Box::new(params)), call_id)
+                }
+                Err(why) => Some(RpcReply::from_error(why)),
+            },
             AgentRequest::Keys(command) => {
                 self.submit_to_member(EventRequest::StartKeyQuery(command), call_id)
             }
@@ -183,6 +200,9 @@ impl Requester for RpcRequester {
             }
             EventReply::EventSent(result) => RpcReply::from_result::<EventCall>(result),
             EventReply::QueryStarted(result) => RpcReply::from_result::<QueryCall>(result.map(|_| ())),
+            EventReply::SurveyStarted(result) => {
+                RpcReply::from_result::<JobsCall>(result.map(JobsReply::new))
+            }
             // HashiCorp's Serf uses this wording for all queries, not only for key queries.
             EventReply::Responded(result) => RpcReply::from_result::<RespondCall>(
                 result.map_err(|why| format!("failed to respond to key query: {why}")),

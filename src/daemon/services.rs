@@ -2,6 +2,7 @@
 
 use super::dns;
 use super::executor::{self, EventStore, ExecutorSender, ExecutorSettings, JobFiles, ScriptStatus};
+use super::history::HistoryFile;
 use super::http::HttpState;
 use super::messages::ToMain;
 use super::metrics;
@@ -31,6 +32,8 @@ pub(super) struct Services {
     http: Option<HttpState>,
     pub(super) rpc: Service<RpcSender>,
     pub(super) executor: Service<ExecutorSender>,
+    /// `None` without a snapshot.
+    history: Option<HistoryFile>,
 }
 
 impl Services {
@@ -75,8 +78,12 @@ impl Services {
         let rpc = server
             .spawn(Box::new(executor), handle.clock())
             .map_err(with_context("Error starting RPC listener"))?;
+        let history = HistoryFile::beside_snapshot(config, handle.clock());
+        if let Some(file) = &history {
+            handle.restore_history(file.read());
+        }
         let executor = start_executor(config, member, scripts, main.clone())?;
-        Ok(Services { optional: [metrics, http_thread, dns], http, rpc, executor })
+        Ok(Services { optional: [metrics, http_thread, dns], http, rpc, executor, history })
     }
 
     /// Returns a callback that passes each event to the status page, the event handlers and the RPC event streams.
@@ -95,6 +102,16 @@ impl Services {
                 handle.finish_query(query.key, None);
             }
             rpc.send(RpcMessage::Event(Arc::clone(event)));
+        }
+    }
+
+    /// Returns a callback that stores the history for `serf jobs`.
+    pub(super) fn history_writer(&self) -> impl Fn(Vec<u8>) + Send + use<> {
+        let history = self.history.clone();
+        move |content| {
+            if let Some(file) = &history {
+                file.store(content);
+            }
         }
     }
 
@@ -120,6 +137,9 @@ impl Services {
     /// at once.
     pub(super) fn stop(mut self, leave_calls: Vec<CallId>) {
         drop(self.optional);
+        if let Some(file) = &self.history {
+            file.close();
+        }
         for call_id in leave_calls {
             self.rpc.sender.reply(call_id, RpcReply::from_body::<LeaveCall>(&()));
         }

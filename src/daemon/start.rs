@@ -66,6 +66,7 @@ pub(super) fn start(config: AgentConfig, flags: Flags, logger: &Logger) -> io::R
     let running = prepared.start(Hooks {
         on_election_results: Box::new(move || handlers.notify_standings_changed()),
         on_job_event: Box::new(move |event| for_jobs.send_input(ScriptInput::Job(event))),
+        on_history: Box::new(services.history_writer()),
         watchdog: notify::watchdog_from_environment(),
         ..Hooks::new(services.event_dispatcher(handle.clone()), move |ending| {
             main.force_send(ToMain::Ended(ending))

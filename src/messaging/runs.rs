@@ -23,14 +23,18 @@
 //! | `turn` | the caller's steps for one target: script, reboot, check and votes |
 //! | `waits` | the reports on what a run waits for |
 //! | `known_jobs`, `claims`, `own_state` | the target's jobs, the reservations of its handlers, its checks and elections |
+//! | `history`, `survey`, `summary` | `serf jobs`: what a member records, how all are asked, and what follows for each run |
 
 mod claims;
 mod group;
+mod history;
 mod known_jobs;
 mod mode;
 mod own_state;
 mod params;
 mod rollout;
+mod summary;
+mod survey;
 mod target;
 #[cfg(test)]
 mod tests;
@@ -40,6 +44,9 @@ mod waits;
 
 #[cfg(feature = "internals")]
 pub use claims::CLAIM_TIME;
+pub use history::{History, MAX_HISTORY_BYTES, MAX_HISTORY_ENTRIES};
 pub use known_jobs::{JobOutput, JobResponse, Jobs};
 pub use params::{BatchSize, MAX_TIMEOUT, RUN_QUERY, RunParams, RunProgress};
 pub use rollout::{Rollout, RolloutOutput, RunContext};
+pub use summary::{ReceivedHistory, RunState, RunSummary, TargetState, TargetSummary, summarize_runs};
+pub use survey::{JOBS_QUERY, Survey, SurveyParams, SurveyPlan};

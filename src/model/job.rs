@@ -139,6 +139,8 @@ pub enum JobUpdate {
     Seats(Vec<Seat>),
     /// The agent is stopping, so its checks and elections end.
     Stopping,
+    /// Runs for which the host is drained.
+    Drains(Vec<JobId>),
     Recovered(RecoveredJob),
     /// The job has got its turn, and drains its host. It ends at this time at the latest.
     Draining(JobId, Moment),

@@ -197,6 +197,11 @@ impl Versions {
         self.has_feature(Versions::STAMPS)
     }
 
+    /// Returns whether the member keeps a history for `serf jobs`. It was added in the same protocol version as stamps.
+    pub fn supports_history(&self) -> bool {
+        self.has_feature(Versions::STAMPS)
+    }
+
     /// Returns whether the member runs the jobs of `serf run`. Jobs were added in the same protocol version as query
     /// ages.
     pub fn supports_jobs(&self) -> bool {

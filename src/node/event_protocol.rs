@@ -2,7 +2,7 @@
 //! order. It also handles key commands and name conflicts.
 //!
 //! This file handles member events and user events; the other files handle requests of RPC clients, queries, internal
-//! queries, keys and runs.
+//! queries, keys, runs and surveys.
 
 mod admission;
 mod internal;
@@ -12,6 +12,7 @@ mod queries;
 mod requests;
 mod runs;
 mod skipped;
+mod surveys;
 #[cfg(test)]
 mod tests;
 
@@ -22,7 +23,7 @@ use crate::messaging::event_rule::SkipReason;
 use crate::messaging::keys::KeyOrder;
 use crate::messaging::name_vote::NameVote;
 use crate::messaging::queries::{Queries, QueryLimits};
-use crate::messaging::runs::{Jobs, RUN_QUERY, Rollout};
+use crate::messaging::runs::{History, JOBS_QUERY, Jobs, RUN_QUERY, Rollout};
 use crate::messaging::user_events::{EventTooLarge, SyncedEvent, UserEvents};
 use crate::model::{
     Ceilings, Event, LamportTime, MemberEvent, MemberEventKind, Moment, NodeName, QueryKey, Text, UserEvent,
@@ -42,6 +43,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use surveys::ClientSurvey;
 
 /// Configuration of [`EventProtocol`].
 #[derive(Clone, Debug)]
@@ -135,6 +137,8 @@ pub struct EventProtocol {
     /// Runs that clients of this agent have started.
     rollouts: BTreeMap<RequestId, Rollout>,
     jobs: Jobs,
+    history: History,
+    surveys: Vec<ClientSurvey>,
     /// State of the vote on the name of this agent.
     name_vote: NameVote,
     keyring: Option<SharedKeyring>,
@@ -166,6 +170,8 @@ impl EventProtocol {
             key_storage: settings.key_storage,
             rollouts: BTreeMap::new(),
             jobs: Jobs::default(),
+            history: History::default(),
+            surveys: Vec::new(),
             name_vote: NameVote::new(settings.resolve_names),
             keyring: settings.keyring,
             handlers: Vec::new(),
@@ -212,7 +218,8 @@ impl EventProtocol {
         let coalesced = self.member_coalescer.next_deadline().min(self.user_coalescer.next_deadline());
         let waiting =
             self.events.next_deadline().min(self.pending.next_deadline()).min(self.jobs.next_deadline());
-        let waiting = waiting.min(self.skipped.next_deadline());
+        let waiting = waiting.min(self.skipped.next_deadline()).min(self.history.next_deadline());
+        let waiting = self.surveys.iter().map(|it| it.survey.next_deadline()).fold(waiting, Moment::min);
         let waiting = self.rollouts.values().map(Rollout::next_deadline).fold(waiting, Moment::min);
         coalesced.min(waiting).min(self.queries.next_deadline()).min(self.name_vote.next_deadline())
     }
@@ -233,6 +240,10 @@ impl EventProtocol {
         self.finish_queries(finished, ctx);
         self.resolve_name_conflict(ctx);
         self.tick_runs(ctx);
+        self.tick_surveys(ctx);
+        if ctx.now >= self.history.next_deadline() {
+            self.store_history(ctx);
+        }
     }
 
     /// Delivers all events that wait to be coalesced, because the agent is about to stop.
@@ -244,6 +255,7 @@ impl EventProtocol {
             self.emit_user_event(event, ctx);
         }
         self.skipped.flush();
+        self.store_history(ctx);
         self.record_cluster(ctx);
     }
 
@@ -305,6 +317,7 @@ impl EventProtocol {
         match input {
             EventInput::UserEvent(event) => self.handle_user_event(event, ctx),
             EventInput::Query(query) if query.name == RUN_QUERY => self.handle_job_request(&query, ctx),
+            EventInput::Query(query) if query.name == JOBS_QUERY => self.handle_history_request(&query, ctx),
             EventInput::Query(query) => self.admit_query(query, ctx),
             EventInput::QueryResponse(response) | EventInput::ReceivedOnStream(_, response) => {
                 self.handle_query_response(response, ctx);
@@ -322,6 +335,7 @@ impl EventProtocol {
             }
             EventInput::HandlerResponse { query, response: None } => self.decline_query(query, ctx),
             EventInput::JobUpdate(update) => self.handle_job_update(*update, ctx),
+            EventInput::StoredHistory(stored) => self.history.restore(*stored),
             EventInput::CancelRun(id) => self.cancel_run(id, ctx),
             EventInput::KeyChangeFinished { query, step, result } => {
                 self.handle_key_change_result(query, step, result, ctx);

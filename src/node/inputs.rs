@@ -6,8 +6,8 @@ use crate::messaging::QueryParams;
 use crate::messaging::event_filter::EventFilter;
 use crate::messaging::keys::KeyOperation;
 use crate::messaging::keys::command::KeyCommand;
-use crate::messaging::runs::RunParams;
-use crate::model::{Footprint, JobId, JobUpdate, Problem, QueryKey, Text, UserEvent};
+use crate::messaging::runs::{RunParams, SurveyParams};
+use crate::model::{Footprint, JobId, JobUpdate, MemberHistory, Problem, QueryKey, Text, UserEvent};
 use crate::wire::message::{EventHistory, Message, Query, QueryResponse, Relay, SerfMessage};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -80,6 +80,8 @@ pub enum EventInput {
     },
     /// Report of this member's scripts about the jobs of `serf run`.
     JobUpdate(Box<JobUpdate>),
+    /// History of the previous process. It has to precede the first [`EventInput::JobUpdate`].
+    StoredHistory(Box<MemberHistory>),
     /// The client of this run has cancelled it, or has disappeared.
     CancelRun(JobId),
     /// The agent has tried to change the keyring.
@@ -109,6 +111,7 @@ pub enum EventRequest {
     StartQuery(Box<QueryParams>),
     StartKeyQuery(KeyCommand),
     StartRun(Box<RunParams>),
+    StartSurvey(Box<SurveyParams>),
 }
 
 impl EventRequest {
@@ -118,6 +121,7 @@ impl EventRequest {
             EventRequest::SendUserEvent { name, payload, .. } => name.memory_size() + payload.len(),
             EventRequest::StartQuery(params) => params.memory_size(),
             EventRequest::StartRun(params) => params.memory_size(),
+            EventRequest::StartSurvey(params) => size_of_val(params.members.as_slice()),
             EventRequest::StartKeyQuery(_) => 0,
         }
     }
@@ -144,6 +148,7 @@ impl EventInput {
             // The remaining inputs count as 0 bytes. They come from the configuration, or their size is already limited
             // by the code that creates them.
             EventInput::KeyChangeFinished { .. }
+            | EventInput::StoredHistory(_)
             | EventInput::CancelRun(_)
             | EventInput::SetHandlerFilters(_)
             | EventInput::SetStreamFilters(_) => 0,

@@ -10,7 +10,7 @@ use crate::messaging::keys::rotation_query::RotationReport;
 use crate::messaging::keys::{KeyChange, KeyReport};
 use crate::messaging::name_vote::NameLost;
 use crate::messaging::queries::QueryError;
-use crate::messaging::runs::RunProgress;
+use crate::messaging::runs::{RunProgress, SurveyPlan};
 use crate::messaging::user_events::EventTooLarge;
 use crate::messaging::{Datagram, NotifyId, QueryProgress};
 use crate::model::{Event, JobEvent, Moment, Problem, QueryKey};
@@ -42,6 +42,8 @@ pub struct EventOutput {
     /// Lines for the snapshot. They are written before the events are delivered, so that an event is not delivered
     /// again after a crash.
     pub snapshot_lines: Vec<Line>,
+    /// New content of the file with the history for `serf jobs`.
+    pub history_file: Option<Vec<u8>>,
     pub datagram_inputs: Vec<DatagramInput>,
     /// Whether a HashiCorp agent has joined. `StreamProtocol` then schedules push/pulls with HashiCorp agents, because
     /// those agents may have missed earlier broadcasts.
@@ -128,6 +130,8 @@ pub enum EventReply {
     /// Response of each member to a query of a rotation. If the query was not sent, the reply is [`EventReply::Keys`].
     Rotation(RotationReport),
     Run(RunProgress),
+    /// Result of starting a survey. The histories of the members follow as [`EventReply::Progress`].
+    SurveyStarted(Result<SurveyPlan, Problem>),
 }
 
 impl EventReply {
@@ -135,6 +139,7 @@ impl EventReply {
     pub fn is_last(&self) -> bool {
         match self {
             EventReply::QueryStarted(result) => result.is_err(),
+            EventReply::SurveyStarted(result) => result.is_err(),
             EventReply::Progress(progress) => *progress == QueryProgress::Done,
             EventReply::Run(progress) => {
                 matches!(progress, RunProgress::Started(Err(_)) | RunProgress::Done(_))

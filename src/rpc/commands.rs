@@ -122,6 +122,8 @@ commands! {
     "rollout" Rollout(RolloutCall) -> RunReply, Usual;
     /// The same as `run`. Agents that would ignore `Pause` refuse this name.
     "rollout-with-pause" PausingRollout(PausingRolloutCall) -> RunReply, Usual;
+    /// Asks members for their records of runs, and streams the responses like those to a query.
+    "jobs" Jobs(JobsCall) -> JobsReply, Usual;
 }
 
 #[cfg(test)]
@@ -148,7 +150,7 @@ macro_rules! public_commands {
             pub(super) fn to_public_command(self) -> RpcCommand {
                 match self {
                     $( Command::$name => RpcCommand::$name, )*
-                    Command::Run | Command::Rollout | Command::PausingRollout | Command::RotateKey => RpcCommand::Query,
+                    Command::Run | Command::Rollout | Command::PausingRollout | Command::RotateKey | Command::Jobs => RpcCommand::Query,
                 }
             }
         }
@@ -241,7 +243,7 @@ mod tests {
         assert_eq!(
             pick(|c| c.properties().has_reply_body),
             "members members-filtered stats get-coordinate join install-key use-key remove-key list-keys rotate-key run \
-             rollout rollout-with-pause"
+             rollout rollout-with-pause jobs"
         );
         assert_eq!(
             pick(|c| c.properties().timeout == ReplyTimeout::Long),

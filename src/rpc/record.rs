@@ -7,12 +7,13 @@
 //! | `members` | list of members, join, leave, tags, information about an agent |
 //! | `agent_info` | a typed view of the reply to `stats`, for the commands of this program |
 //! | `messages` | user events and queries |
-//! | `runs` | the command `run` |
+//! | `runs`, `jobs` | the commands `run` and `jobs` |
 //! | `keys` | encryption keys of the cluster |
 //! | `coordinates` | network coordinates |
 
 mod agent_info;
 mod coordinates;
+mod jobs;
 mod keys;
 mod members;
 mod messages;
@@ -22,6 +23,7 @@ mod session;
 
 pub(crate) use agent_info::{AgentInfo, Confirmation, ReportedLeader};
 pub use coordinates::*;
+pub(crate) use jobs::{JobsCall, JobsReply};
 pub use keys::*;
 pub use members::*;
 pub use messages::*;

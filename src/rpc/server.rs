@@ -6,7 +6,8 @@
 //! | `connection` | the state of a connection; `output` is its send buffer |
 //! | `exchange` | requests to the agent, and its replies; `call_id` assigns a reply to its call |
 //! | `filter` | filters for members |
-//! | `run_request` | validation of `run`, and the selection of its targets |
+//! | `run_request` | validation of `run` |
+//! | `selection` | the selection of members for `run` and `jobs` |
 //! | `member_list`, `stats_writer` | encoding of the large replies |
 //!
 //! A client sends a *call*. The connection converts it into a *request* to the agent, or replies directly. A *reply*
@@ -19,6 +20,7 @@ pub(crate) mod filter;
 pub(crate) mod member_list;
 mod output;
 mod run_request;
+mod selection;
 pub(crate) mod stats_writer;
 
 pub use call_id::CallId;
@@ -27,3 +29,5 @@ pub(crate) use connection::{ClientUser, ConnectionPhase};
 pub(crate) use exchange::RpcReply;
 pub use exchange::{AgentRequest, Request};
 pub(crate) use member_list::{ListBudget, MemberList};
+pub(crate) use run_request::RunRequest;
+pub(crate) use selection::Selection;

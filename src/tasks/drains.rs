@@ -113,6 +113,15 @@ impl Drains {
         self.current.contains_key(check) && !self.preparations.iter().any(is_new)
     }
 
+    /// Returns the jobs whose drains are in effect.
+    pub(super) fn jobs_in_effect(&self) -> Vec<JobId> {
+        self.current
+            .iter()
+            .filter(|(check, _)| self.is_in_effect(check))
+            .map(|(_, drain)| drain.job)
+            .collect()
+    }
+
     /// Returns whether a check is drained for one of the unfinished jobs.
     pub(super) fn is_held(&self, check: &Text, unfinished: &[JobId]) -> bool {
         self.current.get(check).is_some_and(|drain| unfinished.contains(&drain.job))

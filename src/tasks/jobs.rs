@@ -71,6 +71,8 @@ pub(super) struct ScriptJobs {
     unlogged: Vec<EndedJob>,
     check_jobs: Vec<CheckJob>,
     drains: Drains,
+    /// Jobs with drains that were last reported to the member.
+    reported_drains: Vec<JobId>,
 }
 
 impl ScriptJobs {
@@ -112,6 +114,15 @@ impl ScriptJobs {
 
     pub(super) fn belongs_to_rollout(&self, id: JobId) -> bool {
         self.running.iter().any(|job| job.record.id == id && job.record.is_rollout)
+    }
+
+    /// Reports the jobs for which the host is drained, if they have changed.
+    pub(super) fn report_drains(&mut self, actions: &mut Vec<Action>) {
+        let jobs = self.drains.jobs_in_effect();
+        if jobs != self.reported_drains {
+            self.reported_drains.clone_from(&jobs);
+            actions.push(Action::Report(JobUpdate::Drains(jobs)));
+        }
     }
 
     pub(super) fn enqueue(&mut self, job: Job, position: u64) {

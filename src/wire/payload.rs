@@ -1,6 +1,7 @@
 //! Payloads of internal queries. A payload consists of Serf's type byte and a MessagePack map with Go's field names.
 //! Even native members use this format, because they exchange these queries with HashiCorp agents as well.
 
+pub mod history;
 pub mod job;
 pub mod keys;
 

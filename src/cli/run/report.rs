@@ -190,25 +190,41 @@ impl Report {
     }
 
     fn print_grouped_results(&self, succeeded: usize, console: &mut Console<'_>) -> Result<(), Failure> {
-        let mut groups: BTreeMap<&JobOutcome, Vec<String>> = BTreeMap::new();
+        let mut groups: BTreeMap<&JobOutcome, Vec<&Text>> = BTreeMap::new();
         for (name, outcome) in &self.results {
-            groups.entry(outcome).or_default().push(escape_except_tabs(&name.to_lossy()));
+            groups.entry(outcome).or_default().push(name);
         }
         let mut groups: Vec<_> = groups.into_iter().collect();
         compact::sort_by(&mut groups, |a, b| (a.0.result, &a.1).cmp(&(b.0.result, &b.1)));
         for (outcome, names) in groups {
-            let mut text = format!("{}: {}", names.join(", "), escape_except_tabs(&outcome.to_string()));
-            if outcome.is_truncated {
-                text += "\n  (the beginning of the output was cut)";
-            }
-            for line in decode_utf8_lossy(&outcome.output).lines() {
-                text.extend(["\n    ", &escape_except_tabs(line)]);
-            }
-            console.print_line(text)?;
+            console.print_line(format_result_group(&names, &outcome.to_string(), outcome, ""))?;
         }
-        let members = if self.results.len() == 1 { "member" } else { "members" };
-        console.print_line(format!("{succeeded} of {} {members} succeeded", self.results.len()))
+        console.print_line(format_success_count(succeeded, self.results.len()))
     }
+}
+
+/// Formats members with the same result: a line with their names and `description`, and then the output of `outcome`.
+/// Each line begins with `indent`.
+pub(in crate::cli) fn format_result_group(
+    names: &[&Text],
+    description: &str,
+    outcome: &JobOutcome,
+    indent: &str,
+) -> String {
+    let names: Vec<String> = names.iter().map(|name| escape_except_tabs(&name.to_lossy())).collect();
+    let mut text = format!("{indent}{}: {}", names.join(", "), escape_except_tabs(description));
+    if outcome.is_truncated {
+        text.extend(["\n", indent, "  (the beginning of the output was cut)"]);
+    }
+    for line in decode_utf8_lossy(&outcome.output).lines() {
+        text.extend(["\n", indent, "    ", &escape_except_tabs(line)]);
+    }
+    text
+}
+
+pub(in crate::cli) fn format_success_count(succeeded: usize, all: usize) -> String {
+    let members = if all == 1 { "member" } else { "members" };
+    format!("{succeeded} of {all} {members} succeeded")
 }
 
 fn print_planned_batches(batches: &[Vec<Text>], console: &mut Console<'_>) -> Result<(), Failure> {

@@ -7,7 +7,8 @@ use super::turn::Subject;
 use crate::messaging::event_filter::EventFilter;
 use crate::model::{
     CheckDeadline, HostFacts, Job, JobEvent, JobId, JobOptions, JobOutcome, JobResult, JobUpdate, Moment,
-    QueryEvent, QueryKey, RebootEvidence, RebootVerdict, RecoveredJob, Text, decode_utf8_lossy, judge_reboot,
+    QueryEvent, QueryKey, RebootEvidence, RebootVerdict, RecoveredJob, RunLabel, Text, decode_utf8_lossy,
+    judge_reboot,
 };
 use crate::wire::message::{Query, Source};
 use crate::wire::payload::job::{Answer, JobKind, JobRequest, JobState, Purpose, Question, RunMessage};
@@ -19,7 +20,7 @@ use std::time::Duration;
 const MAX_JOBS: usize = 256;
 /// Maximum size of an encoded job state that is sent in a datagram, in bytes. The rest of the datagram is reserved for
 /// the longest possible member name and cluster label.
-const MAX_DATAGRAM_STATE: usize = 480;
+pub(super) const MAX_DATAGRAM_STATE: usize = 480;
 /// Time without a request from its caller after which a job is withdrawn, unless its script has started.
 const MAX_SILENCE: Duration = Duration::from_secs(3);
 /// Maximum time for which a host that is about to reboot keeps other rollouts of the handler from starting.
@@ -152,11 +153,26 @@ pub struct JobResponse {
     pub stream_deadline: Option<Moment>,
 }
 
-/// Responses to send, and events for the scripts.
+/// Progress of a job, for the history.
+#[derive(Debug)]
+pub enum JobNote {
+    /// The label has no date yet.
+    ScriptAccepted {
+        label: RunLabel,
+        options: JobOptions,
+    },
+    CheckAccepted(JobId),
+    Recovered(JobId),
+    ScriptEnded(JobId, JobOutcome),
+    CheckEnded(JobId, JobOutcome),
+}
+
+/// Responses to send, events for the scripts, and notes for the history.
 #[derive(Debug, Default)]
 pub struct JobOutput {
     pub responses: Vec<JobResponse>,
     pub events: Vec<JobEvent>,
+    pub notes: Vec<JobNote>,
 }
 
 #[derive(Debug, Default)]
@@ -316,8 +332,9 @@ impl Jobs {
     ) {
         let id = JobId(query.id);
         let refusal = self.find_refusal(id, handlers, &request, now);
-        let JobRequest { ticket, kind, payload, mut options, user, has_default_timeout, .. } = request;
         let caller = Text::from(&query.source.node);
+        out.notes.push(note_acceptance(id, &caller, &request));
+        let JobRequest { ticket, kind, payload, mut options, user, has_default_timeout, .. } = request;
         let time = ticket.deadline.since(ticket.issued).min(MAX_TIMEOUT);
         let deadline = ticket.issued + time;
         let job = KnownJob {
@@ -405,7 +422,11 @@ impl Jobs {
             JobUpdate::Checks(checks) => self.own.update_checks(checks),
             JobUpdate::Seats(seats) => self.own.update_seats(seats, now),
             JobUpdate::Stopping => self.is_stopping = true,
-            JobUpdate::Recovered(job) => self.jobs.push_back(KnownJob::recovered(job)),
+            JobUpdate::Drains(_) => {}
+            JobUpdate::Recovered(job) => {
+                out.notes.push(JobNote::Recovered(job.record.id));
+                self.jobs.push_back(KnownJob::recovered(job));
+            }
             JobUpdate::Draining(id, deadline) => {
                 self.set_stage(id, JobStage::Waiting, Some(deadline), now, out)
             }
@@ -430,6 +451,10 @@ impl Jobs {
         let Some(job) = self.jobs.iter_mut().find(|job| job.id == id && !job.has_ended()) else { return };
         if let JobStage::Ended { outcome, .. } = &stage {
             job.finalize(outcome, out);
+            out.notes.push(match job.kind {
+                JobKind::Script(_) => JobNote::ScriptEnded(id, outcome.clone()),
+                JobKind::Check(_) => JobNote::CheckEnded(id, outcome.clone()),
+            });
             let will_reboot = job.reboot && outcome.result == JobResult::Ok;
             let claim_end =
                 if will_reboot { job.deadline.min(now + REBOOT_CLAIM_TIME) } else { Moment::ZERO };
@@ -458,6 +483,19 @@ impl Jobs {
             }
         }
     }
+}
+
+fn note_acceptance(id: JobId, caller: &Text, request: &JobRequest) -> JobNote {
+    let JobKind::Script(handler) = &request.kind else { return JobNote::CheckAccepted(id) };
+    let label = RunLabel {
+        id,
+        handler: handler.clone(),
+        payload: request.payload.as_slice().into(),
+        caller: caller.clone(),
+        user: request.user.clone(),
+        ..RunLabel::default()
+    };
+    JobNote::ScriptAccepted { label, options: request.options.clone() }
 }
 
 fn has_handler(handlers: &[EventFilter], name: &Text) -> bool {

@@ -131,6 +131,9 @@ impl EventProtocol {
         if let Some(request_id) = self.request_id_for_run(key) {
             return self.advance_run(request_id, ctx, |rollout, ctx| rollout.handle_response(response, ctx));
         }
+        if self.request_id_for_survey(key).is_some() {
+            return self.handle_survey_response(response, ctx);
+        }
         match self.queries.handle_response(response, ctx.members) {
             Ok((key, progress)) => {
                 for progress in progress {
@@ -179,7 +182,7 @@ impl EventProtocol {
         match self.query_owners.get(&key) {
             Some(QueryOwner::Client(request_id)) => Some(*request_id),
             Some(QueryOwner::Keys(_) | QueryOwner::NameVote) => None,
-            None => self.request_id_for_run(key),
+            None => self.request_id_for_run(key).or(self.request_id_for_survey(key)),
         }
     }
 

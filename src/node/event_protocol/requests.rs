@@ -58,6 +58,7 @@ impl EventProtocol {
                 }
                 EventRequest::StartQuery(params) => self.send_query(*params, request_id, ctx),
                 EventRequest::StartRun(params) => self.start_run(*params, request_id, ctx),
+                EventRequest::StartSurvey(params) => self.start_survey(*params, request_id, ctx),
                 EventRequest::StartKeyQuery(command) => self.send_key_query(&command, request_id, ctx),
             }
         }

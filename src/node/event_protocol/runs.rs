@@ -21,10 +21,14 @@ impl EventProtocol {
         let targets =
             self.rollouts.values().map(|rollout| rollout.unfinished_targets().count()).sum::<usize>();
         let rollout = if self.rollouts.len() < MAX_RUNS && targets + params.targets.len() <= MAX_TARGETS {
-            Rollout::new(params, ctx.rng.u32(..), self.queries.limits().query, ctx.members)
+            Rollout::new(params.clone(), ctx.rng.u32(..), self.queries.limits().query, ctx.members)
         } else {
             Err(problem!("too many runs at a time (limit is {MAX_RUNS}, with {MAX_TARGETS} targets)"))
         };
+        if let Ok(rollout) = &rollout {
+            let caller = ctx.members.local_name().into();
+            self.history.begin_run(rollout.id(), params, caller, ctx.members.date(ctx.now));
+        }
         let targets = rollout
             .as_ref()
             .map(|rollout| (rollout.id(), rollout.unfinished_targets().cloned().collect()))
@@ -64,6 +68,9 @@ impl EventProtocol {
         let mut output = RolloutOutput::default();
         let ltime = self.queries.lamport_time();
         step(rollout, &mut RunContext { members: ctx.members, now: ctx.now, ltime, out: &mut output });
+        for progress in &output.progress {
+            self.history.record_progress(rollout.id(), progress, ctx.now);
+        }
         if rollout.is_done() {
             self.rollouts.remove(&request_id);
         }
@@ -88,10 +95,7 @@ impl EventProtocol {
     /// Handles the query `_serf_run`. It bypasses the usual checks for outdated and duplicate queries, because its
     /// ticket already ensures that a job runs at most once.
     pub(super) fn handle_job_request(&mut self, query: &Query, ctx: &mut EventContext) {
-        if ctx.members.member_versions(&query.source).is_none() {
-            return counters::REFUSED_UNKNOWN_SENDER.inc();
-        }
-        if query.filters != [QueryFilter::Nodes(vec![ctx.members.local_name().clone()])] {
+        if !Self::is_direct_query_of_member(query, ctx) {
             return;
         }
         let mut output = JobOutput::default();
@@ -100,7 +104,17 @@ impl EventProtocol {
         self.apply_job_output(output, ctx);
     }
 
+    /// Returns whether a query comes from a member, and is meant for this member alone.
+    pub(super) fn is_direct_query_of_member(query: &Query, ctx: &EventContext) -> bool {
+        if ctx.members.member_versions(&query.source).is_none() {
+            counters::REFUSED_UNKNOWN_SENDER.inc();
+            return false;
+        }
+        query.filters == [QueryFilter::Nodes(vec![ctx.members.local_name().clone()])]
+    }
+
     pub(super) fn handle_job_update(&mut self, update: JobUpdate, ctx: &mut EventContext) {
+        self.history.handle_update(&update);
         let mut output = JobOutput::default();
         self.jobs.handle_update(update, ctx.now, &mut output);
         self.apply_job_output(output, ctx);
@@ -108,21 +122,29 @@ impl EventProtocol {
 
     fn apply_job_output(&mut self, output: JobOutput, ctx: &mut EventContext) {
         ctx.output.job_events.extend(output.events);
-        for JobResponse { key: QueryKey { ltime, id }, to, payload, stream_deadline } in output.responses {
-            let from = ctx.members.local_name().clone();
-            let kind = ResponseKind::Payload;
-            let response = QueryResponse { ltime, id, from, kind, payload, is_relayed: false };
-            if to.node == *ctx.members.local_name() {
-                self.handle_query_response(response, ctx);
-            } else if let Some(versions) = ctx.members.member_versions(&to) {
-                let to = Target::for_member(to.addr, &versions);
-                let outgoing = &mut ctx.output.outgoing;
-                match stream_deadline {
-                    Some(deadline) => {
-                        outgoing.streams.push(StreamRequest::QueryResponse { to, response, deadline })
-                    }
-                    None => outgoing.transmits.push(Transmit::new(to, vec![Message::from(response)])),
+        for note in output.notes {
+            self.history.record_job(note, ctx.members.date(ctx.now));
+        }
+        for response in output.responses {
+            self.send_job_response(response, ctx);
+        }
+    }
+
+    pub(super) fn send_job_response(&mut self, response: JobResponse, ctx: &mut EventContext) {
+        let JobResponse { key: QueryKey { ltime, id }, to, payload, stream_deadline } = response;
+        let from = ctx.members.local_name().clone();
+        let kind = ResponseKind::Payload;
+        let response = QueryResponse { ltime, id, from, kind, payload, is_relayed: false };
+        if to.node == *ctx.members.local_name() {
+            self.handle_query_response(response, ctx);
+        } else if let Some(versions) = ctx.members.member_versions(&to) {
+            let to = Target::for_member(to.addr, &versions);
+            let outgoing = &mut ctx.output.outgoing;
+            match stream_deadline {
+                Some(deadline) => {
+                    outgoing.streams.push(StreamRequest::QueryResponse { to, response, deadline })
                 }
+                None => outgoing.transmits.push(Transmit::new(to, vec![Message::from(response)])),
             }
         }
     }

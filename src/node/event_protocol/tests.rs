@@ -124,6 +124,7 @@ fn describe(output: &EventOutput) -> Vec<String> {
             format!("keys {}/{}: {failed}", report.responses, report.nodes)
         }
         EventReply::Run(progress) => format!("{progress:?}"),
+        EventReply::SurveyStarted(result) => format!("survey {}", result.is_ok()),
         EventReply::Rotation(report) => format!("rotation: {} members", report.members.len()),
         EventReply::Keys(Err(why)) => format!("no keys: {why}"),
     });

@@ -6,7 +6,9 @@ use super::streamed::{QueryAnswer, Record, StreamKind};
 use crate::model::Text;
 use crate::rpc::codec::{decode, encode};
 use crate::rpc::commands::{Call, Command, ReplyTimeout};
-use crate::rpc::record::{AuthCall, ExtendedHandshakeCall, ReplyHeader, RequestHeader, RunRecord, VERSION};
+use crate::rpc::record::{
+    AuthCall, ExtendedHandshakeCall, JobsCall, JobsReply, ReplyHeader, RequestHeader, RunRecord, VERSION,
+};
 use crate::wire::frame::FrameScanner;
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -152,6 +154,14 @@ impl Client {
         self.call(call)?;
         self.streams.insert(self.seq, kind);
         Ok(self.seq)
+    }
+
+    /// Asks members for their histories, which arrive like the responses to a query. Returns the number of the stream,
+    /// and the reply.
+    pub(crate) fn start_survey(&mut self, call: &JobsCall) -> Result<(u64, JobsReply), ClientError> {
+        let reply = self.call(call)?;
+        self.streams.insert(self.seq, StreamKind::Responses);
+        Ok((self.seq, reply))
     }
 
     /// Returns the next record of any stream together with its stream number, or `None` if the agent has closed the

@@ -3,9 +3,10 @@
 use super::filter::MemberFilter;
 use super::member_list::MemberList;
 use super::run_request::RunRequest;
+use super::selection::Selection;
 use crate::messaging::QueryParams;
 use crate::messaging::keys::command::KeyCommand;
-use crate::model::{QueryKey, Text};
+use crate::model::{HistoryRequest, QueryKey, Text};
 use crate::rpc::codec::{Field, encode};
 use crate::rpc::commands::Call;
 use crate::rpc::record::*;
@@ -42,6 +43,8 @@ pub enum AgentRequest {
     Respond(QueryKey, Vec<u8>),
     Keys(KeyCommand),
     Run(Box<RunRequest>),
+    /// Ask the selected members for their histories.
+    Jobs(Box<Selection>, HistoryRequest),
 }
 
 /// Reply to a request: the error, if any, and the encoded body.

@@ -28,7 +28,7 @@ const HAS_DEFAULT_TIMEOUT: u8 = 16;
 const MAX_MESSAGE_BYTES: usize = 320;
 
 /// Error for a type byte, a purpose or a result that this release does not define.
-const UNKNOWN_VALUE: DecodeError = DecodeError::UnexpectedType("known value");
+pub(super) const UNKNOWN_VALUE: DecodeError = DecodeError::UnexpectedType("known value");
 
 /// Permission to start a job on a target member. The ticket is valid only for the agent process that issued it, and its
 /// times refer to the clock of that process.
@@ -185,7 +185,10 @@ fn read_moment(record: &Record, field: &str) -> Result<Moment, DecodeError> {
     read_duration(record, field).map(Moment::from_start)
 }
 
-fn read_optional<T: TryFrom<i128>>(record: &Record, field: &str) -> Result<Option<T>, DecodeError> {
+pub(super) fn read_optional<T: TryFrom<i128>>(
+    record: &Record,
+    field: &str,
+) -> Result<Option<T>, DecodeError> {
     if record.field(field).skip_nil() { Ok(None) } else { record.field(field).read_int().map(Some) }
 }
 
@@ -193,24 +196,33 @@ fn read_flag(record: &Record, field: &str) -> Result<Option<bool>, DecodeError> 
     Ok(read_optional::<u8>(record, field)?.map(|number| number != 0))
 }
 
-fn read_name(record: &Record, field: &str) -> Result<Option<Text>, DecodeError> {
+pub(super) fn read_name(record: &Record, field: &str) -> Result<Option<Text>, DecodeError> {
     Ok(Some(Text::from(record.field(field).read_bytes()?)).filter(|name| !name.is_empty()))
 }
 
 /// Value of a field.
-enum Value<'a> {
+pub(super) enum Value<'a> {
     Number(Option<u64>),
     Bytes(&'a [u8]),
     /// Boolean whose default is false.
     Switch(bool),
+    /// List of byte strings.
+    List(&'a [&'a [u8]]),
     /// List of lists, each with the name of an election, the role, and the setting `voters` or 0.
     Seats(&'a [Seat]),
 }
 
 /// Encodes a payload. Fields without a value are left out, because they are read as nil.
-fn encode(kind: u8, fields: &[(&str, Value)]) -> Vec<u8> {
+pub(super) fn encode(kind: u8, fields: &[(&str, Value)]) -> Vec<u8> {
     let is_set = |(_, value): &&(&str, Value)| {
-        !matches!(value, Value::Number(None) | Value::Bytes([]) | Value::Switch(false) | Value::Seats([]))
+        !matches!(
+            value,
+            Value::Number(None)
+                | Value::Bytes([])
+                | Value::Switch(false)
+                | Value::List([])
+                | Value::Seats([])
+        )
     };
     let mut w = Writer::start_message(kind, fields.iter().filter(is_set).count());
     for (name, value) in fields.iter().filter(is_set) {
@@ -218,6 +230,10 @@ fn encode(kind: u8, fields: &[(&str, Value)]) -> Vec<u8> {
             Value::Number(number) => w.field(name).write_uint(number.unwrap_or_default()),
             Value::Bytes(bytes) => w.field(name).write_bytes(bytes),
             Value::Switch(is_on) => w.field(name).write_bool(is_on),
+            Value::List(items) => {
+                w.field(name).write_list_len(items.len());
+                items.iter().for_each(|item| w.write_bytes(item));
+            }
             Value::Seats(seats) => write_seats(w.field(name), seats),
         }
     }
@@ -250,7 +266,7 @@ fn read_seats(record: &Record) -> Result<Vec<Seat>, DecodeError> {
     Ok(seats)
 }
 
-fn number(number: Option<impl Into<u64>>) -> Value<'static> {
+pub(super) fn number(number: Option<impl Into<u64>>) -> Value<'static> {
     Value::Number(number.map(Into::into))
 }
 
@@ -262,7 +278,7 @@ fn duration(duration: Duration) -> Value<'static> {
     number(Some(Moment::from_start(duration).as_nanos()).filter(|nanos| *nanos > 0))
 }
 
-fn optional_name(name: &Option<Text>) -> Value<'_> {
+pub(super) fn optional_name(name: &Option<Text>) -> Value<'_> {
     Value::Bytes(name.as_ref().map_or(&[], Text::as_bytes))
 }
 

@@ -6,10 +6,13 @@ use std::sync::Arc;
 
 impl Command {
     /// Returns whether users outside `rpc_users` may send this command. Their streams may contain only member events,
-    /// and their `stats` hide the scripts.
+    /// their `stats` hide the scripts, and their `jobs` hide payloads and output.
     pub(crate) fn is_for_readers(self) -> bool {
         use Command::*;
-        matches!(self, Handshake | Auth | Stream | Stop | Members | MembersFiltered | Stats | GetCoordinate)
+        matches!(
+            self,
+            Handshake | Auth | Stream | Stop | Members | MembersFiltered | Stats | GetCoordinate | Jobs
+        )
     }
 }
 

@@ -198,6 +198,7 @@ impl Connection {
             Command::Event => Ok(AgentRequest::Event(decode(body)?)),
             Command::Query => self.handle_query(seq, decode(body)?),
             Command::Run | Command::Rollout | Command::PausingRollout => self.handle_run(seq, decode(body)?),
+            Command::Jobs => self.handle_jobs(seq, decode(body)?),
             Command::Respond => self.handle_respond(decode(body)?, now),
             Command::InstallKey => change_key(KeyOperation::Install, decode::<InstallKeyCall>(body)?.key),
             Command::UseKey => change_key(KeyOperation::Use, decode::<UseKeyCall>(body)?.key),
@@ -256,13 +257,19 @@ impl Connection {
         Ok(None)
     }
 
-    fn handle_query(&self, seq: u64, call: QueryCall) -> Result<AgentRequest, Problem> {
+    /// Returns an error if the client cannot start a further stream of responses with this `Seq`.
+    pub(super) fn check_room_for_query(&self, seq: u64) -> Result<(), Problem> {
         if self.queries.contains_key(&seq) {
             return Err("Query with given sequence exists".into());
         }
         if self.queries.len() >= MAX_QUERIES {
             return Err(problem!("Too many queries at a time (limit is {MAX_QUERIES})"));
         }
+        Ok(())
+    }
+
+    fn handle_query(&self, seq: u64, call: QueryCall) -> Result<AgentRequest, Problem> {
+        self.check_room_for_query(seq)?;
         parse_query_call(call).map(AgentRequest::Query)
     }
 

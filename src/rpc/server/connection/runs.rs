@@ -1,13 +1,14 @@
-//! Handles a client's `run` requests (`serf run`), and streams their progress to the client.
+//! Handles a client's `run` requests (`serf run`), and streams their progress to the client. Also handles `jobs`.
 
 use super::state::{Connection, ConnectionPhase};
 use crate::messaging::runs::RunProgress;
-use crate::model::Problem;
+use crate::model::{Audience, HistoryRequest, JobId, Problem, RunSelection, Text};
 use crate::rpc::codec::encode;
-use crate::rpc::record::{RunCall, RunRecord, RunReply};
+use crate::rpc::record::{JobsCall, RunCall, RunRecord, RunReply};
 use crate::rpc::server::call_id::CallId;
 use crate::rpc::server::exchange::{AgentRequest, RpcReply};
 use crate::rpc::server::run_request::RunRequest;
+use crate::rpc::server::selection::Selection;
 
 impl Connection {
     pub(super) fn handle_run(&mut self, seq: u64, call: RunCall) -> Result<AgentRequest, Problem> {
@@ -17,6 +18,17 @@ impl Connection {
         let request = RunRequest::new(call, self.user.as_ref().and_then(|user| user.name.clone()))?;
         self.runs.insert(seq, true);
         Ok(AgentRequest::Run(Box::new(request)))
+    }
+
+    pub(super) fn handle_jobs(&self, seq: u64, call: JobsCall) -> Result<AgentRequest, Problem> {
+        self.check_room_for_query(seq)?;
+        let selection = Selection::new(call.filter_nodes, call.filter_tags, Text::default())?;
+        let runs = match call.id {
+            Some(id) => RunSelection::One(JobId(id)),
+            None => RunSelection::Newest(call.last as usize),
+        };
+        let audience = if self.may_command() { Audience::Operator } else { Audience::Reader };
+        Ok(AgentRequest::Jobs(Box::new(selection), HistoryRequest { runs, audience }))
     }
 
     /// Returns whether the client still waits for this run, and has not cancelled it.

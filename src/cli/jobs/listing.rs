@@ -1,0 +1,301 @@
+//! Prints the runs that `serf jobs` has found, and the members whose records are missing.
+//!
+//! As in the report of `serf run`, text from other hosts is always escaped, so that a member cannot forge a line.
+
+use crate::cli::console::{Console, Failure};
+use crate::cli::format::escape_unsafe_chars;
+use crate::cli::run::{format_result_group, format_success_count};
+use crate::messaging::runs::{RunState, RunSummary, TargetState, TargetSummary};
+use crate::model::{JobOutcome, JobResult, RunLabel, Text, compact, decode_utf8_lossy};
+use crate::telemetry::format_rfc3339;
+use serde::Serialize;
+use std::borrow::Cow;
+use std::time::UNIX_EPOCH;
+
+/// Maximum number of characters of a payload in the list of all runs.
+const MAX_LISTED_PAYLOAD: usize = 60;
+/// Indentation of the lines that belong to a run.
+const INDENT: &str = "  ";
+
+/// Texts that the members have sent. Each variant includes those before it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Detail {
+    /// The user may only read.
+    Results,
+    Payloads,
+    Output,
+}
+
+/// Member whose record is missing or incomplete.
+pub(super) struct Gap {
+    pub(super) name: Text,
+    pub(super) reason: GapReason,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum GapReason {
+    NoSnapshot,
+    Damaged,
+    Unsupported,
+    Unreadable,
+    Down,
+    NoResponse,
+}
+
+impl GapReason {
+    const ALL: [GapReason; 6] = [
+        GapReason::NoSnapshot,
+        GapReason::Damaged,
+        GapReason::Unsupported,
+        GapReason::Unreadable,
+        GapReason::Down,
+        GapReason::NoResponse,
+    ];
+
+    /// Returns whether nothing at all is known from the member.
+    pub(super) fn lacks_response(self) -> bool {
+        !matches!(self, GapReason::NoSnapshot | GapReason::Damaged)
+    }
+
+    fn as_str(self) -> &'static str {
+        match self {
+            GapReason::NoSnapshot => "no-snapshot",
+            GapReason::Damaged => "damaged",
+            GapReason::Unsupported => "unsupported",
+            GapReason::Unreadable => "unreadable",
+            GapReason::Down => "down",
+            GapReason::NoResponse => "no-response",
+        }
+    }
+
+    fn heading(self) -> &'static str {
+        match self {
+            GapReason::NoSnapshot => "No record from before the agent's start (no snapshot)",
+            GapReason::Damaged => "No record from before the agent's start (damaged file)",
+            GapReason::Unsupported => "No record (an agent of HashiCorp or of an earlier release)",
+            GapReason::Unreadable => "No record (unreadable response)",
+            GapReason::Down => "No record (failed or left)",
+            GapReason::NoResponse => "No record (no response)",
+        }
+    }
+}
+
+pub(super) struct Listing {
+    pub(super) runs: Vec<RunSummary>,
+    /// Hosts that are drained, also for runs that are not listed.
+    pub(super) drained: Vec<Text>,
+    pub(super) gaps: Vec<Gap>,
+    pub(super) detail: Detail,
+}
+
+#[derive(Serialize)]
+struct Document<'a> {
+    runs: Vec<RunObject<'a>>,
+    drained: &'a Vec<Text>,
+    missing: Vec<GapObject<'a>>,
+}
+
+#[derive(Serialize)]
+struct RunObject<'a> {
+    id: String,
+    time: String,
+    handler: &'a Text,
+    payload: Option<&'a Text>,
+    caller: &'a Text,
+    user: Option<&'a Text>,
+    state: &'static str,
+    message: &'a Text,
+    members: Vec<MemberObject<'a>>,
+}
+
+#[derive(Serialize)]
+struct MemberObject<'a> {
+    name: &'a Text,
+    result: &'static str,
+    exit_status: Option<u8>,
+    signal: Option<u8>,
+    message: &'a Text,
+    output: Option<Cow<'a, str>>,
+    truncated: bool,
+    drained: bool,
+}
+
+#[derive(Serialize)]
+struct GapObject<'a> {
+    name: &'a Text,
+    reason: &'static str,
+}
+
+impl Listing {
+    pub(super) fn print(&self, console: &mut Console<'_>) -> Result<(), Failure> {
+        if console.format.is_json() {
+            return self.print_json(console);
+        }
+        let mut paragraphs: Vec<String> = self.runs.iter().map(|run| self.format_run(run)).collect();
+        if paragraphs.is_empty() && self.detail != Detail::Output {
+            paragraphs.push("No runs were found.".into());
+        }
+        let notes = self.format_notes();
+        if !notes.is_empty() {
+            paragraphs.push(notes.join("\n"));
+        }
+        if paragraphs.is_empty() { Ok(()) } else { console.print_line(paragraphs.join("\n\n")) }
+    }
+
+    fn format_run(&self, run: &RunSummary) -> String {
+        let mut lines = vec![self.format_heading(&run.label)];
+        lines.extend(self.format_groups(&run.targets));
+        let is_ok = |target: &&TargetSummary| outcome_of(target).is_some_and(|it| it.result == JobResult::Ok);
+        let count = format_success_count(run.targets.iter().filter(is_ok).count(), run.targets.len());
+        lines.push(match &run.state {
+            RunState::Ended => format!("{INDENT}{count}"),
+            RunState::Running => format!("{INDENT}still running; {count} so far"),
+            RunState::Stopped(why) if why.is_empty() => format!("{INDENT}{count}; the run has stopped"),
+            RunState::Stopped(why) => format!("{INDENT}{count}; the run has stopped: {}", escape(why)),
+            RunState::Unknown => format!(
+                "{INDENT}incomplete: without the record of {}, members may be missing here",
+                escape(&run.label.caller)
+            ),
+        });
+        lines.join("\n")
+    }
+
+    fn format_heading(&self, label: &RunLabel) -> String {
+        let time = format_time(label).replace('T', " ");
+        let seconds = time.split('.').next().unwrap_or_default();
+        let mut line = format!("{:08x}  {seconds} UTC  {}", label.id.0, escape(&label.handler));
+        let payload = label.payload.to_lossy();
+        let cut = payload.char_indices().nth(MAX_LISTED_PAYLOAD).filter(|_| self.detail != Detail::Output);
+        match cut.and_then(|(at, _)| payload.get(..at)) {
+            Some(beginning) => line += &format!(" \"{}\"...", escape_unsafe_chars(beginning)),
+            None if payload.is_empty() => {}
+            None => line += &format!(" \"{}\"", escape_unsafe_chars(&payload)),
+        }
+        let user = label.user.as_ref().map(|user| format!(" by {}", escape(user))).unwrap_or_default();
+        format!("{line}  started{user} on {}", escape(&label.caller))
+    }
+
+    /// Returns the text of each group of targets with equal results. As in `serf run`, failures follow successes.
+    fn format_groups(&self, targets: &[TargetSummary]) -> Vec<String> {
+        let mut rows: Vec<Row> =
+            targets.iter().map(|target| Row { target, description: self.describe(target) }).collect();
+        compact::sort_by(&mut rows, |a, b| a.key().cmp(&b.key()));
+        let mut texts = Vec::new();
+        for group in rows.chunk_by(|a, b| a.key() == b.key()) {
+            let Some(Row { target, description }) = group.first() else { continue };
+            let names: Vec<&Text> = group.iter().map(|row| &row.target.name).collect();
+            let no_output = JobOutcome::default();
+            texts.push(format_result_group(
+                &names,
+                description,
+                outcome_of(target).unwrap_or(&no_output),
+                INDENT,
+            ));
+        }
+        texts
+    }
+
+    fn describe(&self, target: &TargetSummary) -> String {
+        let mut text = outcome_of(target).map_or(result_name(target).into(), JobOutcome::to_string);
+        if target.is_drained {
+            text += "; still drained";
+        }
+        let may_have_output = outcome_of(target).is_some_and(|it| {
+            !matches!(it.result, JobResult::Skipped | JobResult::NoHandler | JobResult::Down)
+        });
+        if self.detail == Detail::Output && may_have_output && !target.has_entry {
+            text += "; no record of the output";
+        }
+        text
+    }
+
+    fn format_notes(&self) -> Vec<String> {
+        let mut notes = Vec::new();
+        let mut add = |heading: &str, names: Vec<String>| {
+            if !names.is_empty() {
+                notes.push(format!("{heading}: {}", names.join(", ")));
+            }
+        };
+        add("Still drained", self.drained.iter().map(escape).collect());
+        for reason in GapReason::ALL {
+            let gaps = self.gaps.iter().filter(|gap| gap.reason == reason);
+            add(reason.heading(), gaps.map(|gap| escape(&gap.name)).collect());
+        }
+        if self.detail == Detail::Results {
+            notes.push("Payloads, messages and output are hidden, because this user may only read.".into());
+        }
+        notes
+    }
+
+    fn print_json(&self, console: &mut Console<'_>) -> Result<(), Failure> {
+        let no_outcome = JobOutcome::default();
+        let mut runs = Vec::new();
+        for RunSummary { label, state, targets } in &self.runs {
+            let members = targets.iter().map(|target| {
+                let outcome = outcome_of(target).unwrap_or(&no_outcome);
+                let has_output = self.detail == Detail::Output && target.has_entry;
+                MemberObject {
+                    name: &target.name,
+                    result: result_name(target),
+                    exit_status: outcome.exit_status,
+                    signal: outcome.signal,
+                    message: &outcome.message,
+                    output: has_output.then(|| decode_utf8_lossy(&outcome.output)),
+                    truncated: outcome.is_truncated,
+                    drained: target.is_drained,
+                }
+            });
+            runs.push(RunObject {
+                id: format!("{:08x}", label.id.0),
+                time: format_time(label),
+                handler: &label.handler,
+                payload: (self.detail != Detail::Results).then_some(&label.payload),
+                caller: &label.caller,
+                user: label.user.as_ref(),
+                state: match state {
+                    RunState::Running => "running",
+                    RunState::Ended => "ended",
+                    RunState::Stopped(_) => "stopped",
+                    RunState::Unknown => "incomplete",
+                },
+                message: if let RunState::Stopped(why) = state { why } else { &no_outcome.message },
+                members: members.collect(),
+            });
+        }
+        let missing = self.gaps.iter().map(|gap| GapObject { name: &gap.name, reason: gap.reason.as_str() });
+        console.print_json(&Document { runs, drained: &self.drained, missing: missing.collect() })
+    }
+}
+
+/// Target, with the text that follows its name.
+struct Row<'a> {
+    target: &'a TargetSummary,
+    description: String,
+}
+
+impl Row<'_> {
+    /// Returns the value that the rows of one group have in common.
+    fn key(&self) -> (&TargetState, &str) {
+        (&self.target.state, &self.description)
+    }
+}
+
+fn outcome_of(target: &TargetSummary) -> Option<&JobOutcome> {
+    if let TargetState::Ended(outcome) = &target.state { Some(outcome) } else { None }
+}
+
+fn result_name(target: &TargetSummary) -> &'static str {
+    match &target.state {
+        TargetState::Ended(outcome) => outcome.result.as_str(),
+        TargetState::Running => "running",
+        TargetState::Waiting => "waiting",
+    }
+}
+
+fn format_time(label: &RunLabel) -> String {
+    format_rfc3339(UNIX_EPOCH.checked_add(label.date).unwrap_or(UNIX_EPOCH))
+}
+
+fn escape(text: &Text) -> String {
+    escape_unsafe_chars(&text.to_lossy())
+}

@@ -1,0 +1,150 @@
+//! The file `SNAPSHOT.history`, which keeps the history for `serf jobs` across restarts, and the thread `serf-history`,
+//! which writes it.
+//!
+//! The thread starts with the first run. Only the latest content waits for it, and no other thread does, so a blocked
+//! disk delays nothing else.
+
+use crate::channel::{Mailbox, ParkedReceiver, bounded};
+use crate::config::AgentConfig;
+use crate::messaging::runs::MAX_HISTORY_BYTES;
+use crate::model::{HistoryStorage, MemberHistory, Problem, problem};
+use crate::system::atomic_file::{self, append_to_file_name};
+use crate::system::clock::Clock;
+use crate::system::thread::{Actor, StopFlag, Thread};
+use crate::tasks::WriteRetry;
+use crate::wire::payload::history::decode_file;
+use std::convert::Infallible;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::{fs, io};
+
+/// Minimum space that a write leaves free on the disk, in bytes. The history must not take the last blocks, because a
+/// run is refused if its drain or its job cannot be stored.
+const DISK_RESERVE_BYTES: u64 = 64 * 1024;
+/// Maximum size of the file, in bytes. Only a damaged file exceeds it.
+const MAX_FILE_BYTES: u64 = 2 * MAX_HISTORY_BYTES as u64;
+
+/// Handle of the file. All clones share the thread.
+#[derive(Clone)]
+pub(super) struct HistoryFile {
+    path: PathBuf,
+    clock: Clock,
+    shared: Arc<Mutex<Shared>>,
+}
+
+#[derive(Default)]
+struct Shared {
+    /// Latest content, unless the thread has taken it.
+    content: Option<Vec<u8>>,
+    writer: Option<Writer>,
+}
+
+struct Writer {
+    /// Channel that only wakes the thread.
+    waker: Mailbox<Infallible>,
+    thread: Thread,
+}
+
+impl HistoryFile {
+    /// Returns the file that belongs to the snapshot of the agent, if it has one.
+    pub(super) fn beside_snapshot(config: &AgentConfig, clock: Clock) -> Option<HistoryFile> {
+        let snapshot = config.snapshot_path.as_ref().filter(|path| !path.starts_with("/dev/null"))?;
+        Some(HistoryFile { path: append_to_file_name(snapshot, ".history"), clock, shared: Arc::default() })
+    }
+
+    /// Returns the history of the previous process. If the file is damaged, the history is empty and says so.
+    pub(super) fn read(&self) -> MemberHistory {
+        read_file(&self.path).unwrap_or_else(|why| {
+            let path = self.path.display();
+            log::warn!(target: "agent", "Ignoring the record for 'serf jobs' in {path}: {why}");
+            MemberHistory { storage: HistoryStorage::DamagedFile, ..MemberHistory::default() }
+        })
+    }
+
+    /// Requests that the file is replaced with this content. Does not wait for the disk.
+    pub(super) fn store(&self, content: Vec<u8>) {
+        let mut shared = self.lock();
+        shared.content = Some(content);
+        if shared.writer.is_none() {
+            match self.spawn_writer() {
+                Ok(writer) => shared.writer = Some(writer),
+                Err(why) => log::warn!(target: "agent", "Failed to store the record for 'serf jobs': {why}"),
+            }
+        }
+        if let Some(writer) = &shared.writer {
+            writer.waker.wake();
+        }
+    }
+
+    /// Stops the thread after a last attempt to write. Call this after the member has stopped.
+    pub(super) fn close(&self) {
+        let writer = self.lock().writer.take();
+        if let Some(mut writer) = writer {
+            writer.thread.stop();
+        }
+    }
+
+    fn spawn_writer(&self) -> io::Result<Writer> {
+        let (waker, wake_ups) = Mailbox::with_parking(bounded(1));
+        let actor = HistoryActor { file: self.clone(), wake_ups };
+        let for_stop = waker.clone();
+        Ok(Writer { waker, thread: Thread::spawn(move || actor, move || for_stop.wake())? })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Shared> {
+        // Poisoning can be ignored, because a panic aborts the process.
+        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+struct HistoryActor {
+    file: HistoryFile,
+    wake_ups: ParkedReceiver<Infallible>,
+}
+
+impl Actor for HistoryActor {
+    const NAME: &'static str = "serf-history";
+
+    fn run(self: Box<Self>, stop: &StopFlag) {
+        let HistoryFile { path, clock, .. } = &self.file;
+        let mut retry = WriteRetry::new("records for 'serf jobs'");
+        let mut unwritten = None;
+        loop {
+            let is_stopping = stop.is_raised();
+            unwritten = self.file.lock().content.take().or(unwritten);
+            if let Some(content) = unwritten.take() {
+                let result = write_file(path, &content).map_err(|why| problem!("{}: {why}", path.display()));
+                retry.record(&result, clock.now());
+                unwritten = result.is_err().then_some(content);
+            }
+            if is_stopping {
+                return;
+            }
+            self.wake_ups.wait(retry.next_deadline(), |at| clock.time_until(at));
+        }
+    }
+}
+
+fn read_file(path: &Path) -> Result<MemberHistory, Problem> {
+    match fs::metadata(path) {
+        Err(why) if why.kind() == io::ErrorKind::NotFound => {
+            Ok(MemberHistory { storage: HistoryStorage::File, ..MemberHistory::default() })
+        }
+        // Reading a named pipe would block the start of the agent.
+        Ok(found) if !found.is_file() => Err("it is no regular file".into()),
+        Ok(found) if found.len() > MAX_FILE_BYTES => Err("it is too large".into()),
+        _ => decode_file(&fs::read(path).map_err(Problem::new)?),
+    }
+}
+
+fn write_file(path: &Path, content: &[u8]) -> io::Result<()> {
+    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    // Some file systems report no size at all. The write itself then shows whether there is room.
+    if let Ok(disk) = rustix::fs::statvfs(folder)
+        && disk.f_blocks > 0
+        && disk.f_bavail.saturating_mul(disk.f_frsize) < content.len() as u64 + DISK_RESERVE_BYTES
+    {
+        return Err(io::Error::other("the disk is almost full"));
+    }
+    atomic_file::replace(path, content)
+}

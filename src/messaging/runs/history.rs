@@ -1,0 +1,347 @@
+//! The history of this member: what it has done in recent runs, as their caller or as a target. Each member has only its
+//! own history, and sends it in response to the query `_serf_jobs`.
+//!
+//! Architecture invariant: no decision about a job reads the history, so a lost or damaged history changes no run.
+
+use super::known_jobs::{JobNote, JobResponse, MAX_DATAGRAM_STATE};
+use super::params::{RunParams, RunProgress};
+use super::survey::RESPONSE_TIME;
+use crate::model::{
+    Audience, CallerPart, HistoryEntry, HistoryRequest, HistoryStorage, HostFacts, JobId, JobOutcome,
+    JobResult, JobUpdate, MemberHistory, Moment, QueryKey, RebootEvidence, RebootVerdict, ResultGroup,
+    RunLabel, RunPart, RunSelection, TargetPart, TargetStep, Text, judge_reboot,
+};
+use crate::wire::message::Query;
+use crate::wire::payload::history::{decode_request, encode_entry, encode_file, encode_response};
+use std::time::Duration;
+
+/// Maximum number of entries.
+pub const MAX_HISTORY_ENTRIES: usize = 256;
+/// Maximum total size of the encoded entries, in bytes.
+pub const MAX_HISTORY_BYTES: usize = 256 * 1024;
+/// Maximum size of one encoded entry, in bytes. A larger entry is dropped, because it would displace most others. Only
+/// the caller of a run on thousands of members has such an entry.
+const MAX_ENTRY_BYTES: usize = MAX_HISTORY_BYTES / 2;
+/// Maximum size of the beginning of a payload that an entry keeps, in bytes.
+const MAX_PAYLOAD_BYTES: usize = 1024;
+/// Maximum size of the end of an output that an entry keeps, in bytes.
+const MAX_OUTPUT_BYTES: usize = 2048;
+/// Maximum time for which the results of other members stay unstored. A large run would otherwise encode the whole
+/// history once for each of its targets.
+const RESULT_STORE_DELAY: Duration = Duration::from_secs(1);
+/// Time for which a response over TCP is not sent again. The stream has its own retries.
+const STREAM_PAUSE: Duration = Duration::from_secs(1);
+/// Maximum number of responses over TCP within [`STREAM_PAUSE`]. Further requests are ignored, and their senders repeat
+/// them.
+const MAX_RECENT_STREAMS: usize = 64;
+
+/// Response that was sent over TCP.
+#[derive(Debug)]
+struct RecentStream {
+    key: QueryKey,
+    sent: Moment,
+}
+
+#[derive(Debug, Default)]
+pub struct History {
+    own: MemberHistory,
+    host: HostFacts,
+    /// Time at which the changed entries are limited and stored. `None` if nothing has changed.
+    store_at: Option<Moment>,
+    recent_streams: Vec<RecentStream>,
+}
+
+impl History {
+    /// Takes over the history of the previous process. Its jobs count as running again when they are recovered.
+    pub fn restore(&mut self, stored: MemberHistory) {
+        self.own = stored;
+        for entry in &mut self.own.entries {
+            if std::mem::take(&mut entry.is_running)
+                && let RunPart::Caller(part) = &mut entry.part
+            {
+                part.stop_reason = Some("the agent of the caller has stopped".into());
+            }
+        }
+    }
+
+    /// Records what a report of the scripts says about the host. The progress of jobs arrives as [`JobNote`]s.
+    pub fn handle_update(&mut self, update: &JobUpdate) {
+        match update {
+            JobUpdate::Host(host) => {
+                self.host = *host;
+                for entry in &mut self.own.entries {
+                    if let RunPart::Target(part @ TargetPart { step: TargetStep::Reboot, .. }) =
+                        &mut entry.part
+                    {
+                        judge_script(part, *host);
+                    }
+                }
+            }
+            JobUpdate::Drains(runs) => self.own.drained_for.clone_from(runs),
+            _ => {}
+        }
+    }
+
+    // ---- this member as a target ----
+
+    /// Records the progress of a job. `date` is the current Unix time.
+    pub fn record_job(&mut self, note: JobNote, date: Duration) {
+        match note {
+            JobNote::ScriptAccepted { label, options } => {
+                let part = TargetPart {
+                    reboot: options.reboot,
+                    has_check: options.check.is_some(),
+                    boot: self.host.boot,
+                    ..TargetPart::default()
+                };
+                // The caller begins a turn again if the previous agent has stopped before the script could start.
+                self.own.entries.retain(|entry| !is_target_of(entry, label.id));
+                self.add(RunLabel { date, ..label }, RunPart::Target(part));
+            }
+            JobNote::CheckAccepted(id) => self.change_target(id, |part| {
+                // The caller asks for the check only after it has seen the script and the reboot succeed.
+                count_as_success(&mut part.outcome);
+                part.step = TargetStep::Check;
+                Activity::Running
+            }),
+            JobNote::Recovered(id) => {
+                if let Some(entry) = self.own.entries.iter_mut().find(|entry| is_target_of(entry, id)) {
+                    entry.is_running =
+                        matches!(entry.part, RunPart::Target(TargetPart { step: TargetStep::Script, .. }));
+                }
+            }
+            JobNote::ScriptEnded(id, outcome) => self.end_script(id, outcome),
+            JobNote::CheckEnded(id, outcome) => self.change_target(id, |part| {
+                part.outcome.result = outcome.result;
+                part.outcome.message = outcome.message;
+                part.step = TargetStep::Done;
+                Activity::Idle
+            }),
+        }
+    }
+
+    fn end_script(&mut self, id: JobId, mut outcome: JobOutcome) {
+        // Each new agent reports the ends of the recovered jobs again, but their entries may be further by now.
+        if !self.own.entries.iter().any(|entry| is_target_of(entry, id) && entry.is_running) {
+            return;
+        }
+        let excess = outcome.output.len().saturating_sub(MAX_OUTPUT_BYTES);
+        outcome.output = outcome.output.split_off(excess);
+        outcome.output.shrink_to_fit();
+        outcome.is_truncated |= excess > 0;
+        let host = self.host;
+        self.change_target(id, |part| {
+            if part.step == TargetStep::Script {
+                part.outcome = outcome;
+                judge_script(part, host);
+            }
+            Activity::Idle
+        });
+    }
+
+    fn change_target(&mut self, id: JobId, change: impl FnOnce(&mut TargetPart) -> Activity) {
+        if let Some(entry) = self.own.entries.iter_mut().find(|entry| is_target_of(entry, id.run()))
+            && let RunPart::Target(part) = &mut entry.part
+        {
+            entry.is_running = change(part) == Activity::Running;
+            self.store_by(Moment::ZERO);
+        }
+    }
+
+    // ---- this member as the caller ----
+
+    /// Records the start of a run, or that a run of the previous process continues. `date` is the current Unix time.
+    pub fn begin_run(&mut self, id: JobId, params: RunParams, caller: Text, date: Duration) {
+        if params.is_dry {
+            return;
+        }
+        if let Some(entry) = self.own.entries.iter_mut().find(|entry| is_caller_of(entry, id))
+            && let RunPart::Caller(part) = &mut entry.part
+        {
+            part.stop_reason = None;
+            entry.is_running = true;
+            return self.store_by(Moment::ZERO);
+        }
+        let mut part = CallerPart::default();
+        part.unfinished.extend(params.targets.iter().map(Text::from));
+        let payload = params.payload.into();
+        let label = RunLabel { id, date, handler: params.name, payload, caller, user: params.user };
+        self.add(label, RunPart::Caller(part));
+    }
+
+    /// Records a report that the client of a run receives.
+    pub fn record_progress(&mut self, id: JobId, progress: &RunProgress, now: Moment) {
+        let Some(entry) = self.own.entries.iter_mut().find(|entry| is_caller_of(entry, id)) else { return };
+        let RunPart::Caller(part) = &mut entry.part else { return };
+        match progress {
+            RunProgress::Result(names, outcome) => {
+                let members: Vec<Text> = names.iter().map(Text::from).collect();
+                for name in &members {
+                    part.unfinished.remove(name);
+                }
+                match part.results.iter_mut().find(|group| group.outcome == *outcome) {
+                    Some(group) => group.members.extend(members),
+                    None => part.results.push(ResultGroup { outcome: outcome.clone(), members }),
+                }
+                self.store_by(now + RESULT_STORE_DELAY);
+            }
+            RunProgress::Done(error) => {
+                part.stop_reason = error.as_ref().map(|why| why.to_string().into());
+                entry.is_running = false;
+                self.store_by(Moment::ZERO);
+            }
+            _ => {}
+        }
+    }
+
+    // ---- limits and storage ----
+
+    fn add(&mut self, mut label: RunLabel, part: RunPart) {
+        if let Some(beginning) = label.payload.as_bytes().get(..MAX_PAYLOAD_BYTES) {
+            label.payload = beginning.into();
+        }
+        while self.own.entries.len() >= MAX_HISTORY_ENTRIES {
+            self.own.entries.remove(self.next_to_evict());
+        }
+        self.own.entries.push(HistoryEntry { label, is_running: true, part });
+        self.store_by(Moment::ZERO);
+    }
+
+    /// Returns the position of the oldest entry that is not running, or else of the oldest one.
+    fn next_to_evict(&self) -> usize {
+        self.own.entries.iter().position(|entry| !entry.is_running).unwrap_or(0)
+    }
+
+    fn store_by(&mut self, latest: Moment) {
+        self.store_at = Some(self.next_deadline().min(latest));
+    }
+
+    /// Returns when [`History::flush`] has to be called next.
+    pub fn next_deadline(&self) -> Moment {
+        self.store_at.unwrap_or(Moment::NEVER)
+    }
+
+    /// Applies the limits in bytes. Returns the new content of the file, if the agent has one and entries have changed.
+    pub fn flush(&mut self) -> Option<Vec<u8>> {
+        self.store_at.take()?;
+        let mut encoded = Vec::new();
+        self.own.entries.retain(|entry| {
+            let bytes = encode_entry(entry);
+            let fits = bytes.len() <= MAX_ENTRY_BYTES;
+            if fits {
+                encoded.push(bytes);
+            }
+            fits
+        });
+        while encoded.iter().map(Vec::len).sum::<usize>() > MAX_HISTORY_BYTES {
+            let at = self.next_to_evict();
+            self.own.entries.remove(at);
+            encoded.remove(at);
+        }
+        (self.own.storage != HistoryStorage::Memory).then(|| encode_file(&encoded))
+    }
+
+    // ---- responses ----
+
+    /// Handles the query `_serf_jobs`. An invalid request gets no response.
+    pub fn handle_request(&mut self, query: &Query, now: Moment) -> Option<JobResponse> {
+        let key = query.key();
+        self.recent_streams.retain(|stream| now < stream.sent + STREAM_PAUSE);
+        if self.recent_streams.len() >= MAX_RECENT_STREAMS
+            || self.recent_streams.iter().any(|stream| stream.key == key)
+        {
+            return None;
+        }
+        let payload = self.encode_selection(decode_request(&query.payload).ok()?);
+        let mut stream_deadline = None;
+        if payload.len() > MAX_DATAGRAM_STATE {
+            self.recent_streams.push(RecentStream { key, sent: now });
+            stream_deadline = Some(now + RESPONSE_TIME);
+        }
+        Some(JobResponse { key, to: query.source.clone(), payload, stream_deadline })
+    }
+
+    pub(super) fn encode_selection(&self, request: HistoryRequest) -> Vec<u8> {
+        let mut runs = Vec::new();
+        match request.runs {
+            RunSelection::One(id) => runs.push(id),
+            RunSelection::Newest(count) => {
+                for entry in self.own.entries.iter().rev() {
+                    if runs.len() < count && !runs.contains(&entry.label.id) {
+                        runs.push(entry.label.id);
+                    }
+                }
+            }
+        }
+        let selected = self.own.entries.iter().filter(|entry| runs.contains(&entry.label.id));
+        let entries: Vec<Vec<u8>> = selected.map(|entry| encode_entry(&redact(entry, request))).collect();
+        encode_response(&entries, &self.own.drained_for, self.own.storage)
+    }
+}
+
+/// Whether the agent goes on working on a job.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Activity {
+    Running,
+    Idle,
+}
+
+fn is_target_of(entry: &HistoryEntry, run: JobId) -> bool {
+    entry.label.id == run && matches!(entry.part, RunPart::Target(_))
+}
+
+fn is_caller_of(entry: &HistoryEntry, run: JobId) -> bool {
+    entry.label.id == run && matches!(entry.part, RunPart::Caller(_))
+}
+
+/// Moves a target whose script has ended to the step that follows from the outcome and from the boot of the host.
+fn judge_script(part: &mut TargetPart, host: HostFacts) {
+    if part.reboot {
+        match judge_reboot(&part.outcome, RebootEvidence::on_target(part.boot, host)) {
+            RebootVerdict::AwaitsBoot => {
+                part.step = TargetStep::Reboot;
+                return;
+            }
+            RebootVerdict::Succeeded => count_as_success(&mut part.outcome),
+            RebootVerdict::Failed => {}
+        }
+    }
+    let awaits_check = part.has_check && part.outcome.result == JobResult::Ok;
+    part.step = if awaits_check { TargetStep::Check } else { TargetStep::Done };
+}
+
+/// Replaces the result of a script that the reboot of its host has ended.
+fn count_as_success(outcome: &mut JobOutcome) {
+    if outcome.result != JobResult::Ok {
+        outcome.result = JobResult::Ok;
+        outcome.exit_status = None;
+        outcome.signal = None;
+        outcome.message = "the host has rebooted before the script ended".into();
+    }
+}
+
+/// Returns a copy of the entry without the texts that the request does not ask for, or has no right to.
+fn redact(entry: &HistoryEntry, request: HistoryRequest) -> HistoryEntry {
+    let mut entry = entry.clone();
+    let is_reader = request.audience == Audience::Reader;
+    if let RunPart::Target(part) = &mut entry.part
+        && (is_reader || matches!(request.runs, RunSelection::Newest(_)))
+    {
+        part.outcome.output = Vec::new();
+        part.outcome.is_truncated = false;
+    }
+    if is_reader {
+        entry.label.payload = Text::default();
+        match &mut entry.part {
+            RunPart::Target(part) => part.outcome.message = Text::default(),
+            RunPart::Caller(part) => {
+                part.stop_reason = part.stop_reason.as_ref().map(|_| Text::default());
+                part.results.iter_mut().for_each(|group| group.outcome.message = Text::default());
+            }
+        }
+    }
+    entry
+}
+
+#[cfg(test)]
+mod tests;

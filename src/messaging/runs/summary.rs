@@ -1,0 +1,165 @@
+//! Combines the histories of members into one summary for each run.
+//!
+//! The result of a target is the one that the caller has reported, because only the caller sees a whole turn. The
+//! target's own entry counts if the caller has no result, or has lost track of the target. A target without either is
+//! never a success.
+
+use crate::model::{
+    HistoryEntry, JobOutcome, JobResult, MemberHistory, RunLabel, RunPart, TargetPart, TargetStep, Text,
+    compact,
+};
+use std::collections::BTreeSet;
+
+/// History that a member has sent.
+#[derive(Clone, Debug)]
+pub struct ReceivedHistory {
+    pub member: Text,
+    pub history: MemberHistory,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RunSummary {
+    pub label: RunLabel,
+    pub state: RunState,
+    /// Selected members that the run has had as targets, ordered by name.
+    pub targets: Vec<TargetSummary>,
+}
+
+/// State of a run according to its caller.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RunState {
+    Running,
+    Ended,
+    /// The run has failed as a whole, for this reason. The reason is empty for clients that may only read.
+    Stopped(Text),
+    /// The caller's entry is missing, so the run may have had further targets.
+    Unknown,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TargetSummary {
+    pub name: Text,
+    pub state: TargetState,
+    /// Whether the target has sent an entry. Otherwise its output is unknown.
+    pub has_entry: bool,
+    /// Whether the host is still drained for this run.
+    pub is_drained: bool,
+}
+
+/// State of a run on one target. Reports sort the states in the order of these variants.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum TargetState {
+    Ended(JobOutcome),
+    Running,
+    /// The run goes on, and the target has reported no job.
+    Waiting,
+}
+
+/// Entry, with the member that has sent it.
+#[derive(Clone, Copy)]
+struct Source<'a> {
+    sender: &'a ReceivedHistory,
+    entry: &'a HistoryEntry,
+}
+
+/// Mention of a target in an entry.
+enum Mention<'a> {
+    /// The caller has selected the target, and has no result.
+    Unfinished,
+    Reported(&'a JobOutcome),
+    Own(Source<'a>, &'a TargetPart),
+}
+
+/// Returns the runs that have had one of the `selected` members as a target, the newest first.
+pub fn summarize_runs(histories: &[ReceivedHistory], selected: &BTreeSet<Text>) -> Vec<RunSummary> {
+    let mut sources = Vec::new();
+    for sender in histories {
+        sources.extend(sender.history.entries.iter().map(|entry| Source { sender, entry }));
+    }
+    // The oldest entry of a run comes first. It dates the run if the caller's entry is missing.
+    compact::sort_by_key(&mut sources, |source| (source.entry.label.id, source.entry.label.date));
+    let mut runs = Vec::new();
+    for of_run in sources.chunk_by(|a, b| a.entry.label.id == b.entry.label.id) {
+        runs.extend(summarize_run(of_run, selected).filter(|run| !run.targets.is_empty()));
+    }
+    compact::sort_by(&mut runs, |a, b| b.label.date.cmp(&a.label.date));
+    runs
+}
+
+fn summarize_run(sources: &[Source], selected: &BTreeSet<Text>) -> Option<RunSummary> {
+    let mut label = &sources.first()?.entry.label;
+    let mut state = RunState::Unknown;
+    let mut mentions: Vec<(&Text, Mention)> = Vec::new();
+    for source in sources {
+        match &source.entry.part {
+            RunPart::Target(part) => mentions.push((&source.sender.member, Mention::Own(*source, part))),
+            RunPart::Caller(part) => {
+                label = &source.entry.label;
+                state = match &part.stop_reason {
+                    Some(why) => RunState::Stopped(why.clone()),
+                    None if source.entry.is_running => RunState::Running,
+                    None => RunState::Ended,
+                };
+                mentions.extend(part.unfinished.iter().map(|name| (name, Mention::Unfinished)));
+                for group in &part.results {
+                    mentions
+                        .extend(group.members.iter().map(|name| (name, Mention::Reported(&group.outcome))));
+                }
+            }
+        }
+    }
+    mentions.retain(|(name, _)| selected.contains(*name));
+    compact::sort_by_key(&mut mentions, |(name, _)| *name);
+    let of_targets = mentions.chunk_by(|a, b| a.0 == b.0);
+    let targets = of_targets.filter_map(|mentions| summarize_target(mentions, &state)).collect();
+    Some(RunSummary { label: label.clone(), state, targets })
+}
+
+fn summarize_target(mentions: &[(&Text, Mention)], run: &RunState) -> Option<TargetSummary> {
+    let mut reported = None;
+    let mut own = None;
+    let mut is_drained = false;
+    for (_, mention) in mentions {
+        match mention {
+            Mention::Unfinished => {}
+            Mention::Reported(outcome) => reported = Some(*outcome),
+            Mention::Own(Source { sender, entry }, part) => {
+                own = Some(OwnView { part, is_running: entry.is_running });
+                is_drained = sender.history.drained_for.contains(&entry.label.id);
+            }
+        }
+    }
+    let mut state = decide_state(reported, own, run);
+    if let (TargetState::Ended(outcome), Some(own)) = (&mut state, own) {
+        outcome.output.clone_from(&own.part.outcome.output);
+        outcome.is_truncated = own.part.outcome.is_truncated;
+    }
+    Some(TargetSummary { name: mentions.first()?.0.clone(), state, has_entry: own.is_some(), is_drained })
+}
+
+/// What a target reports about its own job.
+#[derive(Clone, Copy)]
+struct OwnView<'a> {
+    part: &'a TargetPart,
+    is_running: bool,
+}
+
+fn decide_state(reported: Option<&JobOutcome>, own: Option<OwnView>, run: &RunState) -> TargetState {
+    let lost = |why: &str| TargetState::Ended(JobResult::Lost.with_message(why));
+    let is_turn_open = reported.is_none() && *run == RunState::Running;
+    match (reported, own) {
+        (Some(outcome), _) if outcome.result != JobResult::Lost => TargetState::Ended(outcome.clone()),
+        (_, Some(own)) if own.is_running || is_turn_open => TargetState::Running,
+        (_, Some(own)) if own.part.step == TargetStep::Done => TargetState::Ended(own.part.outcome.clone()),
+        (Some(outcome), _) => TargetState::Ended(outcome.clone()),
+        (None, None) if is_turn_open => TargetState::Waiting,
+        (None, None) => lost("no result is recorded"),
+        (None, Some(own)) => match own.part.step {
+            TargetStep::Script => lost("the agent has stopped before the script had a result"),
+            TargetStep::Reboot => lost("the script has ended, but the host has not rebooted"),
+            TargetStep::Check | TargetStep::Done => {
+                lost("the script has succeeded, but the check has no result")
+            }
+        },
+    }
+}

@@ -1,0 +1,154 @@
+//! Collects the histories of members for `serf jobs`.
+//!
+//! The query `_serf_jobs` goes directly to each member, and is repeated until the member responds. It is not broadcast,
+//! because most responses need TCP, and a thousand simultaneous connections would overflow the listener of this agent.
+
+use crate::membership::Members;
+use crate::model::{Audience, HistoryRequest, Moment, NodeName, QueryKey};
+use crate::wire::message::{Query, QueryFilter};
+use crate::wire::payload::history::encode_request;
+use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
+
+/// Name of the internal query that asks a member for its history.
+pub const JOBS_QUERY: &str = "_serf_jobs";
+/// Time that a member has for its response, from the first query to that member.
+pub(super) const RESPONSE_TIME: Duration = Duration::from_secs(3);
+/// Time after which a query counts as lost, and no longer keeps the next member from being asked.
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+/// Maximum number of queries that await their responses. It is below the limit of inbound streams, so that syncs and
+/// joins continue.
+const MAX_OPEN_QUERIES: usize = 96;
+
+/// Parameters of a survey.
+#[derive(Clone, Debug)]
+pub struct SurveyParams {
+    pub members: Vec<NodeName>,
+    pub request: HistoryRequest,
+}
+
+/// The selected members of a survey, divided by whether they can be asked.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SurveyPlan {
+    pub asked: Vec<NodeName>,
+    /// Members that have failed or left.
+    pub down: Vec<NodeName>,
+    /// Members whose program keeps no history.
+    pub unsupported: Vec<NodeName>,
+    pub audience: Audience,
+}
+
+/// Member whose response is missing.
+#[derive(Debug)]
+struct Respondent {
+    name: NodeName,
+    /// End of [`RESPONSE_TIME`]. It is [`Moment::NEVER`] until the first query is sent.
+    give_up_at: Moment,
+    retry_at: Moment,
+}
+
+#[derive(Debug)]
+pub struct Survey {
+    key: QueryKey,
+    request: HistoryRequest,
+    missing: BTreeSet<NodeName>,
+    /// Members that get a query as soon as there is room in `open`.
+    queue: VecDeque<Respondent>,
+    /// Members with an open query, in the order of their retries.
+    open: VecDeque<Respondent>,
+}
+
+impl Survey {
+    /// Creates a survey, which starts with [`Survey::tick`].
+    pub fn new(params: SurveyParams, key: QueryKey, members: &Members) -> (Survey, SurveyPlan) {
+        let request = params.request;
+        let mut plan = SurveyPlan {
+            asked: Vec::new(),
+            down: Vec::new(),
+            unsupported: Vec::new(),
+            audience: request.audience,
+        };
+        let mut survey =
+            Survey { key, request, missing: BTreeSet::new(), queue: VecDeque::new(), open: VecDeque::new() };
+        for name in params.members {
+            match members.row(&name).filter(|row| row.is_active()) {
+                None => plan.down.push(name),
+                Some(row) if !row.versions.supports_history() => plan.unsupported.push(name),
+                Some(_) => {
+                    plan.asked.push(name.clone());
+                    survey.missing.insert(name.clone());
+                    survey.queue.push_back(Respondent {
+                        name,
+                        give_up_at: Moment::NEVER,
+                        retry_at: Moment::ZERO,
+                    });
+                }
+            }
+        }
+        (survey, plan)
+    }
+
+    pub fn key(&self) -> QueryKey {
+        self.key
+    }
+
+    pub fn audience(&self) -> Audience {
+        self.request.audience
+    }
+
+    /// Returns whether each member has responded, or has used up its time.
+    pub fn is_done(&self) -> bool {
+        self.missing.is_empty()
+    }
+
+    /// Returns when [`Survey::tick`] has to be called next.
+    pub fn next_deadline(&self) -> Moment {
+        self.open.front().map_or(Moment::NEVER, |respondent| respondent.retry_at)
+    }
+
+    /// Records the response of a member. Returns false for a duplicate, and for a member that was not asked. Call
+    /// [`Survey::tick`] afterwards.
+    pub fn accept_response(&mut self, from: &NodeName) -> bool {
+        self.open.retain(|respondent| respondent.name != *from);
+        self.missing.remove(from)
+    }
+
+    /// Gives up on members that have used up their time. Returns the queries to send, each with its receiver.
+    pub fn tick(&mut self, members: &Members, now: Moment) -> Vec<(NodeName, Query)> {
+        while self.next_deadline() <= now
+            && let Some(respondent) = self.open.pop_front()
+        {
+            if now < respondent.give_up_at {
+                self.queue.push_back(respondent);
+            } else {
+                self.missing.remove(&respondent.name);
+            }
+        }
+        let mut queries = Vec::new();
+        while self.open.len() < MAX_OPEN_QUERIES
+            && let Some(Respondent { name, give_up_at, .. }) = self.queue.pop_front()
+        {
+            if self.missing.contains(&name) {
+                queries.push((name.clone(), self.build_query(&name, members)));
+                let give_up_at = give_up_at.min(now + RESPONSE_TIME);
+                self.open.push_back(Respondent { name, give_up_at, retry_at: now + RETRY_INTERVAL });
+            }
+        }
+        queries
+    }
+
+    fn build_query(&self, to: &NodeName, members: &Members) -> Query {
+        Query {
+            ltime: self.key.ltime,
+            id: self.key.id,
+            source: members.local_source(),
+            filters: vec![QueryFilter::Nodes(vec![to.clone()])],
+            ack: false,
+            no_broadcast: true,
+            relay_factor: 0,
+            timeout_ms: RESPONSE_TIME.as_millis() as u64,
+            name: JOBS_QUERY.into(),
+            payload: encode_request(self.request),
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! The history of a member: its parts in the recent runs of `serf run`, which `serf jobs` lists.
+
+use super::job::{JobId, JobOutcome};
+use super::text::Text;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// Facts that identify a run for a reader.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RunLabel {
+    pub id: JobId,
+    /// Unix time at which the run has begun on this member.
+    pub date: Duration,
+    pub handler: Text,
+    pub payload: Text,
+    pub caller: Text,
+    /// User on the caller's host. An agent without `rpc_users` does not look up its users.
+    pub user: Option<Text>,
+}
+
+/// Part of a member in one run. A member that is both the caller and a target has two entries.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HistoryEntry {
+    pub label: RunLabel,
+    /// Whether the current process of the agent is working on this part.
+    pub is_running: bool,
+    pub part: RunPart,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RunPart {
+    Target(TargetPart),
+    Caller(CallerPart),
+}
+
+/// Progress of a run on one of its targets, as far as the target itself can observe it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TargetPart {
+    pub step: TargetStep,
+    /// Outcome of the steps before `step`, with the end of the script's output.
+    pub outcome: JobOutcome,
+    pub reboot: bool,
+    pub has_check: bool,
+    /// Boot of the host in which the job has arrived.
+    pub boot: Option<u64>,
+}
+
+/// First step of a target that has no result yet.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum TargetStep {
+    #[default]
+    Script,
+    Reboot,
+    Check,
+    Done,
+}
+
+/// Results that the caller of a run has reported to its client. Only the caller has those of the targets that were down
+/// or skipped.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CallerPart {
+    pub results: Vec<ResultGroup>,
+    /// Targets without a result.
+    pub unfinished: BTreeSet<Text>,
+    /// Reason why the run has failed as a whole.
+    pub stop_reason: Option<Text>,
+}
+
+/// Targets with the same outcome. The outcome has no output.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ResultGroup {
+    pub outcome: JobOutcome,
+    pub members: Vec<Text>,
+}
+
+/// Whether a history includes the runs from before the start of its agent.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum HistoryStorage {
+    /// The agent has no snapshot, so its history begins with its start.
+    #[default]
+    Memory,
+    File,
+    /// The agent could not read the file at its start, and has begun a new one.
+    DamagedFile,
+}
+
+/// History of one member, or the requested entries of it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MemberHistory {
+    /// Entries, the oldest first.
+    pub entries: Vec<HistoryEntry>,
+    /// Runs for which the host is drained at present.
+    pub drained_for: Vec<JobId>,
+    pub storage: HistoryStorage,
+}
+
+/// Request for entries of a history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HistoryRequest {
+    pub runs: RunSelection,
+    pub audience: Audience,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RunSelection {
+    /// This number of the newest runs, without their output.
+    Newest(usize),
+    /// The run with this id, with its output.
+    One(JobId),
+}
+
+/// Rights of the client for which a history is requested.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Audience {
+    Operator,
+    /// The client may only read. It gets no payloads and no output, and no messages, because these can quote a check.
+    Reader,
+}

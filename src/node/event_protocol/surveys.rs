@@ -1,0 +1,97 @@
+//! Sends and receives the messages of `serf jobs`. `messaging/runs/survey.rs` describes the protocol.
+
+use super::{EventContext, EventProtocol, EventReply};
+use crate::membership::Transmit;
+use crate::messaging::QueryProgress;
+use crate::messaging::runs::{MAX_HISTORY_BYTES, Survey, SurveyParams};
+use crate::model::{QueryKey, problem};
+use crate::node::inputs::RequestId;
+use crate::wire::message::{Message, Query, QueryResponse};
+
+/// Maximum number of concurrent surveys. It applies separately to the clients that may only read, so that they cannot
+/// lock out the others.
+const MAX_SURVEYS: usize = 8;
+/// Maximum size of a response, in bytes. It leaves room for entries that have grown since the limits were applied.
+const MAX_RESPONSE_BYTES: usize = 2 * MAX_HISTORY_BYTES;
+
+/// Survey, with the request of its client.
+#[derive(Debug)]
+pub(super) struct ClientSurvey {
+    request_id: RequestId,
+    pub(super) survey: Survey,
+}
+
+impl EventProtocol {
+    pub(super) fn start_survey(
+        &mut self,
+        params: SurveyParams,
+        request_id: RequestId,
+        ctx: &mut EventContext,
+    ) {
+        let rivals = self.surveys.iter().filter(|it| it.survey.audience() == params.request.audience);
+        if rivals.count() >= MAX_SURVEYS {
+            let refusal = problem!("too many 'serf jobs' at a time (limit is {MAX_SURVEYS}); try again");
+            return ctx.output.replies.push((request_id, EventReply::SurveyStarted(Err(refusal))));
+        }
+        let key = QueryKey { ltime: self.queries.lamport_time(), id: ctx.rng.u32(..) };
+        let (survey, plan) = Survey::new(params, key, ctx.members);
+        ctx.output.replies.push((request_id, EventReply::SurveyStarted(Ok(plan))));
+        self.surveys.push(ClientSurvey { request_id, survey });
+        self.tick_surveys(ctx);
+    }
+
+    /// Sends the queries that are due, and ends the surveys that are complete.
+    pub(super) fn tick_surveys(&mut self, ctx: &mut EventContext) {
+        let mut queries = Vec::new();
+        self.surveys.retain_mut(|ClientSurvey { request_id, survey }| {
+            queries.extend(survey.tick(ctx.members, ctx.now));
+            if survey.is_done() {
+                ctx.output.replies.push((*request_id, EventReply::Progress(QueryProgress::Done)));
+            }
+            !survey.is_done()
+        });
+        for (to, query) in queries {
+            if to == *ctx.members.local_name() {
+                self.handle_history_request(&query, ctx);
+            } else if let Some(row) = ctx.members.row(&to) {
+                ctx.output.outgoing.transmits.push(Transmit::new(row.target(), vec![Message::from(query)]));
+            }
+        }
+    }
+
+    /// Returns the id of the RPC request whose survey sent this query.
+    pub(super) fn request_id_for_survey(&self, key: QueryKey) -> Option<RequestId> {
+        self.surveys.iter().find(|it| it.survey.key() == key).map(|it| it.request_id)
+    }
+
+    /// Passes the history of a member to the client, which decodes it.
+    pub(super) fn handle_survey_response(&mut self, response: QueryResponse, ctx: &mut EventContext) {
+        let key = response.key();
+        let QueryResponse { from, payload, .. } = response;
+        if let Some(open) = self.surveys.iter_mut().find(|it| it.survey.key() == key)
+            && payload.len() <= MAX_RESPONSE_BYTES
+            && open.survey.accept_response(&from)
+        {
+            let progress = QueryProgress::Response { from, payload };
+            ctx.output.replies.push((open.request_id, EventReply::Progress(progress)));
+            self.tick_surveys(ctx);
+        }
+    }
+
+    /// Handles the query `_serf_jobs`. It bypasses the usual checks for outdated and duplicate queries, because it
+    /// changes nothing.
+    pub(super) fn handle_history_request(&mut self, query: &Query, ctx: &mut EventContext) {
+        if Self::is_direct_query_of_member(query, ctx)
+            && let Some(response) = self.history.handle_request(query, ctx.now)
+        {
+            self.send_job_response(response, ctx);
+        }
+    }
+
+    /// Passes the history to its file, if it has changed.
+    pub(super) fn store_history(&mut self, ctx: &mut EventContext) {
+        if let Some(content) = self.history.flush() {
+            ctx.output.history_file = Some(content);
+        }
+    }
+}

@@ -1,0 +1,46 @@
+//! Records of the command `jobs`. After the reply, the agent streams the histories as the responses to a query.
+
+use crate::messaging::runs::SurveyPlan;
+use crate::model::{Audience, NodeName, Text};
+use crate::rpc::codec::record;
+use std::collections::BTreeMap;
+
+record! {
+    /// Request of `jobs`.
+    pub(crate) JobsCall {
+        /// Names of the members to ask, or empty for all members that have not left.
+        "FilterNodes" filter_nodes: Vec<Text>,
+        /// Regular expressions for tag values, keyed by tag name. An expression has to match the whole value.
+        "FilterTags" filter_tags: BTreeMap<Text, Text>,
+        /// Id of the only run to report, with its output.
+        "ID" id: Option<u32>,
+        /// Without `ID`: number of runs that each member reports.
+        "Last" last: u32,
+    }
+}
+
+record! {
+    /// Body of the reply to `jobs`.
+    pub(crate) JobsReply {
+        /// Members that are asked.
+        "Asked" asked: Vec<Text>,
+        /// Selected members that have failed or left.
+        "Down" down: Vec<Text>,
+        /// Whether the responses lack payloads, messages and output, because the client may only read.
+        "Restricted" restricted: bool,
+        /// Selected members whose program keeps no history.
+        "Unsupported" unsupported: Vec<Text>,
+    }
+}
+
+impl JobsReply {
+    pub(crate) fn new(plan: SurveyPlan) -> JobsReply {
+        let texts = |names: &[NodeName]| names.iter().map(Text::from).collect();
+        JobsReply {
+            asked: texts(&plan.asked),
+            down: texts(&plan.down),
+            restricted: plan.audience == Audience::Reader,
+            unsupported: texts(&plan.unsupported),
+        }
+    }
+}
