@@ -11,6 +11,7 @@
 //! | `dump`, `notify`, `terminal` | | metrics on standard error, notifications to the service manager, messages to the terminal |
 //! | `executor/` | `serf-handlers` | runs event handlers, jobs, checks and the scripts of elections; reaps orphans |
 //! | `floating/` | `serf-handlers` | adds, announces and removes the floating addresses of elections |
+//! | `history` | `serf-history` | the file with the history for `serf jobs` |
 //! | `rpc/`, `requests`, `stats` | `serf-rpc` | RPC connections, and the requests that clients can send |
 //! | `metrics/`, `gauges` | `serf-metrics` | statsd and statsite |
 //! | `http/` | `serf-http` | the HTTP server |

@@ -23,9 +23,9 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
     operands: Operands::Others,
     synopsis: "Lists the recent runs of handlers and their results",
     about: "Asks the members for their records of 'serf run', and lists the runs, the newest first. With the id of \
-            a run, it prints only that run, and adds the end of each output. The exit status is 0 if all \
-            selected members have sent their records, whatever the results are. 'serf help rollouts' explains \
-            the list.",
+            a run, it prints only that run, and adds the end of each output. The exit status is 1 if a \
+            selected member that has not left sends no record. The results do not affect it. 'serf help \
+            rollouts' explains the list.",
     options: &[FORMAT.spec, NODE.spec, TAG.spec, LAST.spec, RPC_ADDR.spec, RPC_AUTH.spec],
 };
 
@@ -48,9 +48,9 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     let call = parse_jobs_call(flags)?;
     let mut client = connect(flags)?;
     let mut responses = ask(&mut client, &call).map_err(describe_error)?;
-    let JobsReply { asked, down, unsupported, restricted } = &responses.reply;
+    let JobsReply { asked, down, left, unsupported, restricted } = &responses.reply;
     let mut selected = BTreeSet::new();
-    selected.extend(asked.iter().chain(down).chain(unsupported).cloned());
+    selected.extend(asked.iter().chain(down).chain(left).chain(unsupported).cloned());
     let detail = match call.id {
         _ if *restricted => Detail::Results,
         Some(_) => Detail::Output,
@@ -60,14 +60,15 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     let drained = responses.histories.iter().filter(|it| !it.history.drained_for.is_empty());
     let drained = drained.map(|it| it.member.clone()).collect();
 
+    let has_filters = !call.filter_nodes.is_empty() || !call.filter_tags.is_empty();
     let summarize = |histories: &[ReceivedHistory]| {
-        let mut runs = summarize_runs(histories, &selected);
+        let mut runs = summarize_runs(histories, has_filters.then_some(&selected));
         runs.truncate(call.last as usize);
         runs
     };
     let mut runs = summarize(&responses.histories);
     // Without filters, each caller that can respond has done so already.
-    if !call.filter_nodes.is_empty() || !call.filter_tags.is_empty() {
+    if has_filters {
         for received in ask_callers(&mut client, &call, &runs, &gaps).map_err(describe_error)? {
             responses.histories.retain(|known| known.member != received.member);
             responses.histories.push(received);
@@ -85,7 +86,7 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
         Some(id) if listing.runs.is_empty() => {
             Err(Failure::Message(format!("No record of the run {id:08x} was found.")))
         }
-        _ if listing.gaps.iter().any(|gap| gap.reason.lacks_response()) => Err(Failure::Printed),
+        _ if listing.gaps.iter().any(|gap| gap.reason.is_failure()) => Err(Failure::Printed),
         _ => Ok(()),
     }
 }
@@ -144,7 +145,7 @@ fn ask_callers(
 ) -> Result<Vec<ReceivedHistory>, ClientError> {
     let incomplete = runs.iter().filter(|run| run.state == RunState::Unknown);
     let mut callers: Vec<Text> = incomplete.map(|run| run.label.caller.clone()).collect();
-    callers.retain(|name| !gaps.iter().any(|gap| gap.name == *name && gap.reason.lacks_response()));
+    callers.retain(|name| !gaps.iter().any(|gap| gap.name == *name && gap.reason.is_failure()));
     if !callers.is_empty() {
         // The agent refuses a request that names a member that has been removed.
         let members = client.members()?;
@@ -163,6 +164,7 @@ fn find_gaps(Responses { reply, histories, unreadable }: &Responses) -> Vec<Gap>
     let mut gaps = Vec::new();
     let mut add = |name: &Text, reason| gaps.push(Gap { name: name.clone(), reason });
     reply.down.iter().for_each(|name| add(name, GapReason::Down));
+    reply.left.iter().for_each(|name| add(name, GapReason::Left));
     reply.unsupported.iter().for_each(|name| add(name, GapReason::Unsupported));
     for name in &reply.asked {
         let at = histories.binary_search_by(|received| received.member.cmp(name));

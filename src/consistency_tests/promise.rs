@@ -1,6 +1,7 @@
 //! Compatibility tests. `tests/promise/surface` lists the names and values that users of released versions rely on.
 //! `tests/promise/samples` contains files and messages that released versions have written.
 
+mod history;
 mod samples;
 mod surface;
 

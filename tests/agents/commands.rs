@@ -296,6 +296,7 @@ fn every_command_explains_a_missing_auth_key() {
         "event deploy",
         "force-leave n2",
         "info",
+        "jobs",
         &join,
         "keys -list",
         "leader",

@@ -1,10 +1,15 @@
 //! The setting `rpc_users`. A thread of the test changes its user, so these tests need root.
 
 use crate::harness::notes::skip;
-use crate::harness::{Agent, Network, Scratch, Signal, run, serf, soon, wait_until};
+use crate::harness::{
+    Agent, Network, Scratch, Signal, command, run, run_command, serf, serf_ctl, soon, wait_until,
+};
 use serde_json::{Value, json};
 use std::io::Write;
 use std::net::TcpStream;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::time::Duration;
 
 const OTHER: u32 = 64_990;
 const NAMED: u32 = 64_991;
@@ -62,7 +67,7 @@ fn other_users_may_send_only_the_commands_that_read() {
     let scratch = Scratch::new("rpc-users");
     let settings = r#"{"rpc_users": ["64991"], "event_handlers": ["query:go=true hunter2"], "checks": {"web": {"script": "echo hunter2"}}}"#;
     let agent = net.agent("n1", 1).settings(&scratch, settings).start();
-    let target = net.agent("n2", 2).flag("-event-handler=query:go=true").join(agent.gossip()).start();
+    let target = net.agent("n2", 2).flag("-event-handler=query:go=cat").join(agent.gossip()).start();
     // The table in the manual is generated from the list of all commands.
     let manual = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/src/manual/rpc.md")).unwrap();
     let rows = manual
@@ -82,7 +87,7 @@ fn other_users_may_send_only_the_commands_that_read() {
     }
     assert_eq!(
         allowed,
-        ["auth", "get-coordinate", "handshake", "members-filtered", "members", "stats", "stop"]
+        ["auth", "get-coordinate", "handshake", "jobs", "members-filtered", "members", "stats", "stop"]
     );
     let mut reader = connect(&agent, OTHER);
     assert_eq!(call(&mut reader, &request("auth", Some(json!({"AuthKey": ""})))), "");
@@ -100,11 +105,30 @@ fn other_users_may_send_only_the_commands_that_read() {
 
     assert_eq!(call(&mut connect(&agent, NAMED), &event()), "");
     agent.wait_logged(1, "Command 'event' from the user '64991'");
-    agent.ctl(&["run", "go"]).expect_success();
+    agent.ctl(&["run", "go", "hunter2"]).expect_success();
     target.wait_logged(1, "begins for the user 'root'");
+    assert_reader_gets_only_results(&agent, &scratch);
 
     let _readers: Vec<TcpStream> = (0..200).map(|_| connect(&agent, OTHER)).collect();
     assert_eq!(call(&mut connect(&agent, NAMED), &event()), "");
+}
+
+/// Checks that `serf jobs` shows the payload and the output `hunter2` to root, but not to another user.
+fn assert_reader_gets_only_results(agent: &Agent, scratch: &Scratch) {
+    let listing = agent.ctl(&["jobs"]).expect_success().to_string();
+    assert!(listing.contains("go \"hunter2\"  started by root on n1"), "{listing}");
+    let id = &listing[..8];
+    assert!(agent.ctl(&["jobs", id]).expect_success().contains("  n2: ok\n      hunter2\n"));
+    // The other user may be unable to reach the folder of the build.
+    let program = scratch.path().join("serf-ctl");
+    assert!(run(Path::new("cp"), [&serf_ctl(), &program]).code() == Some(0));
+    for arguments in [&[][..], &[id], &["-format=json", id]] {
+        let mut reader = command(&program);
+        reader.uid(OTHER).args(["jobs", &format!("-rpc-addr={}", agent.rpc())]).args(arguments);
+        let printed = run_command(reader, Duration::from_secs(60));
+        let text = printed.expect_success();
+        assert!(text.contains("n2") && text.contains("ok") && !text.contains("hunter2"), "{text}");
+    }
 }
 
 #[test]

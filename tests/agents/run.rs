@@ -1,8 +1,9 @@
 //! `serf run`: the selection of the targets, their results, and the report. `rollouts` tests batches, checks and
 //! drains, `restarts` the scripts that restart their agent or host, `turns` when a member is back after its turn,
-//! `signals` how a script finds its agent, and `full_disk` the jobs, drains and tags that cannot be stored.
+//! `history` the command `serf jobs`, `signals` how a script finds its agent, and `full_disk` the jobs, drains and tags that cannot be stored.
 
 mod full_disk;
+mod history;
 mod restarts;
 mod rollouts;
 mod signals;

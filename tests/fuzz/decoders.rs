@@ -157,10 +157,12 @@ pub(crate) fn keyring(bytes: &[u8]) {
     let _ = serf::agent::keys::parse_keyring(bytes);
 }
 
-/// The payloads of internal queries about keys.
+/// The payloads of internal queries about keys, and of those of `serf jobs`.
 pub(crate) fn key_payloads(bytes: &[u8]) {
     let _ = payload::keys::read_key_request(bytes);
     let _ = payload::keys::read_key_response(bytes);
+    let _ = payload::history::decode_request(bytes);
+    let _ = payload::history::decode_response(bytes);
 }
 
 /// Data from a gossip stream in the native dialect. The input is also tested with a valid checksum, because the fuzzer

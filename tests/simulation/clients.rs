@@ -120,7 +120,11 @@ impl World {
                 let delivered = self.processes[pid].listener.record_query_started(request_id, started);
                 self.record_delivery(pid, delivered);
             }
+            EventReply::SurveyStarted(plan) => drop(plan.expect("surveys of the simulator are few")),
             EventReply::Progress(progress) => {
+                if let Some(responses) = self.processes[pid].surveys.get_mut(&request_id) {
+                    return responses.push(progress);
+                }
                 let delivered = self.processes[pid].listener.progress_of(request_id, progress);
                 self.record_delivery(pid, delivered);
             }

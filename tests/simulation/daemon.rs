@@ -7,12 +7,16 @@ use crate::node::Node;
 use crate::process::Pid;
 use crate::world::{Event, Start, World};
 use serf::messaging::event_filter::EventFilter;
-use serf::model::{HostFacts, JobEvent, JobId, JobResult, JobUpdate, Moment, RecoveredJob, Role, Tags, Text};
+use serf::model::{
+    HistoryStorage, HostFacts, JobEvent, JobId, JobResult, JobUpdate, MemberHistory, Moment, RecoveredJob,
+    Role, Tags, Text,
+};
 use serf::node::inputs::EventInput;
 use serf::tasks::{
     Action, DrainFile, DrainWrite, ElectionScript, EventScript, ExecutionEnd, OwnTags, ScriptConfig,
     ScriptId, ScriptInput, Scripts, initial_tags,
 };
+use serf::wire::payload::history::decode_file;
 use std::time::Duration;
 
 /// Time that an interrupted script needs to end.
@@ -67,9 +71,22 @@ impl World {
         let pid = self.start_with(&name, addr, start);
         self.config = usual;
         self.processes[pid].clock.drift = drift;
+        self.restore_history(at, pid);
         self.start_daemon(at, pid, tags);
         self.reload(at, |_| ());
         self.join_somewhere(pid);
+    }
+
+    /// Passes the history for `serf jobs` to a new agent, if its host has a snapshot.
+    fn restore_history(&mut self, at: HostId, pid: Pid) {
+        let host = &self.hosts[at];
+        let stored = match &host.history_file {
+            _ if !host.has_snapshot => return,
+            Some(content) => decode_file(content).expect("the file is intact"),
+            None => MemberHistory { storage: HistoryStorage::File, ..MemberHistory::default() },
+        };
+        let input = EventInput::StoredHistory(Box::new(stored));
+        self.with_node(pid, |node, now, out| node.handle_event_input(input, now, out));
     }
 
     /// Returns the host of a process. A process that has started without scripts gets one.

@@ -92,6 +92,7 @@ pub(crate) struct Host {
     pub has_snapshot: bool,
     pub rejoins_after_leave: bool,
     pub drains: DrainMap,
+    pub history_file: Option<Vec<u8>>,
     /// Whether the disk has no room for new drains, or for the records of jobs.
     pub is_disk_full: bool,
     /// Jobs whose results the agents have logged.
@@ -143,6 +144,7 @@ impl Host {
             maintenance: None,
             has_snapshot: false,
             drains: DrainMap::new(),
+            history_file: None,
             is_disk_full: false,
             logged_jobs: Vec::new(),
             rejoins_after_leave: false,

@@ -64,6 +64,8 @@ pub(crate) struct Outbox {
     pub delivered: Vec<Event>,
     /// Events of `serf run` for the scripts.
     pub job_events: Vec<JobEvent>,
+    /// New content of the file with the history for `serf jobs`.
+    pub history_file: Option<Vec<u8>>,
     /// Whether the scripts have to read the election results again.
     pub elections_changed: bool,
     /// Replies to RPC clients.

@@ -106,6 +106,7 @@ impl Node {
     fn deliver_event_output(&mut self, output: EventOutput, now: Moment, out: &mut Outbox) {
         let EventOutput {
             snapshot_lines,
+            history_file,
             datagram_inputs,
             hashicorp_joined,
             outgoing,
@@ -126,6 +127,7 @@ impl Node {
         self.send_outgoing(outgoing, now, out);
         out.client_replies.extend(replies);
         out.delivered.extend(events);
+        out.history_file = history_file.or(out.history_file.take());
         out.job_events.extend(job_events);
         out.key_changes.extend(key_changes);
         out.name_lost = name_lost.or(out.name_lost.take());

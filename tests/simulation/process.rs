@@ -8,6 +8,7 @@ use crate::node::Node;
 use crate::retry_join::SeedJoin;
 use crate::script_checks::ProcessRecord;
 use crate::streams::StreamEvent;
+use serf::messaging::QueryProgress;
 use serf::messaging::runs::RunProgress;
 use serf::model::{Moment, NodeName};
 use serf::node::inputs::RequestId;
@@ -15,6 +16,7 @@ use serf::node::snapshot::{SnapshotReader, SnapshotState};
 use serf::node::stream_protocol::JoinId;
 use serf::tasks::ScriptInput;
 use serf::wire::seal::SharedKeyring;
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -114,6 +116,8 @@ pub(crate) struct Process {
     pub script_inputs: Vec<ScriptInput>,
     /// Reports about the runs that this process has started.
     pub run_progress: Vec<(RequestId, RunProgress)>,
+    /// Responses to the open requests of `serf jobs`.
+    pub surveys: BTreeMap<RequestId, Vec<QueryProgress>>,
     /// Content of the snapshot file.
     pub snapshot: Vec<u8>,
     /// Keys for encryption, if enabled.
@@ -160,6 +164,7 @@ impl Process {
             has_user_event_handler: false,
             script_inputs: Vec::new(),
             run_progress: Vec::new(),
+            surveys: BTreeMap::new(),
             snapshot: Vec::new(),
             keyring: None,
             lookups: 0,

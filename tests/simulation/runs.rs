@@ -3,6 +3,7 @@
 //! `SERF_SIM_RUNS=2000` runs 2,000 seeds.
 
 mod laws;
+mod listing;
 mod situations;
 pub(crate) mod trial;
 pub(crate) mod turns;
@@ -218,6 +219,11 @@ fn run_with_faults(seed: u64) -> (Tally, Duration) {
     // In this time, callers return, delayed copies of the queries arrive, and waiting jobs get their turn.
     trial.run_for(S(12));
     (0..trial.runs.len()).for_each(|index| _ = trial.finish(index));
+    if let Some(at) =
+        (0..n).find(|at| trial.world.is_running(*at) && trial.world.hosts[*at].release == Release::Current)
+    {
+        trial.check_listing(at);
+    }
     (trial.world.tally, trial.world.now.since(began))
 }
 
@@ -226,6 +232,8 @@ fn laws_hold_under_all_faults() {
     let results = ["ok", "skipped", "timeout", "failed", "lost", "down"];
     let events = [
         "drains",
+        "listed results of callers",
+        "successes that only the target has recorded",
         "ordinary queries",
         "rollouts that met another",
         "scripts that waited",

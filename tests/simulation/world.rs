@@ -500,6 +500,9 @@ impl World {
             self.crash(pid);
         }
         let Process { host: Some(at), script_inputs, .. } = &mut self.processes[pid] else { return };
+        if let Some(content) = out.history_file.filter(|_| !self.hosts[*at].is_disk_full) {
+            self.hosts[*at].history_file = Some(content);
+        }
         script_inputs.extend(out.job_events.into_iter().map(ScriptInput::Job));
         if out.elections_changed || !script_inputs.is_empty() {
             self.calendar.enter(self.now, Event::Host(*at));

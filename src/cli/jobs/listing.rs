@@ -17,12 +17,14 @@ const MAX_LISTED_PAYLOAD: usize = 60;
 /// Indentation of the lines that belong to a run.
 const INDENT: &str = "  ";
 
-/// Texts that the members have sent. Each variant includes those before it.
+/// Texts that the members have sent.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Detail {
     /// The user may only read.
     Results,
+    /// The list of runs has payloads and messages.
     Payloads,
+    /// A single run also has the end of each output.
     Output,
 }
 
@@ -36,6 +38,7 @@ pub(super) struct Gap {
 pub(super) enum GapReason {
     NoSnapshot,
     Damaged,
+    Left,
     Unsupported,
     Unreadable,
     Down,
@@ -43,24 +46,26 @@ pub(super) enum GapReason {
 }
 
 impl GapReason {
-    const ALL: [GapReason; 6] = [
+    const ALL: [GapReason; 7] = [
         GapReason::NoSnapshot,
         GapReason::Damaged,
+        GapReason::Left,
         GapReason::Unsupported,
         GapReason::Unreadable,
         GapReason::Down,
         GapReason::NoResponse,
     ];
 
-    /// Returns whether nothing at all is known from the member.
-    pub(super) fn lacks_response(self) -> bool {
-        !matches!(self, GapReason::NoSnapshot | GapReason::Damaged)
+    /// Returns whether the member belongs to the cluster, and nothing is known from it.
+    pub(super) fn is_failure(self) -> bool {
+        !matches!(self, GapReason::NoSnapshot | GapReason::Damaged | GapReason::Left)
     }
 
     fn as_str(self) -> &'static str {
         match self {
             GapReason::NoSnapshot => "no-snapshot",
             GapReason::Damaged => "damaged",
+            GapReason::Left => "left",
             GapReason::Unsupported => "unsupported",
             GapReason::Unreadable => "unreadable",
             GapReason::Down => "down",
@@ -72,9 +77,10 @@ impl GapReason {
         match self {
             GapReason::NoSnapshot => "No record from before the agent's start (no snapshot)",
             GapReason::Damaged => "No record from before the agent's start (damaged file)",
+            GapReason::Left => "No record (left)",
             GapReason::Unsupported => "No record (an agent of HashiCorp or of an earlier release)",
             GapReason::Unreadable => "No record (unreadable response)",
-            GapReason::Down => "No record (failed or left)",
+            GapReason::Down => "No record (down)",
             GapReason::NoResponse => "No record (no response)",
         }
     }

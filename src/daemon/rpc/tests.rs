@@ -129,7 +129,7 @@ impl RequestExecutor for FakeAgent {
                 self.sender.reply(call_id, RpcReply::from_result::<TagsCall>(result));
             }
             AgentRequest::Event(call) => self.event(call, call_id),
-            AgentRequest::Run(_) => return Some(RpcReply::from_error("no runs")),
+            AgentRequest::Run(_) | AgentRequest::Jobs(..) => return Some(RpcReply::from_error("no runs")),
             AgentRequest::Query(params) => self.query(params, call_id),
             AgentRequest::Respond(query, payload) => {
                 let result = if payload == b"twice" { Err("response already sent") } else { Ok(()) };

@@ -261,7 +261,7 @@ impl History {
         Some(JobResponse { key, to: query.source.clone(), payload, stream_deadline })
     }
 
-    pub(super) fn encode_selection(&self, request: HistoryRequest) -> Vec<u8> {
+    fn encode_selection(&self, request: HistoryRequest) -> Vec<u8> {
         let mut runs = Vec::new();
         match request.runs {
             RunSelection::One(id) => runs.push(id),

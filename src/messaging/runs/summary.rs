@@ -70,8 +70,9 @@ enum Mention<'a> {
     Own(Source<'a>, &'a TargetPart),
 }
 
-/// Returns the runs that have had one of the `selected` members as a target, the newest first.
-pub fn summarize_runs(histories: &[ReceivedHistory], selected: &BTreeSet<Text>) -> Vec<RunSummary> {
+/// Returns the runs that have had one of the `selected` members as a target, the newest first. `None` selects all
+/// targets, including those that are no longer members.
+pub fn summarize_runs(histories: &[ReceivedHistory], selected: Option<&BTreeSet<Text>>) -> Vec<RunSummary> {
     let mut sources = Vec::new();
     for sender in histories {
         sources.extend(sender.history.entries.iter().map(|entry| Source { sender, entry }));
@@ -86,7 +87,7 @@ pub fn summarize_runs(histories: &[ReceivedHistory], selected: &BTreeSet<Text>) 
     runs
 }
 
-fn summarize_run(sources: &[Source], selected: &BTreeSet<Text>) -> Option<RunSummary> {
+fn summarize_run(sources: &[Source], selected: Option<&BTreeSet<Text>>) -> Option<RunSummary> {
     let mut label = &sources.first()?.entry.label;
     let mut state = RunState::Unknown;
     let mut mentions: Vec<(&Text, Mention)> = Vec::new();
@@ -108,7 +109,7 @@ fn summarize_run(sources: &[Source], selected: &BTreeSet<Text>) -> Option<RunSum
             }
         }
     }
-    mentions.retain(|(name, _)| selected.contains(*name));
+    mentions.retain(|(name, _)| selected.is_none_or(|selected| selected.contains(*name)));
     compact::sort_by_key(&mut mentions, |(name, _)| *name);
     let of_targets = mentions.chunk_by(|a, b| a.0 == b.0);
     let targets = of_targets.filter_map(|mentions| summarize_target(mentions, &state)).collect();

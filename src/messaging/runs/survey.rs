@@ -4,7 +4,7 @@
 //! because most responses need TCP, and a thousand simultaneous connections would overflow the listener of this agent.
 
 use crate::membership::Members;
-use crate::model::{Audience, HistoryRequest, Moment, NodeName, QueryKey};
+use crate::model::{Audience, HistoryRequest, Moment, NodeName, QueryKey, Status};
 use crate::wire::message::{Query, QueryFilter};
 use crate::wire::payload::history::encode_request;
 use std::collections::{BTreeSet, VecDeque};
@@ -31,8 +31,9 @@ pub struct SurveyParams {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SurveyPlan {
     pub asked: Vec<NodeName>,
-    /// Members that have failed or left.
+    /// Members that have failed.
     pub down: Vec<NodeName>,
+    pub left: Vec<NodeName>,
     /// Members whose program keeps no history.
     pub unsupported: Vec<NodeName>,
     pub audience: Audience,
@@ -65,14 +66,17 @@ impl Survey {
         let mut plan = SurveyPlan {
             asked: Vec::new(),
             down: Vec::new(),
+            left: Vec::new(),
             unsupported: Vec::new(),
             audience: request.audience,
         };
         let mut survey =
             Survey { key, request, missing: BTreeSet::new(), queue: VecDeque::new(), open: VecDeque::new() };
         for name in params.members {
-            match members.row(&name).filter(|row| row.is_active()) {
-                None => plan.down.push(name),
+            match members.row(&name) {
+                None => plan.left.push(name),
+                Some(row) if row.status() == Status::Failed => plan.down.push(name),
+                Some(row) if !row.is_active() => plan.left.push(name),
                 Some(row) if !row.versions.supports_history() => plan.unsupported.push(name),
                 Some(_) => {
                     plan.asked.push(name.clone());

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 record! {
     /// Request of `jobs`.
     pub(crate) JobsCall {
-        /// Names of the members to ask, or empty for all members that have not left.
+        /// Names of the members to ask, or empty for all members.
         "FilterNodes" filter_nodes: Vec<Text>,
         /// Regular expressions for tag values, keyed by tag name. An expression has to match the whole value.
         "FilterTags" filter_tags: BTreeMap<Text, Text>,
@@ -24,8 +24,10 @@ record! {
     pub(crate) JobsReply {
         /// Members that are asked.
         "Asked" asked: Vec<Text>,
-        /// Selected members that have failed or left.
+        /// Selected members that have failed.
         "Down" down: Vec<Text>,
+        /// Selected members that have left.
+        "Left" left: Vec<Text>,
         /// Whether the responses lack payloads, messages and output, because the client may only read.
         "Restricted" restricted: bool,
         /// Selected members whose program keeps no history.
@@ -39,6 +41,7 @@ impl JobsReply {
         JobsReply {
             asked: texts(&plan.asked),
             down: texts(&plan.down),
+            left: texts(&plan.left),
             restricted: plan.audience == Audience::Reader,
             unsupported: texts(&plan.unsupported),
         }

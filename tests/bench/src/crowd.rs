@@ -9,6 +9,7 @@ use mio::{Events, Interest, Poll, Token};
 use serf::membership::{
     Config, Effects, Members, Profile, SelfDescription, TREE_RING, first_member_in_range, ring_position,
 };
+use serf::messaging::runs::JOBS_QUERY;
 use serf::messaging::user_events::{UserEventSettings, UserEvents};
 use serf::model::{Incarnation, LamportTime, Moment, NodeName, Tags, UserEvent, Versions};
 use serf::node::output::StreamOutput;
@@ -16,7 +17,8 @@ use serf::node::stream_protocol::{StreamContext, StreamEffect, StreamId, StreamP
 use serf::node::table::Table;
 use serf::wire::datagram::Packer;
 use serf::wire::message::{
-    Ack, Alive, Dead, DisseminationMessage, EventHistory, Forward, IHave, Message, Ping, ProbeMessage, Source,
+    Ack, Alive, Dead, DisseminationMessage, EventHistory, Forward, IHave, Message, Ping, ProbeMessage,
+    QueryResponse, ResponseKind, SerfMessage, Source,
 };
 use serf::wire::stream::{self, StreamMessage};
 use serf::wire::{self, Dialect};
@@ -155,6 +157,22 @@ fn read(stream: &mut TcpStream) -> Outcome<Option<(Dialect, StreamMessage)>> {
     }
 }
 
+/// Sends a response over TCP, with the retries of an agent.
+fn send_large_response(to: SocketAddr, response: QueryResponse) {
+    let request = stream::encode(Dialect::Native, &StreamMessage::User(response.into()));
+    let send = || -> Outcome<bool> {
+        let mut stream = TcpStream::connect(to)?;
+        stream.write_all(&request)?;
+        Ok(matches!(read(&mut stream)?, Some((_, StreamMessage::Ack(_)))))
+    };
+    for attempt in 0..6 {
+        if send().unwrap_or(false) {
+            return;
+        }
+        thread::sleep(Duration::from_millis(50 << attempt));
+    }
+}
+
 /// The load on the agent, and the measured response times.
 #[derive(Default)]
 struct Load {
@@ -162,6 +180,8 @@ struct Load {
     pings: u32,
     /// Number of events per second.
     events: u32,
+    /// Response of each simulated member to `serf jobs`.
+    histories: Vec<Vec<u8>>,
     round_trips: Vec<Duration>,
     lost: usize,
 }
@@ -229,6 +249,25 @@ impl Datagrams {
                 }
                 Message::Dissemination(DisseminationMessage::IHave(have)) if have.wants_response => {
                     Message::from(DisseminationMessage::from(IHave { ids: have.ids, wants_response: false }))
+                }
+                Message::Serf(SerfMessage::Query(query)) if query.name == JOBS_QUERY => {
+                    let response = QueryResponse {
+                        ltime: query.ltime,
+                        id: query.id,
+                        from: name(at as u32 + 1),
+                        kind: ResponseKind::Payload,
+                        payload: self
+                            .load
+                            .lock()
+                            .expect("no panic")
+                            .histories
+                            .get(at)
+                            .ok_or("no history")?
+                            .clone(),
+                        is_relayed: false,
+                    };
+                    thread::spawn(move || send_large_response(query.source.addr, response));
+                    continue;
                 }
                 _ => continue,
             };
@@ -358,6 +397,12 @@ impl Crowd {
     /// Pings the agent once per second, as the members of an idle cluster do.
     pub fn start_pinging(&self) {
         self.load.lock().expect("no panic").pings = 1;
+    }
+
+    /// Lets the simulated members respond to `serf jobs`. `history` returns the response of the member with a number.
+    pub fn set_histories(&self, history: fn(u32) -> Vec<u8>) {
+        let members = self.table.lock().expect("no panic").members.num_active() as u32;
+        self.load.lock().expect("no panic").histories = (1..=members).map(history).collect();
     }
 
     /// Makes a member fail: it responds no more, and the others declare it dead. `agent` is the address of the agent.

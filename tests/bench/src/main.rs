@@ -7,6 +7,7 @@ mod cluster;
 mod crowd;
 mod dns;
 mod idle_crowd;
+mod jobs;
 mod run;
 mod scenarios;
 mod takeover;
@@ -30,6 +31,7 @@ fn main() -> ExitCode {
     let done = match arguments.opt_value_from_str("--crowd") {
         Ok(Some(members)) => run_crowd(&mut arguments, members),
         Ok(None) if arguments.contains("--dns") => run_alone(&mut arguments, "", dns::measure),
+        Ok(None) if arguments.contains("--jobs") => run_alone(&mut arguments, "", jobs::measure),
         Ok(None) if arguments.contains("--run") => run_alone(&mut arguments, "", run::measure),
         Ok(None) if arguments.contains("--takeover") => {
             arguments.values_from_str("--part").map_err(Into::into).and_then(|parts: Vec<String>| {

@@ -12,7 +12,7 @@
 //! `World::start_script` checks that no two copies of a handler overlap.
 
 use super::trial::{Effect, Run, STEP, Trial};
-use crate::host::{CHECK, Execution, Fact, HostId};
+use crate::host::{CHECK, Execution, Fact, Host, HostId};
 use crate::process::Pid;
 use crate::releases::Release;
 use serf::messaging::runs::{BatchSize, RunProgress};
@@ -39,6 +39,14 @@ pub(crate) struct Truth {
 }
 
 impl Truth {
+    /// Returns whether the script has succeeded or was ended by its reboot, and the check has passed afterwards.
+    pub(super) fn has_succeeded(&self, run: &Run, host: &Host) -> bool {
+        let Some(script) = self.script.as_ref().filter(|script| script.has_ended) else { return false };
+        let is_ok = script.outcome.result == JobResult::Ok;
+        let has_script_succeeded = is_ok || run.params.reboot && script.boot != host.boot;
+        has_script_succeeded && (run.params.check.is_none() || self.has_passed_check)
+    }
+
     fn is_waiting(&self) -> bool {
         self.queued > Moment::ZERO && self.script.is_none()
     }

@@ -1,1 +1,231 @@
+//! Tests of the history, of the survey that collects it, and of the summary that follows from it.
 
+use super::*;
+use crate::membership::tests::{MS, S, TestMember, name};
+use crate::messaging::runs::{ReceivedHistory, RunState, Survey, SurveyParams, TargetState, summarize_runs};
+use crate::model::{JobOptions, LamportTime, NodeName};
+use crate::wire::payload::history::{decode_file, decode_response};
+
+const RUN: JobId = JobId(4);
+const CHECK_JOB: JobId = JobId(5);
+const KEY: QueryKey = QueryKey { ltime: LamportTime(1), id: 7 };
+const ALL_RUNS: HistoryRequest =
+    HistoryRequest { runs: RunSelection::Newest(usize::MAX), audience: Audience::Operator };
+
+fn started(stored: MemberHistory, boot: u64) -> History {
+    let mut history = History::default();
+    history.restore(stored);
+    history.handle_update(&JobUpdate::Host(HostFacts { boot: Some(boot), keeps_jobs: true }));
+    history
+}
+
+fn empty() -> History {
+    started(MemberHistory { storage: HistoryStorage::File, ..MemberHistory::default() }, 1)
+}
+
+/// Returns the history of the next agent, which starts in this boot of the host.
+fn restart(mut history: History, boot: u64) -> History {
+    history.store_by(Moment::ZERO);
+    started(decode_file(&history.flush().unwrap()).unwrap(), boot)
+}
+
+fn accept(history: &mut History, id: JobId, options: JobOptions) {
+    let label = RunLabel { id, payload: "secret".into(), caller: "caller".into(), ..RunLabel::default() };
+    history.record_job(JobNote::ScriptAccepted { label, options }, S(id.0.into()));
+}
+
+fn end(history: &mut History, id: JobId, outcome: JobOutcome) {
+    history.record_job(JobNote::ScriptEnded(id, outcome), Duration::ZERO);
+}
+
+fn begin(history: &mut History, id: JobId, targets: Vec<NodeName>) {
+    let params = RunParams { targets, payload: "secret".into(), ..RunParams::default() };
+    history.begin_run(id, params, "caller".into(), S(1));
+}
+
+fn report(history: &mut History, target: &str, outcome: JobOutcome) {
+    history.record_progress(RUN, &RunProgress::Result(vec![name(target)], outcome), Moment::ZERO);
+}
+
+fn ids(history: &History, request: HistoryRequest) -> Vec<u32> {
+    let response = decode_response(&history.encode_selection(request)).unwrap();
+    response.entries.iter().map(|entry| entry.label.id.0).collect()
+}
+
+/// Returns the state of the only run, and that of its target `a`, according to these histories.
+fn summarize(histories: &[(&str, &History)]) -> (RunState, String) {
+    let receive = |(member, history): &(&str, &History)| ReceivedHistory {
+        member: (*member).into(),
+        history: decode_response(&history.encode_selection(ALL_RUNS)).unwrap(),
+    };
+    let histories: Vec<_> = histories.iter().map(receive).collect();
+    let [run] = &summarize_runs(&histories, Some(&["a".into()].into()))[..] else { panic!("{histories:?}") };
+    let state = match &run.targets[0].state {
+        TargetState::Ended(outcome) => outcome.to_string(),
+        TargetState::Running => "running".into(),
+        TargetState::Waiting => "waiting".into(),
+    };
+    (run.state.clone(), state)
+}
+
+fn own_state(history: &History) -> String {
+    summarize(&[("a", history)]).1
+}
+
+#[test]
+fn target_alone_reports_a_success_only_after_its_reboot_and_its_check() {
+    let mut a = empty();
+    accept(&mut a, RUN, JobOptions { reboot: true, check: Some("web".into()), ..JobOptions::default() });
+    assert_eq!(summarize(&[("a", &a)]), (RunState::Unknown, "running".into()));
+    let mut a = restart(a, 1);
+    assert_eq!(own_state(&a), "lost (the agent has stopped before the script had a result)");
+    a.record_job(JobNote::Recovered(RUN), Duration::ZERO);
+    assert_eq!(own_state(&a), "running");
+    let cut_off = JobOutcome { signal: Some(15), ..JobResult::Failed.with_message("") };
+    end(&mut a, RUN, cut_off.clone());
+    let a = restart(a, 1);
+    assert_eq!(own_state(&a), "lost (the script has ended, but the host has not rebooted)");
+    let mut a = restart(a, 2);
+    assert_eq!(own_state(&a), "lost (the script has succeeded, but the check has no result)");
+    a.record_job(JobNote::CheckAccepted(CHECK_JOB), Duration::ZERO);
+    assert_eq!(own_state(&a), "running");
+    a.record_job(JobNote::CheckEnded(CHECK_JOB, JobOutcome::default()), Duration::ZERO);
+    assert_eq!(own_state(&a), "ok");
+
+    // Each later agent recovers the files of the job.
+    let mut a = restart(a, 3);
+    a.record_job(JobNote::Recovered(RUN), Duration::ZERO);
+    end(&mut a, RUN, cut_off);
+    assert_eq!((own_state(&a), a.flush()), ("ok".into(), None));
+}
+
+#[test]
+fn result_of_the_caller_counts_unless_the_caller_has_lost_the_target() {
+    let mut a = empty();
+    accept(&mut a, RUN, JobOptions::default());
+    end(&mut a, RUN, JobOutcome::default());
+    for (reported, with_target, alone) in
+        [(JobResult::Timeout, "timeout", "timeout"), (JobResult::Lost, "ok", "lost")]
+    {
+        let mut caller = empty();
+        begin(&mut caller, RUN, vec![name("a")]);
+        assert_eq!(summarize(&[("caller", &caller)]), (RunState::Running, "waiting".into()));
+        assert_eq!(summarize(&[("a", &a), ("caller", &caller)]).1, "running");
+        report(&mut caller, "a", reported.with_message(""));
+        caller.record_progress(RUN, &RunProgress::Done(None), Moment::ZERO);
+        assert_eq!(summarize(&[("a", &a), ("caller", &caller)]), (RunState::Ended, with_target.into()));
+        assert_eq!(summarize(&[("caller", &caller)]).1, alone);
+    }
+}
+
+#[test]
+fn run_stops_with_its_agent_unless_it_is_resumed() {
+    let mut caller = empty();
+    begin(&mut caller, RUN, vec![name("a"), name("caller")]);
+    let mut caller = restart(caller, 1);
+    let stopped = RunState::Stopped("the agent of the caller has stopped".into());
+    assert_eq!(summarize(&[("caller", &caller)]), (stopped, "lost (no result is recorded)".into()));
+    begin(&mut caller, RUN, vec![name("caller")]);
+    assert_eq!(summarize(&[("caller", &caller)]), (RunState::Running, "waiting".into()));
+}
+
+#[test]
+fn reader_gets_no_payload_no_output_and_no_message() {
+    let mut history = empty();
+    let outcome = JobResult::Failed.with_message("secret");
+    begin(&mut history, RUN, vec![name("a")]);
+    report(&mut history, "a", outcome.clone());
+    history.record_progress(RUN, &RunProgress::Done(Some("secret".into())), Moment::ZERO);
+    accept(&mut history, RUN, JobOptions::default());
+    end(&mut history, RUN, JobOutcome { output: "secret".into(), ..outcome });
+    for (runs, audience, secrets) in [
+        (RunSelection::One(RUN), Audience::Operator, 6),
+        (RunSelection::Newest(1), Audience::Operator, 5),
+        (RunSelection::One(RUN), Audience::Reader, 0),
+        (RunSelection::Newest(1), Audience::Reader, 0),
+    ] {
+        let request = HistoryRequest { runs, audience };
+        let response = history.encode_selection(request);
+        assert_eq!(response.windows(6).filter(|bytes| bytes == b"secret").count(), secrets, "{request:?}");
+        assert_eq!(ids(&history, request), [4, 4]);
+    }
+}
+
+#[test]
+fn limits_evict_the_oldest_entries_that_are_not_running() {
+    for output_size in [0, 100_000] {
+        let mut history = empty();
+        accept(&mut history, JobId(0), JobOptions::default());
+        for id in (1..=300).map(|number| JobId(4 * number)) {
+            accept(&mut history, id, JobOptions::default());
+            let output = [vec![b'a'; output_size], b"end".to_vec()].concat();
+            end(&mut history, id, JobOutcome { output, ..JobOutcome::default() });
+        }
+        // The entry of this caller alone is larger than the whole history.
+        begin(&mut history, JobId(2000), (0..30_000).map(|number| name(format!("host-{number}"))).collect());
+        let file = history.flush().unwrap();
+        let kept = ids(&history, ALL_RUNS);
+        assert!(file.len() < MAX_HISTORY_BYTES + 1024, "{}", file.len());
+        assert!((100..=MAX_HISTORY_ENTRIES).contains(&kept.len()), "{}", kept.len());
+        assert_eq!(kept.first(), Some(&0));
+        assert_eq!(ids(&history, HistoryRequest { runs: RunSelection::Newest(2), ..ALL_RUNS }), [1196, 1200]);
+        let RunPart::Target(last) = decode_file(&file).unwrap().entries.pop().unwrap().part else { panic!() };
+        assert!(last.outcome.output.ends_with(b"end") && last.outcome.is_truncated == (output_size > 0));
+    }
+}
+
+#[test]
+fn any_damage_to_the_file_is_noticed() {
+    let mut history = empty();
+    accept(&mut history, RUN, JobOptions::default());
+    let file = history.flush().unwrap();
+    for at in 0..file.len() {
+        let mut damaged = file.clone();
+        damaged[at] ^= 1;
+        assert!(decode_file(&damaged).is_err() && decode_file(&file[..at]).is_err(), "{at}");
+    }
+}
+
+#[test]
+fn large_response_is_not_repeated_while_its_stream_may_be_under_way() {
+    let member = TestMember::with(&["a"]);
+    let params = SurveyParams { members: vec![name("a")], request: ALL_RUNS };
+    let (_, query) = Survey::new(params, KEY, &member.members).0.tick(&member.members, member.now).remove(0);
+    let mut history = empty();
+    for _ in 0..2 {
+        assert_eq!(history.handle_request(&query, member.now).unwrap().stream_deadline, None);
+    }
+    (0..20).for_each(|number| accept(&mut history, JobId(4 * number), JobOptions::default()));
+    assert!(history.handle_request(&query, member.now).unwrap().stream_deadline.is_some());
+    assert!(history.handle_request(&query, member.now + MS(500)).is_none());
+    assert!(history.handle_request(&query, member.now + STREAM_PAUSE).is_some());
+}
+
+/// A tenth of the members is silent, and the first query to another tenth is lost.
+#[test]
+fn survey_of_1000_members_ends_within_five_seconds_and_stays_below_the_limit_of_streams() {
+    const ROUND_TRIP: Duration = Duration::from_millis(20);
+    let names: Vec<String> = (0..1000).map(|number| format!("m{number}")).collect();
+    let mut member = TestMember::alone();
+    names.iter().for_each(|node| member.alive(node, 1));
+    let params = SurveyParams { members: names.iter().map(name).collect(), request: ALL_RUNS };
+    let (mut survey, plan) = Survey::new(params, KEY, &member.members);
+    assert_eq!(plan.asked.len(), 1000);
+    let mut now = member.now;
+    let mut asked = std::collections::BTreeSet::new();
+    let mut responses = 0;
+    while !survey.is_done() {
+        let queries = survey.tick(&member.members, now);
+        assert!(queries.len() < 128 && now < member.now + S(5), "{} queries at {now}", queries.len());
+        now += ROUND_TRIP;
+        for (to, _) in queries {
+            let is_first = asked.insert(to.clone());
+            let is_lost = to.as_bytes().ends_with(b"0") || is_first && to.as_bytes().ends_with(b"1");
+            if !is_lost {
+                assert!(survey.accept_response(&to) && !survey.accept_response(&to));
+                responses += 1;
+            }
+        }
+    }
+    assert_eq!(responses, 900);
+}

@@ -2,7 +2,7 @@
 
 use super::state::{Connection, ConnectionPhase};
 use crate::messaging::runs::RunProgress;
-use crate::model::{Audience, HistoryRequest, JobId, Problem, RunSelection, Text};
+use crate::model::{Audience, HistoryRequest, JobId, Problem, RunSelection};
 use crate::rpc::codec::encode;
 use crate::rpc::record::{JobsCall, RunCall, RunRecord, RunReply};
 use crate::rpc::server::call_id::CallId;
@@ -22,7 +22,8 @@ impl Connection {
 
     pub(super) fn handle_jobs(&self, seq: u64, call: JobsCall) -> Result<AgentRequest, Problem> {
         self.check_room_for_query(seq)?;
-        let selection = Selection::new(call.filter_nodes, call.filter_tags, Text::default())?;
+        // Members that have left cannot be asked, but the client has to name them.
+        let selection = Selection::new(call.filter_nodes, call.filter_tags, ".*".into())?;
         let runs = match call.id {
             Some(id) => RunSelection::One(JobId(id)),
             None => RunSelection::Newest(call.last as usize),

@@ -1,0 +1,78 @@
+//! Compatibility test for the file `SNAPSHOT.history`, and for the query `_serf_jobs`. The response to the query has
+//! the same form as the file.
+
+use super::promise_file_path;
+use crate::consistency_tests::UPDATE;
+use crate::model::{
+    Audience, CallerPart, HistoryEntry, HistoryRequest, HistoryStorage, JobId, JobOutcome, JobResult,
+    MemberHistory, ResultGroup, RunLabel, RunPart, RunSelection, TargetPart, TargetStep,
+};
+use crate::wire::payload::history::{
+    decode_file, decode_request, decode_response, encode_entry, encode_file, encode_request, encode_response,
+};
+use std::time::Duration;
+
+fn sample_entries() -> Vec<HistoryEntry> {
+    let label = RunLabel {
+        id: JobId(0x3fa8_1c04),
+        date: Duration::from_millis(1_795_362_094_007),
+        handler: "deploy".into(),
+        payload: (&b"v1.2\xff"[..]).into(),
+        caller: "d\u{f6}rte".into(),
+        user: Some("root".into()),
+    };
+    let failed =
+        JobOutcome { exit_status: Some(3), signal: Some(9), ..JobResult::Failed.with_message("why") };
+    let caller = CallerPart {
+        results: vec![ResultGroup { outcome: failed.clone(), members: vec!["a".into(), "b".into()] }],
+        unfinished: ["c".into()].into(),
+        stop_reason: Some("'a' has left".into()),
+    };
+    let mut entries =
+        vec![HistoryEntry { label: label.clone(), is_running: true, part: RunPart::Caller(caller) }];
+    for step in [TargetStep::Script, TargetStep::Reboot, TargetStep::Check, TargetStep::Done] {
+        let part = RunPart::Target(TargetPart {
+            step,
+            outcome: JobOutcome { output: vec![0, 255, 10], is_truncated: true, ..failed.clone() },
+            reboot: step == TargetStep::Reboot,
+            has_check: step == TargetStep::Check,
+            boot: Some(1 << 60),
+        });
+        entries.push(HistoryEntry { label: label.clone(), is_running: false, part });
+    }
+    entries
+}
+
+#[test]
+fn history_of_a_released_version_is_read_completely() {
+    let entries = sample_entries();
+    let written = encode_file(&entries.iter().map(encode_entry).collect::<Vec<_>>());
+    let path = promise_file_path("samples/snapshot.history");
+    if std::env::var_os(UPDATE).is_some() && !path.exists() {
+        std::fs::write(&path, &written).unwrap();
+    }
+    let released = std::fs::read(&path).unwrap();
+    let expected = MemberHistory { entries, drained_for: Vec::new(), storage: HistoryStorage::File };
+    assert_eq!(decode_file(&released), Ok(expected));
+    assert_eq!(written, released);
+}
+
+#[test]
+fn query_for_histories_keeps_its_released_form() {
+    for (runs, audience, released) in [
+        (RunSelection::Newest(20), Audience::Reader, &b"P\x81\xa6Newest\x14"[..]),
+        (RunSelection::One(JobId(0)), Audience::Operator, b"P\x82\xa2ID\x00\xa4Full\xc3"),
+    ] {
+        let request = HistoryRequest { runs, audience };
+        assert_eq!(encode_request(request), released);
+        assert_eq!(decode_request(released), Ok(request));
+    }
+    let released = b"Q\x82\xa6Drains\xa4\x00\x00\x01\x04\xa7Storage\x02";
+    let history = MemberHistory {
+        entries: Vec::new(),
+        drained_for: vec![JobId(260)],
+        storage: HistoryStorage::DamagedFile,
+    };
+    assert_eq!(encode_response(&[], &history.drained_for, history.storage), released);
+    assert_eq!(decode_response(released), Ok(history));
+}

@@ -1,0 +1,83 @@
+//! `serf jobs` after the runs of a [`Trial`].
+
+use super::trial::{S, Trial};
+use crate::host::HostId;
+use serf::messaging::QueryProgress;
+use serf::messaging::runs::{
+    ReceivedHistory, RunState, RunSummary, SurveyParams, TargetState, TargetSummary, summarize_runs,
+};
+use serf::model::{Audience, HistoryRequest, JobResult, RunSelection, Text};
+use serf::node::inputs::{EventInput, EventRequest};
+use serf::wire::payload::history::decode_response;
+
+impl Trial {
+    /// Asks all members through the agent of this host, and returns the histories that arrive.
+    fn collect_histories(&mut self, at: HostId) -> Vec<ReceivedHistory> {
+        let pid = self.world.hosts[at].pid;
+        let request_id = self.world.processes[pid].next_request_id();
+        let request = HistoryRequest { runs: RunSelection::Newest(20), audience: Audience::Operator };
+        let params = SurveyParams { members: self.params().targets, request };
+        self.world.processes[pid].surveys.insert(request_id, Vec::new());
+        let input = EventInput::Request(request_id, EventRequest::StartSurvey(Box::new(params)));
+        self.world.with_node(pid, |node, now, out| node.handle_event_input(input, now, out));
+        let began = self.world.now;
+        while self.world.processes[pid].surveys[&request_id].last() != Some(&QueryProgress::Done)
+            && self.world.is_running(at)
+            && self.world.hosts[at].pid == pid
+        {
+            assert!(self.world.now < began + S(4), "the survey does not end");
+            self.step();
+        }
+        let decode = |progress| match progress {
+            QueryProgress::Response { from, payload } => {
+                Some(ReceivedHistory { member: (&from).into(), history: decode_response(&payload).unwrap() })
+            }
+            QueryProgress::Ack { .. } | QueryProgress::Done => None,
+        };
+        self.world.processes[pid]
+            .surveys
+            .remove(&request_id)
+            .unwrap()
+            .into_iter()
+            .filter_map(decode)
+            .collect()
+    }
+
+    /// Checks that `serf jobs` on this host lists only true successes, whichever records are missing, and that it
+    /// repeats the results that the callers have reported.
+    pub(super) fn check_listing(&mut self, at: HostId) {
+        let histories = self.collect_histories(at);
+        for missing in 0..=histories.len() {
+            let mut some = histories.clone();
+            if missing < some.len() {
+                some.remove(missing);
+            }
+            summarize_runs(&some, None).iter().for_each(|summary| self.check_summary(summary));
+        }
+    }
+
+    fn check_summary(&mut self, summary: &RunSummary) {
+        let run = self.runs.iter().find(|run| run.id == Ok(summary.label.id)).expect("the run has existed");
+        if summary.state != RunState::Unknown {
+            let is_complete = summary.targets.len() == run.params.targets.len();
+            // A caller without a snapshot learns only its own turn from the client that resumes the run.
+            assert!(is_complete || !self.world.hosts[run.caller].has_snapshot, "{summary:?}");
+        }
+        for TargetSummary { name, state, .. } in &summary.targets {
+            let at = self.world.hosts.iter().position(|host| Text::from(&host.name) == *name).unwrap();
+            let reported = run.results.get(&self.world.hosts[at].name).map(|outcome| outcome.result);
+            let TargetState::Ended(listed) = state else { continue };
+            if summary.state == RunState::Ended
+                && reported != Some(JobResult::Lost)
+                && listed.result != JobResult::Lost
+            {
+                assert_eq!(Some(listed.result), reported, "{name} in {summary:?}");
+                self.world.tally.count("listed results of callers");
+            }
+            if listed.result == JobResult::Ok && reported != Some(JobResult::Ok) {
+                assert!(run.truth[at].has_succeeded(run, &self.world.hosts[at]), "{name} in {summary:?}");
+                self.world.tally.count("successes that only the target has recorded");
+            }
+        }
+    }
+}
