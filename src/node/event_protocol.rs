@@ -23,7 +23,7 @@ use crate::messaging::event_rule::SkipReason;
 use crate::messaging::keys::KeyOrder;
 use crate::messaging::name_vote::NameVote;
 use crate::messaging::queries::{Queries, QueryLimits};
-use crate::messaging::runs::{History, JOBS_QUERY, Jobs, RUN_QUERY, Rollout};
+use crate::messaging::runs::{History, JOBS_QUERY, Jobs, RUN_QUERY, Rollout, Survey};
 use crate::messaging::user_events::{EventTooLarge, SyncedEvent, UserEvents};
 use crate::model::{
     Ceilings, Event, LamportTime, MemberEvent, MemberEventKind, Moment, NodeName, QueryKey, Text, UserEvent,
@@ -43,7 +43,6 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use surveys::ClientSurvey;
 
 /// Configuration of [`EventProtocol`].
 #[derive(Clone, Debug)]
@@ -81,6 +80,13 @@ enum QueryOwner {
     Keys(RequestId),
     /// Vote on the name of this agent.
     NameVote,
+}
+
+/// Survey, with the request of its client.
+#[derive(Debug)]
+struct ClientSurvey {
+    request_id: RequestId,
+    survey: Survey,
 }
 
 /// Requests that wait until this agent has received the current Lamport clocks from another member.

@@ -1,6 +1,6 @@
 //! Sends and receives the messages of `serf jobs`. `messaging/runs/survey.rs` describes the protocol.
 
-use super::{EventContext, EventProtocol, EventReply};
+use super::{ClientSurvey, EventContext, EventProtocol, EventReply};
 use crate::membership::Transmit;
 use crate::messaging::QueryProgress;
 use crate::messaging::runs::{MAX_HISTORY_BYTES, Survey, SurveyParams};
@@ -13,13 +13,6 @@ use crate::wire::message::{Message, Query, QueryResponse};
 const MAX_SURVEYS: usize = 8;
 /// Maximum size of a response, in bytes. It leaves room for entries that have grown since the limits were applied.
 const MAX_RESPONSE_BYTES: usize = 2 * MAX_HISTORY_BYTES;
-
-/// Survey, with the request of its client.
-#[derive(Debug)]
-pub(super) struct ClientSurvey {
-    request_id: RequestId,
-    pub(super) survey: Survey,
-}
 
 impl EventProtocol {
     pub(super) fn start_survey(
