@@ -55,6 +55,13 @@ pub fn choose_former_members(
     alive
 }
 
+/// Returns whether `addr` is the address of this agent, or the one that it had while it accepted only local connections.
+/// The snapshot of a renamed host lists its former name at such an address.
+fn is_own_address(addr: SocketAddr, own: SocketAddr) -> bool {
+    let was_closed = addr.ip().is_loopback() && !own.ip().is_loopback() && addr.port() == own.port();
+    addr == own || was_closed
+}
+
 impl Rejoin {
     /// Starts a rejoin. Returns `None` if this agent is the only member in `previous`.
     pub fn begin(
@@ -62,7 +69,7 @@ impl Rejoin {
         me: (&NodeName, SocketAddr),
         rng: &mut Rng,
     ) -> Option<Rejoin> {
-        previous.retain(|(name, addr)| name != me.0 && *addr != me.1);
+        previous.retain(|(name, addr)| name != me.0 && !is_own_address(*addr, me.1));
         // Without the random order, all agents that restart after a power failure would contact the same member first.
         rng.shuffle(&mut previous);
         // Contact each address only once, even if the snapshot contains several names for it.

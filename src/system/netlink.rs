@@ -29,6 +29,8 @@ const IFA_ADDRESS: u16 = 1;
 const IFA_LOCAL: u16 = 2;
 const IFA_CACHEINFO: u16 = 6;
 const IFA_FLAGS: u16 = 8;
+/// Flag of a temporary IPv6 address. For IPv4, the same bit marks a secondary address.
+const IFA_F_TEMPORARY: u8 = 0x1;
 const IFA_F_NODAD: u32 = 0x2;
 const IFA_F_DEPRECATED: u8 = 0x20;
 const IFA_F_PERMANENT: u8 = 0x80;
@@ -61,6 +63,8 @@ pub(crate) struct InterfaceAddress {
     pub(crate) is_floating: bool,
     /// Whether the lifetime of the address has ended, although the kernel has not removed the address yet.
     pub(crate) has_expired: bool,
+    /// Whether this is an IPv6 address that the kernel replaces regularly, for privacy (RFC 8981).
+    pub(crate) is_temporary: bool,
 }
 
 #[derive(Debug)]
@@ -274,5 +278,6 @@ fn parse_address(body: &[u8]) -> Option<InterfaceAddress> {
     let is_floating = flags & (IFA_F_DEPRECATED | IFA_F_PERMANENT) == IFA_F_DEPRECATED
         && network == Network::single(network.ip);
     let interface = u32::from_ne_bytes(read_at(body, 4)?);
-    Some(InterfaceAddress { interface, network, is_floating, has_expired })
+    let is_temporary = network.ip.is_ipv6() && flags & IFA_F_TEMPORARY != 0;
+    Some(InterfaceAddress { interface, network, is_floating, has_expired, is_temporary })
 }

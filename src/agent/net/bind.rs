@@ -253,6 +253,7 @@ mod tests {
             interface: interface.into(),
             ip: ip.parse().unwrap(),
             up: true,
+            is_temporary: false,
         };
         let addrs: Vec<_> = [("lo", "127.0.0.1"), ("lo", "::1")].iter().chain(addrs).map(addr).collect();
         let mut interfaces: Vec<String> = addrs.iter().map(|a| a.interface.clone()).collect();

@@ -10,6 +10,8 @@ pub(crate) struct InterfaceAddr {
     pub(crate) interface: String,
     pub(crate) ip: IpAddr,
     pub(crate) up: bool,
+    /// Whether this is an IPv6 address that the kernel replaces regularly.
+    pub(crate) is_temporary: bool,
 }
 
 /// Network configuration of a host, as far as it matters for the choice of addresses.
@@ -29,10 +31,16 @@ impl Host {
         // A floating address moves to other hosts, so the agent must not choose it as its own.
         let all = Netlink::open().and_then(|mut netlink| netlink.addresses()).unwrap_or_default();
         let is_floating = |ip| all.iter().any(|address| address.is_floating && address.network.ip == ip);
+        let is_temporary = |ip| all.iter().any(|address| address.is_temporary && address.network.ip == ip);
         let addrs: Vec<InterfaceAddr> = if_addrs::get_if_addrs()?
             .into_iter()
             .filter(|i| !is_floating(i.ip()))
-            .map(|i| InterfaceAddr { ip: canonical_ip(i.ip()), up: i.is_oper_up(), interface: i.name })
+            .map(|i| InterfaceAddr {
+                ip: canonical_ip(i.ip()),
+                up: i.is_oper_up(),
+                is_temporary: is_temporary(i.ip()),
+                interface: i.name,
+            })
             .collect();
         // The files in `/sys` and `/proc` exist only on Linux. On other systems, no interface is preferred, and an
         // interface without addresses is reported as missing.

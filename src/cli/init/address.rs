@@ -1,9 +1,12 @@
 //! Chooses the address of the agent among those of this host. This module does no I/O.
 
 use crate::config::AgentConfig;
-use crate::model::Problem;
+use crate::model::{Network, Problem};
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
+
+/// Number of bits that a temporary IPv6 address shares with the address from which the kernel derives it.
+const TEMPORARY_PREFIX_LEN: u8 = 64;
 
 /// Address of this host that other hosts can reach.
 #[derive(Clone, Debug)]
@@ -11,6 +14,8 @@ use std::net::{IpAddr, SocketAddr};
 pub(super) struct HostAddress {
     pub(super) ip: IpAddr,
     pub(super) interface: String,
+    /// Whether this is an IPv6 address that the kernel replaces regularly, so that a file must not name it.
+    pub(super) is_temporary: bool,
 }
 
 /// Way from this host to the seeds of a token.
@@ -41,6 +46,8 @@ pub(super) enum AddressError {
     Unknown(Problem),
     #[error("This host has no network address. Configure one, or pass -bind.")]
     NoAddress,
+    #[error("The address {0} is temporary, and will expire. Give this host a lasting one, or pass -bind.")]
+    OnlyTemporary(IpAddr),
     #[error("This host has several addresses. Choose the one that the other hosts reach:{0}")]
     Several(Choices),
     #[error("{0} is not an address of this host that others can reach. Pass the right one with -bind.")]
@@ -58,7 +65,7 @@ pub(super) struct Choices {
 
 impl fmt::Display for Choices {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for HostAddress { ip, interface } in &self.addresses {
+        for HostAddress { ip, interface, .. } in &self.addresses {
             write!(f, "\n    {} -bind={ip}    ({interface})", self.command)?;
         }
         Ok(())
@@ -92,13 +99,19 @@ impl HostNetwork {
     /// there must be only one address to choose from.
     fn choose_ip(&self, interface: Option<&str>) -> Result<IpAddr, AddressError> {
         let command = match self.route {
-            Route::From(ip) if interface.is_none() => return Ok(ip),
+            Route::From(ip) if interface.is_none() => return self.replace_if_temporary(ip),
             Route::Missing(seed) if interface.is_none() => return Err(AddressError::NoRoute(seed)),
             Route::From(_) | Route::Missing(_) => "serf init -join",
             Route::NoSeeds => "serf init",
         };
         let mut addresses = self.addresses.clone().map_err(AddressError::Unknown)?;
         addresses.retain(|address| interface.is_none_or(|name| name == address.interface));
+        if let Some(first) = addresses.first()
+            && addresses.iter().all(|address| address.is_temporary)
+        {
+            return Err(AddressError::OnlyTemporary(first.ip));
+        }
+        addresses.retain(|address| !address.is_temporary);
         if addresses.iter().any(|address| address.ip.is_ipv4()) {
             addresses.retain(|address| address.ip.is_ipv4());
         }
@@ -107,6 +120,20 @@ impl HostNetwork {
             [only] => Ok(only.ip),
             _ => Err(AddressError::Several(Choices { command, addresses })),
         }
+    }
+
+    /// Returns `ip`, or for a temporary address the lasting one in its network. The kernel prefers temporary addresses
+    /// as the source of connections.
+    fn replace_if_temporary(&self, ip: IpAddr) -> Result<IpAddr, AddressError> {
+        let addresses = || self.addresses.iter().flatten();
+        let Some(temporary) = addresses().find(|address| address.ip == ip && address.is_temporary) else {
+            return Ok(ip);
+        };
+        let network = Network { ip, prefix_len: TEMPORARY_PREFIX_LEN };
+        let lasting = addresses().find(|address| {
+            !address.is_temporary && address.interface == temporary.interface && network.contains(address.ip)
+        });
+        lasting.map(|address| address.ip).ok_or(AddressError::OnlyTemporary(ip))
     }
 }
 
@@ -123,4 +150,9 @@ pub(super) fn advertised_address(config: &AgentConfig) -> Option<SocketAddr> {
 /// Returns the address under which other members list an agent with this configuration.
 pub(super) fn announced_address(config: &AgentConfig) -> SocketAddr {
     advertised_address(config).unwrap_or(config.bind)
+}
+
+/// Returns whether a member at `addr` can be on another host than the agent at `own_addr`.
+pub(super) fn is_other_host(addr: SocketAddr, own_addr: SocketAddr) -> bool {
+    addr != own_addr && !addr.ip().is_loopback()
 }

@@ -1,6 +1,7 @@
 //! Checks that an agent is not alone because its cluster refuses it, for example after it has missed a change of the
 //! key. Hosts that join such an agent would form a second cluster.
 
+use super::address::is_other_host;
 use super::host::{RunningAgent, load_keys, read_former_peers};
 use crate::agent::resolve_addr;
 use crate::config::AgentConfig;
@@ -49,10 +50,11 @@ fn choose_peers(
 ) -> Result<Vec<SocketAddr>, Problem> {
     let resolved: Vec<SocketAddr> = seeds.iter().flatten().flatten().copied().collect();
     // The seeds take precedence, because the snapshot still lists members of the previous cluster after a move.
-    let known = if resolved.iter().any(|addr| *addr != own_addr) { &resolved } else { former_peers };
+    let has_other_seed = resolved.iter().any(|addr| is_other_host(*addr, own_addr));
+    let known = if has_other_seed { &resolved } else { former_peers };
     let mut peers = Vec::new();
     for peer in known {
-        if peers.len() < MAX_ASKED_PEERS && *peer != own_addr && !peers.contains(peer) {
+        if peers.len() < MAX_ASKED_PEERS && is_other_host(*peer, own_addr) && !peers.contains(peer) {
             peers.push(*peer);
         }
     }
@@ -76,6 +78,7 @@ mod tests {
         };
         let found = |numbers: &[u8]| -> SeedLookup { Ok(hosts(numbers)) };
         let unknown = || -> SeedLookup { Err("no such name".into()) };
+        let loopback = || -> SeedLookup { Ok(vec![SocketAddr::from(([127, 0, 0, 1], 7946))]) };
         let own_addr = hosts(&[1])[0];
         for (case, seeds, former_peers, expected) in [
             ("first host without seeds", vec![], hosts(&[]), found(&[])),
@@ -84,6 +87,7 @@ mod tests {
             ("seeds before the snapshot", vec![unknown(), found(&[1, 2])], hosts(&[3]), found(&[2])),
             ("no seeds", vec![], hosts(&[3]), found(&[3])),
             ("no other seed than itself", vec![found(&[1])], hosts(&[3]), found(&[3])),
+            ("no other seed than a loopback address", vec![loopback()], hosts(&[3]), found(&[3])),
             ("unknown seeds with a snapshot", vec![unknown()], hosts(&[3]), found(&[3])),
             ("unknown seeds without a snapshot", vec![unknown()], hosts(&[]), unknown()),
             ("many peers", vec![], hosts(&[2, 2, 1, 3, 4, 5, 6]), found(&[2, 3, 4, 5])),

@@ -1,6 +1,6 @@
 //! Reads the facts about this host: its configuration, its files, its addresses, and the state of its agent.
 
-use super::address::{HostAddress, HostNetwork, Route};
+use super::address::{HostAddress, HostNetwork, Route, announced_address, is_other_host};
 use super::settings::{OWN_FILE, OwnSettings};
 use crate::agent::{Host, KeyringStore};
 use crate::cli::connection::has_no_listener;
@@ -96,7 +96,14 @@ fn read_stored_keys(source: &KeySource, state_folder: &Path) -> Result<StoredKey
 /// Returns the addresses of the other members that the snapshot has ever listed as alive, the latest first.
 pub(super) fn read_former_peers(config: &AgentConfig) -> Vec<SocketAddr> {
     let snapshot = config.snapshot_path.as_ref().and_then(|path| fs::read(path).ok()).unwrap_or_default();
-    find_former_peers(&snapshot, &config.node_name)
+    let mut peers = find_former_peers(&snapshot, &config.node_name);
+    // The snapshot of a renamed host lists that host under its former name.
+    let addresses = read_addresses().unwrap_or_default();
+    let is_bound = |peer: &SocketAddr| {
+        peer.port() == config.bind.port() && addresses.iter().any(|address| address.ip == peer.ip())
+    };
+    peers.retain(|peer| is_other_host(*peer, announced_address(config)) && !is_bound(peer));
+    peers
 }
 
 fn find_former_peers(snapshot: &[u8], own_name: &NodeName) -> Vec<SocketAddr> {
@@ -116,7 +123,9 @@ fn find_former_peers(snapshot: &[u8], own_name: &NodeName) -> Vec<SocketAddr> {
 fn read_addresses() -> Result<Vec<HostAddress>, Problem> {
     let host = Host::detect().map_err(Problem::new)?;
     let reachable = host.addrs.into_iter().filter(|addr| addr.is_reachable());
-    Ok(reachable.map(|addr| HostAddress { ip: addr.ip, interface: addr.interface }).collect())
+    Ok(reachable
+        .map(|addr| HostAddress { ip: addr.ip, interface: addr.interface, is_temporary: addr.is_temporary })
+        .collect())
 }
 
 fn find_route(seeds: &[SocketAddr]) -> Route {

@@ -7,10 +7,12 @@ use crate::model::Label;
 use crate::rpc::record::AgentInfo;
 use crate::wire::seal::{Key, Keyring};
 use serde_json::json;
+use std::net::IpAddr;
 
 const KEYRING: &str = "/var/lib/serf/keyring";
 const OWN_ADDR: &str = "10.0.0.2:7946";
 const NEW_ADDR: &str = "10.0.0.22:7946";
+const TEMPORARY_IP: &str = "fd00::9a3c:11f0:5e2:77d1";
 const PEER_ADDR: &str = "10.0.0.1:7946";
 
 fn addr(text: &str) -> SocketAddr {
@@ -22,7 +24,7 @@ fn keys(byte: u8) -> Keyring {
 }
 
 fn host_address(ip: &str, interface: &str) -> HostAddress {
-    HostAddress { ip: ip.parse().unwrap(), interface: interface.into() }
+    HostAddress { ip: ip.parse().unwrap(), interface: interface.into(), is_temporary: false }
 }
 
 fn member(gossip_addr: SocketAddr) -> MemberInfo {
@@ -114,6 +116,12 @@ impl Case {
 
     fn with_address(self, ip: &str, interface: &str) -> Case {
         self.with(|facts| facts.network.addresses.as_mut().unwrap().push(host_address(ip, interface)))
+    }
+
+    /// Replaces the addresses of the host with [`TEMPORARY_IP`].
+    fn with_only_temporary_address(self) -> Case {
+        let temporary = HostAddress { is_temporary: true, ..host_address(TEMPORARY_IP, "eth0") };
+        self.with(|facts| facts.network.addresses = Ok(vec![temporary]))
     }
 
     fn in_maintenance(self) -> Case {
@@ -295,6 +303,29 @@ fn address_is_chosen_only_if_there_is_no_doubt() {
         ("port 0", fresh().binding("10.0.0.2:0"), unreachable("10.0.0.2:0")),
     ] {
         let expected = expected.map(addr).map_err(InitRefusal::Address);
+        assert_eq!(case.decide().map(|decision| decision.bind), expected, "{name}");
+    }
+}
+
+#[test]
+fn temporary_address_is_chosen_only_on_request() {
+    let temporary: IpAddr = TEMPORARY_IP.parse().unwrap();
+    let alone = || fresh().with_only_temporary_address();
+    let joining = || alone().joining().with(|facts| facts.network.route = Route::From(temporary));
+    let lasting = || Ok(addr("[fd00::2]:7946"));
+    let refusal = || Err(InitRefusal::Address(AddressError::OnlyTemporary(temporary)));
+    let requested = SocketAddr::new(temporary, 7946);
+    for (name, case, expected) in [
+        ("first host", alone().with_address("fd00::2", "eth0"), lasting()),
+        ("first host without another address", alone(), refusal()),
+        (
+            "two networks",
+            joining().with_address("fd77::2", "eth0").with_address("fd00::2", "eth0"),
+            lasting(),
+        ),
+        ("other interface", joining().with_address("fd00::2", "eth1"), refusal()),
+        ("flag", joining().binding(&requested.to_string()), Ok(requested)),
+    ] {
         assert_eq!(case.decide().map(|decision| decision.bind), expected, "{name}");
     }
 }
