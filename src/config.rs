@@ -12,6 +12,8 @@
 //! | `cross_checks`, `addresses`, `encryption`, `handlers`, `checks`, `leader` | settings that need more than the option table |
 //! | `agent` | the validated [`AgentConfig`], and which of its settings a reload changes |
 //! | `exposure` | whether hosts without a key can make the agent run its scripts |
+//! | `sources` | the files and lines from which a configuration was read, and its checksum |
+//! | `stored_files` | the files in which an agent stores its state |
 //! | `error_text` | prepares error messages for output |
 //!
 //! Architecture invariant: this module does not print, open sockets or end the process. `cli/` does.
@@ -32,6 +34,8 @@ pub(crate) mod nearest;
 pub mod options;
 pub mod raw;
 mod reading;
+mod sources;
+mod stored_files;
 pub(crate) mod text_file;
 mod warning;
 
@@ -39,9 +43,12 @@ pub use crate::tasks::EventScript;
 pub use addresses::RpcAddress;
 pub(crate) use addresses::{parse_listen_address, resolve_host};
 pub use agent::AgentConfig;
+pub(crate) use agent::LoadedConfig;
 pub use cross_checks::MdnsConfig;
 pub use encryption::KeySource;
 pub(crate) use error_text::sanitize_message;
 pub(crate) use exposure::Exposure;
 pub use flags::Flags;
 pub(crate) use flags::{Parsed, parse_arguments};
+pub(crate) use sources::{ConfigSources, SettingsChecksum};
+pub(crate) use stored_files::{BesideSnapshot, StoredFiles};

@@ -10,6 +10,7 @@ pub(crate) mod capabilities;
 pub(crate) mod children;
 pub(crate) mod clock;
 pub(crate) mod netlink;
+pub(crate) mod privileges;
 pub(crate) mod service;
 pub(crate) mod shell;
 pub(crate) mod socket_owner;

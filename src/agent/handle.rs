@@ -86,6 +86,11 @@ impl Handle {
         self.0.user_events.standing() != Standing::Alone
     }
 
+    /// Returns the checksum of this member's keys, or `None` without encryption.
+    pub(crate) fn keys_checksum(&self) -> Option<u32> {
+        self.0.sender.keys_checksum()
+    }
+
     pub(crate) fn gauges(&self) -> &SharedGauges {
         &self.0.gauges
     }
@@ -133,6 +138,11 @@ impl Handle {
     /// Replaces the addresses of `retry_join`. An attempt that is already running still uses the old ones.
     pub(crate) fn set_retry_join(&self, addrs: Vec<String>) {
         self.0.channels.lifecycle.force_send(ToLifecycle::SetRetryJoin(addrs));
+    }
+
+    /// Makes the next graceful leave ask the other members to remove this member from their lists.
+    pub(crate) fn make_leave_final(&self) {
+        self.0.change_members(|members, _, _| members.make_leave_final());
     }
 
     /// Starts a graceful leave, unless one is in progress. When the leave is complete, the `on_end` hook receives

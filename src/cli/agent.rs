@@ -1,8 +1,9 @@
 //! `serf agent`: loads the configuration and runs the agent.
 
 use super::console::{Console, Failure};
+use super::service_access::check_service_can_read;
 use crate::config::options::CHECK_CONFIG;
-use crate::config::{AgentConfig, Flags, sanitize_message};
+use crate::config::{AgentConfig, Flags, LoadedConfig, sanitize_message};
 use std::process::ExitCode;
 
 /// Loads the configuration and runs the agent until it stops. With `-check-config`, only checks the configuration.
@@ -11,8 +12,8 @@ use std::process::ExitCode;
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
     let warn = crate::daemon::message_start(log::Level::Warn);
     let error = crate::daemon::message_start(log::Level::Error);
-    let (config, warnings) =
-        AgentConfig::load(flags, false).map_err(|e| Failure::Message(format!("{error}{e}")))?;
+    let LoadedConfig { config, warnings, sources } =
+        AgentConfig::load_with_sources(flags, false).map_err(|e| Failure::Message(format!("{error}{e}")))?;
     for warning in warnings {
         console.print_line(format!("{warn}{}", sanitize_message(&warning)))?;
     }
@@ -20,13 +21,17 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
         let mut warnings = Vec::new();
         let result = crate::daemon::check_config(&config, |warning| warnings.push(warning));
         result.map_err(|e| Failure::Message(format!("{error}{e}")))?;
+        check_service_can_read(&config, &sources).map_err(|e| Failure::Message(format!("{error}{e}")))?;
         warnings.iter().try_for_each(|warning| console.print_line(format!("{warn}Warning: {warning}")))?;
         if flags.num_given() == 1 {
             console.print_error_line("No file was checked. Add -config-dir or -config-file to check one.");
         }
         return console.print_line("Configuration is valid");
     }
+    let checksum = sources.checksum;
+    // The values would otherwise stay in memory for as long as the agent runs.
+    drop(sources);
     // The agent has already logged why it stopped, so no error message is needed here.
-    let succeeded = crate::daemon::run(config, flags.clone()) == ExitCode::SUCCESS;
+    let succeeded = crate::daemon::run(config, checksum, flags.clone()) == ExitCode::SUCCESS;
     if succeeded { Ok(()) } else { Err(Failure::Printed) }
 }

@@ -1,7 +1,8 @@
 //! `serf init`: sets up this host as the first member of an encrypted cluster, or as a further one.
 //!
 //! All checks come first. Then the command creates the keyring, writes its own configuration file with the settings
-//! that the user's files lack, and restarts the service. If the agent does not work, the old files are restored.
+//! that the user's files lack, and restarts the service. If the agent does not work, the old files are restored. An
+//! agent that already runs with these settings and keys is left alone.
 //!
 //! | file | step |
 //! | --- | --- |
@@ -10,6 +11,7 @@
 //! | `plan` | asks the cluster of the `token`, through `newcomer/` |
 //! | `files`, `snapshot_backup` | write the files, and restore them |
 //! | `restart`, `exclusion` | restart the service, and confirm that the agent works |
+//! | `reset` | `-reset`, which takes the host out of its cluster |
 
 mod address;
 mod decision;
@@ -17,6 +19,7 @@ mod exclusion;
 mod files;
 mod host;
 mod plan;
+mod reset;
 mod restart;
 mod settings;
 mod snapshot_backup;
@@ -27,22 +30,19 @@ use crate::config::options::{CommandSpec, Flag, Operands, SettingKind, option};
 use crate::config::{AgentConfig, Flags, parse_listen_address};
 use crate::model::{Context, Problem, Text, problem};
 use crate::rpc::record::MemberInfo;
+use crate::system::privileges::is_root;
 use crate::system::service::{self, CONFIG_FOLDER};
 use address::announced_address;
 use decision::{Action, Request, decide};
 use exclusion::check_is_not_excluded;
-use files::FileChange;
+use files::{FileChange, catch_signals, check_is_writable, unchanged};
 use host::{InitFacts, RunningAgent, ask_agent, load_config, load_keys};
 use plan::Plan;
 use restart::Restart;
 use settings::OWN_FILE;
-use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use snapshot_backup::SnapshotBackup;
 use std::collections::BTreeSet;
 use std::io::{self, BufRead, IsTerminal, Read};
-use std::path::Path;
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use token::{Token, TokenError};
 
 pub(super) const COMMAND: CommandSpec = CommandSpec {
@@ -52,8 +52,9 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
     synopsis: "Sets up this host for an encrypted cluster",
     about: "Creates a key and the file /etc/serf/init.json, and restarts the service. Run it as root on the first \
             host. On each further host, run 'serf init -join' with the token from 'serf init -token'. Your other files \
-            and an existing key stay as they are. 'serf help cluster' shows an example.",
-    options: &[BIND.spec, JOIN.spec, TOKEN.spec],
+            and an existing key stay as they are, and an agent that already has these settings is not restarted. \
+            'serf init -reset' takes the host out of its cluster. 'serf help cluster' shows examples.",
+    options: &[BIND.spec, JOIN.spec, RESET.spec, TOKEN.spec],
 };
 
 const BIND: Flag<Text> = option(
@@ -69,6 +70,14 @@ const JOIN: Flag<bool> = option(
     "--join",
     "Read a token from standard input, and join its cluster. If the name of this host is in use, or a firewall is in \
      the way, nothing changes.",
+)
+.into_flag();
+
+const RESET: Flag<bool> = option(
+    SettingKind::Switch,
+    "--reset",
+    "Take this host out of its cluster for good: leave, and delete the key and all that 'serf init' and the agent have \
+     stored. On a terminal, the command asks first.",
 )
 .into_flag();
 
@@ -92,6 +101,9 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     if flags.is_enabled(&TOKEN) && flags.num_given() > 1 {
         return Err(Failure::Misuse("-token takes no other flags".into()));
     }
+    if flags.is_enabled(&RESET) && flags.num_given() > 1 {
+        return Err(Failure::Misuse("-reset takes no other flags".into()));
+    }
     if flags.is_enabled(&TOKEN) {
         let token = create_token().map_err(failure)?;
         console.print_error_line(
@@ -99,9 +111,9 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
         );
         return console.print_line(token.encode());
     }
-    let folder = Path::new(CONFIG_FOLDER).ancestors().find(|folder| folder.exists());
-    if folder.is_none_or(|folder| rustix::fs::access(folder, rustix::fs::Access::WRITE_OK).is_err()) {
-        return Err(failure(problem!("Cannot write to {CONFIG_FOLDER}. Run this command as root.")));
+    check_is_writable()?;
+    if flags.is_enabled(&RESET) {
+        return reset::run(console);
     }
     let token = if flags.is_enabled(&JOIN) {
         Some(read_token(console).map_err(|why| failure(Problem::new(why)))?)
@@ -116,15 +128,16 @@ fn failure(problem: Problem) -> Failure {
 }
 
 fn set_up_host(bind: Option<&Text>, token: Option<&Token>, console: &mut Console<'_>) -> Result<(), Failure> {
-    let unchanged = |why: Problem| failure(problem!("{why}\nNothing has been changed."));
     let facts = InitFacts::collect(token.map_or(&[], |token| &token.seeds)).map_err(unchanged)?;
     let plan = make_plan(&facts, bind, token).map_err(unchanged)?;
-    // From here on, a signal ends only the waiting, so that the files are restored.
-    let is_interrupted = Arc::new(AtomicBool::new(false));
-    for signal in [SIGINT, SIGTERM, SIGHUP] {
-        signal_hook::flag::register(signal, Arc::clone(&is_interrupted))
-            .map_err(|why| unchanged(Problem::new(why)))?;
+    if let Some(agent) = plan.find_unaffected_agent(&facts) {
+        check_is_not_excluded(&facts.config, agent).map_err(unchanged)?;
+        console
+            .print_line("The agent already runs with these settings and keys. Nothing has been changed.")?;
+        return print_next_steps(&facts.config, agent, console);
     }
+    // From here on, a signal ends only the waiting, so that the files are restored.
+    let is_interrupted = catch_signals().map_err(unchanged)?;
     let change = FileChange::begin(&facts, &plan).map_err(unchanged)?;
     let config = change
         .write_settings()
@@ -132,7 +145,6 @@ fn set_up_host(bind: Option<&Text>, token: Option<&Token>, console: &mut Console
     // Only a join adds members of another cluster to the snapshot.
     let snapshot =
         config.snapshot_path.as_deref().filter(|_| plan.action == Action::Join).map(SnapshotBackup::save);
-    // The restart is needed even if no file has changed, because an earlier call may have been interrupted before it.
     let restart = Restart {
         config: &config,
         expected_members: &plan.expected_members,
@@ -148,7 +160,7 @@ fn set_up_host(bind: Option<&Text>, token: Option<&Token>, console: &mut Console
             facts.state_folder.display()
         ));
     };
-    warn_of_lost_tags(&facts, &agent, console);
+    warn_of_lost_tags(&facts, &config, &agent, console);
     print_next_steps(&config, &agent, console)
 }
 
@@ -200,10 +212,18 @@ fn print_changes(
     Ok(())
 }
 
-fn warn_of_lost_tags(facts: &InitFacts, agent: &RunningAgent, console: &mut Console<'_>) {
+fn warn_of_lost_tags(
+    facts: &InitFacts,
+    config: &AgentConfig,
+    agent: &RunningAgent,
+    console: &mut Console<'_>,
+) {
     let Some(before) = facts.agent.as_ref().and_then(RunningAgent::own_member) else { return };
     let Some(after) = agent.own_member() else { return };
-    for name in before.tags.keys().filter(|name| !after.tags.contains_key(*name)) {
+    // The tag of a check appears only with its first result.
+    let is_kept =
+        |name: &Text| after.tags.contains_key(name) || config.check_and_election_tags().any(|it| it == name);
+    for name in before.tags.keys().filter(|name| !is_kept(name)) {
         console.print_error_line(format!("Warning: the restart has removed the tag '{name}'."));
     }
 }
@@ -229,8 +249,7 @@ fn print_next_steps(
 }
 
 fn create_token() -> Result<Token, Problem> {
-    let is_root = rustix::process::geteuid().is_root();
-    let as_root = |why: Problem| if is_root { why } else { problem!("{why}\nRun this command as root.") };
+    let as_root = |why: Problem| if is_root() { why } else { problem!("{why}\nRun this command as root.") };
     let config = load_config().map_err(as_root)?;
     let keys =
         load_keys(&config.keys).map_err(as_root)?.ok_or("This host has no key. Run 'serf init' first.")?;

@@ -8,7 +8,7 @@ use crate::config::Flags;
 use crate::config::options::{CommandSpec, Flag, Operands, SettingKind, option};
 use crate::model::{Status, Text};
 use crate::rpc::QueryAnswer;
-use crate::rpc::record::QueryCall;
+use crate::rpc::record::{AgentInfo, MemberInfo, QueryCall};
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -47,7 +47,7 @@ const ADVICE: &str = "
 What to check:
 * Can all members reach the address and port that each member binds to?
 * Do advertised addresses lead to the address that the member binds to?
-* Is there network address translation between members? Gossip does not work through it.
+* If a member runs in a container with published ports, is its port published for both UDP and TCP?
 * Do firewalls allow both UDP and TCP in both directions?
 * Does the network equipment work?";
 
@@ -92,7 +92,24 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
         console
             .print_line(format!("Query time: {total:.2} sec, time to last response: {last_ack:.2} sec"))?;
     }
-    findings.print_report(&alive, console)
+    // The details are only an aid, so the report does not depend on them.
+    let is_any_missing = !alive.is_subset(&findings.acked);
+    let info = is_any_missing.then(|| client.agent_info().ok()).flatten();
+    let silent = members.iter().filter(|m| alive.contains(&m.name) && !findings.acked.contains(&m.name));
+    let details: Vec<Vec<u8>> =
+        silent.map(|member| describe_silent_member(member, info.as_ref(), console)).collect();
+    findings.print_report(&alive, &details, console)
+}
+
+/// Returns a line with the address of a member that has not responded, and with the results of the agent's probes.
+fn describe_silent_member(member: &MemberInfo, info: Option<&AgentInfo>, console: &Console<'_>) -> Vec<u8> {
+    let mut line = [b"'", &*console.reader.escape(&member.name)].concat();
+    line.extend(format!("' announces {}", member.gossip_addr()).bytes());
+    if let Some(probes) = info.and_then(|info| info.probe_trouble(&member.name)) {
+        line.extend(b". Probes by this agent: ");
+        line.extend(&*console.reader.escape(probes));
+    }
+    line
 }
 
 impl Findings {
@@ -110,11 +127,16 @@ impl Findings {
         Ok(())
     }
 
-    /// Prints the result of the test.
+    /// Prints the result of the test. `details` has a line about each member that has not responded.
     ///
     /// HashiCorp's Serf compares only the number of acknowledgements with the number of live members. It does not
     /// notice if one member is missing and another one is unexpected. Therefore this command compares the names.
-    fn print_report(mut self, alive: &BTreeSet<Text>, console: &mut Console<'_>) -> Result<(), Failure> {
+    fn print_report(
+        mut self,
+        alive: &BTreeSet<Text>,
+        details: &[Vec<u8>],
+        console: &mut Console<'_>,
+    ) -> Result<(), Failure> {
         self.missing = alive.difference(&self.acked).cloned().collect();
         self.unexpected = self.acked.difference(alive).cloned().collect();
         let is_complete = self.missing.is_empty() && self.unexpected.is_empty();
@@ -143,6 +165,7 @@ impl Findings {
                 console.print_line(explanation)?;
             }
         }
+        details.iter().try_for_each(|line| console.print_line(line))?;
         console.print_line(ADVICE)?;
         Err(Failure::Printed)
     }
@@ -161,7 +184,7 @@ mod tests {
             findings.record_ack((*ack).into(), verbose, &mut console).unwrap();
         }
         let alive = alive.iter().map(|name| Text::from(*name)).collect();
-        let ended = findings.print_report(&alive, &mut console);
+        let ended = findings.print_report(&alive, &[], &mut console);
         assert!(matches!(ended, Ok(()) | Err(Failure::Printed)) && err.is_empty());
         (ended.is_ok(), String::from_utf8(out).unwrap())
     }

@@ -12,14 +12,14 @@ use super::files;
 use super::flags::Flags;
 use super::handlers::EventScript;
 use super::leader::read_elections;
-use super::options::{CHECK_CONFIG, OptionSpec, setting_spec};
+use super::options::{OptionSpec, setting_spec};
 use super::raw::{RawConfig, Value, ValueSource};
 use super::reading::Setting;
+use super::sources::{ConfigSources, SettingsChecksum};
 use crate::dns::Domain;
 use crate::membership::Profile;
 use crate::messaging::event_filter::EventFilter;
 use crate::model::{Label, NodeName, Problem, Tags, Text, problem};
-use crate::system::service::{CONFIG_FOLDER, unreadable_file_warnings};
 use crate::system::shell::SHELL;
 use crate::tasks::{Check, ElectionConfig};
 use crate::telemetry::{Facility, Format};
@@ -202,16 +202,30 @@ agent_config! {
     }
 }
 
+/// Result of [`AgentConfig::load_with_sources`].
+pub(crate) struct LoadedConfig {
+    pub(crate) config: AgentConfig,
+    /// Warnings of one line each.
+    pub(crate) warnings: Vec<String>,
+    pub(crate) sources: ConfigSources,
+}
+
 impl AgentConfig {
     /// Loads the configuration files in the order of their flags, then applies the other flags and validates the
     /// result. Returns the configuration with warnings of one line each.
     ///
     /// For a reload, pass the same flags and set `is_reload`.
     pub(crate) fn load(flags: &Flags, is_reload: bool) -> Result<(AgentConfig, Vec<String>), Problem> {
+        AgentConfig::load_with_sources(flags, is_reload).map(|loaded| (loaded.config, loaded.warnings))
+    }
+
+    /// Like [`AgentConfig::load`], but also returns where the settings come from.
+    pub(crate) fn load_with_sources(flags: &Flags, is_reload: bool) -> Result<LoadedConfig, Problem> {
         let mut raw = RawConfig::default();
         raw.is_reload = is_reload;
         raw.key_variable = key_from_environment();
         files::read_config_paths(&flags.all_values(&["config-file", "config-dir"]), &mut raw)?;
+        let checksum = SettingsChecksum::of_files(&raw);
         raw.push_flags(flags);
         let config = AgentConfig::from_raw(&mut raw)?;
         let mut warnings = Vec::new();
@@ -247,15 +261,8 @@ impl AgentConfig {
         if !is_reload {
             warnings.extend(config.access_warnings());
         }
-        // Files elsewhere are probably not meant for the service.
-        if flags.is_enabled(&CHECK_CONFIG) && raw.files.iter().any(|file| file.starts_with(CONFIG_FOLDER)) {
-            let keyring = if let KeySource::File(path) = &config.keys { Some(path.clone()) } else { None };
-            let state_files = [keyring, config.tags_file.clone(), config.snapshot_path.clone()];
-            raw.files.extend(state_files.into_iter().flatten());
-            warnings.extend(unreadable_file_warnings(&raw.files));
-        }
         warnings.into_iter().for_each(|text| raw.warn(text));
-        Ok((config, raw.warning_lines()))
+        Ok(LoadedConfig { config, warnings: raw.warning_lines(), sources: ConfigSources { raw, checksum } })
     }
 
     /// Returns warnings if other users or hosts can read the key or run the handlers.

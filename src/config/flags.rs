@@ -38,9 +38,9 @@ pub(crate) enum Parsed {
 }
 
 impl Flags {
-    /// Returns the flags of an agent that reads this folder.
-    pub(crate) fn for_config_folder(folder: &str) -> Flags {
-        Flags { given: vec![("config-dir", folder.into())], ..Flags::default() }
+    /// Returns the flags of an agent that reads this file or folder.
+    pub(crate) fn for_config_path(path: &str) -> Flags {
+        Flags { given: vec![("config-dir", path.into())], ..Flags::default() }
     }
 
     /// Returns the last value of a string flag, which can be empty. Returns `None` if the flag was not given.

@@ -18,7 +18,7 @@ pub struct RawConfig {
     pub(super) is_reload: bool,
     /// Value of the environment variable for the encryption key.
     pub(super) key_variable: Option<Text>,
-    settings: BTreeMap<&'static str, Vec<Value>>,
+    pub(super) settings: BTreeMap<&'static str, Vec<Value>>,
     /// Settings that were given an empty or zero value, which counts as not set, with the source of each value.
     pub(super) empty_values: BTreeMap<&'static str, ValueSource>,
     /// Files that have been read.

@@ -9,7 +9,7 @@ use super::start::log_warning;
 use super::stats::scripts_by_filter;
 use super::tags::write_tags_file;
 use super::terminal::print_line;
-use crate::config::AgentConfig;
+use crate::config::{AgentConfig, LoadedConfig};
 use crate::model::{Moment, Problem, problem};
 use crate::rpc::record::TagsCall;
 use crate::rpc::server::{CallId, RpcReply};
@@ -20,7 +20,8 @@ impl Daemon {
     /// Reloads the configuration after a SIGHUP. If the configuration contains an error, nothing changes.
     pub(super) fn reload(&mut self) -> Result<(), Problem> {
         print_line(&self.logger, "Reloading configuration...");
-        let (new, warnings) = AgentConfig::load(&self.flags, true)?;
+        let LoadedConfig { config: new, warnings, sources } =
+            AgentConfig::load_with_sources(&self.flags, true)?;
         // Refuse a mistyped address. Otherwise, each reloaded host would drop the addresses that work.
         for election in &new.leader {
             let mut previous = self.config.leader.iter().filter(|old| old.name == election.name);
@@ -55,6 +56,8 @@ impl Daemon {
         if changes.is_applied("retry_join") {
             self.handle.set_retry_join(self.config.retry_join.clone());
         }
+        let checksum = changes.at_restart.is_empty().then_some(sources.checksum);
+        self.services.rpc.sender.send(RpcMessage::Checksum(checksum));
         log::info!(target: "agent", "Reloaded configuration; changed: {}", format_setting_names(&changes.applied));
         if !changes.at_restart.is_empty() {
             log::warn!(target: "agent", "These settings changed and take effect after a restart: {}", format_setting_names(&changes.at_restart));

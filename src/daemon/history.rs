@@ -5,10 +5,10 @@
 //! disk delays nothing else.
 
 use crate::channel::{Mailbox, ParkedReceiver, bounded};
-use crate::config::AgentConfig;
+use crate::config::{AgentConfig, BesideSnapshot};
 use crate::messaging::runs::MAX_HISTORY_BYTES;
 use crate::model::{HistoryStorage, MemberHistory, Problem, problem};
-use crate::system::atomic_file::{self, append_to_file_name};
+use crate::system::atomic_file;
 use crate::system::clock::Clock;
 use crate::system::thread::{Actor, StopFlag, Thread};
 use crate::tasks::WriteRetry;
@@ -49,7 +49,7 @@ impl HistoryFile {
     /// Returns the file that belongs to the snapshot of the agent, if it has one.
     pub(super) fn beside_snapshot(config: &AgentConfig, clock: Clock) -> Option<HistoryFile> {
         let snapshot = config.snapshot_path.as_ref().filter(|path| !path.starts_with("/dev/null"))?;
-        Some(HistoryFile { path: append_to_file_name(snapshot, ".history"), clock, shared: Arc::default() })
+        Some(HistoryFile { path: BesideSnapshot::HISTORY.path(snapshot), clock, shared: Arc::default() })
     }
 
     /// Returns the history of the previous process. If the file is damaged, the history is empty and says so.

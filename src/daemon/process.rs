@@ -4,7 +4,7 @@
 use super::signals::ignore_unused_signals;
 use super::start::start;
 use super::terminal::{print_error, print_line};
-use crate::config::{AgentConfig, Flags};
+use crate::config::{AgentConfig, Flags, SettingsChecksum};
 use crate::system::{thread, with_context};
 use crate::telemetry::{LogOptions, Logger, is_journal};
 use std::io;
@@ -16,7 +16,7 @@ const LOG_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs an agent until it stops. Returns exit code 0 after a graceful leave, and 1 otherwise. After a SIGHUP, the
 /// configuration is loaded again from the files that `flags` name.
-pub(crate) fn run(config: AgentConfig, flags: Flags) -> ExitCode {
+pub(crate) fn run(config: AgentConfig, checksum: SettingsChecksum, flags: Flags) -> ExitCode {
     abort_on_panic();
     ignore_unused_signals();
     let options = LogOptions {
@@ -31,7 +31,8 @@ pub(crate) fn run(config: AgentConfig, flags: Flags) -> ExitCode {
         Err(why) => return report_failure(why),
     };
     print_line(&logger, "Starting Serf agent...");
-    let started = thread::run_in_thread("serf-start", || start(config, flags, &logger).map(Box::new));
+    let started =
+        thread::run_in_thread("serf-start", || start(config, checksum, flags, &logger).map(Box::new));
     let code = match started.map_err(with_context("Failed to start a thread")).and_then(|daemon| daemon) {
         Ok(daemon) => daemon.run(),
         Err(why) => report_failure(why),

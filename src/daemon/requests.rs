@@ -5,6 +5,7 @@ use super::rpc::{RequestExecutor, RpcMessage, RpcSender};
 use super::stats::StatsSource;
 use crate::agent::{Handle, Requester, SubmitError};
 use crate::channel::Mailbox;
+use crate::config::SettingsChecksum;
 use crate::messaging::event_filter::EventFilter;
 use crate::messaging::runs::{RunParams, SurveyParams};
 use crate::model::{JobId, NodeName, Problem, Text};
@@ -103,6 +104,10 @@ impl RequestExecutor for AgentExecutor {
             AgentRequest::Leave => {
                 self.send_to_main(ToMain::Leave(call_id), "the agent is too busy to leave; try again")
             }
+            AgentRequest::Retire => {
+                self.handle.make_leave_final();
+                self.handle_request(AgentRequest::Leave, call_id)
+            }
             AgentRequest::Tags(call) => self.send_to_main(ToMain::ChangeTags(call, call_id), OVERLOADED),
             AgentRequest::Event(EventCall { name, payload, coalesce }) => {
                 log::debug!(
@@ -159,6 +164,10 @@ impl RequestExecutor for AgentExecutor {
 
     fn set_event_handlers(&mut self, handlers: BTreeMap<String, String>) {
         self.stats_source.handlers = handlers;
+    }
+
+    fn set_settings_checksum(&mut self, checksum: Option<SettingsChecksum>) {
+        self.stats_source.settings_checksum = checksum;
     }
 
     fn set_monitor_level(&mut self, up_to: LevelFilter) {

@@ -5,13 +5,14 @@ use super::limits;
 use super::main_loop::{Daemon, DaemonPhase};
 use super::messages::ToMain;
 use super::notify::{self, Notifier};
+use super::rpc::RpcMessage;
 use super::services::Services;
 use super::signals::Signals;
 use super::tags::read_tags_file;
 use super::terminal::{print_banner, print_line};
 use crate::agent::{self, Hooks, KeyringStore, PreparedMember, Sockets, missing_address_error};
 use crate::channel::{Mailbox, bounded};
-use crate::config::{AgentConfig, Flags, RpcAddress};
+use crate::config::{AgentConfig, Flags, RpcAddress, SettingsChecksum};
 use crate::system::sockets::is_local_address;
 use crate::system::with_context;
 use crate::tasks::{DrainFile, OwnTags, ScriptInput, WriteRetry, initial_tags};
@@ -44,7 +45,12 @@ fn restore_tags(config: &AgentConfig, mut warn: impl FnMut(String)) -> io::Resul
 }
 
 /// Starts the member and the other threads of the daemon.
-pub(super) fn start(config: AgentConfig, flags: Flags, logger: &Logger) -> io::Result<Daemon> {
+pub(super) fn start(
+    config: AgentConfig,
+    checksum: SettingsChecksum,
+    flags: Flags,
+    logger: &Logger,
+) -> io::Result<Daemon> {
     let mut tags = restore_tags(&config, log_warning)?;
     tags.update_results(initial_tags(&config.leader));
     let notifier = Notifier::from_environment();
@@ -61,6 +67,7 @@ pub(super) fn start(config: AgentConfig, flags: Flags, logger: &Logger) -> io::R
     prepared.let_scripts_record_user_events();
     let handle = prepared.handle().clone();
     let services = Services::start(&config, &prepared, &mailbox, logger)?;
+    services.rpc.sender.send(RpcMessage::Checksum(Some(checksum)));
     let main = mailbox.clone();
     let [handlers, for_jobs] = [(); 2].map(|()| services.executor.sender.clone());
     let running = prepared.start(Hooks {

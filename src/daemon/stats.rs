@@ -4,7 +4,7 @@
 use super::executor::ScriptStatus;
 use super::gauges;
 use crate::agent::Handle;
-use crate::config::{AgentConfig, EventScript, KeySource};
+use crate::config::{AgentConfig, EventScript, KeySource, SettingsChecksum};
 use crate::election::ElectionStatus;
 use crate::membership::{Members, ProbeRecord, Row};
 use crate::model::compact::CollectMap;
@@ -24,6 +24,8 @@ const PROCESS_GAUGES_LIFETIME: Duration = Duration::from_millis(100);
 pub(super) struct StatsSource {
     /// Event handlers, as a map from filter to script.
     pub(super) handlers: BTreeMap<String, String>,
+    /// Checksum of the settings that are in effect, unless a reload has applied only some of its changes.
+    pub(super) settings_checksum: Option<SettingsChecksum>,
     checks: ScriptStatus,
     /// Whether gossip is encrypted.
     encrypted: bool,
@@ -47,6 +49,7 @@ impl StatsSource {
         let cpus = std::thread::available_parallelism().map_or(1, usize::from);
         StatsSource {
             handlers: scripts_by_filter(config),
+            settings_checksum: None,
             checks,
             encrypted: config.keys != KeySource::None,
             verifies_outgoing: config.encrypt_verify_outgoing,
@@ -67,6 +70,7 @@ impl StatsSource {
         }
         let hides_scripts = may_command == Some(false);
         let shown = |text: &str| if hides_scripts { "(hidden; see rpc_users)" } else { text }.to_string();
+        let keys_checksum = handle.keys_checksum();
         let members = &*handle.members();
         let mut out = StatsWriter::default();
         out.add_text("name", members.local_name().as_bytes());
@@ -77,6 +81,10 @@ impl StatsSource {
         out.end_group("tags");
         self.handlers.iter().for_each(|(filter, script)| out.add_text(filter, shown(script)));
         out.end_group("event_handlers");
+        // A checksum would let a user who may only read test guesses of `rpc_auth` or of a key.
+        if may_command != Some(false) {
+            self.write_checksums(keys_checksum, &mut out);
+        }
         write_native_stats(members, handle, &mut out);
         write_counters(&mut out);
         for row in members.rows().filter(|row| row.probes.has_failures()) {
@@ -93,6 +101,16 @@ impl StatsSource {
         out.end_group_unless_empty("checks");
         write_election_stats(members, handle, &mut out);
         out
+    }
+
+    fn write_checksums(&self, keys_checksum: Option<u32>, out: &mut StatsWriter) {
+        if let Some(checksum) = keys_checksum {
+            out.add_formatted("keys_checksum", checksum);
+        }
+        if let Some(checksum) = self.settings_checksum {
+            out.add_formatted("settings_checksum", checksum);
+        }
+        out.end_group_unless_empty("checksums");
     }
 
     fn write_runtime_stats(&self, out: &mut StatsWriter) {
@@ -248,6 +266,9 @@ mod tests {
         }]);
         counters::DATAGRAMS_SHED.inc();
         let mut source = StatsSource::new(&config, true, ScriptStatus::default());
+        source.settings_checksum = Some(SettingsChecksum(7));
+        let for_reader = source.collect_stats(member.handle(), Some(false)).finish();
+        assert_eq!(AgentInfo::from(decode::<Stats>(&for_reader).unwrap()).settings_checksum, None);
         let encoded = source.collect_stats(member.handle(), Some(true)).finish();
         let info = AgentInfo::from(decode::<Stats>(&encoded).unwrap());
 
@@ -255,6 +276,7 @@ mod tests {
         assert_eq!(info.version, Some(env!("CARGO_PKG_VERSION").into()));
         assert_eq!(info.is_encrypted, Some(false));
         assert_eq!(info.has_rpc_users, Some(true));
+        assert_eq!(info.settings_checksum, Some(SettingsChecksum(7)));
         assert_eq!(info.has_seeds, Some(true));
         assert_eq!(info.has_joined, Some(false));
         assert_eq!(info.has_cluster, Some(false));

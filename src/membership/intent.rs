@@ -203,6 +203,12 @@ impl Members {
         }
     }
 
+    /// Makes the next leave intent ask for a prune, because the host is retired. All releases and HashiCorp's agents
+    /// handle that intent like one of `force-leave -prune`.
+    pub fn make_leave_final(&mut self) {
+        self.is_leave_final = true;
+    }
+
     /// Starts a graceful leave by broadcasting the leave intent. Does nothing if this agent is already leaving or has
     /// left.
     pub fn begin_leave(&mut self, effects: &mut Effects) {
@@ -211,7 +217,7 @@ impl Members {
             return;
         }
         self.local_status = LocalStatus::Leaving;
-        let msg = LeaveIntent { ltime: self.clock.time(), node: self.me.clone(), prune: false };
+        let msg = LeaveIntent { ltime: self.clock.time(), node: self.me.clone(), prune: self.is_leave_final };
         self.clock.increment();
         self.change_local_row(|row| {
             row.status_ltime = msg.ltime;

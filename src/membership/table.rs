@@ -70,6 +70,8 @@ pub struct Members {
     pub(super) name_reclaims: NameReclaims,
     pub(super) clock: LamportClock,
     pub(super) local_status: LocalStatus,
+    /// Whether this agent's leave intent asks the other members to prune it.
+    pub(super) is_leave_final: bool,
     /// Increase of this agent's incarnation that was deferred because it exceeded `max_incarnation`: the time at which
     /// to try again, and the incarnation to exceed.
     pub(super) deferred_incarnation_raise: Option<(Moment, Incarnation)>,
@@ -131,6 +133,7 @@ impl Members {
             name_reclaims: NameReclaims::default(),
             clock,
             local_status: LocalStatus::Alive,
+            is_leave_final: false,
             deferred_incarnation_raise: None,
             set_alive_at: None,
             last_stall_end: None,

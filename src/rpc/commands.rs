@@ -98,6 +98,8 @@ commands! {
     "join" Join(JoinCall) -> JoinReply, Long;
     /// Leaves the cluster and stops the agent.
     "leave" Leave(LeaveCall) -> (), Long;
+    /// The same as `leave`, but the other members also remove the agent from their lists.
+    "retire" Retire(RetireCall) -> (), Long;
     /// Deletes and sets tags of the agent.
     "tags" Tags(TagsCall) -> (), Usual;
     /// Sends a user event.
@@ -150,6 +152,7 @@ macro_rules! public_commands {
             pub(super) fn to_public_command(self) -> RpcCommand {
                 match self {
                     $( Command::$name => RpcCommand::$name, )*
+                    Command::Retire => RpcCommand::Leave,
                     Command::Run | Command::Rollout | Command::PausingRollout | Command::RotateKey | Command::Jobs => RpcCommand::Query,
                 }
             }
@@ -239,7 +242,7 @@ mod tests {
             let picked = Command::ALL.iter().filter(|command| which(**command));
             picked.map(|command| command.protocol_name()).collect::<Vec<_>>().join(" ")
         };
-        assert_eq!(pick(|c| !c.properties().has_request_body), "members stats leave list-keys");
+        assert_eq!(pick(|c| !c.properties().has_request_body), "members stats leave retire list-keys");
         assert_eq!(
             pick(|c| c.properties().has_reply_body),
             "members members-filtered stats get-coordinate join install-key use-key remove-key list-keys rotate-key run \
@@ -247,7 +250,7 @@ mod tests {
         );
         assert_eq!(
             pick(|c| c.properties().timeout == ReplyTimeout::Long),
-            "force-leave join leave install-key use-key remove-key list-keys rotate-key"
+            "force-leave join leave retire install-key use-key remove-key list-keys rotate-key"
         );
     }
 

@@ -49,6 +49,17 @@ impl Accounts {
         Some((uid, entries(&self.users).find(|entry| entry.id == uid)?.last.parse().ok()?))
     }
 
+    pub(crate) fn group_id(&self, group: &str) -> Option<u32> {
+        find_id(&self.groups, group)
+    }
+
+    /// Returns the ids of the groups that list this user as a member.
+    pub(crate) fn supplementary_groups(&self, uid: u32) -> Vec<u32> {
+        let user = self.user_name(uid);
+        let groups = entries(&self.groups).filter(|entry| entry.last.split(',').any(|member| member == user));
+        groups.map(|entry| entry.id).collect()
+    }
+
     /// Returns the name of a user, or else its number.
     pub(crate) fn user_name(&self, uid: u32) -> String {
         entries(&self.users)

@@ -66,9 +66,14 @@ fn replace_or_overwrite(path: &Path, content: &[u8], readers: FileAccess) -> io:
     })
 }
 
+/// Returns the path at which the new content of a file is written first.
+pub(crate) fn temporary_path(path: &Path) -> PathBuf {
+    append_to_file_name(path, TEMP_FILE_SUFFIX)
+}
+
 /// Writes a temporary file and renames it to `path`.
 fn replace_atomically(path: &Path, content: &[u8], readers: FileAccess) -> io::Result<File> {
-    let temporary = append_to_file_name(path, TEMP_FILE_SUFFIX);
+    let temporary = temporary_path(path);
     // Delete any temporary file left over from a crash. Reusing that file could give the result the wrong permissions.
     match fs::remove_file(&temporary) {
         Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),

@@ -1,5 +1,6 @@
 //! Capabilities of the agent's service under systemd.
 
+use super::privileges::{Capability, describe_what_root_lacks, explain_file_error};
 use super::service::{self, DROP_IN_FOLDER};
 use crate::model::{Context, Problem, problem};
 use std::fs;
@@ -14,9 +15,12 @@ const BOUNDING_SET: &str = "CapabilityBoundingSet=CAP_NET_ADMIN CAP_NET_RAW\n";
 /// file that grants them.
 pub(crate) fn allow_addresses() -> Result<String, Problem> {
     if !service::is_installed() {
-        return Err(Problem::from(
-            "This host has no systemd service 'serf'. Run the agent as root, or with the capabilities CAP_NET_ADMIN and \
-             CAP_NET_RAW.",
+        let finding = describe_what_root_lacks(&[Capability::NET_ADMIN, Capability::NET_RAW]);
+        return Err(problem!(
+            "This host has no systemd service 'serf'. {}",
+            finding.as_deref().unwrap_or(
+                "The agent needs the capabilities CAP_NET_ADMIN and CAP_NET_RAW, which root normally has."
+            )
         ));
     }
     let path = format!("{DROP_IN_FOLDER}/addresses.conf");
@@ -30,7 +34,7 @@ pub(crate) fn allow_addresses() -> Result<String, Problem> {
         == 3;
     fs::create_dir_all(DROP_IN_FOLDER)
         .and_then(|()| fs::write(&path, [DROP_IN, if is_unlimited { "" } else { BOUNDING_SET }].concat()))
-        .map_err(|why| problem!("Error writing {path}: {why}; run this command as root"))?;
+        .map_err(|why| problem!("Error writing {path}: {}", explain_file_error(why)))?;
     service::systemctl(&["daemon-reload"])
         .and_then(|_| service::systemctl(&["try-restart", "serf.service"]))
         .context("Error")?;

@@ -1,17 +1,17 @@
 //! The agent's service, for the commands that set it up.
 
-use super::accounts::Accounts;
 use super::shell::SHELL;
 use std::io;
-use std::os::unix::fs::MetadataExt;
-use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 /// User that the packages create for the service.
 pub(crate) const USER: &str = "serf";
 pub(crate) const CONFIG_FOLDER: &str = "/etc/serf";
-/// Service manager besides systemd.
+/// Folder in which the service runs, except on OpenWrt.
+pub(crate) const WORKING_FOLDER: &str = "/var/lib/serf";
+
+/// Shell commands of a service manager besides systemd.
 struct OtherManager {
     /// Path that exists if this manager has the service.
     marker: &'static str,
@@ -21,12 +21,12 @@ struct OtherManager {
 
 const OTHER_MANAGERS: [OtherManager; 3] = [
     OtherManager {
-        marker: "/etc/sv/serf/supervise",
+        marker: RUNIT_MARKER,
         restart: "sv -w 30 restart /etc/sv/serf",
         stop: "sv -w 30 stop /etc/sv/serf",
     },
     OtherManager {
-        marker: "/etc/s6/serf/supervise",
+        marker: S6_MARKER,
         restart: "s6-svc -ru /etc/s6/serf",
         stop: "s6-svc -wD -T 30000 -d /etc/s6/serf",
     },
@@ -36,6 +36,47 @@ const OTHER_MANAGERS: [OtherManager; 3] = [
         stop: "/etc/init.d/serf stop",
     },
 ];
+const RUNIT_MARKER: &str = "/etc/sv/serf/supervise";
+const S6_MARKER: &str = "/etc/s6/serf/supervise";
+
+/// Shell commands that decide whether the service starts when the host boots.
+#[derive(Clone, Copy)]
+pub(crate) struct BootSwitch {
+    disable: &'static str,
+    pub(crate) enable: &'static str,
+}
+
+impl BootSwitch {
+    /// Returns the commands for the manager of the service.
+    pub(crate) fn detect() -> BootSwitch {
+        let exists = |path| Path::new(path).exists();
+        if is_installed() {
+            BootSwitch { disable: "systemctl disable --quiet serf.service", enable: "systemctl enable serf" }
+        } else if exists(RUNIT_MARKER) {
+            BootSwitch { disable: "touch /etc/sv/serf/down", enable: "rm /etc/sv/serf/down" }
+        } else if exists(S6_MARKER) {
+            BootSwitch { disable: "touch /etc/s6/serf/down", enable: "rm /etc/s6/serf/down" }
+        } else if exists("/etc/rc.common") {
+            BootSwitch { disable: "/etc/init.d/serf disable", enable: "/etc/init.d/serf enable" }
+        } else if exists("/run/openrc") {
+            // `rc-update` fails for a service that is in no runlevel.
+            let disable = "! ls /etc/runlevels/*/serf > /dev/null 2>&1 || rc-update --all delete serf";
+            BootSwitch { disable, enable: "rc-update add serf" }
+        } else {
+            // An upgrade of the package restores removed links, but not disabled ones. Without links, `disable` fails.
+            BootSwitch {
+                disable: "update-rc.d serf disable 2> /dev/null || update-rc.d -f serf remove",
+                enable: "update-rc.d serf defaults && update-rc.d serf enable",
+            }
+        }
+    }
+
+    /// Keeps the service from starting when the host boots.
+    pub(crate) fn disable(self) -> io::Result<()> {
+        run_shell_command(self.disable)
+    }
+}
+
 /// Folder for files that change the settings of the service under systemd.
 pub(crate) const DROP_IN_FOLDER: &str = "/etc/systemd/system/serf.service.d";
 
@@ -47,7 +88,7 @@ pub(crate) fn is_installed() -> bool {
 /// Returns the folder for files that the agent changes, and that have to survive a reboot.
 pub(crate) fn state_folder() -> &'static Path {
     // OpenWrt keeps `/var` in memory.
-    Path::new(if Path::new("/etc/openwrt_release").exists() { CONFIG_FOLDER } else { "/var/lib/serf" })
+    Path::new(if Path::new("/etc/openwrt_release").exists() { CONFIG_FOLDER } else { WORKING_FOLDER })
 }
 
 /// Restarts the service, or starts it if it is stopped. Returns `None` if there is none.
@@ -64,33 +105,22 @@ fn control(systemctl_verb: &str, other_command: fn(&OtherManager) -> &str) -> Op
     if is_installed() {
         return Some(systemctl(&[systemctl_verb, "serf.service"]).map(drop));
     }
-    let command = other_command(OTHER_MANAGERS.iter().find(|manager| Path::new(manager.marker).exists())?);
-    // An init script may pass its output on to the agent, so nothing must wait for the end of that output.
-    let status = Command::new(SHELL).args(["-c", command]).stdin(Stdio::null()).status();
-    let failure = || io::Error::other(format!("'{command}' has failed"));
-    Some(status.and_then(|status| status.success().then_some(()).ok_or_else(failure)))
+    Some(run_shell_command(other_command(find_other_manager()?)))
 }
 
-/// Returns a warning for each of these files that the service could not read. Only root can find out.
-pub(crate) fn unreadable_file_warnings(files: &[PathBuf]) -> Vec<String> {
-    if !rustix::process::geteuid().is_root() {
-        return Vec::new();
-    }
-    let user =
-        systemctl(&["show", "--value", "--property=User", "serf.service"]).ok().filter(|_| is_installed());
-    // The other service managers give the state folder to the user that runs the agent.
-    let accounts = Accounts::read();
-    let owner = state_folder().metadata().ok().map(|folder| folder.uid()).filter(|uid| *uid != 0);
-    let user = user.or(owner.map(|uid| accounts.user_name(uid)));
-    let user = user.as_deref().map_or(USER, str::trim);
-    let Some((uid, gid)) = accounts.ids(user) else { return Vec::new() };
-    // A process of that user also takes the folders and access control lists into account.
-    let is_unreadable = |file: &&PathBuf| {
-        let test = Command::new(SHELL).args(["-c", "test -r \"$0\""]).arg(file).uid(uid).gid(gid).status();
-        file.exists() && test.is_ok_and(|status| !status.success())
-    };
-    let warn = |file: &PathBuf| format!("the service runs as '{user}', who cannot read '{}'", file.display());
-    files.iter().filter(is_unreadable).map(warn).collect()
+/// Returns whether any service manager has the agent's service.
+pub(crate) fn exists() -> bool {
+    find_other_manager().is_some() || is_installed()
+}
+
+fn find_other_manager() -> Option<&'static OtherManager> {
+    OTHER_MANAGERS.iter().find(|manager| Path::new(manager.marker).exists())
+}
+
+fn run_shell_command(command: &str) -> io::Result<()> {
+    // An init script may pass its output on to the agent, so nothing must wait for the end of that output.
+    let status = Command::new(SHELL).args(["-c", command]).stdin(Stdio::null()).status()?;
+    status.success().then_some(()).ok_or_else(|| io::Error::other(format!("'{command}' has failed")))
 }
 
 /// Runs `systemctl`, and returns its output. The error contains the command and its message.

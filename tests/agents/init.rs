@@ -1,7 +1,9 @@
 //! `serf init` on virtual hosts, whose service is an init script.
 
+mod faults;
 mod moves;
 mod release;
+mod reset;
 
 use crate::harness::netns::Hosts;
 use crate::harness::peers::tool;
@@ -333,24 +335,12 @@ fn refused_host_names_the_cause_and_changes_nothing() {
 }
 
 #[test]
-fn check_of_the_configuration_warns_of_files_that_the_service_cannot_read() {
-    let Some(hosts) = Hosts::claim(1) else { return };
-    let [machine] = boot(&hosts);
-    machine.run("rm -rf /etc/serf/*; id serf || echo serf:x:64998:64998::/:/bin/false >> /etc/passwd");
-    machine.run("echo {} > /etc/serf/a.json; echo {} > /etc/serf/b.json; chmod 755 /etc /etc/serf /etc/serf/a.json; chmod 600 /etc/serf/b.json");
-    let output = machine.run("serf agent -check-config -config-dir=/etc/serf");
-    assert!(
-        output.contains("'serf', who cannot read '/etc/serf/b.json'") && !output.contains("a.json"),
-        "{output}"
-    );
-}
-
-#[test]
 fn agent_that_the_service_has_not_restarted_is_no_success() {
     let Some(hosts) = Hosts::claim(1) else { return };
     let [machine] = &install(&hosts);
     machine.run("serf init; until serf info | grep 'uptime = [2-9]'; do sleep 0.1; done");
     machine.write("etc/init.d/serf", "#!/bin/sh");
+    machine.write("etc/serf/log.json", r#"{"log_level": "debug"}"#);
     assert!(machine.try_run("serf init").unwrap_err().contains("the service has not restarted"));
 }
 

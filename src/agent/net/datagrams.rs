@@ -44,6 +44,11 @@ impl DatagramSender {
         DatagramSender { socket: RwLock::default(), config, envelope, warning_limit, clock }
     }
 
+    /// Returns the checksum of the keys with which datagrams are sent and received, if there are any.
+    pub(crate) fn keys_checksum(&self) -> Option<u32> {
+        self.envelope.keyring.as_ref().map(|keyring| keyring.load().checksum())
+    }
+
     /// Replaces the socket for all threads that send datagrams.
     pub(crate) fn replace_socket(&self, socket: Option<Arc<UdpSocket>>) {
         *self.socket.write().unwrap_or_else(PoisonError::into_inner) = socket;

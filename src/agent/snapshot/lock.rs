@@ -6,13 +6,14 @@
 //! behind, which is harmless. The snapshot itself cannot be locked, because it is replaced by a new file from time to
 //! time.
 
+use crate::config::BesideSnapshot;
 use crate::system::atomic_file;
 use rustix::fs::{FlockOperation, Mode, OFlags, flock};
 use rustix::io::Errno;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 /// Maximum number of attempts to acquire the lock. Retrying helps if the previous agent is still shutting down.
@@ -24,7 +25,7 @@ const MAX_HOLDER_BYTES: u64 = 1024;
 /// Acquires the lock. `owner` is the name of this agent. The lock is held until the returned file is closed. Returns
 /// `None` if the file system does not support locks, because this should not prevent the agent from starting.
 pub(super) fn acquire(snapshot: &Path, owner: &str) -> io::Result<Option<File>> {
-    let path = lock_path(snapshot);
+    let path = BesideSnapshot::LOCK.path(snapshot);
     let unlocked = |why: io::Error| {
         // If the directory does not exist, the error is reported when the snapshot is opened.
         if why.kind() != io::ErrorKind::NotFound {
@@ -67,14 +68,10 @@ pub(super) fn acquire(snapshot: &Path, owner: &str) -> io::Result<Option<File>> 
 
 /// Returns whether an agent holds the lock on this snapshot. Creates no file.
 pub(crate) fn is_snapshot_in_use(snapshot: &Path) -> bool {
-    let path = lock_path(&atomic_file::resolve_symlinks(snapshot));
+    let path = BesideSnapshot::LOCK.path(&atomic_file::resolve_symlinks(snapshot));
     let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
     rustix::fs::open(&path, flags, Mode::empty())
         .is_ok_and(|file| flock(&file, FlockOperation::NonBlockingLockShared) == Err(Errno::WOULDBLOCK))
-}
-
-fn lock_path(snapshot: &Path) -> PathBuf {
-    atomic_file::append_to_file_name(snapshot, ".lock")
 }
 
 fn open_lock_file(path: &Path) -> io::Result<File> {

@@ -113,7 +113,7 @@ fn start_call(socket: &UnixStream, user: Option<u32>, caller: &str) -> Result<Ca
 }
 
 fn read_caller_facts(user: Option<u32>, request: &Request) -> CallerFacts {
-    let config = AgentConfig::load(&Flags::for_config_folder(CONFIG_FOLDER), true);
+    let config = AgentConfig::load(&Flags::for_config_path(CONFIG_FOLDER), true);
     let reported = request.variables.iter().find(|(name, _)| *name == Exposure::VARIABLE);
     CallerFacts {
         user,

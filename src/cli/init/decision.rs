@@ -4,7 +4,9 @@
 mod tests;
 
 use super::address::{AddressError, advertised_address, is_unset};
-use super::host::{InitFacts, RunningAgent, StoredKeys, default_keyring_file};
+use super::host::{
+    InitFacts, RunningAgent, StoredKeys, default_keyring_file, default_snapshot, default_tags_file,
+};
 use super::settings::{OWN_FILE, OwnSettings};
 use super::token::Token;
 use crate::config::KeySource;
@@ -14,9 +16,6 @@ use crate::system::service::CONFIG_FOLDER;
 use serde_json::Value;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-
-/// Name of the tags file. With `.json`, the agent would read it as configuration on OpenWrt.
-const TAGS_FILE: &str = "tags";
 
 /// What the user has passed to the command.
 #[derive(Clone, Copy)]
@@ -138,6 +137,25 @@ fn choose_action(facts: &InitFacts, request: Request<'_>, bind: SocketAddr) -> A
     }
 }
 
+/// Returns the running agent if it already has these settings and the stored keys, so that a restart would change
+/// nothing. An agent that reports no checksums counts as outdated.
+pub(super) fn find_up_to_date_agent<'a>(
+    facts: &'a InitFacts,
+    settings: &OwnSettings,
+    bind: SocketAddr,
+) -> Option<&'a RunningAgent> {
+    let StoredKeys::Present(keys) = &facts.keys else { return None };
+    let config = &facts.config;
+    // Another file can override the command's own one. The full procedure reports that.
+    let is_configured = *settings == facts.own_settings && config.bind == bind && config.rejoin_after_leave;
+    facts.agent.as_ref().filter(|agent| {
+        is_configured
+            && agent.follows(config)
+            && agent.info.settings_checksum == Some(facts.settings_checksum)
+            && agent.info.keys_checksum == Some(keys.checksum())
+    })
+}
+
 /// Returns whether `bind` replaces an address that this command or the user has set up for an encrypted cluster.
 fn is_move(facts: &InitFacts, bind: SocketAddr) -> bool {
     let is_set_up_by_hand = facts.config.keys != KeySource::None && !is_unset(facts.config.bind);
@@ -225,10 +243,10 @@ fn complete_settings(facts: &InitFacts, bind: SocketAddr) -> OwnSettings {
         settings.set("keyring_file", path_value(default_keyring_file(facts.state_folder)));
     }
     if config.snapshot_path.is_none() {
-        settings.set("snapshot_path", path_value(facts.state_folder.join("snapshot")));
+        settings.set("snapshot_path", path_value(default_snapshot(facts.state_folder)));
     }
     if config.tags_file.is_none() {
-        settings.set("tags_file", path_value(facts.state_folder.join(TAGS_FILE)));
+        settings.set("tags_file", path_value(default_tags_file(facts.state_folder)));
     }
     if !config.rejoin_after_leave {
         settings.set("rejoin_after_leave", true.into());

@@ -1,21 +1,28 @@
-//! Writes the files of a plan, and takes them back.
+//! Writes the files of a plan, and takes them back. Protects such changes from signals and from other calls.
 
 use super::host::{InitFacts, load_config};
 use super::plan::{NewKeyring, Plan};
 use super::settings::OWN_FILE;
 use crate::agent::keys::encode_keyring;
+use crate::cli::console::Failure;
 use crate::config::AgentConfig;
 use crate::model::{Context, Problem, problem};
 use crate::system::accounts::Accounts;
+use crate::system::privileges::explain_file_error;
 use crate::system::service::{self, CONFIG_FOLDER};
 use crate::system::{atomic_file, with_context};
 use crate::wire::seal::Keyring;
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, fchown};
 use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+const OTHER_CALL: &str = "Another 'serf init' is running on this host. Repeat this command afterwards.";
 
 /// Change of the files that has begun, and that can be undone.
 pub(super) struct FileChange<'a> {
@@ -31,15 +38,14 @@ impl<'a> FileChange<'a> {
     /// file.
     pub(super) fn begin(facts: &'a InitFacts, plan: &'a Plan) -> Result<FileChange<'a>, Problem> {
         create_folders().map_err(Problem::new)?;
-        let folder = service::state_folder();
-        let lock = File::open(folder).context(format_args!("Error opening {}", folder.display()))?;
-        if flock(&lock, FlockOperation::NonBlockingLockExclusive) == Err(Errno::WOULDBLOCK)
-            || fs::read(OWN_FILE).ok() != facts.own_file
-        {
-            return Err("Another 'serf init' is running on this host. Repeat this command afterwards.".into());
+        let lock = lock_host()?;
+        if fs::read(OWN_FILE).ok() != facts.own_file {
+            return Err(OTHER_CALL.into());
         }
         if let Some(NewKeyring { path, keys }) = &plan.new_keyring {
-            create_keyring(path, keys).context(format_args!("Error creating {}", path.display()))?;
+            create_keyring(path, keys)
+                .map_err(explain_file_error)
+                .context(format_args!("Error creating {}", path.display()))?;
         }
         Ok(FileChange { plan, old_file: facts.own_file.as_deref(), _lock: lock })
     }
@@ -72,6 +78,39 @@ impl<'a> FileChange<'a> {
     }
 }
 
+/// Returns the failure of a check that precedes all changes.
+pub(super) fn unchanged(why: Problem) -> Failure {
+    problem!("{why}\nNothing has been changed.").into()
+}
+
+/// Keeps signals from ending the process between two changes of the host. Returns a flag that they set instead.
+pub(super) fn catch_signals() -> Result<Arc<AtomicBool>, Problem> {
+    let is_interrupted = Arc::new(AtomicBool::new(false));
+    for signal in [SIGINT, SIGTERM, SIGHUP] {
+        signal_hook::flag::register(signal, Arc::clone(&is_interrupted)).map_err(Problem::new)?;
+    }
+    Ok(is_interrupted)
+}
+
+/// Fails unless this process may change the configuration folder, or create it.
+pub(super) fn check_is_writable() -> Result<(), Problem> {
+    let folder =
+        Path::new(CONFIG_FOLDER).ancestors().find(|folder| folder.exists()).unwrap_or(Path::new("/"));
+    rustix::fs::access(folder, rustix::fs::Access::WRITE_OK)
+        .map_err(|why| problem!("Cannot write to {CONFIG_FOLDER}: {}", explain_file_error(why.into())))
+}
+
+/// Locks the host against other calls of `serf init`, until the returned file is closed. The state folder has to exist.
+pub(super) fn lock_host() -> Result<File, Problem> {
+    let folder = service::state_folder();
+    let lock = File::open(folder).map_err(explain_file_error);
+    let lock = lock.context(format_args!("Error opening {}", folder.display()))?;
+    if flock(&lock, FlockOperation::NonBlockingLockExclusive) == Err(Errno::WOULDBLOCK) {
+        return Err(OTHER_CALL.into());
+    }
+    Ok(lock)
+}
+
 pub(super) fn remove_if_present(path: &Path) -> io::Result<()> {
     if path.exists() { fs::remove_file(path) } else { Ok(()) }
 }
@@ -86,6 +125,7 @@ fn create_folders() -> io::Result<()> {
             fs::create_dir_all(folder)
                 .and_then(|()| fs::set_permissions(folder, Permissions::from_mode(mode)))
                 .and_then(|()| chown(folder, uid, gid))
+                .map_err(explain_file_error)
                 .map_err(with_context(&format!("Error creating {}", folder.display())))?;
         }
     }

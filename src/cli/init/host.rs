@@ -4,7 +4,8 @@ use super::address::{HostAddress, HostNetwork, Route, announced_address, is_othe
 use super::settings::{OWN_FILE, OwnSettings};
 use crate::agent::{Host, KeyringStore};
 use crate::cli::connection::has_no_listener;
-use crate::config::{AgentConfig, Flags, KeySource};
+use crate::cli::service_access::check_service_can_read;
+use crate::config::{AgentConfig, Flags, KeySource, LoadedConfig, SettingsChecksum, StoredFiles};
 use crate::model::{Context, NodeName, Problem, Status, problem};
 use crate::node::snapshot::Line;
 use crate::rpc::record::{AgentInfo, MemberInfo, MembersFilteredCall};
@@ -18,6 +19,7 @@ use std::path::{Path, PathBuf};
 /// State of this host before `serf init` changes it.
 pub(super) struct InitFacts {
     pub(super) config: AgentConfig,
+    pub(super) settings_checksum: SettingsChecksum,
     /// Content of [`OWN_FILE`], if that file exists.
     pub(super) own_file: Option<Vec<u8>>,
     pub(super) own_settings: OwnSettings,
@@ -41,7 +43,8 @@ pub(super) enum StoredKeys {
 impl InitFacts {
     /// Reads the facts. `seeds` are those of the token, if there is one.
     pub(super) fn collect(seeds: &[SocketAddr]) -> Result<InitFacts, Problem> {
-        let config = load_config()?;
+        let LoadedConfig { config, sources, .. } = load_config_with_sources()?;
+        check_service_can_read(&config, &sources)?;
         let agent = find_agent(&config)?;
         let own_file = fs::read(OWN_FILE).ok();
         let own_settings = match &own_file {
@@ -51,7 +54,8 @@ impl InitFacts {
         let state_folder = service::state_folder();
         Ok(InitFacts {
             keys: read_stored_keys(&config.keys, state_folder)?,
-            has_key_variable: std::env::var_os("SERF_ENCRYPT_KEY").is_some(),
+            has_key_variable: has_key_variable(),
+            settings_checksum: sources.checksum,
             former_peers: read_former_peers(&config),
             network: HostNetwork { addresses: read_addresses(), route: find_route(seeds) },
             config,
@@ -63,14 +67,22 @@ impl InitFacts {
     }
 }
 
+/// Returns whether `SERF_ENCRYPT_KEY` is set, so that this command would load another configuration than the service.
+pub(super) fn has_key_variable() -> bool {
+    std::env::var_os("SERF_ENCRYPT_KEY").is_some()
+}
+
 pub(super) fn load_config() -> Result<AgentConfig, Problem> {
+    load_config_with_sources().map(|loaded| loaded.config)
+}
+
+pub(super) fn load_config_with_sources() -> Result<LoadedConfig, Problem> {
     let flags = if Path::new(CONFIG_FOLDER).exists() {
-        Flags::for_config_folder(CONFIG_FOLDER)
+        Flags::for_config_path(CONFIG_FOLDER)
     } else {
         Flags::default()
     };
-    let (config, _warnings) = AgentConfig::load(&flags, true)?;
-    Ok(config)
+    AgentConfig::load_with_sources(&flags, true)
 }
 
 pub(super) fn load_keys(source: &KeySource) -> Result<Option<Keyring>, Problem> {
@@ -81,6 +93,26 @@ pub(super) fn load_keys(source: &KeySource) -> Result<Option<Keyring>, Problem> 
 /// Returns the keyring file of a host whose configuration names no keys.
 pub(super) fn default_keyring_file(state_folder: &Path) -> PathBuf {
     state_folder.join("keyring")
+}
+
+/// Returns the snapshot of a host whose configuration names none.
+pub(super) fn default_snapshot(state_folder: &Path) -> PathBuf {
+    state_folder.join("snapshot")
+}
+
+/// Returns the tags file of a host whose configuration names none. With `.json`, the agent would read the file as
+/// configuration on OpenWrt.
+pub(super) fn default_tags_file(state_folder: &Path) -> PathBuf {
+    state_folder.join("tags")
+}
+
+/// Returns all files that `serf init` gives to a host whose configuration names none.
+pub(super) fn default_files(state_folder: &Path) -> StoredFiles {
+    StoredFiles {
+        keyring: Some(default_keyring_file(state_folder)),
+        snapshot: Some(default_snapshot(state_folder)),
+        tags: Some(default_tags_file(state_folder)),
+    }
 }
 
 fn read_stored_keys(source: &KeySource, state_folder: &Path) -> Result<StoredKeys, Problem> {
@@ -152,6 +184,18 @@ impl RunningAgent {
 
     pub(super) fn has_other_members(&self) -> bool {
         self.members.len() > 1
+    }
+
+    /// Returns whether one of these addresses is that of a member that is alive.
+    pub(super) fn lists_one_of(&self, addrs: &[SocketAddr]) -> bool {
+        self.members.iter().any(|member| addrs.contains(&member.gossip_addr()))
+    }
+
+    /// Returns whether the agent has the address of this configuration, a key, and `rpc_users`. Flags of the service
+    /// can override the files.
+    pub(super) fn follows(&self, config: &AgentConfig) -> bool {
+        let has_address = self.own_member().is_some_and(|own| own.gossip_addr() == announced_address(config));
+        self.info.is_encrypted == Some(true) && self.info.has_rpc_users == Some(true) && has_address
     }
 }
 

@@ -1,8 +1,8 @@
 //! Completes a decision with what needs I/O: a new key, and the consent of the cluster of a token.
 
 use super::address::advertised_address;
-use super::decision::{Action, Decision};
-use super::host::{InitFacts, StoredKeys};
+use super::decision::{Action, Decision, find_up_to_date_agent};
+use super::host::{InitFacts, RunningAgent, StoredKeys};
 use super::settings::OwnSettings;
 use super::token::Token;
 use crate::cli::keygen::random_key;
@@ -38,7 +38,24 @@ pub(super) enum ExpectedMembers {
     OneOf(Vec<SocketAddr>),
 }
 
+impl ExpectedMembers {
+    /// Returns whether the agent that is running now has these members.
+    fn are_met(&self, facts: &InitFacts) -> bool {
+        facts.agent.as_ref().is_some_and(|agent| match self {
+            ExpectedMembers::None => true,
+            ExpectedMembers::Any => agent.has_other_members(),
+            ExpectedMembers::OneOf(addrs) => agent.lists_one_of(addrs),
+        })
+    }
+}
+
 impl Plan {
+    /// Returns the running agent if the plan would change nothing about it.
+    pub(super) fn find_unaffected_agent<'a>(&self, facts: &'a InitFacts) -> Option<&'a RunningAgent> {
+        find_up_to_date_agent(facts, &self.settings, self.bind)
+            .filter(|_| self.expected_members.are_met(facts))
+    }
+
     pub(super) fn new(facts: &InitFacts, decision: Decision, token: Option<&Token>) -> Result<Plan, Problem> {
         let new_keyring = match (&facts.keys, token) {
             (StoredKeys::Present(_), _) => None,
@@ -56,7 +73,12 @@ impl Plan {
             None => ExpectedMembers::None,
         };
         let mut settings = decision.settings;
-        if let ExpectedMembers::OneOf(members) = &expected_members {
+        // The seeds name random members. Adding them to a member's seeds would change the file with each call.
+        if let ExpectedMembers::OneOf(members) = &expected_members
+            && !(decision.action == Action::Repeat
+                && facts.config.has_seeds()
+                && expected_members.are_met(facts))
+        {
             settings.add_seeds(members);
         }
         Ok(Plan { action: decision.action, bind: decision.bind, settings, new_keyring, expected_members })

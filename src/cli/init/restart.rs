@@ -16,10 +16,10 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 /// Maximum time for the restarted agent to respond, and to join.
-const START_TIMEOUT: Duration = Duration::from_secs(45);
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
-const SEE_LOG: &str = "The log of the agent shows the reason; under systemd, run 'journalctl -u serf'. \
-                       'serf agent -check-config -config-dir=/etc/serf' finds files that it cannot read.";
+pub(super) const START_TIMEOUT: Duration = Duration::from_secs(45);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub(super) const SEE_LOG: &str =
+    "The log of the agent shows the reason; under systemd, run 'journalctl -u serf'.";
 
 /// Restart of the service, with all that the agent has to fulfil afterwards.
 pub(super) struct Restart<'a> {
@@ -83,7 +83,7 @@ impl Restart<'_> {
                 Ok(agent) if agent.info.uptime.is_none_or(|uptime| uptime > restarted_at.elapsed()) => {
                     "An agent is running that the service has not restarted. Stop it first.".into()
                 }
-                Ok(agent) if !self.is_config_used_by(&agent) => {
+                Ok(agent) if !agent.follows(self.config) => {
                     return Err(problem!("The agent does not use the settings in {CONFIG_FOLDER}."));
                 }
                 Ok(agent) => match self.check_members(&agent) {
@@ -102,17 +102,9 @@ impl Restart<'_> {
         }
     }
 
-    fn is_config_used_by(&self, agent: &RunningAgent) -> bool {
-        let has_address =
-            agent.own_member().is_some_and(|own| own.gossip_addr() == announced_address(self.config));
-        agent.info.is_encrypted == Some(true) && agent.info.has_rpc_users == Some(true) && has_address
-    }
-
     fn check_members(&self, agent: &RunningAgent) -> Result<(), Problem> {
         match self.expected_members {
-            ExpectedMembers::OneOf(addrs)
-                if !agent.members.iter().any(|it| addrs.contains(&it.gossip_addr())) =>
-            {
+            ExpectedMembers::OneOf(addrs) if !agent.lists_one_of(addrs) => {
                 Err("The agent is running, but has not joined the cluster.".into())
             }
             ExpectedMembers::Any if !agent.has_other_members() => Err(problem!(

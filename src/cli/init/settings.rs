@@ -9,7 +9,7 @@ pub(super) const OWN_FILE: &str = "/etc/serf/init.json";
 const MAX_NEW_SEEDS: usize = 8;
 
 /// Settings in [`OWN_FILE`], including those that the user has added.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, PartialEq)]
 pub(super) struct OwnSettings(Map<String, Value>);
 
 impl OwnSettings {

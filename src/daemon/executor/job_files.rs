@@ -10,9 +10,9 @@
 //! without an outcome means that the keeper was killed, or that the host went down. When the job has ended, the agent
 //! adds what the keeper could not write (`archive.rs`).
 
-use crate::config::AgentConfig;
+use crate::config::{AgentConfig, BesideSnapshot};
 use crate::model::{JobId, JobOutcome, JobRecord, JobResult, Moment, RecoveredJob, compact};
-use crate::system::atomic_file::{self, append_to_file_name};
+use crate::system::atomic_file;
 use crate::system::shell::{OWN_PROGRAM, own_program};
 use crate::system::with_context;
 use crate::tasks::{DrainMap, EndedJob, IfUnstored, Launch, ScriptId};
@@ -71,7 +71,7 @@ impl JobFiles {
         let snapshot = config.snapshot_path.as_ref().filter(|path| !path.starts_with("/dev/null"))?;
         // All processes of a container end with its first one.
         let can_keep_jobs = std::process::id() != 1 && Path::new(OWN_PROGRAM).is_symlink();
-        Some(JobFiles { folder: append_to_file_name(snapshot, ".jobs"), can_keep_jobs })
+        Some(JobFiles { folder: BesideSnapshot::JOBS.path(snapshot), can_keep_jobs })
     }
 
     pub(super) fn can_keep_jobs(&self) -> bool {

@@ -6,6 +6,7 @@ use super::session::Session;
 use super::socket::{Listener, SessionSocket};
 use super::users::Users;
 use crate::config::RpcAddress;
+use crate::config::SettingsChecksum;
 use crate::messaging::event_filter::EventFilter;
 use crate::messaging::runs::RunProgress;
 use crate::model::{JobId, Moment, Problem};
@@ -74,6 +75,9 @@ pub(crate) trait RequestExecutor: Send {
 
     /// Replaces the list of event handlers in the reply to `stats`. The key is the filter, and the value is the script.
     fn set_event_handlers(&mut self, handlers: BTreeMap<String, String>);
+
+    /// Replaces the checksum of the settings in the reply to `stats`.
+    fn set_settings_checksum(&mut self, checksum: Option<SettingsChecksum>);
 
     /// Returns the most recent log lines, oldest first, for a client that starts to monitor the log. Some lines may
     /// also arrive as [`RpcMessage::Log`]. Such duplicates are recognised by their line numbers and sent only once.
@@ -313,6 +317,7 @@ impl RpcActor {
                 }
             }
             RpcMessage::Handlers(handlers) => self.executor.set_event_handlers(handlers),
+            RpcMessage::Checksum(checksum) => self.executor.set_settings_checksum(checksum),
         }
     }
 

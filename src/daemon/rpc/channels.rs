@@ -7,6 +7,7 @@
 //! | log lines for monitors | dropped and counted as soon as the channel is half full, so that they do not displace events |
 
 use crate::channel::{Receiver, Sender, bounded_with_byte_limit};
+use crate::config::SettingsChecksum;
 use crate::messaging::QueryProgress;
 use crate::messaging::runs::RunProgress;
 use crate::model::{Event, Footprint};
@@ -100,6 +101,7 @@ impl RpcSender {
             | RpcMessage::Reply { .. }
             | RpcMessage::RunProgress { .. }
             | RpcMessage::Access { .. }
+            | RpcMessage::Checksum(_)
             | RpcMessage::Handlers(_) => (true, false),
             RpcMessage::Event(_) | RpcMessage::QueryProgress { .. } => (false, false),
             RpcMessage::Log(_) => (false, self.queue.is_half_full()),
@@ -210,6 +212,8 @@ pub(crate) enum RpcMessage {
     Access { auth_key: String, users: Option<Vec<String>> },
     /// New list of event handlers. The key is the filter, and the value is the script.
     Handlers(BTreeMap<String, String>),
+    /// Checksum of the settings that are in effect. `None` if a reload has found changes that need a restart.
+    Checksum(Option<SettingsChecksum>),
 }
 
 impl RpcMessage {
@@ -226,7 +230,10 @@ impl RpcMessage {
                 },
                 RpcMessage::RunProgress { progress, .. } => progress.output_size(),
                 RpcMessage::Log(line) => line.text.len(),
-                RpcMessage::Reply { .. } | RpcMessage::Access { .. } | RpcMessage::Handlers(_) => 0,
+                RpcMessage::Reply { .. }
+                | RpcMessage::Access { .. }
+                | RpcMessage::Checksum(_)
+                | RpcMessage::Handlers(_) => 0,
             }
     }
 }

@@ -121,7 +121,7 @@ impl RequestExecutor for FakeAgent {
                 return Some(RpcReply::from_error("busy"));
             }
             AgentRequest::Join(call) => self.join(&call.existing, call_id),
-            AgentRequest::Leave => drop(self.leave_requests.send(call_id)),
+            AgentRequest::Leave | AgentRequest::Retire => drop(self.leave_requests.send(call_id)),
             AgentRequest::Tags(call) => {
                 let delete = call.delete_tags;
                 let result =
@@ -152,6 +152,8 @@ impl RequestExecutor for FakeAgent {
     }
 
     fn set_event_handlers(&mut self, _: BTreeMap<String, String>) {}
+
+    fn set_settings_checksum(&mut self, _: Option<crate::config::SettingsChecksum>) {}
 
     fn set_monitor_level(&mut self, up_to: LevelFilter) {
         let _ = self.monitor_levels.send(up_to);

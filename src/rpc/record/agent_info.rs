@@ -4,6 +4,7 @@
 //! decide on, and what replaces them for earlier releases and for HashiCorp's agent.
 
 use super::members::Stats;
+use crate::config::SettingsChecksum;
 use crate::membership::{Awareness, Contact};
 use crate::model::{ResultTag, Role, Text, parse_duration};
 use crate::telemetry::counters;
@@ -30,6 +31,10 @@ pub(crate) struct AgentInfo {
     pub(crate) has_cluster: Option<bool>,
     /// Whether a recent restart or upgrade may have removed stopped members from the list. Not reported up to 1.2.0.
     pub(crate) has_lost_list: Option<bool>,
+    /// Checksum of the settings that are in effect. Reported since 1.3.0, to clients that may command.
+    pub(crate) settings_checksum: Option<SettingsChecksum>,
+    /// Checksum of the keys in the agent's memory. Reported like that of the settings.
+    pub(crate) keys_checksum: Option<u32>,
     pub(crate) members: Option<MemberCounts>,
     /// Health score, where 0 is healthy.
     pub(crate) health_score: Option<u64>,
@@ -120,6 +125,8 @@ impl From<Stats> for AgentInfo {
             has_cluster: flag("has_cluster"),
             has_lost_list: flag("has_lost_list"),
             encrypts_outgoing: flag("encrypts_outgoing"),
+            settings_checksum: number("checksums", "settings_checksum").map(SettingsChecksum),
+            keys_checksum: number("checksums", "keys_checksum").and_then(|sum| u32::try_from(sum).ok()),
             members: count_members(),
             health_score: number("serf", "health_score"),
             contact: contact.and_then(|word| Contact::ALL.into_iter().find(|known| *word == known.as_str())),

@@ -206,6 +206,11 @@ record! {
 }
 
 record! {
+    /// Request of `retire`.
+    pub(crate) RetireCall;
+}
+
+record! {
     /// Request of `force-leave`.
     pub ForceLeaveCall {
         /// Name of the failed member.

@@ -36,6 +36,8 @@ pub enum AgentRequest {
     ForceLeave(ForceLeaveCall),
     Join(JoinCall),
     Leave,
+    /// Leave, and ask the other members to remove this one from their lists.
+    Retire,
     Tags(TagsCall),
     Event(EventCall),
     Query(QueryParams),

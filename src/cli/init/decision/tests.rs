@@ -2,7 +2,7 @@
 
 use super::super::address::{Choices, HostAddress, HostNetwork, Route};
 use super::*;
-use crate::config::AgentConfig;
+use crate::config::{AgentConfig, SettingsChecksum};
 use crate::model::Label;
 use crate::rpc::record::AgentInfo;
 use crate::wire::seal::{Key, Keyring};
@@ -50,6 +50,7 @@ fn fresh() -> Case {
             members: vec![member(config.bind)],
         }),
         config,
+        settings_checksum: SettingsChecksum(1),
         own_file: None,
         own_settings: OwnSettings::default(),
         state_folder: Path::new("/var/lib/serf"),
@@ -387,5 +388,31 @@ fn only_a_host_with_a_cluster_has_to_find_members() {
         ("host with seeds and a new address", first_host().with_seed().moving(), true),
     ] {
         assert_eq!(case.decide().unwrap().expects_members, expected, "{name}");
+    }
+}
+
+#[test]
+fn only_an_agent_with_the_same_settings_and_keys_needs_no_restart() {
+    let current = || {
+        first_host().with_agent(|agent| {
+            agent.members = vec![member(addr(OWN_ADDR))];
+            agent.info.has_rpc_users = Some(true);
+            agent.info.settings_checksum = Some(SettingsChecksum(1));
+            agent.info.keys_checksum = Some(keys(1).checksum());
+        })
+    };
+    for (name, case, expected) in [
+        ("no change", current(), true),
+        ("stopped", current().stopped(), false),
+        ("earlier release", current().with_agent(|it| it.info.settings_checksum = None), false),
+        ("changed file", current().with(|it| it.settings_checksum = SettingsChecksum(2)), false),
+        ("replaced keyring", current().with(|it| it.keys = StoredKeys::Present(keys(2))), false),
+        ("missing setting", current().with_config(|it| it.tags_file = None), false),
+        ("new address", current().moving(), false),
+        ("address from a flag", current().with_agent(|it| it.members = vec![member(addr(NEW_ADDR))]), false),
+    ] {
+        let decision = case.decide().unwrap();
+        let agent = find_up_to_date_agent(&case.facts, &decision.settings, decision.bind);
+        assert_eq!(agent.is_some(), expected, "{name}");
     }
 }

@@ -1,0 +1,93 @@
+//! Deletes the files that an agent has stored.
+//!
+//! The agent's user owns their folder, and can replace each of them with a link to any file. So root follows no link.
+
+use crate::config::StoredFiles;
+use crate::model::{Problem, problem};
+use crate::system::privileges::explain_file_error;
+use crate::system::service::WORKING_FOLDER;
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+/// Deletes the keyring if that is possible. [`delete_all`] reports the error otherwise.
+pub(super) fn delete_keyring(files: &StoredFiles) {
+    if let Some(path) = &files.keyring {
+        let _ = delete_configured(&as_seen_by_service(path));
+    }
+}
+
+/// Deletes all files that can be deleted. Fails with the names of the others.
+pub(super) fn delete_all(sets: &[StoredFiles]) -> Result<(), Problem> {
+    let mut failures: Vec<String> = Vec::new();
+    let mut delete_each = |paths: Vec<PathBuf>, delete: fn(&Path) -> io::Result<()>| {
+        for path in paths.iter().map(|path| as_seen_by_service(path)) {
+            let Err(why) = delete(&path) else { continue };
+            let is_absent = [ErrorKind::NotFound, ErrorKind::NotADirectory].contains(&why.kind());
+            let failure = format!("Error deleting {}: {}", path.display(), explain_file_error(why));
+            if !is_absent && !failures.contains(&failure) {
+                failures.push(failure);
+            }
+        }
+    };
+    for files in sets {
+        delete_each(files.configured_paths(), delete_configured);
+        delete_each(files.derived_paths(), delete_derived);
+    }
+    if failures.is_empty() {
+        return Ok(());
+    }
+    Err(problem!("{}\nDelete what is left yourself, and repeat this command.", failures.join("\n")))
+}
+
+fn as_seen_by_service(path: &Path) -> PathBuf {
+    Path::new(WORKING_FOLDER).join(path)
+}
+
+/// Deletes a file that a setting names. The agent stores nothing in a device or a folder at such a path, so these stay.
+fn delete_configured(path: &Path) -> io::Result<()> {
+    if !fs::metadata(path)?.is_file() {
+        return Ok(());
+    }
+    match fs::read_link(path) {
+        Ok(target) => Err(io::Error::other(format!("it is a link to {}", target.display()))),
+        Err(_) => fs::remove_file(path),
+    }
+}
+
+/// Deletes a file or a folder whose name the agent has chosen.
+fn delete_derived(path: &Path) -> io::Result<()> {
+    if fs::symlink_metadata(path)?.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::fs::symlink;
+
+    #[test]
+    fn no_link_is_followed_and_no_configured_folder_is_deleted() {
+        let folder = std::env::temp_dir().join(format!("serf-reset-{}", std::process::id()));
+        let at = |name: &str| folder.join(name);
+        fs::create_dir_all(at("other")).unwrap();
+        for name in ["other/file", "snapshot", "snapshot.lock", "keyring.serf-new"] {
+            fs::write(at(name), "").unwrap();
+        }
+        symlink(at("other/file"), at("keyring")).unwrap();
+        symlink(at("other"), at("snapshot.jobs")).unwrap();
+        let files = StoredFiles {
+            keyring: Some(at("keyring")),
+            snapshot: Some(at("snapshot")),
+            tags: Some(at("other")),
+        };
+
+        let why = delete_all(&[files]).unwrap_err();
+        assert!(why.contains("keyring: it is a link to") && why.lines().count() == 2, "{why}");
+        let mut left: Vec<_> =
+            fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+        left.sort();
+        assert_eq!(left, ["keyring", "other"]);
+        assert!(at("other/file").exists());
+        fs::remove_dir_all(folder).unwrap();
+    }
+}

@@ -1,0 +1,175 @@
+//! Decides what a cluster loses with this host, and whether the service may run after the reset. This module does no I/O.
+
+use crate::cli::init::address::announced_address;
+use crate::cli::init::host::RunningAgent;
+use crate::cli::init::settings::OWN_FILE;
+use crate::config::{AgentConfig, ConfigSources, RpcAddress};
+use crate::model::{ResultTag, Role, Text};
+use crate::rpc::record::MemberInfo;
+use crate::system::service::CONFIG_FOLDER;
+use std::net::SocketAddr;
+
+/// Place of this host in its cluster, before the reset.
+pub(super) struct Membership<'a> {
+    pub(super) config: &'a AgentConfig,
+    pub(super) agent: Option<&'a RunningAgent>,
+    /// Addresses of the seeds of this host, as far as they can be resolved.
+    pub(super) seeds: Vec<SocketAddr>,
+    /// Other members that the snapshot has ever listed as alive.
+    pub(super) former_peers: Vec<SocketAddr>,
+    /// Whether `serf init` has set up this host.
+    pub(super) has_own_file: bool,
+}
+
+impl Membership<'_> {
+    fn own_member(&self) -> Option<&MemberInfo> {
+        self.agent.and_then(RunningAgent::own_member)
+    }
+
+    pub(super) fn name(&self) -> Text {
+        self.own_member().map_or_else(|| Text::from(&self.config.node_name), |own| own.name.clone())
+    }
+
+    /// Returns whether other members may list this host.
+    pub(super) fn has_cluster(&self) -> bool {
+        !self.former_peers.is_empty()
+            || self.config.has_seeds()
+            || self.agent.is_some_and(RunningAgent::has_other_members)
+    }
+
+    /// Returns what the administrator has to change on the other hosts.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for election in self.elections() {
+            warnings.push(format!(
+                "this host is a voter in the election '{election}'. Replace it, or lower 'voters' on the other voters \
+                 afterwards. Otherwise the election may lose its majority."
+            ));
+        }
+        let addr = self.own_member().map_or_else(|| announced_address(self.config), MemberInfo::gossip_addr);
+        if self.may_be_seed(addr) {
+            warnings.push(format!(
+                "other hosts may have this host as a seed. Replace {addr} in their 'retry_join', which 'serf init' \
+                 writes to {OWN_FILE}."
+            ));
+        }
+        warnings
+    }
+
+    /// Returns the configured elections, and those in which a tag alone makes this host a witness.
+    fn elections(&self) -> Vec<&Text> {
+        let mut names: Vec<&Text> = self.config.leader.iter().map(|election| &election.name).collect();
+        for (name, value) in self.own_member().map_or(&self.config.tags.0, |own| &own.tags) {
+            if ResultTag::parse_role(value) == Some(Role::Witness) && !names.contains(&name) {
+                names.push(name);
+            }
+        }
+        names
+    }
+
+    /// Returns whether the files of other hosts are likely to name `addr`. Hosts that are set up by hand usually share
+    /// their seeds. `serf init -join` takes its seeds from the members of that time, so a member that is no seed of this
+    /// host may have joined later.
+    fn may_be_seed(&self, addr: SocketAddr) -> bool {
+        let alive =
+            self.agent.iter().flat_map(|agent| agent.members.iter().skip(1)).map(MemberInfo::gossip_addr);
+        let mut peers = alive.chain(self.former_peers.iter().copied());
+        self.seeds.contains(&addr) || (self.has_own_file && peers.any(|peer| !self.seeds.contains(&peer)))
+    }
+}
+
+/// Returns a sentence for each setting that would leave the agent open, let it join again, or keep it from starting
+/// without its keyring. `scripts/packaging/configure` judges a new installation by the same settings.
+pub(super) fn find_opening_settings(config: &AgentConfig, sources: &ConfigSources) -> Vec<String> {
+    const OPEN: &str = "Other hosts could connect to the agent";
+    let mut findings = Vec::new();
+    let mut report = |effect: &str, places: &[&str]| {
+        findings.extend(places.iter().map(|place| format!("{effect}, because of {place}.")));
+    };
+    let last_place = |key| sources.places(key).pop();
+    if !config.bind.ip().is_loopback() && config.interface.as_deref() != Some("lo") {
+        let default = format!("the default of 'bind', which no file in {CONFIG_FOLDER} sets to 127.0.0.1");
+        report(OPEN, &[last_place("bind").or(last_place("interface")).unwrap_or(&default)]);
+    }
+    let rpc_addr = if let RpcAddress::Tcp(addr) = config.rpc_addr { Some(addr) } else { None };
+    for (key, addr) in [
+        ("rpc_addr", rpc_addr),
+        ("http_addr", config.http_addr),
+        ("dns_addr", config.dns_addr),
+        ("metrics_addr", config.metrics_addr),
+    ] {
+        if addr.is_some_and(|addr| !addr.ip().is_loopback()) {
+            report(OPEN, last_place(key).as_slice());
+        }
+    }
+    for (key, effect) in [
+        ("retry_join", "The agent would try to join again"),
+        ("start_join", "The agent would try to join again"),
+        ("discover", "The agent would try to join again"),
+        ("encrypt_key", "This host still has a key"),
+        ("encrypt_key_file", "This host still has a key"),
+        ("keyring_file", "The agent would not start without its keyring"),
+    ] {
+        report(effect, &sources.places(key));
+    }
+    findings
+}
+
+/// Returns whether an agent is like that of a new installation: on a loopback address, without a key and without seeds.
+pub(super) fn is_closed(agent: &RunningAgent) -> bool {
+    agent.own_member().is_some_and(|own| own.gossip_addr().ip().is_loopback())
+        && agent.info.is_encrypted == Some(false)
+        && agent.info.has_seeds == Some(false)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Flags;
+
+    #[test]
+    fn each_opening_setting_is_named_with_its_file() {
+        let path = std::env::temp_dir().join(format!("serf-opening-{}.json", std::process::id()));
+        let place = |key| format!("because of '{}', line 1, key '{key}'.", path.display());
+        let closed = |setting| format!(r#"{{"bind": "127.0.0.1", {setting}}}"#);
+        for (settings, expected) in [
+            (closed(r#""http_addr": "127.0.0.1:80", "retry_join": [], "rpc_users": []"#), None),
+            (r#"{"interface": "lo"}"#.into(), None),
+            ("{}".into(), Some("sets to 127.0.0.1.".to_string())),
+            (r#"{"bind": "10.0.0.1"}"#.into(), Some(place("bind"))),
+            (r#"{"interface": "eth0"}"#.into(), Some(place("interface"))),
+            (closed(r#""rpc_addr": "0.0.0.0:7373""#), Some(place("rpc_addr"))),
+            (closed(r#""retry_join": ["a", "b"]"#), Some(place("retry_join"))),
+            (closed(r#""discover": "home""#), Some(place("discover"))),
+            (closed(r#""encrypt_key": "enjTwAFRe4IE71bOFhirzQ==""#), Some(place("encrypt_key"))),
+            (closed(r#""keyring_file": "/keyring""#), Some(place("keyring_file"))),
+        ] {
+            std::fs::write(&path, &settings).unwrap();
+            let flags = Flags::for_config_path(path.to_str().unwrap());
+            let loaded = AgentConfig::load_with_sources(&flags, true).unwrap();
+            let findings = find_opening_settings(&loaded.config, &loaded.sources);
+            assert_eq!(findings.len(), usize::from(expected.is_some()), "{settings}: {findings:?}");
+            assert!(expected.is_none_or(|end| findings[0].ends_with(&end)), "{settings}: {findings:?}");
+        }
+        std::fs::remove_file(path).unwrap();
+    }
+
+    #[test]
+    fn host_is_a_seed_of_those_that_share_its_seeds_or_have_joined_later() {
+        let hosts = |numbers: &[u8]| -> Vec<SocketAddr> {
+            numbers.iter().map(|number| SocketAddr::from(([10, 0, 0, *number], 7946))).collect()
+        };
+        let config = AgentConfig::from_settings([("bind", "bind", vec!["10.0.0.2:7946".into()])]).unwrap();
+        for (case, has_own_file, seeds, former_peers, expected) in [
+            ("lone host", true, hosts(&[]), hosts(&[]), false),
+            ("first host", true, hosts(&[]), hosts(&[3]), true),
+            ("second of three", true, hosts(&[1]), hosts(&[1, 3]), true),
+            ("last host", true, hosts(&[1, 3]), hosts(&[1, 3]), false),
+            ("among the shared seeds", false, hosts(&[1, 2]), hosts(&[1, 3]), true),
+            ("not among the shared seeds", false, hosts(&[1]), hosts(&[1, 3]), false),
+        ] {
+            let membership = Membership { config: &config, agent: None, seeds, former_peers, has_own_file };
+            assert_eq!(membership.warnings().len(), usize::from(expected), "{case}");
+        }
+    }
+}

@@ -1,0 +1,48 @@
+//! The privileges of this process, for messages that name why the system has refused something. In a container, being
+//! root does not imply the capabilities of root, or a writable file system.
+
+use std::fs;
+use std::io::{self, ErrorKind};
+
+/// Capability of Linux, with its number (capabilities(7)).
+#[derive(Clone, Copy)]
+pub(crate) struct Capability {
+    name: &'static str,
+    number: u32,
+}
+
+impl Capability {
+    const CHOWN: Capability = Capability { name: "cap_chown", number: 0 };
+    const DAC_OVERRIDE: Capability = Capability { name: "cap_dac_override", number: 1 };
+    pub(crate) const NET_ADMIN: Capability = Capability { name: "cap_net_admin", number: 12 };
+    pub(crate) const NET_RAW: Capability = Capability { name: "cap_net_raw", number: 13 };
+}
+
+pub(crate) fn is_root() -> bool {
+    rustix::process::geteuid().is_root()
+}
+
+/// Returns a sentence that names those of the capabilities that this process lacks although it runs as root. Returns
+/// `None` for other users, and if none is known to be missing.
+pub(crate) fn describe_what_root_lacks(needed: &[Capability]) -> Option<String> {
+    let status = fs::read_to_string("/proc/self/status").ok().filter(|_| is_root())?;
+    let effective = status.lines().find_map(|line| line.strip_prefix("CapEff:"))?;
+    let effective = u64::from_str_radix(effective.trim(), 16).ok()?;
+    let missing = needed.iter().filter(|capability| effective & (1 << capability.number) == 0);
+    let names: Vec<String> = missing.map(|capability| capability.name.to_ascii_uppercase()).collect();
+    let names = Some(names.join(" and ")).filter(|names| !names.is_empty())?;
+    Some(format!("This command runs as root, but without {names}. In a container, use --cap-add."))
+}
+
+/// Returns the text of an error in changing a file, with a remedy if the cause is known.
+pub(crate) fn explain_file_error(error: io::Error) -> String {
+    let remedy = match error.kind() {
+        ErrorKind::ReadOnlyFilesystem => Some("Mount a writable folder there.".into()),
+        ErrorKind::PermissionDenied if is_root() => {
+            describe_what_root_lacks(&[Capability::CHOWN, Capability::DAC_OVERRIDE])
+        }
+        ErrorKind::PermissionDenied => Some("Run this command as root.".into()),
+        _ => None,
+    };
+    remedy.map_or_else(|| error.to_string(), |remedy| format!("{error}. {remedy}"))
+}
