@@ -9,6 +9,7 @@
 use super::format::{OutputFormat, OutputReader, to_json_line, to_json_pretty};
 use crate::config::sanitize_message;
 use crate::model::Problem;
+use crate::model::compact::CollectMap;
 use crate::rpc::{ClientError, Refusal};
 use serde::Serialize;
 use std::fmt;
@@ -183,8 +184,7 @@ impl<'a> Console<'a> {
     pub(super) fn report_as_json(&mut self, error: Option<&str>) {
         let warnings = std::mem::take(&mut self.json_warnings).join("; ");
         let fields = [("error", error), ("warning", Some(&*warnings).filter(|text| !text.is_empty()))];
-        let object: serde_json::Map<_, _> =
-            fields.into_iter().filter_map(|(name, text)| Some((name.into(), text?.into()))).collect();
+        let object = fields.into_iter().filter_map(|(name, text)| Some((name, text?))).collect_map();
         if !object.is_empty() {
             self.write_stderr_line(to_json_line(&object).unwrap_or_default().as_bytes());
         }

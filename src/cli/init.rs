@@ -28,6 +28,7 @@ mod token;
 use super::console::{Console, Failure};
 use crate::config::options::{CommandSpec, Flag, Operands, SettingKind, option};
 use crate::config::{AgentConfig, Flags, parse_listen_address};
+use crate::model::compact::CollectSet;
 use crate::model::{Context, Problem, Text, problem};
 use crate::rpc::record::MemberInfo;
 use crate::system::privileges::is_root;
@@ -41,7 +42,6 @@ use plan::Plan;
 use restart::Restart;
 use settings::OWN_FILE;
 use snapshot_backup::SnapshotBackup;
-use std::collections::BTreeSet;
 use std::io::{self, BufRead, IsTerminal, Read};
 use token::{Token, TokenError};
 
@@ -236,8 +236,7 @@ fn print_next_steps(
     let name = agent.own_member().map(|own| own.name.clone()).unwrap_or_default();
     let addr = announced_address(config);
     let count = agent.members.len();
-    let ports: BTreeSet<String> =
-        agent.members.iter().map(|it| it.gossip_addr().port().to_string()).collect();
+    let ports = agent.members.iter().map(|it| it.gossip_addr().port().to_string()).collect_set();
     console.print_line(format!(
         "'{name}' is running at {addr}. Members that are alive: {count}\n\
          Most commands need sudo. To allow more users, set rpc_users.\n\

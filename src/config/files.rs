@@ -3,7 +3,7 @@
 use super::json;
 use super::raw::RawConfig;
 use super::text_file::{FileKind, TextFile, io_error_text};
-use crate::model::{Problem, Text, problem};
+use crate::model::{Problem, Text, compact, problem};
 use std::fs::{self, Metadata};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -47,7 +47,7 @@ fn list_json_files(directory: &Path) -> Result<Vec<PathBuf>, Problem> {
             ));
         }
     }
-    files.sort();
+    compact::sort(&mut files);
     let mut regular = Vec::with_capacity(files.len());
     for path in files {
         if metadata(&path)?.is_file() {

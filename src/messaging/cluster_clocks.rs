@@ -22,6 +22,7 @@ mod relation;
 mod tests;
 
 use super::event_memory::Belonging;
+use crate::model::compact::{self, CollectSet};
 use crate::model::{
     Accuracy, ClockReading, ClusterId, ClusterTime, ClusterView, MAX_CLUSTER_CLOCKS, MAX_MAIN_CLOCKS, Moment,
     Stamp, Standing,
@@ -30,7 +31,6 @@ use clock::{Clock, Joiner};
 use fastrand::Rng;
 use relation::{Relation, find_fellowship};
 use std::cmp::Ordering;
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Maximum age of a clock: a thousand years. Only false information can advance a clock that far. The members then
@@ -142,7 +142,7 @@ impl ClusterClocks {
         let mut clocks = self.main_readings(now);
         let others = &self.current[clocks.len()..];
         if !others.is_empty() {
-            let in_use: BTreeSet<u64> = stamps.map(|stamp| stamp.cluster.number()).collect();
+            let in_use = stamps.map(|stamp| stamp.cluster.number()).collect_set();
             let needed = others.iter().filter(|clock| in_use.contains(&clock.id().number()));
             clocks.extend(needed.map(|clock| clock.reading(now)));
         }
@@ -317,7 +317,7 @@ impl ClusterClocks {
     fn enforce_limits(&mut self, now: Moment) {
         if self.current.len() > MAX_MAIN_CLOCKS {
             let first = [self.oldest(now).map(Clock::id), self.oldest_running(now).map(Clock::id)];
-            self.current.sort_unstable_by_key(|clock| {
+            compact::sort_by_key(&mut self.current, |clock| {
                 let ClockReading { cluster, time, linked, .. } = clock.reading(now);
                 (!first.contains(&Some(cluster)), time.since(linked), cluster)
             });

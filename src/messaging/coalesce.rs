@@ -5,6 +5,7 @@
 //! first event. Unlike in Serf, the first member event after a quiet period is delivered at once, and only the
 //! following ones are delayed. A member that is drained ends the burst at once.
 
+use crate::model::compact;
 use crate::model::{
     Footprint, Member, MemberEvent, MemberEventKind, MemberEvents, Moment, NodeName, Status, Text, UserEvent,
 };
@@ -192,7 +193,7 @@ impl UserCoalescer {
         self.burst = Burst::default();
         self.bytes = 0;
         let mut events: Vec<UserEvent> = std::mem::take(&mut self.pending).into_values().flatten().collect();
-        events.sort_by(|a, b| (a.ltime, &a.name).cmp(&(b.ltime, &b.name)));
+        compact::sort_by(&mut events, |a, b| (a.ltime, &a.name).cmp(&(b.ltime, &b.name)));
         events
     }
 }

@@ -1,10 +1,10 @@
 //! Sorting and collecting for code whose speed does not matter.
 //!
-//! The standard library compiles its sort anew for each closure, and `collect` into a `BTreeMap` sorts too. Each copy
-//! adds several KB to the program. All callers of these functions share one copy.
+//! The standard library compiles its sort anew for each closure, and `collect` into a `BTreeMap` or `BTreeSet`
+//! sorts too. Each copy adds several KB to the program. All callers of these functions share one copy.
 
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) trait CollectMap<K: Ord, V>: Iterator<Item = (K, V)> + Sized {
     /// Returns the same as `collect`: the last value of a key counts.
@@ -16,6 +16,22 @@ pub(crate) trait CollectMap<K: Ord, V>: Iterator<Item = (K, V)> + Sized {
 }
 
 impl<K: Ord, V, I: Iterator<Item = (K, V)>> CollectMap<K, V> for I {}
+
+pub(crate) trait CollectSet<T: Ord>: Iterator<Item = T> + Sized {
+    /// Returns the same as `collect`.
+    fn collect_set(self) -> BTreeSet<T> {
+        let mut set = BTreeSet::new();
+        set.extend(self);
+        set
+    }
+}
+
+impl<T: Ord, I: Iterator<Item = T>> CollectSet<T> for I {}
+
+/// Does the same as `sort`.
+pub(crate) fn sort<T: Ord>(items: &mut [T]) {
+    sort_by(items, T::cmp);
+}
 
 /// Does the same as `sort_by`: equal items keep their order.
 pub(crate) fn sort_by<T>(items: &mut [T], compare: impl Fn(&T, &T) -> Ordering) {
@@ -62,6 +78,7 @@ mod tests {
             let mut ours: Vec<(u8, u8)> = (0..len).map(|at| (rng.u8(..20), at)).collect();
             let mut expected = ours.clone();
             assert_eq!(ours.iter().copied().collect_map(), expected.iter().copied().collect());
+            assert_eq!(ours.iter().collect_set(), expected.iter().collect());
             sort_by_key(&mut ours, |(key, _)| *key);
             expected.sort_by_key(|(key, _)| *key);
             assert_eq!(ours, expected);

@@ -165,9 +165,11 @@ impl<'a> Reader<'a> {
 
     /// Reads a map whose keys and values are strings.
     pub(crate) fn read_text_map(&mut self) -> Result<BTreeMap<Text, Text>, DecodeError> {
-        (0..self.read_map_len()?)
-            .map(|_| Ok((self.read_bytes()?.into(), self.read_bytes()?.into())))
-            .collect()
+        let mut map = BTreeMap::new();
+        for _ in 0..self.read_map_len()? {
+            map.insert(self.read_bytes()?.into(), self.read_bytes()?.into());
+        }
+        Ok(map)
     }
 
     /// Reads an IP address as it was sent. An IPv4-mapped IPv6 address is not converted to IPv4.

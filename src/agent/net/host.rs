@@ -1,6 +1,6 @@
 //! Network configuration of this host: the addresses of its interfaces, and its default routes.
 
-use crate::model::canonical_ip;
+use crate::model::{canonical_ip, compact};
 use crate::system::netlink::Netlink;
 use std::io;
 use std::net::IpAddr;
@@ -76,8 +76,8 @@ fn parse_default_routes(v4: &str, v6: &str) -> Vec<String> {
     };
     let mut found_v4: Vec<_> = v4.lines().filter_map(row_v4).collect();
     let mut found_v6: Vec<_> = v6.lines().filter_map(row_v6).collect();
-    found_v4.sort();
-    found_v6.sort();
+    compact::sort(&mut found_v4);
+    compact::sort(&mut found_v6);
     let mut names = Vec::new();
     for (_, name) in found_v4.into_iter().chain(found_v6) {
         if !names.contains(&name) {

@@ -5,7 +5,7 @@
 //! belong to the query are ignored.
 
 use super::resolv_conf::ResolvConf;
-use crate::model::{Problem, problem};
+use crate::model::{Problem, compact, problem};
 use fastrand::Rng;
 use simple_dns::rdata::RData;
 use simple_dns::{
@@ -98,12 +98,13 @@ fn resolve_targets(
 
 /// Sorts targets by ascending priority. Targets of the same priority are put in random order, in which a target with a
 /// larger weight is more likely to come first (RFC 2782).
-fn order_by_priority(mut targets: Vec<SrvTarget>, rng: &mut Rng) -> Vec<SrvTarget> {
+fn order_by_priority(targets: Vec<SrvTarget>, rng: &mut Rng) -> Vec<SrvTarget> {
     // Weighted shuffle: each target gets an exponentially distributed sort key whose rate is its weight. The keys are
     // compared as bits, which preserves the order of positive floating-point numbers.
     let wait = |weight: u16, rng: &mut Rng| (-rng.f64().ln() / f64::from(weight).max(0.01)).to_bits();
-    targets.sort_by_cached_key(|target| (target.priority, wait(target.weight, rng)));
-    targets
+    let mut waiting: Vec<_> = targets.into_iter().map(|target| (wait(target.weight, rng), target)).collect();
+    compact::sort_by_key(&mut waiting, |(wait, target)| (target.priority, *wait));
+    waiting.into_iter().map(|(_, target)| target).collect()
 }
 
 /// Queries `name` with and without the search domains, in the order of `resolv.conf`. Returns the records of the first

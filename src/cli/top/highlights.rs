@@ -79,7 +79,7 @@ impl SpecialTags {
             _ => None,
         };
         let mut highlights: Vec<_> = member.tags.iter().filter_map(highlight).collect();
-        highlights.sort();
+        compact::sort(&mut highlights);
         highlights
     }
 

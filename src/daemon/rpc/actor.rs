@@ -9,6 +9,7 @@ use crate::config::RpcAddress;
 use crate::config::SettingsChecksum;
 use crate::messaging::event_filter::EventFilter;
 use crate::messaging::runs::RunProgress;
+use crate::model::compact::CollectSet;
 use crate::model::{JobId, Moment, Problem};
 use crate::rpc::server::{AgentRequest, CallId, Connection, ConnectionPhase, Request, RpcReply};
 use crate::system::acceptor::Acceptor;
@@ -520,9 +521,9 @@ impl RpcActor {
             self.monitor_level = level;
             self.executor.set_monitor_level(level);
         }
-        let filters: BTreeSet<&EventFilter> = connections().flat_map(Connection::stream_filters).collect();
+        let filters = connections().flat_map(Connection::stream_filters).collect_set();
         if !filters.iter().copied().eq(&self.stream_filters) {
-            self.stream_filters = filters.into_iter().cloned().collect();
+            self.stream_filters = filters.into_iter().cloned().collect_set();
             self.sender.set_wants_events(!self.stream_filters.is_empty());
             self.executor.set_stream_filters(self.stream_filters.iter().cloned().collect());
         }

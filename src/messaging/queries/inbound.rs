@@ -1,6 +1,6 @@
 //! Queries to which this agent may still respond.
 
-use crate::model::{Footprint, Moment, QueryKey};
+use crate::model::{Footprint, Moment, QueryKey, compact};
 use crate::telemetry::counters;
 use crate::wire::message::Source;
 use std::collections::BTreeMap;
@@ -74,7 +74,7 @@ impl InboundQueries {
             (query.responded || query.declined, *num_newer, *key)
         };
         let mut ranks: Vec<_> = self.entries.iter().rev().map(rank).collect();
-        ranks.sort_unstable();
+        compact::sort(&mut ranks);
         for (_, _, key) in ranks.drain(ranks.len() * 7 / 8..) {
             self.remove(key);
             counters::QUERIES_EVICTED.inc();

@@ -1,5 +1,6 @@
 //! Unicode tables: general categories and case folding.
 
+use crate::model::compact;
 use crate::model::compressed::compressed_text;
 use std::sync::LazyLock;
 
@@ -39,7 +40,7 @@ static CASES: LazyLock<Vec<(char, char)>> = LazyLock::new(|| {
     let mut cases: Vec<(char, char)> = folded.filter(|(common, c)| common != c).collect();
     let common: Vec<(char, char)> = cases.iter().map(|(common, _)| (*common, *common)).collect();
     cases.extend(common);
-    cases.sort_unstable();
+    compact::sort(&mut cases);
     cases.dedup();
     cases
 });

@@ -12,6 +12,7 @@
 use super::effects::StreamContext;
 use super::table_changes::{change_table, merge_in_chunks};
 use crate::membership::{Members, RebroadcastBudget, bucket_index, num_buckets, row_id};
+use crate::model::compact::CollectMap;
 use crate::model::{FNV_START, Footprint, LamportTime, NodeName, UserEvent, fnv1a};
 use crate::node::inputs::{EventInput, HistorySource};
 use crate::wire::delta::{Compare, DeltaMessage, Hello, Ids, MAX_BUCKETS, RowId, Rows, Salt};
@@ -249,7 +250,8 @@ impl DeltaSession {
             differences[bucket_index(*hash, count)] ^= *hash as u32;
         }
         let differing = differences.iter().enumerate().filter(|(_, sum)| **sum != 0);
-        let mut buckets: BTreeMap<u8, Vec<RowId>> = differing.map(|(b, _)| (b as u8, Vec::new())).collect();
+        let mut buckets: BTreeMap<u8, Vec<RowId>> =
+            differing.map(|(b, _)| (b as u8, Vec::new())).collect_map();
         if buckets.is_empty() {
             // Respond with an empty message instead of closing the stream. The other member then ends the sync
             // normally, and both sides record it as successful.
@@ -324,7 +326,7 @@ impl DeltaSession {
                 self.merge_rows(&m.rows, ctx);
                 self.forward_event_history(m.event_history, ctx);
                 let remote_ids =
-                    m.buckets.into_iter().map(|(b, ids)| (b, ids.into_iter().collect())).collect();
+                    m.buckets.into_iter().map(|(b, ids)| (b, ids.into_iter().collect())).collect_map();
                 self.state = SessionState::MatchingIds { after: None, remote_ids };
                 SessionAction::Processing
             }

@@ -2,6 +2,7 @@
 
 use crate::messaging::keys::KeyReport;
 use crate::model::Text;
+use crate::model::compact::CollectMap;
 use crate::rpc::codec::record;
 use std::collections::BTreeMap;
 
@@ -60,7 +61,7 @@ impl From<KeyReport> for KeyResponse {
     fn from(report: KeyReport) -> KeyResponse {
         let number = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
         let counts = |keys: BTreeMap<String, usize>| {
-            report.listing.then(|| keys.into_iter().map(|(key, count)| (key, number(count))).collect())
+            report.listing.then(|| keys.into_iter().map(|(key, count)| (key, number(count))).collect_map())
         };
         KeyResponse {
             keys: counts(report.keys),
