@@ -31,11 +31,6 @@ SECTIONS {
     .text.sorting : { *(.text.*4sort6stable*) }
     .text.debugging : { *(.text.*5Debug*) }
 
-    /* Backtraces of panics. */
-    .text.backtrace : { *(.text.*12backtrace_rs*) }
-    .text.dwarf : { *(.text.*12endian_slice*) }
-    .text.demangling : { *(.text.*14rustc_demangle[0-9]*) }
-
     /* Libraries for optional features. The digit begins the next part of the path. Without it, a pattern would also
        match functions of the standard library that are named after the first library that uses them. */
     .text.aes : { *(.text.*3aes*) }
