@@ -6,10 +6,12 @@
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `caller` | sends the request, and copies the input and the output |
+//! | `caller` | sends the request, and copies the output |
+//! | `input` | copies the input |
 //! | `protocol` | the request and the replies |
 //! | `listener` | starts runners on hosts without systemd |
 //! | `runner` | handles one call, and logs it |
+//! | `agents` | finds the running agents, and whether they are open to the network |
 //! | `permission` | decides who may call |
 //! | `program` | decides which files may run |
 //! | `supervision` | ends the program together with its caller |
@@ -17,7 +19,9 @@
 //! Architecture invariant: the runner receives only bytes from the caller. It creates the pipes of the program itself,
 //! because a program that opens `/dev/stdout` would open any file of the caller again with the rights of root.
 
+mod agents;
 mod caller;
+mod input;
 mod listener;
 mod permission;
 mod program;
@@ -46,7 +50,7 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
 const LISTEN: Flag<bool> = option(
     SettingKind::Switch,
     "--listen",
-    "Accept the calls of the agent's user until this command is stopped. Run it as root on a host without systemd.",
+    "Accept the calls of the agent's user until this command is stopped. Without systemd, the service runs it.",
 )
 .into_flag();
 

@@ -14,18 +14,13 @@ pub(crate) enum Exposure {
 }
 
 impl Exposure {
-    /// Variable in which an agent passes its exposure to its scripts.
-    pub(crate) const VARIABLE: &str = "SERF_AGENT_ACCESS";
-
-    pub(crate) fn as_str(self) -> &'static str {
+    /// Returns the name of the thread with which a running agent shows this exposure. `serf as-root` of other releases
+    /// reads it, so the names never change.
+    pub(crate) fn thread_name(self) -> &'static str {
         match self {
-            Exposure::Open => "open",
-            Exposure::Closed => "closed",
+            Exposure::Open => "serf-is-open",
+            Exposure::Closed => "serf-is-closed",
         }
-    }
-
-    pub(crate) fn parse(word: &[u8]) -> Option<Exposure> {
-        [Exposure::Open, Exposure::Closed].into_iter().find(|exposure| exposure.as_str().as_bytes() == word)
     }
 }
 

@@ -96,6 +96,9 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 /// File in memory that exists while systemd has a shutdown scheduled, as after `shutdown -r +1`.
 const SCHEDULED_SHUTDOWN: &str = "/run/systemd/shutdown/scheduled";
 
+/// Name of the thread. `serf as-root` recognises the agents of earlier releases by it.
+pub(crate) const SCRIPT_THREAD: &str = "serf-handlers";
+
 const WAKER: Token = Token(SIGCHLD_TOKEN.0 + 1);
 /// Key in the rate limiter for warnings that concern all scripts.
 const ALL_HANDLERS: usize = 0;
@@ -205,7 +208,7 @@ pub(crate) struct ExecutorActor {
 }
 
 impl Actor for ExecutorActor {
-    const NAME: &'static str = "serf-handlers";
+    const NAME: &'static str = SCRIPT_THREAD;
     /// Maximum time for the thread to stop. It is slightly longer than the time needed to end all scripts and
     /// `serf-archive`.
     const END_TIMEOUT: Duration = STOP_TIMEOUT
@@ -392,7 +395,6 @@ impl ExecutorActor {
         let context = LaunchContext {
             me: &(self.settings.local_member)(),
             response_limit: self.settings.response_limit,
-            exposure: self.settings.status.exposure(),
             job_files: self.settings.job_files.as_ref().filter(|files| files.can_keep_jobs()),
             now,
         };

@@ -2,6 +2,7 @@
 
 use super::dns;
 use super::executor::{self, EventStore, ExecutorSender, ExecutorSettings, JobFiles, ScriptStatus};
+use super::exposure_sign::ExposureSign;
 use super::history::HistoryFile;
 use super::http::HttpState;
 use super::messages::ToMain;
@@ -34,6 +35,8 @@ pub(super) struct Services {
     pub(super) executor: Service<ExecutorSender>,
     /// `None` without a snapshot.
     history: Option<HistoryFile>,
+    /// Exists from before the first script until after the last one.
+    exposure_sign: ExposureSign,
 }
 
 impl Services {
@@ -47,7 +50,6 @@ impl Services {
     ) -> io::Result<Services> {
         let handle = member.handle();
         let scripts = ScriptStatus::default();
-        scripts.set_exposure(config.exposure());
         let lists = ListBudget::default();
         // HTTP and DNS start before the RPC listener, because users' scripts take an open RPC port as the sign that all
         // servers are ready.
@@ -82,8 +84,9 @@ impl Services {
         if let Some(file) = &history {
             handle.restore_history(file.read());
         }
+        let exposure_sign = ExposureSign::show(config.exposure());
         let executor = start_executor(config, member, scripts, main.clone())?;
-        Ok(Services { optional: [metrics, http_thread, dns], http, rpc, executor, history })
+        Ok(Services { optional: [metrics, http_thread, dns], http, rpc, executor, history, exposure_sign })
     }
 
     /// Returns a callback that passes each event to the status page, the event handlers and the RPC event streams.
@@ -116,12 +119,12 @@ impl Services {
     }
 
     /// Applies `rpc_auth` and `rpc_users`.
-    pub(super) fn set_access(&self, config: &AgentConfig) {
+    pub(super) fn set_access(&mut self, config: &AgentConfig) {
         let auth_key = config.rpc_auth.clone().unwrap_or_default();
         if let Some(http) = &self.http {
             http.set_auth_key(auth_key.clone());
         }
-        self.executor.sender.status().set_exposure(config.exposure());
+        self.exposure_sign.update(config.exposure());
         self.rpc.sender.send(RpcMessage::Access { auth_key, users: config.rpc_users.clone() });
     }
 

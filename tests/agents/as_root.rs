@@ -2,6 +2,7 @@
 //! `/etc`, `/run` and processes.
 
 mod guards;
+mod services;
 
 use crate::harness::netns::Hosts;
 use crate::harness::peers::tool;
@@ -136,6 +137,31 @@ fn streams_and_status_pass_through() {
 }
 
 #[test]
+fn program_never_takes_an_error_for_the_end_of_its_input() {
+    let Some(host) = tool("python3").and_then(|_| Host::boot()) else { return };
+    host.install("save", "touch /run/started; cat > /run/part && mv /run/part /run/saved");
+    host.expect_refusal("serf as-root save < /etc", "has not run. Error reading standard input");
+    // The first page of a process is not mapped, so only a read of at least one byte fails.
+    host.expect_refusal(
+        "exec 3< /proc/$$/mem; serf as-root save <&3; exit $?",
+        "has been ended. Error reading",
+    );
+    host.run("[ ! -e /run/saved ]; rm -f /run/started");
+    host.run(
+        "(echo one; until [ -s /run/part ]; do sleep 0.05; done; echo two) |
+         python3 -c \"import os; os.set_blocking(0, False); os.execvp('serf', ['serf', 'as-root', 'save'])\"",
+    );
+    assert_eq!(host.run("cat /run/saved"), "one\ntwo\n");
+}
+
+#[test]
+fn program_does_not_get_the_terminal_of_root() {
+    let Some(host) = tool("script").and_then(|_| Host::boot()) else { return };
+    host.install("terminal", "ps -o tty= -p $$");
+    assert_eq!(host.outcome("script -qec 'serf as-root terminal' /dev/null"), "0|?|");
+}
+
+#[test]
 fn program_and_its_children_end_with_the_caller() {
     let Some(host) = Host::listening() else { return };
     host.install("wait", WAITING);
@@ -154,6 +180,14 @@ fn program_and_its_children_end_with_the_caller() {
         assert_eq!(signal("KILL"), "0|137|");
         host.wait_for("! pgrep -xf 'sleep 600'");
     }
+    let runner_killed = host.outcome(&format!(
+        "rm /run/started; {} &
+         until [ -e /run/started ]; do kill -0 $! || exit; sleep 0.05; done
+         kill -KILL $(pgrep -P $(cat /run/listener)); wait $!",
+        call_as("serf", "wait")
+    ));
+    assert!(runner_killed.starts_with("1||") && runner_killed.contains("unknown"), "{runner_killed}");
+    host.wait_for("! pgrep -xf 'sleep 600'");
     host.run(&call_as("serf", "leave"));
     host.wait_for("! pgrep -xf 'sleep 600' && pgrep -xf 'sleep 601'");
 }
@@ -177,7 +211,6 @@ fn scripts_of_an_unprivileged_agent_run_programs_as_root() {
         r#"{"event_handlers": ["query:wait=serf as-root wait"], "checks": {"web": {"script": "serf as-root note"}},
             "leader": {"one": {"voters": 1, "start": "serf as-root note", "stop": "serf as-root stop"}}}"#,
     );
-    host.expect_refusal(&call_as("serf", "note"), "'serf as-root -listen -user=serf'");
     host.start_listener();
     host.start_agent("");
     host.wait_for("ls /run/check /run/check-leader");
@@ -190,8 +223,10 @@ fn scripts_of_an_unprivileged_agent_run_programs_as_root() {
     let deploy = host.machine.start_recipe("serf run -batch=1 deploy v2 2>&1");
     host.wait_for("ls /run/v2");
     assert_eq!(host.outcome("echo v3 | serf as-root deploy"), "1|another deploy is running|");
+    // Files that have only been saved do not keep the `stop` script from running.
+    host.configure("open", r#"{"rpc_addr": "0.0.0.0:7373"}"#);
     host.stop_agent();
-    host.run("[ ! -e /run/check-leader ]; kill $(cat /run/listener)");
+    host.run("[ ! -e /run/check-leader ]; rm /etc/serf/open.json; kill $(cat /run/listener)");
     host.start_listener();
     host.start_agent("");
     host.run("touch /run/go");

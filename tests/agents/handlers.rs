@@ -31,7 +31,7 @@ struct Recorder(Scratch);
 /// Environment and input of one run of the handler.
 #[derive(Debug, PartialEq, Eq)]
 struct Run {
-    /// Environment variables whose names begin with `SERF_`, except the one that HashiCorp's agent lacks.
+    /// Environment variables whose names begin with `SERF_`.
     variables: BTreeMap<String, String>,
     stdin: String,
 }
@@ -83,8 +83,7 @@ impl Run {
         };
         let environment = text("env");
         let variables = environment.split_terminator('\0').filter_map(|pair| pair.split_once('='));
-        let variables =
-            variables.filter(|(name, _)| name.starts_with("SERF_") && *name != "SERF_AGENT_ACCESS");
+        let variables = variables.filter(|(name, _)| name.starts_with("SERF_"));
         let variables = variables.map(|(name, value)| (name.to_string(), value.to_string())).collect();
         Run { variables, stdin: text("stdin") }
     }

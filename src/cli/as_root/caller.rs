@@ -1,5 +1,6 @@
 //! The caller: sends the request, copies the standard streams, and ends as the program has ended.
 
+use super::input::{CHUNK_BYTES, check_input, start_input_copy};
 use super::listener::MAX_PARALLEL_CALLS;
 use super::permission::CallerRefusal;
 use super::protocol::{Ending, Outputs, Reply, Request, SOCKET};
@@ -23,21 +24,32 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 use std::net::Shutdown;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::Stdio;
+use std::time::{Duration, Instant};
 
-/// Size of the buffer for copying a stream, in bytes.
-const CHUNK_BYTES: usize = 8 * 1024;
+/// Maximum time to wait for a socket that is missing or busy. It is shorter than the default timeout of the scripts of
+/// elections, so that the reason of a failure reaches the log.
+const SOCKET_TIMEOUT: Duration = Duration::from_secs(3);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Number that a shell adds to a signal to get an exit status.
 const SIGNAL_STATUS_BASE: u8 = 128;
 
 /// Runs the program with this name. Only the runner checks the name, so that an invalid one is logged too.
 pub(super) fn call(name: &Text) -> Result<(), Failure> {
-    let socket = if geteuid().is_root() { start_own_runner()? } else { connect()? };
-    let pipes = request_start(&socket, name)?;
-    let Outcome { ending, output_error } = attend_program(&socket, pipes)
+    check_input().map_err(|why| {
+        problem!(
+            "'{name}' has not run. Error reading standard input: {why}. If it needs none, add '< /dev/null'."
+        )
+    })?;
+    let StartedCall { socket, pipes } = start_call(name)?;
+    let Outcome { ending, input_error, output_error } = attend_program(&socket, pipes)
         .map_err(|why| problem!("'{name}' has started, but its result is unknown: {why}"))?;
+    if let Some(why) = input_error {
+        return Err(problem!("'{name}' has been ended. Error reading standard input: {why}").into());
+    }
     match ending {
         Ending::Exited { status: 0 } => output_error.map_or(Ok(()), |error| Err(error.into())),
         Ending::Exited { status } => Err(Failure::Status(status)),
@@ -47,6 +59,31 @@ pub(super) fn call(name: &Text) -> Result<(), Failure> {
                 let _ = emulate_default_handler(signal.into());
             }
             Err(Failure::Status(SIGNAL_STATUS_BASE.saturating_add(signal)))
+        }
+    }
+}
+
+struct StartedCall {
+    socket: UnixStream,
+    pipes: Vec<OwnedFd>,
+}
+
+enum StartError {
+    /// No runner has read the request, so another attempt cannot run the program twice.
+    Unread(Problem),
+    Final(Problem),
+}
+
+/// Starts the program. Waits for a socket that is missing or busy, because the agent does not repeat a failed script.
+fn start_call(name: &Text) -> Result<StartedCall, Problem> {
+    let deadline = Instant::now() + SOCKET_TIMEOUT;
+    loop {
+        let socket =
+            if geteuid().is_root() { start_own_runner().map_err(StartError::Final) } else { connect() };
+        match socket.and_then(|socket| request_start(socket, name)) {
+            Ok(call) => return Ok(call),
+            Err(StartError::Unread(_)) if Instant::now() < deadline => std::thread::sleep(RETRY_INTERVAL),
+            Err(StartError::Unread(why) | StartError::Final(why)) => return Err(why),
         }
     }
 }
@@ -64,11 +101,19 @@ fn start_own_runner() -> Result<UnixStream, Problem> {
     Ok(socket)
 }
 
-fn connect() -> Result<UnixStream, Problem> {
+fn connect() -> Result<UnixStream, StartError> {
     UnixStream::connect(SOCKET).map_err(|why| match why.kind() {
-        io::ErrorKind::PermissionDenied => Problem::new(CallerRefusal::OtherUser),
-        io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => explain_missing_listener(),
-        _ => problem!("Error connecting to {SOCKET}: {why}"),
+        // A new socket belongs to root for a moment.
+        io::ErrorKind::PermissionDenied
+            if std::fs::metadata(SOCKET).is_ok_and(|socket| socket.uid() == 0) =>
+        {
+            StartError::Unread(Problem::new(CallerRefusal::OtherUser))
+        }
+        io::ErrorKind::PermissionDenied => StartError::Final(Problem::new(CallerRefusal::OtherUser)),
+        io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => {
+            StartError::Unread(explain_missing_listener())
+        }
+        _ => StartError::Final(problem!("Error connecting to {SOCKET}: {why}")),
     })
 }
 
@@ -77,14 +122,14 @@ fn explain_missing_listener() -> Problem {
         return problem!("Nothing listens at {SOCKET}. Run 'sudo systemctl restart serf-root.socket'.");
     }
     problem!(
-        "Nothing listens at {SOCKET}. If '{0}' is the agent's user, let this host run 'serf as-root -listen -user={0}' \
-         as root, as a service. 'serf help root' has the lines for each service manager.",
+        "Nothing listens at {SOCKET}. Restart the service 'serf'. If you have written that service yourself, let it \
+         start 'serf as-root -listen -user={0}' as root before the agent ('serf help root').",
         Accounts::read().user_name(geteuid().as_raw())
     )
 }
 
-/// Sends the request, and returns the pipes of the started program.
-fn request_start(socket: &UnixStream, name: &Text) -> Result<Vec<OwnedFd>, Problem> {
+/// Sends the request, and waits for the start of the program.
+fn request_start(socket: UnixStream, name: &Text) -> Result<StartedCall, StartError> {
     let to_text = |text: OsString| Text::from(text.into_encoded_bytes());
     let variables = std::env::vars_os().filter(|(name, _)| is_script_variable(name.as_encoded_bytes()));
     let request = Request {
@@ -92,22 +137,30 @@ fn request_start(socket: &UnixStream, name: &Text) -> Result<Vec<OwnedFd>, Probl
         outputs: compare_outputs(),
         variables: variables.map(|(name, value)| (to_text(name), to_text(value))).collect(),
     };
-    match request.send(socket) {
-        Err(why) if why.kind() != io::ErrorKind::BrokenPipe => {
-            return Err(problem!("Error sending the name and the variables: {why}"));
-        }
-        // A listener that refuses the call closes the connection at once, and its reply can still be read.
-        Ok(()) | Err(_) => {}
-    }
     let mut pipes = Vec::new();
-    match Reply::receive(socket, &mut pipes) {
-        Ok(Reply::Started) => Ok(pipes),
-        Ok(Reply::Refused(why)) => Err(why),
-        Ok(Reply::Ended(_)) | Err(_) => Err(problem!(
-            "The call of '{name}' was closed without a reply. This happens if {MAX_PARALLEL_CALLS} calls are already \
-             running. Otherwise, the system log has the reason."
-        )),
+    let reply = match request.send(&socket) {
+        Err(why) if !is_closed_unread(&why) => {
+            return Err(StartError::Final(problem!("Error sending the name and the variables: {why}")));
+        }
+        sent => sent.and_then(|()| Reply::receive(&socket, &mut pipes)),
+    };
+    match reply {
+        Ok(Reply::Started) => Ok(StartedCall { socket, pipes }),
+        Ok(Reply::Refused(why)) => Err(StartError::Final(why)),
+        Err(why) if is_closed_unread(&why) => Err(StartError::Unread(problem!(
+            "'{name}' has not run. Either {MAX_PARALLEL_CALLS} calls are already running, or 'serf as-root -serve' \
+             cannot start, as after a downgrade. The system log has the reason."
+        ))),
+        Ok(Reply::Ended(_)) | Err(_) => Err(StartError::Final(problem!(
+            "The call of '{name}' was closed without a reply. The system log shows whether it has started."
+        ))),
     }
+}
+
+/// Returns whether the other side has closed the connection before reading all of it. Otherwise, a closed connection
+/// causes an unexpected end of file.
+fn is_closed_unread(error: &io::Error) -> bool {
+    [io::ErrorKind::BrokenPipe, io::ErrorKind::ConnectionReset].contains(&error.kind())
 }
 
 fn compare_outputs() -> Outputs {
@@ -122,6 +175,8 @@ fn compare_outputs() -> Outputs {
 /// Result of a program that has started.
 struct Outcome {
     ending: Ending,
+    /// Error that has kept a part of the input from reaching the program.
+    input_error: Option<Problem>,
     /// Error that has kept a part of the output from reaching its stream.
     output_error: Option<io::Error>,
 }
@@ -137,19 +192,15 @@ fn attend_program(socket: &UnixStream, pipes: Vec<OwnedFd>) -> io::Result<Outcom
         outputs.push(OutputCopy::new(pipe, io::stderr().as_fd())?);
     }
     forward_stop_signals(socket.try_clone()?)?;
-    let source = duplicate(io::stdin().as_fd())?;
-    // An error only ends the input: a program may exit without reading it.
-    spawn_named("serf-input", move || while copy_chunk(&source, &input).is_ok_and(|length| length > 0) {})?;
+    let input_error = start_input_copy(input, socket.try_clone()?)?;
     copy_outputs(socket, &mut outputs)?;
     let output_error = outputs.into_iter().find_map(|output| output.error);
     match Reply::receive(socket, &mut Vec::new()) {
-        Ok(Reply::Ended(ending)) => Ok(Outcome { ending, output_error }),
+        Ok(Reply::Ended(ending)) => {
+            Ok(Outcome { ending, input_error: input_error.get().map(|why| problem!("{why}")), output_error })
+        }
         Ok(Reply::Refused(_) | Reply::Started) | Err(_) => Err(io::Error::other("the connection was closed")),
     }
-}
-
-fn duplicate(stream: BorrowedFd<'_>) -> io::Result<File> {
-    stream.try_clone_to_owned().map(File::from)
 }
 
 /// Makes a signal end the program instead of this process. The agent takes the exit of this process for the end of the
@@ -174,7 +225,7 @@ struct OutputCopy {
 
 impl OutputCopy {
     fn new(pipe: File, target: BorrowedFd<'_>) -> io::Result<OutputCopy> {
-        Ok(OutputCopy { pipe: Some(pipe), target: duplicate(target)?, error: None })
+        Ok(OutputCopy { pipe: Some(pipe), target: target.try_clone_to_owned()?.into(), error: None })
     }
 
     /// Copies at least the bytes that are in the pipe now, but does not wait for more.

@@ -1,20 +1,16 @@
 //! Decides who may call, without I/O.
+//!
+//! What counts is the state of the agents that run. The files count only if none runs, because a running agent does not
+//! change when they are saved. Nothing that the caller sends counts.
 
 use super::protocol::SOCKET;
 use crate::config::Exposure;
 use crate::system::service::CONFIG_FOLDER;
 
-/// Facts about a caller other than root. `None` means that a fact is unknown.
-#[derive(Clone, Copy)]
-pub(super) struct CallerFacts {
-    pub(super) user: Option<u32>,
-    /// Owner of the socket, whom only root can change.
-    pub(super) agent_user: Option<u32>,
-    /// Exposure according to the files in `/etc/serf`, which the caller cannot forge.
-    pub(super) configured: Option<Exposure>,
-    /// Exposure that the agent has passed to the calling script. It covers the flags of the agent, and files that have
-    /// changed since its start.
-    pub(super) reported: Option<Exposure>,
+pub(super) struct RunningAgent {
+    pub(super) pid: u32,
+    /// `None` if the agent does not show its exposure.
+    pub(super) exposure: Option<Exposure>,
 }
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -22,32 +18,44 @@ pub(super) enum CallerRefusal {
     #[error("Only root and the agent's user, who owns {SOCKET}, may call. Use sudo.")]
     OtherUser,
     #[error(
-        "The files in {CONFIG_FOLDER} leave the agent open to other hosts without a key. Run 'sudo serf init', or \
-         require a key in these files, and protect rpc_addr ('serf help security')."
+        "The running agent (process {0}) is open to other hosts without a key. Run 'sudo serf init', or require a key, \
+         protect rpc_addr ('serf help security'), and restart the agent."
+    )]
+    OpenAgent(u32),
+    #[error(
+        "The running agent (process {0}) does not show whether it is open to other hosts. Releases before 1.3.0 cannot \
+         do that. Restart the agent."
+    )]
+    UnknownAgent(u32),
+    #[error(
+        "No agent runs, and the files in {CONFIG_FOLDER} leave the agent open to other hosts without a key. Run 'sudo \
+         serf init', or require a key in these files, and protect rpc_addr ('serf help security')."
     )]
     OpenFiles,
     #[error(
-        "The running agent is open to other hosts without a key. Check the flags of its service, and restart it."
+        "No agent runs, and the files in {CONFIG_FOLDER} are invalid. Run 'sudo serf agent -check-config \
+         -config-dir={CONFIG_FOLDER}'."
     )]
-    OpenAgent,
-    #[error(
-        "The files in {CONFIG_FOLDER} are invalid, so the agent may be open to other hosts. Run 'sudo serf agent \
-         -check-config -config-dir={CONFIG_FOLDER}'."
-    )]
-    UnknownExposure,
+    InvalidFiles,
 }
 
-pub(super) fn check_caller(facts: CallerFacts) -> Result<(), CallerRefusal> {
-    if facts.user.is_none() || facts.user != facts.agent_user {
-        return Err(CallerRefusal::OtherUser);
+/// Checks the agents of the caller. `read_files` returns the exposure according to the files, if they are valid.
+pub(super) fn check_exposure(
+    agents: &[RunningAgent],
+    read_files: impl FnOnce() -> Option<Exposure>,
+) -> Result<(), CallerRefusal> {
+    if agents.is_empty() {
+        return match read_files() {
+            Some(Exposure::Closed) => Ok(()),
+            Some(Exposure::Open) => Err(CallerRefusal::OpenFiles),
+            None => Err(CallerRefusal::InvalidFiles),
+        };
     }
-    match (facts.configured, facts.reported) {
-        (Some(Exposure::Open), _) => Err(CallerRefusal::OpenFiles),
-        (_, Some(Exposure::Open)) => Err(CallerRefusal::OpenAgent),
-        (None, None) => Err(CallerRefusal::UnknownExposure),
-        // One source is enough, so that a mistake in a file does not disable the `stop` script of a running agent.
-        (Some(Exposure::Closed), _) | (_, Some(Exposure::Closed)) => Ok(()),
-    }
+    agents.iter().try_for_each(|agent| match agent.exposure {
+        Some(Exposure::Closed) => Ok(()),
+        Some(Exposure::Open) => Err(CallerRefusal::OpenAgent(agent.pid)),
+        None => Err(CallerRefusal::UnknownAgent(agent.pid)),
+    })
 }
 
 #[cfg(test)]
@@ -55,27 +63,15 @@ mod tests {
     use super::*;
     use Exposure::{Closed, Open};
 
-    const ALLOWED: CallerFacts =
-        CallerFacts { user: Some(7), agent_user: Some(7), configured: Some(Closed), reported: Some(Closed) };
-
     #[test]
-    fn other_and_unknown_users_are_refused() {
-        for (user, agent_user) in [(Some(8), Some(7)), (None, Some(7)), (Some(7), None), (None, None)] {
-            assert_eq!(
-                check_caller(CallerFacts { user, agent_user, ..ALLOWED }),
-                Err(CallerRefusal::OtherUser)
-            );
-        }
-    }
-
-    #[test]
-    fn one_source_has_to_report_a_closed_agent_and_none_an_open_one() {
+    fn all_running_agents_have_to_be_closed_and_the_files_count_only_without_one() {
         let values = [None, Some(Open), Some(Closed)];
-        for sources in values.into_iter().flat_map(|first| values.map(|second| [first, second])) {
-            let result =
-                check_caller(CallerFacts { configured: sources[0], reported: sources[1], ..ALLOWED });
-            let is_closed = sources.contains(&Some(Closed)) && !sources.contains(&Some(Open));
-            assert_eq!(result.is_ok(), is_closed, "{sources:?}");
+        for files in values {
+            assert_eq!(check_exposure(&[], || files).is_ok(), files == Some(Closed));
+            for pair in values.into_iter().flat_map(|first| values.map(|second| [first, second])) {
+                let agents = pair.map(|exposure| RunningAgent { pid: 7, exposure });
+                assert_eq!(check_exposure(&agents, || files).is_ok(), pair == [Some(Closed); 2], "{pair:?}");
+            }
         }
     }
 }

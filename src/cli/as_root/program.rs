@@ -1,9 +1,11 @@
 //! Decides which files may run: those that nobody but root can change or replace.
 
 use crate::model::{Problem, Text, problem};
-use std::ffi::OsString;
-use std::fs::{self, Metadata};
-use std::io;
+use crate::system::service::CONFIG_FOLDER;
+use std::ffi::{OsStr, OsString};
+use std::fs::{self, File, Metadata};
+use std::io::{self, Read};
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -12,6 +14,8 @@ const FOLDER: &str = "/etc/serf/root";
 const MAX_NAME_LEN: usize = 64;
 /// Maximum number of links on the way to a program, as in Linux.
 const MAX_LINKS: usize = 40;
+/// Maximum length of the line `#!` in bytes, as in Linux.
+const MAX_FIRST_LINE_LEN: usize = 256;
 
 /// Name of a file in [`FOLDER`]. It cannot lead out of the folder, and is safe to log.
 pub(super) struct ProgramName(Text);
@@ -40,12 +44,35 @@ impl ProgramName {
     }
 }
 
-/// Returns the path of a program without links, if only root can influence which file that is and what it contains.
+/// Returns the path of a program without links, if only root controls the program and its interpreter.
+pub(super) fn find_trusted_program(name: &ProgramName) -> Result<PathBuf, Problem> {
+    let file = find_trusted_file(&name.path())?;
+    if let Some(interpreter) = read_interpreter(&file).map_err(|why| explain_read_error(&file, &why))? {
+        find_trusted_file(&interpreter).map_err(|why| {
+            problem!("The first line of {} names an unusable interpreter: {why}", file.display())
+        })?;
+    }
+    Ok(file)
+}
+
+/// Returns the program that the line `#!` of a script names.
+fn read_interpreter(file: &Path) -> io::Result<Option<PathBuf>> {
+    let mut start = [0; MAX_FIRST_LINE_LEN];
+    let length = File::open(file)?.read(&mut start)?;
+    let Some(rest) = start[..length].strip_prefix(b"#!") else { return Ok(None) };
+    let line = rest.split(|byte| b"\n\0".contains(byte)).next().unwrap_or_default();
+    let word = line.split(|byte| b" \t".contains(byte)).find(|word| !word.is_empty());
+    // A relative path is resolved in the working directory of the program.
+    Ok(word.map(|word| Path::new("/").join(OsStr::from_bytes(word))))
+}
+
+/// Returns the path of an executable file without links, if only root can influence which file that is and what it
+/// contains.
 ///
 /// The check goes from `/` downwards, and looks into a folder only after the folder has passed. So nobody but root can
 /// change a part that has been checked, and the result still holds when the program starts.
-pub(super) fn find_trusted_program(name: &ProgramName) -> Result<PathBuf, Problem> {
-    let mut remaining = reversed_parts(&name.path());
+fn find_trusted_file(start: &Path) -> Result<PathBuf, Problem> {
+    let mut remaining = reversed_parts(start);
     let mut checked = PathBuf::new();
     let mut links = 0;
     while let Some(part) = remaining.pop() {
@@ -55,20 +82,20 @@ pub(super) fn find_trusted_program(name: &ProgramName) -> Result<PathBuf, Proble
         }
         // The part `/` of an absolute link replaces the whole path.
         let path = checked.join(part);
-        let metadata = fs::symlink_metadata(&path).map_err(|why| explain_read_error(name, &path, &why))?;
+        let metadata = fs::symlink_metadata(&path).map_err(|why| explain_read_error(&path, &why))?;
         check_ownership(&path, &metadata)?;
         if metadata.is_symlink() {
             links += 1;
             if links > MAX_LINKS {
                 return Err(problem!("{} is in a loop of links. Correct the link.", path.display()));
             }
-            let target = fs::read_link(&path).map_err(|why| explain_read_error(name, &path, &why))?;
+            let target = fs::read_link(&path).map_err(|why| explain_read_error(&path, &why))?;
             remaining.append(&mut reversed_parts(&target));
         } else {
             checked = path;
         }
     }
-    let metadata = fs::metadata(&checked).map_err(|why| explain_read_error(name, &checked, &why))?;
+    let metadata = fs::metadata(&checked).map_err(|why| explain_read_error(&checked, &why))?;
     if !metadata.is_file() {
         return Err(problem!("{} is not a regular file. Put a program in its place.", checked.display()));
     }
@@ -83,30 +110,35 @@ fn reversed_parts(path: &Path) -> Vec<OsString> {
 }
 
 fn check_ownership(path: &Path, metadata: &Metadata) -> Result<(), Problem> {
-    let path = path.display();
+    let refuse = |fault: &str, repair: &str| {
+        let shown = path.display();
+        // Other folders, such as /tmp, have their owner and their mode for a reason.
+        if path.starts_with(CONFIG_FOLDER) {
+            problem!("{shown} {fault}. Check its content and run 'sudo {repair} {shown}'.")
+        } else {
+            problem!("{shown} {fault}. Use a file that only root can replace, such as a copy in {FOLDER}.")
+        }
+    };
     if metadata.uid() != 0 {
-        return Err(problem!(
-            "{path} does not belong to root. Check its content and run 'sudo chown -h root {path}', or keep the \
-             program elsewhere."
-        ));
+        return Err(refuse("does not belong to root", "chown -h root"));
     }
     // The mode of a link has no effect. The bits of the group also show what an access control list grants.
     if !metadata.is_symlink() && metadata.mode() & 0o022 != 0 {
-        return Err(problem!(
-            "{path} can be written by others than root. Check its content and run 'sudo chmod go-w {path}', or keep \
-             the program elsewhere."
-        ));
+        return Err(refuse("can be written by others than root", "chmod go-w"));
     }
     Ok(())
 }
 
-fn explain_read_error(name: &ProgramName, path: &Path, why: &io::Error) -> Problem {
+fn explain_read_error(path: &Path, why: &io::Error) -> Problem {
+    // The escapes show the carriage return of a script that was saved on Windows.
+    let shown = path.as_os_str().as_bytes().escape_ascii();
     if why.kind() != io::ErrorKind::NotFound {
-        return problem!("Error reading {}: {why}", path.display());
+        problem!("Error reading {shown}: {why}")
+    } else if path.starts_with(CONFIG_FOLDER) {
+        problem!(
+            "{shown} does not exist. Install the program with 'sudo install -D -m 755 FILE {FOLDER}/NAME'."
+        )
+    } else {
+        problem!("{shown} does not exist. Install it, or correct the path.")
     }
-    problem!(
-        "{} does not exist. Install the program with 'sudo install -D -m 755 FILE {}'.",
-        path.display(),
-        name.path().display()
-    )
 }

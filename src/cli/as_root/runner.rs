@@ -1,14 +1,15 @@
 //! The runner: the process of root that handles one call.
 
-use super::permission::{CallerFacts, check_caller};
+use super::agents::find_agents;
+use super::permission::{CallerRefusal, check_exposure};
 use super::program::{ProgramName, find_trusted_program};
 use super::protocol::{Ending, Outputs, Reply, Request, SOCKET};
-use super::supervision::{CallerState, STOP_SIGNALS, catch_signals, read_caller_state, supervise};
+use super::supervision::{CallerState, Deputy, STOP_SIGNALS, catch_signals, read_caller_state, supervise};
 use crate::config::{AgentConfig, Exposure, Flags};
 use crate::model::{Context, Problem, problem};
 use crate::system::accounts::Accounts;
 use crate::system::children::reset_inherited_files_and_signals;
-use crate::system::service::CONFIG_FOLDER;
+use crate::system::service::{CONFIG_FOLDER, WORKING_FOLDER};
 use crate::system::shell::SHELL;
 use crate::system::socket_owner::unix_peer;
 use rustix::fs::Mode;
@@ -29,22 +30,28 @@ const SYSLOG_PRIORITY: u8 = 10 * 8 + 5;
 /// Maximum time to wait for a syslog daemon that does not read.
 const SYSLOG_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// Starts a runner for a connection. It gets a process group of its own, so that it survives the signals for the group
-/// of its parent, and can end the program.
+/// Starts a runner for a connection.
 pub(super) fn spawn_runner(own_program: &Path, connection: UnixStream, log: Stdio) -> io::Result<Child> {
     let mut command = Command::new(own_program);
-    command.args(["as-root", "-serve"]).env_clear().process_group(0);
+    command.args(["as-root", "-serve"]).env_clear();
     command.stdin(OwnedFd::from(connection)).stdout(Stdio::null()).stderr(log).spawn()
 }
 
 /// Handles the call whose connection is standard input. A refusal is not an error of the runner.
 pub(super) fn serve() -> Result<(), Problem> {
+    // In a session of its own, the runner survives the signals for the group of its parent, and the program has no
+    // terminal. The call fails under systemd, which has already created the session.
+    let _ = rustix::process::setsid();
     reset_inherited_files_and_signals(|_| false);
     rustix::process::umask(Mode::WGRP | Mode::WOTH);
     let socket =
         UnixStream::from(io::stdin().as_fd().try_clone_to_owned().context("Error reading the call")?);
     socket.local_addr().context("With -serve, standard input has to be a Unix socket")?;
     let mut signals = catch_signals(&STOP_SIGNALS).context("Error handling signals")?;
+    // A listener that starts connects only to see whether another one runs.
+    if read_caller_state(&socket) == CallerState::Gone {
+        return Ok(());
+    }
     let user = unix_peer(&socket);
     let caller = user.map_or_else(|| "an unknown user".into(), |uid| Accounts::read().user_name(uid));
     let call = match start_call(&socket, user, &caller) {
@@ -56,13 +63,14 @@ pub(super) fn serve() -> Result<(), Problem> {
             return Ok(());
         }
     };
-    let Call { name, program, pipes } = call;
+    let Call { name, program, deputy, pipes } = call;
     if Reply::Started.send(&socket, &pipes.iter().map(AsFd::as_fd).collect::<Vec<_>>()).is_err() {
         // Without its pipes, the program must not go on. The supervision treats the caller as gone.
         let _ = socket.shutdown(std::net::Shutdown::Both);
     }
     drop(pipes);
     let ending = supervise(program, &socket, &mut signals).context("Error waiting for the program")?;
+    deputy.dismiss();
     let path = name.path();
     log_call(&match ending {
         Ending::Exited { status } => format!("{} has exited with status {status}", path.display()),
@@ -76,6 +84,7 @@ pub(super) fn serve() -> Result<(), Problem> {
 struct Call {
     name: ProgramName,
     program: Child,
+    deputy: Deputy,
     /// The caller's ends of the pipes, in the order of [`Reply::Started`].
     pipes: Vec<OwnedFd>,
 }
@@ -85,13 +94,14 @@ fn start_call(socket: &UnixStream, user: Option<u32>, caller: &str) -> Result<Ca
     let name = ProgramName::parse(request.name.as_bytes())?;
     let not_run = |why: Problem| problem!("'{}' has not run. {why}", name.text());
     if user != Some(ROOT) {
-        check_caller(read_caller_facts(user, &request)).map_err(Problem::new).map_err(not_run)?;
+        check_caller(user).map_err(not_run)?;
     }
     let file = find_trusted_program(&name).map_err(not_run)?;
     // A runner can start late. The script that has called may have been replaced by another one meanwhile.
     if read_caller_state(socket) != CallerState::Waiting {
         return Err(not_run("The caller has stopped waiting.".into()));
     }
+    let deputy = Deputy::start(socket).map_err(|why| not_run(problem!("Error starting {SHELL}: {why}")))?;
     let path = name.path();
     log_call(&format!("Running {} for {caller}", path.display()));
     let mut pipes = Vec::new();
@@ -109,18 +119,25 @@ fn start_call(socket: &UnixStream, user: Option<u32>, caller: &str) -> Result<Ca
             file.display()
         ))
     })?;
-    Ok(Call { name, program, pipes })
+    deputy.watch(&program);
+    Ok(Call { name, program, deputy, pipes })
 }
 
-fn read_caller_facts(user: Option<u32>, request: &Request) -> CallerFacts {
-    let config = AgentConfig::load(&Flags::for_config_path(CONFIG_FOLDER), true);
-    let reported = request.variables.iter().find(|(name, _)| *name == Exposure::VARIABLE);
-    CallerFacts {
-        user,
-        agent_user: std::fs::symlink_metadata(SOCKET).ok().map(|socket| socket.uid()),
-        configured: config.ok().map(|(config, _warnings)| config.exposure()),
-        reported: reported.and_then(|(_, value)| Exposure::parse(value.as_bytes())),
-    }
+/// Checks a caller other than root. The agent's user is the owner of the socket, whom only root can change.
+fn check_caller(user: Option<u32>) -> Result<(), Problem> {
+    let Some(socket) = std::fs::symlink_metadata(SOCKET).ok().filter(|socket| user == Some(socket.uid()))
+    else {
+        return Err(Problem::new(CallerRefusal::OtherUser));
+    };
+    let agents = find_agents(&socket).context("Error searching for the agent in /proc")?;
+    check_exposure(&agents, read_configured_exposure).map_err(Problem::new)
+}
+
+fn read_configured_exposure() -> Option<Exposure> {
+    // The service resolves relative paths in this folder. Files without such paths do not need it.
+    let _ = std::env::set_current_dir(WORKING_FOLDER);
+    let (config, _warnings) = AgentConfig::load(&Flags::for_config_path(CONFIG_FOLDER), true).ok()?;
+    Some(config.exposure())
 }
 
 /// Starts the program in a process group of its own, and sets `pipes` to the caller's ends of its pipes.

@@ -4,20 +4,21 @@
 //! | --- | --- |
 //! | the caller asks for the end, or the runner receives a signal | SIGTERM, and SIGKILL after [`TERM_GRACE`] |
 //! | the program exits | SIGKILL after [`TERM_GRACE`], in which a daemon that it has started can leave the group |
-//! | the caller is gone | SIGKILL |
+//! | the caller is gone, or the runner is killed | SIGKILL |
 
 use super::protocol::Ending;
-use crate::system::shell::TERM_GRACE;
+use crate::system::shell::{SHELL, TERM_GRACE};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
 use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM};
 use signal_hook::iterator::backend::SignalDelivery;
 use signal_hook::iterator::exfiltrator::SignalOnly;
 use std::ffi::c_int;
-use std::io;
+use std::io::{self, Write};
+use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
-use std::os::unix::process::ExitStatusExt;
-use std::process::Child;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::process::{Child, Command, Stdio};
 use std::time::Instant;
 
 /// Signals with which the caller and the runner are asked to end the program.
@@ -52,6 +53,33 @@ pub(super) fn read_caller_state(socket: &UnixStream) -> CallerState {
         CallerState::Waiting
     } else {
         CallerState::AsksForEnd
+    }
+}
+
+/// Process that kills the group of the program if the runner dies. It is a shell, so that `killall serf` spares it.
+pub(super) struct Deputy(Child);
+
+impl Deputy {
+    /// Starts the deputy. It keeps the connection open, so that the caller does not exit before the program is killed.
+    pub(super) fn start(socket: &UnixStream) -> io::Result<Deputy> {
+        // The second `read` returns when the pipe from the runner is closed.
+        const SCRIPT: &str = "read group || exit; read end; kill -KILL -$group";
+        let mut command = Command::new(SHELL);
+        command.args(["-c", SCRIPT]).env_clear().process_group(0).stdin(Stdio::piped());
+        command.stdout(OwnedFd::from(socket.try_clone()?)).stderr(Stdio::null()).spawn().map(Deputy)
+    }
+
+    pub(super) fn watch(&self, program: &Child) {
+        if let Some(mut pipe) = self.0.stdin.as_ref() {
+            // Writing fails only if the deputy has been killed. The runner still supervises the program.
+            let _ = pipe.write_all(format!("{}\n", program.id()).as_bytes());
+        }
+    }
+
+    /// Ends the deputy before its pipe is closed, because the id of an ended group can be reused.
+    pub(super) fn dismiss(mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
     }
 }
 

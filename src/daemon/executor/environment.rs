@@ -1,6 +1,5 @@
 //! Environment variables and standard input of a script, in the format of HashiCorp's Serf.
 
-use crate::config::Exposure;
 use crate::model::{Event, Member, Text};
 
 const EVENT: &str = "SERF_EVENT";
@@ -21,18 +20,8 @@ const CHECK: &str = "check";
 /// Returns whether the agent sets a variable of this name for its scripts. `serf as-root` passes on only these, so the
 /// value of none of them may influence a shell or the loader.
 pub(crate) fn is_script_variable(name: &[u8]) -> bool {
-    const NAMES: [&str; 10] = [
-        EVENT,
-        SELF_NAME,
-        SELF_ROLE,
-        USER_EVENT,
-        USER_LTIME,
-        QUERY_NAME,
-        QUERY_LTIME,
-        AGENT_PID,
-        LEASE_MS,
-        Exposure::VARIABLE,
-    ];
+    const NAMES: [&str; 9] =
+        [EVENT, SELF_NAME, SELF_ROLE, USER_EVENT, USER_LTIME, QUERY_NAME, QUERY_LTIME, AGENT_PID, LEASE_MS];
     match name.strip_prefix(TAG_PREFIX.as_bytes()) {
         Some(tag) => tag.iter().all(|byte| matches!(byte, b'A'..=b'Z' | b'0'..=b'9' | b'_')),
         None => NAMES.iter().any(|known| known.as_bytes() == name),

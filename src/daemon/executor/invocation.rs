@@ -4,7 +4,6 @@ use super::environment::{AGENT_PID, LEASE_MS, event_type, script_environment, sc
 use super::guard::Guard;
 use super::job_files::JobFiles;
 use super::kind::Kind;
-use crate::config::Exposure;
 use crate::model::{JobRecord, Member, Moment, Text};
 use crate::system::children::SERVICE_MANAGER_VARIABLES;
 use crate::system::shell::shell_command;
@@ -33,7 +32,6 @@ pub(super) struct LaunchContext<'a> {
     pub(super) me: &'a Member,
     /// Maximum size of a query response, in bytes.
     pub(super) response_limit: usize,
-    pub(super) exposure: Exposure,
     /// Place for the records of jobs, if jobs have keepers.
     pub(super) job_files: Option<&'a JobFiles>,
     pub(super) now: Moment,
@@ -83,7 +81,6 @@ impl Invocation {
 }
 
 fn set_environment(command: &mut Command, launch: &Launch, context: &LaunchContext<'_>) {
-    command.env(Exposure::VARIABLE, context.exposure.as_str());
     if let Some(held_until) = launch.held_until {
         command.env(LEASE_MS, held_until.since(context.now).as_millis().to_string());
     }

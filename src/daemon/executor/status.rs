@@ -1,7 +1,6 @@
 //! State that the `serf-handlers` thread shares with other threads: the configuration of the scripts, and their
 //! results. The main thread announces the results as tags. They are also shown by `serf info` and the status page.
 
-use crate::config::Exposure;
 use crate::model::{ResultTag, Text};
 use crate::tasks::{DrainMap, ScriptConfig};
 use std::collections::BTreeMap;
@@ -14,8 +13,6 @@ pub(crate) struct ScriptStatus(Arc<Mutex<Inner>>);
 #[derive(Debug)]
 struct Inner {
     config: Arc<ScriptConfig>,
-    /// Exposure of the agent, which scripts receive in their environment.
-    exposure: Exposure,
     /// Results of the scripts, or `None` until `serf-handlers` has applied the configuration.
     results: Option<ScriptResults>,
     check_descriptions: BTreeMap<Text, Text>,
@@ -26,7 +23,6 @@ impl Default for Inner {
     fn default() -> Inner {
         Inner {
             config: Arc::default(),
-            exposure: Exposure::Open,
             results: Some(ScriptResults::default()),
             check_descriptions: BTreeMap::new(),
         }
@@ -48,14 +44,6 @@ pub(crate) struct ScriptResults {
 impl ScriptStatus {
     pub(super) fn config(&self) -> Arc<ScriptConfig> {
         Arc::clone(&self.lock().config)
-    }
-
-    pub(super) fn exposure(&self) -> Exposure {
-        self.lock().exposure
-    }
-
-    pub(crate) fn set_exposure(&self, exposure: Exposure) {
-        self.lock().exposure = exposure;
     }
 
     /// Replaces the configuration. Returns whether it has changed.

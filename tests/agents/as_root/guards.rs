@@ -43,20 +43,35 @@ fn only_root_and_the_user_of_a_closed_agent_may_call() {
         format!(r#"{key}, "rpc_addr": "0.0.0.0:7373""#),
     ] {
         host.configure("agent", &format!("{{{open}}}"));
-        host.expect_refusal(&format!("SERF_AGENT_ACCESS=closed {call}"), "leave the agent open");
+        host.expect_refusal(&call, "leave the agent open");
         assert_eq!(host.outcome("serf as-root id"), "0|0|");
     }
     host.configure("agent", &format!(r#"{{{key}, "rpc_addr": "0.0.0.0:7373", "rpc_users": []}}"#));
     assert_eq!(host.outcome(&call), "0|0|");
     host.configure("agent", "{");
     host.expect_refusal(&call, "-check-config");
+    host.run("serf keygen > /var/lib/serf/key");
+    host.configure("agent", r#"{"encrypt_key_file": "key"}"#);
+    assert_eq!(host.outcome(&call), "0|0|");
+}
 
-    // Only the agent knows its flags.
-    host.configure("agent", CLOSED);
-    host.configure("handler", r#"{"event_handlers": ["query:id=serf as-root id"]}"#);
-    host.start_agent("-bind=10.99.0.1");
+#[test]
+fn running_agent_counts_instead_of_the_files() {
+    let Some(host) = Host::listening() else { return };
+    host.install("id", "id -u");
+    let call = call_as("serf", "id");
+    host.configure("handler", r#"{"event_handlers": ["query:id=env -i /usr/local/bin/serf as-root id"]}"#);
+    host.start_agent("-rpc-addr=0.0.0.0:7373");
     let outcome = host.outcome("serf run id");
-    assert!(outcome.starts_with("1|") && outcome.contains("The running agent is open"), "{outcome}");
+    assert!(outcome.starts_with("1|") && outcome.contains("The running agent (process"), "{outcome}");
+    host.expect_refusal(&call, "is open to other hosts");
+
+    host.configure("users", r#"{"rpc_users": []}"#);
+    host.expect_refusal(&call, "is open to other hosts");
+    host.run("kill -HUP $(cat /run/agent)");
+    host.wait_for(&call);
+    host.run("rm /etc/serf/users.json; kill -HUP $(cat /run/agent)");
+    host.wait_for(&format!("! {call}"));
 }
 
 #[test]
@@ -70,6 +85,7 @@ fn only_files_that_root_alone_controls_can_run() {
          ln -s ../../../run/safe/good safe; ln -s /run/owned/good owned; ln -s /run/sticky/good sticky
          ln -s /run/safe /run/owned/back; ln -s /run/owned/back/good detour; ln -s /run/owned/../safe/good up",
     );
+    host.run("echo '#! /run/owned/good -e' | install /dev/stdin /etc/serf/root/interpreted");
     for user in ["root", "serf"] {
         assert_eq!(host.outcome(&call_as(user, "safe")), "0|ran|");
         for (name, reason) in [
@@ -84,8 +100,9 @@ fn only_files_that_root_alone_controls_can_run() {
             ("folder", "not a regular file"),
             ("fifo", "not a regular file"),
             ("loop", "loop of links"),
-            ("sticky", "/run/sticky can be written by others"),
-            ("owned", "/run/owned does not belong to root"),
+            ("sticky", "/run/sticky can be written by others than root. Use a file"),
+            ("owned", "/run/owned does not belong to root. Use a file"),
+            ("interpreted", "unusable interpreter: /run/owned does not belong to root"),
             ("detour", "/run/owned does not belong to root"),
             ("up", "/run/owned does not belong to root"),
         ] {
@@ -141,9 +158,13 @@ fn flood_of_calls_is_limited_and_leaves_the_socket_working() {
     let code = r"
 clients = [connect() for _ in range(100)]
 for client in clients[:64]: client.send(b'\0\5\1wait')
-print(sum(b'calls are already running' in client.recv(4096) for client in clients), flush=True)
-os.system('serf as-root id 2>&1')";
-    assert_eq!(run_client(&host, code), "36\n64 calls are already running. Try again later.\n");
+print(sum(client.recv(4096) == b'' for client in clients), flush=True)
+late = os.popen('serf as-root id 2>&1')
+while open('/run/calls').read().count('Put off a call: 64 calls') <= 36: os.sched_yield()
+clients[0].close()
+print(late.read(), end='')";
+    host.run("chmod 644 /run/calls");
+    assert_eq!(run_client(&host, code), "36\n0\n");
     host.wait_for("! pgrep -xf 'sleep 600' && ! pgrep -P $(cat /run/listener)");
     assert_eq!(host.outcome(&call_as("serf", "id")), "0|0|");
 }

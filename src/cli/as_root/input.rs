@@ -1,0 +1,65 @@
+//! Copies the standard input of the caller to the program, which must never take an error for the end of its input.
+
+use crate::system::thread::spawn_named;
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::io::retry_on_intr;
+use std::fs::File;
+use std::io::{self, IsTerminal, Write};
+use std::net::Shutdown;
+use std::os::unix::net::UnixStream;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+/// Size of the buffer for copying a stream, in bytes.
+pub(super) const CHUNK_BYTES: usize = 8 * 1024;
+/// Interval at which a job in the background of a terminal checks whether it has been moved to the foreground.
+const FOREGROUND_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Fails for an input that can never be read, such as a directory, so that the program does not even start.
+pub(super) fn check_input() -> io::Result<()> {
+    if io::stdin().is_terminal() {
+        return Ok(());
+    }
+    match rustix::io::read(io::stdin(), &mut [0_u8; 0]) {
+        Err(why @ (rustix::io::Errno::BADF | rustix::io::Errno::ISDIR)) => Err(why.into()),
+        // Some devices refuse only the empty buffer.
+        Ok(_) | Err(_) => Ok(()),
+    }
+}
+
+/// Starts the copy. After an error, it stores that error in the returned cell, and asks the runner to end the program.
+pub(super) fn start_input_copy(pipe: File, socket: UnixStream) -> io::Result<Arc<OnceLock<io::Error>>> {
+    let error = Arc::new(OnceLock::new());
+    let shared_error = Arc::clone(&error);
+    spawn_named("serf-input", move || {
+        if let Err(why) = copy_input(&pipe) {
+            let _ = shared_error.set(why);
+            let _ = socket.shutdown(Shutdown::Write);
+            // The pipe stays open until this process exits, because closing it would look like the end of the input.
+            std::mem::forget(pipe);
+        }
+    })?;
+    Ok(error)
+}
+
+fn copy_input(mut pipe: &File) -> io::Result<()> {
+    let input = io::stdin();
+    let mut chunk = [0_u8; CHUNK_BYTES];
+    loop {
+        // The input may be non-blocking.
+        retry_on_intr(|| poll(&mut [PollFd::new(&input, PollFlags::IN)], None))?;
+        // Reading from a terminal stops a job in the background, even if its program needs no input.
+        if rustix::termios::tcgetpgrp(&input).is_ok_and(|group| group != rustix::process::getpgrp()) {
+            std::thread::sleep(FOREGROUND_POLL_INTERVAL);
+            continue;
+        }
+        let length = match rustix::io::read(&input, &mut chunk) {
+            Err(rustix::io::Errno::AGAIN | rustix::io::Errno::INTR) => continue,
+            result => result?,
+        };
+        // A program may close its input without reading it.
+        if length == 0 || pipe.write_all(&chunk[..length]).is_err() {
+            return Ok(());
+        }
+    }
+}
