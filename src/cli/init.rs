@@ -9,16 +9,20 @@
 //! | `host` | reads the facts about this host |
 //! | `decision`, `address`, `settings` | decide without I/O what to do, and refuse what would harm the host |
 //! | `plan` | asks the cluster of the `token`, through `newcomer/` |
+//! | `preflight` | checks that a running agent would work again after its restart |
 //! | `files`, `snapshot_backup` | write the files, and restore them |
 //! | `restart`, `exclusion` | restart the service, and confirm that the agent works |
 //! | `reset` | `-reset`, which takes the host out of its cluster |
+//! | `boot` | enables a service that a reset has disabled |
 
 mod address;
+mod boot;
 mod decision;
 mod exclusion;
 mod files;
 mod host;
 mod plan;
+mod preflight;
 mod reset;
 mod restart;
 mod settings;
@@ -39,6 +43,7 @@ use exclusion::check_is_not_excluded;
 use files::{FileChange, catch_signals, check_is_writable, unchanged};
 use host::{InitFacts, RunningAgent, ask_agent, load_config, load_keys};
 use plan::Plan;
+use preflight::check_agent_would_return;
 use restart::Restart;
 use settings::OWN_FILE;
 use snapshot_backup::SnapshotBackup;
@@ -88,6 +93,7 @@ const TOKEN: Flag<bool> = option(
 )
 .into_flag();
 
+const ENABLED: &str = "The service, which 'serf init -reset' had disabled, starts at boot again.";
 /// Maximum number of addresses in a token.
 const MAX_SEEDS: usize = 4;
 /// Maximum size of the input that is searched for the token, in bytes.
@@ -132,16 +138,17 @@ fn set_up_host(bind: Option<&Text>, token: Option<&Token>, console: &mut Console
     let plan = make_plan(&facts, bind, token).map_err(unchanged)?;
     if let Some(agent) = plan.find_unaffected_agent(&facts) {
         check_is_not_excluded(&facts.config, agent).map_err(unchanged)?;
-        console
-            .print_line("The agent already runs with these settings and keys. Nothing has been changed.")?;
+        let outcome = if boot::enable_after_reset()? { ENABLED } else { "Nothing has been changed." };
+        console.print_line(format!("The agent already runs with these settings and keys. {outcome}"))?;
         return print_next_steps(&facts.config, agent, console);
     }
+    check_agent_would_return(&facts, &plan).map_err(unchanged)?;
     // From here on, a signal ends only the waiting, so that the files are restored.
     let is_interrupted = catch_signals().map_err(unchanged)?;
     let change = FileChange::begin(&facts, &plan).map_err(unchanged)?;
     let config = change
         .write_settings()
-        .map_err(|why| failure(problem!("{why}\n{}", describe_restoration(change.undo()))))?;
+        .map_err(|why| failure(problem!("{why}\n{}", describe_restoration(&change, change.undo()))))?;
     // Only a join adds members of another cluster to the snapshot.
     let snapshot =
         config.snapshot_path.as_deref().filter(|_| plan.action == Action::Join).map(SnapshotBackup::save);
@@ -152,7 +159,8 @@ fn set_up_host(bind: Option<&Text>, token: Option<&Token>, console: &mut Console
         is_interrupted: &is_interrupted,
     };
     let agent = restart.run().map_err(|why| failure(problem!("{why}\n{}", roll_back(&change, snapshot))))?;
-    print_changes(&facts, &plan, &config, console)?;
+    let was_disabled = agent.is_some() && boot::enable_after_reset()?;
+    print_changes(&facts, &plan, &change, &config, console)?;
     let Some(agent) = agent else {
         return console.print_line(format!(
             "The service 'serf' is not set up on this host. Start or restart the agent yourself, as the owner of {}:\n\n    \
@@ -160,6 +168,12 @@ fn set_up_host(bind: Option<&Text>, token: Option<&Token>, console: &mut Console
             facts.state_folder.display()
         ));
     };
+    if facts.own_file.is_some() {
+        console.print_line(describe_restart(&facts, &change))?;
+    }
+    if was_disabled {
+        console.print_line(ENABLED)?;
+    }
     warn_of_lost_tags(&facts, &config, &agent, console);
     print_next_steps(&config, &agent, console)
 }
@@ -174,23 +188,41 @@ fn make_plan(facts: &InitFacts, bind: Option<&Text>, token: Option<&Token>) -> R
 /// Restores the files after a restart that has failed, and restarts the service with them. Returns a report.
 fn roll_back(change: &FileChange<'_>, snapshot: Option<SnapshotBackup<'_>>) -> String {
     let snapshot_result = snapshot.map_or(Ok(()), SnapshotBackup::stop_agent_and_restore);
-    let restoration = describe_restoration(change.undo().and(snapshot_result));
+    let restoration = describe_restoration(change, change.undo().and(snapshot_result));
     if let Some(Err(why)) = service::restart() {
-        return format!("{restoration}\nThe agent has not started with them either: {why}");
+        return format!("{restoration}\nA further restart has failed as well: {why}");
     }
     format!("{restoration}\nThe service has been told to restart. Check it with 'serf members'.")
 }
 
-fn describe_restoration(result: io::Result<()>) -> String {
+fn describe_restoration(change: &FileChange<'_>, result: io::Result<()>) -> String {
     match result {
+        Ok(()) if change.changes_nothing() => {
+            format!(
+                "This command has changed no settings or keys, so check your own changes in {CONFIG_FOLDER}."
+            )
+        }
         Ok(()) => "The previous files have been restored.".into(),
         Err(why) => format!("The previous files could not be restored: {why}"),
+    }
+}
+
+fn describe_restart(facts: &InitFacts, change: &FileChange<'_>) -> &'static str {
+    match &facts.agent {
+        None => "Started the agent, which was not running",
+        Some(agent)
+            if !change.changes_nothing() || agent.info.settings_checksum != Some(facts.settings_checksum) =>
+        {
+            "Restarted the agent, so that it uses the current settings"
+        }
+        Some(_) => "Restarted the agent",
     }
 }
 
 fn print_changes(
     facts: &InitFacts,
     plan: &Plan,
+    change: &FileChange<'_>,
     config: &AgentConfig,
     console: &mut Console<'_>,
 ) -> Result<(), Failure> {
@@ -202,7 +234,9 @@ fn print_changes(
         };
         console.print_line(format!("{what} in {}", keyring.path.display()))?;
     }
-    console.print_line(format!("Wrote {OWN_FILE}"))?;
+    if change.has_new_settings {
+        console.print_line(format!("Wrote {OWN_FILE}"))?;
+    }
     let addr = announced_address(config);
     if addr != config.bind && !facts.network.has_address(addr.ip()) {
         console.print_error_line(format!(

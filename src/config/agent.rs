@@ -224,7 +224,7 @@ impl AgentConfig {
         let mut raw = RawConfig::default();
         raw.is_reload = is_reload;
         raw.key_variable = key_from_environment();
-        files::read_config_paths(&flags.all_values(&["config-file", "config-dir"]), &mut raw)?;
+        files::read_config_paths(&flags.config_paths(), &mut raw)?;
         let checksum = SettingsChecksum::of_files(&raw);
         raw.push_flags(flags);
         let config = AgentConfig::from_raw(&mut raw)?;
@@ -269,12 +269,9 @@ impl AgentConfig {
     fn access_warnings(&self) -> Vec<String> {
         let has_key = self.keys != KeySource::None;
         let has_handlers = !self.event_handlers.is_empty();
-        let is_open = self.rpc_users.is_none()
-            && self.rpc_auth.is_none()
-            && !matches!(self.rpc_addr, RpcAddress::Unix { mode, .. } if mode & 0o002 == 0);
         let mut warnings = Vec::new();
         let mut warn = |text: &str| warnings.push(format!("{text} (see 'serf help security')"));
-        if is_open && (has_key || has_handlers) {
+        if self.is_open_to_local_users() && (has_key || has_handlers) {
             warn("every user of this host can command the cluster; set \"rpc_users\": []");
         }
         if has_handlers && self.is_gossip_open() {
@@ -306,6 +303,25 @@ impl AgentConfig {
     /// Returns whether the agent is configured to look for other members.
     pub(crate) fn has_seeds(&self) -> bool {
         self.discover.is_some() || !self.start_join.is_empty() || !self.retry_join.is_empty()
+    }
+
+    /// Returns the settings besides `bind` with which the agent listens on a port, and their addresses.
+    pub(crate) fn listeners(&self) -> Vec<(&'static str, SocketAddr)> {
+        let rpc_addr = if let RpcAddress::Tcp(addr) = self.rpc_addr { Some(addr) } else { None };
+        let listeners = [
+            ("rpc_addr", rpc_addr),
+            ("http_addr", self.http_addr),
+            ("metrics_addr", self.metrics_addr),
+            ("dns_addr", self.dns_addr),
+        ];
+        listeners.into_iter().filter_map(|(key, addr)| Some((key, addr?))).collect()
+    }
+
+    /// Returns whether every user of this host can command the agent.
+    pub(crate) fn is_open_to_local_users(&self) -> bool {
+        self.rpc_users.is_none()
+            && self.rpc_auth.is_none()
+            && !matches!(self.rpc_addr, RpcAddress::Unix { mode, .. } if mode & 0o002 == 0)
     }
 
     pub(crate) fn handler_filters(&self) -> Vec<EventFilter> {

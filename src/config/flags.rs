@@ -90,6 +90,16 @@ impl Flags {
         self.rest.iter().find(|word| !self.has_terminator && guess_flag_name(&word.to_lossy()).is_some())
     }
 
+    /// Returns the names of the given flags, without a dash.
+    pub(crate) fn names(&self) -> Vec<&'static str> {
+        self.given.iter().map(|(name, _)| *name).collect()
+    }
+
+    /// Returns the configuration files and folders that the flags of an agent name.
+    pub(crate) fn config_paths(&self) -> Vec<Text> {
+        self.all_values(&["config-file", "config-dir"])
+    }
+
     pub(crate) fn num_given(&self) -> usize {
         self.given.len()
     }

@@ -11,7 +11,8 @@ use crate::rpc::server::CallId;
 pub(super) enum ToMain {
     /// The initial join (`start_join`) has finished.
     StartJoinFinished(Result<usize, JoinError>),
-    /// A signal that was postponed because it arrived while the main thread was waiting for elections' `stop` scripts.
+    /// A signal that was postponed because it arrived while the main thread was waiting for elections' `stop` scripts,
+    /// or an RPC request with the effect of that signal.
     Signal(Signal),
     Ended(EndReason),
     Leave(CallId),

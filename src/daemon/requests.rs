@@ -2,6 +2,7 @@
 
 use super::messages::ToMain;
 use super::rpc::{RequestExecutor, RpcMessage, RpcSender};
+use super::signals::Signal;
 use super::stats::StatsSource;
 use crate::agent::{Handle, Requester, SubmitError};
 use crate::channel::Mailbox;
@@ -104,7 +105,10 @@ impl RequestExecutor for AgentExecutor {
             AgentRequest::Leave => {
                 self.send_to_main(ToMain::Leave(call_id), "the agent is too busy to leave; try again")
             }
-            AgentRequest::Retire => {
+            AgentRequest::Retire { skip_leave: true } => {
+                self.send_to_main(ToMain::Signal(Signal::Quit), OVERLOADED)
+            }
+            AgentRequest::Retire { skip_leave: false } => {
                 self.handle.make_leave_final();
                 self.handle_request(AgentRequest::Leave, call_id)
             }

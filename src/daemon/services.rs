@@ -13,7 +13,7 @@ use super::stats::StatsSource;
 use super::terminal::print_line;
 use crate::agent::{Handle, PreparedMember};
 use crate::channel::Mailbox;
-use crate::config::AgentConfig;
+use crate::config::{AgentConfig, Flags};
 use crate::model::{Event, FNV_START, fnv1a};
 use crate::rpc::record::LeaveCall;
 use crate::rpc::server::{CallId, ListBudget, RpcReply};
@@ -44,6 +44,7 @@ impl Services {
     /// so that an agent that cannot open its ports fails before it contacts the cluster.
     pub(super) fn start(
         config: &AgentConfig,
+        flags: &Flags,
         member: &PreparedMember,
         main: &Mailbox<ToMain>,
         logger: &Logger,
@@ -74,7 +75,7 @@ impl Services {
             main: main.clone(),
             rpc: server.sender(),
             logger: logger.clone(),
-            stats_source: StatsSource::new(config, has_seeds, scripts.clone()),
+            stats_source: StatsSource::new(config, flags, has_seeds, scripts.clone()),
             lists,
         };
         let rpc = server

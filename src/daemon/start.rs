@@ -12,7 +12,7 @@ use super::tags::read_tags_file;
 use super::terminal::{print_banner, print_line};
 use crate::agent::{self, Hooks, KeyringStore, PreparedMember, Sockets, missing_address_error};
 use crate::channel::{Mailbox, bounded};
-use crate::config::{AgentConfig, Flags, RpcAddress, SettingsChecksum};
+use crate::config::{AgentConfig, Flags, SettingsChecksum};
 use crate::system::sockets::is_local_address;
 use crate::system::with_context;
 use crate::tasks::{DrainFile, OwnTags, ScriptInput, WriteRetry, initial_tags};
@@ -66,7 +66,7 @@ pub(super) fn start(
     let mut prepared = PreparedMember::new(&config, tags.effective_tags(), keys, sockets)?;
     prepared.let_scripts_record_user_events();
     let handle = prepared.handle().clone();
-    let services = Services::start(&config, &prepared, &mailbox, logger)?;
+    let services = Services::start(&config, &flags, &prepared, &mailbox, logger)?;
     services.rpc.sender.send(RpcMessage::Checksum(Some(checksum)));
     let main = mailbox.clone();
     let [handlers, for_jobs] = [(); 2].map(|()| services.executor.sender.clone());
@@ -133,15 +133,8 @@ fn open_sockets(config: &AgentConfig, logger: &Logger, notifier: &Notifier) -> i
 /// host. The check runs early, while a signal can still interrupt the wait for an address. By the time the listeners
 /// are opened, the signal handlers are installed, and waiting could no longer be interrupted.
 fn check_listen_addresses(config: &AgentConfig) -> io::Result<()> {
-    let rpc_addr = if let RpcAddress::Tcp(addr) = config.rpc_addr { Some(addr) } else { None };
-    let listeners = [
-        ("rpc_addr", rpc_addr),
-        ("http_addr", config.http_addr),
-        ("metrics_addr", config.metrics_addr),
-        ("dns_addr", config.dns_addr),
-    ];
-    for (setting, addr) in listeners {
-        if let Some(addr) = addr.filter(|addr| !is_local_address(*addr)) {
+    for (setting, addr) in config.listeners() {
+        if !is_local_address(addr) {
             let why = format!("{setting} is {addr}, and this host has no such address");
             return Err(missing_address_error(why));
         }

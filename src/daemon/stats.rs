@@ -4,11 +4,12 @@
 use super::executor::ScriptStatus;
 use super::gauges;
 use crate::agent::Handle;
-use crate::config::{AgentConfig, EventScript, KeySource, SettingsChecksum};
+use crate::config::{AgentConfig, EventScript, Flags, KeySource, SettingsChecksum};
 use crate::election::ElectionStatus;
 use crate::membership::{Members, ProbeRecord, Row};
 use crate::model::compact::CollectMap;
 use crate::model::{Moment, ResultTag, Text, format_duration};
+use crate::rpc::record::Startup;
 use crate::rpc::server::stats_writer::StatsWriter;
 use crate::telemetry::metric_types::Value;
 use crate::telemetry::{counters, metrics};
@@ -26,6 +27,8 @@ pub(super) struct StatsSource {
     pub(super) handlers: BTreeMap<String, String>,
     /// Checksum of the settings that are in effect, unless a reload has applied only some of its changes.
     pub(super) settings_checksum: Option<SettingsChecksum>,
+    /// Entries of the group `startup`.
+    startup: Vec<(&'static str, String)>,
     checks: ScriptStatus,
     /// Whether gossip is encrypted.
     encrypted: bool,
@@ -45,11 +48,17 @@ pub(super) fn scripts_by_filter(config: &AgentConfig) -> BTreeMap<String, String
 }
 
 impl StatsSource {
-    pub(super) fn new(config: &AgentConfig, has_seeds: bool, checks: ScriptStatus) -> StatsSource {
+    pub(super) fn new(
+        config: &AgentConfig,
+        flags: &Flags,
+        has_seeds: bool,
+        checks: ScriptStatus,
+    ) -> StatsSource {
         let cpus = std::thread::available_parallelism().map_or(1, usize::from);
         StatsSource {
             handlers: scripts_by_filter(config),
             settings_checksum: None,
+            startup: Startup::describe(config, flags),
             checks,
             encrypted: config.keys != KeySource::None,
             verifies_outgoing: config.encrypt_verify_outgoing,
@@ -84,6 +93,8 @@ impl StatsSource {
         // A checksum would let a user who may only read test guesses of `rpc_auth` or of a key.
         if may_command != Some(false) {
             self.write_checksums(keys_checksum, &mut out);
+            self.startup.iter().for_each(|(key, value)| out.add_text(key, value));
+            out.end_group("startup");
         }
         write_native_stats(members, handle, &mut out);
         write_counters(&mut out);
@@ -265,7 +276,8 @@ mod tests {
             observations: Vec::new(),
         }]);
         counters::DATAGRAMS_SHED.inc();
-        let mut source = StatsSource::new(&config, true, ScriptStatus::default());
+        let mut source =
+            StatsSource::new(&config, &Flags::for_config_path("/etc/serf"), true, ScriptStatus::default());
         source.settings_checksum = Some(SettingsChecksum(7));
         let for_reader = source.collect_stats(member.handle(), Some(false)).finish();
         assert_eq!(AgentInfo::from(decode::<Stats>(&for_reader).unwrap()).settings_checksum, None);
@@ -277,6 +289,7 @@ mod tests {
         assert_eq!(info.is_encrypted, Some(false));
         assert_eq!(info.has_rpc_users, Some(true));
         assert_eq!(info.settings_checksum, Some(SettingsChecksum(7)));
+        assert_eq!(info.startup().unwrap().config_paths, "/etc/serf");
         assert_eq!(info.has_seeds, Some(true));
         assert_eq!(info.has_joined, Some(false));
         assert_eq!(info.has_cluster, Some(false));
@@ -297,7 +310,7 @@ mod tests {
         let config = AgentConfig::from_settings([("bind", "bind", vec!["127.0.0.1:0".into()])]).unwrap();
         let member =
             PreparedMember::new(&config, config.tags.clone(), None, Sockets::open(&config).unwrap()).unwrap();
-        let encoded = StatsSource::new(&config, false, ScriptStatus::default())
+        let encoded = StatsSource::new(&config, &Flags::default(), false, ScriptStatus::default())
             .collect_stats(member.handle(), None)
             .finish();
         let mut stats: Stats = decode(&encoded).unwrap();

@@ -25,6 +25,7 @@ pub use in_place::{DISABLED_GUARD, Omission};
 #[cfg(test)]
 pub use line::ClockKind;
 pub use line::{Clocks, Line};
+pub use member_parser::MemberParser;
 pub use reader::{ReplayedSnapshot, SnapshotReader};
 pub use size::FileSize;
 pub use state::SnapshotState;

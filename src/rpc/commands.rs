@@ -98,7 +98,8 @@ commands! {
     "join" Join(JoinCall) -> JoinReply, Long;
     /// Leaves the cluster and stops the agent.
     "leave" Leave(LeaveCall) -> (), Long;
-    /// The same as `leave`, but the other members also remove the agent from their lists.
+    /// The same as `leave`, but the other members also remove the agent from their lists. With `SkipLeave`, the
+    /// agent only exits, and does not reply.
     "retire" Retire(RetireCall) -> (), Long;
     /// Deletes and sets tags of the agent.
     "tags" Tags(TagsCall) -> (), Usual;
@@ -242,7 +243,7 @@ mod tests {
             let picked = Command::ALL.iter().filter(|command| which(**command));
             picked.map(|command| command.protocol_name()).collect::<Vec<_>>().join(" ")
         };
-        assert_eq!(pick(|c| !c.properties().has_request_body), "members stats leave retire list-keys");
+        assert_eq!(pick(|c| !c.properties().has_request_body), "members stats leave list-keys");
         assert_eq!(
             pick(|c| c.properties().has_reply_body),
             "members members-filtered stats get-coordinate join install-key use-key remove-key list-keys rotate-key run \

@@ -20,6 +20,7 @@ mod messages;
 mod rotation;
 mod runs;
 mod session;
+mod startup;
 
 pub(crate) use agent_info::{AgentInfo, Confirmation, ReportedLeader};
 pub use coordinates::*;
@@ -30,6 +31,7 @@ pub use messages::*;
 pub(crate) use rotation::{RotateKeyCall, RotateKeyReply};
 pub use runs::*;
 pub use session::*;
+pub(crate) use startup::Startup;
 
 /// Describes the encoding of streamed records, as `Command::describe_encoding` does for requests and replies.
 #[cfg(test)]

@@ -53,9 +53,9 @@ impl BootSwitch {
         if is_installed() {
             BootSwitch { disable: "systemctl disable --quiet serf.service", enable: "systemctl enable serf" }
         } else if exists(RUNIT_MARKER) {
-            BootSwitch { disable: "touch /etc/sv/serf/down", enable: "rm /etc/sv/serf/down" }
+            BootSwitch { disable: "touch /etc/sv/serf/down", enable: "rm -f /etc/sv/serf/down" }
         } else if exists(S6_MARKER) {
-            BootSwitch { disable: "touch /etc/s6/serf/down", enable: "rm /etc/s6/serf/down" }
+            BootSwitch { disable: "touch /etc/s6/serf/down", enable: "rm -f /etc/s6/serf/down" }
         } else if exists("/etc/rc.common") {
             BootSwitch { disable: "/etc/init.d/serf disable", enable: "/etc/init.d/serf enable" }
         } else if exists("/run/openrc") {
@@ -74,6 +74,11 @@ impl BootSwitch {
     /// Keeps the service from starting when the host boots.
     pub(crate) fn disable(self) -> io::Result<()> {
         run_shell_command(self.disable)
+    }
+
+    /// Makes the service start when the host boots.
+    pub(crate) fn run_enable(self) -> io::Result<()> {
+        run_shell_command(self.enable)
     }
 }
 

@@ -11,7 +11,6 @@ use super::settings::{OWN_FILE, OwnSettings};
 use super::token::Token;
 use crate::config::KeySource;
 use crate::model::{ResultTag, Text};
-use crate::rpc::record::MemberInfo;
 use crate::system::service::CONFIG_FOLDER;
 use serde_json::Value;
 use std::net::SocketAddr;
@@ -90,6 +89,12 @@ pub(super) enum InitRefusal {
         /// File with the key, or `None` if the key is a setting.
         keyring_file: Option<PathBuf>,
     },
+    #[error(
+        "The running agent has other keys than those that are stored, and its restart could cut it off. If the stored \
+         keys are outdated, copy them from another member. If they are right, stop the agent first. To change the keys \
+         of a cluster, use 'serf keys'."
+    )]
+    KeysDifferFromAgent,
     #[error(transparent)]
     Address(#[from] AddressError),
     #[error(
@@ -108,6 +113,7 @@ pub(super) fn decide(facts: &InitFacts, request: Request<'_>) -> Result<Decision
     if let Some(token) = request.token {
         check_key_matches(facts, token)?;
     }
+    check_agent_keeps_its_keys(facts)?;
     let bind = facts.network.choose_bind(&facts.config, request.bind)?;
     if let Some(advertise) = advertised_address(&facts.config)
         && advertise != bind
@@ -220,6 +226,17 @@ fn check_maintenance_is_kept(facts: &InitFacts) -> Result<(), InitRefusal> {
     Ok(())
 }
 
+/// Checks that the restart of the agent would not replace the keys in its memory, which can be the only working ones.
+fn check_agent_keeps_its_keys(facts: &InitFacts) -> Result<(), InitRefusal> {
+    let in_memory = facts.agent.as_ref().and_then(|agent| agent.info.keys_checksum);
+    match (&facts.keys, in_memory) {
+        (StoredKeys::Present(keys), Some(checksum)) if keys.checksum() != checksum => {
+            Err(InitRefusal::KeysDifferFromAgent)
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Checks that the keys of this host, if it has any, include the primary key of the token.
 fn check_key_matches(facts: &InitFacts, token: &Token) -> Result<(), InitRefusal> {
     let StoredKeys::Present(keys) = &facts.keys else { return Ok(()) };
@@ -284,8 +301,7 @@ fn keep_peers(settings: &mut OwnSettings, facts: &InitFacts, bind: SocketAddr) {
     if bind == facts.config.bind && facts.config.snapshot_path.is_some() {
         return;
     }
-    let alive = facts.agent.iter().flat_map(|agent| agent.members.iter().skip(1));
-    let mut peers: Vec<SocketAddr> = alive.map(MemberInfo::gossip_addr).collect();
+    let mut peers = facts.agent.as_ref().map(RunningAgent::peers).unwrap_or_default();
     peers.extend(&facts.former_peers);
     settings.add_seeds(&peers);
 }

@@ -2,11 +2,11 @@
 //! key. Hosts that join such an agent would form a second cluster.
 
 use super::address::is_other_host;
-use super::host::{RunningAgent, load_keys, read_former_peers};
+use super::host::{PeerHistory, RunningAgent, load_keys};
 use crate::agent::resolve_addr;
-use crate::config::AgentConfig;
+use crate::config::{AgentConfig, KeySource};
 use crate::model::{Context, Problem, problem};
-use crate::newcomer::{AskUntil, Newcomer, SeedsError};
+use crate::newcomer::{AskUntil, Newcomer, RefusalReason, SeedsError};
 use crate::wire::message::Source;
 use std::net::SocketAddr;
 
@@ -18,27 +18,53 @@ type SeedLookup = Result<Vec<SocketAddr>, Problem>;
 
 pub(super) fn check_is_not_excluded(config: &AgentConfig, agent: &RunningAgent) -> Result<(), Problem> {
     let [own] = &agent.members[..] else { return Ok(()) };
-    let Some(keys) = load_keys(&config.keys)? else { return Ok(()) };
-    let look_up = |seed: &String| resolve_addr(seed, config.bind.port()).context(seed);
+    if config.keys == KeySource::None {
+        return Ok(());
+    }
+    let history = PeerHistory::read(config);
+    let look_up = |seed: &String| -> SeedLookup {
+        let mut addrs = resolve_addr(seed, config.bind.port()).context(seed)?;
+        addrs.retain(|addr| !history.pruned.contains(addr));
+        Ok(addrs)
+    };
     let seeds: Vec<SeedLookup> = config.retry_join.iter().map(look_up).collect();
-    let peers = choose_peers(own.gossip_addr(), &seeds, &read_former_peers(config)).map_err(|why| {
+    let peers = choose_peers(own.gossip_addr(), &seeds, &history.former).map_err(|why| {
         problem!(
             "This host is alone, and cannot ask whether its cluster still accepts it, because none of its seeds can be \
              resolved ({why}).\nRepeat this command when the names can be resolved. If this is the first host, add its \
              own address to 'retry_join'."
         )
     })?;
-    let source = Source { node: config.node_name.clone(), addr: own.gossip_addr() };
+    let Some(Refusal { member, reason }) = find_refusal(config, own.gossip_addr(), &peers)? else {
+        return Ok(());
+    };
+    Err(problem!(
+        "This host is alone, because a member that it knows refuses it: {member} {reason}.\nIf this host has missed a \
+         change of the key, join it again. If that member has left for good, stop the agent, and remove its seeds and \
+         its snapshot."
+    ))
+}
+
+/// Response of a member that does not accept this host.
+pub(super) struct Refusal {
+    pub(super) member: SocketAddr,
+    pub(super) reason: RefusalReason,
+}
+
+/// Asks the first of `peers` that responds whether it accepts an agent at `addr` with this configuration and the stored
+/// keys. Silence is no refusal, because the other hosts may be down, or may not have been set up yet.
+pub(super) fn find_refusal(
+    config: &AgentConfig,
+    addr: SocketAddr,
+    peers: &[SocketAddr],
+) -> Result<Option<Refusal>, Problem> {
+    let Some(keys) = load_keys(&config.keys)? else { return Ok(None) };
+    let source = Source { node: config.node_name.clone(), addr };
     let newcomer = Newcomer::new(keys, config.label.clone(), source, config.bind);
-    match newcomer.ask_seeds(&peers, AskUntil::FirstAcceptance) {
-        // The other hosts may be down, or may not have been set up yet.
-        Ok(_) | Err(SeedsError::Unanswered(_)) => Ok(()),
-        Err(SeedsError::Refused { seed, reason }) => Err(problem!(
-            "This host is alone, because a member that it knows refuses it: {seed} {reason}.\nIf this host has missed \
-             a change of the key, join it again. If that member has left for good, stop the agent, and remove its seeds \
-             and its snapshot."
-        )),
-    }
+    Ok(match newcomer.ask_seeds(&peers[..peers.len().min(MAX_ASKED_PEERS)], AskUntil::FirstAcceptance) {
+        Ok(_) | Err(SeedsError::Unanswered(_)) => None,
+        Err(SeedsError::Refused { seed, reason }) => Some(Refusal { member: seed, reason }),
+    })
 }
 
 /// Returns the members to ask. Fails with the error of the first seed if no seed has an address, and there is nobody

@@ -29,6 +29,7 @@ pub(super) struct FileChange<'a> {
     plan: &'a Plan,
     /// Content of [`OWN_FILE`] before the change.
     old_file: Option<&'a [u8]>,
+    pub(super) has_new_settings: bool,
     /// Lock against other calls of `serf init`, released on drop.
     _lock: File,
 }
@@ -47,12 +48,15 @@ impl<'a> FileChange<'a> {
                 .map_err(explain_file_error)
                 .context(format_args!("Error creating {}", path.display()))?;
         }
-        Ok(FileChange { plan, old_file: facts.own_file.as_deref(), _lock: lock })
+        let has_new_settings = plan.settings != facts.own_settings;
+        Ok(FileChange { plan, old_file: facts.own_file.as_deref(), has_new_settings, _lock: lock })
     }
 
     /// Writes the settings, and returns the resulting configuration. After an error, call [`FileChange::undo`].
     pub(super) fn write_settings(&self) -> Result<AgentConfig, Problem> {
-        write_own_file(self.plan.settings.encode().as_bytes()).map_err(Problem::new)?;
+        if self.has_new_settings {
+            write_own_file(self.plan.settings.encode().as_bytes()).map_err(Problem::new)?;
+        }
         let config = load_config()?;
         let overridden =
             |key| problem!("Another file in {CONFIG_FOLDER} overrides '{key}'. Remove that setting.");
@@ -63,6 +67,10 @@ impl<'a> FileChange<'a> {
             return Err(overridden("rejoin_after_leave"));
         }
         Ok(config)
+    }
+
+    pub(super) fn changes_nothing(&self) -> bool {
+        !self.has_new_settings && self.plan.new_keyring.is_none()
     }
 
     /// Restores the settings, and removes a new keyring.

@@ -7,10 +7,11 @@ use crate::cli::connection::has_no_listener;
 use crate::cli::service_access::check_service_can_read;
 use crate::config::{AgentConfig, Flags, KeySource, LoadedConfig, SettingsChecksum, StoredFiles};
 use crate::model::{Context, NodeName, Problem, Status, problem};
-use crate::node::snapshot::Line;
+use crate::node::snapshot::{Line, MemberParser};
 use crate::rpc::record::{AgentInfo, MemberInfo, MembersFilteredCall};
 use crate::rpc::{Client, ClientConfig, ClientError};
 use crate::system::service::{self, CONFIG_FOLDER};
+use crate::wire::departures::Fate;
 use crate::wire::seal::Keyring;
 use std::fs;
 use std::net::{SocketAddr, UdpSocket};
@@ -28,7 +29,7 @@ pub(super) struct InitFacts {
     /// Whether `SERF_ENCRYPT_KEY` is set for this command.
     pub(super) has_key_variable: bool,
     pub(super) agent: Option<RunningAgent>,
-    /// Other members that the snapshot has ever listed as alive, the latest first.
+    /// Other members that the snapshot has ever listed as alive, and that were not pruned. The latest is the first.
     pub(super) former_peers: Vec<SocketAddr>,
     pub(super) network: HostNetwork,
 }
@@ -56,7 +57,7 @@ impl InitFacts {
             keys: read_stored_keys(&config.keys, state_folder)?,
             has_key_variable: has_key_variable(),
             settings_checksum: sources.checksum,
-            former_peers: read_former_peers(&config),
+            former_peers: PeerHistory::read(&config).former,
             network: HostNetwork { addresses: read_addresses(), route: find_route(seeds) },
             config,
             own_file,
@@ -125,31 +126,48 @@ fn read_stored_keys(source: &KeySource, state_folder: &Path) -> Result<StoredKey
     Ok(keys.map_or(StoredKeys::Missing(path), StoredKeys::Present))
 }
 
-/// Returns the addresses of the other members that the snapshot has ever listed as alive, the latest first.
-pub(super) fn read_former_peers(config: &AgentConfig) -> Vec<SocketAddr> {
-    let snapshot = config.snapshot_path.as_ref().and_then(|path| fs::read(path).ok()).unwrap_or_default();
-    let mut peers = find_former_peers(&snapshot, &config.node_name);
-    // The snapshot of a renamed host lists that host under its former name.
-    let addresses = read_addresses().unwrap_or_default();
-    let is_bound = |peer: &SocketAddr| {
-        peer.port() == config.bind.port() && addresses.iter().any(|address| address.ip == peer.ip())
-    };
-    peers.retain(|peer| is_other_host(*peer, announced_address(config)) && !is_bound(peer));
-    peers
+/// Addresses of the other members that a snapshot has ever listed as alive.
+#[derive(Default)]
+pub(super) struct PeerHistory {
+    /// Members that may still belong to the cluster, even if they have failed or left. The latest is the first.
+    pub(super) former: Vec<SocketAddr>,
+    /// Members that were removed for good. Their hosts may belong to other clusters now.
+    pub(super) pruned: Vec<SocketAddr>,
 }
 
-fn find_former_peers(snapshot: &[u8], own_name: &NodeName) -> Vec<SocketAddr> {
-    let mut peers = Vec::new();
-    // A last line without a line feed is torn, and may end in the middle of the port.
-    for line in snapshot.split_inclusive(|byte| *byte == b'\n').filter(|line| line.ends_with(b"\n")) {
-        if let Ok(Some(Line::Alive(name, addr))) = Line::parse(line.trim_ascii_end())
-            && name != *own_name
-        {
-            peers.push(addr);
-        }
+impl PeerHistory {
+    pub(super) fn read(config: &AgentConfig) -> PeerHistory {
+        let snapshot = config.snapshot_path.as_ref().and_then(|path| fs::read(path).ok()).unwrap_or_default();
+        let mut history = PeerHistory::parse(&snapshot, &config.node_name);
+        // The snapshot of a renamed host lists that host under its former name.
+        let addresses = read_addresses().unwrap_or_default();
+        let is_bound = |peer: &SocketAddr| {
+            peer.port() == config.bind.port() && addresses.iter().any(|address| address.ip == peer.ip())
+        };
+        history.former.retain(|peer| is_other_host(*peer, announced_address(config)) && !is_bound(peer));
+        history
     }
-    peers.reverse();
-    peers
+
+    fn parse(snapshot: &[u8], own_name: &NodeName) -> PeerHistory {
+        let mut parser = MemberParser::default();
+        let mut peers: Vec<(NodeName, SocketAddr)> = Vec::new();
+        let mut pruned = Vec::new();
+        // A last line without a line feed is torn, and may end in the middle of the port.
+        for line in snapshot.split_inclusive(|byte| *byte == b'\n').filter(|line| line.ends_with(b"\n")) {
+            match parser.parse(line.trim_ascii_end()) {
+                Ok(Some(Line::Alive(name, addr))) if name != *own_name => peers.push((name, addr)),
+                Ok(Some(Line::Departed(dated))) if dated.departure.fate == Fate::Pruned => {
+                    let node = &dated.departure.node;
+                    pruned.extend(peers.iter().filter(|(name, _)| name == node).map(|(_, addr)| *addr));
+                    peers.retain(|(name, _)| name != node);
+                }
+                _ => {}
+            }
+        }
+        let former: Vec<SocketAddr> = peers.iter().rev().map(|(_, addr)| *addr).collect();
+        pruned.retain(|addr| !former.contains(addr));
+        PeerHistory { former, pruned }
+    }
 }
 
 fn read_addresses() -> Result<Vec<HostAddress>, Problem> {
@@ -184,6 +202,19 @@ impl RunningAgent {
 
     pub(super) fn has_other_members(&self) -> bool {
         self.members.len() > 1
+    }
+
+    /// Returns the addresses of the other members that are alive.
+    pub(super) fn peers(&self) -> Vec<SocketAddr> {
+        self.members.iter().skip(1).map(MemberInfo::gossip_addr).collect()
+    }
+
+    /// Returns the seeds of a token that are other members of the agent, or all if none is. A token outlasts its seeds,
+    /// which may have moved to other clusters.
+    pub(super) fn choose_seeds(&self, seeds: &[SocketAddr]) -> Vec<SocketAddr> {
+        let peers = self.peers();
+        let listed: Vec<SocketAddr> = seeds.iter().copied().filter(|seed| peers.contains(seed)).collect();
+        if listed.is_empty() { seeds.to_vec() } else { listed }
     }
 
     /// Returns whether one of these addresses is that of a member that is alive.
@@ -235,6 +266,18 @@ mod tests {
         let snapshot = b"alive: me 10.0.0.1:7946\nalive: web 2 10.0.0.2:7946\r\nnot-alive: web 2\n\
                          alive: c 10.0.0.3:7946\nleave\nalive: d 10.0.0.4:79";
         let expected: [SocketAddr; 2] = ["10.0.0.3:7946", "10.0.0.2:7946"].map(|addr| addr.parse().unwrap());
-        assert_eq!(find_former_peers(snapshot, &NodeName::new("me").unwrap()), expected);
+        assert_eq!(PeerHistory::parse(snapshot, &NodeName::new("me").unwrap()).former, expected);
+    }
+
+    #[test]
+    fn pruned_member_is_no_former_peer_until_it_returns() {
+        let parse = |text: &str| PeerHistory::parse(text.as_bytes(), &NodeName::new("me").unwrap());
+        let addr: SocketAddr = "10.0.0.2:7946".parse().unwrap();
+        let snapshot =
+            "alive: db-2 10.0.0.2:7946\n# pruned: ZGItMg== 1798459260000 14\n# unlisted: ZGItMg==\n";
+        let retired = parse(snapshot);
+        assert!(retired.former.is_empty() && retired.pruned == [addr]);
+        let returned = parse(&format!("{snapshot}alive: db-2 10.0.0.2:7946\n"));
+        assert!(returned.former == [addr] && returned.pruned.is_empty());
     }
 }

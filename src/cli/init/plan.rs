@@ -103,7 +103,9 @@ fn ask_cluster(facts: &InitFacts, decision: &Decision, token: &Token) -> Result<
     };
     if decision.action == Action::Repeat {
         // The running agent occupies the ports, so the firewalls cannot be checked.
-        let acceptance = newcomer.ask_seeds(&token.seeds, AskUntil::LastSeed).map_err(explain)?;
+        let seeds =
+            facts.agent.as_ref().map_or(token.seeds.clone(), |agent| agent.choose_seeds(&token.seeds));
+        let acceptance = newcomer.ask_seeds(&seeds, AskUntil::LastSeed).map_err(explain)?;
         return Ok(acceptance.members);
     }
     let ports = newcomer.listen()?;

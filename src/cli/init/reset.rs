@@ -4,21 +4,26 @@
 //! disables it. Its own configuration file is deleted last, because that file names the others. So a call that has
 //! failed can be repeated.
 //!
+//! The command claims only what it has verified, and starts only an agent that it has found to be closed beforehand. It
+//! has two sources: the configuration files, and the report of the running agent, which alone shows the flags of the
+//! service. Root deletes only what the files name, because the agent's user could report any path.
+//!
 //! | file | step |
 //! | --- | --- |
 //! | `judgement` | decides without I/O what the cluster loses, and whether the service may run afterwards |
 //! | `retirement` | makes the agent leave, and stops the service |
-//! | `deletion` | deletes the stored files |
+//! | `deletion` | deletes the stored files, and checks that none is left |
 
 mod deletion;
 mod judgement;
 mod retirement;
 
+use super::boot;
 use super::decision::InitRefusal;
 use super::files::{catch_signals, lock_host, remove_if_present, unchanged};
 use super::host::{
-    RunningAgent, ask_agent, default_files, has_key_variable, load_config, load_config_with_sources,
-    read_former_peers,
+    PeerHistory, RunningAgent, ask_agent, default_files, has_key_variable, load_config,
+    load_config_with_sources,
 };
 use super::restart::{POLL_INTERVAL, SEE_LOG, START_TIMEOUT};
 use super::settings::OWN_FILE;
@@ -27,8 +32,8 @@ use crate::cli::console::{Console, Failure};
 use crate::cli::service_access::check_service_can_read;
 use crate::config::{AgentConfig, Flags, LoadedConfig, StoredFiles};
 use crate::model::{Context, Problem, Text, problem};
-use crate::system::service::{self, BootSwitch};
-use judgement::{Membership, find_opening_settings, is_closed};
+use crate::system::service::{self, CONFIG_FOLDER};
+use judgement::{Membership, find_opening_flags, find_opening_settings, has_key_outside_files, is_closed};
 use retirement::Departure;
 use std::io::{self, IsTerminal};
 use std::path::Path;
@@ -43,7 +48,8 @@ pub(super) fn run(console: &mut Console<'_>) -> Result<(), Failure> {
     }
     let state_folder = service::state_folder();
     let _lock = state_folder.exists().then(lock_host).transpose().map_err(unchanged)?;
-    let config = load_usable_config(console).map_err(unchanged)?;
+    let loaded = load_config();
+    let config = loaded.clone().or_else(|_| load_own_config()).map_err(unchanged)?;
     let agent = ask_agent(&config).ok();
     let membership = read_membership(&config, agent.as_ref());
     let name = membership.name();
@@ -53,17 +59,18 @@ pub(super) fn run(console: &mut Console<'_>) -> Result<(), Failure> {
     if io::stdin().is_terminal() && !ask_user(&name, console) {
         return Err(unchanged("Cancelled.".into()));
     }
+    let namesake = retirement::find_namesake(&membership);
     // The handover of a floating address can end the session in which this command runs.
     let is_interrupted = catch_signals().map_err(unchanged)?;
 
     let files = StoredFiles::from_config(&config);
     // A supervisor restarts an agent that has left. With the key, that agent would join again.
     deletion::delete_keyring(&files);
-    let departure = retirement::retire(&config, agent.as_ref());
+    let departure = retirement::retire(&membership, namesake);
     let stopped = retirement::stop_service(&config);
-    let deleted = stopped.and_then(|()| delete_files(files));
+    let deleted = stopped.and_then(|()| delete_files(files, &loaded, agent.as_ref()));
     let service = match &deleted {
-        Ok(()) => start_closed_service(&is_interrupted),
+        Ok(()) => start_closed_service(agent.as_ref(), &is_interrupted),
         Err(_) => Err("The reset is incomplete.".into()),
     };
     // No output precedes this step, because a closed pipe would end the command.
@@ -76,22 +83,16 @@ pub(super) fn run(console: &mut Console<'_>) -> Result<(), Failure> {
         let report = report.unwrap_or_else(|why| why.to_string());
         return Err(problem!("{why}\n{report}").into());
     }
-    console.print_line(
-        "This host no longer has a keyring, or anything else that 'serf init' and the agent have stored.",
-    )?;
+    console.print_line(format!(
+        "The keyring and the other stored files that the settings in {CONFIG_FOLDER} name have been deleted."
+    ))?;
     console.print_line(report?)
 }
 
-/// Returns the configuration of the service. If that has an error, returns as much of it as `serf init` has set up.
-fn load_usable_config(console: &mut Console<'_>) -> Result<AgentConfig, Problem> {
-    load_config().or_else(|why| {
-        console.warn(
-            format!("{why}\nIf your own files name a keyring or a snapshot, check that it is gone.")
-                .as_bytes(),
-        );
-        let load = |flags: Flags| AgentConfig::load(&flags, true).map(|(config, _warnings)| config);
-        load(Flags::for_config_path(OWN_FILE)).or_else(|_| load(Flags::default()))
-    })
+/// Returns as much of the configuration as `serf init` has set up.
+fn load_own_config() -> Result<AgentConfig, Problem> {
+    let load = |flags: Flags| AgentConfig::load(&flags, true).map(|(config, _warnings)| config);
+    load(Flags::for_config_path(OWN_FILE)).or_else(|_| load(Flags::default()))
 }
 
 fn read_membership<'a>(config: &'a AgentConfig, agent: Option<&'a RunningAgent>) -> Membership<'a> {
@@ -100,7 +101,7 @@ fn read_membership<'a>(config: &'a AgentConfig, agent: Option<&'a RunningAgent>)
         config,
         agent,
         seeds: seeds.filter_map(|seed| resolve_addr(seed, config.bind.port()).ok()).flatten().collect(),
-        former_peers: read_former_peers(config),
+        former_peers: PeerHistory::read(config).former,
         has_own_file: Path::new(OWN_FILE).exists(),
     }
 }
@@ -114,19 +115,42 @@ fn ask_user(name: &Text, console: &mut Console<'_>) -> bool {
         && ["y", "yes"].contains(&answer.trim().to_ascii_lowercase().as_str())
 }
 
-fn delete_files(configured: StoredFiles) -> Result<(), Problem> {
+/// Deletes the stored files. Fails unless the configuration and the former agent both show that nothing is left.
+fn delete_files(
+    configured: StoredFiles,
+    loaded: &Result<AgentConfig, Problem>,
+    former_agent: Option<&RunningAgent>,
+) -> Result<(), Problem> {
     // An interrupted `serf init` leaves a keyring that no setting names.
     deletion::delete_all(&[configured, default_files(service::state_folder())])?;
+    let config = loaded.as_ref().map_err(|why| {
+        problem!("{why}\nSo the key may still be on this host. Correct the error, and repeat this command.")
+    })?;
+    if let Some(agent) = former_agent {
+        if let Some(startup) = agent.info.startup() {
+            deletion::check_are_gone(&startup.files)?;
+        }
+        if has_key_outside_files(config, agent) {
+            return Err(problem!(
+                "The key of the agent is not in {CONFIG_FOLDER}, so it may still be on this host. Remove it from the \
+                 flags and the variables of the service, and repeat this command."
+            ));
+        }
+    }
     remove_if_present(Path::new(OWN_FILE)).context(format_args!("Error deleting {OWN_FILE}"))
 }
 
 /// Starts the service with the remaining files, if its agent is closed then. Returns a report, or the reason why the
 /// service must not run.
-fn start_closed_service(is_interrupted: &AtomicBool) -> Result<String, Problem> {
+fn start_closed_service(
+    former_agent: Option<&RunningAgent>,
+    is_interrupted: &AtomicBool,
+) -> Result<String, Problem> {
     let unusable = |why| problem!("The agent would not start. {why}");
     let LoadedConfig { config, sources, .. } = load_config_with_sources().map_err(unusable)?;
     check_service_can_read(&config, &sources)?;
-    let findings = find_opening_settings(&config, &sources);
+    let mut findings = find_opening_settings(&config, &sources);
+    findings.extend(find_opening_flags(former_agent.and_then(|agent| agent.info.startup())));
     if !findings.is_empty() {
         return Err(findings.join("\n").into());
     }
@@ -136,10 +160,12 @@ fn start_closed_service(is_interrupted: &AtomicBool) -> Result<String, Problem> 
     loop {
         match ask_agent(&config) {
             Ok(agent) if is_closed(&agent) => {
+                boot::enable_after_reset()?;
                 return Ok(
                     "The agent accepts connections only from this host, as after a new installation.".into()
                 );
             }
+            // The flags can have changed since the former agent was started.
             Ok(_) => return Err("The flags of the service give the agent an address, seeds or a key.".into()),
             Err(why) if start.elapsed() > START_TIMEOUT || is_interrupted.load(Relaxed) => {
                 return Err(problem!("The agent has not started: {why}\n{SEE_LOG}"));
@@ -152,15 +178,10 @@ fn start_closed_service(is_interrupted: &AtomicBool) -> Result<String, Problem> 
 /// Stops the service, and keeps it from starting at boot. Returns a report that begins with `reason`.
 fn disable_service(reason: Problem) -> Result<String, Problem> {
     let Some(stopped) = service::stop() else { return Ok(format!("{reason}\n{NO_SERVICE}")) };
-    let switch = BootSwitch::detect();
-    switch.disable().and(stopped).map_err(|why| {
+    let advice = boot::disable().and_then(|advice| stopped.map(|()| advice)).map_err(|why| {
         problem!("{reason}\nStop the service yourself, and keep it from starting at boot, because {why}.")
     })?;
-    Ok(format!(
-        "{reason}\nSo the service has been stopped and disabled. To use Serf on this host again, correct this, and run \
-         '{}'.",
-        switch.enable
-    ))
+    Ok(format!("{reason}\nSo the service has been stopped and disabled. {advice}"))
 }
 
 fn describe_departure(departure: Departure, name: &Text) -> String {
@@ -170,6 +191,12 @@ fn describe_departure(departure: Departure, name: &Text) -> String {
         }
         Departure::Unannounced => {
             "could not ask the other members to forget it. To remove it from their lists"
+        }
+        Departure::NotRunning => "was not running. If the other members still list it",
+        Departure::NameOfOther(addr) => {
+            return format!(
+                "The name '{name}' belongs to the member at {addr}. It stays in the cluster, so do not prune it."
+            );
         }
     };
     format!("'{name}' {finding}, run this on a member:\n\n    serf force-leave -prune {name}\n")

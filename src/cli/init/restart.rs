@@ -69,7 +69,8 @@ impl Restart<'_> {
             let node = name.unwrap_or(self.config.node_name.clone());
             let source = Source { node, addr: announced_address(self.config) };
             let newcomer = Newcomer::new(keys, token.label.clone(), source, self.config.bind);
-            newcomer.ask_seeds(&token.seeds, AskUntil::LastSeed).map_err(Problem::new)?;
+            let seeds = agent.as_ref().map_or(token.seeds.clone(), |agent| agent.choose_seeds(&token.seeds));
+            newcomer.ask_seeds(&seeds, AskUntil::LastSeed).map_err(Problem::new)?;
         }
         agent
     }

@@ -20,14 +20,14 @@ enum Subject {
 
 /// Parser for the lines about members.
 #[derive(Debug, Default)]
-pub(super) struct MemberParser {
+pub struct MemberParser {
     subject: Option<Subject>,
 }
 
 impl MemberParser {
     /// Parses a line like [`Line::parse`], and also the comments about members. Call this for every line of the file.
     /// A departure whose details are missing after a crash is ignored.
-    pub(super) fn parse(&mut self, line: &[u8]) -> Result<Option<Line>, InvalidLine> {
+    pub fn parse(&mut self, line: &[u8]) -> Result<Option<Line>, InvalidLine> {
         let subject = self.subject.take();
         let Some(prefix) = PREFIXES.iter().find(|prefix| line.starts_with(prefix)) else {
             // Text editors may have added trailing white space.

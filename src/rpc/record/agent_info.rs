@@ -4,6 +4,7 @@
 //! decide on, and what replaces them for earlier releases and for HashiCorp's agent.
 
 use super::members::Stats;
+use super::startup::Startup;
 use crate::config::SettingsChecksum;
 use crate::membership::{Awareness, Contact};
 use crate::model::{ResultTag, Role, Text, parse_duration};
@@ -151,6 +152,11 @@ impl AgentInfo {
     /// Returns whether the agent reports that it has seeds, but has not met another member since its start.
     pub(crate) fn awaits_first_join(&self) -> bool {
         self.has_seeds == Some(true) && self.has_joined == Some(false)
+    }
+
+    /// Returns how the agent was started. Agents report that since 1.3.0, to clients that may command.
+    pub(crate) fn startup(&self) -> Option<Startup> {
+        Startup::parse(|key| Some(find_entry(&self.stats, "startup", key.as_bytes())?.to_lossy().to_string()))
     }
 
     fn estimate_contact(&self) -> Option<Contact> {

@@ -207,7 +207,10 @@ record! {
 
 record! {
     /// Request of `retire`.
-    pub(crate) RetireCall;
+    pub(crate) RetireCall {
+        /// Whether the agent exits without leaving, because its name belongs to another member.
+        "SkipLeave" skip_leave: bool,
+    }
 }
 
 record! {

@@ -37,7 +37,9 @@ pub enum AgentRequest {
     Join(JoinCall),
     Leave,
     /// Leave, and ask the other members to remove this one from their lists.
-    Retire,
+    Retire {
+        skip_leave: bool,
+    },
     Tags(TagsCall),
     Event(EventCall),
     Query(QueryParams),

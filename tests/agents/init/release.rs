@@ -1,5 +1,7 @@
 //! `serf init -join` beside the program of an earlier release, which `SERF_TEST_PEER` names.
 
+mod clusters;
+
 use super::{LIST_FILES, install, join, wait_for_members};
 use crate::harness::netns::Hosts;
 use crate::harness::notes::note_skipped;

@@ -1,91 +1,18 @@
 //! `serf init -reset`.
 
-use super::{LIST_FILES, install, join, wait_for_members};
+use super::{INIT_SCRIPT, LIST_FILES, install, wait_for_members};
 use crate::harness::netns::Hosts;
 use crate::harness::peers::tool;
 use crate::harness::virtual_host::Machine;
-use crate::harness::{soon, wait_until};
 
-const RESET: &str = "serf init -reset < /dev/null 2>&1";
-const IS_CLOSED: &str = "serf members | grep '127.0.0.1:7946 *alive'; serf info | grep 'encrypted = false'";
+pub(super) const RESET: &str = "serf init -reset < /dev/null 2>&1";
+pub(super) const IS_CLOSED: &str =
+    "serf members | grep '127.0.0.1:7946 *alive'; serf info | grep 'encrypted = false'";
 
 /// Replaces the program that disables an init script with one that records its calls.
-fn record_disabling(machine: &Machine) {
+pub(super) fn record_disabling(machine: &Machine) {
     machine.write("bin/update-rc.d", "#!/bin/sh\necho \"$@\" >> /var/log/disabled\n");
     machine.run(&format!("chmod +x {}/bin/update-rc.d", machine.files.path().display()));
-}
-
-#[test]
-fn retired_leader_hands_over_is_forgotten_and_can_join_again() {
-    let Some(hosts) = Hosts::claim(3) else { return };
-    let [first, second, third] = &install(&hosts);
-    let election = |priority: u8| {
-        let stop = "touch /var/log/stopped";
-        format!(
-            r#"{{"leader": {{"db": {{"voters": 3, "priority": {priority}, "start": "", "stop": "{stop}"}}}}}}"#
-        )
-    };
-    first.write("etc/serf/db.json", &election(1));
-    first.write("etc/serf/run.json", r#"{"event_handlers": ["query:hello=true"]}"#);
-    first.run("serf init");
-    for machine in [second, third] {
-        machine.write("etc/serf/db.json", &election(0));
-        join(machine, &first.run("serf init -token")).unwrap();
-    }
-    wait_for_members(second, "-tag=db=active", "n1");
-    first.run("serf tags -set rack=7; serf run -node=n1 hello; rm -f /var/log/stopped");
-    // The service does not start this time, so that every file that is left shows.
-    record_disabling(first);
-    first.write("etc/serf/seeds.json", r#"{"retry_join": ["10.99.0.2"]}"#);
-
-    let output = first.run(RESET);
-    for expected in [
-        "voter in the election 'db'",
-        "Replace 10.99.0.1:7946 in their 'retry_join'",
-        "has asked the other members to forget it",
-        "join again, because of '/etc/serf/seeds.json', line 1",
-        "stopped and disabled",
-    ] {
-        assert!(output.contains(expected), "{expected}: {output}");
-    }
-    first.run("test -e /var/log/stopped; ! serf info");
-    assert_eq!(first.run("cat /var/log/disabled; ls -A /var/lib/serf"), "serf disable\n");
-    assert_eq!(first.run("echo $(ls -A /etc/serf)"), "agent.json db.json run.json seeds.json web.json\n");
-    for machine in [second, third] {
-        wait_until(soon(), "the host is forgotten", || {
-            let names = machine.try_run("serf members -format=names")?;
-            if names == "n2\nn3\n" { Ok(()) } else { Err(names) }
-        });
-    }
-    second.run("serf leader -wait=20s db");
-
-    first.run("rm /etc/serf/seeds.json");
-    first.run(RESET);
-    first.run(IS_CLOSED);
-    join(first, &second.run("serf init -token")).unwrap();
-    wait_for_members(third, "", "n1 n2 n3");
-}
-
-#[test]
-fn host_without_its_cluster_or_with_a_broken_file_is_reset() {
-    let Some(hosts) = Hosts::claim(2) else { return };
-    let [first, second] = &install(&hosts);
-    first.run("serf init");
-    join(second, &first.run("serf init -token")).unwrap();
-    first.run("/etc/init.d/serf stop");
-    wait_for_members(second, "", "n2");
-
-    let output = second.run(RESET);
-    assert!(output.contains("could not ask") && output.contains("serf force-leave -prune n2"), "{output}");
-    assert!(!output.contains("Warning"), "{output}");
-    second.run(IS_CLOSED);
-    assert!(!second.run("cat /var/lib/serf/snapshot").contains("n1"));
-
-    record_disabling(first);
-    first.write("etc/serf/broken.json", "{");
-    let output = first.run(RESET);
-    assert!(output.contains("would not start. Error in '/etc/serf/broken.json'"), "{output}");
-    assert_eq!(first.run("cat /var/log/disabled; ls -A /var/lib/serf"), "serf disable\n");
 }
 
 #[test]
@@ -99,4 +26,38 @@ fn user_at_a_terminal_is_asked_first() {
     assert_eq!(machine.run(LIST_FILES), before);
     answer("y").unwrap();
     machine.run(IS_CLOSED);
+}
+
+#[test]
+fn handlers_without_rpc_users_keep_the_service_disabled_until_the_next_init() {
+    let Some(hosts) = Hosts::claim(1) else { return };
+    let [machine] = &install(&hosts);
+    record_disabling(machine);
+    machine.write("etc/serf/run.json", r#"{"event_handlers": ["query:hello=true"]}"#);
+    machine.run("serf init; test ! -e /var/log/disabled");
+    let output = machine.run(RESET);
+    assert!(output.contains("could run scripts, because of '/etc/serf/run.json'"), "{output}");
+    assert!(machine.try_run("serf info").is_err());
+    machine.run("serf init; serf init");
+    assert_eq!(machine.run("cat /var/log/disabled"), "serf disable\nserf defaults\nserf enable\n");
+}
+
+#[test]
+fn key_that_only_the_service_names_is_reported_and_starts_no_agent() {
+    let Some(hosts) = Hosts::claim(1) else { return };
+    let [machine] = &install(&hosts);
+    record_disabling(machine);
+    let key = machine.run("serf keygen");
+    machine.write("etc/keys", &format!(r#"["{}"]"#, key.trim()));
+    for (flag, expected) in [
+        ("-keyring-file=/etc/keys".to_string(), "names: /etc/keys"),
+        (format!("-encrypt={}", key.trim()), "The key of the agent is not in /etc/serf"),
+    ] {
+        machine.write("etc/init.d/serf", &INIT_SCRIPT.replace("serf agent", &format!("serf agent {flag}")));
+        machine.run("/etc/init.d/serf restart");
+        wait_for_members(machine, "", "n1");
+        let why = machine.try_run(RESET).unwrap_err();
+        assert!(why.contains(expected) && !why.contains("have been deleted"), "{why}");
+        assert!(machine.try_run("serf info").is_err());
+    }
 }

@@ -4,7 +4,7 @@ use super::super::address::{Choices, HostAddress, HostNetwork, Route};
 use super::*;
 use crate::config::{AgentConfig, SettingsChecksum};
 use crate::model::Label;
-use crate::rpc::record::AgentInfo;
+use crate::rpc::record::{AgentInfo, MemberInfo};
 use crate::wire::seal::{Key, Keyring};
 use serde_json::json;
 use std::net::IpAddr;
@@ -406,7 +406,6 @@ fn only_an_agent_with_the_same_settings_and_keys_needs_no_restart() {
         ("stopped", current().stopped(), false),
         ("earlier release", current().with_agent(|it| it.info.settings_checksum = None), false),
         ("changed file", current().with(|it| it.settings_checksum = SettingsChecksum(2)), false),
-        ("replaced keyring", current().with(|it| it.keys = StoredKeys::Present(keys(2))), false),
         ("missing setting", current().with_config(|it| it.tags_file = None), false),
         ("new address", current().moving(), false),
         ("address from a flag", current().with_agent(|it| it.members = vec![member(addr(NEW_ADDR))]), false),
@@ -415,4 +414,7 @@ fn only_an_agent_with_the_same_settings_and_keys_needs_no_restart() {
         let agent = find_up_to_date_agent(&case.facts, &decision.settings, decision.bind);
         assert_eq!(agent.is_some(), expected, "{name}");
     }
+    let replaced_keyring = || current().with(|it| it.keys = StoredKeys::Present(keys(2)));
+    assert_eq!(replaced_keyring().decide().err(), Some(InitRefusal::KeysDifferFromAgent));
+    assert!(replaced_keyring().stopped().decide().is_ok());
 }

@@ -5,7 +5,7 @@
 use crate::config::StoredFiles;
 use crate::model::{Problem, problem};
 use crate::system::privileges::explain_file_error;
-use crate::system::service::WORKING_FOLDER;
+use crate::system::service::{CONFIG_FOLDER, WORKING_FOLDER};
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -38,6 +38,22 @@ pub(super) fn delete_all(sets: &[StoredFiles]) -> Result<(), Problem> {
         return Ok(());
     }
     Err(problem!("{}\nDelete what is left yourself, and repeat this command.", failures.join("\n")))
+}
+
+/// Fails with the names of the files that still exist.
+pub(super) fn check_are_gone(files: &StoredFiles) -> Result<(), Problem> {
+    let mut left = files.configured_paths();
+    left.retain(|path| path.is_file());
+    left.extend(files.derived_paths().into_iter().filter(|path| path.exists()));
+    if left.is_empty() {
+        return Ok(());
+    }
+    let names: Vec<String> = left.iter().map(|path| path.display().to_string()).collect();
+    Err(problem!(
+        "The agent has also used files that no setting in {CONFIG_FOLDER} names: {}\nDelete them yourself, check the \
+         flags of the service, and repeat this command.",
+        names.join(", ")
+    ))
 }
 
 fn as_seen_by_service(path: &Path) -> PathBuf {

@@ -3,11 +3,25 @@
 use crate::cli::init::address::announced_address;
 use crate::cli::init::host::RunningAgent;
 use crate::cli::init::settings::OWN_FILE;
-use crate::config::{AgentConfig, ConfigSources, RpcAddress};
+use crate::config::{AgentConfig, ConfigSources, KeySource};
 use crate::model::{ResultTag, Role, Text};
-use crate::rpc::record::MemberInfo;
+use crate::rpc::record::{MemberInfo, Startup};
 use crate::system::service::CONFIG_FOLDER;
 use std::net::SocketAddr;
+use std::path::Path;
+
+/// Flags that give an agent no address, seeds, key or handlers. The configuration files are judged separately.
+const HARMLESS_FLAGS: [&str; 9] = [
+    "config-dir",
+    "config-file",
+    "log-level",
+    "node",
+    "profile",
+    "role",
+    "syslog",
+    "tag",
+    "wait-for-address",
+];
 
 /// Place of this host in its cluster, before the reset.
 pub(super) struct Membership<'a> {
@@ -30,6 +44,10 @@ impl Membership<'_> {
         self.own_member().map_or_else(|| Text::from(&self.config.node_name), |own| own.name.clone())
     }
 
+    pub(super) fn addr(&self) -> SocketAddr {
+        self.own_member().map_or_else(|| announced_address(self.config), MemberInfo::gossip_addr)
+    }
+
     /// Returns whether other members may list this host.
     pub(super) fn has_cluster(&self) -> bool {
         !self.former_peers.is_empty()
@@ -46,7 +64,7 @@ impl Membership<'_> {
                  afterwards. Otherwise the election may lose its majority."
             ));
         }
-        let addr = self.own_member().map_or_else(|| announced_address(self.config), MemberInfo::gossip_addr);
+        let addr = self.addr();
         if self.may_be_seed(addr) {
             warnings.push(format!(
                 "other hosts may have this host as a seed. Replace {addr} in their 'retry_join', which 'serf init' \
@@ -68,13 +86,11 @@ impl Membership<'_> {
     }
 
     /// Returns whether the files of other hosts are likely to name `addr`. Hosts that are set up by hand usually share
-    /// their seeds. `serf init -join` takes its seeds from the members of that time, so a member that is no seed of this
-    /// host may have joined later.
+    /// their seeds. `serf init` can take any member as a seed.
     fn may_be_seed(&self, addr: SocketAddr) -> bool {
-        let alive =
-            self.agent.iter().flat_map(|agent| agent.members.iter().skip(1)).map(MemberInfo::gossip_addr);
-        let mut peers = alive.chain(self.former_peers.iter().copied());
-        self.seeds.contains(&addr) || (self.has_own_file && peers.any(|peer| !self.seeds.contains(&peer)))
+        let has_peers =
+            self.agent.is_some_and(RunningAgent::has_other_members) || !self.former_peers.is_empty();
+        self.seeds.contains(&addr) || (self.has_own_file && has_peers)
     }
 }
 
@@ -91,14 +107,8 @@ pub(super) fn find_opening_settings(config: &AgentConfig, sources: &ConfigSource
         let default = format!("the default of 'bind', which no file in {CONFIG_FOLDER} sets to 127.0.0.1");
         report(OPEN, &[last_place("bind").or(last_place("interface")).unwrap_or(&default)]);
     }
-    let rpc_addr = if let RpcAddress::Tcp(addr) = config.rpc_addr { Some(addr) } else { None };
-    for (key, addr) in [
-        ("rpc_addr", rpc_addr),
-        ("http_addr", config.http_addr),
-        ("dns_addr", config.dns_addr),
-        ("metrics_addr", config.metrics_addr),
-    ] {
-        if addr.is_some_and(|addr| !addr.ip().is_loopback()) {
+    for (key, addr) in config.listeners() {
+        if !addr.ip().is_loopback() {
             report(OPEN, last_place(key).as_slice());
         }
     }
@@ -112,7 +122,41 @@ pub(super) fn find_opening_settings(config: &AgentConfig, sources: &ConfigSource
     ] {
         report(effect, &sources.places(key));
     }
+    // `rpc_users` disappears with the file of `serf init`.
+    if config.is_open_to_local_users() {
+        for key in ["event_handlers", "leader"] {
+            report("Without 'rpc_users', every user of this host could run scripts", &sources.places(key));
+        }
+    }
     findings
+}
+
+/// Returns a sentence unless the report of the former agent shows that the service adds nothing to the files that
+/// matters.
+pub(super) fn find_opening_flags(startup: Option<Startup>) -> Option<String> {
+    let Some(startup) = startup else {
+        return Some(
+            "The flags of the service are unknown, because no agent of this release was running. They could open the \
+             agent. If they name a key or a snapshot, delete it yourself."
+                .into(),
+        );
+    };
+    if Path::new(&startup.config_paths) != Path::new(CONFIG_FOLDER) {
+        return Some(format!(
+            "The agent has not read its settings only from {CONFIG_FOLDER}, so it could be open."
+        ));
+    }
+    let flag = startup.flags.iter().find(|flag| !HARMLESS_FLAGS.contains(&flag.as_str()))?;
+    Some(format!("The agent could be open or join again, because the service passes the flag -{flag}."))
+}
+
+/// Returns whether the agent has a key that is neither in a keyring file nor in the configuration files.
+pub(super) fn has_key_outside_files(config: &AgentConfig, agent: &RunningAgent) -> bool {
+    let has_keyring = match agent.info.startup() {
+        Some(startup) => startup.files.keyring.is_some(),
+        None => matches!(config.keys, KeySource::File(_)),
+    };
+    agent.info.is_encrypted != Some(false) && !has_keyring && !matches!(config.keys, KeySource::Key(_))
 }
 
 /// Returns whether an agent is like that of a new installation: on a loopback address, without a key and without seeds.
@@ -140,6 +184,9 @@ mod tests {
             (r#"{"interface": "eth0"}"#.into(), Some(place("interface"))),
             (closed(r#""rpc_addr": "0.0.0.0:7373""#), Some(place("rpc_addr"))),
             (closed(r#""retry_join": ["a", "b"]"#), Some(place("retry_join"))),
+            (closed(r#""event_handlers": ["true"]"#), Some(place("event_handlers"))),
+            (closed(r#""event_handlers": ["true"], "rpc_users": []"#), None),
+            (closed(r#""leader": {"db": {"voters": 3, "start": "true", "stop": "true"}}"#), Some(".".into())),
             (closed(r#""discover": "home""#), Some(place("discover"))),
             (closed(r#""encrypt_key": "enjTwAFRe4IE71bOFhirzQ==""#), Some(place("encrypt_key"))),
             (closed(r#""keyring_file": "/keyring""#), Some(place("keyring_file"))),
@@ -155,7 +202,29 @@ mod tests {
     }
 
     #[test]
-    fn host_is_a_seed_of_those_that_share_its_seeds_or_have_joined_later() {
+    fn only_known_and_harmless_flags_let_the_service_start() {
+        assert!(find_opening_flags(None).is_some());
+        for (config_paths, flag, is_harmless) in [
+            ("/etc/serf", "syslog", true),
+            ("/etc/serf/", "tag", true),
+            ("/etc/serf", "retry-join", false),
+            ("/etc/serf", "event-handler", false),
+            ("/etc/serf /srv/serf.json", "config-file", false),
+            ("", "syslog", false),
+        ] {
+            let flags = vec![flag.into()];
+            let startup = Startup {
+                flags,
+                config_paths: config_paths.into(),
+                files: Default::default(),
+                ports: vec![],
+            };
+            assert_eq!(find_opening_flags(Some(startup)).is_none(), is_harmless, "{config_paths} {flag}");
+        }
+    }
+
+    #[test]
+    fn host_may_be_a_seed_if_it_shares_its_seeds_or_was_set_up_by_init() {
         let hosts = |numbers: &[u8]| -> Vec<SocketAddr> {
             numbers.iter().map(|number| SocketAddr::from(([10, 0, 0, *number], 7946))).collect()
         };
@@ -164,7 +233,7 @@ mod tests {
             ("lone host", true, hosts(&[]), hosts(&[]), false),
             ("first host", true, hosts(&[]), hosts(&[3]), true),
             ("second of three", true, hosts(&[1]), hosts(&[1, 3]), true),
-            ("last host", true, hosts(&[1, 3]), hosts(&[1, 3]), false),
+            ("last host", true, hosts(&[1, 3]), hosts(&[1, 3]), true),
             ("among the shared seeds", false, hosts(&[1, 2]), hosts(&[1, 3]), true),
             ("not among the shared seeds", false, hosts(&[1]), hosts(&[1, 3]), false),
         ] {

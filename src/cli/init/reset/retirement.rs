@@ -1,15 +1,19 @@
 //! Makes the agent leave its cluster for good, and stops the service.
 
+use super::judgement::Membership;
 use crate::agent::is_snapshot_in_use;
 use crate::cli::connection::has_no_listener;
+use crate::cli::init::exclusion::find_refusal;
 use crate::cli::init::host::{RunningAgent, connect};
 use crate::cli::init::restart::POLL_INTERVAL;
 use crate::cli::init::snapshot_backup::STOP_TIMEOUT;
 use crate::config::AgentConfig;
 use crate::membership::Contact;
-use crate::model::Problem;
+use crate::model::{Problem, Text};
+use crate::newcomer::RefusalReason;
 use crate::rpc::record::RetireCall;
 use crate::system::service;
+use std::net::SocketAddr;
 use std::time::Instant;
 
 /// What the other members have been sent.
@@ -17,14 +21,44 @@ use std::time::Instant;
 pub(super) enum Departure {
     /// The agent had other members, and has sent them the request to forget it.
     Announced,
-    /// The agent was stopped, cut off or of an earlier release, or has not replied.
+    /// The agent was cut off or of an earlier release, or has not replied.
     Unannounced,
+    NotRunning,
+    /// Nothing has been sent, because the name of this host belongs to the running member at this address.
+    NameOfOther(SocketAddr),
 }
 
-/// Makes the agent hand over its elections, leave and exit. `agent` is its state, if it could be asked.
-pub(super) fn retire(config: &AgentConfig, agent: Option<&RunningAgent>) -> Departure {
-    let Some(agent) = agent else { return Departure::Unannounced };
-    if connect(config).and_then(|mut client| client.call(&RetireCall)).is_err() {
+/// Maximum number of members that are asked for a namesake. Each one that is down takes seconds.
+const MAX_ASKED_PEERS: usize = 2;
+
+/// Returns the address of a running member that has the name of this host, as the original of a cloned host has.
+pub(super) fn find_namesake(membership: &Membership<'_>) -> Option<SocketAddr> {
+    let mut peers = membership.agent.map(RunningAgent::peers).unwrap_or_default();
+    for peer in membership.former_peers.iter().chain(&membership.seeds) {
+        if peers.len() < MAX_ASKED_PEERS && !peers.contains(peer) {
+            peers.push(*peer);
+        }
+    }
+    peers.truncate(MAX_ASKED_PEERS);
+    match find_refusal(membership.config, membership.addr(), &peers).ok()??.reason {
+        RefusalReason::NameTaken { name, at, is_active: true } if Text::from(&name) == membership.name() => {
+            Some(at)
+        }
+        _ => None,
+    }
+}
+
+/// Makes the agent hand over its elections, leave and exit.
+pub(super) fn retire(membership: &Membership<'_>, namesake: Option<SocketAddr>) -> Departure {
+    let config = membership.config;
+    let call = |skip_leave| connect(config).and_then(|mut client| client.call(&RetireCall { skip_leave }));
+    if let Some(addr) = namesake {
+        // A leave contains only the name, so it would hit the other member. The service manager would cause one too.
+        let _ = call(true);
+        return Departure::NameOfOther(addr);
+    }
+    let Some(agent) = membership.agent else { return Departure::NotRunning };
+    if call(false).is_err() {
         // Agents before 1.3.0 can only leave. If that fails as well, the service manager ends the agent.
         let _ = connect(config).and_then(|mut client| client.leave());
         return Departure::Unannounced;

@@ -194,7 +194,9 @@ impl Connection {
             Command::ForceLeave => Ok(AgentRequest::ForceLeave(decode(body)?)),
             Command::Join => Ok(AgentRequest::Join(decode(body)?)),
             Command::Leave => Ok(AgentRequest::Leave),
-            Command::Retire => Ok(AgentRequest::Retire),
+            Command::Retire => {
+                Ok(AgentRequest::Retire { skip_leave: decode::<RetireCall>(body)?.skip_leave })
+            }
             Command::Tags => Ok(AgentRequest::Tags(decode(body)?)),
             Command::Event => Ok(AgentRequest::Event(decode(body)?)),
             Command::Query => self.handle_query(seq, decode(body)?),

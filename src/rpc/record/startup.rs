@@ -1,0 +1,53 @@
+//! The group `startup` in the reply to `stats`. `serf init` can read the configuration files, but only the running agent
+//! shows what the flags of the service add to them, and which ports it holds.
+
+use crate::config::{AgentConfig, Flags, StoredFiles};
+use std::path::PathBuf;
+
+/// Facts about an agent that do not change while it runs.
+pub(crate) struct Startup {
+    /// Names of the flags. Their values can be secret.
+    pub(crate) flags: Vec<String>,
+    /// Configuration files and folders that the flags name, separated by spaces.
+    pub(crate) config_paths: String,
+    pub(crate) files: StoredFiles,
+    /// Ports on which the agent listens.
+    pub(crate) ports: Vec<u16>,
+}
+
+impl Startup {
+    /// Returns the entries of the group.
+    pub(crate) fn describe(config: &AgentConfig, flags: &Flags) -> Vec<(&'static str, String)> {
+        let paths: Vec<String> =
+            flags.config_paths().iter().map(|path| path.to_lossy().to_string()).collect();
+        let mut ports = vec![config.bind.port().to_string()];
+        ports.extend(config.listeners().iter().map(|(_, addr)| addr.port().to_string()));
+        let mut entries = vec![
+            ("config_paths", paths.join(" ")),
+            ("flags", flags.names().join(" ")),
+            ("ports", ports.join(" ")),
+        ];
+        let StoredFiles { keyring, snapshot, tags } = StoredFiles::from_config(config);
+        for (key, path) in [("keyring_file", keyring), ("snapshot_path", snapshot), ("tags_file", tags)] {
+            if let Some(path) = path {
+                entries.push((key, std::path::absolute(&path).unwrap_or(path).display().to_string()));
+            }
+        }
+        entries
+    }
+
+    /// Reads the entries of the group. Returns `None` if the agent has not sent them.
+    pub(super) fn parse(entry: impl Fn(&str) -> Option<String>) -> Option<Startup> {
+        let path = |key| entry(key).map(PathBuf::from);
+        Some(Startup {
+            flags: entry("flags")?.split_whitespace().map(String::from).collect(),
+            config_paths: entry("config_paths")?,
+            files: StoredFiles {
+                keyring: path("keyring_file"),
+                snapshot: path("snapshot_path"),
+                tags: path("tags_file"),
+            },
+            ports: entry("ports")?.split_whitespace().filter_map(|port| port.parse().ok()).collect(),
+        })
+    }
+}
