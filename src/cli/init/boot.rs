@@ -28,7 +28,11 @@ pub(super) fn enable_after_reset() -> Result<bool, Problem> {
         return Ok(false);
     }
     BootSwitch::detect().run_enable().map_err(|why| {
-        problem!("The agent is running, but will not start at the next boot, because {why}.")
+        problem!(
+            "The agent is running, but will not start at the next boot, because {why}. Enable the service yourself, and \
+             delete {}.",
+            marker().display()
+        )
     })?;
     remove_if_present(&marker()).context(format_args!("Error deleting {}", marker().display()))?;
     Ok(true)

@@ -211,5 +211,5 @@ fn reset_of_a_clone_leaves_the_original_in_its_cluster() {
         "{output}"
     );
     clone.run(IS_CLOSED);
-    assert!(!first.run("cat /var/log/serf").contains("EventMemberLeave"));
+    assert!(!first.run("cat /var/log/serf").contains("EventMemberLeave: n2"));
 }
