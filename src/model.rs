@@ -40,8 +40,9 @@ pub use event::{
 pub use fnv::{FNV_START, fnv1a};
 pub use footprint::{ALLOC_OVERHEAD, Footprint};
 pub use history::{
-    Audience, CallerPart, HistoryEntry, HistoryRequest, HistoryStorage, MemberHistory, ResultGroup, RunLabel,
-    RunPart, RunSelection, TargetPart, TargetStep,
+    Audience, CallerPart, DatedRun, HistoryEntry, HistoryRequest, HistoryStorage, MAX_LISTED_RUNS,
+    MemberHistory, OutlineGroup, ResultGroup, RunLabel, RunPart, RunRole, RunSelection, TargetPart,
+    TargetStep,
 };
 pub use job::{
     CheckDeadline, CheckFacts, HostFacts, Job, JobEvent, JobId, JobOptions, JobOutcome, JobRecord, JobResult,

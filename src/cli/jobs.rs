@@ -8,7 +8,7 @@ use super::format::FORMAT;
 use super::run::{NODE, TAG, parse_tag_filters};
 use crate::config::Flags;
 use crate::config::options::{CommandSpec, Flag, Operands, SettingKind, option};
-use crate::messaging::runs::{MAX_HISTORY_ENTRIES, ReceivedHistory, RunState, RunSummary, summarize_runs};
+use crate::messaging::runs::{ReceivedHistory, choose_runs, summarize_runs};
 use crate::model::{HistoryStorage, Text};
 use crate::rpc::record::{JobsCall, JobsReply};
 use crate::rpc::{Client, ClientError, QueryAnswer, Record, Refusal};
@@ -32,7 +32,11 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
 const LAST: Flag<i64> =
     option(SettingKind::Number, "--last", "List this many runs instead of the last 20.").into_flag();
 
-const DEFAULT_LAST: u32 = 20;
+const DEFAULT_LAST: usize = 20;
+/// Length of the id of a run, in hexadecimal digits.
+const ID_DIGITS: usize = 8;
+/// Maximum size of the names in the field `Skip`, in bytes. The requests of a user who may only read have at most 4 KiB.
+const MAX_SKIP_BYTES: usize = 3 * 1024;
 /// Maximum time without a record from the agent. After that, the connection counts as broken.
 const MAX_SILENCE: Duration = Duration::from_secs(60);
 
@@ -46,36 +50,40 @@ struct Responses {
 
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
     let call = parse_jobs_call(flags)?;
+    let last = match flags.number_value(&LAST) {
+        None => DEFAULT_LAST,
+        Some(count @ 1..) => usize::try_from(count).unwrap_or(usize::MAX),
+        Some(_) => return Err(Failure::Misuse("-last has to be greater than 0.".into())),
+    };
     let mut client = connect(flags)?;
-    let mut responses = ask(&mut client, &call).map_err(describe_error)?;
-    let JobsReply { asked, down, left, unsupported, restricted } = &responses.reply;
+    let first = ask(&mut client, &call).map_err(describe_error)?;
     let mut selected = BTreeSet::new();
-    selected.extend(asked.iter().chain(down).chain(left).chain(unsupported).cloned());
+    selected.extend(first.reply.selected.iter().cloned());
+    let has_filters = !call.filter_nodes.is_empty() || !call.filter_tags.is_empty();
+    let filter = has_filters.then_some(&selected);
+    let mut gaps = Vec::new();
+    add_gaps(&mut gaps, &first);
+
+    // The first responses contain the entries of the run with the id, or else the outlines.
+    let mut runs = if call.id.is_some() { summarize_runs(&first.histories, filter) } else { Vec::new() };
+    for ids in choose_runs(&first.histories, filter, last) {
+        let call = JobsCall {
+            runs: ids.iter().map(|id| id.0).collect(),
+            skip: silent_members(&gaps),
+            ..JobsCall::default()
+        };
+        let responses = ask(&mut client, &call).map_err(describe_error)?;
+        add_gaps(&mut gaps, &responses);
+        runs.extend(summarize_runs(&responses.histories, filter));
+    }
+
     let detail = match call.id {
-        _ if *restricted => Detail::Results,
+        _ if first.reply.restricted => Detail::Results,
         Some(_) => Detail::Output,
         None => Detail::Payloads,
     };
-    let gaps = find_gaps(&responses);
-    let drained = responses.histories.iter().filter(|it| !it.history.drained_for.is_empty());
-    let drained = drained.map(|it| it.member.clone()).collect();
-
-    let has_filters = !call.filter_nodes.is_empty() || !call.filter_tags.is_empty();
-    let summarize = |histories: &[ReceivedHistory]| {
-        let mut runs = summarize_runs(histories, has_filters.then_some(&selected));
-        runs.truncate(call.last as usize);
-        runs
-    };
-    let mut runs = summarize(&responses.histories);
-    // Without filters, each caller that can respond has done so already.
-    if has_filters {
-        for received in ask_callers(&mut client, &call, &runs, &gaps).map_err(describe_error)? {
-            responses.histories.retain(|known| known.member != received.member);
-            responses.histories.push(received);
-        }
-        runs = summarize(&responses.histories);
-    }
-
+    let drained = first.histories.iter().filter(|it| !it.history.drained_for.is_empty());
+    let drained = drained.map(|it| it.member.clone()).filter(|name| selected.contains(name)).collect();
     let listing = Listing { runs, drained, gaps, detail };
     // A closed pipe, as in `serf jobs | head`, must not hide missing members from the exit status.
     match listing.print(console) {
@@ -86,7 +94,9 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
         Some(id) if listing.runs.is_empty() => {
             Err(Failure::Message(format!("No record of the run {id:08x} was found.")))
         }
-        _ if listing.gaps.iter().any(|gap| gap.reason.is_failure()) => Err(Failure::Printed),
+        _ if listing.gaps.iter().any(|gap| gap.reason.is_failure() && selected.contains(&gap.name)) => {
+            Err(Failure::Printed)
+        }
         _ => Ok(()),
     }
 }
@@ -94,17 +104,21 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
 fn parse_jobs_call(flags: &Flags) -> Result<JobsCall, Failure> {
     let id = match flags.rest.as_slice() {
         [] => None,
-        [word] => Some(u32::from_str_radix(&word.to_lossy(), 16).map_err(|_| {
-            Failure::Misuse(format!("'{word:.64}' is not the id of a run. 'serf jobs' lists the ids."))
-        })?),
+        [word] => {
+            let id =
+                u32::from_str_radix(&word.to_lossy(), 16).ok().filter(|_| word.as_bytes().len() == ID_DIGITS);
+            Some(id.ok_or_else(|| {
+                Failure::Misuse(format!("'{word:.64}' is not the id of a run, which has {ID_DIGITS} characters. 'serf jobs' lists the ids."))
+            })?)
+        }
         _ => return Err(Failure::Misuse("Specify at most one id, and write flags before it.".into())),
     };
-    let last = match flags.number_value(&LAST) {
-        None => DEFAULT_LAST,
-        Some(count @ 1..) => u32::try_from(count).unwrap_or(u32::MAX),
-        Some(_) => return Err(Failure::Misuse("-last has to be greater than 0.".into())),
-    };
-    Ok(JobsCall { filter_nodes: flags.text_values(&NODE), filter_tags: parse_tag_filters(flags)?, id, last })
+    Ok(JobsCall {
+        filter_nodes: flags.text_values(&NODE),
+        filter_tags: parse_tag_filters(flags)?,
+        id,
+        ..JobsCall::default()
+    })
 }
 
 fn describe_error(error: ClientError) -> Failure {
@@ -136,33 +150,28 @@ fn ask(client: &mut Client, call: &JobsCall) -> Result<Responses, ClientError> {
     }
 }
 
-/// Returns the histories of the callers whose entries the runs lack, because the filters have left these callers out.
-fn ask_callers(
-    client: &mut Client,
-    call: &JobsCall,
-    runs: &[RunSummary],
-    gaps: &[Gap],
-) -> Result<Vec<ReceivedHistory>, ClientError> {
-    let incomplete = runs.iter().filter(|run| run.state == RunState::Unknown);
-    let mut callers: Vec<Text> = incomplete.map(|run| run.label.caller.clone()).collect();
-    callers.retain(|name| !gaps.iter().any(|gap| gap.name == *name && gap.reason.is_failure()));
-    if !callers.is_empty() {
-        // The agent refuses a request that names a member that has been removed.
-        let members = client.members()?;
-        callers.retain(|name| members.iter().any(|member| member.name == *name));
+/// Returns the members that have not responded, and would delay a further request, as far as they fit into it.
+fn silent_members(gaps: &[Gap]) -> Vec<Text> {
+    /// Maximum size of the header of a name in a request, in bytes.
+    const HEADER_BYTES: usize = 3;
+    let mut names = Vec::new();
+    let mut size = 0;
+    for gap in gaps.iter().filter(|gap| gap.reason == GapReason::NoResponse) {
+        size += HEADER_BYTES + gap.name.as_bytes().len();
+        if size <= MAX_SKIP_BYTES {
+            names.push(gap.name.clone());
+        }
     }
-    if callers.is_empty() {
-        return Ok(Vec::new());
-    }
-    // The newest runs of a caller may all have had other targets.
-    let last = MAX_HISTORY_ENTRIES as u32;
-    Ok(ask(client, &JobsCall { filter_nodes: callers, id: call.id, last, ..JobsCall::default() })?.histories)
+    names
 }
 
-/// Returns the selected members whose histories are missing or incomplete.
-fn find_gaps(Responses { reply, histories, unreadable }: &Responses) -> Vec<Gap> {
-    let mut gaps = Vec::new();
-    let mut add = |name: &Text, reason| gaps.push(Gap { name: name.clone(), reason });
+/// Adds the members whose histories are missing or incomplete, unless an earlier request has shown the same.
+fn add_gaps(gaps: &mut Vec<Gap>, Responses { reply, histories, unreadable }: &Responses) {
+    let mut add = |name: &Text, reason| {
+        if !gaps.iter().any(|gap| gap.reason == reason && gap.name == *name) {
+            gaps.push(Gap { name: name.clone(), reason });
+        }
+    };
     reply.down.iter().for_each(|name| add(name, GapReason::Down));
     reply.left.iter().for_each(|name| add(name, GapReason::Left));
     reply.unsupported.iter().for_each(|name| add(name, GapReason::Unsupported));
@@ -173,8 +182,10 @@ fn find_gaps(Responses { reply, histories, unreadable }: &Responses) -> Vec<Gap>
             None => add(name, GapReason::NoResponse),
             Some(HistoryStorage::Memory) => add(name, GapReason::NoSnapshot),
             Some(HistoryStorage::DamagedFile) => add(name, GapReason::Damaged),
+            Some(HistoryStorage::Unwritten) => add(name, GapReason::Unwritten),
+            Some(HistoryStorage::OutdatedFile) => add(name, GapReason::Outdated),
+            Some(HistoryStorage::OtherKey) => add(name, GapReason::OtherKey),
             Some(HistoryStorage::File) => {}
         }
     }
-    gaps
 }

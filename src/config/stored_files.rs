@@ -19,8 +19,11 @@ impl BesideSnapshot {
     pub(crate) const JOBS: BesideSnapshot = BesideSnapshot { suffix: ".jobs" };
     /// Record for `serf jobs`.
     pub(crate) const HISTORY: BesideSnapshot = BesideSnapshot { suffix: ".history" };
+    /// Empty file that exists while the record for `serf jobs` lacks entries, because it could not be written.
+    pub(crate) const HISTORY_MARK: BesideSnapshot = BesideSnapshot { suffix: ".history-outdated" };
 
-    const ALL: &[BesideSnapshot] = &[BesideSnapshot::LOCK, BesideSnapshot::JOBS, BesideSnapshot::HISTORY];
+    const ALL: &[BesideSnapshot] =
+        &[BesideSnapshot::LOCK, BesideSnapshot::JOBS, BesideSnapshot::HISTORY, BesideSnapshot::HISTORY_MARK];
 
     pub(crate) fn path(self, snapshot: &Path) -> PathBuf {
         append_to_file_name(snapshot, self.suffix)

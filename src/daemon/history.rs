@@ -3,13 +3,16 @@
 //!
 //! The thread starts with the first run. Only the latest content waits for it, and no other thread does, so a blocked
 //! disk delays nothing else.
+//!
+//! A write that fails is reported to the member, and leaves an empty file as a mark for the next agent. An empty file
+//! takes no block, so a full disk usually has room for it.
 
+use crate::agent::Handle;
 use crate::channel::{Mailbox, ParkedReceiver, bounded};
 use crate::config::{AgentConfig, BesideSnapshot};
 use crate::messaging::runs::MAX_HISTORY_BYTES;
-use crate::model::{HistoryStorage, MemberHistory, Problem, problem};
+use crate::model::{HistoryStorage, JobUpdate, MemberHistory, Problem, problem};
 use crate::system::atomic_file;
-use crate::system::clock::Clock;
 use crate::system::thread::{Actor, StopFlag, Thread};
 use crate::tasks::WriteRetry;
 use crate::wire::payload::history::decode_file;
@@ -28,7 +31,8 @@ const MAX_FILE_BYTES: u64 = 2 * MAX_HISTORY_BYTES as u64;
 #[derive(Clone)]
 pub(super) struct HistoryFile {
     path: PathBuf,
-    clock: Clock,
+    mark: PathBuf,
+    member: Handle,
     shared: Arc<Mutex<Shared>>,
 }
 
@@ -47,18 +51,27 @@ struct Writer {
 
 impl HistoryFile {
     /// Returns the file that belongs to the snapshot of the agent, if it has one.
-    pub(super) fn beside_snapshot(config: &AgentConfig, clock: Clock) -> Option<HistoryFile> {
+    pub(super) fn beside_snapshot(config: &AgentConfig, member: &Handle) -> Option<HistoryFile> {
         let snapshot = config.snapshot_path.as_ref().filter(|path| !path.starts_with("/dev/null"))?;
-        Some(HistoryFile { path: BesideSnapshot::HISTORY.path(snapshot), clock, shared: Arc::default() })
+        Some(HistoryFile {
+            path: BesideSnapshot::HISTORY.path(snapshot),
+            mark: BesideSnapshot::HISTORY_MARK.path(snapshot),
+            member: member.clone(),
+            shared: Arc::default(),
+        })
     }
 
     /// Returns the history of the previous process. If the file is damaged, the history is empty and says so.
     pub(super) fn read(&self) -> MemberHistory {
-        read_file(&self.path).unwrap_or_else(|why| {
+        let mut history = read_file(&self.path).unwrap_or_else(|why| {
             let path = self.path.display();
             log::warn!(target: "agent", "Ignoring the record for 'serf jobs' in {path}: {why}");
             MemberHistory { storage: HistoryStorage::DamagedFile, ..MemberHistory::default() }
-        })
+        });
+        if self.mark.exists() {
+            history.storage = HistoryStorage::OutdatedFile;
+        }
+        history
     }
 
     /// Requests that the file is replaced with this content. Does not wait for the disk.
@@ -106,7 +119,8 @@ impl Actor for HistoryActor {
     const NAME: &'static str = "serf-history";
 
     fn run(self: Box<Self>, stop: &StopFlag) {
-        let HistoryFile { path, clock, .. } = &self.file;
+        let HistoryFile { path, mark, member, .. } = &self.file;
+        let clock = member.clock();
         let mut retry = WriteRetry::new("records for 'serf jobs'");
         let mut unwritten = None;
         loop {
@@ -114,6 +128,15 @@ impl Actor for HistoryActor {
             unwritten = self.file.lock().content.take().or(unwritten);
             if let Some(content) = unwritten.take() {
                 let result = write_file(path, &content).map_err(|why| problem!("{}: {why}", path.display()));
+                // If even the mark fails, the log has the error of the write.
+                let _ = if result.is_ok() {
+                    fs::remove_file(mark)
+                } else {
+                    atomic_file::create_private_file(mark).map(drop)
+                };
+                if result.is_err() != retry.is_pending() {
+                    member.update_jobs(JobUpdate::HistoryUnwritten(result.is_err()));
+                }
                 retry.record(&result, clock.now());
                 unwritten = result.is_err().then_some(content);
             }

@@ -13,10 +13,12 @@ use crate::model::{JobId, NodeName, Problem, Text};
 use crate::node::inputs::EventRequest;
 use crate::node::output::EventReply;
 use crate::rpc::record::*;
-use crate::rpc::server::{AgentRequest, CallId, ListBudget, MemberList, RpcReply, RunRequest, Selection};
+use crate::rpc::server::{
+    AgentRequest, CallId, JobsRequest, ListBudget, MemberList, RpcReply, RunRequest, Selection,
+};
 use crate::telemetry::{LogLine, Logger};
 use log::LevelFilter;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 const OVERLOADED: &str = "the agent has too much to do; try again";
@@ -57,6 +59,18 @@ impl AgentExecutor {
     fn select_members(&self, selection: Selection) -> Result<Vec<NodeName>, Problem> {
         let members = self.handle.matching_members(|member| selection.may_select(member));
         selection.select(members.into_iter().map(|(member, _)| member))
+    }
+
+    fn plan_survey(&self, jobs: JobsRequest) -> Result<SurveyParams, Problem> {
+        let selected = self.select_members(jobs.selection)?;
+        if selected.is_empty() {
+            return Err("no member matches".into());
+        }
+        let mut skipped = BTreeSet::new();
+        skipped.extend(jobs.skipped);
+        let members = self.handle.matching_members(|member| !skipped.contains(member.name.as_bytes()));
+        let members = members.into_iter().map(|(member, _)| member.name).collect();
+        Ok(SurveyParams { members, selected, request: jobs.request })
     }
 
     fn requester_for(&self, call_id: CallId) -> RpcRequester {
@@ -142,12 +156,8 @@ impl RequestExecutor for AgentExecutor {
                     Err(why) => Some(RpcReply::from_error(why)),
                 }
             }
-            AgentRequest::Jobs(selection, request) => match self.select_members(*selection) {
-                Ok(members) if members.is_empty() => Some(RpcReply::from_error("no member matches")),
-                Ok(members) => {
-                    let params = SurveyParams { members, request };
-                    self.submit_to_member(EventRequest::StartSurvey(Box::new(params)), call_id)
-                }
+            AgentRequest::Jobs(jobs) => match self.plan_survey(*jobs) {
+                Ok(params) => self.submit_to_member(EventRequest::StartSurvey(Box::new(params)), call_id),
                 Err(why) => Some(RpcReply::from_error(why)),
             },
             AgentRequest::Keys(command) => {

@@ -81,7 +81,7 @@ impl Services {
         let rpc = server
             .spawn(Box::new(executor), handle.clock())
             .map_err(with_context("Error starting RPC listener"))?;
-        let history = HistoryFile::beside_snapshot(config, handle.clock());
+        let history = HistoryFile::beside_snapshot(config, handle);
         if let Some(file) = &history {
             handle.restore_history(file.read());
         }

@@ -23,13 +23,14 @@
 //! | `turn` | the caller's steps for one target: script, reboot, check and votes |
 //! | `waits` | the reports on what a run waits for |
 //! | `known_jobs`, `claims`, `own_state` | the target's jobs, the reservations of its handlers, its checks and elections |
-//! | `history`, `survey`, `summary` | `serf jobs`: what a member records, how all are asked, and what follows for each run |
+//! | `history`, `survey`, `outline`, `summary` | `serf jobs`: what a member records, how all are asked, which runs are listed, and their results |
 
 mod claims;
 mod group;
 mod history;
 mod known_jobs;
 mod mode;
+mod outline;
 mod own_state;
 mod params;
 mod rollout;
@@ -44,8 +45,11 @@ mod waits;
 
 #[cfg(feature = "internals")]
 pub use claims::CLAIM_TIME;
-pub use history::{History, MAX_HISTORY_BYTES, MAX_HISTORY_ENTRIES};
+pub use history::{History, MAX_HISTORY_BYTES};
 pub use known_jobs::{JobOutput, JobResponse, Jobs};
+pub use outline::choose_runs;
+#[cfg(feature = "internals")]
+pub use outline::outline_entries;
 pub use params::{BatchSize, MAX_TIMEOUT, RUN_QUERY, RunParams, RunProgress};
 pub use rollout::{Rollout, RolloutOutput, RunContext};
 pub use summary::{ReceivedHistory, RunState, RunSummary, TargetState, TargetSummary, summarize_runs};

@@ -5,6 +5,9 @@ use super::text::Text;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+/// Maximum number of ids in [`RunSelection::Listed`], so that the request fits into a datagram.
+pub const MAX_LISTED_RUNS: usize = 64;
+
 /// Facts that identify a run for a reader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RunLabel {
@@ -13,8 +16,10 @@ pub struct RunLabel {
     pub date: Duration,
     pub handler: Text,
     pub payload: Text,
+    /// Whether `payload` is only the beginning of the payload.
+    pub is_payload_cut: bool,
     pub caller: Text,
-    /// User on the caller's host. An agent without `rpc_users` does not look up its users.
+    /// User on the caller's host. `None` if the agent could not find the user, as for a client on another host.
     pub user: Option<Text>,
 }
 
@@ -33,9 +38,42 @@ pub enum RunPart {
     Caller(CallerPart),
 }
 
+impl RunPart {
+    pub fn role(&self) -> RunRole {
+        match self {
+            RunPart::Target(_) => RunRole::Target,
+            RunPart::Caller(_) => RunRole::Caller,
+        }
+    }
+}
+
+/// Kind of a [`RunPart`]. The caller is sorted first, because its label describes the run best.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum RunRole {
+    Caller,
+    Target,
+}
+
+/// Entries of a history with the same role and the same targets, reduced to what decides whether a list shows them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OutlineGroup {
+    pub role: RunRole,
+    pub targets: BTreeSet<Text>,
+    pub runs: Vec<DatedRun>,
+}
+
+/// Id and date of a [`RunLabel`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DatedRun {
+    pub id: JobId,
+    pub date: Duration,
+}
+
 /// Progress of a run on one of its targets, as far as the target itself can observe it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TargetPart {
+    /// Name that the member had during the run. The caller's entry has that name, even if the host is renamed later.
+    pub name: Text,
     pub step: TargetStep,
     /// Outcome of the steps before `step`, with the end of the script's output.
     pub outcome: JobOutcome,
@@ -82,6 +120,12 @@ pub enum HistoryStorage {
     File,
     /// The agent could not read the file at its start, and has begun a new one.
     DamagedFile,
+    /// The last attempt to write the file has failed, so a restart would lose entries.
+    Unwritten,
+    /// The previous agent could not write its latest entries.
+    OutdatedFile,
+    /// The file was written under a key that the agent no longer has, so it may belong to another cluster.
+    OtherKey,
 }
 
 /// History of one member, or the requested entries of it.
@@ -89,22 +133,28 @@ pub enum HistoryStorage {
 pub struct MemberHistory {
     /// Entries, the oldest first.
     pub entries: Vec<HistoryEntry>,
+    /// Response to [`RunSelection::Outline`].
+    pub outline: Vec<OutlineGroup>,
+    /// Fingerprint of the primary key of the cluster. Only the file contains it.
+    pub key: Option<u32>,
     /// Runs for which the host is drained at present.
     pub drained_for: Vec<JobId>,
     pub storage: HistoryStorage,
 }
 
 /// Request for entries of a history.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HistoryRequest {
     pub runs: RunSelection,
     pub audience: Audience,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RunSelection {
-    /// This number of the newest runs, without their output.
-    Newest(usize),
+    /// The outline of all runs, instead of entries.
+    Outline,
+    /// The runs with these ids, without their output.
+    Listed(Vec<JobId>),
     /// The run with this id, with its output.
     One(JobId),
 }

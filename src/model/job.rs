@@ -141,6 +141,8 @@ pub enum JobUpdate {
     Stopping,
     /// Runs for which the host is drained.
     Drains(Vec<JobId>),
+    /// Whether the last attempt to write the history has failed.
+    HistoryUnwritten(bool),
     Recovered(RecoveredJob),
     /// The job has got its turn, and drains its host. It ends at this time at the latest.
     Draining(JobId, Moment),

@@ -341,7 +341,10 @@ impl EventProtocol {
             }
             EventInput::HandlerResponse { query, response: None } => self.decline_query(query, ctx),
             EventInput::JobUpdate(update) => self.handle_job_update(*update, ctx),
-            EventInput::StoredHistory(stored) => self.history.restore(*stored),
+            EventInput::StoredHistory(stored) => {
+                let keys = self.keyring.as_ref().map(|keyring| keyring.load().fingerprints());
+                self.history.restore(*stored, &keys.unwrap_or_default());
+            }
             EventInput::CancelRun(id) => self.cancel_run(id, ctx),
             EventInput::KeyChangeFinished { query, step, result } => {
                 self.handle_key_change_result(query, step, result, ctx);

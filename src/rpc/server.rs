@@ -27,7 +27,7 @@ pub use call_id::CallId;
 pub use connection::Connection;
 pub(crate) use connection::{ClientUser, ConnectionPhase};
 pub(crate) use exchange::RpcReply;
-pub use exchange::{AgentRequest, Request};
+pub use exchange::{AgentRequest, JobsRequest, Request};
 pub(crate) use member_list::{ListBudget, MemberList};
 pub(crate) use run_request::RunRequest;
 pub(crate) use selection::Selection;

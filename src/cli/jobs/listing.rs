@@ -38,6 +38,9 @@ pub(super) struct Gap {
 pub(super) enum GapReason {
     NoSnapshot,
     Damaged,
+    OtherKey,
+    Outdated,
+    Unwritten,
     Left,
     Unsupported,
     Unreadable,
@@ -46,9 +49,12 @@ pub(super) enum GapReason {
 }
 
 impl GapReason {
-    const ALL: [GapReason; 7] = [
+    const ALL: [GapReason; 10] = [
         GapReason::NoSnapshot,
         GapReason::Damaged,
+        GapReason::OtherKey,
+        GapReason::Outdated,
+        GapReason::Unwritten,
         GapReason::Left,
         GapReason::Unsupported,
         GapReason::Unreadable,
@@ -58,13 +64,19 @@ impl GapReason {
 
     /// Returns whether the member belongs to the cluster, and nothing is known from it.
     pub(super) fn is_failure(self) -> bool {
-        !matches!(self, GapReason::NoSnapshot | GapReason::Damaged | GapReason::Left)
+        matches!(
+            self,
+            GapReason::Unsupported | GapReason::Unreadable | GapReason::Down | GapReason::NoResponse
+        )
     }
 
     fn as_str(self) -> &'static str {
         match self {
             GapReason::NoSnapshot => "no-snapshot",
             GapReason::Damaged => "damaged",
+            GapReason::OtherKey => "other-key",
+            GapReason::Outdated => "outdated",
+            GapReason::Unwritten => "unwritten",
             GapReason::Left => "left",
             GapReason::Unsupported => "unsupported",
             GapReason::Unreadable => "unreadable",
@@ -77,6 +89,11 @@ impl GapReason {
         match self {
             GapReason::NoSnapshot => "No record from before the agent's start (no snapshot)",
             GapReason::Damaged => "No record from before the agent's start (damaged file)",
+            GapReason::OtherKey => "No record from before the agent's start (the host had another key)",
+            GapReason::Outdated => {
+                "Runs from before the agent's start are missing (the file could not be written)"
+            }
+            GapReason::Unwritten => "A restart would lose runs (the file cannot be written)",
             GapReason::Left => "No record (left)",
             GapReason::Unsupported => "No record (an agent of HashiCorp or of an earlier release)",
             GapReason::Unreadable => "No record (unreadable response)",
@@ -107,6 +124,7 @@ struct RunObject<'a> {
     time: String,
     handler: &'a Text,
     payload: Option<&'a Text>,
+    payload_truncated: bool,
     caller: &'a Text,
     user: Option<&'a Text>,
     state: &'static str,
@@ -172,7 +190,8 @@ impl Listing {
         let mut line = format!("{:08x}  {seconds} UTC  {}", label.id.0, escape(&label.handler));
         let payload = label.payload.to_lossy();
         let cut = payload.char_indices().nth(MAX_LISTED_PAYLOAD).filter(|_| self.detail != Detail::Output);
-        match cut.and_then(|(at, _)| payload.get(..at)) {
+        let cut = cut.map(|(at, _)| at).or(label.is_payload_cut.then_some(payload.len()));
+        match cut.and_then(|at| payload.get(..at)) {
             Some(beginning) => line += &format!(" \"{}\"...", escape_unsafe_chars(beginning)),
             None if payload.is_empty() => {}
             None => line += &format!(" \"{}\"", escape_unsafe_chars(&payload)),
@@ -256,6 +275,7 @@ impl Listing {
                 time: format_time(label),
                 handler: &label.handler,
                 payload: (self.detail != Detail::Results).then_some(&label.payload),
+                payload_truncated: label.is_payload_cut,
                 caller: &label.caller,
                 user: label.user.as_ref(),
                 state: match state {

@@ -4,8 +4,9 @@
 use super::promise_file_path;
 use crate::consistency_tests::UPDATE;
 use crate::model::{
-    Audience, CallerPart, HistoryEntry, HistoryRequest, HistoryStorage, JobId, JobOutcome, JobResult,
-    MemberHistory, ResultGroup, RunLabel, RunPart, RunSelection, TargetPart, TargetStep,
+    Audience, CallerPart, DatedRun, HistoryEntry, HistoryRequest, HistoryStorage, JobId, JobOutcome,
+    JobResult, MemberHistory, OutlineGroup, ResultGroup, RunLabel, RunPart, RunRole, RunSelection,
+    TargetPart, TargetStep,
 };
 use crate::wire::payload::history::{
     decode_file, decode_request, decode_response, encode_entry, encode_file, encode_request, encode_response,
@@ -18,6 +19,7 @@ fn sample_entries() -> Vec<HistoryEntry> {
         date: Duration::from_millis(1_795_362_094_007),
         handler: "deploy".into(),
         payload: (&b"v1.2\xff"[..]).into(),
+        is_payload_cut: true,
         caller: "d\u{f6}rte".into(),
         user: Some("root".into()),
     };
@@ -32,6 +34,7 @@ fn sample_entries() -> Vec<HistoryEntry> {
         vec![HistoryEntry { label: label.clone(), is_running: true, part: RunPart::Caller(caller) }];
     for step in [TargetStep::Script, TargetStep::Reboot, TargetStep::Check, TargetStep::Done] {
         let part = RunPart::Target(TargetPart {
+            name: "a".into(),
             step,
             outcome: JobOutcome { output: vec![0, 255, 10], is_truncated: true, ..failed.clone() },
             reboot: step == TargetStep::Reboot,
@@ -46,13 +49,14 @@ fn sample_entries() -> Vec<HistoryEntry> {
 #[test]
 fn history_of_a_released_version_is_read_completely() {
     let entries = sample_entries();
-    let written = encode_file(&entries.iter().map(encode_entry).collect::<Vec<_>>());
+    let written = encode_file(&entries.iter().map(encode_entry).collect::<Vec<_>>(), Some(7));
     let path = promise_file_path("samples/snapshot.history");
     if std::env::var_os(UPDATE).is_some() && !path.exists() {
         std::fs::write(&path, &written).unwrap();
     }
     let released = std::fs::read(&path).unwrap();
-    let expected = MemberHistory { entries, drained_for: Vec::new(), storage: HistoryStorage::File };
+    let expected =
+        MemberHistory { entries, key: Some(7), storage: HistoryStorage::File, ..MemberHistory::default() };
     assert_eq!(decode_file(&released), Ok(expected));
     assert_eq!(written, released);
 }
@@ -60,19 +64,27 @@ fn history_of_a_released_version_is_read_completely() {
 #[test]
 fn query_for_histories_keeps_its_released_form() {
     for (runs, audience, released) in [
-        (RunSelection::Newest(20), Audience::Reader, &b"P\x81\xa6Newest\x14"[..]),
+        (RunSelection::Outline, Audience::Reader, &b"P\x81\xa7Outline\xc3"[..]),
+        (RunSelection::Listed(vec![JobId(260)]), Audience::Reader, b"P\x81\xa4Runs\xa4\x00\x00\x01\x04"),
         (RunSelection::One(JobId(0)), Audience::Operator, b"P\x82\xa2ID\x00\xa4Full\xc3"),
     ] {
         let request = HistoryRequest { runs, audience };
-        assert_eq!(encode_request(request), released);
+        assert_eq!(encode_request(&request), released);
         assert_eq!(decode_request(released), Ok(request));
     }
-    let released = b"Q\x82\xa6Drains\xa4\x00\x00\x01\x04\xa7Storage\x02";
+    let released = b"Q\x83\xa7Outline\x91\xda\x00\x27U\x83\xa6Caller\xc3\xa7Targets\x91\xa1a\
+        \xa4Runs\xac\x00\x00\x01\x04\x00\x00\x00\x00\x00\x00\x00\x09\xa6Drains\xa4\x00\x00\x01\x04\xa7Storage\x02";
     let history = MemberHistory {
         entries: Vec::new(),
+        outline: vec![OutlineGroup {
+            role: RunRole::Caller,
+            targets: ["a".into()].into(),
+            runs: vec![DatedRun { id: JobId(260), date: Duration::from_millis(9) }],
+        }],
+        key: None,
         drained_for: vec![JobId(260)],
         storage: HistoryStorage::DamagedFile,
     };
-    assert_eq!(encode_response(&[], &history.drained_for, history.storage), released);
+    assert_eq!(encode_response(&history), released);
     assert_eq!(decode_response(released), Ok(history));
 }

@@ -492,7 +492,12 @@ impl RpcActor {
                     log::info!(target: "agent.ipc", "Command '{}' from {user} at {}", command.protocol_name(), client.peer);
                 }
                 match request {
-                    Request::Agent(request) => {
+                    Request::Agent(mut request) => {
+                        if let AgentRequest::Run(run) = &mut request
+                            && run.params.user.is_none()
+                        {
+                            run.params.user = self.users.find_name(&*client.socket);
+                        }
                         if let Some(reply) = self.executor.handle_request(request, call_id) {
                             client.connection.reply(call_id, &reply);
                         }

@@ -1,28 +1,39 @@
 //! The setting `rpc_users`: finds the user of a client, and decides whether that user may command the agent.
 
 use super::socket::SessionSocket;
+use crate::model::Text;
 use crate::rpc::server::ClientUser;
 use crate::system::accounts::{Accounts, may_be_unmapped};
 use crate::system::socket_owner::TcpOwners;
 
 #[derive(Debug, Default)]
 pub(super) struct Users {
-    /// Value of `rpc_users`. If the setting is missing, the agent does not look up the user of a client.
+    /// Value of `rpc_users`. If the setting is missing, the agent looks up only the user who starts a run.
     pub(super) allowed: Option<Vec<String>>,
     owners: TcpOwners,
 }
 
 impl Users {
+    fn find_uid(&mut self, socket: &dyn SessionSocket) -> Option<u32> {
+        socket.owner(&mut self.owners).filter(|uid| !may_be_unmapped(*uid))
+    }
+
+    /// Returns the name of a client's user for the record of a run, with or without `rpc_users`.
+    pub(super) fn find_name(&mut self, socket: &dyn SessionSocket) -> Option<Text> {
+        let uid = self.find_uid(socket)?;
+        Some(Accounts::read().user_name(uid).into())
+    }
+
     pub(super) fn identify(&mut self, socket: &dyn SessionSocket) -> Option<ClientUser> {
-        let allowed = self.allowed.as_ref()?;
-        Some(match socket.owner(&mut self.owners).filter(|uid| !may_be_unmapped(*uid)) {
+        self.allowed.as_ref()?;
+        Some(match self.find_uid(socket) {
             None => ClientUser { name: None, may_command: false },
             Some(0) => ClientUser { name: Some("root".into()), may_command: true },
             Some(uid) => {
                 // The files are read for each client, so that a changed group needs no reload.
                 let accounts = Accounts::read();
                 let may_command = uid == rustix::process::geteuid().as_raw()
-                    || allowed.iter().any(|name| accounts.includes(name, uid) == Some(true));
+                    || self.allowed.iter().flatten().any(|name| accounts.includes(name, uid) == Some(true));
                 ClientUser { name: Some(accounts.user_name(uid).into()), may_command }
             }
         })

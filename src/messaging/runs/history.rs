@@ -4,19 +4,20 @@
 //! Architecture invariant: no decision about a job reads the history, so a lost or damaged history changes no run.
 
 use super::known_jobs::{JobNote, JobResponse, MAX_DATAGRAM_STATE};
+use super::outline::outline_entries;
 use super::params::{RunParams, RunProgress};
 use super::survey::RESPONSE_TIME;
 use crate::model::{
     Audience, CallerPart, HistoryEntry, HistoryRequest, HistoryStorage, HostFacts, JobId, JobOutcome,
-    JobResult, JobUpdate, MemberHistory, Moment, QueryKey, RebootEvidence, RebootVerdict, ResultGroup,
-    RunLabel, RunPart, RunSelection, TargetPart, TargetStep, Text, judge_reboot,
+    JobResult, JobUpdate, MemberHistory, Moment, NodeName, QueryKey, RebootEvidence, RebootVerdict,
+    ResultGroup, RunLabel, RunPart, RunSelection, TargetPart, TargetStep, Text, judge_reboot,
 };
 use crate::wire::message::Query;
 use crate::wire::payload::history::{decode_request, encode_entry, encode_file, encode_response};
 use std::time::Duration;
 
 /// Maximum number of entries.
-pub const MAX_HISTORY_ENTRIES: usize = 256;
+const MAX_HISTORY_ENTRIES: usize = 256;
 /// Maximum total size of the encoded entries, in bytes.
 pub const MAX_HISTORY_BYTES: usize = 256 * 1024;
 /// Maximum size of one encoded entry, in bytes. A larger entry is dropped, because it would displace most others. Only
@@ -46,6 +47,8 @@ struct RecentStream {
 pub struct History {
     own: MemberHistory,
     host: HostFacts,
+    /// Whether the last attempt to write the file has failed.
+    is_unwritten: bool,
     /// Time at which the changed entries are limited and stored. `None` if nothing has changed.
     store_at: Option<Moment>,
     recent_streams: Vec<RecentStream>,
@@ -53,8 +56,15 @@ pub struct History {
 
 impl History {
     /// Takes over the history of the previous process. Its jobs count as running again when they are recovered.
-    pub fn restore(&mut self, stored: MemberHistory) {
+    /// `keys` has the fingerprints of the keys, the primary one first.
+    pub fn restore(&mut self, stored: MemberHistory, keys: &[u32]) {
         self.own = stored;
+        // A host that has lost its key has probably moved, and must not show the payloads of one cluster to another. The
+        // file stays until the next run, so a join that is undone loses nothing.
+        if self.own.key.is_some_and(|former| !keys.is_empty() && !keys.contains(&former)) {
+            self.own = MemberHistory { storage: HistoryStorage::OtherKey, ..MemberHistory::default() };
+        }
+        self.set_primary_key(keys.first().copied());
         for entry in &mut self.own.entries {
             if std::mem::take(&mut entry.is_running)
                 && let RunPart::Caller(part) = &mut entry.part
@@ -64,7 +74,14 @@ impl History {
         }
     }
 
-    /// Records what a report of the scripts says about the host. The progress of jobs arrives as [`JobNote`]s.
+    /// Records the fingerprint of the primary key, so that the next agent does not take a change of the key for a move.
+    pub fn set_primary_key(&mut self, key: Option<u32>) {
+        if std::mem::replace(&mut self.own.key, key) != key && !self.own.entries.is_empty() {
+            self.store_by(Moment::ZERO);
+        }
+    }
+
+    /// Records what a report says about the host. The progress of jobs arrives as [`JobNote`]s.
     pub fn handle_update(&mut self, update: &JobUpdate) {
         match update {
             JobUpdate::Host(host) => {
@@ -78,17 +95,19 @@ impl History {
                 }
             }
             JobUpdate::Drains(runs) => self.own.drained_for.clone_from(runs),
+            JobUpdate::HistoryUnwritten(is_unwritten) => self.is_unwritten = *is_unwritten,
             _ => {}
         }
     }
 
     // ---- this member as a target ----
 
-    /// Records the progress of a job. `date` is the current Unix time.
-    pub fn record_job(&mut self, note: JobNote, date: Duration) {
+    /// Records the progress of a job on the member `name`. `date` is the current Unix time.
+    pub fn record_job(&mut self, note: JobNote, name: &NodeName, date: Duration) {
         match note {
             JobNote::ScriptAccepted { label, options } => {
                 let part = TargetPart {
+                    name: name.into(),
                     reboot: options.reboot,
                     has_check: options.check.is_some(),
                     boot: self.host.boot,
@@ -165,7 +184,15 @@ impl History {
         let mut part = CallerPart::default();
         part.unfinished.extend(params.targets.iter().map(Text::from));
         let payload = params.payload.into();
-        let label = RunLabel { id, date, handler: params.name, payload, caller, user: params.user };
+        let label = RunLabel {
+            id,
+            date,
+            handler: params.name,
+            payload,
+            is_payload_cut: false,
+            caller,
+            user: params.user,
+        };
         self.add(label, RunPart::Caller(part));
     }
 
@@ -197,6 +224,7 @@ impl History {
     // ---- limits and storage ----
 
     fn add(&mut self, mut label: RunLabel, part: RunPart) {
+        label.is_payload_cut = label.payload.as_bytes().len() > MAX_PAYLOAD_BYTES;
         if let Some(beginning) = label.payload.as_bytes().get(..MAX_PAYLOAD_BYTES) {
             label.payload = beginning.into();
         }
@@ -238,7 +266,7 @@ impl History {
             self.own.entries.remove(at);
             encoded.remove(at);
         }
-        (self.own.storage != HistoryStorage::Memory).then(|| encode_file(&encoded))
+        (self.own.storage != HistoryStorage::Memory).then(|| encode_file(&encoded, self.own.key))
     }
 
     // ---- responses ----
@@ -252,7 +280,7 @@ impl History {
         {
             return None;
         }
-        let payload = self.encode_selection(decode_request(&query.payload).ok()?);
+        let payload = self.encode_selection(&decode_request(&query.payload).ok()?);
         let mut stream_deadline = None;
         if payload.len() > MAX_DATAGRAM_STATE {
             self.recent_streams.push(RecentStream { key, sent: now });
@@ -261,21 +289,25 @@ impl History {
         Some(JobResponse { key, to: query.source.clone(), payload, stream_deadline })
     }
 
-    fn encode_selection(&self, request: HistoryRequest) -> Vec<u8> {
-        let mut runs = Vec::new();
-        match request.runs {
-            RunSelection::One(id) => runs.push(id),
-            RunSelection::Newest(count) => {
-                for entry in self.own.entries.iter().rev() {
-                    if runs.len() < count && !runs.contains(&entry.label.id) {
-                        runs.push(entry.label.id);
-                    }
-                }
+    fn encode_selection(&self, request: &HistoryRequest) -> Vec<u8> {
+        let storage = match self.own.storage {
+            // The other states report entries that are lost already, which matters more.
+            HistoryStorage::File if self.is_unwritten => HistoryStorage::Unwritten,
+            storage => storage,
+        };
+        let mut response =
+            MemberHistory { drained_for: self.own.drained_for.clone(), storage, ..MemberHistory::default() };
+        let runs = match &request.runs {
+            RunSelection::Outline => {
+                response.outline = outline_entries(&self.own.entries);
+                &[]
             }
-        }
+            RunSelection::Listed(ids) => ids.as_slice(),
+            RunSelection::One(id) => std::slice::from_ref(id),
+        };
         let selected = self.own.entries.iter().filter(|entry| runs.contains(&entry.label.id));
-        let entries: Vec<Vec<u8>> = selected.map(|entry| encode_entry(&redact(entry, request))).collect();
-        encode_response(&entries, &self.own.drained_for, self.own.storage)
+        response.entries.extend(selected.map(|entry| redact(entry, request)));
+        encode_response(&response)
     }
 }
 
@@ -321,17 +353,18 @@ fn count_as_success(outcome: &mut JobOutcome) {
 }
 
 /// Returns a copy of the entry without the texts that the request does not ask for, or has no right to.
-fn redact(entry: &HistoryEntry, request: HistoryRequest) -> HistoryEntry {
+fn redact(entry: &HistoryEntry, request: &HistoryRequest) -> HistoryEntry {
     let mut entry = entry.clone();
     let is_reader = request.audience == Audience::Reader;
     if let RunPart::Target(part) = &mut entry.part
-        && (is_reader || matches!(request.runs, RunSelection::Newest(_)))
+        && (is_reader || !matches!(request.runs, RunSelection::One(_)))
     {
         part.outcome.output = Vec::new();
         part.outcome.is_truncated = false;
     }
     if is_reader {
         entry.label.payload = Text::default();
+        entry.label.is_payload_cut = false;
         match &mut entry.part {
             RunPart::Target(part) => part.outcome.message = Text::default(),
             RunPart::Caller(part) => {

@@ -422,7 +422,7 @@ impl Jobs {
             JobUpdate::Checks(checks) => self.own.update_checks(checks),
             JobUpdate::Seats(seats) => self.own.update_seats(seats, now),
             JobUpdate::Stopping => self.is_stopping = true,
-            JobUpdate::Drains(_) => {}
+            JobUpdate::Drains(_) | JobUpdate::HistoryUnwritten(_) => {}
             JobUpdate::Recovered(job) => {
                 out.notes.push(JobNote::Recovered(job.record.id));
                 self.jobs.push_back(KnownJob::recovered(job));

@@ -77,8 +77,10 @@ pub fn summarize_runs(histories: &[ReceivedHistory], selected: Option<&BTreeSet<
     for sender in histories {
         sources.extend(sender.history.entries.iter().map(|entry| Source { sender, entry }));
     }
-    // The oldest entry of a run comes first. It dates the run if the caller's entry is missing.
-    compact::sort_by_key(&mut sources, |source| (source.entry.label.id, source.entry.label.date));
+    // The first entry of a run provides its label: that of the caller, or else the oldest one.
+    compact::sort_by_key(&mut sources, |Source { entry, .. }| {
+        (entry.label.id, entry.part.role(), entry.label.date)
+    });
     let mut runs = Vec::new();
     for of_run in sources.chunk_by(|a, b| a.entry.label.id == b.entry.label.id) {
         runs.extend(summarize_run(of_run, selected).filter(|run| !run.targets.is_empty()));
@@ -88,14 +90,13 @@ pub fn summarize_runs(histories: &[ReceivedHistory], selected: Option<&BTreeSet<
 }
 
 fn summarize_run(sources: &[Source], selected: Option<&BTreeSet<Text>>) -> Option<RunSummary> {
-    let mut label = &sources.first()?.entry.label;
+    let label = &sources.first()?.entry.label;
     let mut state = RunState::Unknown;
     let mut mentions: Vec<(&Text, Mention)> = Vec::new();
     for source in sources {
         match &source.entry.part {
-            RunPart::Target(part) => mentions.push((&source.sender.member, Mention::Own(*source, part))),
+            RunPart::Target(part) => mentions.push((&part.name, Mention::Own(*source, part))),
             RunPart::Caller(part) => {
-                label = &source.entry.label;
                 state = match &part.stop_reason {
                     Some(why) => RunState::Stopped(why.clone()),
                     None if source.entry.is_running => RunState::Running,
@@ -124,6 +125,8 @@ fn summarize_target(mentions: &[(&Text, Mention)], run: &RunState) -> Option<Tar
         match mention {
             Mention::Unfinished => {}
             Mention::Reported(outcome) => reported = Some(*outcome),
+            // A copy of a host has the entries of the original, whose own entries are more recent.
+            Mention::Own(Source { sender, .. }, part) if own.is_some() && sender.member != part.name => {}
             Mention::Own(Source { sender, entry }, part) => {
                 own = Some(OwnView { part, is_running: entry.is_running });
                 is_drained = sender.history.drained_for.contains(&entry.label.id);
@@ -151,16 +154,14 @@ fn decide_state(reported: Option<&JobOutcome>, own: Option<OwnView>, run: &RunSt
     match (reported, own) {
         (Some(outcome), _) if outcome.result != JobResult::Lost => TargetState::Ended(outcome.clone()),
         (_, Some(own)) if own.is_running || is_turn_open => TargetState::Running,
-        (_, Some(own)) if own.part.step == TargetStep::Done => TargetState::Ended(own.part.outcome.clone()),
-        (Some(outcome), _) => TargetState::Ended(outcome.clone()),
-        (None, None) if is_turn_open => TargetState::Waiting,
-        (None, None) => lost("no result is recorded"),
-        (None, Some(own)) => match own.part.step {
+        (_, Some(own)) => match own.part.step {
             TargetStep::Script => lost("the agent has stopped before the script had a result"),
             TargetStep::Reboot => lost("the script has ended, but the host has not rebooted"),
-            TargetStep::Check | TargetStep::Done => {
-                lost("the script has succeeded, but the check has no result")
-            }
+            TargetStep::Check => lost("the script has succeeded, but the check has no result"),
+            TargetStep::Done => TargetState::Ended(own.part.outcome.clone()),
         },
+        (Some(outcome), None) => TargetState::Ended(outcome.clone()),
+        (None, None) if is_turn_open => TargetState::Waiting,
+        (None, None) => lost("no result is recorded; the script may not have started"),
     }
 }

@@ -23,11 +23,14 @@ const MAX_OPEN_QUERIES: usize = 96;
 /// Parameters of a survey.
 #[derive(Clone, Debug)]
 pub struct SurveyParams {
+    /// Members to ask.
     pub members: Vec<NodeName>,
+    /// Members that match the filters of the client. They are only passed on to the plan.
+    pub selected: Vec<NodeName>,
     pub request: HistoryRequest,
 }
 
-/// The selected members of a survey, divided by whether they can be asked.
+/// The members of a survey, divided by whether they can be asked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SurveyPlan {
     pub asked: Vec<NodeName>,
@@ -36,6 +39,8 @@ pub struct SurveyPlan {
     pub left: Vec<NodeName>,
     /// Members whose program keeps no history.
     pub unsupported: Vec<NodeName>,
+    /// Members that match the filters of the client.
+    pub selected: Vec<NodeName>,
     pub audience: Audience,
 }
 
@@ -68,6 +73,7 @@ impl Survey {
             down: Vec::new(),
             left: Vec::new(),
             unsupported: Vec::new(),
+            selected: params.selected,
             audience: request.audience,
         };
         let mut survey =
@@ -152,7 +158,7 @@ impl Survey {
             relay_factor: 0,
             timeout_ms: RESPONSE_TIME.as_millis() as u64,
             name: JOBS_QUERY.into(),
-            payload: encode_request(self.request),
+            payload: encode_request(&self.request),
         }
     }
 }

@@ -117,8 +117,9 @@ impl EventProtocol {
         result: Result<(), Problem>,
         ctx: &mut EventContext,
     ) {
-        self.events
-            .set_primary_key(self.keyring.as_ref().map(|keyring| keyring.load().primary().fingerprint()));
+        let primary = self.keyring.as_ref().map(|keyring| keyring.load().primary().fingerprint());
+        self.events.set_primary_key(primary);
+        self.history.set_primary_key(primary);
         self.record_cluster(ctx);
         let response = match result {
             Ok(()) => NodeKeyResponse { done: true, ..NodeKeyResponse::default() },

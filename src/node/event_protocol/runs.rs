@@ -123,7 +123,7 @@ impl EventProtocol {
     fn apply_job_output(&mut self, output: JobOutput, ctx: &mut EventContext) {
         ctx.output.job_events.extend(output.events);
         for note in output.notes {
-            self.history.record_job(note, ctx.members.date(ctx.now));
+            self.history.record_job(note, ctx.members.local_name(), ctx.members.date(ctx.now));
         }
         for response in output.responses {
             self.send_job_response(response, ctx);

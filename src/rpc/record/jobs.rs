@@ -8,14 +8,17 @@ use std::collections::BTreeMap;
 record! {
     /// Request of `jobs`.
     pub(crate) JobsCall {
-        /// Names of the members to ask, or empty for all members.
+        /// Names of the members to select, or empty for all members. The filters decide only the field `Selected` of
+        /// the reply, because any member can have results of the selected ones.
         "FilterNodes" filter_nodes: Vec<Text>,
         /// Regular expressions for tag values, keyed by tag name. An expression has to match the whole value.
         "FilterTags" filter_tags: BTreeMap<Text, Text>,
         /// Id of the only run to report, with its output.
         "ID" id: Option<u32>,
-        /// Without `ID`: number of runs that each member reports.
-        "Last" last: u32,
+        /// Without `ID`: ids of the runs to report. If it is empty, the members report their outlines.
+        "Runs" runs: Vec<u32>,
+        /// Members that are not asked.
+        "Skip" skip: Vec<Text>,
     }
 }
 
@@ -24,13 +27,15 @@ record! {
     pub(crate) JobsReply {
         /// Members that are asked.
         "Asked" asked: Vec<Text>,
-        /// Selected members that have failed.
+        /// Members that have failed.
         "Down" down: Vec<Text>,
-        /// Selected members that have left.
+        /// Members that have left.
         "Left" left: Vec<Text>,
         /// Whether the responses lack payloads, messages and output, because the client may only read.
         "Restricted" restricted: bool,
-        /// Selected members whose program keeps no history.
+        /// Members that match the filters.
+        "Selected" selected: Vec<Text>,
+        /// Members whose program keeps no history.
         "Unsupported" unsupported: Vec<Text>,
     }
 }
@@ -43,6 +48,7 @@ impl JobsReply {
             down: texts(&plan.down),
             left: texts(&plan.left),
             restricted: plan.audience == Audience::Reader,
+            selected: texts(&plan.selected),
             unsupported: texts(&plan.unsupported),
         }
     }

@@ -47,8 +47,17 @@ pub enum AgentRequest {
     Respond(QueryKey, Vec<u8>),
     Keys(KeyCommand),
     Run(Box<RunRequest>),
-    /// Ask the selected members for their histories.
-    Jobs(Box<Selection>, HistoryRequest),
+    /// Ask the members for their histories.
+    Jobs(Box<JobsRequest>),
+}
+
+/// Validated `jobs` request.
+#[derive(Clone, Debug)]
+pub struct JobsRequest {
+    pub(crate) selection: Selection,
+    /// Members that are not asked.
+    pub(crate) skipped: Vec<Text>,
+    pub(crate) request: HistoryRequest,
 }
 
 /// Reply to a request: the error, if any, and the encoded body.

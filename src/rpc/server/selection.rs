@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Validated filters of a request.
 #[derive(Clone, Debug)]
-pub struct Selection {
+pub(crate) struct Selection {
     nodes: BTreeSet<Text>,
     filter: MemberFilter,
     /// Names of the tags that a member must have. Without this check, a misspelled tag name could select every member,

@@ -6,11 +6,12 @@
 use super::job::{JobState, UNKNOWN_VALUE, Value, encode, number, optional_name, read_name, read_optional};
 use super::read_payload;
 use crate::model::{
-    Audience, CallerPart, FNV_START, HistoryEntry, HistoryRequest, HistoryStorage, JobId, JobOutcome,
-    MemberHistory, Problem, ResultGroup, RunLabel, RunPart, RunSelection, TargetPart, TargetStep, Text,
-    fnv1a,
+    Audience, CallerPart, DatedRun, FNV_START, HistoryEntry, HistoryRequest, HistoryStorage, JobId,
+    JobOutcome, MemberHistory, OutlineGroup, Problem, ResultGroup, RunLabel, RunPart, RunRole, RunSelection,
+    TargetPart, TargetStep, Text, fnv1a,
 };
 use crate::wire::msgpack::{DecodeError, Reader, Record};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 // Type bytes. They follow those of `_serf_run`.
@@ -19,25 +20,34 @@ const HISTORY: u8 = 81;
 const TARGET_ENTRY: u8 = 82;
 const CALLER_ENTRY: u8 = 83;
 const RESULT_GROUP: u8 = 84;
+const OUTLINE_GROUP: u8 = 85;
 
 /// Values of the fields `Step` and `Storage`, which contain a position in these lists.
 const STEPS: [TargetStep; 4] = [TargetStep::Script, TargetStep::Reboot, TargetStep::Check, TargetStep::Done];
-const STORAGES: [HistoryStorage; 3] =
-    [HistoryStorage::Memory, HistoryStorage::File, HistoryStorage::DamagedFile];
+const STORAGES: [HistoryStorage; 6] = [
+    HistoryStorage::Memory,
+    HistoryStorage::File,
+    HistoryStorage::DamagedFile,
+    HistoryStorage::Unwritten,
+    HistoryStorage::OutdatedFile,
+    HistoryStorage::OtherKey,
+];
 
-pub fn encode_request(request: HistoryRequest) -> Vec<u8> {
-    let runs = match request.runs {
-        RunSelection::Newest(count) => ("Newest", number(Some(count as u64))),
-        RunSelection::One(id) => ("ID", number(Some(id.0))),
-    };
-    encode(REQUEST, &[runs, ("Full", Value::Switch(request.audience == Audience::Operator))])
+pub fn encode_request(request: &HistoryRequest) -> Vec<u8> {
+    let full = ("Full", Value::Switch(request.audience == Audience::Operator));
+    match &request.runs {
+        RunSelection::Outline => encode(REQUEST, &[("Outline", Value::Switch(true)), full]),
+        RunSelection::Listed(ids) => encode(REQUEST, &[("Runs", Value::Bytes(&encode_ids(ids))), full]),
+        RunSelection::One(id) => encode(REQUEST, &[("ID", number(Some(id.0))), full]),
+    }
 }
 
 pub fn decode_request(bytes: &[u8]) -> Result<HistoryRequest, Problem> {
     read_payload(REQUEST, bytes, |r| {
         let runs = match read_optional(r, "ID")? {
             Some(id) => RunSelection::One(JobId(id)),
-            None => RunSelection::Newest(r.field("Newest").read_int()?),
+            None if r.field("Outline").read_bool()? => RunSelection::Outline,
+            None => RunSelection::Listed(read_ids(r, "Runs")?),
         };
         let audience = if r.field("Full").read_bool()? { Audience::Operator } else { Audience::Reader };
         Ok(HistoryRequest { runs, audience })
@@ -45,13 +55,14 @@ pub fn decode_request(bytes: &[u8]) -> Result<HistoryRequest, Problem> {
 }
 
 pub fn encode_entry(entry: &HistoryEntry) -> Vec<u8> {
-    let RunLabel { id, date, handler, payload, caller, user } = &entry.label;
+    let RunLabel { id, date, handler, payload, is_payload_cut, caller, user } = &entry.label;
     let encode_with_label = |kind: u8, fields_of_part: Vec<(&str, Value)>| {
         let mut fields = vec![
             ("ID", number(Some(id.0))),
             ("Date", number(u64::try_from(date.as_millis()).ok())),
             ("Name", Value::Bytes(handler.as_bytes())),
             ("Payload", Value::Bytes(payload.as_bytes())),
+            ("Cut", Value::Switch(*is_payload_cut)),
             ("Caller", Value::Bytes(caller.as_bytes())),
             ("User", optional_name(user)),
             ("Running", Value::Switch(entry.is_running)),
@@ -60,9 +71,10 @@ pub fn encode_entry(entry: &HistoryEntry) -> Vec<u8> {
         encode(kind, &fields)
     };
     match &entry.part {
-        RunPart::Target(TargetPart { step, outcome, reboot, has_check, boot }) => encode_with_label(
+        RunPart::Target(TargetPart { name, step, outcome, reboot, has_check, boot }) => encode_with_label(
             TARGET_ENTRY,
             vec![
+                ("Target", Value::Bytes(name.as_bytes())),
                 ("Step", position(STEPS.iter().position(|known| known == step))),
                 ("Outcome", Value::Bytes(&encode_outcome(outcome))),
                 ("Reboot", Value::Switch(*reboot)),
@@ -99,14 +111,41 @@ fn encode_group(group: &ResultGroup) -> Vec<u8> {
     encode(RESULT_GROUP, &[("Outcome", Value::Bytes(&outcome)), ("Members", Value::List(&members))])
 }
 
-/// Encodes a response from the results of [`encode_entry`].
-pub fn encode_response(entries: &[Vec<u8>], drained_for: &[JobId], storage: HistoryStorage) -> Vec<u8> {
-    let entries: Vec<&[u8]> = entries.iter().map(Vec::as_slice).collect();
-    let drains: Vec<u8> = drained_for.iter().flat_map(|id| id.0.to_be_bytes()).collect();
-    let storage = position(STORAGES.iter().position(|known| *known == storage));
+fn encode_ids(ids: &[JobId]) -> Vec<u8> {
+    ids.iter().flat_map(|id| id.0.to_be_bytes()).collect()
+}
+
+/// Encodes a group. Each run takes four bytes for its id, and eight for its date in milliseconds.
+fn encode_outline_group(group: &OutlineGroup) -> Vec<u8> {
+    let mut runs = Vec::new();
+    for DatedRun { id, date } in &group.runs {
+        runs.extend(id.0.to_be_bytes());
+        runs.extend(u64::try_from(date.as_millis()).unwrap_or_default().to_be_bytes());
+    }
+    let targets: Vec<&[u8]> = group.targets.iter().map(Text::as_bytes).collect();
+    let is_caller = Value::Switch(group.role == RunRole::Caller);
+    encode(
+        OUTLINE_GROUP,
+        &[("Caller", is_caller), ("Targets", Value::List(&targets)), ("Runs", Value::Bytes(&runs))],
+    )
+}
+
+pub fn encode_response(history: &MemberHistory) -> Vec<u8> {
+    encode_history(&history.entries.iter().map(encode_entry).collect::<Vec<_>>(), history)
+}
+
+/// Encodes a history whose entries are replaced by these results of [`encode_entry`].
+fn encode_history(entries: &[Vec<u8>], history: &MemberHistory) -> Vec<u8> {
+    let outline: Vec<Vec<u8>> = history.outline.iter().map(encode_outline_group).collect();
     encode(
         HISTORY,
-        &[("Entries", Value::List(&entries)), ("Drains", Value::Bytes(&drains)), ("Storage", storage)],
+        &[
+            ("Entries", Value::List(&entries.iter().map(Vec::as_slice).collect::<Vec<_>>())),
+            ("Outline", Value::List(&outline.iter().map(Vec::as_slice).collect::<Vec<_>>())),
+            ("Key", number(history.key)),
+            ("Drains", Value::Bytes(&encode_ids(&history.drained_for))),
+            ("Storage", position(STORAGES.iter().position(|known| *known == history.storage))),
+        ],
     )
 }
 
@@ -116,16 +155,20 @@ pub fn decode_response(bytes: &[u8]) -> Result<MemberHistory, Problem> {
         for bytes in read_list(r, "Entries")? {
             entries.push(read_entry(bytes)?);
         }
-        let (drains, _) = r.field("Drains").read_bytes()?.as_chunks();
-        let drained_for = drains.iter().map(|id| JobId(u32::from_be_bytes(*id))).collect();
+        let mut outline = Vec::new();
+        for bytes in read_list(r, "Outline")? {
+            outline.push(read_outline_group(bytes)?);
+        }
+        let drained_for = read_ids(r, "Drains")?;
         let storage = *STORAGES.get(r.field("Storage").read_int::<usize>()?).ok_or(UNKNOWN_VALUE)?;
-        Ok(MemberHistory { entries, drained_for, storage })
+        Ok(MemberHistory { entries, outline, key: read_optional(r, "Key")?, drained_for, storage })
     })
 }
 
 /// Encodes the file from the results of [`encode_entry`].
-pub fn encode_file(entries: &[Vec<u8>]) -> Vec<u8> {
-    let mut bytes = encode_response(entries, &[], HistoryStorage::File);
+pub fn encode_file(entries: &[Vec<u8>], key: Option<u32>) -> Vec<u8> {
+    let rest = MemberHistory { key, storage: HistoryStorage::File, ..MemberHistory::default() };
+    let mut bytes = encode_history(entries, &rest);
     bytes.extend(fnv1a(FNV_START, &bytes).to_be_bytes());
     bytes
 }
@@ -148,6 +191,24 @@ fn read_list<'a>(record: &Record<'a>, field: &str) -> Result<Vec<&'a [u8]>, Deco
     Ok(items)
 }
 
+fn read_ids(record: &Record, field: &str) -> Result<Vec<JobId>, DecodeError> {
+    let (ids, _) = record.field(field).read_bytes()?.as_chunks();
+    Ok(ids.iter().map(|id| JobId(u32::from_be_bytes(*id))).collect())
+}
+
+fn read_outline_group(bytes: &[u8]) -> Result<OutlineGroup, DecodeError> {
+    let r = &Reader::new(bytes.strip_prefix(&[OUTLINE_GROUP]).ok_or(UNKNOWN_VALUE)?).read_record()?;
+    let role = if r.field("Caller").read_bool()? { RunRole::Caller } else { RunRole::Target };
+    let mut targets = BTreeSet::new();
+    targets.extend(read_list(r, "Targets")?.into_iter().map(Text::from));
+    let (runs, _) = r.field("Runs").read_bytes()?.as_chunks::<12>();
+    let read_run = |&[a, b, c, d, date @ ..]: &[u8; 12]| DatedRun {
+        id: JobId(u32::from_be_bytes([a, b, c, d])),
+        date: Duration::from_millis(u64::from_be_bytes(date)),
+    };
+    Ok(OutlineGroup { role, targets, runs: runs.iter().map(read_run).collect() })
+}
+
 fn read_outcome(record: &Record) -> Result<JobOutcome, DecodeError> {
     match JobState::decode(record.field("Outcome").read_bytes()?) {
         Some(JobState::Ended { outcome, .. }) => Ok(outcome),
@@ -164,11 +225,13 @@ fn read_entry(bytes: &[u8]) -> Result<HistoryEntry, DecodeError> {
         date: Duration::from_millis(r.field("Date").read_int()?),
         handler: r.field("Name").read_bytes()?.into(),
         payload: r.field("Payload").read_bytes()?.into(),
+        is_payload_cut: r.field("Cut").read_bool()?,
         caller: r.field("Caller").read_bytes()?.into(),
         user: read_name(r, "User")?,
     };
     let part = match kind {
         TARGET_ENTRY => RunPart::Target(TargetPart {
+            name: r.field("Target").read_bytes()?.into(),
             step: *STEPS.get(r.field("Step").read_int::<usize>()?).ok_or(UNKNOWN_VALUE)?,
             outcome: read_outcome(r)?,
             reboot: r.field("Reboot").read_bool()?,

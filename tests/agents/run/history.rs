@@ -9,10 +9,14 @@ use crate::harness::{
 use serde_json::{Value, json};
 use std::fs;
 
-/// Returns the output of `serf jobs` without the ids and the times of the runs.
+/// Returns the output of `serf jobs` without the ids, the times and the users of the runs.
 fn without_ids(listing: &str) -> String {
     let lines = listing.lines().map(|line| line.split_once(" UTC  ").map_or(line, |(_, rest)| rest));
-    lines.flat_map(|line| [line, "\n"]).collect()
+    let without_user = |line: &str| match line.split_once(" by ") {
+        Some((before, after)) => format!("{before} {}\n", after.split_once(' ').unwrap().1),
+        None => format!("{line}\n"),
+    };
+    lines.map(without_user).collect()
 }
 
 fn document(agent: &Agent, arguments: &[&str]) -> Value {
@@ -73,6 +77,9 @@ fn any_member_lists_the_runs_after_restarts_and_names_what_is_missing() {
                   1 of 3 members succeeded\n\nStill drained: b\n";
     assert_eq!(listing.split_once("\n\n").unwrap().1, deploy);
     assert_deploy_has_details(&agents[0]);
+    let newest_on_c = document(&agents[0], &["-node=c", "-last=1"])["runs"].take();
+    assert_eq!(newest_on_c[0]["members"][0]["result"], "skipped", "only the caller has this result");
+    assert!(newest_on_c[0]["user"].is_string(), "the user is known without rpc_users: {newest_on_c}");
 
     // A failure must not disappear with its member.
     agents[1].stop(Signal::Interrupt);
@@ -80,6 +87,8 @@ fn any_member_lists_the_runs_after_restarts_and_names_what_is_missing() {
     let listed = agents[0].ctl(&["jobs"]);
     let end = "  b: failed with status 3\n  1 of 3 members succeeded\n\nNo record (left): b\n";
     assert!(listed.expect_success().ends_with(end), "{listed}");
+    let listed = agents[0].ctl(&["jobs", "-node=b"]);
+    assert!(listed.expect_success().contains("  b: failed with status 3\n"), "{listed}");
 
     // Without the caller, the list must not pass for complete.
     agents[2].signal(Signal::Stop);
@@ -105,7 +114,8 @@ fn assert_deploy_has_details(agent: &Agent) {
         assert_eq!(b["output"].as_str().unwrap().len(), 2048);
     }
     for (argument, error) in [
-        ("1", "No record of the run 00000001"),
+        ("00000001", "No record of the run 00000001"),
+        ("3b41", "which has 8 characters"),
         ("deploy", "is not the id of a run"),
         ("-node=d", "there is no member 'd'"),
         ("-tag=id=d", "no member matches"),
@@ -134,8 +144,50 @@ fn damaged_record_and_full_disk_affect_only_the_record() {
 
     disk.free_space();
     agent.stop(Signal::Terminate);
-    let agent = agent.spec().start();
+    agent = agent.spec().start();
     assert_eq!(document(&agent, &[]), json!({"runs": listed["runs"], "drained": [], "missing": []}));
+
+    // The member names the risk before a restart, and the loss after it.
+    disk.fill();
+    run(&agent, "do").expect_success();
+    wait_until(soon(), "the failed write is listed", || match document(&agent, &[])["missing"].take() {
+        missing if missing == json!([{"name": "a", "reason": "unwritten"}]) => Ok(()),
+        missing => Err(missing.to_string()),
+    });
+    agent.stop(Signal::Terminate);
+    disk.free_space();
+    let after_loss = document(&agent.spec().start(), &[]);
+    assert_eq!(after_loss["runs"], listed["runs"]);
+    assert_eq!(after_loss["missing"], json!([{"name": "a", "reason": "outdated"}]));
+}
+
+#[test]
+fn record_follows_a_new_name_and_a_rotation_but_not_a_move() {
+    let net = Network::claim();
+    let directory = Scratch::new("history-move");
+    let keyring = directory.file("keyring", r#"["enjTwAFRe4IE71bOFhirzQ=="]"#);
+    let start = |name| {
+        let spec = with_handlers(net.agent(name, 1), &["query:do=true"]);
+        let at = directory.path().display();
+        let spec = spec.flag(format!("-snapshot={at}/snapshot")).flag(format!("-keyring-file={at}/keyring"));
+        spec.flag(format!("-config-file={at}/limit.json")).start()
+    };
+    directory.file("limit.json", r#"{"query_size_limit": 1300}"#);
+    let mut agent = start("a");
+    run(&agent, &format!("do {}", "x".repeat(1025))).expect_success();
+    agent.ctl(&["keys", "-rotate"]).expect_success();
+    agent.stop(Signal::Interrupt);
+
+    let mut agent = start("renamed");
+    let id = document(&agent, &[])["runs"][0]["id"].as_str().unwrap().to_string();
+    let listing = without_ids(agent.ctl(&["jobs", &id]).expect_success());
+    assert!(listing.contains("x\"...  started on a\n  a: ok\n  1 of 1 member succeeded\n"), "{listing}");
+    agent.stop(Signal::Interrupt);
+
+    fs::write(keyring, r#"["JY34uTPZyfUE+6tinMSEIjsdDPSMXzOtjmAsLIU9bgE="]"#).unwrap();
+    let listed = document(&start("renamed"), &[]);
+    assert_eq!(listed["runs"], json!([]));
+    assert_eq!(listed["missing"][0], json!({"name": "renamed", "reason": "other-key"}));
 }
 
 #[test]

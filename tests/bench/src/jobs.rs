@@ -1,19 +1,23 @@
-//! Measures `serf jobs` as a command, in clusters in which each member has a record of as many runs as the list shows.
+//! Measures `serf jobs` as a command, in clusters in which each real member has a record of as many runs as the list
+//! shows, and each simulated member has the outline of a full record.
 
 use crate::cluster::{Agent, Cluster, Outcome, Program};
 use crate::crowd::{self, Crowd};
 use crate::scenarios::{Figure, median};
-use serf::model::{
+use serf::messaging::runs::outline_entries;
+use serf::model::{MemberHistory, 
     CallerPart, HistoryEntry, HistoryStorage, JobId, JobOutcome, ResultGroup, RunLabel, RunPart, TargetPart,
     TargetStep, Text,
 };
-use serf::wire::payload::history::{encode_entry, encode_response};
+use serf::wire::payload::history::encode_response;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 const MEMBERS: usize = 50;
 const CROWD: u32 = 1000;
 const RUNS: u32 = 20;
+/// Number of runs in the record of a simulated member.
+const RECORDED_RUNS: u32 = 256;
 const ROUNDS: usize = 11;
 
 /// Runs a command of the program, and returns its output if it succeeds.
@@ -44,19 +48,21 @@ fn time_listing(program: &Program, agent: &Agent, targets: usize) -> Outcome<f64
 }
 
 /// Returns the response of a simulated member. The first member has started all runs, on all simulated members.
+/// A member has only one response, so that serves both requests of the command.
 fn simulated_history(number: u32) -> Vec<u8> {
     let mut entries = Vec::new();
-    for run in 1..=RUNS {
+    for run in 1..=RECORDED_RUNS {
         let label = RunLabel {
             id: JobId(4 * run),
             date: Duration::from_secs(1_800_000_000 + u64::from(run)),
             handler: "deploy".into(),
             payload: "v1.2.3".into(),
+            is_payload_cut: false,
             caller: Text::from(&crowd::name(1)),
             user: Some("root".into()),
         };
         let mut add = |part| {
-            entries.push(encode_entry(&HistoryEntry { label: label.clone(), is_running: false, part }));
+            entries.push(HistoryEntry { label: label.clone(), is_running: false, part });
         };
         if number == 1 {
             let members = (1..CROWD).map(|target| Text::from(&crowd::name(target))).collect();
@@ -64,12 +70,15 @@ fn simulated_history(number: u32) -> Vec<u8> {
             add(RunPart::Caller(CallerPart { results, ..CallerPart::default() }));
         }
         add(RunPart::Target(TargetPart {
+            name: Text::from(&crowd::name(number)),
             step: TargetStep::Done,
             boot: Some(u64::MAX),
             ..TargetPart::default()
         }));
     }
-    encode_response(&entries, &[], HistoryStorage::File)
+    let outline = outline_entries(&entries);
+    entries.retain(|entry| entry.label.id.0 > 4 * (RECORDED_RUNS - RUNS));
+    encode_response(&MemberHistory { entries, outline, storage: HistoryStorage::File, ..MemberHistory::default() })
 }
 
 pub fn measure(program: &Program) -> Outcome<Vec<Figure>> {

@@ -15,8 +15,9 @@ impl Trial {
     fn collect_histories(&mut self, at: HostId) -> Vec<ReceivedHistory> {
         let pid = self.world.hosts[at].pid;
         let request_id = self.world.processes[pid].next_request_id();
-        let request = HistoryRequest { runs: RunSelection::Newest(20), audience: Audience::Operator };
-        let params = SurveyParams { members: self.params().targets, request };
+        let runs = RunSelection::Listed(self.runs.iter().filter_map(|run| run.id.clone().ok()).collect());
+        let request = HistoryRequest { runs, audience: Audience::Operator };
+        let params = SurveyParams { members: self.params().targets, selected: Vec::new(), request };
         self.world.processes[pid].surveys.insert(request_id, Vec::new());
         let input = EventInput::Request(request_id, EventRequest::StartSurvey(Box::new(params)));
         self.world.with_node(pid, |node, now, out| node.handle_event_input(input, now, out));

@@ -2,19 +2,36 @@
 
 use super::*;
 use crate::membership::tests::{MS, S, TestMember, name};
-use crate::messaging::runs::{ReceivedHistory, RunState, Survey, SurveyParams, TargetState, summarize_runs};
-use crate::model::{JobOptions, LamportTime, NodeName};
+use crate::messaging::runs::{
+    ReceivedHistory, RunState, Survey, SurveyParams, TargetState, choose_runs, summarize_runs,
+};
+use crate::model::{JobOptions, LamportTime, MAX_LISTED_RUNS};
 use crate::wire::payload::history::{decode_file, decode_response};
 
 const RUN: JobId = JobId(4);
 const CHECK_JOB: JobId = JobId(5);
 const KEY: QueryKey = QueryKey { ltime: LamportTime(1), id: 7 };
-const ALL_RUNS: HistoryRequest =
-    HistoryRequest { runs: RunSelection::Newest(usize::MAX), audience: Audience::Operator };
+
+fn request_for(runs: RunSelection) -> HistoryRequest {
+    HistoryRequest { runs, audience: Audience::Operator }
+}
+
+/// Returns a request for all runs that these tests create.
+fn all_runs() -> HistoryRequest {
+    request_for(RunSelection::Listed((0..=500).map(|number| JobId(4 * number)).collect()))
+}
+
+fn receive(histories: &[(&str, &History)], request: &HistoryRequest) -> Vec<ReceivedHistory> {
+    let receive = |(member, history): &(&str, &History)| ReceivedHistory {
+        member: (*member).into(),
+        history: decode_response(&history.encode_selection(request)).unwrap(),
+    };
+    histories.iter().map(receive).collect()
+}
 
 fn started(stored: MemberHistory, boot: u64) -> History {
     let mut history = History::default();
-    history.restore(stored);
+    history.restore(stored, &[]);
     history.handle_update(&JobUpdate::Host(HostFacts { boot: Some(boot), keeps_jobs: true }));
     history
 }
@@ -31,11 +48,11 @@ fn restart(mut history: History, boot: u64) -> History {
 
 fn accept(history: &mut History, id: JobId, options: JobOptions) {
     let label = RunLabel { id, payload: "secret".into(), caller: "caller".into(), ..RunLabel::default() };
-    history.record_job(JobNote::ScriptAccepted { label, options }, S(id.0.into()));
+    history.record_job(JobNote::ScriptAccepted { label, options }, &name("a"), S(id.0.into()));
 }
 
 fn end(history: &mut History, id: JobId, outcome: JobOutcome) {
-    history.record_job(JobNote::ScriptEnded(id, outcome), Duration::ZERO);
+    history.record_job(JobNote::ScriptEnded(id, outcome), &name("a"), Duration::ZERO);
 }
 
 fn begin(history: &mut History, id: JobId, targets: Vec<NodeName>) {
@@ -47,18 +64,14 @@ fn report(history: &mut History, target: &str, outcome: JobOutcome) {
     history.record_progress(RUN, &RunProgress::Result(vec![name(target)], outcome), Moment::ZERO);
 }
 
-fn ids(history: &History, request: HistoryRequest) -> Vec<u32> {
+fn ids(history: &History, request: &HistoryRequest) -> Vec<u32> {
     let response = decode_response(&history.encode_selection(request)).unwrap();
     response.entries.iter().map(|entry| entry.label.id.0).collect()
 }
 
 /// Returns the state of the only run, and that of its target `a`, according to these histories.
 fn summarize(histories: &[(&str, &History)]) -> (RunState, String) {
-    let receive = |(member, history): &(&str, &History)| ReceivedHistory {
-        member: (*member).into(),
-        history: decode_response(&history.encode_selection(ALL_RUNS)).unwrap(),
-    };
-    let histories: Vec<_> = histories.iter().map(receive).collect();
+    let histories = receive(histories, &all_runs());
     let [run] = &summarize_runs(&histories, Some(&["a".into()].into()))[..] else { panic!("{histories:?}") };
     let state = match &run.targets[0].state {
         TargetState::Ended(outcome) => outcome.to_string(),
@@ -79,7 +92,7 @@ fn target_alone_reports_a_success_only_after_its_reboot_and_its_check() {
     assert_eq!(summarize(&[("a", &a)]), (RunState::Unknown, "running".into()));
     let mut a = restart(a, 1);
     assert_eq!(own_state(&a), "lost (the agent has stopped before the script had a result)");
-    a.record_job(JobNote::Recovered(RUN), Duration::ZERO);
+    a.record_job(JobNote::Recovered(RUN), &name("a"), Duration::ZERO);
     assert_eq!(own_state(&a), "running");
     let cut_off = JobOutcome { signal: Some(15), ..JobResult::Failed.with_message("") };
     end(&mut a, RUN, cut_off.clone());
@@ -87,14 +100,14 @@ fn target_alone_reports_a_success_only_after_its_reboot_and_its_check() {
     assert_eq!(own_state(&a), "lost (the script has ended, but the host has not rebooted)");
     let mut a = restart(a, 2);
     assert_eq!(own_state(&a), "lost (the script has succeeded, but the check has no result)");
-    a.record_job(JobNote::CheckAccepted(CHECK_JOB), Duration::ZERO);
+    a.record_job(JobNote::CheckAccepted(CHECK_JOB), &name("a"), Duration::ZERO);
     assert_eq!(own_state(&a), "running");
-    a.record_job(JobNote::CheckEnded(CHECK_JOB, JobOutcome::default()), Duration::ZERO);
+    a.record_job(JobNote::CheckEnded(CHECK_JOB, JobOutcome::default()), &name("a"), Duration::ZERO);
     assert_eq!(own_state(&a), "ok");
 
     // Each later agent recovers the files of the job.
     let mut a = restart(a, 3);
-    a.record_job(JobNote::Recovered(RUN), Duration::ZERO);
+    a.record_job(JobNote::Recovered(RUN), &name("a"), Duration::ZERO);
     end(&mut a, RUN, cut_off);
     assert_eq!((own_state(&a), a.flush()), ("ok".into(), None));
 }
@@ -119,12 +132,123 @@ fn result_of_the_caller_counts_unless_the_caller_has_lost_the_target() {
 }
 
 #[test]
+fn later_state_of_the_target_replaces_the_reason_why_the_caller_has_lost_it() {
+    let mut caller = empty();
+    begin(&mut caller, RUN, vec![name("a")]);
+    report(&mut caller, "a", JobResult::Lost.with_message("interrupted: the script is still running"));
+    for (reboot, expected) in [
+        (false, "lost (the script has succeeded, but the check has no result)"),
+        (true, "lost (the script has ended, but the host has not rebooted)"),
+    ] {
+        let mut a = empty();
+        accept(&mut a, RUN, JobOptions { reboot, check: Some("web".into()), ..JobOptions::default() });
+        end(&mut a, RUN, JobOutcome::default());
+        assert_eq!(summarize(&[("a", &a), ("caller", &caller)]).1, expected);
+    }
+}
+
+/// Runs overlap, clocks differ, dates are equal, targets are skipped, and members are silent or renamed.
+#[test]
+fn any_list_equals_the_complete_list_filtered_and_cut_afterwards() {
+    const NAMES: [&str; 4] = ["a", "b", "c", "d"];
+    let mut divided_lists = 0;
+    for seed in 0..100 {
+        let mut rng = fastrand::Rng::with_seed(seed);
+        let mut members = NAMES.map(|_| empty());
+        for id in (0..rng.u32(..100)).map(|number| JobId(4 * number)) {
+            let targets: Vec<usize> = (0..NAMES.len()).filter(|_| rng.bool()).collect();
+            let names = targets.iter().map(|at| name(NAMES[*at])).collect();
+            let caller = rng.usize(..NAMES.len());
+            let params = RunParams { targets: names, ..RunParams::default() };
+            members[caller].begin_run(id, params, NAMES[caller].into(), S(rng.u64(..50)));
+            for at in targets {
+                let target = name(NAMES[at]);
+                if rng.bool() {
+                    let label = RunLabel { id, ..RunLabel::default() };
+                    let note = JobNote::ScriptAccepted { label, options: JobOptions::default() };
+                    members[at].record_job(note, &target, S(rng.u64(..50)));
+                }
+                if rng.bool() {
+                    let result = RunProgress::Result(vec![target], JobResult::Failed.with_message(""));
+                    members[caller].record_progress(id, &result, Moment::ZERO);
+                }
+            }
+        }
+        let senders = ["a", "b", "c", "renamed"].into_iter().zip(&members);
+        let senders: Vec<_> = senders.filter(|_| rng.u8(..4) > 0).collect();
+        let complete = summarize_runs(&receive(&senders, &all_runs()), None);
+        let outlines = receive(&senders, &request_for(RunSelection::Outline));
+        for last in [1, rng.usize(1..100), usize::MAX] {
+            let some = NAMES.into_iter().filter(|_| rng.bool()).map(Text::from).collect();
+            for filter in [None, Some(&some)] {
+                let requests = choose_runs(&outlines, filter, last);
+                divided_lists += usize::from(requests.len() > 1);
+                let mut listed = Vec::new();
+                for ids in requests {
+                    assert!(ids.len() <= MAX_LISTED_RUNS);
+                    listed.extend(summarize_runs(
+                        &receive(&senders, &request_for(RunSelection::Listed(ids))),
+                        filter,
+                    ));
+                }
+                let mut expected = complete.clone();
+                for run in &mut expected {
+                    run.targets.retain(|target| filter.is_none_or(|names| names.contains(&target.name)));
+                }
+                expected.retain(|run| !run.targets.is_empty());
+                expected.truncate(last);
+                assert_eq!(listed, expected, "seed {seed}, {filter:?}, -last={last}");
+            }
+        }
+    }
+    assert!(divided_lists > 0);
+}
+
+#[test]
+fn renamed_host_and_copy_of_a_host_add_no_target() {
+    let mut copy = empty();
+    accept(&mut copy, RUN, JobOptions::default());
+    let mut a = empty();
+    accept(&mut a, RUN, JobOptions::default());
+    end(&mut a, RUN, JobOutcome::default());
+    for histories in [&[("renamed", &a)][..], &[("a", &a), ("copy", &copy)], &[("copy", &copy), ("a", &a)]] {
+        assert_eq!(summarize_runs(&receive(histories, &all_runs()), None)[0].targets.len(), 1);
+        assert_eq!(summarize(histories).1, "ok");
+    }
+}
+
+#[test]
+fn entries_are_kept_through_a_change_of_the_key_but_not_through_a_move() {
+    let mut history = empty();
+    history.set_primary_key(Some(1));
+    accept(&mut history, RUN, JobOptions::default());
+    history.flush();
+    history.set_primary_key(Some(2));
+    let file = history.flush().unwrap();
+    for (keys, entries, storage) in [
+        (&[2][..], 1, HistoryStorage::File),
+        (&[3, 2], 1, HistoryStorage::File),
+        (&[1], 0, HistoryStorage::OtherKey),
+    ] {
+        let mut next = History::default();
+        next.restore(decode_file(&file).unwrap(), keys);
+        let sent = receive(&[("a", &next)], &all_runs()).remove(0).history;
+        assert_eq!((sent.entries.len(), sent.storage, sent.key), (entries, storage, None), "{keys:?}");
+        let rewritten = next.flush().map(|file| decode_file(&file).unwrap().key);
+        assert_eq!(rewritten, (keys[0] == 3).then_some(Some(3)), "{keys:?}");
+    }
+}
+
+#[test]
 fn run_stops_with_its_agent_unless_it_is_resumed() {
     let mut caller = empty();
     begin(&mut caller, RUN, vec![name("a"), name("caller")]);
     let mut caller = restart(caller, 1);
     let stopped = RunState::Stopped("the agent of the caller has stopped".into());
-    assert_eq!(summarize(&[("caller", &caller)]), (stopped, "lost (no result is recorded)".into()));
+    assert_eq!(
+        summarize(&[("caller", &caller)]),
+        (stopped, "lost (no result is recorded; the script may not have started)".into())
+    );
     begin(&mut caller, RUN, vec![name("caller")]);
     assert_eq!(summarize(&[("caller", &caller)]), (RunState::Running, "waiting".into()));
 }
@@ -140,11 +264,11 @@ fn reader_gets_no_payload_no_output_and_no_message() {
     end(&mut history, RUN, JobOutcome { output: "secret".into(), ..outcome });
     for (runs, audience, secrets) in [
         (RunSelection::One(RUN), Audience::Operator, 6),
-        (RunSelection::Newest(1), Audience::Operator, 5),
+        (RunSelection::Listed(vec![RUN]), Audience::Operator, 5),
         (RunSelection::One(RUN), Audience::Reader, 0),
-        (RunSelection::Newest(1), Audience::Reader, 0),
+        (RunSelection::Listed(vec![RUN]), Audience::Reader, 0),
     ] {
-        let request = HistoryRequest { runs, audience };
+        let request = &HistoryRequest { runs, audience };
         let response = history.encode_selection(request);
         assert_eq!(response.windows(6).filter(|bytes| bytes == b"secret").count(), secrets, "{request:?}");
         assert_eq!(ids(&history, request), [4, 4]);
@@ -164,11 +288,11 @@ fn limits_evict_the_oldest_entries_that_are_not_running() {
         // The entry of this caller alone is larger than the whole history.
         begin(&mut history, JobId(2000), (0..30_000).map(|number| name(format!("host-{number}"))).collect());
         let file = history.flush().unwrap();
-        let kept = ids(&history, ALL_RUNS);
+        let kept = ids(&history, &all_runs());
         assert!(file.len() < MAX_HISTORY_BYTES + 1024, "{}", file.len());
         assert!((100..=MAX_HISTORY_ENTRIES).contains(&kept.len()), "{}", kept.len());
         assert_eq!(kept.first(), Some(&0));
-        assert_eq!(ids(&history, HistoryRequest { runs: RunSelection::Newest(2), ..ALL_RUNS }), [1196, 1200]);
+        assert!(kept.ends_with(&[1196, 1200]));
         let RunPart::Target(last) = decode_file(&file).unwrap().entries.pop().unwrap().part else { panic!() };
         assert!(last.outcome.output.ends_with(b"end") && last.outcome.is_truncated == (output_size > 0));
     }
@@ -189,7 +313,7 @@ fn any_damage_to_the_file_is_noticed() {
 #[test]
 fn large_response_is_not_repeated_while_its_stream_may_be_under_way() {
     let member = TestMember::with(&["a"]);
-    let params = SurveyParams { members: vec![name("a")], request: ALL_RUNS };
+    let params = SurveyParams { members: vec![name("a")], selected: Vec::new(), request: all_runs() };
     let (_, query) = Survey::new(params, KEY, &member.members).0.tick(&member.members, member.now).remove(0);
     let mut history = empty();
     for _ in 0..2 {
@@ -208,7 +332,11 @@ fn survey_of_1000_members_ends_within_five_seconds_and_stays_below_the_limit_of_
     let names: Vec<String> = (0..1000).map(|number| format!("m{number}")).collect();
     let mut member = TestMember::alone();
     names.iter().for_each(|node| member.alive(node, 1));
-    let params = SurveyParams { members: names.iter().map(name).collect(), request: ALL_RUNS };
+    let params = SurveyParams {
+        members: names.iter().map(name).collect(),
+        selected: Vec::new(),
+        request: request_for(RunSelection::Outline),
+    };
     let (mut survey, plan) = Survey::new(params, KEY, &member.members);
     assert_eq!(plan.asked.len(), 1000);
     let mut now = member.now;

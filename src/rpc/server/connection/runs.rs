@@ -2,11 +2,11 @@
 
 use super::state::{Connection, ConnectionPhase};
 use crate::messaging::runs::RunProgress;
-use crate::model::{Audience, HistoryRequest, JobId, Problem, RunSelection};
+use crate::model::{Audience, HistoryRequest, JobId, MAX_LISTED_RUNS, Problem, RunSelection, problem};
 use crate::rpc::codec::encode;
 use crate::rpc::record::{JobsCall, RunCall, RunRecord, RunReply};
 use crate::rpc::server::call_id::CallId;
-use crate::rpc::server::exchange::{AgentRequest, RpcReply};
+use crate::rpc::server::exchange::{AgentRequest, JobsRequest, RpcReply};
 use crate::rpc::server::run_request::RunRequest;
 use crate::rpc::server::selection::Selection;
 
@@ -22,14 +22,19 @@ impl Connection {
 
     pub(super) fn handle_jobs(&self, seq: u64, call: JobsCall) -> Result<AgentRequest, Problem> {
         self.check_room_for_query(seq)?;
-        // Members that have left cannot be asked, but the client has to name them.
+        // Members that have left can be selected, because the callers have their results.
         let selection = Selection::new(call.filter_nodes, call.filter_tags, ".*".into())?;
         let runs = match call.id {
             Some(id) => RunSelection::One(JobId(id)),
-            None => RunSelection::Newest(call.last as usize),
+            None if call.runs.is_empty() => RunSelection::Outline,
+            None if call.runs.len() > MAX_LISTED_RUNS => {
+                return Err(problem!("too many runs in one request (limit is {MAX_LISTED_RUNS})"));
+            }
+            None => RunSelection::Listed(call.runs.into_iter().map(JobId).collect()),
         };
         let audience = if self.may_command() { Audience::Operator } else { Audience::Reader };
-        Ok(AgentRequest::Jobs(Box::new(selection), HistoryRequest { runs, audience }))
+        let request = HistoryRequest { runs, audience };
+        Ok(AgentRequest::Jobs(Box::new(JobsRequest { selection, skipped: call.skip, request })))
     }
 
     /// Returns whether the client still waits for this run, and has not cancelled it.

@@ -1,0 +1,65 @@
+//! The first step of `serf jobs`: each member sends only the ids, dates and targets of its runs, and the command chooses
+//! the runs whose entries it requests.
+//!
+//! Architecture invariant: members neither filter nor cut. Only all histories together show which runs are the newest,
+//! and which targets they have had. So each list equals the complete list, filtered and cut afterwards.
+
+use super::summary::ReceivedHistory;
+use crate::model::{
+    DatedRun, HistoryEntry, JobId, MAX_LISTED_RUNS, OutlineGroup, RunPart, RunRole, Text, compact,
+};
+use std::collections::BTreeSet;
+
+/// Returns the outline of a history.
+pub fn outline_entries(entries: &[HistoryEntry]) -> Vec<OutlineGroup> {
+    let mut groups: Vec<OutlineGroup> = Vec::new();
+    for entry in entries {
+        let mut targets = BTreeSet::new();
+        match &entry.part {
+            RunPart::Target(part) => targets.extend([part.name.clone()]),
+            RunPart::Caller(part) => {
+                let finished = part.results.iter().flat_map(|group| &group.members);
+                targets.extend(finished.chain(&part.unfinished).cloned());
+            }
+        }
+        let role = entry.part.role();
+        let run = DatedRun { id: entry.label.id, date: entry.label.date };
+        match groups.iter_mut().find(|group| group.role == role && group.targets == targets) {
+            Some(group) => group.runs.push(run),
+            None => groups.push(OutlineGroup { role, targets, runs: vec![run] }),
+        }
+    }
+    groups
+}
+
+/// Mention of a run in an outline.
+struct Mention {
+    run: DatedRun,
+    role: RunRole,
+    has_selected_target: bool,
+}
+
+/// Returns the first `count` runs that [`summarize_runs`](super::summarize_runs) would return for the complete
+/// histories, divided into one list for each request.
+pub fn choose_runs(
+    outlines: &[ReceivedHistory],
+    selected: Option<&BTreeSet<Text>>,
+    count: usize,
+) -> Vec<Vec<JobId>> {
+    let is_selected = |name| selected.is_none_or(|selected| selected.contains(name));
+    let mut mentions = Vec::new();
+    for group in outlines.iter().flat_map(|received| &received.history.outline) {
+        let has_selected_target = group.targets.iter().any(is_selected);
+        mentions.extend(group.runs.iter().map(|&run| Mention { run, role: group.role, has_selected_target }));
+    }
+    compact::sort_by_key(&mut mentions, |mention| (mention.run.id, mention.role, mention.run.date));
+    let mut runs = Vec::new();
+    for of_run in mentions.chunk_by(|a, b| a.run.id == b.run.id) {
+        if of_run.iter().any(|mention| mention.has_selected_target) {
+            runs.extend(of_run.first().map(|mention| mention.run));
+        }
+    }
+    compact::sort_by(&mut runs, |a, b| b.date.cmp(&a.date));
+    runs.truncate(count);
+    runs.chunks(MAX_LISTED_RUNS).map(|chunk| chunk.iter().map(|run| run.id).collect()).collect()
+}
