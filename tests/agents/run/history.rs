@@ -175,7 +175,7 @@ fn record_follows_a_new_name_and_a_rotation_but_not_a_move() {
     directory.file("limit.json", r#"{"query_size_limit": 1300}"#);
     let mut agent = start("a");
     run(&agent, &format!("do {}", "x".repeat(1025))).expect_success();
-    agent.ctl(&["keys", "-rotate"]).expect_success();
+    agent.ctl(&["keys", "-rotate", "-expect=1"]).expect_success();
     agent.stop(Signal::Interrupt);
 
     let mut agent = start("renamed");
