@@ -50,6 +50,10 @@ fn example_commands_are_accepted() {
     // Skip the topic `recipes`. Its examples are whole scripts, and `tests/agents/recipes.rs` runs them.
     for topic in topic_names().into_iter().filter(|topic| topic != "recipes") {
         for command in extract_commands(&std::fs::read_to_string(topic_path(&topic)).unwrap()) {
+            // This command needs no agent, so it would really run. `tests/agents/as_root.rs` has hosts for that.
+            if command[0] == "as-root" {
+                continue;
+            }
             let ran = run_without_agent(&command);
             assert!(arguments_were_accepted(&ran), "{topic}: {command:?}: {}", ran.err);
             tested += 1;

@@ -1,6 +1,6 @@
 //! Calls that have to be refused, and things that must not reach the program.
 
-use super::{CLOSED, Host, as_user, call_as};
+use super::{Host, as_user, call_as};
 use crate::harness::peers::tool;
 
 /// Beginning of a client that does not use `serf as-root`, and so skips the checks of the caller.
