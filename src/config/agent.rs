@@ -221,9 +221,7 @@ impl AgentConfig {
 
     /// Like [`AgentConfig::load`], but also returns where the settings come from.
     pub(crate) fn load_with_sources(flags: &Flags, is_reload: bool) -> Result<LoadedConfig, Problem> {
-        let mut raw = RawConfig::default();
-        raw.is_reload = is_reload;
-        raw.key_variable = key_from_environment();
+        let mut raw = RawConfig { is_reload, key_variable: key_from_environment(), ..RawConfig::default() };
         files::read_config_paths(&flags.config_paths(), &mut raw)?;
         let checksum = SettingsChecksum::of_files(&raw);
         raw.push_flags(flags);

@@ -203,8 +203,7 @@ mod tests {
         let warning = "Warning: SERF_ENCRYPT_KEY is empty and has no effect".to_string();
         assert_eq!(source(&[], Some("")), Ok((KeySource::None, vec![warning])));
         let odd = Text::from([KEY.as_bytes(), b"\xff"].concat());
-        let mut raw = RawConfig::default();
-        raw.key_variable = Some(odd);
+        let mut raw = RawConfig { key_variable: Some(odd), ..RawConfig::default() };
         assert!(read_key_source(&mut raw).is_err(), "not UTF-8");
         let long = KeyFile::new("long-key", &"x".repeat(5000), 0o600);
         assert!(source(&[("encrypt_key_file", long.path())], None).unwrap_err().contains("too long"));
