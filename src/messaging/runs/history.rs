@@ -60,8 +60,10 @@ impl History {
     pub fn restore(&mut self, stored: MemberHistory, keys: &[u32]) {
         self.own = stored;
         // A host that has lost its key has probably moved, and must not show the payloads of one cluster to another. The
-        // file stays until the next run, so a join that is undone loses nothing.
-        if self.own.key.is_some_and(|former| !keys.is_empty() && !keys.contains(&former)) {
+        // file stays until the next run, so a join that is undone loses nothing. An outdated file may only have missed a
+        // change of the key.
+        let is_current = self.own.storage != HistoryStorage::OutdatedFile;
+        if is_current && self.own.key.is_some_and(|former| !keys.is_empty() && !keys.contains(&former)) {
             self.own = MemberHistory { storage: HistoryStorage::OtherKey, ..MemberHistory::default() };
         }
         self.set_primary_key(keys.first().copied());

@@ -141,11 +141,17 @@ fn summarize_target(mentions: &[(&Text, Mention)], run: &RunState) -> Option<Tar
     Some(TargetSummary { name: mentions.first()?.0.clone(), state, has_entry: own.is_some(), is_drained })
 }
 
-/// What a target reports about its own job.
+/// Report of a target about its own job.
 #[derive(Clone, Copy)]
 struct OwnView<'a> {
     part: &'a TargetPart,
     is_running: bool,
+}
+
+/// Returns whether a target counts as a success only because of a reboot. It does not know the time limit of the run, so
+/// it takes any later reboot for its own.
+fn is_success_by_reboot(part: &TargetPart) -> bool {
+    part.reboot && !part.has_check && part.outcome.result == JobResult::Ok
 }
 
 fn decide_state(reported: Option<&JobOutcome>, own: Option<OwnView>, run: &RunState) -> TargetState {
@@ -158,6 +164,9 @@ fn decide_state(reported: Option<&JobOutcome>, own: Option<OwnView>, run: &RunSt
             TargetStep::Script => lost("the agent has stopped before the script had a result"),
             TargetStep::Reboot => lost("the script has ended, but the host has not rebooted"),
             TargetStep::Check => lost("the script has succeeded, but the check has no result"),
+            TargetStep::Done if reported.is_some() && is_success_by_reboot(own.part) => {
+                lost("the host has rebooted, but perhaps later and for another reason")
+            }
             TargetStep::Done => TargetState::Ended(own.part.outcome.clone()),
         },
         (Some(outcome), None) => TargetState::Ended(outcome.clone()),

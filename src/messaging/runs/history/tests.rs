@@ -240,6 +240,29 @@ fn entries_are_kept_through_a_change_of_the_key_but_not_through_a_move() {
 }
 
 #[test]
+fn entries_are_kept_if_a_full_disk_may_have_missed_a_change_of_the_key() {
+    let mut history = empty();
+    history.set_primary_key(Some(1));
+    accept(&mut history, RUN, JobOptions::default());
+    let stored = decode_file(&history.flush().unwrap()).unwrap();
+    let mut next = History::default();
+    next.restore(MemberHistory { storage: HistoryStorage::OutdatedFile, ..stored }, &[2]);
+    assert_eq!(ids(&next, &all_runs()), [RUN.0]);
+}
+
+#[test]
+fn later_reboot_does_not_turn_a_lost_target_into_a_success() {
+    let mut a = empty();
+    accept(&mut a, RUN, JobOptions { reboot: true, ..JobOptions::default() });
+    end(&mut a, RUN, JobOutcome::default());
+    let mut caller = empty();
+    begin(&mut caller, RUN, vec![name("a")]);
+    report(&mut caller, "a", JobResult::Lost.with_message(""));
+    let state = summarize(&[("a", &restart(a, 2)), ("caller", &caller)]).1;
+    assert!(state.starts_with("lost (the host has rebooted"), "{state}");
+}
+
+#[test]
 fn run_stops_with_its_agent_unless_it_is_resumed() {
     let mut caller = empty();
     begin(&mut caller, RUN, vec![name("a"), name("caller")]);
