@@ -13,6 +13,7 @@
 //! | `runner` | handles one call, and logs it |
 //! | `agents` | finds the running agents, and whether they are open to the network |
 //! | `permission` | decides who may call |
+//! | `processes` | reads `/proc` |
 //! | `program` | decides which files may run |
 //! | `supervision` | ends the program together with its caller |
 //!
@@ -24,6 +25,7 @@ mod caller;
 mod input;
 mod listener;
 mod permission;
+mod processes;
 mod program;
 mod protocol;
 mod runner;
@@ -50,7 +52,7 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
 const LISTEN: Flag<bool> = option(
     SettingKind::Switch,
     "--listen",
-    "Accept the calls of the agent's user until this command is stopped. Without systemd, the service runs it.",
+    "Accept the calls of the agent's user until /run/serf-root.sock is deleted or replaced. Without systemd, the service runs it.",
 )
 .into_flag();
 

@@ -190,6 +190,10 @@ fn program_and_its_children_end_with_the_caller() {
     host.wait_for("! pgrep -xf 'sleep 600'");
     host.run(&call_as("serf", "leave"));
     host.wait_for("! pgrep -xf 'sleep 600' && pgrep -xf 'sleep 601'");
+    // Like the supervisor of OpenRC, this daemon stays in the process group.
+    host.install("daemon", "sleep 602 > /dev/null 2>&1 &");
+    host.run(&call_as("serf", "daemon"));
+    host.run("pgrep -xf 'sleep 602'");
 }
 
 #[test]

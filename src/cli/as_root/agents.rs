@@ -1,6 +1,7 @@
 //! Finds the running agents of a user in `/proc`, and reads their exposure from the names of their threads.
 
 use super::permission::RunningAgent;
+use super::processes::list_ids;
 use super::protocol::SOCKET;
 use crate::config::Exposure;
 use crate::daemon::SCRIPT_THREAD;
@@ -42,15 +43,6 @@ fn may_reach_socket(pid: u32, socket: &Metadata) -> bool {
         Ok(seen) => seen.dev() == socket.dev() && seen.ino() == socket.ino(),
         Err(why) => why.kind() != io::ErrorKind::NotFound,
     }
-}
-
-/// Returns the ids of the processes or threads in a folder of `/proc`.
-fn list_ids(folder: &str) -> io::Result<Vec<u32>> {
-    let mut ids = Vec::new();
-    for entry in fs::read_dir(folder)? {
-        ids.extend(entry?.file_name().to_str().and_then(|name| name.parse::<u32>().ok()));
-    }
-    Ok(ids)
 }
 
 /// Returns an empty value if the process or the thread has ended since it was listed.

@@ -24,10 +24,11 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 use std::net::Shutdown;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::Stdio;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 /// Maximum time to wait for a socket that is missing or busy. It is shorter than the default timeout of the scripts of
@@ -103,12 +104,6 @@ fn start_own_runner() -> Result<UnixStream, Problem> {
 
 fn connect() -> Result<UnixStream, StartError> {
     UnixStream::connect(SOCKET).map_err(|why| match why.kind() {
-        // A new socket belongs to root for a moment.
-        io::ErrorKind::PermissionDenied
-            if std::fs::metadata(SOCKET).is_ok_and(|socket| socket.uid() == 0) =>
-        {
-            StartError::Unread(Problem::new(CallerRefusal::OtherUser))
-        }
         io::ErrorKind::PermissionDenied => StartError::Final(Problem::new(CallerRefusal::OtherUser)),
         io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => {
             StartError::Unread(explain_missing_listener())
@@ -191,8 +186,8 @@ fn attend_program(socket: &UnixStream, pipes: Vec<OwnedFd>) -> io::Result<Outcom
     if let Some(pipe) = pipes.next() {
         outputs.push(OutputCopy::new(pipe, io::stderr().as_fd())?);
     }
-    forward_stop_signals(socket.try_clone()?)?;
-    let input_error = start_input_copy(input, socket.try_clone()?)?;
+    let is_signalled = forward_stop_signals(socket.try_clone()?)?;
+    let input_error = start_input_copy(input, socket.try_clone()?, is_signalled)?;
     copy_outputs(socket, &mut outputs)?;
     let output_error = outputs.into_iter().find_map(|output| output.error);
     match Reply::receive(socket, &mut Vec::new()) {
@@ -204,15 +199,21 @@ fn attend_program(socket: &UnixStream, pipes: Vec<OwnedFd>) -> io::Result<Outcom
 }
 
 /// Makes a signal end the program instead of this process. The agent takes the exit of this process for the end of the
-/// script, and may then start another script that must not overlap with the program.
-fn forward_stop_signals(socket: UnixStream) -> io::Result<()> {
+/// script, and may then start another script that must not overlap with the program. Returns a flag that is set as soon as
+/// such a signal arrives.
+fn forward_stop_signals(socket: UnixStream) -> io::Result<Arc<AtomicBool>> {
     let signals: Vec<c_int> = STOP_SIGNALS.into_iter().filter(|signal| !is_ignored(*signal)).collect();
+    let is_signalled = Arc::new(AtomicBool::new(false));
     call_on_signal(&signals, move |signal| {
         let _ = socket.shutdown(Shutdown::Write);
         // The main thread exits meanwhile, unless its output or the runner is blocked.
         std::thread::sleep(TERM_GRACE + REAP_TIMEOUT);
         let _ = emulate_default_handler(signal);
-    })
+    })?;
+    for signal in signals {
+        signal_hook::flag::register(signal, Arc::clone(&is_signalled))?;
+    }
+    Ok(is_signalled)
 }
 
 /// Copy of a pipe from the program to a standard stream.

@@ -7,6 +7,7 @@ use std::fs::File;
 use std::io::{self, IsTerminal, Write};
 use std::net::Shutdown;
 use std::os::unix::net::UnixStream;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -22,20 +23,27 @@ pub(super) fn check_input() -> io::Result<()> {
     }
     match rustix::io::read(io::stdin(), &mut [0_u8; 0]) {
         Err(why @ (rustix::io::Errno::BADF | rustix::io::Errno::ISDIR)) => Err(why.into()),
-        // Some devices refuse only the empty buffer.
+        // Other errors prove nothing, because some devices refuse an empty buffer.
         Ok(_) | Err(_) => Ok(()),
     }
 }
 
 /// Starts the copy. After an error, it stores that error in the returned cell, and asks the runner to end the program.
-pub(super) fn start_input_copy(pipe: File, socket: UnixStream) -> io::Result<Arc<OnceLock<io::Error>>> {
+pub(super) fn start_input_copy(
+    pipe: File,
+    socket: UnixStream,
+    is_signalled: Arc<AtomicBool>,
+) -> io::Result<Arc<OnceLock<io::Error>>> {
     let error = Arc::new(OnceLock::new());
     let shared_error = Arc::clone(&error);
     spawn_named("serf-input", move || {
         if let Err(why) = copy_input(&pipe) {
             let _ = shared_error.set(why);
             let _ = socket.shutdown(Shutdown::Write);
-            // The pipe stays open until this process exits, because closing it would look like the end of the input.
+        }
+        // Ctrl-C also ends the writer of the input. The pipe then stays open until this process exits, because closing
+        // it would look like the end of a complete input.
+        if shared_error.get().is_some() || is_signalled.load(Ordering::SeqCst) {
             std::mem::forget(pipe);
         }
     })?;

@@ -1,26 +1,34 @@
 //! `serf as-root -listen`: does the work of systemd's socket unit on other hosts. It reads nothing from the callers.
+//!
+//! A listener lives as long as its socket has the path [`SOCKET`]. So each start of the service replaces the listener of
+//! an earlier user or installation, and deleting the file stops it. No service needs its process id.
 
+use super::processes::list_ids;
 use super::protocol::SOCKET;
 use super::runner::{log_call, spawn_runner};
 use super::supervision::catch_signals;
 use crate::model::{Context, Problem, problem};
 use crate::system::accounts::Accounts;
 use crate::system::children::reset_inherited_files_and_signals;
-use rustix::event::{PollFd, PollFlags, poll};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::Mode;
 use signal_hook::consts::{SIGHUP, SIGUSR1};
-use std::io;
+use std::os::fd::RawFd;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::{UnixListener, UnixStream};
+use std::path::Path;
 use std::process::{Child, Stdio};
+use std::{fs, io};
 
 /// Maximum number of calls that run at the same time. `serf-root.socket` has the same limit.
 pub(super) const MAX_PARALLEL_CALLS: usize = 64;
 
-/// Starts a runner for each call of `user`. Running calls outlive this process.
-///
-/// Returns at once if another process already does that, so that a service can run the command at each start.
+/// Interval at which an idle listener checks that it still has the path.
+const PATH_CHECK_INTERVAL: Timespec = Timespec { tv_sec: 2, tv_nsec: 0 };
+
+/// Starts a runner for each call of `user`, until the socket is deleted or replaced. Running calls outlive this process.
 pub(super) fn listen(user: &str) -> Result<(), Problem> {
+    close_inherited_files();
     let Some((uid, _)) = Accounts::read().ids(user) else {
         return Err(problem!(
             "The user '{user}' is not in /etc/passwd. Set -user to the user that runs the agent."
@@ -28,10 +36,8 @@ pub(super) fn listen(user: &str) -> Result<(), Problem> {
     };
     // The path is looked up once, because it later leads to the new program of an upgrade.
     let own_program = std::env::current_exe().context("Error finding this program in /proc")?;
-    if UnixStream::connect(SOCKET).is_ok()
-        && std::fs::metadata(SOCKET).is_ok_and(|socket| socket.uid() == uid)
-    {
-        return Ok(());
+    if Path::new("/run/systemd/system").exists() && UnixStream::connect(SOCKET).is_ok() {
+        return Err(problem!("{SOCKET} is in use. Under systemd, serf-root.socket accepts the calls."));
     }
     // Leave the terminal and the folder of the script that has started this process in the background. Signals that are
     // meant for the agent, as by `killall -HUP serf`, must not end it either.
@@ -39,18 +45,22 @@ pub(super) fn listen(user: &str) -> Result<(), Problem> {
     let _ = std::env::set_current_dir("/");
     reset_inherited_files_and_signals(|signal| [SIGHUP, SIGUSR1].contains(&signal));
     let mut signals = catch_signals(&[]).context("Error handling signals")?;
-    let listener = bind_socket(uid).map_err(|why| problem!("Error listening at {SOCKET}: {why}"))?;
+    let socket = BoundSocket::replace(uid).map_err(|why| problem!("Error listening at {SOCKET}: {why}"))?;
     let mut runners: Vec<Child> = Vec::new();
     loop {
         let mut polled =
-            [PollFd::new(&listener, PollFlags::IN), PollFd::new(signals.get_read(), PollFlags::IN)];
-        rustix::io::retry_on_intr(|| poll(&mut polled, None)).context("Error waiting for calls")?;
+            [PollFd::new(&socket.listener, PollFlags::IN), PollFd::new(signals.get_read(), PollFlags::IN)];
+        rustix::io::retry_on_intr(|| poll(&mut polled, Some(&PATH_CHECK_INTERVAL)))
+            .context("Error waiting for calls")?;
         signals.pending().count();
         runners.retain_mut(|runner| matches!(runner.try_wait(), Ok(None)));
-        let connection = match listener.accept() {
+        let connection = match socket.listener.accept() {
             Ok((connection, _)) => connection,
-            Err(why) if why.kind() == io::ErrorKind::WouldBlock => continue,
-            Err(why) => return Err(problem!("Error accepting a call: {why}")),
+            Err(why) if why.kind() != io::ErrorKind::WouldBlock => {
+                return Err(problem!("Error accepting a call: {why}"));
+            }
+            Err(_) if socket.has_path() => continue,
+            Err(_) => return Ok(()),
         };
         let started = if runners.len() < MAX_PARALLEL_CALLS {
             spawn_runner(&own_program, connection, Stdio::inherit())
@@ -66,14 +76,38 @@ pub(super) fn listen(user: &str) -> Result<(), Problem> {
     }
 }
 
-/// Creates the socket, which only its owner and root can open. Replaces the file of a listener that has ended.
-fn bind_socket(owner: u32) -> io::Result<UnixListener> {
-    if UnixStream::connect(SOCKET).is_err_and(|why| why.kind() == io::ErrorKind::ConnectionRefused) {
-        std::fs::remove_file(SOCKET)?;
+/// Closes all files except the standard streams, because the script that has started the service may have passed on a
+/// lock. Call this before anything is opened.
+fn close_inherited_files() {
+    for file in list_ids("/proc/self/fd").unwrap_or_default() {
+        if let Ok(file @ 3..) = RawFd::try_from(file) {
+            // This fails for the file with which the list was read.
+            let _ = nix::unistd::close(file);
+        }
     }
-    rustix::process::umask(Mode::XUSR | Mode::RWXG | Mode::RWXO);
-    let listener = UnixListener::bind(SOCKET)?;
-    std::os::unix::fs::lchown(SOCKET, Some(owner), None)?;
-    listener.set_nonblocking(true)?;
-    Ok(listener)
+}
+
+struct BoundSocket {
+    listener: UnixListener,
+    inode: u64,
+}
+
+impl BoundSocket {
+    /// Creates a socket that only its owner and root can open, and puts it at the path in one step.
+    fn replace(owner: u32) -> io::Result<BoundSocket> {
+        let temporary = format!("{SOCKET}.{}", std::process::id());
+        // A killed process with the same id may have left the file.
+        let _ = fs::remove_file(&temporary);
+        rustix::process::umask(Mode::XUSR | Mode::RWXG | Mode::RWXO);
+        let listener = UnixListener::bind(&temporary)?;
+        listener.set_nonblocking(true)?;
+        std::os::unix::fs::lchown(&temporary, Some(owner), None)?;
+        let inode = fs::symlink_metadata(&temporary)?.ino();
+        fs::rename(&temporary, SOCKET)?;
+        Ok(BoundSocket { listener, inode })
+    }
+
+    fn has_path(&self) -> bool {
+        fs::symlink_metadata(SOCKET).is_ok_and(|file| file.ino() == self.inode)
+    }
 }

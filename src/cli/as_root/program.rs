@@ -14,6 +14,8 @@ const FOLDER: &str = "/etc/serf/root";
 const MAX_NAME_LEN: usize = 64;
 /// Maximum number of links on the way to a program, as in Linux.
 const MAX_LINKS: usize = 40;
+/// Maximum length of a chain of scripts that name each other after `#!`. Linux refuses a longer one.
+const MAX_INTERPRETERS: usize = 5;
 /// Maximum length of the line `#!` in bytes, as in Linux.
 const MAX_FIRST_LINE_LEN: usize = 256;
 
@@ -47,9 +49,14 @@ impl ProgramName {
 /// Returns the path of a program without links, if only root controls the program and its interpreter.
 pub(super) fn find_trusted_program(name: &ProgramName) -> Result<PathBuf, Problem> {
     let file = find_trusted_file(&name.path())?;
-    if let Some(interpreter) = read_interpreter(&file).map_err(|why| explain_read_error(&file, &why))? {
-        find_trusted_file(&interpreter).map_err(|why| {
-            problem!("The first line of {} names an unusable interpreter: {why}", file.display())
+    let mut script = file.clone();
+    for _ in 0..MAX_INTERPRETERS {
+        let Some(interpreter) = read_interpreter(&script).map_err(|why| explain_read_error(&script, &why))?
+        else {
+            break;
+        };
+        script = find_trusted_file(&interpreter).map_err(|why| {
+            problem!("The first line of {} names an unusable interpreter: {why}", script.display())
         })?;
     }
     Ok(file)

@@ -14,6 +14,7 @@ use crate::system::shell::SHELL;
 use crate::system::socket_owner::unix_peer;
 use rustix::fs::Mode;
 use rustix::io::Errno;
+use std::fs::File;
 use std::io::{self, Write};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
@@ -48,7 +49,7 @@ pub(super) fn serve() -> Result<(), Problem> {
         UnixStream::from(io::stdin().as_fd().try_clone_to_owned().context("Error reading the call")?);
     socket.local_addr().context("With -serve, standard input has to be a Unix socket")?;
     let mut signals = catch_signals(&STOP_SIGNALS).context("Error handling signals")?;
-    // A listener that starts connects only to see whether another one runs.
+    // `-listen` connects only to see whether systemd listens.
     if read_caller_state(&socket) == CallerState::Gone {
         return Ok(());
     }
@@ -68,8 +69,10 @@ pub(super) fn serve() -> Result<(), Problem> {
         // Without its pipes, the program must not go on. The supervision treats the caller as gone.
         let _ = socket.shutdown(std::net::Shutdown::Both);
     }
-    drop(pipes);
-    let ending = supervise(program, &socket, &mut signals).context("Error waiting for the program")?;
+    let outputs: Vec<u64> =
+        pipes.into_iter().skip(1).filter_map(|pipe| Some(File::from(pipe).metadata().ok()?.ino())).collect();
+    let ending =
+        supervise(program, &outputs, &socket, &mut signals).context("Error waiting for the program")?;
     deputy.dismiss();
     let path = name.path();
     log_call(&match ending {

@@ -3,9 +3,12 @@
 //! | event | what happens to the process group |
 //! | --- | --- |
 //! | the caller asks for the end, or the runner receives a signal | SIGTERM, and SIGKILL after [`TERM_GRACE`] |
-//! | the program exits | SIGKILL after [`TERM_GRACE`], in which a daemon that it has started can leave the group |
+//! | the program exits | SIGKILL after [`TERM_GRACE`], if a child still has the output of the call |
 //! | the caller is gone, or the runner is killed | SIGKILL |
+//!
+//! A child that has given up the output is a daemon. Some daemons stay in the group, such as the supervisor of OpenRC.
 
+use super::processes::has_writer;
 use super::protocol::Ending;
 use crate::system::shell::{SHELL, TERM_GRACE};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -83,9 +86,11 @@ impl Deputy {
     }
 }
 
-/// Waits until the program, which leads a process group, and the rest of that group have ended.
+/// Waits until the program, which leads a process group, and the rest of that group have ended. `outputs` has the
+/// inodes of the pipes for its output.
 pub(super) fn supervise(
     mut program: Child,
+    outputs: &[u64],
     socket: &UnixStream,
     signals: &mut Signals,
 ) -> io::Result<Ending> {
@@ -93,6 +98,7 @@ pub(super) fn supervise(
     // Sending a signal fails only if no process is left.
     let send = |signal| kill_process_group(group, signal).unwrap_or_default();
     let mut kill_at = None;
+    let mut is_end_requested = false;
     loop {
         let is_signalled = signals.pending().filter(|signal| *signal != SIGCHLD).count() > 0;
         let has_exited = !matches!(program.try_wait(), Ok(None));
@@ -101,11 +107,13 @@ pub(super) fn supervise(
             break;
         }
         let caller = read_caller_state(socket);
+        is_end_requested |= is_signalled || caller != CallerState::Waiting;
         if caller == CallerState::Gone || kill_at.is_some_and(|time| Instant::now() >= time) {
-            send(Signal::KILL);
+            if is_end_requested || has_writer(outputs) {
+                send(Signal::KILL);
+            }
             break;
         }
-        let is_end_requested = is_signalled || caller == CallerState::AsksForEnd;
         if kill_at.is_none() && (is_end_requested || has_exited) {
             kill_at = Some(Instant::now() + TERM_GRACE);
             if is_end_requested {

@@ -3,13 +3,19 @@
 use super::{Host, call_as};
 use crate::harness::peers::tool;
 
-#[test]
-fn init_script_runs_the_listener_for_the_first_and_the_last_script() {
-    let Some(host) = tool("start-stop-daemon").and_then(|_| Host::boot()) else { return };
+/// Boots a host that has the init script of the packages as `/etc/service`.
+fn boot_with_init_script() -> Option<Host> {
+    let host = tool("start-stop-daemon").and_then(|_| Host::boot())?;
     let script = include_str!("../../../scripts/packaging/serf.init").replace("@BIN@", "/usr/local/bin");
     host.machine.write("etc/service", &script);
     host.run("sed -i '/^_\\?serf:/d' /etc/group; sed -i '/^_serf:/d' /etc/passwd; echo serf:x:64990: >> /etc/group");
     host.run("rm -f /etc/default/serf");
+    Some(host)
+}
+
+#[test]
+fn init_script_runs_the_listener_for_the_first_and_the_last_script() {
+    let Some(host) = boot_with_init_script() else { return };
     host.install("start", "touch /run/leading");
     host.install("stop", "rm -f /run/leading; touch /run/stopped");
     host.configure(
@@ -18,13 +24,31 @@ fn init_script_runs_the_listener_for_the_first_and_the_last_script() {
     );
     host.run("env --default-signal sh /etc/service start");
     host.wait_for("ls /run/stopped /run/leading");
-    assert_eq!(host.outcome("serf as-root -listen"), "0||", "a second listener is no error");
+    // A second start replaces the listener, even a frozen one, and keeps no lock of its caller.
+    host.run("old=$(pgrep -f '^/usr/local/bin/serf as-root -listen'); kill -STOP $old; echo $old > /run/old");
+    host.run("flock /run/job sh /etc/service start");
+    host.wait_for("flock -n /run/job true");
+    host.wait_for(&format!("timeout 1 {}", call_as("serf", "start")));
+    host.run("kill -CONT $(cat /run/old)");
+    host.wait_for("! grep -q as-root /proc/$(cat /run/old)/cmdline");
     host.run("sh /etc/service stop; [ ! -e /run/leading ]");
     host.wait_for("! pgrep -f '^/usr/local/bin/serf as-root'");
 }
 
 mod release {
     use super::*;
+
+    #[test]
+    fn init_script_finishes_a_restart_that_a_handler_has_begun() {
+        let Some(host) = boot_with_init_script() else { return };
+        host.install("restart", "env --default-signal sh /etc/service restart");
+        host.configure("handler", r#"{"event_handlers": ["query:restart=serf as-root restart"]}"#);
+        host.run("env --default-signal sh /etc/service start");
+        host.wait_for("serf members");
+        // The agent may stop before the query has ended.
+        host.run("cp /run/serf.pid /run/old; serf query -timeout=1s restart || true");
+        host.wait_for("[ -s /run/serf.pid ] && ! cmp /run/serf.pid /run/old && serf members");
+    }
 
     #[test]
     fn caller_waits_for_the_listener_for_a_limited_time() {
