@@ -42,5 +42,5 @@ pub(crate) use net::bind::{AddressNeeded, Endpoints, missing_address_error};
 pub(crate) use net::host::Host;
 pub(crate) use net::resolve::{look_up_host, resolve_addr};
 pub(crate) use running::RunningMember;
-pub(crate) use snapshot::is_snapshot_in_use;
+pub(crate) use snapshot::{find_snapshot_holder, is_snapshot_in_use, open_if_locked};
 pub(crate) use start::{PreparedMember, check_config};

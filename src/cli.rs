@@ -9,7 +9,7 @@
 //! | `help`, `man` | `help WORD` prints a command's help or a topic of the manual; `help -man PAGE` prints a manual page |
 //! | `usage` | formats the help of a command |
 //! | `connection` | connects client commands to an agent |
-//! | `service_access` | checks that the service can read its files |
+//! | `service_access` | checks that the service can use its files and ports |
 //! | `payload` | reads the payload of events and queries |
 //! | `interrupt` | signal handling of commands that wait |
 //! | `console` | standard output and standard error, and how commands fail |

@@ -21,7 +21,7 @@ mod sender;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use lock::is_snapshot_in_use;
+pub(crate) use lock::{find_snapshot_holder, is_snapshot_in_use, open_if_locked};
 pub(crate) use sender::SnapshotSender;
 
 use super::table::SharedTable;

@@ -1,7 +1,7 @@
 //! `serf agent`: loads the configuration and runs the agent.
 
 use super::console::{Console, Failure};
-use super::service_access::check_service_can_read;
+use super::service_access::check_service_access;
 use crate::config::options::CHECK_CONFIG;
 use crate::config::{AgentConfig, Flags, LoadedConfig, sanitize_message};
 use std::process::ExitCode;
@@ -21,7 +21,7 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
         let mut warnings = Vec::new();
         let result = crate::daemon::check_config(&config, |warning| warnings.push(warning));
         result.map_err(|e| Failure::Message(format!("{error}{e}")))?;
-        check_service_can_read(&config, &sources).map_err(|e| Failure::Message(format!("{error}{e}")))?;
+        check_service_access(&config, &sources).map_err(|e| Failure::Message(format!("{error}{e}")))?;
         warnings.iter().try_for_each(|warning| console.print_line(format!("{warn}Warning: {warning}")))?;
         if flags.num_given() == 1 {
             console.print_error_line("No file was checked. Add -config-dir or -config-file to check one.");

@@ -1,20 +1,25 @@
-//! Checks that the user of the service can read the files of a configuration. Root reads all files, so a configuration
-//! that is valid for root can still keep the service from starting.
+//! Checks that the user of the service can use the files and the ports of a configuration. Root can use all, so a
+//! configuration that is valid for root can still keep the service from starting.
 
-use crate::agent::is_snapshot_in_use;
-use crate::config::{AgentConfig, ConfigSources, StoredFiles};
+use crate::agent::find_snapshot_holder;
+use crate::config::{AgentConfig, BesideSnapshot, ConfigSources, StoredFiles};
 use crate::model::{Problem, problem};
 use crate::system::accounts::Accounts;
-use crate::system::privileges::is_root;
-use crate::system::service::{self, CONFIG_FOLDER};
+use crate::system::atomic_file::resolve_symlinks;
+use crate::system::privileges::{Capability, ProcessRights, is_root};
+use crate::system::service::{self, CONFIG_FOLDER, WORKING_FOLDER};
 use crate::system::shell::SHELL;
+use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Fails with the names of the files that the service cannot read. Only root can find that out.
-pub(super) fn check_service_can_read(config: &AgentConfig, sources: &ConfigSources) -> Result<(), Problem> {
+/// Lowest port that needs no capability, if the kernel has no setting for it.
+const DEFAULT_FIRST_FREE_PORT: u16 = 1024;
+
+/// Fails with the names of the files that the service cannot read, or has to write and cannot. Only root can find that out.
+pub(super) fn check_service_access(config: &AgentConfig, sources: &ConfigSources) -> Result<(), Problem> {
     // Files elsewhere are probably not meant for the service.
     let is_for_service = sources.files().iter().any(|file| file.starts_with(CONFIG_FOLDER));
     if !is_for_service || !is_root() || !service::exists() {
@@ -25,17 +30,55 @@ pub(super) fn check_service_can_read(config: &AgentConfig, sources: &ConfigSourc
     let mut paths = vec![PathBuf::from(CONFIG_FOLDER)];
     paths.extend_from_slice(sources.files());
     paths.extend(StoredFiles::from_config(config).configured_paths());
-    paths.retain(|path| path.exists() && user.is_refused(path));
-    if paths.is_empty() {
-        return Ok(());
+    let snapshot = config.snapshot_path.as_ref().map(|path| Path::new(WORKING_FOLDER).join(path));
+    paths.extend(snapshot.as_deref().map(|path| BesideSnapshot::HISTORY.path(path)));
+    let name = accounts.user_name(user.uid);
+    paths.retain(|path| path.exists() && user.is_refused("-r", path));
+    if !paths.is_empty() {
+        let names: Vec<String> = paths.iter().map(|path| format!("'{}'", path.display())).collect();
+        return Err(problem!(
+            "The service runs as '{name}', who cannot read {}, so the agent would not start, or would lose what it has \
+             stored. Give that user access with chown or chmod.",
+            names.join(", ")
+        ));
     }
-    let names: Vec<String> = paths.iter().map(|path| format!("'{}'", path.display())).collect();
-    let user = accounts.user_name(user.uid);
-    Err(problem!(
-        "The service runs as '{user}', who cannot read {}, so the agent would not start. Give that user access with \
-         chown or chmod.",
-        names.join(", ")
-    ))
+    // An agent also works with a keyring and a tags file that it can only read.
+    match snapshot.and_then(|path| user.find_write_obstacle(&path)) {
+        Some(path) => Err(problem!(
+            "The service runs as '{name}', who cannot write to '{}', so the agent would not start. Give that user \
+             access with chown or chmod.",
+            path.display()
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Returns whether the port needs `CAP_NET_BIND_SERVICE`, and nothing shows that the service has it.
+/// `running_snapshot` is the snapshot that the running agent reports.
+pub(super) fn is_port_denied(port: u16, config: &AgentConfig, running_snapshot: Option<&Path>) -> bool {
+    let setting = fs::read_to_string("/proc/sys/net/ipv4/ip_unprivileged_port_start").unwrap_or_default();
+    if !(1..setting.trim().parse().unwrap_or(DEFAULT_FIRST_FREE_PORT)).contains(&port) || !service::exists() {
+        return false;
+    }
+    let is_granted = running_snapshot
+        .and_then(read_agent_rights)
+        .is_some_and(|rights| rights.has(&Capability::NET_BIND_SERVICE))
+        || read_property("AmbientCapabilities").is_some_and(|names| names.contains("cap_net_bind_service"));
+    !is_granted && ServiceUser::find(config, &Accounts::read()).is_some()
+}
+
+/// Returns a setting of the service, if systemd manages it.
+fn read_property(name: &str) -> Option<String> {
+    let show = || service::systemctl(&["show", "--value", "--property", name, "serf.service"]).ok();
+    service::is_installed().then(show)?
+}
+
+fn read_agent_rights(snapshot: &Path) -> Option<ProcessRights> {
+    ProcessRights::read(&find_snapshot_holder(snapshot)?.to_string())
+}
+
+fn read_owner(path: &Path) -> Option<u32> {
+    path.metadata().ok().map(|metadata| metadata.uid())
 }
 
 struct ServiceUser {
@@ -46,13 +89,11 @@ struct ServiceUser {
 impl ServiceUser {
     /// Returns `None` if the service runs as root, or as a user that is not in `/etc/passwd`.
     fn find(config: &AgentConfig, accounts: &Accounts) -> Option<ServiceUser> {
-        let property =
-            |name| service::systemctl(&["show", "--value", "--property", name, "serf.service"]).ok();
         let name;
         let group_names;
         if service::is_installed() {
-            name = property("User")?;
-            group_names = property("Group")? + &property("SupplementaryGroups")?;
+            name = read_property("User")?;
+            group_names = read_property("Group")? + &read_property("SupplementaryGroups")?;
         } else {
             name = find_user_by_files(config).map_or(service::USER.into(), |uid| uid.to_string());
             // The other service files of the packages set this group.
@@ -66,22 +107,41 @@ impl ServiceUser {
         Some(ServiceUser { uid, groups })
     }
 
-    /// Returns whether a process of this user has found the file unreadable. Such a process also takes the folders and
+    /// Returns the file, or the folder in which it would be created, if this user cannot write to it. A missing folder
+    /// is no obstacle, because the service may create it.
+    fn find_write_obstacle(&self, file: &Path) -> Option<PathBuf> {
+        let file = resolve_symlinks(file);
+        let path = if file.exists() { &file } else { file.parent()? };
+        let is_obstacle = path.exists() && self.is_refused("-w", path) && !self.gets_at_start(path);
+        is_obstacle.then(|| path.to_path_buf())
+    }
+
+    /// Returns whether the path is in a state folder that the service has yet to give to this user.
+    fn gets_at_start(&self, path: &Path) -> bool {
+        let names = read_property("StateDirectory").unwrap_or_default();
+        let folders = names.split_whitespace().map(|name| Path::new("/var/lib").join(name));
+        folders
+            .chain([service::state_folder().to_path_buf()])
+            .any(|folder| path.starts_with(&folder) && read_owner(&folder) != Some(self.uid))
+    }
+
+    /// Returns whether `test` with this option has failed in a process of this user. Such a process also takes the folders and
     /// access control lists into account. `Command` can give it only one group, so each group gets its own attempt.
-    fn is_refused(&self, path: &Path) -> bool {
+    fn is_refused(&self, option: &str, path: &Path) -> bool {
         self.groups.iter().all(|gid| {
             let mut test = Command::new(SHELL);
-            test.args(["-c", "test -r \"$0\""]).arg(path).uid(self.uid).gid(*gid);
+            test.args(["-c", "test \"$@\"", "test", option]).arg(path).uid(self.uid).gid(*gid);
             test.status().is_ok_and(|status| !status.success())
         })
     }
 }
 
-/// Returns the user of a service whose manager cannot be asked. A running agent owns its snapshot, and the service
-/// files give the state folder to their user.
+/// Returns the user of a service whose manager cannot be asked. The lock on the snapshot names the running agent, and
+/// the service files give the state folder to their user.
 fn find_user_by_files(config: &AgentConfig) -> Option<u32> {
-    let owner = |path: &Path| path.metadata().ok().map(|metadata| metadata.uid());
-    let snapshot = config.snapshot_path.as_deref().filter(|path| is_snapshot_in_use(path));
+    let agent = config.snapshot_path.as_deref().and_then(read_agent_rights);
+    // `snapshot_path` can have changed since the start of the agent.
+    let agent = agent.or_else(|| read_agent_rights(&service::state_folder().join("snapshot")));
     // The folder belongs to root until the service first starts.
-    snapshot.and_then(owner).or_else(|| owner(service::state_folder()).filter(|uid| *uid != 0))
+    agent.map(|rights| rights.uid).or_else(|| read_owner(service::state_folder()).filter(|uid| *uid != 0))
 }

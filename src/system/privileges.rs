@@ -14,8 +14,31 @@ pub(crate) struct Capability {
 impl Capability {
     const CHOWN: Capability = Capability { name: "cap_chown", number: 0 };
     const DAC_OVERRIDE: Capability = Capability { name: "cap_dac_override", number: 1 };
+    pub(crate) const NET_BIND_SERVICE: Capability = Capability { name: "cap_net_bind_service", number: 10 };
     pub(crate) const NET_ADMIN: Capability = Capability { name: "cap_net_admin", number: 12 };
     pub(crate) const NET_RAW: Capability = Capability { name: "cap_net_raw", number: 13 };
+}
+
+/// User and capabilities that are in effect for a process.
+pub(crate) struct ProcessRights {
+    pub(crate) uid: u32,
+    capabilities: u64,
+}
+
+impl ProcessRights {
+    /// `process` is the name of a folder in `/proc`.
+    pub(crate) fn read(process: &str) -> Option<ProcessRights> {
+        let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
+        let field = |name: &str| status.lines().find_map(|line| line.strip_prefix(name));
+        Some(ProcessRights {
+            uid: field("Uid:")?.split_whitespace().nth(1)?.parse().ok()?,
+            capabilities: u64::from_str_radix(field("CapEff:")?.trim(), 16).ok()?,
+        })
+    }
+
+    pub(crate) fn has(&self, capability: &Capability) -> bool {
+        self.capabilities & (1 << capability.number) != 0
+    }
 }
 
 pub(crate) fn is_root() -> bool {
@@ -25,10 +48,8 @@ pub(crate) fn is_root() -> bool {
 /// Returns a sentence that names those of the capabilities that this process lacks although it runs as root. Returns
 /// `None` for other users, and if none is known to be missing.
 pub(crate) fn describe_what_root_lacks(needed: &[Capability]) -> Option<String> {
-    let status = fs::read_to_string("/proc/self/status").ok().filter(|_| is_root())?;
-    let effective = status.lines().find_map(|line| line.strip_prefix("CapEff:"))?;
-    let effective = u64::from_str_radix(effective.trim(), 16).ok()?;
-    let missing = needed.iter().filter(|capability| effective & (1 << capability.number) == 0);
+    let rights = ProcessRights::read("self").filter(|_| is_root())?;
+    let missing = needed.iter().filter(|capability| !rights.has(capability));
     let names: Vec<String> = missing.map(|capability| capability.name.to_ascii_uppercase()).collect();
     let names = Some(names.join(" and ")).filter(|names| !names.is_empty())?;
     Some(format!("This command runs as root, but without {names}. In a container, use --cap-add."))

@@ -68,10 +68,24 @@ pub(super) fn acquire(snapshot: &Path, owner: &str) -> io::Result<Option<File>> 
 
 /// Returns whether an agent holds the lock on this snapshot. Creates no file.
 pub(crate) fn is_snapshot_in_use(snapshot: &Path) -> bool {
-    let path = BesideSnapshot::LOCK.path(&atomic_file::resolve_symlinks(snapshot));
+    open_held_lock(snapshot).is_some()
+}
+
+/// Returns the process id of the agent that holds the lock on this snapshot.
+pub(crate) fn find_snapshot_holder(snapshot: &Path) -> Option<u32> {
+    let owner = read_lock_owner(&mut open_held_lock(snapshot)?);
+    owner.rsplit_once("(process ")?.1.strip_suffix(')')?.parse().ok()
+}
+
+fn open_held_lock(snapshot: &Path) -> Option<File> {
+    open_if_locked(&BesideSnapshot::LOCK.path(&atomic_file::resolve_symlinks(snapshot)))
+}
+
+/// Opens a file for reading if another process holds an exclusive lock on it. Follows no link.
+pub(crate) fn open_if_locked(path: &Path) -> Option<File> {
     let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-    rustix::fs::open(&path, flags, Mode::empty())
-        .is_ok_and(|file| flock(&file, FlockOperation::NonBlockingLockShared) == Err(Errno::WOULDBLOCK))
+    let file = rustix::fs::open(path, flags, Mode::empty()).ok()?;
+    (flock(&file, FlockOperation::NonBlockingLockShared) == Err(Errno::WOULDBLOCK)).then(|| file.into())
 }
 
 fn open_lock_file(path: &Path) -> io::Result<File> {

@@ -1,10 +1,11 @@
 //! Reads the facts about this host: its configuration, its files, its addresses, and the state of its agent.
 
 use super::address::{HostAddress, HostNetwork, Route, announced_address, is_other_host};
+use super::restart::POLL_INTERVAL;
 use super::settings::{OWN_FILE, OwnSettings};
-use crate::agent::{Host, KeyringStore};
+use crate::agent::{Host, KeyringStore, is_snapshot_in_use};
 use crate::cli::connection::has_no_listener;
-use crate::cli::service_access::check_service_can_read;
+use crate::cli::service_access::check_service_access;
 use crate::config::{AgentConfig, Flags, KeySource, LoadedConfig, SettingsChecksum, StoredFiles};
 use crate::model::{Context, NodeName, Problem, Status, problem};
 use crate::node::snapshot::{Line, MemberParser};
@@ -16,6 +17,10 @@ use crate::wire::seal::Keyring;
 use std::fs;
 use std::net::{SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+/// Maximum time for which an agent that starts or exits is expected to hold its snapshot without listening.
+const TRANSITION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// State of this host before `serf init` changes it.
 pub(super) struct InitFacts {
@@ -45,9 +50,25 @@ impl InitFacts {
     /// Reads the facts. `seeds` are those of the token, if there is one.
     pub(super) fn collect(seeds: &[SocketAddr]) -> Result<InitFacts, Problem> {
         let LoadedConfig { config, sources, .. } = load_config_with_sources()?;
-        check_service_can_read(&config, &sources)?;
-        let agent = find_agent(&config)?;
+        check_service_access(&config, &sources)?;
         let own_file = fs::read(OWN_FILE).ok();
+        let former_peers = PeerHistory::read(&config).former;
+        let agent = match AgentState::find(&config) {
+            AgentState::Answering(agent) => Some(*agent),
+            AgentState::Absent => None,
+            // The agent of a new installation has no cluster to lose.
+            AgentState::Silent(why)
+                if has_no_listener(&why) && own_file.is_none() && former_peers.is_empty() =>
+            {
+                None
+            }
+            AgentState::Silent(why) => {
+                return Err(problem!(
+                    "Error asking the running agent: {why}. Without its answer, a restart cannot be checked. If you have \
+                     changed 'rpc_addr' or 'rpc_auth', take that back, or restart or stop the agent yourself first."
+                ));
+            }
+        };
         let own_settings = match &own_file {
             Some(content) => OwnSettings::parse(content).context(format_args!("Error in {OWN_FILE}"))?,
             None => OwnSettings::default(),
@@ -57,7 +78,7 @@ impl InitFacts {
             keys: read_stored_keys(&config.keys, state_folder)?,
             has_key_variable: has_key_variable(),
             settings_checksum: sources.checksum,
-            former_peers: PeerHistory::read(&config).former,
+            former_peers,
             network: HostNetwork { addresses: read_addresses(), route: find_route(seeds) },
             config,
             own_file,
@@ -247,14 +268,38 @@ pub(super) fn ask_agent(config: &AgentConfig) -> Result<RunningAgent, ClientErro
     Ok(RunningAgent { info, members })
 }
 
-/// Returns `None` if no agent is running. An agent that cannot be asked is an error, because its state is unknown.
-fn find_agent(config: &AgentConfig) -> Result<Option<RunningAgent>, Problem> {
-    if connect(config).is_err_and(|why| has_no_listener(&why)) {
-        return Ok(None);
+/// Whether an agent runs on this host.
+pub(super) enum AgentState {
+    Answering(Box<RunningAgent>),
+    /// Nothing listens at `rpc_addr`, and no agent holds the snapshot.
+    Absent,
+    /// An agent is running, but cannot be asked, for example because `rpc_addr` or `rpc_auth` has changed.
+    Silent(ClientError),
+}
+
+impl AgentState {
+    pub(super) fn find(config: &AgentConfig) -> AgentState {
+        let start = Instant::now();
+        loop {
+            match ask_agent(config) {
+                Ok(agent) => return AgentState::Answering(Box::new(agent)),
+                Err(why) if !has_no_listener(&why) => return AgentState::Silent(why),
+                Err(_) if !holds_snapshot(config) => return AgentState::Absent,
+                Err(why) if start.elapsed() > TRANSITION_TIMEOUT => return AgentState::Silent(why),
+                Err(_) => std::thread::sleep(POLL_INTERVAL),
+            }
+        }
     }
-    ask_agent(config)
-        .map(Some)
-        .map_err(|why| problem!("Error asking the running agent: {why}. Restart or stop it first."))
+
+    pub(super) fn answering(&self) -> Option<&RunningAgent> {
+        if let AgentState::Answering(agent) = self { Some(agent) } else { None }
+    }
+}
+
+/// Returns whether an agent holds the configured snapshot, or the default one, since the setting can have changed.
+pub(super) fn holds_snapshot(config: &AgentConfig) -> bool {
+    config.snapshot_path.as_deref().is_some_and(is_snapshot_in_use)
+        || is_snapshot_in_use(&default_snapshot(service::state_folder()))
 }
 
 #[cfg(test)]

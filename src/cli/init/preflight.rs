@@ -6,6 +6,7 @@ use super::decision::Action;
 use super::exclusion::{Refusal, find_refusal};
 use super::host::{InitFacts, RunningAgent};
 use super::plan::Plan;
+use crate::cli::service_access::is_port_denied;
 use crate::config::AgentConfig;
 use crate::model::{Problem, problem};
 use crate::newcomer::RefusalReason;
@@ -19,6 +20,7 @@ pub(super) fn check_agent_would_return(facts: &InitFacts, plan: &Plan) -> Result
         crate::daemon::check_config(&facts.config, drop).map_err(Problem::new)?;
     }
     check_listeners(&facts.config, agent)?;
+    check_new_ports_are_allowed(&facts.config, plan, agent)?;
     if plan.action == Action::Repeat { check_members_accept(&facts.config, agent) } else { Ok(()) }
 }
 
@@ -38,6 +40,25 @@ fn check_listeners(config: &AgentConfig, agent: &RunningAgent) -> Result<(), Pro
         let udp_error = UdpSocket::bind(addr).err().filter(|_| Some(addr) == config.dns_addr);
         if TcpListener::bind(addr).err().or(udp_error).is_some_and(|why| why.kind() == ErrorKind::AddrInUse) {
             return Err(refuse("which another program uses"));
+        }
+    }
+    Ok(())
+}
+
+/// Checks that the user of the service may listen on the ports that the running agent does not have.
+fn check_new_ports_are_allowed(
+    config: &AgentConfig,
+    plan: &Plan,
+    agent: &RunningAgent,
+) -> Result<(), Problem> {
+    let Some(startup) = agent.info.startup() else { return Ok(()) };
+    for (key, addr) in config.listeners().into_iter().chain([("bind", plan.bind)]) {
+        let port = addr.port();
+        if !startup.ports.contains(&port) && is_port_denied(port, config, startup.files.snapshot.as_deref()) {
+            return Err(problem!(
+                "The agent would not start again: '{key}' is {addr}, and that port needs CAP_NET_BIND_SERVICE. Choose \
+                 another port, or give the service that capability ('serf help dns') and restart it yourself."
+            ));
         }
     }
     Ok(())

@@ -22,14 +22,14 @@ use super::boot;
 use super::decision::InitRefusal;
 use super::files::{catch_signals, lock_host, remove_if_present, unchanged};
 use super::host::{
-    PeerHistory, RunningAgent, ask_agent, default_files, has_key_variable, load_config,
+    AgentState, PeerHistory, RunningAgent, ask_agent, default_files, has_key_variable, load_config,
     load_config_with_sources,
 };
 use super::restart::{POLL_INTERVAL, SEE_LOG, START_TIMEOUT};
 use super::settings::OWN_FILE;
 use crate::agent::resolve_addr;
 use crate::cli::console::{Console, Failure};
-use crate::cli::service_access::check_service_can_read;
+use crate::cli::service_access::check_service_access;
 use crate::config::{AgentConfig, Flags, LoadedConfig, StoredFiles};
 use crate::model::{Context, Problem, Text, problem};
 use crate::system::service::{self, CONFIG_FOLDER};
@@ -50,8 +50,13 @@ pub(super) fn run(console: &mut Console<'_>) -> Result<(), Failure> {
     let _lock = state_folder.exists().then(lock_host).transpose().map_err(unchanged)?;
     let loaded = load_config();
     let config = loaded.clone().or_else(|_| load_own_config()).map_err(unchanged)?;
-    let agent = ask_agent(&config).ok();
-    let membership = read_membership(&config, agent.as_ref());
+    let state = AgentState::find(&config);
+    if let AgentState::Silent(why) = &state {
+        console
+            .warn(format!("the running agent cannot be asked, so it can only be stopped: {why}").as_bytes());
+    }
+    let agent = state.answering();
+    let membership = read_membership(&config, agent);
     let name = membership.name();
     for warning in membership.warnings() {
         console.warn(warning.as_bytes());
@@ -66,16 +71,23 @@ pub(super) fn run(console: &mut Console<'_>) -> Result<(), Failure> {
     let files = StoredFiles::from_config(&config);
     // A supervisor restarts an agent that has left. With the key, that agent would join again.
     deletion::delete_keyring(&files);
-    let departure = retirement::retire(&membership, namesake);
+    let departure = retirement::retire(&membership, &state, namesake);
     let stopped = retirement::stop_service(&config);
-    let deleted = stopped.and_then(|()| delete_files(files, &loaded, agent.as_ref()));
+    let running_jobs = retirement::find_running_jobs(&config);
+    let deleted = stopped.and_then(|()| delete_files(files, &loaded, agent));
     let service = match &deleted {
-        Ok(()) => start_closed_service(agent.as_ref(), &is_interrupted),
+        Ok(()) => start_closed_service(agent, &is_interrupted),
         Err(_) => Err("The reset is incomplete.".into()),
     };
     // No output precedes this step, because a closed pipe would end the command.
     let report = service.or_else(disable_service);
 
+    for id in running_jobs {
+        let warning = format!(
+            "a script of 'serf run' (run {id}) was still running. It goes on until it ends or its timeout is over."
+        );
+        console.warn(warning.as_bytes());
+    }
     if membership.has_cluster() {
         console.print_line(describe_departure(departure, &name))?;
     }
@@ -122,21 +134,21 @@ fn delete_files(
     former_agent: Option<&RunningAgent>,
 ) -> Result<(), Problem> {
     // An interrupted `serf init` leaves a keyring that no setting names.
-    deletion::delete_all(&[configured, default_files(service::state_folder())])?;
+    let deleted = deletion::delete_all(&[configured, default_files(service::state_folder())]);
+    // This check precedes all errors, because it keeps the report of the agent for the next call.
+    let startup = former_agent.and_then(|agent| agent.info.startup());
+    let checked = deletion::check_are_gone(&startup.map(|startup| startup.files).unwrap_or_default());
+    deleted?;
     let config = loaded.as_ref().map_err(|why| {
         problem!("{why}\nSo the key may still be on this host. Correct the error, and repeat this command.")
     })?;
-    if let Some(agent) = former_agent {
-        if let Some(startup) = agent.info.startup() {
-            deletion::check_are_gone(&startup.files)?;
-        }
-        if has_key_outside_files(config, agent) {
-            return Err(problem!(
-                "The key of the agent is not in {CONFIG_FOLDER}, so it may still be on this host. Remove it from the \
-                 flags and the variables of the service, and repeat this command."
-            ));
-        }
+    if former_agent.is_some_and(|agent| has_key_outside_files(config, agent)) {
+        return Err(problem!(
+            "The key of the agent is not in {CONFIG_FOLDER}, so it may still be on this host. Remove it from the flags \
+             and the variables of the service, and repeat this command."
+        ));
     }
+    checked?;
     remove_if_present(Path::new(OWN_FILE)).context(format_args!("Error deleting {OWN_FILE}"))
 }
 
@@ -148,7 +160,7 @@ fn start_closed_service(
 ) -> Result<String, Problem> {
     let unusable = |why| problem!("The agent would not start. {why}");
     let LoadedConfig { config, sources, .. } = load_config_with_sources().map_err(unusable)?;
-    check_service_can_read(&config, &sources)?;
+    check_service_access(&config, &sources)?;
     let mut findings = find_opening_settings(&config, &sources);
     findings.extend(find_opening_flags(former_agent.and_then(|agent| agent.info.startup())));
     if !findings.is_empty() {

@@ -9,10 +9,8 @@ pub(super) fn count_starts(machine: &Machine) -> usize {
     machine.run("grep -c 'Starting Serf agent[.]' /var/log/serf").trim().parse().unwrap()
 }
 
-#[test]
-fn file_that_the_service_cannot_read_is_found_before_the_agent_is_stopped() {
-    let Some(hosts) = Hosts::claim(1) else { return };
-    let [machine] = &install(&hosts);
+/// Restarts the service as the user `serf`, who is also in the group `ops`.
+pub(super) fn run_service_as_user(machine: &Machine) {
     machine.run(
         "/etc/init.d/serf stop; sed -i /^serf:/d /etc/passwd /etc/group
         echo serf:x:64998:64998::/:/bin/false >> /etc/passwd; echo ops:x:64997:serf >> /etc/group
@@ -22,6 +20,13 @@ fn file_that_the_service_cannot_read_is_found_before_the_agent_is_stopped() {
     machine.write("etc/init.d/serf", &INIT_SCRIPT.replace("serf agent", as_user));
     machine.run("/etc/init.d/serf start");
     wait_for_members(machine, "", "n1");
+}
+
+#[test]
+fn file_that_the_service_cannot_read_is_found_before_the_agent_is_stopped() {
+    let Some(hosts) = Hosts::claim(1) else { return };
+    let [machine] = &install(&hosts);
+    run_service_as_user(machine);
 
     machine.run("umask 027; echo {} > /etc/serf/users.json");
     let before = machine.run(LIST_FILES);

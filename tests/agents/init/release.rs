@@ -1,5 +1,6 @@
 //! `serf init -join` beside the program of an earlier release, which `SERF_TEST_PEER` names.
 
+mod changes;
 mod clusters;
 
 use super::{LIST_FILES, install, join, wait_for_members};

@@ -6,9 +6,13 @@ use crate::config::StoredFiles;
 use crate::model::{Problem, problem};
 use crate::system::privileges::explain_file_error;
 use crate::system::service::{CONFIG_FOLDER, WORKING_FOLDER};
-use std::fs;
-use std::io::{self, ErrorKind};
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
+
+/// List of the files that a failed reset has left, one in each line. The agent that has reported them is gone when the
+/// command is repeated.
+const LEFT_FILES: &str = "/etc/serf/left-by-reset";
 
 /// Deletes the keyring if that is possible. [`delete_all`] reports the error otherwise.
 pub(super) fn delete_keyring(files: &StoredFiles) {
@@ -40,15 +44,23 @@ pub(super) fn delete_all(sets: &[StoredFiles]) -> Result<(), Problem> {
     Err(problem!("{}\nDelete what is left yourself, and repeat this command.", failures.join("\n")))
 }
 
-/// Fails with the names of the files that still exist.
+/// Fails with the names of the files that still exist, including those that an earlier call has found.
 pub(super) fn check_are_gone(files: &StoredFiles) -> Result<(), Problem> {
     let mut left = files.configured_paths();
     left.retain(|path| path.is_file());
     left.extend(files.derived_paths().into_iter().filter(|path| path.exists()));
+    for path in fs::read_to_string(LEFT_FILES).unwrap_or_default().lines().map(PathBuf::from) {
+        if path.exists() && !left.contains(&path) {
+            left.push(path);
+        }
+    }
+    let _ = fs::remove_file(LEFT_FILES);
     if left.is_empty() {
         return Ok(());
     }
     let names: Vec<String> = left.iter().map(|path| path.display().to_string()).collect();
+    // The command fails in any case, and names the files.
+    let _ = File::create_new(LEFT_FILES).and_then(|mut file| writeln!(file, "{}", names.join("\n")));
     Err(problem!(
         "The agent has also used files that no setting in {CONFIG_FOLDER} names: {}\nDelete them yourself, check the \
          flags of the service, and repeat this command.",

@@ -136,7 +136,7 @@ pub(super) fn find_opening_settings(config: &AgentConfig, sources: &ConfigSource
 pub(super) fn find_opening_flags(startup: Option<Startup>) -> Option<String> {
     let Some(startup) = startup else {
         return Some(
-            "The flags of the service are unknown, because no agent of this release was running. They could open the \
+            "The flags of the service are unknown, because no agent of this release has answered. They could open the \
              agent. If they name a key or a snapshot, delete it yourself."
                 .into(),
         );

@@ -1,19 +1,21 @@
 //! Makes the agent leave its cluster for good, and stops the service.
 
 use super::judgement::Membership;
-use crate::agent::is_snapshot_in_use;
+use crate::agent::open_if_locked;
 use crate::cli::connection::has_no_listener;
 use crate::cli::init::exclusion::find_refusal;
-use crate::cli::init::host::{RunningAgent, connect};
+use crate::cli::init::host::{AgentState, RunningAgent, connect, holds_snapshot};
 use crate::cli::init::restart::POLL_INTERVAL;
 use crate::cli::init::snapshot_backup::STOP_TIMEOUT;
-use crate::config::AgentConfig;
+use crate::config::{AgentConfig, BesideSnapshot};
 use crate::membership::Contact;
 use crate::model::{Problem, Text};
 use crate::newcomer::RefusalReason;
 use crate::rpc::record::RetireCall;
-use crate::system::service;
+use crate::system::service::{self, WORKING_FOLDER};
+use std::fs;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::time::Instant;
 
 /// What the other members have been sent.
@@ -49,7 +51,11 @@ pub(super) fn find_namesake(membership: &Membership<'_>) -> Option<SocketAddr> {
 }
 
 /// Makes the agent hand over its elections, leave and exit.
-pub(super) fn retire(membership: &Membership<'_>, namesake: Option<SocketAddr>) -> Departure {
+pub(super) fn retire(
+    membership: &Membership<'_>,
+    state: &AgentState,
+    namesake: Option<SocketAddr>,
+) -> Departure {
     let config = membership.config;
     let call = |skip_leave| connect(config).and_then(|mut client| client.call(&RetireCall { skip_leave }));
     if let Some(addr) = namesake {
@@ -57,7 +63,11 @@ pub(super) fn retire(membership: &Membership<'_>, namesake: Option<SocketAddr>) 
         let _ = call(true);
         return Departure::NameOfOther(addr);
     }
-    let Some(agent) = membership.agent else { return Departure::NotRunning };
+    let agent = match state {
+        AgentState::Answering(agent) => agent,
+        AgentState::Absent => return Departure::NotRunning,
+        AgentState::Silent(_) => return Departure::Unannounced,
+    };
     if call(false).is_err() {
         // Agents before 1.3.0 can only leave. If that fails as well, the service manager ends the agent.
         let _ = connect(config).and_then(|mut client| client.leave());
@@ -67,14 +77,26 @@ pub(super) fn retire(membership: &Membership<'_>, namesake: Option<SocketAddr>) 
     if is_connected { Departure::Announced } else { Departure::Unannounced }
 }
 
+/// Returns the ids of the runs whose scripts have outlived the agent. The keeper of a script locks the file `ID-PART`.
+pub(super) fn find_running_jobs(config: &AgentConfig) -> Vec<String> {
+    let Some(snapshot) = &config.snapshot_path else { return Vec::new() };
+    let folder = Path::new(WORKING_FOLDER).join(BesideSnapshot::JOBS.path(snapshot));
+    let mut ids = Vec::new();
+    for file in fs::read_dir(folder).into_iter().flatten().flatten() {
+        let id: String =
+            file.file_name().to_string_lossy().chars().take_while(char::is_ascii_hexdigit).collect();
+        if open_if_locked(&file.path()).is_some() && !ids.contains(&id) {
+            ids.push(id);
+        }
+    }
+    ids
+}
+
 /// Stops the service, and waits until no agent is left that could write its files again.
 pub(super) fn stop_service(config: &AgentConfig) -> Result<(), Problem> {
     // The result proves nothing: stopping can fail because the agent has already exited.
     drop(service::stop());
-    let is_running = || {
-        config.snapshot_path.as_deref().is_some_and(is_snapshot_in_use)
-            || !connect(config).is_err_and(|why| has_no_listener(&why))
-    };
+    let is_running = || holds_snapshot(config) || !connect(config).is_err_and(|why| has_no_listener(&why));
     let start = Instant::now();
     while is_running() {
         if start.elapsed() > STOP_TIMEOUT {
