@@ -7,7 +7,7 @@ use super::encryption::KeySource;
 /// Access that hosts without a key have to an agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exposure {
-    /// Other hosts can join or command the agent without a key.
+    /// Other hosts, or local users whom the settings exclude, can join or command the agent without a key.
     Open,
     /// Other hosts need a key, or cannot reach the agent.
     Closed,
@@ -26,14 +26,28 @@ impl Exposure {
 
 impl AgentConfig {
     pub(crate) fn exposure(&self) -> Exposure {
-        if self.is_gossip_open() || self.is_rpc_open() { Exposure::Open } else { Exposure::Closed }
+        // Without a key, a local user can join with an agent of their own, and so bypass the protection of RPC.
+        let is_bypassed = !self.requires_key() && !self.is_open_to_local_users();
+        if self.is_gossip_open() || self.is_rpc_open() || is_bypassed {
+            Exposure::Open
+        } else {
+            Exposure::Closed
+        }
+    }
+
+    fn requires_key(&self) -> bool {
+        self.keys != KeySource::None && self.encrypt_verify_incoming
+    }
+
+    /// Returns whether the agent gossips on a loopback address. The interface `lo` can also have routed addresses.
+    pub(crate) fn is_gossip_local(&self) -> bool {
+        let ip = self.bind.ip();
+        ip.is_loopback() || ip.is_unspecified() && self.interface.as_deref() == Some("lo")
     }
 
     /// Returns whether other hosts can join without a key.
     pub(super) fn is_gossip_open(&self) -> bool {
-        let requires_key = self.keys != KeySource::None && self.encrypt_verify_incoming;
-        let is_local = self.bind.ip().is_loopback() || self.interface.as_deref() == Some("lo");
-        !requires_key && !is_local
+        !self.requires_key() && !self.is_gossip_local()
     }
 
     /// Returns whether other hosts can send commands without an auth key.

@@ -12,12 +12,13 @@ use crate::system::accounts::Accounts;
 use crate::system::children::reset_inherited_files_and_signals;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::Mode;
-use signal_hook::consts::{SIGHUP, SIGUSR1};
+use signal_hook::consts::{SIGHUP, SIGTERM, SIGUSR1};
 use std::os::fd::RawFd;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
 use std::process::{Child, Stdio};
+use std::time::{Duration, Instant};
 use std::{fs, io};
 
 /// Maximum number of calls that run at the same time. `serf-root.socket` has the same limit.
@@ -25,6 +26,12 @@ pub(super) const MAX_PARALLEL_CALLS: usize = 64;
 
 /// Interval at which an idle listener checks that it still has the path.
 const PATH_CHECK_INTERVAL: Timespec = Timespec { tv_sec: 2, tv_nsec: 0 };
+
+/// Time for which the listener goes on after SIGTERM. A shutdown or `killall serf` also sends that signal to the agent,
+/// whose `stop` scripts still need the listener. The services give the agent the same time.
+const LINGER_TIME: Duration = Duration::from_secs(15);
+/// Time between two attempts to accept a call, after an error such as a lack of files.
+const ACCEPT_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Starts a runner for each call of `user`, until the socket is deleted or replaced. Running calls outlive this process.
 pub(super) fn listen(user: &str) -> Result<(), Problem> {
@@ -44,23 +51,29 @@ pub(super) fn listen(user: &str) -> Result<(), Problem> {
     let _ = rustix::process::setsid();
     let _ = std::env::set_current_dir("/");
     reset_inherited_files_and_signals(|signal| [SIGHUP, SIGUSR1].contains(&signal));
-    let mut signals = catch_signals(&[]).context("Error handling signals")?;
+    let mut signals = catch_signals(&[SIGTERM]).context("Error handling signals")?;
     let socket = BoundSocket::replace(uid).map_err(|why| problem!("Error listening at {SOCKET}: {why}"))?;
     let mut runners: Vec<Child> = Vec::new();
-    loop {
+    let mut ends = None;
+    while ends.is_none_or(|time| Instant::now() < time) {
         let mut polled =
             [PollFd::new(&socket.listener, PollFlags::IN), PollFd::new(signals.get_read(), PollFlags::IN)];
         rustix::io::retry_on_intr(|| poll(&mut polled, Some(&PATH_CHECK_INTERVAL)))
             .context("Error waiting for calls")?;
-        signals.pending().count();
+        if signals.pending().filter(|signal| *signal == SIGTERM).count() > 0 {
+            ends.get_or_insert(Instant::now() + LINGER_TIME);
+        }
         runners.retain_mut(|runner| matches!(runner.try_wait(), Ok(None)));
         let connection = match socket.listener.accept() {
             Ok((connection, _)) => connection,
-            Err(why) if why.kind() != io::ErrorKind::WouldBlock => {
-                return Err(problem!("Error accepting a call: {why}"));
+            Err(_) if !socket.has_path() => break,
+            Err(why) if why.kind() == io::ErrorKind::WouldBlock => continue,
+            // Nothing would restart the listener.
+            Err(why) => {
+                log_call(&format!("Error accepting a call: {why}"));
+                std::thread::sleep(ACCEPT_RETRY_INTERVAL);
+                continue;
             }
-            Err(_) if socket.has_path() => continue,
-            Err(_) => return Ok(()),
         };
         let started = if runners.len() < MAX_PARALLEL_CALLS {
             spawn_runner(&own_program, connection, Stdio::inherit())
@@ -74,6 +87,7 @@ pub(super) fn listen(user: &str) -> Result<(), Problem> {
             Err(why) => log_call(&format!("Put off a call: {why}")),
         }
     }
+    Ok(())
 }
 
 /// Closes all files except the standard streams, because the script that has started the service may have passed on a

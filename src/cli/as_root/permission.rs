@@ -18,7 +18,7 @@ pub(super) enum CallerRefusal {
     #[error("Only root and the agent's user, who owns {SOCKET}, may call. Use sudo.")]
     OtherUser,
     #[error(
-        "The running agent (process {0}) is open to other hosts without a key. Run 'sudo serf init', or require a key, \
+        "The running agent (process {0}) is open to other hosts or users without a key. Run 'sudo serf init', or require a key, \
          protect rpc_addr ('serf help security'), and restart the agent."
     )]
     OpenAgent(u32),
@@ -28,7 +28,7 @@ pub(super) enum CallerRefusal {
     )]
     UnknownAgent(u32),
     #[error(
-        "No agent runs, and the files in {CONFIG_FOLDER} leave the agent open to other hosts without a key. Run 'sudo \
+        "No agent runs, and the files in {CONFIG_FOLDER} leave the agent open to other hosts or users without a key. Run 'sudo \
          serf init', or require a key in these files, and protect rpc_addr ('serf help security')."
     )]
     OpenFiles,

@@ -39,6 +39,8 @@ fn only_root_and_the_user_of_a_closed_agent_may_call() {
     let key = r#""encrypt_key": "cg8StVXbQJ0gPvMd9o7yrg==""#;
     for open in [
         String::new(),
+        r#""bind": "10.98.0.1", "interface": "lo""#.into(),
+        r#""bind": "127.0.0.1", "rpc_users": []"#.into(),
         format!(r#"{key}, "encrypt_verify_incoming": false"#),
         format!(r#"{key}, "rpc_addr": "0.0.0.0:7373""#),
     ] {
@@ -61,6 +63,7 @@ fn running_agent_counts_instead_of_the_files() {
     host.install("id", "id -u");
     let call = call_as("serf", "id");
     host.configure("handler", r#"{"event_handlers": ["query:id=env -i /usr/local/bin/serf as-root id"]}"#);
+    host.configure("key", r#"{"encrypt_key": "cg8StVXbQJ0gPvMd9o7yrg=="}"#);
     host.start_agent("-rpc-addr=0.0.0.0:7373");
     let outcome = host.outcome("serf run id");
     assert!(outcome.starts_with("1|") && outcome.contains("The running agent (process"), "{outcome}");

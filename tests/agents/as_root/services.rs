@@ -51,6 +51,23 @@ mod release {
     }
 
     #[test]
+    fn listener_survives_a_lack_of_files_and_lingers_after_sigterm() {
+        let Some(host) = tool("prlimit").and_then(|_| Host::listening()) else { return };
+        host.install("id", "id -u");
+        let call = call_as("serf", "id");
+        let outcome = host.outcome(&format!(
+            "listener=$(cat /run/listener); prlimit --pid $listener --nofile=3:
+             {call} & caller=$!
+             until grep -q 'Error accepting' /run/calls; do kill -0 $caller || exit; sleep 0.05; done
+             prlimit --pid $listener --nofile=100:; wait $caller"
+        ));
+        assert_eq!(outcome, "0|0|");
+        host.run("kill $(cat /run/listener)");
+        assert_eq!(host.outcome(&call), "0|0|");
+        host.wait_for("! grep -q as-root /proc/$(cat /run/listener)/cmdline");
+    }
+
+    #[test]
     fn caller_waits_for_the_listener_for_a_limited_time() {
         let Some(host) = Host::boot() else { return };
         host.install("id", "id -u");

@@ -103,7 +103,7 @@ pub(super) fn find_opening_settings(config: &AgentConfig, sources: &ConfigSource
         findings.extend(places.iter().map(|place| format!("{effect}, because of {place}.")));
     };
     let last_place = |key| sources.places(key).pop();
-    if !config.bind.ip().is_loopback() && config.interface.as_deref() != Some("lo") {
+    if !config.is_gossip_local() {
         let default = format!("the default of 'bind', which no file in {CONFIG_FOLDER} sets to 127.0.0.1");
         report(OPEN, &[last_place("bind").or(last_place("interface")).unwrap_or(&default)]);
     }
