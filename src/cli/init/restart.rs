@@ -109,7 +109,8 @@ impl Restart<'_> {
                 Err("The agent is running, but has not joined the cluster.".into())
             }
             ExpectedMembers::Any if !agent.has_other_members() => Err(problem!(
-                "The agent finds no other member. To change its address while none is running, edit {OWN_FILE} yourself."
+                "The agent finds no other member. Check that one is running. To change its address while none is, edit \
+                 {OWN_FILE} yourself."
             )),
             ExpectedMembers::None | ExpectedMembers::Any | ExpectedMembers::OneOf(_) => Ok(()),
         }

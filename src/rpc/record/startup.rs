@@ -2,6 +2,7 @@
 //! shows what the flags of the service add to them, and which ports it holds.
 
 use crate::config::{AgentConfig, Flags, StoredFiles};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
 /// Facts about an agent that do not change while it runs.
@@ -11,8 +12,8 @@ pub(crate) struct Startup {
     /// Configuration files and folders that the flags name, separated by spaces.
     pub(crate) config_paths: String,
     pub(crate) files: StoredFiles,
-    /// Ports on which the agent listens.
-    pub(crate) ports: Vec<u16>,
+    /// Configured addresses at which the agent listens.
+    pub(crate) addresses: Vec<SocketAddr>,
 }
 
 impl Startup {
@@ -20,12 +21,12 @@ impl Startup {
     pub(crate) fn describe(config: &AgentConfig, flags: &Flags) -> Vec<(&'static str, String)> {
         let paths: Vec<String> =
             flags.config_paths().iter().map(|path| path.to_lossy().to_string()).collect();
-        let mut ports = vec![config.bind.port().to_string()];
-        ports.extend(config.listeners().iter().map(|(_, addr)| addr.port().to_string()));
+        let mut addresses = vec![config.bind.to_string()];
+        addresses.extend(config.listeners().iter().map(|(_, addr)| addr.to_string()));
         let mut entries = vec![
+            ("addresses", addresses.join(" ")),
             ("config_paths", paths.join(" ")),
             ("flags", flags.names().join(" ")),
-            ("ports", ports.join(" ")),
         ];
         let StoredFiles { keyring, snapshot, tags } = StoredFiles::from_config(config);
         for (key, path) in [("keyring_file", keyring), ("snapshot_path", snapshot), ("tags_file", tags)] {
@@ -47,7 +48,7 @@ impl Startup {
                 snapshot: path("snapshot_path"),
                 tags: path("tags_file"),
             },
-            ports: entry("ports")?.split_whitespace().filter_map(|port| port.parse().ok()).collect(),
+            addresses: entry("addresses")?.split_whitespace().filter_map(|addr| addr.parse().ok()).collect(),
         })
     }
 }

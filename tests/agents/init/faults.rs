@@ -76,7 +76,7 @@ fn running_agent_is_not_restarted_into_files_with_which_it_would_not_work() {
     let [machine] = &install(&hosts);
     machine.write("etc/serf/http.json", r#"{"http_addr": "127.0.0.1:8080"}"#);
     machine.run("serf init");
-    machine.run("setsid -f serf agent -bind=127.0.0.1:8001 -rpc-addr=127.0.0.1:8002 > /dev/null 2>&1");
+    machine.run("setsid -f serf agent -bind=10.99.0.1:8001 -rpc-addr=127.0.0.1:8002 > /dev/null 2>&1");
     wait_for_members(machine, "-rpc-addr=127.0.0.1:8002", "n1");
     let starts = count_starts(machine);
     let refuse = |expected: &str| {
@@ -87,6 +87,16 @@ fn running_agent_is_not_restarted_into_files_with_which_it_would_not_work() {
     refuse("'metrics_addr' is 127.0.0.1:8002, which another program uses");
     machine.write("etc/serf/more.json", r#"{"dns_addr": "10.99.0.77:8600"}"#);
     refuse("no such address");
+    for (settings, expected) in [
+        (r#"{"metrics_addr": "127.0.0.1:8080"}"#, "uses too"),
+        (r#"{"interface": "eth7"}"#, "no such interface"),
+        (r#"{"bind": "10.99.0.1:8001"}"#, "another program uses"),
+        (r#"{"snapshot_path": "/var/lib/serf/other"}"#, "'snapshot_path' has changed"),
+        (r#"{"tags_file": "/var/lib/serf/other"}"#, "'tags_file' has changed"),
+    ] {
+        machine.write("etc/serf/more.json", settings);
+        refuse(expected);
+    }
     machine.write("etc/serf/more.json", r#"{"log_level": "debug"}"#);
     machine
         .run(r#"cp /var/lib/serf/keyring /etc/right; echo "[\"$(serf keygen)\"]" > /var/lib/serf/keyring"#);

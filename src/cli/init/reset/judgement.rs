@@ -217,7 +217,7 @@ mod tests {
                 flags,
                 config_paths: config_paths.into(),
                 files: Default::default(),
-                ports: vec![],
+                addresses: vec![],
             };
             assert_eq!(find_opening_flags(Some(startup)).is_none(), is_harmless, "{config_paths} {flag}");
         }
