@@ -5,9 +5,9 @@ use crate::cluster::{Agent, Cluster, Outcome, Program};
 use crate::crowd::{self, Crowd};
 use crate::scenarios::{Figure, median};
 use serf::messaging::runs::outline_entries;
-use serf::model::{MemberHistory, 
-    CallerPart, HistoryEntry, HistoryStorage, JobId, JobOutcome, ResultGroup, RunLabel, RunPart, TargetPart,
-    TargetStep, Text,
+use serf::model::{
+    CallerPart, HistoryEntry, HistoryStorage, JobId, JobOutcome, MemberHistory, ResultGroup, RunLabel,
+    RunPart, TargetPart, TargetStep, Text,
 };
 use serf::wire::payload::history::encode_response;
 use std::process::Command;
@@ -78,7 +78,12 @@ fn simulated_history(number: u32) -> Vec<u8> {
     }
     let outline = outline_entries(&entries);
     entries.retain(|entry| entry.label.id.0 > 4 * (RECORDED_RUNS - RUNS));
-    encode_response(&MemberHistory { entries, outline, storage: HistoryStorage::File, ..MemberHistory::default() })
+    encode_response(&MemberHistory {
+        entries,
+        outline,
+        storage: HistoryStorage::File,
+        ..MemberHistory::default()
+    })
 }
 
 pub fn measure(program: &Program) -> Outcome<Vec<Figure>> {
