@@ -1,7 +1,6 @@
 //! Reads the facts about this host: its configuration, its files, its addresses, and the state of its agent.
 
 use super::address::{HostAddress, HostNetwork, Route, announced_address, is_other_host};
-use super::restart::POLL_INTERVAL;
 use super::settings::{OWN_FILE, OwnSettings};
 use crate::agent::{Host, KeyringStore, is_snapshot_in_use};
 use crate::cli::connection::has_no_listener;
@@ -19,6 +18,7 @@ use std::net::{SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum time for which an agent that starts or exits is expected to hold its snapshot without listening.
 const TRANSITION_TIMEOUT: Duration = Duration::from_secs(2);
 

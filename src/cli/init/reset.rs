@@ -22,10 +22,10 @@ use super::boot;
 use super::decision::InitRefusal;
 use super::files::{catch_signals, lock_host, remove_if_present, unchanged};
 use super::host::{
-    AgentState, PeerHistory, RunningAgent, ask_agent, default_files, has_key_variable, load_config,
-    load_config_with_sources,
+    AgentState, POLL_INTERVAL, PeerHistory, RunningAgent, ask_agent, default_files, has_key_variable,
+    load_config, load_config_with_sources,
 };
-use super::restart::{POLL_INTERVAL, SEE_LOG, START_TIMEOUT};
+use super::restart::{SEE_LOG, START_TIMEOUT};
 use super::settings::OWN_FILE;
 use crate::agent::resolve_addr;
 use crate::cli::console::{Console, Failure};

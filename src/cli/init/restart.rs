@@ -2,7 +2,7 @@
 
 use super::address::announced_address;
 use super::exclusion::check_is_not_excluded;
-use super::host::{RunningAgent, ask_agent, connect, load_keys};
+use super::host::{POLL_INTERVAL, RunningAgent, ask_agent, connect, load_keys};
 use super::plan::ExpectedMembers;
 use super::settings::OWN_FILE;
 use super::token::Token;
@@ -17,7 +17,6 @@ use std::time::{Duration, Instant};
 
 /// Maximum time for the restarted agent to respond, and to join.
 pub(super) const START_TIMEOUT: Duration = Duration::from_secs(45);
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) const SEE_LOG: &str =
     "The log of the agent shows the reason; under systemd, run 'journalctl -u serf'.";
 
