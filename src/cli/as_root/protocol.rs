@@ -39,7 +39,7 @@ const KILLED: u8 = 6;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outputs {
     Separate,
-    /// Both are the same file, as in an event handler. They get one pipe, which keeps their lines in order.
+    /// Standard output and standard error are the same file, as in an event handler. One pipe keeps their lines in order.
     Shared,
 }
 

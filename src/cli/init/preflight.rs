@@ -77,7 +77,7 @@ fn check_listeners(config: &AgentConfig, plan: &Plan, agent: &RunningAgent) -> R
     wanted.push(("bind", plan.bind));
     for &(key, addr) in wanted.iter() {
         let mut others = wanted.iter().filter(|(other, at)| *other != key && overlap(addr, *at));
-        // With `interface`, the agent binds to less than its settings say, so a pair that runs already is no conflict.
+        // `interface` narrows a wildcard address, so two addresses at which the agent already listens are no conflict.
         if let Some((other, _)) = others.find(|(_, at)| *at == addr || !own.contains(&addr)) {
             return refuse(key, &addr, &format!("which '{other}' uses too"));
         }

@@ -142,7 +142,7 @@ impl History {
     }
 
     fn end_script(&mut self, id: JobId, mut outcome: JobOutcome) {
-        // Each new agent reports the ends of the recovered jobs again, but their entries may be further by now.
+        // A restarted agent reports the ends of recovered jobs again. Their entries may already have a later state.
         if !self.own.entries.iter().any(|entry| is_target_of(entry, id) && entry.is_running) {
             return;
         }

@@ -17,7 +17,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Instant;
 
-/// What the other members have been sent.
+/// Message that the other members have been sent.
 #[derive(Clone, Copy)]
 pub(super) enum Departure {
     /// The agent had other members, and has sent them the request to forget it.
