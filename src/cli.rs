@@ -5,7 +5,7 @@
 //! | `agent`, `init` | start an agent, and set up its host |
 //! | `as_root` | runs a program as root for a script of the agent |
 //! | `completion` | scripts that complete commands in a shell |
-//! | `event`, `force_leave`, `info`, `jobs`, `join`, `keygen`, `keys`, `leader`, `leave`, `members`, `monitor`, `query`, `reachability`, `rtt`, `run`, `tags`, `top`, `version` | the command with this name |
+//! | `event`, `force_leave`, `info`, `jobs`, `join`, `keygen`, `keys`, `leader`, `leave`, `members`, `monitor`, `query`, `reachability`, `ready`, `rtt`, `run`, `tags`, `top`, `version` | the command with this name |
 //! | `help`, `man` | `help WORD` prints a command's help or a topic of the manual; `help -man PAGE` prints a manual page |
 //! | `usage` | formats the help of a command |
 //! | `connection` | connects client commands to an agent |
@@ -50,6 +50,7 @@ mod monitor;
 mod payload;
 mod query;
 mod reachability;
+mod ready;
 mod rtt;
 mod run;
 mod service_access;
@@ -122,6 +123,7 @@ const CLIENT_COMMANDS: &[CliCommand] = &[
     client_command(&monitor::COMMAND, monitor::run),
     client_command(&query::COMMAND, query::run),
     client_command(&reachability::COMMAND, reachability::run),
+    client_command(&ready::COMMAND, ready::run),
     client_command(&rtt::COMMAND, rtt::run),
     client_command(&run::COMMAND, run::run),
     client_command(&tags::COMMAND, tags::run),

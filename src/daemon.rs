@@ -7,6 +7,7 @@
 //! | `start`, `services` | | start and stop of the member and of the threads around it |
 //! | `changes`, `tags`, `leader` | main | reload of the configuration, changes of tags, the tags file, the end of elections |
 //! | `assistants` | | the entry of the processes that outlive the agent: keepers of jobs, and the sweeper of addresses |
+//! | `readiness` | | whether the agent is ready, for `/readyz` and `serf ready` |
 //! | `signals`, `limits` | | signals; warnings about resource limits |
 //! | `dump`, `notify`, `terminal` | | metrics on standard error, notifications to the service manager, messages to the terminal |
 //! | `executor/` | `serf-handlers` | runs event handlers, jobs, checks and the scripts of elections; reaps orphans |
@@ -36,6 +37,7 @@ mod messages;
 mod metrics;
 mod notify;
 mod process;
+mod readiness;
 mod requests;
 mod rpc;
 mod services;

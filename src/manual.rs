@@ -64,7 +64,8 @@ macro_rules! topics {
 topics![
     Guide "tour",
     Guide "cluster",
-    Guide "running" takes in "containers" "logs" "minimal",
+    Guide "running" takes in "logs" "minimal",
+    Guide "containers",
     Guide "joining" takes in "names" "snapshot",
     Guide "events" takes in "handlers",
     Guide "root",

@@ -16,6 +16,7 @@ use crate::node::{EventProtocol, Table};
 use crate::system::clock::Clock;
 use crate::telemetry::counters;
 use std::ops::Deref;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, PoisonError, RwLockReadGuard};
 use std::time::Duration;
 
@@ -84,6 +85,12 @@ impl Handle {
     /// Returns whether this member belongs to a cluster, which it may know only from its snapshot.
     pub(crate) fn has_cluster(&self) -> bool {
         self.0.user_events.standing() != Standing::Alone
+    }
+
+    /// Returns whether the settings make this member look for others: by multicast DNS, or with a seed that is not the
+    /// member itself.
+    pub(crate) fn expects_members(&self) -> bool {
+        self.0.discovers_members || self.0.has_other_seeds.load(Relaxed)
     }
 
     /// Returns the checksum of this member's keys, or `None` without encryption.

@@ -18,7 +18,7 @@ use crate::telemetry::counters;
 use portable_atomic::AtomicU64;
 #[cfg(target_has_atomic = "64")]
 use std::sync::atomic::AtomicU64;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Mutex, OnceLock};
 
 pub(crate) struct SharedState {
@@ -28,6 +28,10 @@ pub(crate) struct SharedState {
     pub(crate) user_events: UserEvents,
     /// Queue lengths, and the Lamport time of queries.
     pub(crate) gauges: SharedGauges,
+    /// Whether a configured seed may stand for another agent. Updated by `serf-sync`.
+    pub(crate) has_other_seeds: AtomicBool,
+    /// Whether this member looks for others by multicast DNS.
+    pub(crate) discovers_members: bool,
     pub(crate) elections: SharedElections,
     pub(crate) sender: DatagramSender,
     /// Sender to `serf-snapshot`. It is set when the member starts, if there is a snapshot.

@@ -121,6 +121,8 @@ impl<'a> PreparedMember<'a> {
             channels,
             user_events,
             gauges: SharedGauges::default(),
+            has_other_seeds: config.has_seeds().into(),
+            discovers_members: config.discover.is_some(),
             elections: datagram_protocol.elections.clone(),
             sender: DatagramSender::new(rules, envelope, clock),
             clock,

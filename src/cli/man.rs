@@ -27,7 +27,8 @@ const PAGES: [Page; 4] = [
         name: "serf-agent",
         section: 8,
         about: "agent that runs on every host of a Serf cluster",
-        topics: "running joining events root checks recipes elections dns security monitoring timings limits performance",
+        topics: "running containers joining events root checks recipes elections dns security monitoring timings \
+                 limits performance",
     },
     Page { name: "serf.json", section: 5, about: "configuration files of a Serf agent", topics: "settings" },
 ];

@@ -160,6 +160,7 @@ impl Daemon {
             is_stopping: self.is_stopping,
             maintenance: names.filter(|name| self.tags.is_in_maintenance(name)).cloned().collect(),
         });
+        self.publish_stage();
     }
 }
 

@@ -3,6 +3,7 @@
 use super::dump::MetricsDump;
 use super::messages::ToMain;
 use super::notify::Notifier;
+use super::readiness::Stage;
 use super::services::Services;
 use super::signals::{Signal, Signals};
 use super::terminal::{print_error, print_indented, print_line};
@@ -180,6 +181,7 @@ impl Daemon {
         self.logger.release_held_lines();
         self.notifier.notify_ready();
         let before = std::mem::replace(&mut self.phase, DaemonPhase::Serving);
+        self.publish_stage();
         // Handle the requests that were postponed while the agent was joining.
         if !self.leave_calls.is_empty() {
             self.begin_leave();
@@ -188,6 +190,18 @@ impl Daemon {
             self.reload_and_notify();
         }
         self.handle.start_retry_join();
+    }
+
+    /// Passes the phase of the daemon and the configured elections to the check of readiness.
+    pub(super) fn publish_stage(&self) {
+        self.services.readiness.set_stage(match self.phase {
+            DaemonPhase::Joining { .. } => Stage::Starting,
+            DaemonPhase::Serving if !self.is_stopping => {
+                let elections = self.config.leader.iter().map(|election| election.name.clone()).collect();
+                Stage::Serving { elections }
+            }
+            DaemonPhase::Serving | DaemonPhase::Leaving => Stage::Stopping,
+        });
     }
 
     fn handle_signal(&mut self, signal: Signal) -> ControlFlow<Exit> {

@@ -1,6 +1,7 @@
 //! Executes the requests of RPC clients through the local member's handle, and passes the results back to the clients.
 
 use super::messages::ToMain;
+use super::readiness::ReadinessCheck;
 use super::rpc::{RequestExecutor, RpcMessage, RpcSender};
 use super::signals::Signal;
 use super::stats::StatsSource;
@@ -29,6 +30,7 @@ pub(super) struct AgentExecutor {
     pub(super) rpc: RpcSender,
     pub(super) logger: Logger,
     pub(super) stats_source: StatsSource,
+    pub(super) readiness: ReadinessCheck,
     pub(super) lists: ListBudget,
 }
 
@@ -103,6 +105,13 @@ impl RequestExecutor for AgentExecutor {
             }
             AgentRequest::Stats { may_command } => {
                 Some(self.stats_source.collect_stats(&self.handle, may_command).into())
+            }
+            AgentRequest::Ready => {
+                let reply = match self.readiness.check() {
+                    Ok(()) => ReadyReply { is_ready: true, reason: String::new() },
+                    Err(why) => ReadyReply { is_ready: false, reason: why.to_string() },
+                };
+                Some(RpcReply::from_body::<ReadyCall>(&reply))
             }
             AgentRequest::Coordinate(node) => {
                 let coordinate = self.handle.members().coordinate(&node).copied();

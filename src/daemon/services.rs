@@ -7,6 +7,7 @@ use super::history::HistoryFile;
 use super::http::HttpState;
 use super::messages::ToMain;
 use super::metrics;
+use super::readiness::ReadinessCheck;
 use super::requests::AgentExecutor;
 use super::rpc::{RpcMessage, RpcSender, RpcServer};
 use super::stats::StatsSource;
@@ -31,6 +32,7 @@ pub(super) struct Services {
     optional: [Option<Thread>; 3],
     /// State for HTTP clients. `None` if the HTTP server is disabled.
     http: Option<HttpState>,
+    pub(super) readiness: ReadinessCheck,
     pub(super) rpc: Service<RpcSender>,
     pub(super) executor: Service<ExecutorSender>,
     /// `None` without a snapshot.
@@ -52,6 +54,7 @@ impl Services {
         let handle = member.handle();
         let scripts = ScriptStatus::default();
         let lists = ListBudget::default();
+        let readiness = ReadinessCheck::new(handle.clone());
         // HTTP and DNS start before the RPC listener, because users' scripts take an open RPC port as the sign that all
         // servers are ready.
         let http = config.http_addr.map(|_| HttpState::new(scripts.clone()));
@@ -59,9 +62,14 @@ impl Services {
         PROCESS_START.set(started.as_secs() as usize);
         let metrics =
             metrics::spawn(config, handle.clone()).map_err(with_context("Failed to start metrics"))?;
-        let http_thread =
-            super::http::spawn(config, handle.clone(), http.clone().unwrap_or_default(), lists.clone())
-                .map_err(with_context("Failed to start HTTP and metrics"))?;
+        let http_thread = super::http::spawn(
+            config,
+            handle.clone(),
+            http.clone().unwrap_or_default(),
+            readiness.clone(),
+            lists.clone(),
+        )
+        .map_err(with_context("Failed to start HTTP and metrics"))?;
         let has_seeds = config.has_seeds() || member.will_rejoin();
         let dns =
             dns::spawn(config, has_seeds, handle.clone()).map_err(with_context("Failed to start DNS"))?;
@@ -76,6 +84,7 @@ impl Services {
             rpc: server.sender(),
             logger: logger.clone(),
             stats_source: StatsSource::new(config, flags, has_seeds, scripts.clone()),
+            readiness: readiness.clone(),
             lists,
         };
         let rpc = server
@@ -87,7 +96,8 @@ impl Services {
         }
         let exposure_sign = ExposureSign::show(config.exposure());
         let executor = start_executor(config, member, scripts, main.clone())?;
-        Ok(Services { optional: [metrics, http_thread, dns], http, rpc, executor, history, exposure_sign })
+        let optional = [metrics, http_thread, dns];
+        Ok(Services { optional, http, readiness, rpc, executor, history, exposure_sign })
     }
 
     /// Returns a callback that passes each event to the status page, the event handlers and the RPC event streams.
@@ -129,7 +139,7 @@ impl Services {
         self.rpc.sender.send(RpcMessage::Access { auth_key, users: config.rpc_users.clone() });
     }
 
-    /// Sets whether `/healthz` reports that the agent is ready.
+    /// Sets whether `/healthz` reports that the agent is serving.
     pub(super) fn set_serving(&self, is_serving: bool) {
         if let Some(http) = &self.http {
             http.set_serving(is_serving);

@@ -53,6 +53,8 @@ pub(super) struct Seed {
     origin: SeedOrigin,
     /// Addresses from the last successful lookup.
     addrs: Vec<SocketAddr>,
+    /// Whether the last successful lookup has returned only addresses of this agent.
+    is_own: bool,
 }
 
 /// List of seeds, and the schedule for contacting them.
@@ -91,8 +93,20 @@ impl Seeds {
                     None => continue,
                 }
             }
-            self.known.push(Seed { text, origin, addrs: Vec::new() });
+            self.known.push(Seed { text, origin, addrs: Vec::new(), is_own: false });
         }
+    }
+
+    /// Records whether a lookup of a seed has returned only addresses of this agent.
+    pub fn set_is_own(&mut self, text: &str, is_own: bool) {
+        if let Some(seed) = self.known.iter_mut().find(|seed| seed.text == text) {
+            seed.is_own = is_own;
+        }
+    }
+
+    /// Returns whether a configured seed may stand for another agent. A seed that has not been looked up does.
+    pub fn names_other_agents(&self) -> bool {
+        self.known.iter().any(|seed| seed.origin == SeedOrigin::Configured && !seed.is_own)
     }
 
     /// Returns the time at which [`Seeds::tick`] has to be called next. `Moment::NEVER` if there are no seeds.

@@ -54,3 +54,4 @@ pub use params::{BatchSize, MAX_TIMEOUT, RUN_QUERY, RunParams, RunProgress};
 pub use rollout::{Rollout, RolloutOutput, RunContext};
 pub use summary::{ReceivedHistory, RunState, RunSummary, TargetState, TargetSummary, summarize_runs};
 pub use survey::{JOBS_QUERY, Survey, SurveyParams, SurveyPlan};
+pub(crate) use voters::TAG_WITNESS_DELAY;

@@ -90,6 +90,8 @@ commands! {
     "members-filtered" MembersFiltered(MembersFilteredCall) -> MembersReply, Usual;
     /// Returns information about the agent and its counters, in groups.
     "stats" Stats(StatsCall) -> Stats, Usual;
+    /// Returns whether the agent is ready. Needs no auth key.
+    "ready" Ready(ReadyCall) -> ReadyReply, Usual;
     /// Returns the network coordinate of a member.
     "get-coordinate" GetCoordinate(CoordinateCall) -> CoordinateReply, Usual;
     /// Marks a failed member as left, or removes it from the list of members.
@@ -153,6 +155,7 @@ macro_rules! public_commands {
             pub(super) fn to_public_command(self) -> RpcCommand {
                 match self {
                     $( Command::$name => RpcCommand::$name, )*
+                    Command::Ready => RpcCommand::Stats,
                     Command::Retire => RpcCommand::Leave,
                     Command::Run | Command::Rollout | Command::PausingRollout | Command::RotateKey | Command::Jobs => RpcCommand::Query,
                 }
@@ -243,11 +246,11 @@ mod tests {
             let picked = Command::ALL.iter().filter(|command| which(**command));
             picked.map(|command| command.protocol_name()).collect::<Vec<_>>().join(" ")
         };
-        assert_eq!(pick(|c| !c.properties().has_request_body), "members stats leave list-keys");
+        assert_eq!(pick(|c| !c.properties().has_request_body), "members stats ready leave list-keys");
         assert_eq!(
             pick(|c| c.properties().has_reply_body),
-            "members members-filtered stats get-coordinate join install-key use-key remove-key list-keys rotate-key run \
-             rollout rollout-with-pause jobs"
+            "members members-filtered stats ready get-coordinate join install-key use-key remove-key list-keys \
+             rotate-key run rollout rollout-with-pause jobs"
         );
         assert_eq!(
             pick(|c| c.properties().timeout == ReplyTimeout::Long),

@@ -49,6 +49,7 @@ mod http;
 mod leader;
 mod members_output;
 mod metrics;
+mod readiness;
 mod recipes;
 mod released_agents;
 mod released_client;

@@ -2,10 +2,10 @@
 //! on them. All streams are non-blocking and have deadlines, so that a slow peer does not delay others.
 
 mod inbound;
+mod joins;
 pub(crate) mod memory_limits;
 
 use super::rejected_packets;
-use super::resolve;
 use super::stream::{Stream, StreamOptions};
 use crate::agent::channels::{JoinRequest, ToSync};
 use crate::agent::shared_state::SharedState;
@@ -15,11 +15,10 @@ use crate::model::Moment;
 use crate::node::inputs::EventInput;
 use crate::node::output::StreamOutput;
 use crate::node::stream_protocol::{
-    DeltaSessionId, JoinId, JoinTarget, OutboundSessionId, OwnPorts, PendingSync, StreamContext,
-    StreamEffect, StreamFailure, StreamId, StreamProtocol, StreamPurpose, response_ack,
+    DeltaSessionId, JoinId, OutboundSessionId, PendingSync, StreamContext, StreamEffect, StreamFailure,
+    StreamId, StreamProtocol, StreamPurpose, response_ack,
 };
 use crate::system::acceptor::Acceptor;
-use crate::system::sockets::check_is_reachable_from;
 use crate::system::thread::{Actor, StopFlag, wait_for_events};
 use crate::telemetry::{LogPermit, RateLimit, counters, metrics};
 use crate::wire::delta::DeltaMessage;
@@ -177,7 +176,10 @@ impl SyncActor {
         match message {
             ToSync::Join(request) => self.handle_join_request(request),
             ToSync::JoinAddressesResolved(request, addrs, errors) => self.start_join(request, addrs, errors),
-            ToSync::AddSeeds(seeds, origin) => self.stream_protocol.add_seeds(seeds, origin),
+            ToSync::AddSeeds(seeds, origin) => {
+                self.stream_protocol.add_seeds(seeds, origin);
+                self.publish_seeds();
+            }
             ToSync::SeedResolved(seed, addrs) => self.handle_seed_resolved(&seed, addrs),
             ToSync::OpenStream(request) => self
                 .run_protocol_read_only(|protocol, _, _, effects| protocol.start_request(request, effects)),
@@ -410,46 +412,6 @@ impl SyncActor {
         if let Some((stream, state)) = self.remove_stream(token) {
             self.report_stream_failure(state, stream.peer, why);
         }
-    }
-
-    fn own_ports(&self) -> OwnPorts {
-        let advertised = self.shared.table.read().members.local_row().addr.port();
-        let bound = self.listener.local_addr().map_or(advertised, |addr| addr.port());
-        OwnPorts { bound, advertised }
-    }
-
-    fn handle_join_request(&mut self, request: JoinRequest) {
-        let ports = self.own_ports();
-        match resolve::parse_literal_targets(&request.addrs, ports) {
-            Some(addrs) => self.start_join(request, addrs, Vec::new()),
-            None => resolve::resolve_join(request, ports, self.shared.channels.sync.clone()),
-        }
-    }
-
-    fn look_up_seed(&mut self, seed: String) {
-        let ports = self.own_ports();
-        match resolve::parse_literal_targets(std::slice::from_ref(&seed), ports) {
-            Some(addrs) => self.handle_seed_resolved(&seed, addrs),
-            None => resolve::resolve_seed(seed, ports, self.shared.channels.sync.clone()),
-        }
-    }
-
-    fn handle_seed_resolved(&mut self, seed: &str, targets: Vec<JoinTarget>) {
-        self.run_protocol_read_only(|protocol, members, rng, effects| {
-            let addrs = targets.iter().flat_map(|target| target.seed_addrs(members)).collect();
-            protocol.handle_seed_lookup(seed, addrs, members, rng, effects)
-        });
-    }
-
-    fn start_join(&mut self, request: JoinRequest, mut targets: Vec<JoinTarget>, mut errors: Vec<String>) {
-        let me = self.shared.table.read().members.local_row().addr;
-        targets.retain(|target| {
-            check_is_reachable_from(me, target.addr).map_err(|why| errors.push(why.to_string())).is_ok()
-        });
-        let id = self.stream_protocol.next_join_id();
-        let replay = request.replay;
-        self.joins.insert(id, request);
-        self.run_protocol(|protocol, ctx| protocol.join(id, targets, errors, replay, ctx));
     }
 
     /// Applies the log rate limit: returns a permit if a warning of this kind about this peer may be logged now.

@@ -34,6 +34,8 @@ fn run_without_agent(command: &[String]) -> CommandOutput {
     let (name, rest) = command.split_first().expect("the command has a name");
     let flag = if name == "agent" { "-check-config" } else { UNREACHABLE_AGENT };
     let rest = rest.iter().map(String::as_str).filter(|word| !word.starts_with("-rpc-addr"));
+    // `serf ready` would wait for the agent to start.
+    let rest = rest.map(|word| if name == "ready" && word.starts_with("-wait=") { "-wait=0s" } else { word });
     let takes_flag = !["keygen", "help", "version", "completion"].contains(&name.as_str());
     serf(&[name.as_str()].into_iter().chain(takes_flag.then_some(flag)).chain(rest).collect::<Vec<_>>())
 }

@@ -5,6 +5,7 @@ use super::server::HttpServer;
 use super::state::HttpState;
 use crate::agent::Handle;
 use crate::config::AgentConfig;
+use crate::daemon::readiness::ReadinessCheck;
 use crate::rpc::server::ListBudget;
 use crate::system::thread::{Actor, StopFlag, Thread, wait_for_events};
 use mio::{Events, Poll, Token, Waker};
@@ -19,6 +20,7 @@ pub(crate) fn spawn(
     config: &AgentConfig,
     handle: Handle,
     http_state: HttpState,
+    readiness: ReadinessCheck,
     lists: ListBudget,
 ) -> io::Result<Option<Thread>> {
     let AgentConfig { metrics_addr, http_addr, .. } = config;
@@ -34,7 +36,7 @@ pub(crate) fn spawn(
     warn_about_exposure(*metrics_addr, *http_addr, &auth_key);
     let is_local = http_addr.is_some_and(|addr| addr.ip().is_loopback());
     http_state.set_auth_key(auth_key);
-    let actor = HttpActor { poll, server, router: Router { handle, http_state, is_local, lists } };
+    let actor = HttpActor { poll, server, router: Router { handle, http_state, readiness, is_local, lists } };
     // Waking fails only if the poll is closed. In this case the thread has already ended.
     Thread::spawn(move || actor, move || drop(waker.wake())).map(Some)
 }

@@ -6,6 +6,7 @@ use super::response::{BodyStream, Response};
 use super::state::HttpState;
 use crate::agent::Handle;
 use crate::daemon::gauges;
+use crate::daemon::readiness::ReadinessCheck;
 use crate::membership::{Contact, LocalStatus};
 use crate::model::compressed::compressed_text;
 use crate::model::{Problem, Text};
@@ -37,12 +38,13 @@ pub(crate) enum Scope {
 }
 
 /// All paths that exist.
-const PATHS: [&str; 6] = ["/", "/healthz", "/members", "/metrics", "/prometheus/sd", "/status"];
+const PATHS: [&str; 7] = ["/", "/healthz", "/members", "/metrics", "/prometheus/sd", "/readyz", "/status"];
 
 pub(crate) struct Router {
     pub(crate) handle: Handle,
     /// State that other threads publish.
     pub(crate) http_state: HttpState,
+    pub(crate) readiness: ReadinessCheck,
     /// Whether only clients on this host can connect.
     pub(crate) is_local: bool,
     /// Memory limit for lists of members.
@@ -67,6 +69,7 @@ impl Router {
             "GET" | "HEAD" => path,
             // HAProxy's `option httpchk` sends `OPTIONS /` and uses the status of the response as the health of the
             // server.
+            "OPTIONS" if path == "/readyz" => path,
             "OPTIONS" => "/healthz",
             _ => {
                 let why = "Only GET, HEAD and OPTIONS are supported here.\n";
@@ -80,10 +83,8 @@ impl Router {
         }
         match path {
             "/" => status_page(),
-            "/healthz" => match self.health_problem() {
-                None => Response::plain_text("200 OK", "ok\n").with_headers(ALLOW),
-                Some(why) => Response::plain_text("503 Service Unavailable", why + "\n").with_headers(ALLOW),
-            },
+            "/healthz" => probe_response(self.health_problem()),
+            "/readyz" => probe_response(self.readiness.check().err().map(|why| why.to_string())),
             "/metrics" => {
                 gauges::update_prometheus_gauges(&self.handle);
                 Response::with_body("text/plain; version=0.0.4", report::format_prometheus())
@@ -102,7 +103,7 @@ impl Router {
         if !auth_key.is_empty() {
             // The status page itself contains no data and asks for the auth key. Health checks of load balancers
             // usually cannot send an auth key.
-            let is_open = ["/", "/healthz"].contains(&request.path.as_str());
+            let is_open = ["/", "/healthz", "/readyz"].contains(&request.path.as_str());
             let bearer_token = request.bearer_token.as_deref().unwrap_or_default();
             // The comparison takes the same time for all wrong auth keys of the same length, so that the auth key
             // cannot be guessed from response times.
@@ -191,6 +192,13 @@ impl Router {
             Ok(list) => Response::with_stream("application/json", format_list(list)),
             Err(why) => Response::plain_text("503 Service Unavailable", format!("{why}\n")),
         })
+    }
+}
+
+fn probe_response(problem: Option<String>) -> Response {
+    match problem {
+        None => Response::plain_text("200 OK", "ok\n").with_headers(ALLOW),
+        Some(why) => Response::plain_text("503 Service Unavailable", why + "\n").with_headers(ALLOW),
     }
 }
 

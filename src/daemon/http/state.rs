@@ -1,5 +1,5 @@
-//! State that other threads publish for HTTP clients: whether the agent is ready, the auth key, and recent events. It
-//! exists only if `http_addr` is set.
+//! State that other threads publish for HTTP clients: whether the agent is serving, the auth key, and recent events.
+//! It exists only if `http_addr` is set.
 
 use crate::daemon::executor::ScriptStatus;
 use crate::model::{Event, MemberEventKind, MemberEvents, Meta, NodeName, Text, decode_utf8_lossy};
@@ -59,8 +59,8 @@ impl HttpState {
         self.0.checks.check_descriptions()
     }
 
-    /// Sets whether the agent is ready. The agent is ready once its initial join (`start_join`) has finished, and until
-    /// it begins to stop.
+    /// Sets whether the agent is serving. It serves once its initial join (`start_join`) has finished, and until it
+    /// begins to stop.
     pub(crate) fn set_serving(&self, is_serving: bool) {
         self.0.serving.store(is_serving, Ordering::Relaxed);
     }

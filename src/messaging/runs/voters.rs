@@ -8,7 +8,7 @@ use std::time::Duration;
 
 /// Time after which an agent that is a witness only by its tag counts as voting. Such an agent has no election in its
 /// configuration, and reports no role. With the default `stop_time`, it votes after a little more than three seconds.
-const TAG_WITNESS_DELAY: Duration = Duration::from_secs(4);
+pub(crate) const TAG_WITNESS_DELAY: Duration = Duration::from_secs(4);
 
 /// Names of the tags that looked like elections when the rollout began.
 #[derive(Debug, Default)]

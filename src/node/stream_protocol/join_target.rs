@@ -40,6 +40,14 @@ impl From<SocketAddr> for JoinTarget {
 }
 
 impl JoinTarget {
+    /// Returns whether the target is this agent, which listens at `bound` and announces `advertised`.
+    pub fn is_own(self, bound: SocketAddr, advertised: SocketAddr) -> bool {
+        // Many hosts resolve their own name to a loopback address.
+        let is_loopback =
+            bound.ip().is_unspecified() && self.addr.ip().is_loopback() && self.addr.port() == bound.port();
+        is_loopback || [bound, advertised].contains(&self.addr) || self.fallback == Some(advertised)
+    }
+
     /// Returns the addresses that a seed stands for. If a member is known at one of them, the other one is left out,
     /// because the seed would otherwise count as missing for good.
     pub fn seed_addrs(self, members: &Members) -> Vec<SocketAddr> {
@@ -55,6 +63,22 @@ impl JoinTarget {
 mod tests {
     use super::*;
     use crate::membership::tests::{TestMember, addr};
+
+    #[test]
+    fn agent_recognises_its_own_addresses() {
+        let advertised = "192.0.2.1:41000".parse().unwrap();
+        for (bound, target, is_own) in [
+            ("10.0.0.1:7946", "10.0.0.1:7946", true),
+            ("10.0.0.1:7946", "192.0.2.1:41000", true),
+            ("10.0.0.1:7946", "10.0.0.2:7946", false),
+            ("10.0.0.1:7946", "127.0.1.1:7946", false),
+            ("0.0.0.0:7946", "127.0.1.1:7946", true),
+            ("0.0.0.0:7946", "127.0.1.1:7947", false),
+        ] {
+            let target = JoinTarget::from(target.parse::<SocketAddr>().unwrap());
+            assert_eq!(target.is_own(bound.parse().unwrap(), advertised), is_own, "{bound}, {target:?}");
+        }
+    }
 
     #[test]
     fn seed_stands_for_both_guesses_until_a_member_is_known_at_one_of_them() {

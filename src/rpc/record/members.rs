@@ -214,6 +214,21 @@ record! {
 }
 
 record! {
+    /// Request of `ready`.
+    pub(crate) ReadyCall;
+}
+
+record! {
+    /// Body of the reply to `ready`.
+    pub(crate) ReadyReply {
+        /// Whether the agent is ready.
+        "Ready" is_ready: bool,
+        /// Reason why the agent is not ready, for people.
+        "Reason" reason: String,
+    }
+}
+
+record! {
     /// Request of `force-leave`.
     pub ForceLeaveCall {
         /// Name of the failed member.

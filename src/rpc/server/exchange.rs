@@ -31,6 +31,8 @@ pub enum AgentRequest {
         /// Right of the client, or `None` without `rpc_users`.
         may_command: Option<bool>,
     },
+    /// Return whether the agent is ready.
+    Ready,
     /// Return the coordinate of the member with this name.
     Coordinate(Text),
     ForceLeave(ForceLeaveCall),

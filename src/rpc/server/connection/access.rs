@@ -5,13 +5,28 @@ use crate::rpc::commands::Command;
 use std::sync::Arc;
 
 impl Command {
+    /// Returns whether `rpc_auth` applies to this command. The health check of a container cannot send the auth key, and
+    /// `ready` reveals no more than `/readyz`.
+    pub(super) fn needs_auth_key(self) -> bool {
+        !matches!(self, Command::Handshake | Command::Auth | Command::Ready)
+    }
+
     /// Returns whether users outside `rpc_users` may send this command. Their streams may contain only member events,
     /// their `stats` hide the scripts, and their `jobs` hide payloads and output.
     pub(crate) fn is_for_readers(self) -> bool {
         use Command::*;
         matches!(
             self,
-            Handshake | Auth | Stream | Stop | Members | MembersFiltered | Stats | GetCoordinate | Jobs
+            Handshake
+                | Auth
+                | Stream
+                | Stop
+                | Members
+                | MembersFiltered
+                | Stats
+                | Ready
+                | GetCoordinate
+                | Jobs
         )
     }
 }

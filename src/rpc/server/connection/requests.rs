@@ -122,8 +122,7 @@ impl Connection {
             self.warning = Some(format!("command {:?} not recognized", truncate_for_log(&header.command)));
             return None;
         };
-        let lacks_key =
-            self.rights() == Rights::None && !matches!(command, Command::Handshake | Command::Auth);
+        let lacks_key = self.rights() == Rights::None && command.needs_auth_key();
         if lacks_key || !self.may_command() && !command.is_for_readers() {
             counters::RPC_UNAUTHENTICATED.inc();
             if lacks_key {
@@ -190,6 +189,7 @@ impl Connection {
             Command::Stats => {
                 Ok(AgentRequest::Stats { may_command: self.user.as_ref().map(|_| self.may_command()) })
             }
+            Command::Ready => Ok(AgentRequest::Ready),
             Command::GetCoordinate => Ok(AgentRequest::Coordinate(decode::<CoordinateCall>(body)?.node)),
             Command::ForceLeave => Ok(AgentRequest::ForceLeave(decode(body)?)),
             Command::Join => Ok(AgentRequest::Join(decode(body)?)),

@@ -1,0 +1,63 @@
+//! `serf ready`: checks whether the agent is ready, like `/readyz`.
+
+use super::connection::{RPC_ADDR, client_config, connect_to};
+use super::console::{Console, Failure};
+use crate::config::Flags;
+use crate::config::options::{CommandSpec, Flag, Operands, SettingKind, option};
+use crate::model::Text;
+use crate::rpc::record::ReadyCall;
+use crate::rpc::{ClientConfig, Refusal};
+use std::time::{Duration, Instant};
+
+/// Interval at which `-wait` asks the agent. The agent logs each connection, so the interval is not shorter.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+pub(super) const COMMAND: CommandSpec = CommandSpec {
+    name: "ready",
+    arguments: "[options]",
+    operands: Operands::None,
+    synopsis: "Checks whether the agent is ready",
+    about: "Exits with status 0 if the agent has found its cluster and votes in its elections, so that you can \
+            restart the next agent. Otherwise, prints the reason and exits with status 1. The command needs no \
+            auth key. 'serf help containers' has the exact conditions.",
+    options: &[WAIT.spec, RPC_ADDR.spec],
+};
+
+const WAIT: Flag<Duration> = option(
+    SettingKind::Duration,
+    "--wait",
+    "Wait for up to this time until the agent is ready, for example '1m'. The agent does not have to be running \
+     yet.",
+)
+.into_flag();
+
+pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
+    let wait = flags.duration_value(&WAIT).unwrap_or_default();
+    // The agent would refuse an outdated key in SERF_RPC_AUTH, although the request needs none.
+    let agent = ClientConfig { auth_key: Text::default(), ..client_config(flags) };
+    let started = Instant::now();
+    // Each attempt has its own connection, because the agent may be restarting.
+    while let Err(failure) = check_is_ready(&agent) {
+        if started.elapsed() >= wait {
+            return Err(failure);
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    console.print_line("The agent is ready")
+}
+
+fn check_is_ready(agent: &ClientConfig) -> Result<(), Failure> {
+    match connect_to(agent)?.call(&ReadyCall) {
+        Ok(reply) if reply.is_ready => Ok(()),
+        Ok(reply) => Err(Failure::Message(reply.reason)),
+        // HashiCorp's agent checks the auth key before it looks up the command.
+        Err(error)
+            if matches!(error.refusal(), Some(Refusal::UnsupportedCommand | Refusal::AuthRequired)) =>
+        {
+            Err(Failure::Message(
+                "The agent cannot report whether it is ready: upgrade it to 1.3.0 or later".into(),
+            ))
+        }
+        Err(error) => Err(Failure::from_request("Error querying agent", error)),
+    }
+}

@@ -1,0 +1,160 @@
+//! Decides whether the agent is ready, for `/readyz` and `serf ready`. An orchestrator restarts the next agent only when
+//! this one is ready.
+//!
+//! Readiness requires neither a quorum nor a leader. Otherwise the first agent of a new cluster would wait for agents
+//! that the orchestrator starts only afterwards.
+
+use crate::agent::Handle;
+use crate::election::ElectionResult;
+use crate::membership::{LocalStatus, Members};
+use crate::messaging::runs::TAG_WITNESS_DELAY;
+use crate::model::{Moment, ResultTag, Role, Text};
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// Part of the daemon's state that readiness depends on. The main thread publishes it.
+#[derive(Clone)]
+pub(super) enum Stage {
+    /// The agent starts its threads, or is busy with `-join`.
+    Starting,
+    Serving {
+        /// Names of the configured elections. An election has a state only a moment after it has been configured.
+        elections: Vec<Text>,
+    },
+    Stopping,
+}
+
+/// Reason why the agent is not ready.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum NotReady {
+    #[error("This agent has not finished its start")]
+    Starting,
+    #[error("This agent is leaving the cluster, or stopping")]
+    Stopping,
+    #[error("This agent knows no other live member, and is still looking for its cluster")]
+    Alone,
+    #[error("This agent does not vote in the election '{0}' yet")]
+    NoVote(Text),
+}
+
+/// Handle with which any thread can find out whether the agent is ready.
+#[derive(Clone)]
+pub(crate) struct ReadinessCheck {
+    handle: Handle,
+    stage: Arc<Mutex<Stage>>,
+}
+
+impl ReadinessCheck {
+    pub(super) fn new(handle: Handle) -> ReadinessCheck {
+        ReadinessCheck { handle, stage: Arc::new(Mutex::new(Stage::Starting)) }
+    }
+
+    pub(super) fn set_stage(&self, stage: Stage) {
+        *self.stage.lock().unwrap_or_else(PoisonError::into_inner) = stage;
+    }
+
+    pub(super) fn check(&self) -> Result<(), NotReady> {
+        let stage = self.stage.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let results = self.handle.elections().lock().election_results();
+        let facts = Facts {
+            stage: &stage,
+            members: &self.handle.members(),
+            expects_members: self.handle.expects_members(),
+            results: &results,
+            now: self.handle.now(),
+        };
+        facts.judge()
+    }
+}
+
+struct Facts<'a> {
+    stage: &'a Stage,
+    members: &'a Members,
+    expects_members: bool,
+    results: &'a [ElectionResult],
+    now: Moment,
+}
+
+impl Facts<'_> {
+    fn judge(&self) -> Result<(), NotReady> {
+        let elections = match self.stage {
+            Stage::Starting => return Err(NotReady::Starting),
+            Stage::Stopping => return Err(NotReady::Stopping),
+            Stage::Serving { elections } => elections,
+        };
+        if self.members.local_status() != LocalStatus::Alive {
+            return Err(NotReady::Stopping);
+        }
+        // An agent without seeds may be about to rejoin the members in its snapshot.
+        if self.members.is_restoring() {
+            return Err(NotReady::Starting);
+        }
+        if self.expects_members && !self.members.has_alive_peers() {
+            return Err(NotReady::Alone);
+        }
+        let waiting = elections.iter().find(|name| !self.votes_in(name)).cloned();
+        match waiting.or_else(|| self.find_starting_witness_tag()) {
+            Some(election) => Err(NotReady::NoVote(election)),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns whether the agent is past the role `starting`. The role alone does not show this, because `failed` and
+    /// `maintenance` take precedence over it.
+    fn votes_in(&self, election: &Text) -> bool {
+        let result = self.results.iter().find(|result| result.name == *election);
+        result.is_some_and(|result| result.grants_votes && result.role != Role::Starting)
+    }
+
+    /// Returns an election in which the agent is a witness only by its tag, and grants no vote yet.
+    fn find_starting_witness_tag(&self) -> Option<Text> {
+        let own = self.members.local_row();
+        if self.now.since(own.known_since) >= TAG_WITNESS_DELAY {
+            return None;
+        }
+        let is_witness = |(name, value): &(Text, Text)| {
+            ResultTag::parse_role(value) == Some(Role::Witness) && !self.votes_in(name)
+        };
+        own.meta.tags().0.into_iter().find(is_witness).map(|(name, _)| name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::membership::tests::TestMember;
+
+    fn judge_voter(results: &[ElectionResult]) -> Result<(), NotReady> {
+        let stage = Stage::Serving { elections: vec!["vip".into()] };
+        let members = &TestMember::with(&["a"]).members;
+        Facts { stage: &stage, members, expects_members: true, results, now: Moment::ZERO }.judge()
+    }
+
+    #[test]
+    fn voter_is_ready_in_every_role_once_it_grants_votes() {
+        let result = |role, grants_votes| ElectionResult {
+            name: "vip".into(),
+            role,
+            grants_votes,
+            ..ElectionResult::default()
+        };
+        let waits = Err(NotReady::NoVote("vip".into()));
+        assert_eq!(judge_voter(&[]), waits, "the election has no state yet");
+        assert_eq!(judge_voter(&[result(Role::Starting, true)]), waits);
+        for role in [Role::Standby, Role::Changing, Role::Isolated, Role::Failed, Role::Maintenance] {
+            assert_eq!(judge_voter(&[result(role, false)]), waits, "{role:?}");
+            assert_eq!(judge_voter(&[result(role, true)]), Ok(()), "{role:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_serving_agent_is_ready() {
+        let members = &TestMember::with(&[]).members;
+        let judge = |stage, expects_members| {
+            Facts { stage: &stage, members, expects_members, results: &[], now: Moment::ZERO }.judge()
+        };
+        assert_eq!(judge(Stage::Starting, false), Err(NotReady::Starting));
+        assert_eq!(judge(Stage::Stopping, false), Err(NotReady::Stopping));
+        assert_eq!(judge(Stage::Serving { elections: Vec::new() }, true), Err(NotReady::Alone));
+        assert_eq!(judge(Stage::Serving { elections: Vec::new() }, false), Ok(()));
+    }
+}
