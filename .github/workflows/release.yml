@@ -1,0 +1,27 @@
+# Builds all packages for a version tag, and attaches them with their checksums to the release.
+name: release
+
+on:
+  push:
+    tags: ["v[0-9]*"]
+
+permissions:
+  contents: write
+
+jobs:
+  packages:
+    runs-on: ubuntu-latest
+    timeout-minutes: 120
+    env:
+      # The same compiler as in the tests.
+      RUSTUP_TOOLCHAIN: 1.95.0
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # Only the upload gets the token, not the build scripts of the dependencies.
+          persist-credentials: false
+      - run: rustup toolchain install --profile minimal "$RUSTUP_TOOLCHAIN"
+      - run: scripts/publish build "$GITHUB_REF_NAME"
+      - run: scripts/publish upload "$GITHUB_REF_NAME"
+        env:
+          GH_TOKEN: ${{ github.token }}
