@@ -1,0 +1,131 @@
+# Installs Serf on the hosts of the group `serf`, and connects them to an encrypted cluster. Run it again to add hosts
+# or to upgrade them. The first host creates the key, which is stored only on the hosts.
+#
+#   printf '[serf]\nweb-1\nweb-2\nweb-3\n' > hosts
+#   ansible-playbook -i hosts ansible.yaml -e serf_packages="$HOME/Downloads"
+#
+# Variables:
+#   serf_packages   absolute path of the folder with the packages of one release, on the machine that runs Ansible
+#                   (default: target/package, where scripts/package puts them). Debian and its relatives get the Debian
+#                   package, and all other systems get the archive
+#   serf_bind       address of a host for the cluster. The first host needs it if it has several addresses
+- name: Find the members of an existing cluster
+  hosts: serf
+  become: true
+  tasks:
+    - name: Look for the key
+      ansible.builtin.stat:
+        path: /var/lib/serf/keyring
+        get_checksum: false
+      register: serf_keyring
+
+    - name: Remember whether the host is a member
+      ansible.builtin.set_fact:
+        serf_is_member: "{{ serf_keyring.stat.exists }}"
+
+# One host at a time, so that an upgrade does not cost an election its majority, and stops at the first failure.
+- name: Install Serf, and create or join the cluster
+  hosts: serf
+  become: true
+  gather_facts: false
+  serial: 1
+  environment:
+    # On some systems, sudo leaves out the folder of the archive's programs.
+    PATH: "{{ ansible_facts.env.PATH }}:/usr/local/bin"
+  vars:
+    serf_folder: "{{ serf_packages | default(playbook_dir ~ '/../../target/package') }}"
+    serf_renamed_processors: {i386: i686, armv7l: armv7, armv6l: arm}
+    serf_processor: "{{ serf_renamed_processors[ansible_facts.architecture] | default(ansible_facts.architecture) }}"
+    serf_debian_processors: {x86_64: amd64, i686: i386, aarch64: arm64, armv7: armhf, riscv64: riscv64}
+    serf_uses_deb: "{{ ansible_facts.os_family == 'Debian' and serf_processor in serf_debian_processors }}"
+    serf_pattern: >-
+      {{ 'serf_*_' ~ serf_debian_processors[serf_processor] ~ '.deb' if serf_uses_deb
+         else 'serf-*-' ~ serf_processor ~ '-linux.tar.gz' }}
+    serf_files: "{{ query('ansible.builtin.fileglob', serf_folder ~ '/' ~ serf_pattern) }}"
+    serf_copy: /var/cache/serf/{{ serf_files[0] | basename }}
+    serf_unpacked: "{{ serf_copy | replace('.tar.gz', '') }}"
+    serf_bind_flag: "{{ ['-bind=' ~ serf_bind] if serf_bind is defined else [] }}"
+    serf_examined: "{{ groups.serf | map('extract', hostvars) | selectattr('serf_is_member', 'defined') | list }}"
+    serf_members: "{{ serf_examined | selectattr('serf_is_member') | map(attribute='inventory_hostname') | list }}"
+  tasks:
+    - name: Check that there is exactly one package
+      ansible.builtin.assert:
+        that: serf_files | length == 1
+        fail_msg: "{{ serf_folder }} has to contain exactly one file {{ serf_pattern }}. Set serf_packages."
+        quiet: true
+
+    # A host that has not been examined may have a key, and a second key would start a second cluster.
+    - name: Check that no cluster can be overlooked
+      ansible.builtin.assert:
+        that: serf_members | length > 0 or serf_examined | length == groups.serf | length
+        fail_msg: None of these hosts is a member. Add a member to --limit, or make all hosts of the group reachable.
+        quiet: true
+
+    - name: Copy the package
+      ansible.builtin.copy:
+        src: "{{ serf_files[0] }}"
+        dest: /var/cache/serf/
+        mode: "0644"
+
+    - name: Install the Debian package
+      ansible.builtin.apt:
+        deb: "{{ serf_copy }}"
+      when: serf_uses_deb
+
+    - name: Install the archive
+      when: not serf_uses_deb
+      block:
+        - name: Unpack the archive
+          ansible.builtin.command:
+            argv: [tar, -xzf, "{{ serf_copy }}", -C, /var/cache/serf]
+            creates: "{{ serf_unpacked }}/serf"
+
+        - name: Compare the installed program with that of the archive
+          ansible.builtin.stat:
+            path: "{{ item }}"
+          loop: [/usr/local/bin/serf, "{{ serf_unpacked }}/serf"]
+          register: serf_programs
+
+        - name: Run the install script
+          ansible.builtin.command: "{{ serf_unpacked }}/install"
+          when: serf_programs.results[0].stat.checksum | default('') != serf_programs.results[1].stat.checksum
+
+    - name: Create the cluster
+      ansible.builtin.command:
+        argv: "{{ ['serf', 'init'] + serf_bind_flag }}"
+      when: serf_members | length == 0
+
+    - name: Join the cluster
+      when: serf_members | length > 0 and not serf_is_member
+      block:
+        # The token contains the key, so it passes from host to host without being printed or stored.
+        - name: Get a token from a member
+          ansible.builtin.command: serf init -token
+          delegate_to: "{{ serf_members[0] }}"
+          register: serf_token
+          changed_when: false
+          failed_when: false
+          no_log: true
+
+        - name: Join with the token
+          ansible.builtin.command:
+            argv: "{{ ['serf', 'init', '-join'] + serf_bind_flag }}"
+            stdin: "{{ serf_token.stdout }}"
+          when: serf_token.rc == 0
+          register: serf_join
+          failed_when: false
+          no_log: true
+
+        # `no_log` also hides the errors of the two commands, which do not contain the key.
+        - name: Report why the host has not joined
+          ansible.builtin.fail:
+            msg: "{{ serf_join.stderr if serf_token.rc == 0 else serf_members[0] ~ ': ' ~ serf_token.stderr }}"
+          when: serf_token.rc != 0 or serf_join.rc != 0
+
+    - name: Remember that the host is a member
+      ansible.builtin.set_fact:
+        serf_is_member: true
+
+    - name: Wait until the agent is ready
+      ansible.builtin.command: serf ready -wait=3m
+      changed_when: false
