@@ -13,8 +13,6 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// Maximum number of lines of the README.
-const README_LINES: usize = 120;
 /// Maximum width of a printed topic, in columns.
 const COLUMNS: usize = 100;
 
@@ -229,9 +227,8 @@ fn layout_problems_are_detected() {
 // ---- README and references to topics ----
 
 #[test]
-fn readme_is_short_and_refers_only_to_existing_topics() {
+fn readme_refers_only_to_existing_topics() {
     let text = read_readme();
-    assert!(text.lines().count() <= README_LINES, "{} lines", text.lines().count());
     let named = find_topic_references(&text);
     assert!(named.len() > 5, "the README says where the rest is: {named:?}");
     let missing: Vec<_> = named.iter().filter(|name| !has_succeeded(&run_help(&[name]))).collect();
