@@ -87,7 +87,17 @@ fn other_users_may_send_only_the_commands_that_read() {
     }
     assert_eq!(
         allowed,
-        ["auth", "get-coordinate", "handshake", "jobs", "members-filtered", "members", "stats", "stop"]
+        [
+            "auth",
+            "get-coordinate",
+            "handshake",
+            "jobs",
+            "members-filtered",
+            "members",
+            "ready",
+            "stats",
+            "stop"
+        ]
     );
     let mut reader = connect(&agent, OTHER);
     assert_eq!(call(&mut reader, &request("auth", Some(json!({"AuthKey": ""})))), "");
