@@ -17,29 +17,77 @@ _Unwind_SetIP = abort;
    resident. To save memory, this script places functions that an agent rarely or never runs behind all others.
 
    The patterns match symbol names of the compiler, which contain the length of each part of a path before the part. A
-   function belongs to the first section with a matching pattern. Each pattern has its own section, so that
-   scripts/package can check that every pattern matches a function. */
+   function belongs to the first section with a matching pattern. Each pattern of rare code has its own section, so that
+   scripts/package can check that it matches a function.
+
+   `scripts/bench --ours PATH idle` shows the effect of a change. */
 SECTIONS {
     /DISCARD/ : { *(.eh_frame) *(.gcc_except_table .gcc_except_table.*) }
 
-    /* All parts of the program run these functions. If several functions are identical, the compiler keeps only one of
-       them, and its name may contain a type from any of the modules below. */
-    .text.vectors : { *(.text.*7raw_vec*) }
+    /* Generic functions of the standard library stay with the common code, whatever their type parameters are. If
+       several functions are identical, the compiler keeps only one of them, and its name may contain any of the types. */
+    .text.generic : {
+        *(.text.*7raw_vec* .text.*4core*4serf* .text.*5alloc*4serf* .text.*3std*4serf* .text.*9hashbrown*4serf*)
+        *(.text.*4core*10serde_json* .text.*5alloc*10serde_json* .text.*5alloc*10simple_dns*)
+    }
 
-    /* Removing entries from large maps, sorting long lists, and debug output. */
-    .text.balancing : { *(.text.*16BalancingContext*) }
-    .text.sorting : { *(.text.*4sort6stable*) }
-    .text.debugging : { *(.text.*5Debug*) }
+    /* Functions that every agent runs, although they belong to the modules below. */
+    .text.common : {
+        /* The functions of cli.rs, and the commands that it lists and starts. */
+        *(.text._RNvNtC*4serf3cli* .text.*3cli16dispatch_command* .text.*7Program8commands* .text.*3cli5agent*)
+        /* Functions that find out that their feature is not configured. */
+        *(.text.*6daemon*5spawn .text.*10HttpServer4bind*)
+        *(.text.*4mdns15start_discovery .text.*4mdns18check_cluster_name)
+        *(.text.*4Line10from_event .text.*8snapshot5field* .text.*4Jobs13handle_update)
+    }
 
-    /* Libraries for optional features. The digit begins the next part of the path. Without it, a pattern would also
-       match functions of the standard library that are named after the first library that uses them. */
+    /* Commands, and the manual. */
+    .text.cli : { *(.text.*4serf3cli*) }
+    .text.client : { *(.text.*3rpc6client*) }
+    .text.manual : { *(.text.*4serf6manual*) }
+    .text.newcomer : { *(.text.*4serf8newcomer*) }
+
+    /* Scripts, and `serf run`. */
+    .text.process : { *(.text.*3sys7process*) }
+    .text.execution : { *(.text.*8executor9execution*) }
+    .text.keeper : { *(.text.*8executor6keeper*) }
+    .text.archive : { *(.text.*8executor7archive*) }
+    .text.runs : { *(.text.*9messaging4runs*) }
+    .text.jobs : { *(.text.*4wire7payload*) }
+    .text.requests : { *(.text.*6server11run_request*) }
+
+    /* Optional features. A digit begins the next part of the path. It excludes the methods in the module's own file. */
+    .text.election : { *(.text.*4serf8election[0-9]*) }
+    .text.ballots : { *(.text.*4wire6ballot*) }
+    .text.floating : { *(.text.*6daemon8floating*) }
+    .text.http : { *(.text.*6daemon4http*) }
+    .text.nameserver : { *(.text.*6daemon3dns*) }
+    .text.responder : { *(.text.*3dns9responder*) }
+    .text.zone : { *(.text.*3dns4zone*) }
+    .text.mdns : { *(.text.*3net4mdns*) }
+    .text.srv : { *(.text.*3net10srv_lookup*) }
+    .text.metrics : { *(.text.*6daemon7metrics*) }
+    .text.report : { *(.text.*9telemetry6report*) }
+    .text.snapshot : { *(.text.*5agent8snapshot*) }
+    .text.lines : { *(.text.*4node8snapshot*) }
+    .text.keys : { *(.text.*9messaging4keys*) }
+    .text.expression : { *(.text.*5model10expression*) }
+    .text.files : { *(.text.*6config4json*) }
+
+    /* Libraries for optional features. Without the digit, a pattern would also match functions of the standard library
+       that are named after the first library that uses them. */
     .text.aes : { *(.text.*3aes*) }
     .text.dns : { *(.text.*10simple_dns[0-9]*) }
     .text.json : { *(.text.*10serde_json[0-9]*) }
     .text.regex : { *(.text.*10regex_lite[0-9]*) }
+    .text.inflate : { *(.text.*11miniz_oxide[0-9]*) }
+    .text.floats : { *(.text.*3num7flt2dec*) }
 
-    /* Client commands. */
-    .text.client : { *(.text.*3rpc6client*) }
-    .text.top : { *(.text.*3cli3top*) }
-    .text.members : { *(.text.*3cli7members*) }
+    /* Debug output, and the kinds of channels that agents do not use. */
+    .text.debugging : { *(.text.*5Debug*) }
+    .text.bounded : { *(.text.*7flavors5array*) }
+    .text.rendezvous : { *(.text.*7flavors4zero*) }
+
+    /* The manual, the status page and the table of Unicode categories. */
+    .rodata.compressed : { *(.rodata.*15COMPRESSED_TEXT*) }
 } INSERT AFTER .text;
