@@ -76,6 +76,7 @@ topics![
     Guide "dns",
     Guide "security" takes in "encryption",
     Guide "monitoring" takes in "http" "metrics",
+    Guide "upgrades",
     Guide "compatibility" takes in "changes" "mixed",
     Guide "troubleshooting",
     Reference "commands" takes in "coordinates" "json",

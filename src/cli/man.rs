@@ -20,7 +20,7 @@ const PAGES: [Page; 4] = [
         name: "serf",
         section: 1,
         about: "cluster membership, failure detection and events",
-        topics: "tour cluster rollouts troubleshooting commands compatibility rpc glossary",
+        topics: "tour cluster rollouts troubleshooting commands upgrades compatibility rpc glossary",
     },
     Page { name: "serf-ctl", section: 1, about: "control a running Serf agent", topics: "" },
     Page {

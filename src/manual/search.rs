@@ -93,8 +93,8 @@ mod tests {
         for (words, topic) in [
             (&["firewall"][..], "cluster"),
             (&["Ports"], "troubleshooting"),
-            (&["docker"], "containers"),
-            (&["upgrade"], "running"),
+            (&["docker"], "running"),
+            (&["upgrade"], "upgrades"),
             (&["mail"], "events"),
             (&["notification"], "events"),
             (&["prometheus"], "monitoring"),
