@@ -93,7 +93,7 @@ mod tests {
         for (words, topic) in [
             (&["firewall"][..], "cluster"),
             (&["Ports"], "troubleshooting"),
-            (&["docker"], "running"),
+            (&["docker"], "containers"),
             (&["upgrade"], "upgrades"),
             (&["mail"], "events"),
             (&["notification"], "events"),
