@@ -4,7 +4,7 @@
 //! A probe starts with a ping over UDP. If the ack is late, a TCP ping follows. After the probe timeout, or when the
 //! host refuses the TCP connection, other members receive requests for indirect pings. If no ack arrives within the
 //! probe interval (scaled by the local health), the member becomes a suspect. If this agent has stalled recently, a
-//! second, longer probe has to fail first.
+//! second, longer probe may have to fail first.
 //!
 //! Each nack confirms the suspicion, because it shows that another member received no ack either. A single failed probe
 //! can therefore reduce the suspicion timeout to its minimum. A refused TCP connection reduces the timeout further.
@@ -15,12 +15,14 @@
 //! | file | content |
 //! | --- | --- |
 //! | `round` | the kinds of probes, and the state of one probe |
+//! | `stalls` | the recent stalls of this process, and the caution that follows from them |
 //! | `relay` | the indirect pings that this agent sends for other members |
 //! | `digests` | the sync that follows if the digests in acks keep differing |
 
 mod digests;
 mod relay;
 mod round;
+mod stalls;
 
 use super::effects::{Effects, TcpPingResult, Transmit};
 use super::push_pull::random_duration;
@@ -36,26 +38,12 @@ use fastrand::Rng;
 pub(crate) use relay::MAX_INDIRECT_PINGS;
 use relay::Relay;
 use round::{IndirectPeer, ProbeKind, ProbeRound};
+use stalls::{Caution, Stalls};
 use std::net::SocketAddr;
 use std::time::Duration;
 
 /// Minimum memberlist protocol version of members that send nacks.
 const NACK_PROTOCOL: u8 = 4;
-
-/// Number of probe intervals for which this agent stays cautious after its process has stalled. During this time, it
-/// suspects a member only after a second, longer probe has failed, because members on the same host are probably slow
-/// as well. Otherwise agents on an overloaded host would keep suspecting each other, and use up the remaining processor
-/// time. Members on other hosts still detect failures in the meantime.
-const STALL_COOLDOWN: u32 = 30;
-
-/// Initial and maximum duration of the second probe after a stall, in probe intervals. The duration doubles if this
-/// agent stalls again within [`STALL_COOLDOWN`]. Time in which this agent does not run is not counted.
-const MIN_RETRY_TIMEOUT: u32 = 10;
-const MAX_RETRY_TIMEOUT: u32 = 80;
-
-/// Upper limit for the probe interval when `STALL_COOLDOWN` and the retry timeouts are converted to durations. Longer
-/// probe intervals tolerate stalls anyway.
-const MAX_STALL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Minimum time between two probes of random members, unless a probe is urgent. The limit saves processor time if the
 /// probe interval is short. Each member is still probed every two probe intervals by its neighbour on the repair ring.
@@ -88,10 +76,7 @@ pub struct Prober {
     is_neighbours_turn: bool,
     /// Earliest time for the next probe of a random member, see [`MIN_RANDOM_PROBE_INTERVAL`].
     next_random_probe: Moment,
-    /// End of the cooldown after this process has stalled. Until then, a failed probe is repeated, and the second probe
-    /// lasts at least `probe_retry_timeout`.
-    stalled_until: Option<Moment>,
-    probe_retry_timeout: Duration,
+    stalls: Stalls,
     /// Time for which the next tick was scheduled.
     scheduled_tick: Moment,
     digests: DigestMonitor,
@@ -109,8 +94,7 @@ impl Prober {
             is_neighbours_turn: false,
             next_random_probe: now,
             leave_verifier: LeaveVerifier::default(),
-            stalled_until: None,
-            probe_retry_timeout: stall_intervals_to_duration(MIN_RETRY_TIMEOUT, members),
+            stalls: Stalls::new(members.config()),
             scheduled_tick: Moment::NEVER,
             digests: DigestMonitor::new(members),
         }
@@ -164,7 +148,7 @@ impl Prober {
             );
             members.extend_suspicions(lateness);
             members.sync_after_stall(lateness, now, rng, effects);
-            let extension = self.record_stall(members, now);
+            let extension = self.stalls.record(members.config(), now);
             members.awareness.apply_delta(1);
             self.relay.clear();
             for mut round in std::mem::take(&mut self.rounds) {
@@ -201,7 +185,7 @@ impl Prober {
         }
         if !self.has_roll_call()
             && let Some(cause) = self.roll_call_cause.take()
-            && !self.has_stalled_recently(now)
+            && self.stalls.caution(now) == Caution::None
             // Forged members would cause one roll call after the other.
             && !members.is_sybil_attack_likely()
         {
@@ -234,20 +218,13 @@ impl Prober {
         }
     }
 
-    /// Records that this process has stalled. Returns by how much the timeout of retried probes has increased.
-    fn record_stall(&mut self, members: &Members, now: Moment) -> Duration {
-        let before = self.probe_retry_timeout;
-        self.probe_retry_timeout = if self.has_stalled_recently(now) {
-            (before * 2).min(stall_intervals_to_duration(MAX_RETRY_TIMEOUT, members))
-        } else {
-            stall_intervals_to_duration(MIN_RETRY_TIMEOUT, members)
-        };
-        self.stalled_until = Some(now + stall_intervals_to_duration(STALL_COOLDOWN, members));
-        self.probe_retry_timeout.saturating_sub(before)
-    }
-
-    pub fn has_stalled_recently(&self, now: Moment) -> bool {
-        self.stalled_until.is_some_and(|until| now < until)
+    /// Returns whether a probe without an ack justifies a suspicion, or a second, longer probe has to fail first.
+    fn is_conclusive(&self, round: &ProbeRound, now: Moment) -> bool {
+        match self.stalls.caution(now) {
+            Caution::None => true,
+            Caution::AfterOneStall => round.has_all_nacks(),
+            Caution::AfterRepeatedStalls => false,
+        }
     }
 
     fn start_probe_round(
@@ -290,7 +267,7 @@ impl Prober {
         let Some(row) = members.row(node) else { return };
         let config = members.config();
         let timeout = config.probe_timeout;
-        let length = kind.duration(members, self.probe_retry_timeout);
+        let length = kind.duration(members, self.stalls.retry_timeout());
         let source = members.local_source();
         let degraded = members.awareness().score() > 0 && kind.uses_local_health();
         // If this agent is unhealthy, it may be overloaded, so it sends the TCP ping only after the probe timeout.
@@ -420,7 +397,7 @@ impl Prober {
         if round.kind.failure_starts_roll_call(row, health_score) {
             self.roll_call_cause = Some(round.node.clone());
         }
-        if self.has_stalled_recently(now) && round.kind == ProbeKind::Regular {
+        if round.kind == ProbeKind::Regular && !self.is_conclusive(round, now) {
             log::debug!(target: "memberlist", "Probing {} a second time: this process has stalled recently", round.node);
             return self.probe_member(&round.node, ProbeKind::Retry, members, now, rng, effects);
         }
@@ -547,17 +524,19 @@ impl Prober {
     }
 
     /// Records a nack, with which a member reports that its indirect ping received no ack.
-    pub fn handle_nack(&mut self, msg: &Nack, from: SocketAddr, members: &mut Members) {
-        if let Some(round) = self.find_round(msg.seq_no)
-            && let Some(peer) = round.indirect_peers.iter_mut().find(|peer| peer.addr == from && peer.nacks)
-        {
-            peer.has_nacked = true;
-            self.record_contact(members);
+    pub fn handle_nack(&mut self, msg: &Nack, from: SocketAddr, members: &mut Members, now: Moment) {
+        let caution = self.stalls.caution(now);
+        let Some(round) = self.find_round(msg.seq_no) else { return };
+        let is_sender = |peer: &&mut IndirectPeer| peer.addr == from && peer.nacks;
+        let Some(peer) = round.indirect_peers.iter_mut().find(is_sender) else { return };
+        peer.has_nacked = true;
+        if round.kind == ProbeKind::Retry && caution == Caution::AfterOneStall && round.has_all_nacks() {
+            // The nacks count only if they would have been in time for a regular probe.
+            let regular_end = round.sent + ProbeKind::Regular.duration(members, Duration::ZERO);
+            if now <= regular_end {
+                round.deadline = round.deadline.min(regular_end);
+            }
         }
+        self.record_contact(members);
     }
-}
-
-/// Converts a number of probe intervals to a duration, counting each as at most [`MAX_STALL_INTERVAL`].
-fn stall_intervals_to_duration(intervals: u32, members: &Members) -> Duration {
-    members.config().probe_interval.min(MAX_STALL_INTERVAL) * intervals
 }

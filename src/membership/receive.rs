@@ -34,7 +34,7 @@ pub fn handle_batch(
                         outcomes.push(outcome);
                     }
                 }
-                ProbeMessage::Nack(m) => prober.handle_nack(&m, from, members),
+                ProbeMessage::Nack(m) => prober.handle_nack(&m, from, members, now),
                 // Only some agents of version 1.0.0 send these messages. This agent detects crashes by its own TCP
                 // pings.
                 ProbeMessage::TcpProbeRequest(_) | ProbeMessage::TcpProbeRefused(_) => {}

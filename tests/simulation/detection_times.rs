@@ -3,12 +3,13 @@
 
 use crate::agreement::settling_bound;
 use crate::network::NetworkFaults;
+use crate::process::Pid;
 use crate::restarts::restart;
 use crate::setup::{by_effort, cluster, lan, logged_events, percentiles};
 use crate::world::World;
 use serf::membership::Config;
 use serf::model::MemberEventKind::Failed;
-use serf::model::{NodeName, Tags};
+use serf::model::{Moment, NodeName, Tags};
 use std::time::Duration;
 
 /// Number of members.
@@ -71,6 +72,87 @@ fn silent_hosts_are_reported_within_the_detection_time() {
         println!("detection time {time} ms: known everywhere after (ms) {}", percentiles(last.clone()));
         last.sort();
         assert!(last[10] <= time && last[19] <= time * 8 / 5, "{time} ms: {last:?}");
+    }
+}
+
+/// Pauses a process for good, and returns the milliseconds until all other `n - 1` members have reported it.
+fn time_until_reported(world: &mut World, n: usize, pid: Pid) -> u64 {
+    let start = world.now;
+    world.log = Some(Vec::new());
+    world.pause(pid, S(100_000));
+    while logged_events(world, Failed).len() < n - 1 {
+        assert!(world.now.since(start) < S(60), "process {pid} is not reported after a minute");
+        world.run_for(MS(10));
+    }
+    let name = &world.processes[pid].name;
+    assert!(logged_events(world, Failed).iter().all(|(.., who)| who == name), "a running member is reported");
+    world.now.since(start).as_millis() as u64
+}
+
+/// One host after the other falls silent and returns. The members that have to detect a failure have therefore just
+/// been paused themselves, which must not delay the report.
+#[test]
+fn members_that_were_silent_themselves_report_others_as_soon() {
+    for n in [5, 10] {
+        let mut times = Vec::new();
+        for seed in 0..by_effort(4, 50) {
+            let mut world = cluster(n, seed, config(1000));
+            for pid in (0..n).cycle().take(2 * n) {
+                times.push(time_until_reported(&mut world, n, pid));
+                world.calm();
+                let rest = MS(world.rng.u64(1000..2000));
+                world.run_for(rest);
+            }
+        }
+        println!("{n} hosts in turn: known everywhere after (ms) {}", percentiles(times.clone()));
+        assert!(times.iter().all(|time| *time <= 1300), "{n} hosts: {times:?}");
+    }
+}
+
+/// A host falls silent while the machine with all members pauses, so that probes in progress are repeated.
+#[test]
+fn one_pause_of_all_members_hardly_delays_the_report() {
+    const SIZE: usize = 5;
+    const PAUSE: u64 = 400;
+    let mut times = Vec::new();
+    for seed in 0..by_effort(20, 300) {
+        let mut world = cluster(SIZE, seed, config(1000));
+        world.pause(0, S(100_000));
+        let before = world.rng.u64(..300);
+        world.run_for(MS(before));
+        (1..SIZE).for_each(|pid| world.pause(pid, MS(PAUSE)));
+        times.push(before + time_until_reported(&mut world, SIZE, 0) - PAUSE);
+    }
+    println!("known everywhere after (ms, without the pause) {}", percentiles(times.clone()));
+    assert!(times.iter().all(|time| *time <= 1600), "{times:?}");
+}
+
+/// On an overloaded host, each agent keeps waiting for the processor, often for longer than the detection time. After
+/// their first stalls, the agents no longer report each other, although some of them always respond in time.
+#[test]
+fn members_that_keep_stalling_do_not_report_each_other() {
+    for seed in 0..by_effort(2, 30) {
+        let mut world = cluster(N, seed, config(1000));
+        overload(&mut world);
+        assert_eq!(logged_events(&world, Failed), [], "seed {seed}");
+    }
+}
+
+/// Pauses each process every 2 to 4 seconds for at least 550 ms. An agent may not notice a shorter pause, because it
+/// sleeps for up to 400 ms anyway. In the first ten seconds, the pauses are too short for a report.
+fn overload(world: &mut World) {
+    let start = world.now;
+    let mut next_pauses: Vec<Moment> = (0..N).map(|_| world.now + MS(world.rng.u64(500..2000))).collect();
+    while world.now.since(start) < S(40) {
+        let longest_pause = if world.now.since(start) < S(10) { 600 } else { 1500 };
+        for (pid, next_pause) in next_pauses.iter_mut().enumerate() {
+            if world.now >= *next_pause {
+                let pause = MS(world.rng.u64(550..longest_pause));
+                world.pause(pid, pause);
+                *next_pause = world.now + MS(world.rng.u64(2000..4000));
+            }
+        }
+        world.run_for(MS(10));
     }
 }
 

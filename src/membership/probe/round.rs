@@ -112,6 +112,12 @@ impl ProbeRound {
             && members.row(&self.node).is_some_and(|row| row.probes.tcp_ok > 0 || !row.probes.is_tcp_blocked)
     }
 
+    /// Returns whether nacks were requested, and all of them have arrived.
+    pub(super) fn has_all_nacks(&self) -> bool {
+        let mut asked = self.indirect_peers.iter().filter(|peer| peer.nacks).peekable();
+        asked.peek().is_some() && asked.all(|peer| peer.has_nacked)
+    }
+
     /// Extends all deadlines by the time for which this agent did not run.
     pub(super) fn extend_deadlines(&mut self, by: Duration) {
         self.deadline += by;

@@ -401,6 +401,26 @@ fn recent_stall_requires_a_second_probe_before_a_suspicion() {
     assert!(b.is_suspect("a"));
 }
 
+#[test]
+fn nacks_of_all_peers_replace_the_second_probe_only_after_a_single_stall() {
+    for (stalls, nacks, is_suspected) in [(1, 3, true), (1, 2, false), (2, 3, false)] {
+        let mut b = TestMember::with(&["a", "b", "c", "d"]);
+        for _ in 0..stalls {
+            let planned = b.prober.schedule_tick(&b.members, b.now);
+            b.wake_at(planned + S(2));
+            let seq_no = b.last_ping();
+            ["a", "b", "c", "d"].into_iter().for_each(|sender| drop(b.ack(sender, seq_no)));
+        }
+        let (probed, seq_no) = b.next_round();
+        b.run(MS(900));
+        for peer in ["a", "b", "c", "d"].into_iter().filter(|peer| *peer != probed).take(nacks) {
+            b.receive(peer, vec![nack(seq_no)]);
+        }
+        b.run(MS(100));
+        assert_eq!(b.is_suspect(&probed), is_suspected, "{stalls} stalls, {nacks} nacks");
+    }
+}
+
 /// If a host has too little processor time for all its processes, no other member may be able to detect the failure.
 #[test]
 fn silent_member_is_suspected_despite_repeated_stalls() {

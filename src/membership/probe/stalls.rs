@@ -1,0 +1,80 @@
+//! The recent stalls of this process, and how cautious they make the failure detector.
+//!
+//! If this agent got no processor time, members on the same host are probably slow as well. Without caution, the agents
+//! of an overloaded host would keep suspecting each other, and use up the remaining processor time.
+
+use crate::membership::config::Config;
+use crate::model::Moment;
+use std::time::Duration;
+
+/// Number of probe intervals for which this agent stays cautious after its process has stalled.
+const STALL_COOLDOWN: u32 = 30;
+
+/// Initial and maximum duration of the second probe after a stall, in probe intervals. The duration doubles if this
+/// agent stalls again within [`STALL_COOLDOWN`]. Time in which this agent does not run is not counted.
+const MIN_RETRY_TIMEOUT: u32 = 10;
+const MAX_RETRY_TIMEOUT: u32 = 80;
+
+/// Upper limit for the probe interval when `STALL_COOLDOWN` and the retry timeouts are converted to durations. Longer
+/// probe intervals tolerate stalls anyway.
+const MAX_STALL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Evidence that this agent needs before it suspects a member whose probe has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Caution {
+    /// This process has not stalled recently, so the failed probe is sufficient.
+    None,
+    /// This process has stalled once. A second, longer probe has to fail, unless all members that were asked have sent
+    /// their nacks in time, which shows that the others are not slow. The exception matters because a member gets most
+    /// probes from one neighbour: a pause of this neighbour would otherwise delay the detection.
+    AfterOneStall,
+    /// This process keeps stalling, so its host is probably overloaded. A second, longer probe always has to fail,
+    /// because on such a host some members respond in time while others wait for seconds.
+    AfterRepeatedStalls,
+}
+
+#[derive(Debug)]
+pub(super) struct Stalls {
+    /// Caution that applies until `cooldown_end`.
+    caution: Caution,
+    cooldown_end: Moment,
+    retry_timeout: Duration,
+}
+
+impl Stalls {
+    pub(super) fn new(config: &Config) -> Self {
+        Stalls {
+            caution: Caution::None,
+            cooldown_end: Moment::ZERO,
+            retry_timeout: intervals_to_duration(MIN_RETRY_TIMEOUT, config),
+        }
+    }
+
+    /// Records that this process has stalled. Returns by how much the timeout of retried probes has increased.
+    pub(super) fn record(&mut self, config: &Config, now: Moment) -> Duration {
+        let before = self.retry_timeout;
+        if self.caution(now) == Caution::None {
+            self.caution = Caution::AfterOneStall;
+            self.retry_timeout = intervals_to_duration(MIN_RETRY_TIMEOUT, config);
+        } else {
+            self.caution = Caution::AfterRepeatedStalls;
+            self.retry_timeout = (before * 2).min(intervals_to_duration(MAX_RETRY_TIMEOUT, config));
+        }
+        self.cooldown_end = now + intervals_to_duration(STALL_COOLDOWN, config);
+        self.retry_timeout.saturating_sub(before)
+    }
+
+    pub(super) fn caution(&self, now: Moment) -> Caution {
+        if now < self.cooldown_end { self.caution } else { Caution::None }
+    }
+
+    /// Returns the minimum duration of a second probe.
+    pub(super) fn retry_timeout(&self) -> Duration {
+        self.retry_timeout
+    }
+}
+
+/// Converts a number of probe intervals to a duration, counting each as at most [`MAX_STALL_INTERVAL`].
+fn intervals_to_duration(intervals: u32, config: &Config) -> Duration {
+    config.probe_interval.min(MAX_STALL_INTERVAL) * intervals
+}
