@@ -268,6 +268,12 @@ impl<T> Mailbox<T> {
         sent
     }
 
+    /// Sends a message like [`Mailbox::send`], but does not wake the thread. The caller has to do so, unless the thread
+    /// checks its channel in time anyway.
+    pub(crate) fn send_without_waking(&self, message: T) -> Result<(), T> {
+        self.sender.try_send(message).map_err(TrySendError::into_inner)
+    }
+
     /// Sends a message even if the channel is full. See [`Sender::force_send`].
     pub(crate) fn force_send(&self, message: T) {
         self.sender.force_send(message);
@@ -331,6 +337,10 @@ impl<T> Mailbox<T> {
 
     pub(crate) fn len(&self) -> usize {
         self.sender.len()
+    }
+
+    pub(crate) fn is_half_full(&self) -> bool {
+        self.sender.is_half_full()
     }
 }
 

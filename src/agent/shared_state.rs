@@ -14,12 +14,17 @@ use crate::node::output::{FetchUrgency, Outgoing};
 use crate::system::clock::Clock;
 use crate::system::thread::StopFlag;
 use crate::telemetry::counters;
+use crate::wire::message::{Message, SerfMessage};
 #[cfg(not(target_has_atomic = "64"))]
 use portable_atomic::AtomicU64;
 #[cfg(target_has_atomic = "64")]
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Mutex, OnceLock};
+
+/// Number of queued broadcasts at which `serf-probe` is woken in any case. They have to fit into one batch of that
+/// thread, or some would miss the next tree broadcast.
+const MAX_UNFETCHED_BROADCASTS: usize = 32;
 
 pub(crate) struct SharedState {
     pub(crate) table: SharedTable,
@@ -92,7 +97,9 @@ impl SharedState {
 
     pub(crate) fn send_datagram_inputs(&self, inputs: Vec<DatagramInput>) {
         for input in inputs {
-            match self.channels.probe.send(ToProbe::Input(input)) {
+            let is_user_event =
+                matches!(input, DatagramInput::Broadcast(Message::Serf(SerfMessage::UserEvent(_))));
+            match self.channels.probe.send_without_waking(ToProbe::Input(input)) {
                 Err(ToProbe::Input(DatagramInput::Broadcast(message))) => {
                     self.table.write().broadcasts.push(message, None);
                 }
@@ -101,7 +108,22 @@ impl SharedState {
                 // missing events with their next push/pull.
                 Ok(()) | Err(_) => {}
             }
+            if !is_user_event || !self.can_broadcasts_wait() {
+                self.channels.probe.wake();
+            }
         }
+    }
+
+    /// Returns whether `serf-probe` can fetch the queued broadcasts when its next tree broadcast is due. It would not
+    /// send them earlier, and a wake-up for each event of a burst costs more than the event itself.
+    ///
+    /// Call this after queueing a broadcast. `serf-probe` checks its channel after it has cleared the flag, so either
+    /// thread sees the change of the other.
+    fn can_broadcasts_wait(&self) -> bool {
+        let probe = &self.channels.probe;
+        self.gauges.delays_broadcasts.load(Ordering::SeqCst)
+            && probe.len() < MAX_UNFETCHED_BROADCASTS
+            && !probe.is_half_full()
     }
 
     pub(crate) fn send_event_inputs(&self, inputs: Vec<EventInput>) {
@@ -131,6 +153,8 @@ pub(crate) struct SharedGauges {
     pub events: AtomicUsize,
     /// Number of broadcasts that the neighbours on the repair ring have not confirmed yet. Updated by `serf-probe`.
     pub unconfirmed: AtomicUsize,
+    /// Whether new broadcasts wait for a tree broadcast that is already scheduled. Updated by `serf-probe`.
+    pub delays_broadcasts: AtomicBool,
     /// Lamport time of queries. Updated by `serf-events`.
     query_time: AtomicU64,
 }

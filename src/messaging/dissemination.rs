@@ -135,6 +135,12 @@ impl Disseminator {
             .min(self.store.next_deadline())
     }
 
+    /// Returns whether a new broadcast would be sent to nobody before a tree broadcast that is already scheduled.
+    /// Members without tree broadcast get their copies at once.
+    pub fn delays_new_broadcasts(&self, members: &Members) -> bool {
+        self.pending_tree_broadcasts.len() > 0 && members.rings().num_without_tree_broadcast() == 0
+    }
+
     /// Removes and returns the broadcasts for the gossip queue. The [`NotifyId`] is set if the sender has to be
     /// notified when the broadcast has been sent.
     pub fn take_gossip_broadcasts(&mut self) -> Vec<(EncodedMessage, Option<NotifyId>)> {

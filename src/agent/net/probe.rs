@@ -79,10 +79,8 @@ impl Actor for ProbeActor {
         let mut readable = true;
         let mut watchdog_at = if self.watchdog.is_some() { Moment::ZERO } else { Moment::NEVER };
         loop {
+            let deadline = self.schedule_tick().min(watchdog_at);
             let is_busy = readable || !self.backlog.is_empty() || !self.messages.is_empty();
-            let deadline =
-                self.datagram_protocol.schedule_tick(&self.shared.table.read().members, self.shared.now());
-            let deadline = deadline.min(watchdog_at);
             let timeout = if is_busy { Some(Duration::ZERO) } else { self.shared.clock.time_until(deadline) };
             if !wait_for_events(Self::NAME, &mut self.poll, &mut events, timeout) {
                 return;
@@ -112,6 +110,15 @@ impl Actor for ProbeActor {
 }
 
 impl ProbeActor {
+    /// Returns the time of the next action, and publishes whether new broadcasts can wait until then without a wake-up.
+    /// The caller has to check its channel afterwards.
+    fn schedule_tick(&mut self) -> Moment {
+        let members = &self.shared.table.read().members;
+        let delays_broadcasts = self.datagram_protocol.disseminator.delays_new_broadcasts(members);
+        self.shared.gauges.delays_broadcasts.store(delays_broadcasts, Ordering::SeqCst);
+        self.datagram_protocol.schedule_tick(members, self.shared.now())
+    }
+
     /// Takes at most one batch of the inputs that other threads have sent to this thread.
     fn take_inputs(&mut self) -> Vec<DatagramInput> {
         let mut inputs = Vec::new();
