@@ -205,11 +205,16 @@ impl Actor for RpcActor {
         let mut busy = false;
         let mut is_ready = self.executor.is_ready();
         loop {
+            if !busy {
+                self.receiver.reset_wake_flag();
+                busy = self.receiver.queue_len() > 0;
+            }
             let idle_timeout = if is_ready { self.poll_timeout() } else { Some(READINESS_POLL_INTERVAL) };
             let timeout = if busy { Some(Duration::ZERO) } else { idle_timeout };
             if !self.poll_sockets(&mut events, timeout) {
                 return;
             }
+            self.receiver.set_wake_flag();
             if stop.is_raised() {
                 self.process_messages(self.receiver.queue_len());
                 return self.shut_down(&mut events, &mut chunk);
@@ -254,7 +259,6 @@ impl RpcActor {
     /// Processes up to `limit` messages from other threads. Returns whether there may be more.
     fn process_messages(&mut self, limit: usize) -> bool {
         let now = self.clock.now();
-        self.receiver.reset_wake_flag();
         self.warn_about_drops(now);
         for _ in 0..limit {
             let Some(message) = self.receiver.next() else { return false };
@@ -435,6 +439,10 @@ impl RpcActor {
     fn serve_clients(&mut self, chunk: &mut [u8]) -> bool {
         let now = self.clock.now();
         let mut busy = self.execute_requests(now, chunk);
+        if busy {
+            // The reply to a user event is often in the channel already, and can be sent in this turn.
+            self.process_messages(MESSAGE_BATCH);
+        }
         // Update the subscriptions before sending the replies, so that a stream has really started or ended by the time
         // its client is told so.
         self.update_subscriptions();

@@ -37,8 +37,8 @@ pub(crate) struct RpcSender {
 
 #[derive(Debug, Default)]
 struct ChannelState {
-    /// Whether the RPC thread has been woken but has not read its messages yet. While the flag is set, senders skip the
-    /// wake-up, which saves a system call per message during a burst.
+    /// Whether the RPC thread is running or has been woken, so that it checks the channel before it waits again. While
+    /// the flag is set, senders skip the wake-up, which saves a system call per message.
     woken: AtomicBool,
     /// Whether any client has an event stream.
     wants_events: AtomicBool,
@@ -172,8 +172,13 @@ impl RpcSender {
 }
 
 impl RpcReceiver {
-    /// Resets the flag that prevents repeated wake-ups. Has to be called before messages are read, so that later
-    /// messages wake the thread again.
+    /// Makes senders skip the wake-up, because the thread is running.
+    pub(super) fn set_wake_flag(&self) {
+        self.shared.woken.store(true, Ordering::SeqCst);
+    }
+
+    /// Makes the next message wake the thread. The thread has to check the channel after this call and before it waits,
+    /// because earlier messages have not woken it.
     pub(super) fn reset_wake_flag(&self) {
         self.shared.woken.store(false, Ordering::SeqCst);
     }
