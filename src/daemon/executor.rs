@@ -153,6 +153,7 @@ pub(crate) fn spawn(
 ) -> io::Result<Service<ExecutorSender>> {
     let poll = Poll::new()?;
     let (sender, events) = channel(Waker::new(poll.registry(), WAKER)?, settings.status.clone());
+    sender.shared.has_job_files.store(settings.job_files.is_some(), Ordering::Relaxed);
     sender.configure(scripts);
     let running = RunningScripts::new(poll.registry())?;
     let keeps_jobs = settings.job_files.as_ref().is_some_and(JobFiles::can_keep_jobs);
@@ -169,6 +170,7 @@ pub(crate) fn spawn(
         archive: Archive::default(),
         addresses: FloatingAddresses::new(clock),
         has_elections: false,
+        is_shutdown_scheduled: false,
         stop_deadline: None,
         settings,
         warning_limit: RateLimit::new(1, WARNING_INTERVAL),
@@ -198,6 +200,8 @@ pub(crate) struct ExecutorActor {
     addresses: FloatingAddresses,
     /// Whether `scripts` or `settings.elections` had an election after the last step.
     has_elections: bool,
+    /// Latest value that was reported as [`JobUpdate::ShutdownScheduled`].
+    is_shutdown_scheduled: bool,
     /// End of the time that scripts get to finish. `None` until the agent begins to stop.
     stop_deadline: Option<Moment>,
     settings: ExecutorSettings,
@@ -335,8 +339,7 @@ impl ExecutorActor {
                 Action::Respond(query, response) => (self.settings.on_response)(query, response),
                 Action::Report(update) => {
                     if matches!(update, JobUpdate::Host(_) | JobUpdate::Ended(..)) {
-                        let is_scheduled = Path::new(SCHEDULED_SHUTDOWN).exists();
-                        (self.settings.on_job_update)(JobUpdate::ShutdownScheduled(is_scheduled));
+                        self.report_scheduled_shutdown();
                     }
                     (self.settings.on_job_update)(update);
                 }
@@ -361,6 +364,14 @@ impl ExecutorActor {
             (store.on_progress)(reports);
         }
         is_busy
+    }
+
+    /// Reports to the member if a shutdown of the host has been scheduled or cancelled since the last call.
+    fn report_scheduled_shutdown(&mut self) {
+        let is_scheduled = Path::new(SCHEDULED_SHUTDOWN).exists();
+        if std::mem::replace(&mut self.is_shutdown_scheduled, is_scheduled) != is_scheduled {
+            (self.settings.on_job_update)(JobUpdate::ShutdownScheduled(is_scheduled));
+        }
     }
 
     fn publish_results(&self) {

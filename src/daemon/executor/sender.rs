@@ -43,6 +43,8 @@ pub(super) struct SharedState {
     /// User events among the refused events.
     refused_events: Mutex<EventSummary>,
     pub(super) has_member_started: AtomicBool,
+    /// Whether jobs have files beside the snapshot, which the thread completes when their results are in the log.
+    pub(super) has_job_files: AtomicBool,
     finish_request: Mutex<Option<FinishRequest>>,
 }
 
@@ -87,6 +89,8 @@ impl ExecutorSender {
     /// is limited. Only the request to watch a check is dropped if the channel is full, because it is repeated.
     pub(crate) fn send_input(&self, input: ScriptInput) {
         match input {
+            // Without files, the thread would wake up for nothing.
+            ScriptInput::Job(JobEvent::Logged(_)) if !self.shared.has_job_files.load(Ordering::Relaxed) => {}
             ScriptInput::Job(JobEvent::WatchCheck(_)) => drop(self.events.send(input)),
             input => self.events.force_send(input),
         }
