@@ -24,6 +24,8 @@ pub(crate) use logger::explain_spawn_error;
 pub use logger::{LogOptions, Logger};
 pub use rate_limit::{LogPermit, RateLimit};
 pub use syslog::Facility;
+#[cfg(feature = "programs")]
+pub(crate) use syslog::check_syslog;
 pub use timestamps::format_rfc3339;
 pub(crate) use timestamps::http_date;
 pub use writer::Format;

@@ -13,6 +13,7 @@ use crate::newcomer::RefusalReason;
 use crate::rpc::record::Startup;
 use crate::system::service::WORKING_FOLDER;
 use crate::system::sockets::is_local_address;
+use crate::telemetry::check_syslog;
 use nix::net::if_::if_nametoindex;
 use std::fmt::Display;
 use std::io::ErrorKind;
@@ -26,6 +27,11 @@ pub(super) fn check_agent_would_return(facts: &InitFacts, plan: &Plan) -> Result
     }
     if facts.own_file.is_some() {
         check_files_stay(facts, agent)?;
+    }
+    if facts.config.enable_syslog {
+        check_syslog().map_err(|why| {
+            problem!("The agent would not start again: 'enable_syslog' is set, but no syslog daemon listens ({why}).")
+        })?;
     }
     check_listeners(&facts.config, plan, agent)?;
     check_new_ports_are_allowed(&facts.config, plan, agent)?;

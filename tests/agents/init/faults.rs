@@ -97,6 +97,9 @@ fn running_agent_is_not_restarted_into_files_with_which_it_would_not_work() {
         machine.write("etc/serf/more.json", settings);
         refuse(expected);
     }
+    machine.write("etc/serf/more.json", r#"{"enable_syslog": true}"#);
+    let why = machine.try_run("[ ! -e /dev/log ] || mount --bind /dev/null /dev/log; serf init").unwrap_err();
+    assert!(why.contains("no syslog daemon listens") && why.contains("Nothing has been changed"), "{why}");
     machine.write("etc/serf/more.json", r#"{"log_level": "debug"}"#);
     machine
         .run(r#"cp /var/lib/serf/keyring /etc/right; echo "[\"$(serf keygen)\"]" > /var/lib/serf/keyring"#);
