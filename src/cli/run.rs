@@ -170,6 +170,11 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     let signals =
         catch_interrupts(&interrupted).map_err(|e| Failure::with_context("Error starting the run", e))?;
     let run = client.run(&call).map_err(starting)?;
+    if call.drain > 0 && call.batch.is_empty() && run.members().len() > 1 {
+        console.warn(
+            b"without -batch, -drain takes nearly all selected members out of service at the same time",
+        );
+    }
     let mut report = Report::new(run.members(), &call);
     let id = run.reply().id;
     let timeout = flags.duration_value(&TIMEOUT).filter(|time| !time.is_zero()).unwrap_or(DEFAULT_TIMEOUT);

@@ -311,7 +311,8 @@ fn drained_host_returns_after_a_success_and_maintenance_stays() {
     assert_ends(site.spawn("-node=a -check=web -drain=100ms step"), 1, "a: failed");
     site.wait_for_tag("a", "drained");
     site.remove("fail-a");
-    assert_ends(site.spawn("-node=a -node=c -check=web -drain=100ms step"), 0, "a, c: ok");
+    let all_at_once = site.spawn("-node=a -node=c -check=web -drain=100ms step");
+    assert_ends(all_at_once, 0, "a, c: ok\n2 of 2 members succeeded\nWarning: without -batch");
     site.wait_for_tag("a", "passing");
     site.check_tag("c", "maintenance").unwrap();
 }
