@@ -126,6 +126,8 @@ fn result_is_logged_once_even_if_nobody_asks_the_next_agent() {
 #[test]
 fn rollout_continues_after_its_script_has_restarted_the_caller() {
     let mut pair = Pair::start(true, false);
+    // Until its check passes, b is out of service too, and would go first.
+    wait_until(soon(), "b is in service", || pair.check_tag("passing"));
     pair.agents[0].ctl(&["tags", "-set=web=maintenance"]).expect_success();
     let child = pair.upgrade(0, &["-node=b", "-check=web"], "INT true");
     pair.restart(0);
