@@ -253,7 +253,12 @@ type ReadField<'f> = dyn FnMut(&str, &mut Reader) -> Result<bool, DecodeError> +
 /// the field names in list order, which is the order of the struct in HashiCorp's Go code.
 pub(super) fn read_record(r: &mut Reader, listed: &[&str], field: &mut ReadField) -> Result<(), DecodeError> {
     if r.is_next_a_list() {
-        for at in 0..r.read_list_len()? {
+        let len = r.read_list_len()?;
+        // Without an order of the fields, the request would be carried out without its options.
+        if listed.is_empty() && len > 0 {
+            return Err(DecodeError::UnexpectedType("map"));
+        }
+        for at in 0..len {
             match listed.get(at) {
                 Some(name) if field(name, r)? => {}
                 _ => r.skip_value()?,

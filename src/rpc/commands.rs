@@ -123,7 +123,7 @@ commands! {
     "rotate-key" RotateKey(RotateKeyCall) -> RotateKeyReply, Long;
     /// Runs a handler on members and streams the results.
     "run" Run(RunCall) -> RunReply, Usual;
-    /// The same as `run`. Agents that would ignore some of the fields refuse this name.
+    /// The same as `run`. Agents that would ignore `Drain`, `DryRun` or `Expect` refuse this name.
     "rollout" Rollout(RolloutCall) -> RunReply, Usual;
     /// The same as `run`. Agents that would ignore `Pause` refuse this name.
     "rollout-with-pause" PausingRollout(PausingRolloutCall) -> RunReply, Usual;

@@ -218,6 +218,7 @@ fn list_is_accepted_as_record_in_order_of_go_fields() {
     assert_eq!(decode::<EventCall>(b"\x91\xa2up").unwrap().name, "up");
     assert_eq!(decode::<RequestHeader>(b"\x93\xa5event\x07\x90").unwrap().seq, 7);
     assert!(decode::<EventCall>(b"\x93\xa2up\xa1x\xa1x").is_err());
+    assert!(decode::<RetireCall>(b"\x91\xc3").is_err(), "this request has no order of fields");
 }
 
 fn any_text(max: usize) -> impl Strategy<Value = Text> {
