@@ -71,7 +71,7 @@ impl Members {
     ) {
         let PreviousMembers { mut active, departed, date, loss } = previous;
         active.remove(&self.me);
-        self.restoration.clock_lag = date.saturating_sub(self.config.ceilings.unix_time(now));
+        self.restoration.clock_lag = date.saturating_sub(self.system_time(now));
         let today = self.date(now);
         self.restoration.loss_date = loss.map(|loss| match loss {
             ListLoss::At(date) => date.min(today),
@@ -132,9 +132,14 @@ impl Members {
         }
     }
 
+    /// Returns the current Unix time according to the system clock at the start of this agent.
+    pub fn system_time(&self, now: Moment) -> Duration {
+        self.config.ceilings.unix_time(now)
+    }
+
     /// Returns the current Unix time for the snapshot. It is never before the date of the previous snapshot.
     pub fn date(&self, now: Moment) -> Duration {
-        self.config.ceilings.unix_time(now).saturating_add(self.restoration.clock_lag)
+        self.system_time(now).saturating_add(self.restoration.clock_lag)
     }
 
     /// Returns what the snapshot has to store about a member, or `None` if the member is this one or is awaited.

@@ -191,6 +191,18 @@ fn record_follows_a_new_name_and_a_rotation_but_not_a_move() {
 }
 
 #[test]
+fn run_has_the_time_of_the_system_clock_even_if_the_snapshot_is_from_the_future() {
+    let net = Network::claim();
+    let directory = Scratch::new("history-future");
+    let snapshot = directory.file("snapshot", "# date: 32503680000000\n");
+    let agent =
+        with_handlers(net.agent("a", 1), &["query:do=true"]).flag(format!("-snapshot={snapshot}")).start();
+    run(&agent, "do").expect_success();
+    let listing = agent.ctl(&["jobs"]).expect_success().to_string();
+    assert!(listing.contains("  20") && !listing.contains("  3000-"), "{listing}");
+}
+
+#[test]
 fn member_of_another_program_is_named() {
     let Some(hashicorp) = hashicorp_serf() else { return };
     let net = Network::claim();
