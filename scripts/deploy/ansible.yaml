@@ -12,16 +12,33 @@
 - name: Find the members of an existing cluster
   hosts: serf
   become: true
+  environment: &serf_environment
+    # On some systems, sudo leaves out the folder of the archive's programs.
+    PATH: "{{ ansible_facts.env.PATH | default('/usr/sbin:/usr/bin:/sbin:/bin') }}:/usr/local/bin"
   tasks:
-    - name: Look for the key
-      ansible.builtin.stat:
-        path: /var/lib/serf/keyring
-        get_checksum: false
-      register: serf_keyring
+    - name: Look for a key
+      ansible.builtin.shell: >-
+        test -e /var/lib/serf/keyring
+        || grep -rqsE --include='*.json' '"(encrypt_key|encrypt_key_file|keyring_file)" *: *"[^"]' /etc/serf
+      register: serf_key
+      changed_when: false
+      failed_when: false
+      check_mode: false
+
+    - name: Ask a running agent for its name
+      ansible.builtin.command: serf info -format=json
+      register: serf_info
+      changed_when: false
+      failed_when: false
 
     - name: Remember whether the host is a member
       ansible.builtin.set_fact:
-        serf_is_member: "{{ serf_keyring.stat.exists }}"
+        serf_is_member: "{{ serf_key.rc == 0 }}"
+
+    - name: Remember the name of a running member
+      ansible.builtin.set_fact:
+        serf_name: "{{ (serf_info.stdout | from_json).agent.name }}"
+      when: serf_is_member and serf_info is not skipped and serf_info.rc == 0
 
 # One host at a time, so that an upgrade does not cost an election its majority, and stops at the first failure.
 - name: Install Serf, and create or join the cluster
@@ -29,9 +46,7 @@
   become: true
   gather_facts: false
   serial: 1
-  environment:
-    # On some systems, sudo leaves out the folder of the archive's programs.
-    PATH: "{{ ansible_facts.env.PATH }}:/usr/local/bin"
+  environment: *serf_environment
   vars:
     serf_folder: "{{ serf_packages | default(playbook_dir ~ '/../../target/package') }}"
     serf_renamed_processors: {i386: i686, armv7l: armv7, armv6l: arm}
@@ -47,6 +62,7 @@
     serf_bind_flag: "{{ ['-bind=' ~ serf_bind] if serf_bind is defined else [] }}"
     serf_examined: "{{ groups.serf | map('extract', hostvars) | selectattr('serf_is_member', 'defined') | list }}"
     serf_members: "{{ serf_examined | selectattr('serf_is_member') | map(attribute='inventory_hostname') | list }}"
+    serf_running: "{{ serf_examined | selectattr('serf_name', 'defined') | map(attribute='serf_name') | list }}"
   tasks:
     - name: Check that there is exactly one package
       ansible.builtin.assert:
@@ -67,6 +83,10 @@
         dest: /var/cache/serf/
         mode: "0644"
 
+    - name: Skip the steps that need the package, in a run with --check
+      ansible.builtin.meta: end_host
+      when: ansible_check_mode
+
     - name: Install the Debian package
       ansible.builtin.apt:
         deb: "{{ serf_copy }}"
@@ -80,15 +100,23 @@
             argv: [tar, -xzf, "{{ serf_copy }}", -C, /var/cache/serf]
             creates: "{{ serf_unpacked }}/serf"
 
-        - name: Compare the installed program with that of the archive
-          ansible.builtin.stat:
-            path: "{{ item }}"
-          loop: [/usr/local/bin/serf, "{{ serf_unpacked }}/serf"]
-          register: serf_programs
-
+        # An interrupted installation may have replaced the program without restarting the agent. It leaves the file
+        # `installing` behind.
         - name: Run the install script
-          ansible.builtin.command: "{{ serf_unpacked }}/install"
-          when: serf_programs.results[0].stat.checksum | default('') != serf_programs.results[1].stat.checksum
+          ansible.builtin.shell: |
+            set -e
+            if [ ! -e installing ] && [ "$(sha256sum < /usr/local/bin/serf)" = "$(sha256sum < "$FOLDER/serf")" ]; then
+                exit
+            fi
+            touch installing
+            "$FOLDER/install"
+            rm installing
+          args:
+            chdir: /var/cache/serf
+          environment:
+            FOLDER: "{{ serf_unpacked }}"
+          register: serf_installation
+          changed_when: serf_installation.stdout != ''
 
     - name: Create the cluster
       ansible.builtin.command:
@@ -129,3 +157,30 @@
     - name: Wait until the agent is ready
       ansible.builtin.command: serf ready -wait=3m
       changed_when: false
+
+    # An agent without seeds is ready even if it is alone, and hosts with different keys form separate clusters.
+    - name: Check that the host is in one cluster with all running members
+      block:
+        - name: Wait until the agent lists them
+          ansible.builtin.command: serf members -status=alive -line={name}
+          register: serf_alive
+          changed_when: false
+          until: serf_running | difference(serf_alive.stdout_lines) | length == 0
+          retries: 20
+          delay: 3
+      rescue:
+        - name: Report the missing members
+          ansible.builtin.fail:
+            msg: >-
+              This host does not list these running members as alive:
+              {{ serf_running | difference(serf_alive.stdout_lines | default([])) | join(', ') }}.
+              Check the firewall, and that all hosts belong to the same cluster.
+
+    - name: Ask the agent for its name
+      ansible.builtin.command: serf info -format=json
+      register: serf_info
+      changed_when: false
+
+    - name: Remember that the following hosts have to list this one
+      ansible.builtin.set_fact:
+        serf_name: "{{ (serf_info.stdout | from_json).agent.name }}"
