@@ -18,6 +18,7 @@ use crate::system::thread::{Actor, StopFlag};
 use fastrand::Rng;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// Maximum number of messages that are handled in a row before deadlines are checked.
 const MAX_BATCH_MESSAGES: usize = 256;
@@ -69,6 +70,7 @@ impl Actor for EventActor {
             }
             self.run_protocol(EventProtocol::tick);
             self.publish_query_clock();
+            self.shared.gauges.is_name_contested.store(self.event_protocol.is_name_contested(), Relaxed);
             if std::mem::take(&mut self.user_events_in_batch) > 1
                 && let Some(snapshot) = &self.snapshot
             {
@@ -137,9 +139,12 @@ impl EventActor {
         let claimant = table.claimant.take();
         drop(table);
         self.schedule_event_fetch();
+        let has_snapshot = self.snapshot.is_some();
         self.run_protocol(|protocol, ctx| {
             protocol.handle_member_events(events, claimant, ctx);
-            protocol.handle_relisted_members(relisted, ctx);
+            if has_snapshot {
+                protocol.handle_relisted_members(relisted, ctx);
+            }
         });
     }
 

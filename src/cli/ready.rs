@@ -5,21 +5,23 @@ use super::console::{Console, Failure};
 use crate::config::Flags;
 use crate::config::options::{CommandSpec, Flag, Operands, SettingKind, option};
 use crate::model::Text;
-use crate::rpc::record::ReadyCall;
+use crate::rpc::record::{ReadyCall, ReadyReply};
 use crate::rpc::{ClientConfig, Refusal};
 use std::time::{Duration, Instant};
 
 /// Interval at which `-wait` asks the agent. The agent logs each connection, so the interval is not shorter.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Time that the agent gets for its reply even if `-wait` is almost over.
+const MIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) const COMMAND: CommandSpec = CommandSpec {
     name: "ready",
     arguments: "[options]",
     operands: Operands::None,
     synopsis: "Checks whether the agent is ready",
-    about: "Exits with status 0 if the agent has found its cluster and votes in its elections, so that you can \
-            restart the next agent. Otherwise, prints the reason and exits with status 1. The command needs no \
-            auth key. 'serf help containers' has the exact conditions.",
+    about: "Exits with status 0 if the agent has started and votes in its elections. An agent with a seed other \
+            than itself also has to know another live member. Otherwise, prints the reason and exits with status \
+            1. The command needs no auth key. 'serf help containers' has the exact conditions.",
     options: &[WAIT.spec, RPC_ADDR.spec],
 };
 
@@ -32,23 +34,31 @@ const WAIT: Flag<Duration> = option(
 .into_flag();
 
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
-    let wait = flags.duration_value(&WAIT).unwrap_or_default();
+    let wait = flags.duration_value(&WAIT);
     // The agent would refuse an outdated key in SERF_RPC_AUTH, although the request needs none.
-    let agent = ClientConfig { auth_key: Text::default(), ..client_config(flags) };
+    let mut agent = ClientConfig { auth_key: Text::default(), ..client_config(flags) };
+    let usual_timeout = agent.timeout;
     let started = Instant::now();
     // Each attempt has its own connection, because the agent may be restarting.
-    while let Err(failure) = check_is_ready(&agent) {
-        if started.elapsed() >= wait {
-            return Err(failure);
+    let reply = loop {
+        if let Some(wait) = wait {
+            agent.timeout = wait.saturating_sub(started.elapsed()).max(MIN_TIMEOUT).min(usual_timeout);
         }
-        std::thread::sleep(POLL_INTERVAL);
+        match check_is_ready(&agent) {
+            Ok(reply) => break reply,
+            Err(failure) if started.elapsed() >= wait.unwrap_or_default() => return Err(failure),
+            Err(_) => std::thread::sleep(POLL_INTERVAL),
+        }
+    };
+    if !reply.reason.is_empty() {
+        console.warn(reply.reason.as_bytes());
     }
     console.print_line("The agent is ready")
 }
 
-fn check_is_ready(agent: &ClientConfig) -> Result<(), Failure> {
+fn check_is_ready(agent: &ClientConfig) -> Result<ReadyReply, Failure> {
     match connect_to(agent)?.call(&ReadyCall) {
-        Ok(reply) if reply.is_ready => Ok(()),
+        Ok(reply) if reply.is_ready => Ok(reply),
         Ok(reply) => Err(Failure::Message(reply.reason)),
         // HashiCorp's agent checks the auth key before it looks up the command.
         Err(error)

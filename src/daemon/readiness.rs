@@ -9,6 +9,7 @@ use crate::election::ElectionResult;
 use crate::membership::{LocalStatus, Members};
 use crate::messaging::runs::TAG_WITNESS_DELAY;
 use crate::model::{Moment, ResultTag, Role, Text};
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// Part of the daemon's state that readiness depends on. The main thread publishes it.
@@ -32,8 +33,20 @@ pub(super) enum NotReady {
     Stopping,
     #[error("This agent knows no other live member, and is still looking for its cluster")]
     Alone,
+    #[error("Another agent claims the name of this agent, and the members have not voted on it yet")]
+    NameContested,
     #[error("This agent does not vote in the election '{0}' yet")]
     NoVote(Text),
+}
+
+/// Problem of an agent that is ready. It is normal while a whole cluster starts, but not during a rolling restart, and
+/// only the user knows which of the two is going on.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Doubt {
+    #[error("This agent lists all other members as failed")]
+    AllOthersFailed,
+    #[error("This agent is isolated in the election '{0}': it reaches no majority of the voters")]
+    Isolated(Text),
 }
 
 /// Handle with which any thread can find out whether the agent is ready.
@@ -52,17 +65,18 @@ impl ReadinessCheck {
         *self.stage.lock().unwrap_or_else(PoisonError::into_inner) = stage;
     }
 
-    pub(super) fn check(&self) -> Result<(), NotReady> {
+    pub(super) fn check(&self) -> Result<Option<Doubt>, NotReady> {
         let stage = self.stage.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let results = self.handle.elections().lock().election_results();
         let facts = Facts {
             stage: &stage,
             members: &self.handle.members(),
             expects_members: self.handle.expects_members(),
+            is_name_contested: self.handle.gauges().is_name_contested.load(Relaxed),
             results: &results,
             now: self.handle.now(),
         };
-        facts.judge()
+        facts.judge().map(|()| facts.find_doubt())
     }
 }
 
@@ -70,6 +84,7 @@ struct Facts<'a> {
     stage: &'a Stage,
     members: &'a Members,
     expects_members: bool,
+    is_name_contested: bool,
     results: &'a [ElectionResult],
     now: Moment,
 }
@@ -91,11 +106,22 @@ impl Facts<'_> {
         if self.expects_members && !self.members.has_alive_peers() {
             return Err(NotReady::Alone);
         }
+        if self.is_name_contested {
+            return Err(NotReady::NameContested);
+        }
         let waiting = elections.iter().find(|name| !self.votes_in(name)).cloned();
         match waiting.or_else(|| self.find_starting_witness_tag()) {
             Some(election) => Err(NotReady::NoVote(election)),
             None => Ok(()),
         }
+    }
+
+    fn find_doubt(&self) -> Option<Doubt> {
+        if self.members.num_failed() > 0 && !self.members.has_alive_peers() {
+            return Some(Doubt::AllOthersFailed);
+        }
+        let isolated = self.results.iter().find(|result| result.role == Role::Isolated);
+        isolated.map(|result| Doubt::Isolated(result.name.clone()))
     }
 
     /// Returns whether the agent is past the role `starting`. The role alone does not show this, because `failed` and
@@ -126,7 +152,18 @@ mod tests {
     fn judge_voter(results: &[ElectionResult]) -> Result<(), NotReady> {
         let stage = Stage::Serving { elections: vec!["vip".into()] };
         let members = &TestMember::with(&["a"]).members;
-        Facts { stage: &stage, members, expects_members: true, results, now: Moment::ZERO }.judge()
+        Facts { results, expects_members: true, ..facts(&stage, members) }.judge()
+    }
+
+    fn facts<'a>(stage: &'a Stage, members: &'a Members) -> Facts<'a> {
+        Facts {
+            stage,
+            members,
+            expects_members: false,
+            is_name_contested: false,
+            results: &[],
+            now: Moment::ZERO,
+        }
     }
 
     #[test]
@@ -149,9 +186,7 @@ mod tests {
     #[test]
     fn only_a_serving_agent_is_ready() {
         let members = &TestMember::with(&[]).members;
-        let judge = |stage, expects_members| {
-            Facts { stage: &stage, members, expects_members, results: &[], now: Moment::ZERO }.judge()
-        };
+        let judge = |stage, expects_members| Facts { expects_members, ..facts(&stage, members) }.judge();
         assert_eq!(judge(Stage::Starting, false), Err(NotReady::Starting));
         assert_eq!(judge(Stage::Stopping, false), Err(NotReady::Stopping));
         assert_eq!(judge(Stage::Serving { elections: Vec::new() }, true), Err(NotReady::Alone));

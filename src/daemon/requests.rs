@@ -108,7 +108,10 @@ impl RequestExecutor for AgentExecutor {
             }
             AgentRequest::Ready => {
                 let reply = match self.readiness.check() {
-                    Ok(()) => ReadyReply { is_ready: true, reason: String::new() },
+                    Ok(doubt) => ReadyReply {
+                        is_ready: true,
+                        reason: doubt.map(|it| it.to_string()).unwrap_or_default(),
+                    },
                     Err(why) => ReadyReply { is_ready: false, reason: why.to_string() },
                 };
                 Some(RpcReply::from_body::<ReadyCall>(&reply))

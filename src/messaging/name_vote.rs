@@ -146,6 +146,12 @@ impl NameVote {
         );
     }
 
+    /// Returns whether the first vote on a conflict is still ahead. Its repetitions do not count, because they can
+    /// go on without end.
+    pub fn is_pending(&self) -> bool {
+        !matches!(self.stage, VoteStage::Idle) && self.undecided_since.is_none()
+    }
+
     /// Returns when [`NameVote::tick`] has to be called next.
     pub fn next_deadline(&self) -> Moment {
         match self.stage {

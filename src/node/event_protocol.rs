@@ -230,6 +230,11 @@ impl EventProtocol {
         coalesced.min(waiting).min(self.queries.next_deadline()).min(self.name_vote.next_deadline())
     }
 
+    /// Returns whether another process claims the name of this agent, and the members have yet to vote on it.
+    pub fn is_name_contested(&self) -> bool {
+        self.name_vote.is_pending()
+    }
+
     /// Delivers the coalesced events that are due, sends waiting requests, and ends queries that have timed out.
     pub fn tick(&mut self, ctx: &mut EventContext) {
         for events in self.member_coalescer.tick(ctx.now) {

@@ -26,6 +26,10 @@ fn majority_keeps_the_existing_agent_and_the_new_one_quits() {
     let first_addr = net.gossip(4).to_string();
     let second_addr = net.gossip(9).to_string();
     let mut second = local(net.agent("twin", 9)).join(net.gossip(2)).start();
+    wait_until(soon(), "the new agent is not ready", || match second.ctl(&["ready"]).all_output() {
+        output if output.contains("Another agent claims the name") => Ok(()),
+        output => Err(output),
+    });
     let status = second.wait_exit(within(60));
     assert_eq!(status.code(), Some(1), "exit code of the agent in the minority");
     for place in ["[ERR] serf: Name conflict for 'twin'", "==> Name conflict for 'twin'"] {
@@ -45,6 +49,7 @@ fn majority_keeps_the_existing_agent_and_the_new_one_quits() {
         }
     });
     check_alive_at(&[&n1, &n2, &n3, &first], "twin", &first_addr).unwrap();
+    first.ctl(&["ready", "-wait=30s"]).expect_success();
     for agent in [&n1, &n2, &n3, &first] {
         assert_eq!(agent.failures_reported("twin"), 0, "{}", agent.name());
         // A member logs the conflict at most once, after it has received both addresses.

@@ -2,7 +2,7 @@
 
 use crate::membership::Members;
 use crate::model::SeedAddress;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 /// Ports of this agent, which are the guesses for the port of another member. They differ behind address translation,
 /// as in a container.
@@ -40,12 +40,14 @@ impl From<SocketAddr> for JoinTarget {
 }
 
 impl JoinTarget {
-    /// Returns whether the target is this agent, which listens at `bound` and announces `advertised`.
-    pub fn is_own(self, bound: SocketAddr, advertised: SocketAddr) -> bool {
-        // Many hosts resolve their own name to a loopback address.
-        let is_loopback =
-            bound.ip().is_unspecified() && self.addr.ip().is_loopback() && self.addr.port() == bound.port();
-        is_loopback || [bound, advertised].contains(&self.addr) || self.fallback == Some(advertised)
+    /// Returns whether the target is this agent, which listens at `bound` and announces `advertised`. `host_ips` are
+    /// the addresses of its host, all of which count if it listens at a wildcard address.
+    pub fn is_own(self, bound: SocketAddr, advertised: SocketAddr, host_ips: &[IpAddr]) -> bool {
+        // Many hosts resolve their own name to a loopback address that no interface lists.
+        let is_this_host = self.addr.ip().is_loopback() || host_ips.contains(&self.addr.ip());
+        let matches_wildcard =
+            bound.ip().is_unspecified() && is_this_host && self.addr.port() == bound.port();
+        matches_wildcard || [bound, advertised].contains(&self.addr) || self.fallback == Some(advertised)
     }
 
     /// Returns the addresses that a seed stands for. If a member is known at one of them, the other one is left out,
@@ -67,6 +69,7 @@ mod tests {
     #[test]
     fn agent_recognises_its_own_addresses() {
         let advertised = "192.0.2.1:41000".parse().unwrap();
+        let host_ips = ["10.0.0.1".parse().unwrap(), "fd00::1".parse().unwrap()];
         for (bound, target, is_own) in [
             ("10.0.0.1:7946", "10.0.0.1:7946", true),
             ("10.0.0.1:7946", "192.0.2.1:41000", true),
@@ -74,9 +77,13 @@ mod tests {
             ("10.0.0.1:7946", "127.0.1.1:7946", false),
             ("0.0.0.0:7946", "127.0.1.1:7946", true),
             ("0.0.0.0:7946", "127.0.1.1:7947", false),
+            ("0.0.0.0:7946", "[fd00::1]:7946", true),
+            ("0.0.0.0:7946", "10.0.0.2:7946", false),
+            ("10.0.0.1:7946", "[fd00::1]:7946", false),
         ] {
             let target = JoinTarget::from(target.parse::<SocketAddr>().unwrap());
-            assert_eq!(target.is_own(bound.parse().unwrap(), advertised), is_own, "{bound}, {target:?}");
+            let found = target.is_own(bound.parse().unwrap(), advertised, &host_ips);
+            assert_eq!(found, is_own, "{bound}, {target:?}");
         }
     }
 

@@ -223,7 +223,7 @@ record! {
     pub(crate) ReadyReply {
         /// Whether the agent is ready.
         "Ready" is_ready: bool,
-        /// Reason why the agent is not ready, for people.
+        /// Reason why the agent is not ready, for people. If it is ready, this is a warning, or empty.
         "Reason" reason: String,
     }
 }

@@ -2,8 +2,37 @@
 
 use super::{agent_with_seeds, wait_for_reason, wait_until_ready};
 use crate::harness::netns::Hosts;
-use crate::harness::{Agent, Network, Scratch, Signal, soon, wait_until};
+use crate::harness::{Agent, Network, RunningCommand, Scratch, Signal, serf_ctl, soon, wait_until, within};
 use std::fs;
+use std::net::TcpListener;
+
+#[track_caller]
+fn wait_for_warning(agent: &Agent, warning: &str) {
+    wait_until(soon(), warning, || match agent.ctl(&["ready"]).all_output() {
+        output if output.contains("The agent is ready") && output.contains(warning) => Ok(()),
+        output => Err(output),
+    });
+}
+
+#[test]
+fn survivor_without_seeds_is_ready_with_a_warning() {
+    let net = Network::claim();
+    let survivor = agent_with_seeds(&net, 1, []).start();
+    let mut other = agent_with_seeds(&net, 2, [1]).start();
+    wait_until_ready(&other);
+    other.stop(Signal::Kill);
+    wait_for_warning(&survivor, "lists all other members as failed");
+}
+
+#[test]
+fn wait_for_a_frozen_agent_ends_before_the_usual_timeout() {
+    let net = Network::claim_exclusive();
+    // Like a frozen agent, this socket accepts connections and never replies.
+    let _frozen = TcpListener::bind(net.rpc(1)).unwrap();
+    let arguments = ["ready".to_string(), "-wait=1s".into(), format!("-rpc-addr={}", net.rpc(1))];
+    let command = RunningCommand::watch(&serf_ctl(), &arguments);
+    wait_until(within(8), "the command has given up", || command.shows("Error"));
+}
 
 /// The seeds are the agents that exist so far, as with a headless service of Kubernetes.
 #[test]
@@ -18,6 +47,7 @@ fn voters_that_start_one_by_one_become_ready_without_a_quorum() {
         wait_until_ready(&agent);
         if host < 3 {
             assert!(agent.ctl(&["leader", "job"]).expect_failure().contains("has no leader"));
+            wait_for_warning(&agent, "is isolated in the election 'job'");
         }
         agents.push(agent);
     }

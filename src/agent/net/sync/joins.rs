@@ -2,9 +2,11 @@
 
 use super::SyncActor;
 use crate::agent::channels::JoinRequest;
+use crate::agent::net::host::Host;
 use crate::agent::net::resolve;
 use crate::node::stream_protocol::{JoinTarget, OwnPorts};
 use crate::system::sockets::check_is_reachable_from;
+use std::net::IpAddr;
 use std::sync::atomic::Ordering::Relaxed;
 
 impl SyncActor {
@@ -33,7 +35,10 @@ impl SyncActor {
     fn are_own_targets(&self, targets: &[JoinTarget]) -> bool {
         let advertised = self.shared.table.read().members.local_row().addr;
         let bound = self.listener.local_addr().unwrap_or(advertised);
-        targets.iter().all(|target| target.is_own(bound, advertised))
+        let host =
+            if bound.ip().is_unspecified() { Host::detect().unwrap_or_default() } else { Host::default() };
+        let host_ips: Vec<IpAddr> = host.addrs.iter().map(|addr| addr.ip).collect();
+        targets.iter().all(|target| target.is_own(bound, advertised, &host_ips))
     }
 
     pub(super) fn publish_seeds(&self) {
