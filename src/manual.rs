@@ -29,6 +29,10 @@ pub(crate) use text::wrap_words;
 /// Texts of all topics, separated by NUL characters.
 static TEXTS: LazyLock<String> = LazyLock::new(|| compressed_text!("manual"));
 
+fn all_texts() -> &'static str {
+    &TEXTS
+}
+
 /// Purpose of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TopicKind {
@@ -45,8 +49,8 @@ pub(crate) struct Topic {
     pub(crate) name: &'static str,
     /// Aliases of the topic: the names of earlier topics that were merged into it.
     pub(crate) others: &'static [&'static str],
-    /// Reference to [`TEXTS`]. If the methods used the static directly, `serf-ctl` would contain the texts.
-    texts: &'static LazyLock<String>,
+    /// Returns [`TEXTS`]. If the methods used the static directly, `serf-ctl` would contain the texts.
+    texts: fn() -> &'static str,
 }
 
 macro_rules! topics {
@@ -56,7 +60,7 @@ macro_rules! topics {
             kind: TopicKind::$kind,
             name: $name,
             others: &[$($($other),+)?],
-            texts: &TEXTS,
+            texts: all_texts,
         }),+];
     };
 }
@@ -97,7 +101,7 @@ impl Topic {
     /// Returns the text in Markdown.
     pub(crate) fn text(&self) -> String {
         let title = format!("# {}: ", self.name);
-        self.texts.split('\0').find(|text| text.starts_with(&title)).unwrap_or_default().to_string()
+        (self.texts)().split('\0').find(|text| text.starts_with(&title)).unwrap_or_default().to_string()
     }
 
     /// Returns the description from the first line.
