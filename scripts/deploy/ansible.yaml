@@ -58,11 +58,13 @@
          else 'serf-*-' ~ serf_processor ~ '-linux.tar.gz' }}
     serf_files: "{{ query('ansible.builtin.fileglob', serf_folder ~ '/' ~ serf_pattern) }}"
     serf_copy: /var/cache/serf/{{ serf_files[0] | basename }}
-    serf_unpacked: "{{ serf_copy | replace('.tar.gz', '') }}"
     serf_bind_flag: "{{ ['-bind=' ~ serf_bind] if serf_bind is defined else [] }}"
     serf_examined: "{{ groups.serf | map('extract', hostvars) | selectattr('serf_is_member', 'defined') | list }}"
     serf_members: "{{ serf_examined | selectattr('serf_is_member') | map(attribute='inventory_hostname') | list }}"
     serf_running: "{{ serf_examined | selectattr('serf_name', 'defined') | map(attribute='serf_name') | list }}"
+    serf_stopped: "{{ serf_examined | selectattr('serf_is_member') | selectattr('serf_name', 'undefined') | list }}"
+    serf_unreachable: "{{ ansible_play_hosts_all | difference(serf_examined | map(attribute='inventory_hostname')) }}"
+    serf_down: "{{ serf_unreachable + serf_stopped | map(attribute='inventory_hostname') | list }}"
   tasks:
     - name: Check that there is exactly one package
       ansible.builtin.assert:
@@ -87,36 +89,39 @@
       ansible.builtin.meta: end_host
       when: ansible_check_mode
 
+    # An upgrade restarts the agent. If another voter is down as well, an election can lose its majority.
+    - name: Check that the cluster can spare this member
+      ansible.builtin.assert:
+        that: serf_down | length == 0
+        fail_msg: "These hosts or their agents are down: {{ serf_down | join(', ') }}. Start them, or use --limit."
+        quiet: true
+      when: serf_name is defined
+
     - name: Install the Debian package
       ansible.builtin.apt:
         deb: "{{ serf_copy }}"
       when: serf_uses_deb
 
+    # The file `installed` is written last, so that the next run repeats an installation that was interrupted.
     - name: Install the archive
+      ansible.builtin.shell: |
+        set -e
+        checksum=$(sha256sum < "$ARCHIVE")
+        if [ -x /usr/local/bin/serf ] && [ -f installed ] && [ "$(cat installed)" = "$checksum" ]; then
+            exit
+        fi
+        rm -rf installed unpacked
+        mkdir unpacked
+        tar -xzf "$ARCHIVE" -C unpacked --strip-components=1
+        unpacked/install
+        echo "$checksum" > installed
+      args:
+        chdir: /var/cache/serf
+      environment:
+        ARCHIVE: "{{ serf_copy }}"
+      register: serf_installation
+      changed_when: serf_installation.stdout != ''
       when: not serf_uses_deb
-      block:
-        - name: Unpack the archive
-          ansible.builtin.command:
-            argv: [tar, -xzf, "{{ serf_copy }}", -C, /var/cache/serf]
-            creates: "{{ serf_unpacked }}/serf"
-
-        # An interrupted installation may have replaced the program without restarting the agent. It leaves the file
-        # `installing` behind.
-        - name: Run the install script
-          ansible.builtin.shell: |
-            set -e
-            if [ ! -e installing ] && [ "$(sha256sum < /usr/local/bin/serf)" = "$(sha256sum < "$FOLDER/serf")" ]; then
-                exit
-            fi
-            touch installing
-            "$FOLDER/install"
-            rm installing
-          args:
-            chdir: /var/cache/serf
-          environment:
-            FOLDER: "{{ serf_unpacked }}"
-          register: serf_installation
-          changed_when: serf_installation.stdout != ''
 
     - name: Create the cluster
       ansible.builtin.command:
