@@ -108,6 +108,8 @@ pub(crate) enum ToSync {
     JoinAddressesResolved(JoinRequest, Vec<JoinTarget>, Vec<String>),
     /// Adds seeds: addresses or host names that the agent contacts periodically to find missing members.
     AddSeeds(Vec<String>, SeedOrigin),
+    /// Removes seeds that a reload has deleted from the settings.
+    RemoveSeeds(Vec<String>),
     /// Addresses of a seed, after its host name has been looked up. The list is empty if the lookup failed.
     SeedResolved(String, Vec<JoinTarget>),
     /// Opens a TCP stream to another member, for example for a push/pull or a TCP ping.

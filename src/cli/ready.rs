@@ -20,7 +20,7 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
     operands: Operands::None,
     synopsis: "Checks whether the agent is ready",
     about: "Exits with status 0 if the agent has started and votes in its elections. An agent with a seed other \
-            than itself also has to know another live member. Otherwise, prints the reason and exits with status \
+            than itself also has to be in contact with another member. Otherwise, prints the reason and exits with status \
             1. The command needs no auth key. 'serf help containers' has the exact conditions.",
     options: &[WAIT.spec, RPC_ADDR.spec],
 };
@@ -42,7 +42,9 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     // Each attempt has its own connection, because the agent may be restarting.
     let reply = loop {
         if let Some(wait) = wait {
-            agent.timeout = wait.saturating_sub(started.elapsed()).max(MIN_TIMEOUT).min(usual_timeout);
+            // Whole seconds, because an error message names the timeout.
+            let remaining = Duration::from_secs(wait.saturating_sub(started.elapsed()).as_secs());
+            agent.timeout = remaining.max(MIN_TIMEOUT).min(usual_timeout);
         }
         match check_is_ready(&agent) {
             Ok(reply) => break reply,

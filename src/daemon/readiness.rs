@@ -9,6 +9,7 @@ use crate::election::ElectionResult;
 use crate::membership::{LocalStatus, Members};
 use crate::messaging::runs::TAG_WITNESS_DELAY;
 use crate::model::{Moment, ResultTag, Role, Text};
+use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -33,6 +34,8 @@ pub(super) enum NotReady {
     Stopping,
     #[error("This agent knows no other live member, and is still looking for its cluster")]
     Alone,
+    #[error("No other member has reached this agent yet. If this lasts, check that UDP gets through to {0}")]
+    Unreached(SocketAddr),
     #[error("Another agent claims the name of this agent, and the members have not voted on it yet")]
     NameContested,
     #[error("This agent does not vote in the election '{0}' yet")]
@@ -72,6 +75,7 @@ impl ReadinessCheck {
             stage: &stage,
             members: &self.handle.members(),
             expects_members: self.handle.expects_members(),
+            has_been_pinged: self.handle.gauges().has_been_pinged.load(Relaxed),
             is_name_contested: self.handle.gauges().is_name_contested.load(Relaxed),
             results: &results,
             now: self.handle.now(),
@@ -84,6 +88,7 @@ struct Facts<'a> {
     stage: &'a Stage,
     members: &'a Members,
     expects_members: bool,
+    has_been_pinged: bool,
     is_name_contested: bool,
     results: &'a [ElectionResult],
     now: Moment,
@@ -109,6 +114,10 @@ impl Facts<'_> {
         if self.is_name_contested {
             return Err(NotReady::NameContested);
         }
+        // A join needs only an outgoing connection, so it also succeeds with a wrong address or a closed firewall.
+        if self.expects_members && !self.has_been_pinged {
+            return Err(NotReady::Unreached(self.members.local_row().addr));
+        }
         let waiting = elections.iter().find(|name| !self.votes_in(name)).cloned();
         match waiting.or_else(|| self.find_starting_witness_tag()) {
             Some(election) => Err(NotReady::NoVote(election)),
@@ -120,7 +129,11 @@ impl Facts<'_> {
         if self.members.num_failed() > 0 && !self.members.has_alive_peers() {
             return Some(Doubt::AllOthersFailed);
         }
-        let isolated = self.results.iter().find(|result| result.role == Role::Isolated);
+        // The roles `failed` and `maintenance` take precedence over `isolated`.
+        let is_isolated = |result: &&ElectionResult| {
+            result.reach.is_some_and(|reach| reach.is_isolated) && !result.role.claims_leadership()
+        };
+        let isolated = self.results.iter().find(is_isolated);
         isolated.map(|result| Doubt::Isolated(result.name.clone()))
     }
 
@@ -160,6 +173,7 @@ mod tests {
             stage,
             members,
             expects_members: false,
+            has_been_pinged: true,
             is_name_contested: false,
             results: &[],
             now: Moment::ZERO,

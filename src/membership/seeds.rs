@@ -1,5 +1,5 @@
-//! Seeds: addresses through which this agent can find the cluster. Configured seeds are kept for as long as the agent
-//! runs. The agent contacts seeds whenever members seem to be missing.
+//! Seeds: addresses through which this agent can find the cluster. A seed is kept for as long as it is
+//! configured. The agent contacts seeds whenever members seem to be missing.
 //!
 //! The module `reconnect` contacts failed members only until they are removed from the table. After a longer partition,
 //! both parts of the cluster consider themselves complete. The only sign of the other part is a seed whose address
@@ -16,7 +16,7 @@
 //!   one of the addresses that belong to no active member.
 //!
 //! If all seeds are in the same part of a partition, only the members of the other part make attempts. A seed that no
-//! longer exists causes occasional failed connections until the agent is restarted without it.
+//! longer exists causes occasional failed connections until it is removed from the settings.
 
 use super::effects::StreamRequest;
 use super::push_pull::random_duration;
@@ -40,7 +40,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(120);
 /// Source of a seed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SeedOrigin {
-    /// The seed was configured by a user. It is never removed.
+    /// The seed was configured by a user. Only a reload removes it.
     Configured,
     /// The seed is the address of a former member from the snapshot. It is used only if this agent is alone or members
     /// have failed.
@@ -95,6 +95,10 @@ impl Seeds {
             }
             self.known.push(Seed { text, origin, addrs: Vec::new(), is_own: false });
         }
+    }
+
+    pub fn remove(&mut self, texts: &[String]) {
+        self.known.retain(|seed| !texts.contains(&seed.text));
     }
 
     /// Records whether a lookup of a seed has returned only addresses of this agent.

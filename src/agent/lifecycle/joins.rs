@@ -1,7 +1,7 @@
 //! Joins that the member starts by itself: the attempts of `retry_join`, and joins of members from the snapshot.
 
 use super::LifecycleActor;
-use crate::agent::channels::{JoinResult, ToLifecycle};
+use crate::agent::channels::{JoinResult, ToLifecycle, ToSync};
 use crate::agent::hooks::EndReason;
 use crate::membership::{RetryJoin, SeedOrigin};
 use crate::model::format_duration;
@@ -19,7 +19,10 @@ impl LifecycleActor {
 
     /// Applies the addresses that a reload has changed. An agent that is alone or still retrying joins them at once.
     pub(super) fn set_retry_join(&mut self, addrs: Vec<String>) {
+        let is_removed = |old: &&String| !addrs.contains(old) && !self.config.start_join.contains(old);
+        let removed = self.config.retry_join.iter().filter(is_removed).cloned().collect();
         self.shared.channels.add_seeds(addrs.clone(), SeedOrigin::Configured);
+        self.shared.channels.sync.force_send(ToSync::RemoveSeeds(removed));
         let is_alone = self.shared.table.read().members.num_active() <= 1;
         if addrs.is_empty() {
             self.retry_join = None;

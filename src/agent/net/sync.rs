@@ -180,6 +180,10 @@ impl SyncActor {
                 self.stream_protocol.add_seeds(seeds, origin);
                 self.publish_seeds();
             }
+            ToSync::RemoveSeeds(seeds) => {
+                self.stream_protocol.seeds.remove(&seeds);
+                self.publish_seeds();
+            }
             ToSync::SeedResolved(seed, addrs) => self.handle_seed_resolved(&seed, addrs),
             ToSync::OpenStream(request) => self
                 .run_protocol_read_only(|protocol, _, _, effects| protocol.start_request(request, effects)),

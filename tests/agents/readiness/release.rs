@@ -20,8 +20,29 @@ fn survivor_without_seeds_is_ready_with_a_warning() {
     let survivor = agent_with_seeds(&net, 1, []).start();
     let mut other = agent_with_seeds(&net, 2, [1]).start();
     wait_until_ready(&other);
-    other.stop(Signal::Kill);
+    other.kill();
     wait_for_warning(&survivor, "lists all other members as failed");
+}
+
+#[test]
+fn agent_that_advertises_a_wrong_address_is_not_ready() {
+    let net = Network::claim();
+    let _seed = agent_with_seeds(&net, 1, []).start();
+    let agent = agent_with_seeds(&net, 2, [1]).flag(format!("-advertise={}", net.gossip(3))).start();
+    wait_for_reason(&agent, &format!("check that UDP gets through to {}", net.gossip(3)));
+    agent.ctl(&["ready", "-wait=2s"]).expect_failure();
+}
+
+#[test]
+fn reload_that_removes_the_last_seed_makes_the_agent_ready() {
+    let net = Network::claim();
+    let scratch = Scratch::new("ready-reload");
+    let file = scratch.file("seeds.json", &format!(r#"{{"retry_join": ["{}"]}}"#, net.gossip(2)));
+    let mut agent = agent_with_seeds(&net, 1, []).flag(format!("-config-file={file}")).start();
+    wait_for_reason(&agent, "knows no other live member");
+    scratch.file("seeds.json", "{}");
+    agent.signal(Signal::Hangup);
+    wait_until_ready(&agent);
 }
 
 #[test]
