@@ -19,7 +19,7 @@
     - name: Look for a key
       ansible.builtin.shell: >-
         test -e /var/lib/serf/keyring
-        || grep -rqsE --include='*.json' '"(encrypt_key|encrypt_key_file|keyring_file)" *: *"[^"]' /etc/serf
+        || grep -qsE '"(encrypt_key|encrypt_key_file|keyring_file)" *: *"[^"]' /etc/serf/*.json
       register: serf_key
       changed_when: false
       failed_when: false
@@ -62,6 +62,8 @@
     serf_examined: "{{ groups.serf | map('extract', hostvars) | selectattr('serf_is_member', 'defined') | list }}"
     serf_members: "{{ serf_examined | selectattr('serf_is_member') | map(attribute='inventory_hostname') | list }}"
     serf_running: "{{ serf_examined | selectattr('serf_name', 'defined') | map(attribute='serf_name') | list }}"
+    serf_listed: "{{ (serf_alive.stdout | default('{}', true) | from_json).members | default([], true) }}"
+    serf_missing: "{{ serf_running | difference(serf_listed | map(attribute='name')) }}"
     serf_stopped: "{{ serf_examined | selectattr('serf_is_member') | selectattr('serf_name', 'undefined') | list }}"
     serf_unreachable: "{{ ansible_play_hosts_all | difference(serf_examined | map(attribute='inventory_hostname')) }}"
     serf_down: "{{ serf_unreachable + serf_stopped | map(attribute='inventory_hostname') | list }}"
@@ -96,6 +98,33 @@
         fail_msg: "These hosts or their agents are down: {{ serf_down | join(', ') }}. Start them, or use --limit."
         quiet: true
       when: serf_name is defined
+
+    - &check_members
+      name: Check that the host is in one cluster with all running members
+      when: serf_name is defined
+      block:
+        - name: Wait until the agent lists them
+          ansible.builtin.command: serf members -status=alive -format=json
+          register: serf_alive
+          changed_when: false
+          until: serf_missing | length == 0
+          retries: 15
+          delay: 3
+      rescue:
+        - name: Report the missing members
+          ansible.builtin.fail:
+            msg: >-
+              This host does not list these running members as alive: {{ serf_missing | join(', ') }}.
+              Check the firewall, and that all hosts belong to the same cluster.
+
+    # The module `apt` takes a package for installed as soon as it has been unpacked.
+    - name: Complete an interrupted installation of the Debian package
+      ansible.builtin.shell: '[ -z "$(dpkg --audit serf 2> /dev/null)" ] || dpkg --force-confold --install "$PACKAGE"'
+      environment:
+        PACKAGE: "{{ serf_copy }}"
+      register: serf_completion
+      changed_when: serf_completion.stdout != ''
+      when: serf_uses_deb
 
     - name: Install the Debian package
       ansible.builtin.apt:
@@ -163,29 +192,20 @@
       ansible.builtin.command: serf ready -wait=3m
       changed_when: false
 
-    # An agent without seeds is ready even if it is alone, and hosts with different keys form separate clusters.
-    - name: Check that the host is in one cluster with all running members
-      block:
-        - name: Wait until the agent lists them
-          ansible.builtin.command: serf members -status=alive -line={name}
-          register: serf_alive
-          changed_when: false
-          until: serf_running | difference(serf_alive.stdout_lines) | length == 0
-          retries: 20
-          delay: 3
-      rescue:
-        - name: Report the missing members
-          ansible.builtin.fail:
-            msg: >-
-              This host does not list these running members as alive:
-              {{ serf_running | difference(serf_alive.stdout_lines | default([])) | join(', ') }}.
-              Check the firewall, and that all hosts belong to the same cluster.
-
     - name: Ask the agent for its name
       ansible.builtin.command: serf info -format=json
       register: serf_info
       changed_when: false
 
+    - name: Check that the agent encrypts
+      ansible.builtin.assert:
+        that: (serf_info.stdout | from_json).serf.encrypted == 'true'
+        fail_msg: This host has a key, but its agent does not use it. Run `serf init` there.
+        quiet: true
+
     - name: Remember that the following hosts have to list this one
       ansible.builtin.set_fact:
         serf_name: "{{ (serf_info.stdout | from_json).agent.name }}"
+
+    # An agent without seeds is ready even if it is alone, so the check from above is repeated.
+    - *check_members
