@@ -8,7 +8,7 @@ use crate::agent::Handle;
 use crate::election::ElectionResult;
 use crate::membership::{LocalStatus, Members};
 use crate::messaging::runs::TAG_WITNESS_DELAY;
-use crate::model::{Moment, ResultTag, Role, Text};
+use crate::model::{Moment, NodeName, ResultTag, Role, Text};
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -36,6 +36,8 @@ pub(super) enum NotReady {
     Alone,
     #[error("No other member has reached this agent yet. If this lasts, check that UDP gets through to {0}")]
     Unreached(SocketAddr),
+    #[error("The member '{0}' has the same address as this agent")]
+    AddressTaken(NodeName),
     #[error("Another agent claims the name of this agent, and the members have not voted on it yet")]
     NameContested,
     #[error("This agent does not vote in the election '{0}' yet")]
@@ -114,9 +116,15 @@ impl Facts<'_> {
         if self.is_name_contested {
             return Err(NotReady::NameContested);
         }
+        let own = self.members.local_row();
+        if let Some(other) =
+            self.members.rows_at(own.addr).find(|row| row.is_active() && row.name != own.name)
+        {
+            return Err(NotReady::AddressTaken(other.name.clone()));
+        }
         // A join needs only an outgoing connection, so it also succeeds with a wrong address or a closed firewall.
         if self.expects_members && !self.has_been_pinged {
-            return Err(NotReady::Unreached(self.members.local_row().addr));
+            return Err(NotReady::Unreached(own.addr));
         }
         let waiting = elections.iter().find(|name| !self.votes_in(name)).cloned();
         match waiting.or_else(|| self.find_starting_witness_tag()) {

@@ -61,6 +61,8 @@ pub(super) struct Seed {
 #[derive(Debug)]
 pub struct Seeds {
     pub(super) known: Vec<Seed>,
+    /// Configured seeds that cannot be parsed. They are never contacted, but show that the agent should not be alone.
+    malformed: Vec<String>,
     next: Moment,
     /// Time at which the current DNS lookup started, if one is in progress.
     lookup_started_at: Option<Moment>,
@@ -71,13 +73,16 @@ impl Seeds {
     /// do not contact their seeds simultaneously.
     pub fn new(members: &Members, now: Moment, rng: &mut Rng) -> Self {
         let next = now + random_duration(members.config().reconnect_interval, rng);
-        Seeds { known: Vec::new(), next, lookup_started_at: None }
+        Seeds { known: Vec::new(), malformed: Vec::new(), next, lookup_started_at: None }
     }
 
-    /// Adds seeds, given as host names or addresses. Ignores those that cannot be parsed.
+    /// Adds seeds, given as host names or addresses.
     pub fn add(&mut self, texts: impl IntoIterator<Item = String>, origin: SeedOrigin) {
         for text in texts {
             if SeedAddress::parse(&text, 0).is_err() {
+                if origin == SeedOrigin::Configured && !self.malformed.contains(&text) {
+                    self.malformed.push(text);
+                }
                 continue;
             }
             if let Some(seed) = self.known.iter_mut().find(|seed| seed.text == text) {
@@ -99,6 +104,7 @@ impl Seeds {
 
     pub fn remove(&mut self, texts: &[String]) {
         self.known.retain(|seed| !texts.contains(&seed.text));
+        self.malformed.retain(|text| !texts.contains(text));
     }
 
     /// Records whether a lookup of a seed has returned only addresses of this agent.
@@ -110,7 +116,8 @@ impl Seeds {
 
     /// Returns whether a configured seed may stand for another agent. A seed that has not been looked up does.
     pub fn names_other_agents(&self) -> bool {
-        self.known.iter().any(|seed| seed.origin == SeedOrigin::Configured && !seed.is_own)
+        !self.malformed.is_empty()
+            || self.known.iter().any(|seed| seed.origin == SeedOrigin::Configured && !seed.is_own)
     }
 
     /// Returns the time at which [`Seeds::tick`] has to be called next. `Moment::NEVER` if there are no seeds.

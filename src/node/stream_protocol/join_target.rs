@@ -41,13 +41,18 @@ impl From<SocketAddr> for JoinTarget {
 
 impl JoinTarget {
     /// Returns whether the target is this agent, which listens at `bound` and announces `advertised`. `host_ips` are
-    /// the addresses of its host, all of which count if it listens at a wildcard address.
+    /// the addresses of its host. The fallback does not count, because another agent may answer at the first guess.
     pub fn is_own(self, bound: SocketAddr, advertised: SocketAddr, host_ips: &[IpAddr]) -> bool {
         // Many hosts resolve their own name to a loopback address that no interface lists.
         let is_this_host = self.addr.ip().is_loopback() || host_ips.contains(&self.addr.ip());
-        let matches_wildcard =
-            bound.ip().is_unspecified() && is_this_host && self.addr.port() == bound.port();
-        matches_wildcard || [bound, advertised].contains(&self.addr) || self.fallback == Some(advertised)
+        is_this_host && self.may_be_other_address_of(bound) || [bound, advertised].contains(&self.addr)
+    }
+
+    /// Returns whether the target stands for the agent at `bound` if it is on the same host. That is so for a wildcard
+    /// address, and for the other IP version, because the name of a host usually has addresses of both.
+    pub fn may_be_other_address_of(self, bound: SocketAddr) -> bool {
+        self.addr.port() == bound.port()
+            && (bound.ip().is_unspecified() || self.addr.is_ipv6() != bound.is_ipv6())
     }
 
     /// Returns the addresses that a seed stands for. If a member is known at one of them, the other one is left out,
@@ -79,7 +84,8 @@ mod tests {
             ("0.0.0.0:7946", "127.0.1.1:7947", false),
             ("0.0.0.0:7946", "[fd00::1]:7946", true),
             ("0.0.0.0:7946", "10.0.0.2:7946", false),
-            ("10.0.0.1:7946", "[fd00::1]:7946", false),
+            ("10.0.0.1:7946", "[fd00::1]:7946", true),
+            ("10.0.0.1:7946", "[fd00::2]:7946", false),
         ] {
             let target = JoinTarget::from(target.parse::<SocketAddr>().unwrap());
             let found = target.is_own(bound.parse().unwrap(), advertised, &host_ips);

@@ -32,7 +32,7 @@ pub enum ClientError {
     #[error("the agent closed the connection before it replied")]
     Closed,
     /// The agent did not reply within this time.
-    #[error("the agent did not reply within {} seconds", .0.as_secs_f64())]
+    #[error("the agent did not reply within {} second{}", .0.as_secs_f64(), if .0.as_millis() == 1000 { "" } else { "s" })]
     TimedOut(Duration),
     /// The connection failed.
     #[error("connection to the agent broke: {0}")]

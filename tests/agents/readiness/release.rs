@@ -2,7 +2,7 @@
 
 use super::{agent_with_seeds, wait_for_reason, wait_until_ready};
 use crate::harness::netns::Hosts;
-use crate::harness::{Agent, Network, RunningCommand, Scratch, Signal, serf_ctl, soon, wait_until, within};
+use crate::harness::{Agent, Network, Scratch, Signal, run, serf_ctl, soon, wait_until};
 use std::fs;
 use std::net::TcpListener;
 
@@ -34,6 +34,22 @@ fn agent_that_advertises_a_wrong_address_is_not_ready() {
 }
 
 #[test]
+fn agent_that_advertises_the_address_of_its_seed_is_not_ready() {
+    let net = Network::claim();
+    let _seed = agent_with_seeds(&net, 1, []).start();
+    let agent = agent_with_seeds(&net, 2, [1]).flag(format!("-advertise={}", net.gossip(1))).start();
+    wait_for_reason(&agent, "The member 'n1' has the same address");
+}
+
+#[test]
+fn agent_with_a_malformed_seed_is_not_ready() {
+    let net = Network::claim();
+    let agent = agent_with_seeds(&net, 1, []).flag(format!("-retry-join={}:abc", net.ip(2))).start();
+    agent.wait_logged(1, "Join failed");
+    wait_for_reason(&agent, "knows no other live member");
+}
+
+#[test]
 fn reload_that_removes_the_last_seed_makes_the_agent_ready() {
     let net = Network::claim();
     let scratch = Scratch::new("ready-reload");
@@ -47,12 +63,11 @@ fn reload_that_removes_the_last_seed_makes_the_agent_ready() {
 
 #[test]
 fn wait_for_a_frozen_agent_ends_before_the_usual_timeout() {
-    let net = Network::claim_exclusive();
+    let net = Network::claim();
     // Like a frozen agent, this socket accepts connections and never replies.
     let _frozen = TcpListener::bind(net.rpc(1)).unwrap();
-    let arguments = ["ready".to_string(), "-wait=1s".into(), format!("-rpc-addr={}", net.rpc(1))];
-    let command = RunningCommand::watch(&serf_ctl(), &arguments);
-    wait_until(within(8), "the command has given up", || command.shows("Error"));
+    let output = run(&serf_ctl(), &["ready", "-wait=1s", &format!("-rpc-addr={}", net.rpc(1))]);
+    assert!(output.expect_failure().contains("did not reply within 1 second\n"), "{output}");
 }
 
 /// The seeds are the agents that exist so far, as with a headless service of Kubernetes.

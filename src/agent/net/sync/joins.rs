@@ -35,8 +35,8 @@ impl SyncActor {
     fn are_own_targets(&self, targets: &[JoinTarget]) -> bool {
         let advertised = self.shared.table.read().members.local_row().addr;
         let bound = self.listener.local_addr().unwrap_or(advertised);
-        let host =
-            if bound.ip().is_unspecified() { Host::detect().unwrap_or_default() } else { Host::default() };
+        let needs_host_ips = targets.iter().any(|target| target.may_be_other_address_of(bound));
+        let host = if needs_host_ips { Host::detect().unwrap_or_default() } else { Host::default() };
         let host_ips: Vec<IpAddr> = host.addrs.iter().map(|addr| addr.ip).collect();
         targets.iter().all(|target| target.is_own(bound, advertised, &host_ips))
     }
