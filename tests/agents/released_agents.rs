@@ -10,7 +10,7 @@ use crate::harness::{
     serf, soon, wait_until,
 };
 use serf::rpc::Client;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -259,8 +259,16 @@ fn check_rolling_upgrade(signal: Signal) {
         agent.ctl(&["join", &net.gossip(1).to_string()]).expect_success();
     }
     client(&agents[0]).event("last", b"p", false).expect("the agent accepts the event");
-    wait_until(soon(), "the last event has run", || records.check_last_event(&agents, "last p"));
     for (agent, may_repeat) in agents.iter().zip(&may_repeat) {
+        // Events that a sync or a repair brings can arrive after later ones.
+        wait_until(soon(), "all events have run", || {
+            let events: BTreeSet<String> = records.events(agent.name()).into_iter().collect();
+            let mut expected =
+                (0..count).map(|number| format!("tick {number}")).chain(["last p".to_string()]);
+            expected
+                .find(|event| !events.contains(event))
+                .map_or(Ok(()), |event| Err(format!("{event} is missing")))
+        });
         expect_each_event_once(&records, agent, count, may_repeat);
     }
 }

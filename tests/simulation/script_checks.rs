@@ -56,7 +56,7 @@ pub(crate) struct ProcessRecord {
     started: Moment,
     /// Query clock of the first member from which the process has received a state.
     pub first_query_clock: Option<LamportTime>,
-    /// Whether the process had not received any state when its current join began.
+    /// Whether the process has received no state before the reply to its current join.
     pub joins_as_newcomer: bool,
     /// Time at which the process has become a member.
     pub member_from: Option<Moment>,

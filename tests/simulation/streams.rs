@@ -277,6 +277,9 @@ impl World {
         if let Some(&Stream { opener, to, .. }) = self.streams.get(&id) {
             self.translate_stream_message(opener, to, &mut message);
             self.chronicle_received_message(opener, id, &message);
+            // If another sync has overtaken the join, that sync decides which events are past.
+            let record = &mut self.processes[opener].record;
+            record.joins_as_newcomer &= record.first_query_clock.is_none();
             self.record_stream_message(opener, &message);
         }
         if let Some(stream) = self.streams.get_mut(&id)
