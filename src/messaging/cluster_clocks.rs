@@ -233,6 +233,9 @@ impl ClusterClocks {
         let Some(their_age) = readings.iter().map(|reading| reading.time).max() else {
             return Meeting::default();
         };
+        // If the other member still uses a clock that has reached its maximum age here, this member was lied to.
+        let is_in_use = |clock: &Clock| readings.iter().any(|reading| reading.cluster == clock.id());
+        self.given_up.retain(|clock| clock.time(now) <= MAX_AGE || !is_in_use(clock));
         for reading in &readings {
             self.witness(Stamp { cluster: reading.cluster, time: reading.time }, now);
         }
@@ -248,7 +251,10 @@ impl ClusterClocks {
             if let Relation::Newcomer = relation {
                 self.give_up_current();
             }
-            for theirs in readings {
+            for mut theirs in readings {
+                // A clock that this member has given up can be far ahead of the estimate of a restarted member. The
+                // marks have to refer to the time with which the clock continues.
+                theirs.time = self.find(theirs.cluster).map_or(theirs.time, |clock| clock.time(now));
                 let mut reading = relation.own_reading(theirs, known_for);
                 if let Some(former) = former_fellowship {
                     reading.joined = reading.joined.min(former.own_reading(theirs, known_for).joined);
