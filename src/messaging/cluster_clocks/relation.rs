@@ -1,6 +1,6 @@
 //! Determines when a member has joined the cluster of a clock that another member reports.
 
-use super::clock::Clock;
+use super::clock::{Clock, Joiner};
 use crate::model::{Accuracy, ClockReading, ClusterTime, Moment};
 use std::time::Duration;
 
@@ -49,7 +49,10 @@ pub(super) fn find_fellowship(own: &[Clock], readings: &[ClockReading], now: Mom
     let longest = |own_mark: fn(&ClockReading) -> ClusterTime| {
         let common = readings.iter().filter_map(|theirs| {
             let mine = own.iter().find(|clock| clock.id() == theirs.cluster)?.reading(now);
-            Some(mine.time.since(own_mark(&mine).max(theirs.linked)))
+            // The marks of a borrowed clock move when it catches up, which the other member has yet to do.
+            let mut theirs = Clock::new(*theirs, Joiner::AnyProcess, now);
+            theirs.advance_to(mine.time, now);
+            Some(mine.time.since(own_mark(&mine).max(theirs.reading(now).linked)))
         });
         common.max()
     };
