@@ -131,6 +131,8 @@ pub(crate) struct Observer {
     stay_of_process: BTreeMap<Pid, StayId>,
     streams: BTreeMap<u64, SentState>,
     listings: Vec<Listing>,
+    /// For each ordered pair of stays, the time from which they have certainly been in one cluster.
+    united: BTreeMap<(StayId, StayId), Moment>,
     now: Moment,
 }
 
@@ -144,10 +146,20 @@ impl Observer {
             }
         }
         let mut observer = Observer::default();
-        for (at, pid, entry) in chronicle {
+        for (index, (at, pid, entry)) in chronicle.iter().enumerate() {
             observer.advance_to(*at);
             match entry {
-                Entry::Started(origin) => observer.handle_start(*pid, *origin),
+                Entry::Started(origin) => {
+                    observer.handle_start(*pid, *origin);
+                    // The tables that already list the new process are recorded only after its first request.
+                    for (_, owner, entry) in chronicle[index..].iter().take_while(|(later, ..)| later == at) {
+                        if let Entry::Lists { other, since } = entry
+                            && other == pid
+                        {
+                            observer.handle_listing(*owner, *other, *since);
+                        }
+                    }
+                }
                 Entry::Saved => {
                     let stay = observer.stay_mut(*pid);
                     stay.saved = stay.readings.clone();
@@ -394,6 +406,16 @@ impl Observer {
     fn finish_join(&mut self, acceptor: StayId, opener: StayId) {
         let kept = self.stays[opener].certain_cluster;
         let merged = self.stays[acceptor].certain_cluster;
+        if kept == merged {
+            return;
+        }
+        let stays = &self.stays;
+        let stays_in = |cluster| (0..stays.len()).filter(move |id| stays[*id].certain_cluster == cluster);
+        for one in stays_in(kept) {
+            for other in stays_in(merged) {
+                self.united.extend([((one, other), self.now), ((other, one), self.now)]);
+            }
+        }
         for stay in self.stays.iter_mut().filter(|stay| stay.certain_cluster == merged) {
             stay.certain_cluster = kept;
         }

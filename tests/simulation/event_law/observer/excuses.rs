@@ -90,14 +90,21 @@ impl Observer {
         let state = &self.streams[&stream];
         let sender = &self.stays[state.sender];
         let stay = &self.stays[receiver];
-        if state.readings.without(&stay.readings).is_empty() {
+        let new_clocks = state.readings.without(&stay.readings);
+        if new_clocks.is_empty() {
             return;
         }
         let are_strangers = !state.readings.shares_clock_with(&stay.readings);
         let is_late = are_strangers && stay.certain_cluster == sender.certain_cluster;
         let misdated = if is_late { self.now } else { sender.misdated_merge };
+        // A member from a later merge dates the clocks of an earlier one by its own merge.
+        let united = |other| self.united.get(&(receiver, other)).copied();
+        let earliest_merge =
+            new_clocks.clocks().filter_map(|founder| united(self.stay_of_process[&founder])).min();
+        let later_merge =
+            united(state.sender).filter(|at| earliest_merge.is_some_and(|earliest| earliest < *at));
         let stay = &mut self.stays[receiver];
-        stay.misdated_merge = stay.misdated_merge.max(misdated);
+        stay.misdated_merge = stay.misdated_merge.max(misdated).max(later_merge.unwrap_or_default());
     }
 
     /// Finds the events whose clocks a host can no longer pass on, because it has just changed sides.
