@@ -66,7 +66,7 @@ fn wait_for_a_frozen_agent_ends_before_the_usual_timeout() {
     let net = Network::claim();
     // Like a frozen agent, this socket accepts connections and never replies.
     let _frozen = TcpListener::bind(net.rpc(1)).unwrap();
-    let output = run(&serf_ctl(), &["ready", "-wait=1s", &format!("-rpc-addr={}", net.rpc(1))]);
+    let output = run(&serf_ctl(), ["ready", "-wait=1s", &format!("-rpc-addr={}", net.rpc(1))]);
     assert!(output.expect_failure().contains("did not reply within 1 second\n"), "{output}");
 }
 
