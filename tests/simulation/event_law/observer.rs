@@ -248,7 +248,7 @@ impl Observer {
             stay.estimates = stay.readings.clocks().collect();
         }
         if stay.has_late_contact {
-            // The member cannot tell how long ago it has merged with the cluster of that contact.
+            // After a restart, the time since the merge with the cluster of that contact is unknown.
             stay.misdated_merge = self.now;
         }
         stay.has_restarted = true;
