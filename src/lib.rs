@@ -128,6 +128,11 @@ mod node;
 #[doc(hidden)]
 pub mod node;
 #[cfg(not(feature = "internals"))]
+mod runs;
+#[cfg(feature = "internals")]
+#[doc(hidden)]
+pub mod runs;
+#[cfg(not(feature = "internals"))]
 mod tasks;
 #[cfg(feature = "internals")]
 #[doc(hidden)]

@@ -14,7 +14,6 @@ pub mod name_vote;
 pub mod queries;
 mod query_params;
 pub(crate) mod queue;
-pub mod runs;
 #[cfg(test)]
 mod tests;
 pub mod user_events;

@@ -40,12 +40,12 @@ mod tags;
 mod tenure;
 
 use crate::election::{Candidacy, ElectionResult};
-use crate::messaging::runs::MAX_TIMEOUT;
 use crate::model::compact::CollectMap;
 use crate::model::{
     CheckDeadline, CheckFacts, CheckState, Event, EventProgress, HostFacts, JobEvent, JobId, JobUpdate,
     Moment, RecoveredJob, ResultTag, Seat, Text, WaitingEvent,
 };
+use crate::runs::MAX_TIMEOUT;
 pub(crate) use addresses::MAX_ADDRESS_LIFETIME;
 pub use addresses::{AddressConfig, AddressResult, AddressStep, AddressTask, address_lifetime};
 pub use checks::Check;

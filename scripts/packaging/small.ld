@@ -52,8 +52,8 @@ SECTIONS {
     .text.execution : { *(.text.*8executor9execution*) }
     .text.keeper : { *(.text.*8executor6keeper*) }
     .text.archive : { *(.text.*8executor7archive*) }
-    .text.runs : { *(.text.*9messaging4runs*) }
-    .text.jobs : { *(.text.*4wire7payload*) }
+    .text.runs : { *(.text.*4serf4runs*) }
+    .text.payloads : { *(.text.*4wire7payload*) }
     .text.requests : { *(.text.*6server11run_request*) }
 
     /* Optional features. A digit begins the next part of the path. It excludes the methods in the module's own file. */

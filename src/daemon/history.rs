@@ -10,12 +10,12 @@
 use crate::agent::Handle;
 use crate::channel::{Mailbox, ParkedReceiver, bounded};
 use crate::config::{AgentConfig, BesideSnapshot};
-use crate::messaging::runs::MAX_HISTORY_BYTES;
 use crate::model::{HistoryStorage, JobUpdate, MemberHistory, Problem, problem};
+use crate::runs::MAX_HISTORY_BYTES;
+use crate::runs::history::payload::decode_file;
 use crate::system::atomic_file;
 use crate::system::thread::{Actor, StopFlag, Thread};
 use crate::tasks::WriteRetry;
-use crate::wire::payload::history::decode_file;
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

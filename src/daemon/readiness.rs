@@ -7,8 +7,8 @@
 use crate::agent::Handle;
 use crate::election::ElectionResult;
 use crate::membership::{LocalStatus, Members};
-use crate::messaging::runs::TAG_WITNESS_DELAY;
 use crate::model::{Moment, NodeName, ResultTag, Role, Text};
+use crate::runs::TAG_WITNESS_DELAY;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError};

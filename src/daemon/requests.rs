@@ -9,7 +9,6 @@ use crate::agent::{Handle, Requester, SubmitError};
 use crate::channel::Mailbox;
 use crate::config::SettingsChecksum;
 use crate::messaging::event_filter::EventFilter;
-use crate::messaging::runs::{RunParams, SurveyParams};
 use crate::model::{JobId, NodeName, Problem, Text};
 use crate::node::inputs::EventRequest;
 use crate::node::output::EventReply;
@@ -17,6 +16,7 @@ use crate::rpc::record::*;
 use crate::rpc::server::{
     AgentRequest, CallId, JobsRequest, ListBudget, MemberList, RpcReply, RunRequest, Selection,
 };
+use crate::runs::{RunParams, SurveyParams};
 use crate::telemetry::{LogLine, Logger};
 use log::LevelFilter;
 use std::collections::{BTreeMap, BTreeSet};

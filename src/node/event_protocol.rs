@@ -23,7 +23,6 @@ use crate::messaging::event_rule::SkipReason;
 use crate::messaging::keys::KeyOrder;
 use crate::messaging::name_vote::NameVote;
 use crate::messaging::queries::{Queries, QueryLimits};
-use crate::messaging::runs::{History, JOBS_QUERY, Jobs, RUN_QUERY, Rollout, Survey};
 use crate::messaging::user_events::{EventTooLarge, SyncedEvent, UserEvents};
 use crate::model::{
     Ceilings, Event, LamportTime, MemberEvent, MemberEventKind, Moment, NodeName, QueryKey, Text, UserEvent,
@@ -32,6 +31,7 @@ use crate::node::inputs::{DatagramInput, EventInput, EventRequest, HistorySource
 use crate::node::output::EventOutput;
 pub use crate::node::output::{EventReply, StartedQuery};
 use crate::node::snapshot::line::{Clocks, Description, Line};
+use crate::runs::{History, JOBS_QUERY, Jobs, RUN_QUERY, Rollout, Survey};
 use crate::telemetry::{RateLimit, counters, metrics};
 use crate::wire::message::{EventHistory, Message, Query};
 use crate::wire::payload::keys::KeyStorage;

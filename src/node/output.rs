@@ -10,12 +10,12 @@ use crate::messaging::keys::rotation_query::RotationReport;
 use crate::messaging::keys::{KeyChange, KeyReport};
 use crate::messaging::name_vote::NameLost;
 use crate::messaging::queries::QueryError;
-use crate::messaging::runs::{RunProgress, SurveyPlan};
 use crate::messaging::user_events::EventTooLarge;
 use crate::messaging::{Datagram, NotifyId, QueryProgress};
 use crate::model::{Event, JobEvent, Moment, Problem, QueryKey};
 use crate::node::inputs::RequestId;
 use crate::node::snapshot::line::Line;
+use crate::runs::{RunProgress, SurveyPlan};
 use crate::wire::EncodedMessage;
 use std::time::Duration;
 

@@ -1,8 +1,6 @@
 //! Payloads of internal queries. A payload consists of Serf's type byte and a MessagePack map with Go's field names.
 //! Even native members use this format, because they exchange these queries with HashiCorp agents as well.
 
-pub mod history;
-pub mod job;
 pub mod keys;
 
 use crate::model::{Member, Problem, Status, canonical_ip, problem};
@@ -23,7 +21,7 @@ pub struct NameHolder {
 }
 
 /// Decodes a payload of the type `kind`.
-fn read_payload<T>(
+pub(crate) fn read_payload<T>(
     kind: u8,
     bytes: &[u8],
     read: impl FnOnce(&Record) -> Result<T, DecodeError>,

@@ -8,8 +8,8 @@ use crate::harness::{Network, Scratch, command, run_command, serf_ctl, soon, wai
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::Value;
 use serf::messaging::event_filter::EventFilter;
-use serf::messaging::runs::{JobOutput, JobResponse, Jobs};
 use serf::model::{JobId, JobOutcome, JobUpdate, MAX_JOB_OUTPUT, Moment, NodeName, Versions};
+use serf::runs::{JobOutput, JobResponse, Jobs};
 use serf::wire::Dialect;
 use serf::wire::envelope::Side;
 use serf::wire::message::{Message, QueryResponse, ResponseKind, SerfMessage};

@@ -16,6 +16,7 @@ use serf::model::{Label, Moment, NodeName, Tags};
 use serf::node::snapshot::SnapshotReader;
 use serf::rpc::frame::FrameScanner;
 use serf::rpc::server::Connection;
+use serf::runs;
 use serf::wire::envelope::{Envelope, Side};
 use serf::wire::seal::{self, Key, Keyring, SharedKeyring};
 use serf::wire::stream::{self, StreamMessage};
@@ -161,8 +162,8 @@ pub(crate) fn keyring(bytes: &[u8]) {
 pub(crate) fn key_payloads(bytes: &[u8]) {
     let _ = payload::keys::read_key_request(bytes);
     let _ = payload::keys::read_key_response(bytes);
-    let _ = payload::history::decode_request(bytes);
-    let _ = payload::history::decode_response(bytes);
+    let _ = runs::history::payload::decode_request(bytes);
+    let _ = runs::history::payload::decode_response(bytes);
 }
 
 /// Data from a gossip stream in the native dialect. The input is also tested with a valid checksum, because the fuzzer

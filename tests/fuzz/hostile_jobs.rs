@@ -1,12 +1,12 @@
 //! Creates the queries of `serf run` and their responses.
 
 use super::{Choices, Liar};
-use serf::messaging::runs::RUN_QUERY;
 use serf::model::{CheckFacts, HostFacts, JobOptions, JobOutcome, JobResult, Moment, Role, Seat};
-use serf::wire::message::{Query, QueryFilter};
-use serf::wire::payload::job::{
+use serf::runs::RUN_QUERY;
+use serf::runs::payload::{
     Answer, JobKind, JobRequest, JobState, Purpose, Question, RunMessage, TargetFacts, Ticket,
 };
+use serf::wire::message::{Query, QueryFilter};
 use std::time::Duration;
 
 impl<C: Choices> Liar<'_, C> {

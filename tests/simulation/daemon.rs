@@ -12,11 +12,11 @@ use serf::model::{
     Role, Tags, Text,
 };
 use serf::node::inputs::EventInput;
+use serf::runs::history::payload::decode_file;
 use serf::tasks::{
     Action, DrainFile, DrainWrite, ElectionScript, EventScript, ExecutionEnd, OwnTags, ScriptConfig,
     ScriptId, ScriptInput, Scripts, initial_tags,
 };
-use serf::wire::payload::history::decode_file;
 use std::time::Duration;
 
 /// Time that an interrupted script needs to end.

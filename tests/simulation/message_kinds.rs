@@ -4,8 +4,9 @@
 use crate::hostile::{Liar, Scene};
 use fastrand::Rng;
 use serf::messaging::cluster_clocks::MAX_AGE;
-use serf::messaging::runs::RUN_QUERY;
 use serf::model::{ClusterTime, ClusterView, JobOutcome, JobResult, MAX_CLUSTER_CLOCKS, Standing};
+use serf::runs::RUN_QUERY;
+use serf::runs::payload::{Answer, JobKind, JobRequest, JobState, Purpose, RunMessage};
 use serf::wire::ballot::{BallotKind, Precedence};
 use serf::wire::coordinate;
 use serf::wire::delta::{Compare, DeltaMessage, Ids, Rows};
@@ -13,7 +14,6 @@ use serf::wire::message::{
     Ack, Digests, DisseminationMessage, MembershipMessage, Message, PeerState, ProbeMessage, Query,
     QueryFilter, ResponseKind, SerfMessage,
 };
-use serf::wire::payload::job::{Answer, JobKind, JobRequest, JobState, Purpose, RunMessage};
 use serf::wire::payload::keys::{read_key_request, read_key_response};
 use serf::wire::payload::read_conflict_response;
 use serf::wire::stream::StreamMessage;

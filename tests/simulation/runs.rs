@@ -17,7 +17,7 @@ use crate::setup::by_effort;
 use crate::tally::Tally;
 use fastrand::Rng;
 use serf::messaging::QueryParams;
-use serf::messaging::runs::{BatchSize, RunParams};
+use serf::runs::{BatchSize, RunParams};
 use std::time::Duration;
 use trial::{Effect, HANDLER, MS, S, Script, Trial, handler};
 

@@ -11,6 +11,7 @@ const LAYERS: &[&str] = &[
     "membership",
     "messaging",
     "election",
+    "runs",
     "node",
     "tasks",
     "dns",

@@ -5,8 +5,8 @@
 use crate::cli::console::{Console, Failure};
 use crate::cli::format::escape_unsafe_chars;
 use crate::cli::run::{format_result_group, format_success_count};
-use crate::messaging::runs::{RunState, RunSummary, TargetState, TargetSummary};
 use crate::model::{JobOutcome, JobResult, RunLabel, Text, compact, decode_utf8_lossy};
+use crate::runs::{RunState, RunSummary, TargetState, TargetSummary};
 use crate::telemetry::format_rfc3339;
 use serde::Serialize;
 use std::borrow::Cow;

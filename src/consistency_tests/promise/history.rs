@@ -8,7 +8,7 @@ use crate::model::{
     JobResult, MemberHistory, OutlineGroup, ResultGroup, RunLabel, RunPart, RunRole, RunSelection,
     TargetPart, TargetStep,
 };
-use crate::wire::payload::history::{
+use crate::runs::history::payload::{
     decode_file, decode_request, decode_response, encode_entry, encode_file, encode_request, encode_response,
 };
 use std::time::Duration;

@@ -12,11 +12,11 @@
 
 use crate::config::{AgentConfig, BesideSnapshot};
 use crate::model::{JobId, JobOutcome, JobRecord, JobResult, Moment, RecoveredJob, compact};
+use crate::runs::payload::JobState;
 use crate::system::atomic_file;
 use crate::system::shell::{OWN_PROGRAM, own_program};
 use crate::system::with_context;
 use crate::tasks::{DrainMap, EndedJob, IfUnstored, Launch, ScriptId};
-use crate::wire::payload::job::JobState;
 use rustix::fs::{FlockOperation, flock};
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File};

@@ -9,9 +9,9 @@
 use crate::channel::{Receiver, Sender, bounded_with_byte_limit};
 use crate::config::SettingsChecksum;
 use crate::messaging::QueryProgress;
-use crate::messaging::runs::RunProgress;
 use crate::model::{Event, Footprint};
 use crate::rpc::server::{CallId, RpcReply};
+use crate::runs::RunProgress;
 use crate::telemetry::{LogLine, counters};
 use mio::Waker;
 use std::collections::BTreeMap;

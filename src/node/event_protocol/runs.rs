@@ -1,13 +1,13 @@
-//! Sends and receives the messages of `serf run`, both as the caller and as a target. `messaging/runs.rs` describes the
+//! Sends and receives the messages of `serf run`, both as the caller and as a target. `runs.rs` describes the
 //! protocol.
 
 use super::{EventContext, EventProtocol, EventReply};
 use crate::membership::{StreamRequest, Target, Transmit};
-use crate::messaging::runs::{
-    JobOutput, JobResponse, RUN_QUERY, Rollout, RolloutOutput, RunContext, RunParams, RunProgress,
-};
 use crate::model::{JobId, JobUpdate, QueryKey, problem};
 use crate::node::inputs::RequestId;
+use crate::runs::{
+    JobOutput, JobResponse, RUN_QUERY, Rollout, RolloutOutput, RunContext, RunParams, RunProgress,
+};
 use crate::telemetry::counters;
 use crate::wire::message::{Message, Query, QueryFilter, QueryResponse, ResponseKind};
 

@@ -1,11 +1,11 @@
-//! Sends and receives the messages of `serf jobs`. `messaging/runs/survey.rs` describes the protocol.
+//! Sends and receives the messages of `serf jobs`. `runs/history/survey.rs` describes the protocol.
 
 use super::{ClientSurvey, EventContext, EventProtocol, EventReply};
 use crate::membership::Transmit;
 use crate::messaging::QueryProgress;
-use crate::messaging::runs::{MAX_HISTORY_BYTES, Survey, SurveyParams};
 use crate::model::{QueryKey, problem};
 use crate::node::inputs::RequestId;
+use crate::runs::{MAX_HISTORY_BYTES, Survey, SurveyParams};
 use crate::wire::message::{Message, Query, QueryResponse};
 
 /// Maximum number of concurrent surveys. It applies separately to the clients that may only read, so that they cannot

@@ -1,8 +1,8 @@
 //! Records of the command `jobs`. After the reply, the agent streams the histories as the responses to a query.
 
-use crate::messaging::runs::SurveyPlan;
 use crate::model::{Audience, NodeName, Text};
 use crate::rpc::codec::record;
+use crate::runs::SurveyPlan;
 use std::collections::BTreeMap;
 
 record! {

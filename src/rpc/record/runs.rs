@@ -1,8 +1,8 @@
 //! Records of the command `run`.
 
-use crate::messaging::runs::RunProgress;
 use crate::model::{JobId, NodeName, Text};
 use crate::rpc::codec::{Field, record};
+use crate::runs::RunProgress;
 use crate::wire::msgpack::{DecodeError, Reader};
 use std::collections::BTreeMap;
 

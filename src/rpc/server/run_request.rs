@@ -1,9 +1,9 @@
 //! Validates a `run` request.
 
 use super::selection::Selection;
-use crate::messaging::runs::{BatchSize, MAX_TIMEOUT, RunParams};
 use crate::model::{JobId, NodeName, Problem, Text, format_duration, problem};
 use crate::rpc::record::RunCall;
+use crate::runs::{BatchSize, MAX_TIMEOUT, RunParams};
 use std::time::Duration;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);

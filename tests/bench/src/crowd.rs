@@ -9,12 +9,12 @@ use mio::{Events, Interest, Poll, Token};
 use serf::membership::{
     Config, Effects, Members, Profile, SelfDescription, TREE_RING, first_member_in_range, ring_position,
 };
-use serf::messaging::runs::JOBS_QUERY;
 use serf::messaging::user_events::{UserEventSettings, UserEvents};
 use serf::model::{Incarnation, LamportTime, Moment, NodeName, Tags, UserEvent, Versions};
 use serf::node::output::StreamOutput;
 use serf::node::stream_protocol::{StreamContext, StreamEffect, StreamId, StreamProtocol};
 use serf::node::table::Table;
+use serf::runs::JOBS_QUERY;
 use serf::wire::datagram::Packer;
 use serf::wire::message::{
     Ack, Alive, Dead, DisseminationMessage, EventHistory, Forward, IHave, Message, Ping, ProbeMessage,

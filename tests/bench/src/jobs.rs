@@ -4,12 +4,12 @@
 use crate::cluster::{Agent, Cluster, Outcome, Program};
 use crate::crowd::{self, Crowd};
 use crate::scenarios::{Figure, median};
-use serf::messaging::runs::outline_entries;
 use serf::model::{
     CallerPart, HistoryEntry, HistoryStorage, JobId, JobOutcome, MemberHistory, ResultGroup, RunLabel,
     RunPart, TargetPart, TargetStep, Text,
 };
-use serf::wire::payload::history::encode_response;
+use serf::runs::history::payload::encode_response;
+use serf::runs::outline_entries;
 use std::process::Command;
 use std::time::{Duration, Instant};
 

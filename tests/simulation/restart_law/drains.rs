@@ -12,9 +12,9 @@ use crate::setup::{by_effort, lan};
 use crate::world::World;
 use fastrand::Rng;
 use serf::messaging::event_filter::EventFilter;
-use serf::messaging::runs::{BatchSize, RunParams, RunProgress};
 use serf::model::{JobId, JobResult, Moment, ResultTag};
 use serf::node::inputs::{EventInput, EventRequest};
+use serf::runs::{BatchSize, RunParams, RunProgress};
 use serf::tasks::{EventScript, WRITE_RETRY_INTERVAL};
 use std::time::Duration;
 

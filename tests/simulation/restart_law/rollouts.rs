@@ -11,8 +11,8 @@ use crate::runs::trial::{Effect, S, STEP, Script, Trial};
 use crate::runs::turns::{election, set_successes};
 use crate::setup::by_effort;
 use fastrand::Rng;
-use serf::messaging::runs::{BatchSize, RunParams};
 use serf::model::{JobResult, Moment, NodeName, Text};
+use serf::runs::{BatchSize, RunParams};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -15,8 +15,8 @@ use super::trial::{Effect, Run, STEP, Trial};
 use crate::host::{CHECK, Execution, Fact, Host, HostId};
 use crate::process::Pid;
 use crate::releases::Release;
-use serf::messaging::runs::{BatchSize, RunProgress};
 use serf::model::{JobId, JobOutcome, JobResult, Moment, NodeName, ResultTag, Tags};
+use serf::runs::{BatchSize, RunProgress};
 use serf::tasks::ScriptId;
 use std::collections::BTreeSet;
 

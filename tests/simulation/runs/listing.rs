@@ -3,12 +3,12 @@
 use super::trial::{S, Trial};
 use crate::host::HostId;
 use serf::messaging::QueryProgress;
-use serf::messaging::runs::{
-    ReceivedHistory, RunState, RunSummary, SurveyParams, TargetState, TargetSummary, summarize_runs,
-};
 use serf::model::{Audience, HistoryRequest, JobResult, RunSelection, Text};
 use serf::node::inputs::{EventInput, EventRequest};
-use serf::wire::payload::history::decode_response;
+use serf::runs::history::payload::decode_response;
+use serf::runs::{
+    ReceivedHistory, RunState, RunSummary, SurveyParams, TargetState, TargetSummary, summarize_runs,
+};
 
 impl Trial {
     /// Asks all members through the agent of this host, and returns the histories that arrive.

@@ -3,8 +3,8 @@
 use super::trial::{MS, S, Script, Trial};
 use crate::daemon::Signal;
 use crate::host::CHECK;
-use serf::messaging::runs::{BatchSize, CLAIM_TIME, RunParams, RunProgress};
 use serf::model::JobResult::{Ok, Skipped};
+use serf::runs::{BatchSize, CLAIM_TIME, RunParams, RunProgress};
 use std::time::Duration;
 
 /// Host that starts the runs. It is not one of their targets, and neither is the next host.

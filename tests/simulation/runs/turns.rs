@@ -6,8 +6,8 @@ use crate::host::{CHECK, Execution, Host, HostId};
 use crate::network::LinkFault;
 use fastrand::Rng;
 use serf::election::VotingRules;
-use serf::messaging::runs::{BatchSize, RunParams};
 use serf::model::JobResult::{Failed, Ok, Skipped, Timeout};
+use serf::runs::{BatchSize, RunParams};
 use serf::tasks::ElectionConfig;
 use std::time::Duration;
 

@@ -1,7 +1,6 @@
 //! Handles a client's `run` requests (`serf run`), and streams their progress to the client. Also handles `jobs`.
 
 use super::state::{Connection, ConnectionPhase};
-use crate::messaging::runs::RunProgress;
 use crate::model::{Audience, HistoryRequest, JobId, MAX_LISTED_RUNS, Problem, RunSelection, problem};
 use crate::rpc::codec::encode;
 use crate::rpc::record::{JobsCall, RunCall, RunRecord, RunReply};
@@ -9,6 +8,7 @@ use crate::rpc::server::call_id::CallId;
 use crate::rpc::server::exchange::{AgentRequest, JobsRequest, RpcReply};
 use crate::rpc::server::run_request::RunRequest;
 use crate::rpc::server::selection::Selection;
+use crate::runs::RunProgress;
 
 impl Connection {
     pub(super) fn handle_run(&mut self, seq: u64, call: RunCall) -> Result<AgentRequest, Problem> {

@@ -2,11 +2,11 @@
 
 use super::*;
 use crate::membership::tests::{MS, S, TestMember, name};
-use crate::messaging::runs::{
+use crate::model::{JobOptions, LamportTime, MAX_LISTED_RUNS};
+use crate::runs::history::payload::{decode_file, decode_response};
+use crate::runs::{
     ReceivedHistory, RunState, Survey, SurveyParams, TargetState, choose_runs, summarize_runs,
 };
-use crate::model::{JobOptions, LamportTime, MAX_LISTED_RUNS};
-use crate::wire::payload::history::{decode_file, decode_response};
 
 const RUN: JobId = JobId(4);
 const CHECK_JOB: JobId = JobId(5);

@@ -1,6 +1,9 @@
 //! Tests of the rules of callers and targets, with responses that are written by hand. `tests/simulation` runs both
 //! together.
 
+use super::payload::{
+    Answer, JobKind, JobRequest, JobState, Purpose, Question, RunMessage, TargetFacts, Ticket,
+};
 use super::turn::Subject;
 use super::*;
 use crate::membership::tests::{MS, S, TestMember, addr, alive, name};
@@ -10,9 +13,6 @@ use crate::model::{
     Seat, Tags,
 };
 use crate::wire::message::{Alive, Query, QueryResponse, ResponseKind, Source};
-use crate::wire::payload::job::{
-    Answer, JobKind, JobRequest, JobState, Purpose, Question, RunMessage, TargetFacts, Ticket,
-};
 use fastrand::Rng;
 use std::time::Duration;
 

@@ -3,14 +3,16 @@
 //! The file has the form of a response, followed by a checksum. Without the checksum, damage could turn the record of
 //! one run into a plausible record of another.
 
-use super::job::{JobState, UNKNOWN_VALUE, Value, encode, number, optional_name, read_name, read_optional};
-use super::read_payload;
 use crate::model::{
     Audience, CallerPart, DatedRun, FNV_START, HistoryEntry, HistoryRequest, HistoryStorage, JobId,
     JobOutcome, MemberHistory, OutlineGroup, Problem, ResultGroup, RunLabel, RunPart, RunRole, RunSelection,
     TargetPart, TargetStep, Text, fnv1a,
 };
+use crate::runs::payload::{
+    JobState, UNKNOWN_VALUE, Value, encode, number, optional_name, read_name, read_optional,
+};
 use crate::wire::msgpack::{DecodeError, Reader, Record};
+use crate::wire::payload::read_payload;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

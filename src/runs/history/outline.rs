@@ -39,8 +39,8 @@ struct Mention {
     has_selected_target: bool,
 }
 
-/// Returns the first `count` runs that [`summarize_runs`](super::summarize_runs) would return for the complete
-/// histories, divided into one list for each request.
+/// Returns the first `count` runs that [`summarize_runs`](super::summary::summarize_runs) would return for the
+/// complete histories, divided into one list for each request.
 pub fn choose_runs(
     outlines: &[ReceivedHistory],
     selected: Option<&BTreeSet<Text>>,

@@ -1,10 +1,10 @@
-//! Payloads of the query `_serf_run` and of its responses. `messaging/runs.rs` describes the protocol.
+//! Payloads of the query `_serf_run` and of its responses. `runs.rs` describes the protocol.
 
-use super::read_payload;
 use crate::model::{
     CheckFacts, HostFacts, JobOptions, JobOutcome, JobResult, MAX_JOB_OUTPUT, Moment, Role, Seat, Text,
 };
 use crate::wire::msgpack::{DecodeError, Record, Writer};
+use crate::wire::payload::read_payload;
 use std::time::Duration;
 
 // Type bytes of the payloads. They start at 64 to stay clear of HashiCorp's Serf, which uses 0 to 9.

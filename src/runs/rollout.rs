@@ -6,6 +6,7 @@ use super::claims::CLAIM_TIME;
 use super::group::{HeldLeader, Objection, Recipients};
 use super::mode::Mode;
 use super::params::{RESTART_TIME, RUN_QUERY, RunParams, RunProgress};
+use super::payload::{Answer, JobState, Purpose, Question, RunMessage, Ticket};
 use super::target::TargetStage;
 use super::turn::{NO_STATUS, Poll, Subject, Turn, TurnContext};
 use super::waits::{Wait, WaitReports, describe_pause, describe_waits};
@@ -15,7 +16,6 @@ use crate::model::{
 };
 use crate::wire::datagram::max_broadcast_size;
 use crate::wire::message::{Query, QueryFilter, QueryResponse};
-use crate::wire::payload::job::{Answer, JobState, Purpose, Question, RunMessage, Ticket};
 use crate::wire::serf_encoded_size;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -4,12 +4,12 @@
 mod reboot;
 
 use super::params::{MAX_TIMEOUT, OUTPUT_GRACE, RESTART_TIME, RunParams};
+use super::payload::{JobKind, JobRequest, JobState, RunMessage, Ticket};
 use super::target::Target;
 use super::waits::Wait;
 use crate::membership::Row;
 use crate::model::{HostFacts, JobId, JobOptions, JobOutcome, JobResult, Moment, Text};
 use crate::wire::message::{QueryResponse, ResponseKind};
-use crate::wire::payload::job::{JobKind, JobRequest, JobState, RunMessage, Ticket};
 use std::mem::discriminant;
 use std::time::Duration;
 

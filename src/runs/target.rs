@@ -2,11 +2,11 @@
 //! turn.
 
 use super::params::RESTART_TIME;
+use super::payload::Answer;
 use super::voters::find_missing_vote;
 use super::waits::Wait;
 use crate::membership::{Members, Row};
 use crate::model::{Moment, NodeName, Role, Seat, Status, Versions};
-use crate::wire::payload::job::Answer;
 use std::time::Duration;
 
 /// Time after which a change of a target's tags is expected to have reached the caller.

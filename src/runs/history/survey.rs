@@ -3,10 +3,10 @@
 //! The query `_serf_jobs` goes directly to each member, and is repeated until the member responds. It is not broadcast,
 //! because most responses need TCP, and a thousand simultaneous connections would overflow the listener of this agent.
 
+use super::payload::encode_request;
 use crate::membership::Members;
 use crate::model::{Audience, HistoryRequest, Moment, NodeName, QueryKey, Status};
 use crate::wire::message::{Query, QueryFilter};
-use crate::wire::payload::history::encode_request;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 

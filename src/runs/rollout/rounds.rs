@@ -2,10 +2,10 @@
 
 use super::{FIRST_INTERVAL, Rollout, RolloutPhase, RunContext, added_interval};
 use crate::membership::{Members, Row};
-use crate::messaging::runs::claims::CLAIM_TIME;
-use crate::messaging::runs::group::{HeldLeader, Objection};
-use crate::messaging::runs::mode::Mode;
 use crate::model::{JobResult, Moment, NodeName};
+use crate::runs::claims::CLAIM_TIME;
+use crate::runs::group::{HeldLeader, Objection};
+use crate::runs::mode::Mode;
 use std::time::Duration;
 
 /// Minimum time for the answers of the targets after a leader has got a successor.

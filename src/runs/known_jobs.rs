@@ -3,6 +3,7 @@
 use super::claims::{Claims, Needs, describe_rival};
 use super::own_state::OwnState;
 use super::params::{MAX_TIMEOUT, OUTPUT_GRACE};
+use super::payload::{Answer, JobKind, JobRequest, JobState, Purpose, Question, RunMessage};
 use super::turn::Subject;
 use crate::messaging::event_filter::EventFilter;
 use crate::model::{
@@ -11,7 +12,6 @@ use crate::model::{
     judge_reboot,
 };
 use crate::wire::message::{Query, Source};
-use crate::wire::payload::job::{Answer, JobKind, JobRequest, JobState, Purpose, Question, RunMessage};
 use fastrand::Rng;
 use std::collections::VecDeque;
 use std::time::Duration;

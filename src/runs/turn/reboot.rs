@@ -2,7 +2,7 @@
 
 use super::{RESULT_GRACE, Step, Turn, TurnContext};
 use crate::model::{JobOutcome, JobResult, RebootEvidence, RebootVerdict, Status, judge_reboot};
-use crate::wire::payload::job::JobState;
+use crate::runs::payload::JobState;
 use std::time::Duration;
 
 /// Time for which a host has to stay up if its script has restarted the agent before it ended. The script may have

@@ -3,18 +3,23 @@
 //!
 //! Architecture invariant: no decision about a job reads the history, so a lost or damaged history changes no run.
 
+pub(super) mod outline;
+pub mod payload;
+pub(super) mod summary;
+pub(super) mod survey;
+
 use super::known_jobs::{JobNote, JobResponse, MAX_DATAGRAM_STATE};
-use super::outline::outline_entries;
 use super::params::{RunParams, RunProgress};
-use super::survey::RESPONSE_TIME;
 use crate::model::{
     Audience, CallerPart, HistoryEntry, HistoryRequest, HistoryStorage, HostFacts, JobId, JobOutcome,
     JobResult, JobUpdate, MemberHistory, Moment, NodeName, QueryKey, RebootEvidence, RebootVerdict,
     ResultGroup, RunLabel, RunPart, RunSelection, TargetPart, TargetStep, Text, judge_reboot,
 };
 use crate::wire::message::Query;
-use crate::wire::payload::history::{decode_request, encode_entry, encode_file, encode_response};
+use outline::outline_entries;
+use payload::{decode_request, encode_entry, encode_file, encode_response};
 use std::time::Duration;
+use survey::RESPONSE_TIME;
 
 /// Maximum number of entries.
 const MAX_HISTORY_ENTRIES: usize = 256;

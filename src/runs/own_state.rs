@@ -1,7 +1,7 @@
 //! The state of this member's checks and elections, which it reports to the callers of rollouts.
 
+use super::payload::TargetFacts;
 use crate::model::{CheckFacts, HostFacts, Moment, Role, Seat, Text};
-use crate::wire::payload::job::TargetFacts;
 use std::collections::BTreeMap;
 
 #[derive(Debug)]

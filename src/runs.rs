@@ -23,19 +23,18 @@
 //! | `turn` | the caller's steps for one target: script, reboot, check and votes |
 //! | `waits` | the reports on what a run waits for |
 //! | `known_jobs`, `claims`, `own_state` | the target's jobs, the reservations of its handlers, its checks and elections |
-//! | `history`, `survey`, `outline`, `summary` | `serf jobs`: what a member records, how all are asked, which runs are listed, and their results |
+//! | `payload` | the encoding of the query and its responses |
+//! | `history` | `serf jobs`: what a member records, how all are asked, which runs are listed, and their results |
 
 mod claims;
 mod group;
-mod history;
+pub mod history;
 mod known_jobs;
 mod mode;
-mod outline;
 mod own_state;
 mod params;
+pub mod payload;
 mod rollout;
-mod summary;
-mod survey;
 mod target;
 #[cfg(test)]
 mod tests;
@@ -45,13 +44,15 @@ mod waits;
 
 #[cfg(feature = "internals")]
 pub use claims::CLAIM_TIME;
+pub use history::outline::choose_runs;
+#[cfg(feature = "internals")]
+pub use history::outline::outline_entries;
+pub use history::summary::{
+    ReceivedHistory, RunState, RunSummary, TargetState, TargetSummary, summarize_runs,
+};
+pub use history::survey::{JOBS_QUERY, Survey, SurveyParams, SurveyPlan};
 pub use history::{History, MAX_HISTORY_BYTES};
 pub use known_jobs::{JobOutput, JobResponse, Jobs};
-pub use outline::choose_runs;
-#[cfg(feature = "internals")]
-pub use outline::outline_entries;
 pub use params::{BatchSize, MAX_TIMEOUT, RUN_QUERY, RunParams, RunProgress};
 pub use rollout::{Rollout, RolloutOutput, RunContext};
-pub use summary::{ReceivedHistory, RunState, RunSummary, TargetState, TargetSummary, summarize_runs};
-pub use survey::{JOBS_QUERY, Survey, SurveyParams, SurveyPlan};
 pub(crate) use voters::TAG_WITNESS_DELAY;

@@ -2,10 +2,10 @@
 
 use super::group::{HeldLeader, Objection, Recipients, Targets};
 use super::params::{BatchSize, RunParams};
+use super::payload::{Answer, Purpose};
 use super::target::{Target, TargetStage};
 use crate::membership::{Members, Row};
 use crate::model::{Moment, NodeName};
-use crate::wire::payload::job::{Answer, Purpose};
 use std::collections::BTreeSet;
 
 #[derive(Debug)]

@@ -1,9 +1,9 @@
 //! Rules that keep a rollout from costing an election its leader: a target has to vote again before the next one
 //! goes, and a leader goes only if another member can take over.
 
+use super::payload::TargetFacts;
 use crate::membership::{Members, Row};
 use crate::model::{NodeName, ResultTag, Role, Seat, Status, TagKind, TagTally, Text, Versions};
-use crate::wire::payload::job::TargetFacts;
 use std::time::Duration;
 
 /// Time after which an agent that is a witness only by its tag counts as voting. Such an agent has no election in its

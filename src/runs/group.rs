@@ -4,6 +4,7 @@
 
 use super::claims::describe_rival;
 use super::params::RunParams;
+use super::payload::Answer;
 use super::target::{Target, TargetStage};
 use super::turn::CANNOT_DRAIN;
 use super::voters::{ElectionTags, find_missing_successor};
@@ -13,7 +14,6 @@ use crate::model::compact::CollectMap;
 use crate::model::{
     CheckFacts, JobOutcome, JobResult, Moment, NodeName, Problem, ResultTag, Status, Text, problem,
 };
-use crate::wire::payload::job::Answer;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
