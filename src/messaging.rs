@@ -1,12 +1,9 @@
 //! Dissemination of messages: tree broadcast, gossip, user events and queries. The modules do no I/O.
 
-pub mod cluster_clocks;
 pub mod coalesce;
 pub mod dissemination;
 pub mod event_filter;
-pub mod event_memory;
-pub mod event_rule;
-mod event_store;
+pub mod events;
 mod gossip;
 pub mod internal_queries;
 pub mod keys;
@@ -16,7 +13,6 @@ mod query_params;
 pub(crate) mod queue;
 #[cfg(test)]
 mod tests;
-pub mod user_events;
 
 pub use gossip::{Datagram, Gossip};
 pub use query_params::{QueryParams, QueryProgress};

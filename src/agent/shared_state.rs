@@ -7,7 +7,7 @@ use super::snapshot::SnapshotSender;
 use super::table::SharedTable;
 use crate::election::SharedElections;
 use crate::membership::{Effects, Members, Transmit};
-use crate::messaging::user_events::UserEvents;
+use crate::messaging::events::user_events::UserEvents;
 use crate::model::{LamportTime, Moment};
 use crate::node::inputs::{DatagramInput, EventInput};
 use crate::node::output::{FetchUrgency, Outgoing};

@@ -26,7 +26,7 @@ pub(crate) use sender::SnapshotSender;
 
 use super::table::SharedTable;
 use crate::membership::PreviousMembers;
-use crate::messaging::event_memory::EventMemory;
+use crate::messaging::events::event_memory::EventMemory;
 use crate::model::{NodeName, WaitingEvent};
 use crate::node::snapshot::{Clocks, SnapshotState};
 use crate::system::atomic_file;

@@ -25,6 +25,6 @@ fn memory_limits_are_consistent() {
         )
     }
     const { assert!(wire::stream::MAX_FRAME + 64 * 1024 <= net::sync::memory_limits::MAX_UNREAD_BYTES) }
-    const { assert!(messaging::user_events::MAX_BYTES <= wire::MAX_EVENT_BYTES) }
+    const { assert!(messaging::events::user_events::MAX_BYTES <= wire::MAX_EVENT_BYTES) }
     const { assert!(wire::MAX_EVENT_BYTES <= channels::MAX_EVENTS_QUEUE_BYTES) }
 }

@@ -15,7 +15,7 @@ const BUDGETS: &[(&str, usize)] = &[
     ("the user events in one message of a stream, decoded", wire::MAX_EVENT_BYTES),
     ("delta syncs that other members have started", node::stream_protocol::MAX_SESSION_BYTES),
     ("large responses that are not acknowledged yet", node::stream_protocol::MAX_WAITING_BYTES),
-    ("user events that are remembered", messaging::user_events::MAX_BYTES),
+    ("user events that are remembered", messaging::events::user_events::MAX_BYTES),
     ("user events that are being coalesced", messaging::coalesce::MAX_PENDING_BYTES),
     ("messages of tree broadcasts", messaging::dissemination::MAX_BYTES),
     ("ids of events and queries from tree broadcasts", 2 * messaging::dissemination::MAX_SEEN_BYTES),

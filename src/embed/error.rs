@@ -1,9 +1,9 @@
 //! Errors of an embedded member.
 
 use crate::agent::AddressNeeded;
+use crate::messaging::events::user_events::EventTooLarge;
 use crate::messaging::keys::KeyReport;
 use crate::messaging::queries::QueryError;
-use crate::messaging::user_events::EventTooLarge;
 use crate::model::{MAX_META_LEN, TagsError};
 use crate::node::stream_protocol::JoinError;
 use std::io;

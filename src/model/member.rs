@@ -80,7 +80,7 @@ impl Versions {
     pub const QUERY_AGES: u8 = Versions::NATIVE_BASE + 5;
     /// Minimum `protocol_max` of members that compare the settings of their elections (`election/agreement.rs`).
     pub const ELECTION_SETTINGS: u8 = Versions::NATIVE_BASE + 6;
-    /// Minimum `protocol_max` of members that date user events (`messaging/event_rule.rs`).
+    /// Minimum `protocol_max` of members that date user events (`messaging/events/event_rule.rs`).
     pub const STAMPS: u8 = Versions::NATIVE_BASE + 7;
     /// `protocol_max` encodes both a member's features and its failure detection time: this step is added once for each
     /// detection level (see [`Versions::DETECTION_TIMES`]). All members that announce a detection time support the

@@ -1,5 +1,5 @@
 //! Dates of user events. Many hosts have no wall clock, so an event is dated by a clock that counts the age of its
-//! cluster. `messaging/cluster_clocks.rs` has the rules for these clocks.
+//! cluster. `messaging/events/cluster_clocks.rs` has the rules for these clocks.
 
 use std::num::NonZeroU64;
 use std::time::Duration;

@@ -5,7 +5,7 @@
 //! clock.
 
 use crate::membership::{Members, StreamRequest};
-use crate::messaging::user_events::UserEvents;
+use crate::messaging::events::user_events::UserEvents;
 use crate::model::{Moment, Stamp};
 use fastrand::Rng;
 use std::net::SocketAddr;

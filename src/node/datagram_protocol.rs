@@ -7,7 +7,7 @@ use super::table::Table;
 use crate::election::{Elections, SharedElections};
 use crate::membership::{Effects, Members, Prober, TcpPingResult, handle_batch, handle_ping};
 use crate::messaging::dissemination::{DisseminationContext, Disseminator, ReceivedPacket};
-use crate::messaging::user_events::UserEvents;
+use crate::messaging::events::user_events::UserEvents;
 use crate::messaging::{Datagram, Gossip};
 use crate::model::{LamportTime, Moment, NodeName, UserEvent};
 use crate::wire::message::{ClusterClock, DisseminationMessage, Message, ProbeMessage, SerfMessage};

@@ -19,11 +19,11 @@ mod tests;
 use crate::membership::{Listing, Members};
 use crate::messaging::coalesce::{Coalesced, MemberCoalescer, UserCoalescer};
 use crate::messaging::event_filter::{EventFilter, any_matches};
-use crate::messaging::event_rule::SkipReason;
+use crate::messaging::events::event_rule::SkipReason;
+use crate::messaging::events::user_events::{EventTooLarge, SyncedEvent, UserEvents};
 use crate::messaging::keys::KeyOrder;
 use crate::messaging::name_vote::NameVote;
 use crate::messaging::queries::{Queries, QueryLimits};
-use crate::messaging::user_events::{EventTooLarge, SyncedEvent, UserEvents};
 use crate::model::{
     Ceilings, Event, LamportTime, MemberEvent, MemberEventKind, Moment, NodeName, QueryKey, Text, UserEvent,
 };

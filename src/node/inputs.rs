@@ -50,7 +50,7 @@ pub struct RequestId(pub u64);
 #[derive(Debug)]
 pub enum EventInput {
     /// New user event from a datagram. It is already stored in
-    /// [`UserEvents`](crate::messaging::user_events::UserEvents).
+    /// [`UserEvents`](crate::messaging::events::user_events::UserEvents).
     UserEvent(Arc<UserEvent>),
     Query(Query),
     QueryResponse(QueryResponse),

@@ -6,11 +6,11 @@
 
 use super::inputs::{DatagramInput, EventInput};
 use crate::membership::{StreamRequest, Transmit};
+use crate::messaging::events::user_events::EventTooLarge;
 use crate::messaging::keys::rotation_query::RotationReport;
 use crate::messaging::keys::{KeyChange, KeyReport};
 use crate::messaging::name_vote::NameLost;
 use crate::messaging::queries::QueryError;
-use crate::messaging::user_events::EventTooLarge;
 use crate::messaging::{Datagram, NotifyId, QueryProgress};
 use crate::model::{Event, JobEvent, Moment, Problem, QueryKey};
 use crate::node::inputs::RequestId;

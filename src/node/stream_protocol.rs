@@ -36,8 +36,8 @@ use crate::membership::{
     LocalStatus, Members, PARTIAL_PUSH_PULL_ROWS, ProbeRecord, PushPullSchedule, ReconnectSchedule, Row,
     Seeds, StreamRequest, Target, TcpPingResult,
 };
-use crate::messaging::event_rule::Occasion;
-use crate::messaging::user_events::UserEvents;
+use crate::messaging::events::event_rule::Occasion;
+use crate::messaging::events::user_events::UserEvents;
 use crate::model::{Moment, NodeName};
 use crate::node::inputs::{DatagramInput, HistorySource};
 use crate::telemetry::{LogPermit, RateLimit, counters};

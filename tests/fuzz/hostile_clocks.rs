@@ -1,7 +1,7 @@
 //! Creates the stamps and the clocks of a cluster that an insider can send.
 
 use super::{Choices, Liar};
-use serf::messaging::cluster_clocks::MAX_AGE;
+use serf::messaging::events::cluster_clocks::MAX_AGE;
 use serf::model::{
     Accuracy, ClockReading, ClusterId, ClusterTime, ClusterView, MAX_CLUSTER_CLOCKS, MAX_MAIN_CLOCKS, Stamp,
     Standing,

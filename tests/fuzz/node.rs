@@ -8,8 +8,8 @@ use super::simulated::Outbox;
 use serf::election::{Candidacy, Readiness, TermLimit, VotingRules};
 use serf::membership::{Config, Profile, SelfDescription};
 use serf::messaging::event_filter::EventFilter;
+use serf::messaging::events::user_events::{UserEventSettings, UserEvents};
 use serf::messaging::queries::QueryLimits;
-use serf::messaging::user_events::{UserEventSettings, UserEvents};
 use serf::messaging::{BroadcastKind, QueryParams};
 use serf::model::Role;
 use serf::model::{

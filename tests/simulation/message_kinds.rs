@@ -3,7 +3,7 @@
 
 use crate::hostile::{Liar, Scene};
 use fastrand::Rng;
-use serf::messaging::cluster_clocks::MAX_AGE;
+use serf::messaging::events::cluster_clocks::MAX_AGE;
 use serf::model::{ClusterTime, ClusterView, JobOutcome, JobResult, MAX_CLUSTER_CLOCKS, Standing};
 use serf::runs::RUN_QUERY;
 use serf::runs::payload::{Answer, JobKind, JobRequest, JobState, Purpose, RunMessage};

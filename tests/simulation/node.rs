@@ -9,9 +9,9 @@ mod effects;
 use fastrand::Rng;
 use serf::membership::{Config, Effects, Members, SelfDescription, Target};
 use serf::messaging::dissemination::ReceivedPacket;
+use serf::messaging::events::user_events::UserEvents;
 use serf::messaging::keys::KeyChange;
 use serf::messaging::name_vote::NameLost;
-use serf::messaging::user_events::UserEvents;
 use serf::messaging::{Gossip, QueryParams};
 use serf::model::{
     ClockReading, Event, EventProgress, JobEvent, MemberEvent, Moment, NodeName, QueryKey, Tags, TagsError,

@@ -1,8 +1,8 @@
 //! Storage of recent broadcasts, and of the ids of older ones.
 
 use crate::membership::{REPAIR_RING, ring_position};
-use crate::messaging::user_events::EVENT_SIZE_CEILING;
-use crate::messaging::{NotifyId, user_events};
+use crate::messaging::NotifyId;
+use crate::messaging::events::user_events::{self, EVENT_SIZE_CEILING};
 use crate::model::{Footprint, LamportTime, Moment, NodeName};
 use crate::wire::message::{BroadcastDigest, BroadcastId, MembershipMessage, Message, SerfMessage};
 use crate::wire::{Dialect, EncodedMessage, broadcast_id};

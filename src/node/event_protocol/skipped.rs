@@ -1,7 +1,7 @@
 //! Log lines about the user events that this member does not run. A sync delivers its events in several parts, so they
 //! are collected for a moment and logged together.
 
-use crate::messaging::event_rule::SkipReason;
+use crate::messaging::events::event_rule::SkipReason;
 use crate::model::{Moment, Text, UserEvent};
 use crate::telemetry::counters;
 use std::collections::BTreeMap;

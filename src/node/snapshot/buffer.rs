@@ -5,7 +5,7 @@ use super::line::{ClockKind, Clocks, Line};
 use super::state::SnapshotState;
 use super::waiting::Refusal;
 use super::waiting_changes::UnwrittenChanges;
-use crate::messaging::event_memory::{Belonging, ClusterRecord, HandledEvents};
+use crate::messaging::events::event_memory::{Belonging, ClusterRecord, HandledEvents};
 use crate::model::{EventProgress, LamportTime, Moment};
 use crate::telemetry::{RateLimit, counters};
 use std::time::Duration;

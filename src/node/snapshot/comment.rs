@@ -11,7 +11,7 @@
 //! ```
 
 use super::field::{InvalidLine, parse_time, parse_utf8};
-use crate::messaging::event_memory::{Belonging, ClusterRecord};
+use crate::messaging::events::event_memory::{Belonging, ClusterRecord};
 use crate::model::{Accuracy, ClockReading, ClusterId, ClusterTime, EventKey, LamportTime, MAX_MAIN_CLOCKS};
 
 const CLUSTER: &str = "# cluster: ";

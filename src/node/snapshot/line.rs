@@ -17,7 +17,7 @@ use super::comment::{self, Comment};
 use super::field::{InvalidLine, parse_time, parse_utf8};
 use super::member_lines;
 use crate::membership::{DatedDeparture, ListLoss};
-use crate::messaging::event_memory::ClusterRecord;
+use crate::messaging::events::event_memory::ClusterRecord;
 use crate::model::{
     EventKey, LamportTime, MemberEvent, Meta, NodeName, Versions, canonical_addr, is_unicast,
 };

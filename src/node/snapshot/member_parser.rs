@@ -114,7 +114,7 @@ mod tests {
     use super::super::line::MAX_LINE_BYTES;
     use super::super::{SnapshotReader, SnapshotState};
     use super::*;
-    use crate::messaging::event_memory::ClusterRecord;
+    use crate::messaging::events::event_memory::ClusterRecord;
 
     fn name(text: impl AsRef<[u8]>) -> NodeName {
         NodeName::new(text).unwrap()

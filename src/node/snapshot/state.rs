@@ -6,7 +6,7 @@ use super::stored_members::StoredMembers;
 use super::waiting::WaitingEvents;
 use super::waiting_lines::encode_event;
 use crate::membership::{ListLoss, PreviousMembers};
-use crate::messaging::event_memory::{Belonging, ClusterRecord, EventMemory, HandledEvents};
+use crate::messaging::events::event_memory::{Belonging, ClusterRecord, EventMemory, HandledEvents};
 use crate::model::{LamportTime, NodeName, WaitingEvent};
 use std::net::SocketAddr;
 

@@ -3,7 +3,7 @@
 use super::line::MAX_LINE_BYTES;
 use super::waiting::{MAX_STORED_BYTES, MAX_STORED_EVENTS};
 use super::*;
-use crate::messaging::event_memory::{Belonging, ClusterRecord, EventMemory, MAX_HANDLED_EVENTS};
+use crate::messaging::events::event_memory::{Belonging, ClusterRecord, EventMemory, MAX_HANDLED_EVENTS};
 use crate::model::{
     Accuracy, ClockReading, ClusterId, ClusterTime, EventProgress, HandlerKey, LamportTime, MAX_MAIN_CLOCKS,
     Moment, NodeName, UserEvent, WaitingEvent,

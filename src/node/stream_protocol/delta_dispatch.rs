@@ -7,7 +7,7 @@ use super::effects::{
 };
 use super::{PendingSync, StreamProtocol};
 use crate::membership::{Members, Target};
-use crate::messaging::event_rule::Occasion;
+use crate::messaging::events::event_rule::Occasion;
 use crate::model::NodeName;
 use crate::node::inputs::{EventInput, HistorySource};
 use crate::telemetry::counters;

@@ -3,7 +3,7 @@
 use super::StreamProtocol;
 use super::effects::StreamContext;
 use super::table_changes::{change_table, merge_in_chunks};
-use crate::messaging::event_rule::Occasion;
+use crate::messaging::events::event_rule::Occasion;
 use crate::node::inputs::{EventInput, HistorySource};
 use crate::wire::message::{PeerRow, PushPull};
 

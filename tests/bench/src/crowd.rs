@@ -9,7 +9,7 @@ use mio::{Events, Interest, Poll, Token};
 use serf::membership::{
     Config, Effects, Members, Profile, SelfDescription, TREE_RING, first_member_in_range, ring_position,
 };
-use serf::messaging::user_events::{UserEventSettings, UserEvents};
+use serf::messaging::events::user_events::{UserEventSettings, UserEvents};
 use serf::model::{Incarnation, LamportTime, Moment, NodeName, Tags, UserEvent, Versions};
 use serf::node::output::StreamOutput;
 use serf::node::stream_protocol::{StreamContext, StreamEffect, StreamId, StreamProtocol};

@@ -288,8 +288,8 @@ impl UserEvents {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::messaging::event_rule::Occasion;
-    use crate::messaging::event_store::{EVENT_RETENTION, EXPIRY_DELAY, MAX_STALE_BYTES};
+    use crate::messaging::events::event_rule::Occasion;
+    use crate::messaging::events::event_store::{EVENT_RETENTION, EXPIRY_DELAY, MAX_STALE_BYTES};
     use crate::model::Footprint;
     use proptest::prelude::{prop_assert, prop_assert_eq, proptest};
     use std::time::Duration;
