@@ -25,8 +25,7 @@
 //! | `holds` | for how long the votes are held, how often they are renewed, and why that is safe |
 //! | `older_agents` | the rule for agents that cannot vote |
 //! | `agreement` | warnings about settings that differ |
-//! | `watch` | whether this member can be reached in the network of the floating addresses |
-//! | `inquiries` | the messages for `watch` |
+//! | `address` | floating addresses |
 //! | `ballots` | how a message is built and sent |
 //! | `reason` | why this member is not the leader |
 //! | `exchange`, `step` | types for the callers, and for all rules |
@@ -34,28 +33,27 @@
 //! This state machine runs no scripts and sets no tags. It receives a [`Candidacy`] for each election from
 //! [`Scripts`](crate::tasks::Scripts), and returns an [`ElectionResult`].
 
+pub mod address;
 mod agreement;
 mod ballots;
 mod contest;
 mod exchange;
 mod group;
 mod holds;
-mod inquiries;
 mod older_agents;
 mod reach;
 mod reason;
 mod step;
 mod voter;
-mod watch;
 
 use crate::membership::{Effects, Members, Row};
 use crate::model::{Moment, Role};
 use crate::wire::ballot::{Ballot, BallotKind, Precedence, to_millis};
 use crate::wire::message::{Ack, Ping};
+use address::inquiries;
 use agreement::{SETTINGS_INTERVAL, own_settings};
 use ballots::{build_ballot, send_ballot};
 use contest::{Election, Release};
-pub(crate) use exchange::MIN_ADDRESS_LIFETIME;
 pub use exchange::{
     ADDRESS_EXPIRY_DELAY, Asking, Candidacy, DEFAULT_SPARE_TIME, ElectionResult, ElectionStatus,
     LeaderHardware, MAX_STOP_TIME, Observation, Readiness, TermLimit, VotingRules,

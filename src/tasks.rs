@@ -12,9 +12,6 @@
 //! | `storage` | a drain is stored before it takes effect, and a write that has failed is repeated |
 //! | `checks` | a [`Check`] runs at an interval; the result is a tag |
 //! | `elections` | an [`ElectionConfig`] runs `start` while this member has the lease, and `stop` afterwards; the role is a tag |
-//! | `addresses` | the leader of an election holds the addresses of an [`AddressConfig`] |
-//! | `tenure` | the lapses of these addresses are counted |
-//! | `segments`, `questions` | each candidate asks for these addresses, on each of their interfaces |
 //! | `tags` | [`OwnTags`] merges these tags with those of the configuration and of the operator |
 //!
 //! The owner executes the [`Action`]s of [`Scripts::tick`], and then passes [`Scripts::take_progress`] to the snapshot.
@@ -22,7 +19,6 @@
 //! [`Scripts::fail_start`]. Each handler, check and election has at most one run at a time, even if a reload changes
 //! its configuration.
 
-mod addresses;
 mod checks;
 mod drains;
 mod drop_log;
@@ -32,13 +28,11 @@ mod execution;
 mod handlers;
 mod jobs;
 mod progress;
-mod questions;
 mod responses;
-mod segments;
 mod storage;
 mod tags;
-mod tenure;
 
+use crate::election::address::{AddressResult, AddressTask, WatchResult, WatchTask};
 use crate::election::{Candidacy, ElectionResult};
 use crate::model::compact::CollectMap;
 use crate::model::{
@@ -46,8 +40,6 @@ use crate::model::{
     Moment, RecoveredJob, ResultTag, Seat, Text, WaitingEvent,
 };
 use crate::runs::MAX_TIMEOUT;
-pub(crate) use addresses::MAX_ADDRESS_LIFETIME;
-pub use addresses::{AddressConfig, AddressResult, AddressStep, AddressTask, address_lifetime};
 pub use checks::Check;
 use checks::CheckSchedule;
 pub use drains::DrainMap;
@@ -64,7 +56,6 @@ use handlers::HandlerQueues;
 pub use handlers::MAX_QUEUED_BYTES;
 pub use handlers::{EventScript, MAX_QUEUED_EVENTS};
 use jobs::ScriptJobs;
-pub use questions::{Arrivals, Asker, WatchResult, WatchStep, WatchTask};
 #[cfg(test)]
 pub(crate) use responses::RESPONSE_MARGIN;
 use std::collections::{BTreeMap, BTreeSet};

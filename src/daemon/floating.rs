@@ -1,4 +1,4 @@
-//! Executes the steps for the floating addresses of elections (`tasks/addresses.rs`) on this host's interfaces.
+//! Executes the steps for the floating addresses of elections (`election/address/addresses.rs`) on this host's interfaces.
 
 mod announcer;
 #[cfg(target_os = "linux")]
@@ -9,13 +9,13 @@ mod sweeper;
 mod watcher;
 
 use crate::election::AddressObstacle;
+use crate::election::address::{
+    AddressConfig, AddressResult, AddressStep, AddressTask, WatchResult, WatchTask, address_lifetime,
+};
 use crate::model::{Network, Text};
 use crate::system::clock::Clock;
 use crate::system::netlink::{InterfaceAddress, Netlink};
 use crate::system::with_context;
-use crate::tasks::{
-    AddressConfig, AddressResult, AddressStep, AddressTask, WatchResult, WatchTask, address_lifetime,
-};
 use crate::telemetry::RateLimit;
 use announcer::Announcer;
 pub(crate) use placement::find_misplaced_address;

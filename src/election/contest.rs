@@ -1,5 +1,6 @@
 //! Rules for one election: when this member becomes the leader, stays the leader and steps down.
 
+use super::address::watch::{self, AddressWatch};
 use super::exchange::{
     ADDRESS_EXPIRY_DELAY, Candidacy, ElectionResult, ElectionStatus, Readiness, TermLimit, TestedReach,
 };
@@ -10,7 +11,6 @@ use super::reach::{Reach, ReachTest, test_interval};
 use super::reason::Reason;
 use super::step::{ContestStage, StepContext};
 use super::voter::{Voter, startup_voting_delay};
-use super::watch::{self, AddressWatch};
 use crate::model::{Moment, NodeName, Role, Status};
 use crate::telemetry::metrics;
 use crate::wire::ballot::{Offer, Precedence};

@@ -1,11 +1,11 @@
 //! Runs the scripts of an election. The `start` script runs while this member holds the lease and is healthy. The
 //! `stop` script undoes its effects afterwards. Floating addresses are added before `start`, and removed after `stop`.
 
-use super::addresses::{AddressConfig, AddressResult, AddressSchedule, AddressStep, AddressTask};
 use super::execution::{Action, ElectionScript, ExecutionEnd, ExecutionState, Launch, ScriptId};
-use super::questions::{WatchResult, WatchTask};
-use super::segments::Segments;
-use super::tenure::Tenure;
+use crate::election::address::{
+    AddressConfig, AddressResult, AddressSchedule, AddressStep, AddressTask, Segments, Tenure, WatchResult,
+    WatchTask,
+};
 use crate::election::{Candidacy, ElectionResult, Readiness, Reason, TermLimit, VotingRules};
 use crate::model::{CheckState, Moment, Role, Seat, Text, format_duration};
 use crate::telemetry::metrics::ADDRESS_LAPSES;

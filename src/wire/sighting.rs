@@ -1,4 +1,4 @@
-//! Reports about the questions for floating addresses, which candidates exchange (`election/watch.rs`).
+//! Reports about the questions for floating addresses, which candidates exchange (`election/address/watch.rs`).
 
 use crate::model::HardwareAddress;
 use serde::{Deserialize, Serialize};

@@ -7,12 +7,12 @@ use crate::process::{Pid, ProcessClock};
 use crate::releases::Release;
 use crate::switch::Port;
 use crate::world::{Event, World};
+use serf::election::address::{AddressResult, AddressStep, address_lifetime};
 use serf::election::{ADDRESS_EXPIRY_DELAY, AddressObstacle};
 use serf::membership::Config;
 use serf::model::{self, JobId, JobOutcome, JobRecord, JobResult, Moment, NodeName, Problem, Tags};
 use serf::tasks::{
-    AddressResult, AddressStep, Check, DrainMap, ElectionConfig, ElectionScript, EventScript, IfUnstored,
-    Launch, ScriptId, address_lifetime,
+    Check, DrainMap, ElectionConfig, ElectionScript, EventScript, IfUnstored, Launch, ScriptId,
 };
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -5,8 +5,8 @@
 use crate::host::HostId;
 use crate::releases::Release;
 use crate::world::World;
+use serf::election::address::{Arrivals, Asker, WatchResult, WatchStep, WatchTask};
 use serf::model::{HardwareAddress, Network};
-use serf::tasks::{Arrivals, Asker, WatchResult, WatchStep, WatchTask};
 use std::net::IpAddr;
 
 pub(crate) const NETWORKS: usize = 2;

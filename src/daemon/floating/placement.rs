@@ -1,9 +1,9 @@
 //! Finds the interface of this host on which a floating address belongs.
 
 use crate::election::AddressObstacle;
+use crate::election::address::AddressConfig;
 use crate::model::Network;
 use crate::system::netlink::{InterfaceAddress, Netlink};
-use crate::tasks::AddressConfig;
 use std::net::IpAddr;
 
 /// Place of an address on this host.

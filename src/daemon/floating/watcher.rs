@@ -1,5 +1,5 @@
 //! Asks for floating addresses in their network, and receives the answers and the questions of other candidates
-//! (`tasks/questions.rs`).
+//! (`election/address/questions.rs`).
 //!
 //! The sockets are not polled, so other traffic never wakes the thread. They are emptied before each question, which
 //! leaves room for its answer even in a busy network.
@@ -7,9 +7,9 @@
 use super::announcer::Announcer;
 use super::frames::{self, Packet, PacketKind};
 use super::placement::{Placement, is_near, place_addresses};
+use crate::election::address::{AddressConfig, Arrivals, Asker, WatchResult, WatchStep, WatchTask};
 use crate::model::HardwareAddress;
 use crate::system::netlink::Netlink;
-use crate::tasks::{AddressConfig, Arrivals, Asker, WatchResult, WatchStep, WatchTask};
 use nix::sys::socket::{
     ControlMessageOwned, MsgFlags, SockaddrIn6, SockaddrStorage, recvmsg, sendto, setsockopt, sockopt,
 };

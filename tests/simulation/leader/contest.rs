@@ -4,10 +4,11 @@ use crate::daemon::Signal;
 use crate::host::{CHECK, Host, service_check};
 use crate::network::LinkFault;
 use crate::world::World;
+use serf::election::address::AddressConfig;
 use serf::election::{DEFAULT_SPARE_TIME, ElectionStatus, VotingRules};
 use serf::membership::Config;
 use serf::model::Network;
-use serf::tasks::{AddressConfig, ElectionConfig};
+use serf::tasks::ElectionConfig;
 use std::sync::Arc;
 use std::time::Duration;
 

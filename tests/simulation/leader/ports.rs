@@ -16,8 +16,8 @@ use crate::switch::{NETWORKS, PortState, hardware_address};
 use crate::tally::Tally;
 use fastrand::Rng;
 use serf::election::Reason;
+use serf::election::address::AddressConfig;
 use serf::model::{Moment, Network, Role};
-use serf::tasks::AddressConfig;
 use std::sync::Arc;
 use std::time::Duration;
 

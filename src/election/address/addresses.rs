@@ -6,7 +6,8 @@
 //! The leader checks the addresses often, but renews them only as often as their lifetime demands. Each renewal is a
 //! change of an address for the other programs on the host, and some of them wait until such changes have ceased.
 
-use crate::election::{ADDRESS_EXPIRY_DELAY, AddressObstacle, ElectionResult, MIN_ADDRESS_LIFETIME};
+use crate::election::exchange::{ADDRESS_EXPIRY_DELAY, ElectionResult, MIN_ADDRESS_LIFETIME};
+use crate::election::reason::AddressObstacle;
 use crate::model::{FNV_START, Moment, Network, Text, fnv1a};
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +39,7 @@ pub struct AddressConfig {
 
 impl AddressConfig {
     /// Returns a checksum that is the same for the same addresses in any order.
-    pub(super) fn digest(&self) -> u32 {
+    pub(crate) fn digest(&self) -> u32 {
         let hash = |address: &Network| fnv1a(FNV_START, address.ip.to_string().as_bytes()) as u32;
         self.addresses.iter().map(hash).fold(0, u32::wrapping_add)
     }
@@ -107,13 +108,13 @@ fn last_renewal_time(held_until: Moment) -> Moment {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct AddressSchedule {
+pub(crate) struct AddressSchedule {
     /// Addresses that may be on this host, and have to be removed before the votes are released.
-    pub(super) present: Option<Arc<AddressConfig>>,
+    pub(crate) present: Option<Arc<AddressConfig>>,
     /// Time by which the kernel has removed them, even if the agent cannot.
     gone_at: Moment,
     /// End of the lifetime of the addresses. `None` unless the last renewal has succeeded.
-    pub(super) expires: Option<Moment>,
+    pub(crate) expires: Option<Moment>,
     /// Time of the last renewal that has succeeded.
     renewed: Moment,
     /// Time of the leader's last check.
@@ -126,28 +127,28 @@ pub(super) struct AddressSchedule {
     announcements: (Moment, Moment),
     reunions: u32,
     /// Time of the next call of [`AddressSchedule::tick`]. A renewal of the votes causes a call as well.
-    pub(super) deadline: Moment,
+    pub(crate) deadline: Moment,
     /// Reason why this host cannot hold the addresses.
-    pub(super) obstacle: Option<AddressObstacle>,
+    pub(crate) obstacle: Option<AddressObstacle>,
 }
 
 impl AddressSchedule {
     /// Creates a schedule that begins by removing the addresses, which a killed agent may have left behind.
-    pub(super) fn new(config: Option<Arc<AddressConfig>>) -> AddressSchedule {
+    pub(crate) fn new(config: Option<Arc<AddressConfig>>) -> AddressSchedule {
         AddressSchedule { present: config, ..AddressSchedule::default() }
     }
 
     /// Returns whether exactly these addresses are on this host. Without any addresses, that is always true.
-    pub(super) fn holds(&self, config: Option<&Arc<AddressConfig>>) -> bool {
+    pub(crate) fn holds(&self, config: Option<&Arc<AddressConfig>>) -> bool {
         self.present.as_ref() == config && self.expires.is_some() == config.is_some()
     }
 
-    pub(super) fn is_clear(&self) -> bool {
+    pub(crate) fn is_clear(&self) -> bool {
         self.present.is_none()
     }
 
     /// Begins a new series of announcements with the leader's next check.
-    pub(super) fn restart_announcements(&mut self, now: Moment) {
+    pub(crate) fn restart_announcements(&mut self, now: Moment) {
         self.announcements = (now, now);
     }
 
@@ -168,7 +169,7 @@ impl AddressSchedule {
     }
 
     /// Returns the next step, if one is due. `is_wanted` is set if this host should have the addresses.
-    pub(super) fn tick(
+    pub(crate) fn tick(
         &mut self,
         config: Option<&Arc<AddressConfig>>,
         is_wanted: bool,
@@ -229,7 +230,7 @@ impl AddressSchedule {
         None
     }
 
-    pub(super) fn finish_step(&mut self, task: &AddressTask, result: AddressResult, now: Moment) {
+    pub(crate) fn finish_step(&mut self, task: &AddressTask, result: AddressResult, now: Moment) {
         match (task.step, result) {
             (AddressStep::Remove, _) if result == AddressResult::Done || now >= self.gone_at => {
                 self.present = self.present.take().and_then(|all| all.without(&task.config));

@@ -1,16 +1,16 @@
 //! Requests the sightings of the other candidates for `watch`, and responds to their requests.
 
-use super::ballots::{build_ballot, send_ballot};
-use super::contest::Election;
-use super::exchange::LeaderHardware;
-use super::step::StepContext;
+use crate::election::ballots::{build_ballot, send_ballot};
+use crate::election::contest::Election;
+use crate::election::exchange::LeaderHardware;
+use crate::election::step::StepContext;
 use crate::membership::{Effects, Members};
 use crate::model::{Moment, Role};
 use crate::wire::ballot::{Ballot, BallotKind};
 use std::time::Duration;
 
 /// Lets the watch draw its conclusions from the sightings that have arrived.
-pub(super) fn update_watch(election: &mut Election, ctx: &StepContext<'_>) {
+pub(in crate::election) fn update_watch(election: &mut Election, ctx: &StepContext<'_>) {
     let leader = election.last_leader().and_then(|name| ctx.members.row(name));
     if leader.is_some_and(|row| !row.versions.supports_sightings()) {
         election.watch.leader_hardware = LeaderHardware::Unreported;
@@ -20,7 +20,7 @@ pub(super) fn update_watch(election: &mut Election, ctx: &StepContext<'_>) {
 }
 
 /// Sends an inquiry to all candidates, if one is due. `process` is the id of this process.
-pub(super) fn send_if_due(
+pub(in crate::election) fn send_if_due(
     election: &mut Election,
     process: Option<u64>,
     ctx: &StepContext<'_>,
@@ -41,7 +41,7 @@ pub(super) fn send_if_due(
 }
 
 /// Handles an inquiry or a sighting, and returns the responses.
-pub(super) fn handle_ballot(
+pub(in crate::election) fn handle_ballot(
     election: &mut Election,
     ballot: Ballot,
     process: Option<u64>,

@@ -1,12 +1,12 @@
 //! Decides when a candidate asks for the floating addresses of one segment (`segments.rs`), and sums up what arrives.
-//! `election/watch.rs` draws the conclusions.
+//! `election/address/watch.rs` draws the conclusions.
 //!
 //! The candidate asks for one address at a time, so that a long list does not exceed the rate limits of switches. It
 //! repeats a question until the leader answers it. The leader asks as well, but expects no answer: any that it gets comes
 //! from another host with the address.
 
 use super::addresses::AddressConfig;
-use crate::election::{Asking, LeaderHardware, Observation};
+use crate::election::exchange::{Asking, LeaderHardware, Observation};
 use crate::model::{HardwareAddress, Moment, Network, Text};
 use crate::wire::sighting::{Answer, Claim, MAX_SIGHTED_HOSTS, Neighbour, Sighting};
 use std::sync::Arc;

@@ -3,24 +3,24 @@
 
 use super::addresses::AddressConfig;
 use super::questions::{Asker, QuestionSchedule, WatchResult, WatchTask};
-use crate::election::{LeaderHardware, Observation};
+use crate::election::exchange::{LeaderHardware, Observation};
 use crate::model::{Moment, Network, Text};
 use std::sync::Arc;
 
 #[derive(Debug)]
-pub(super) struct Segments {
-    pub(super) config: Arc<AddressConfig>,
+pub(crate) struct Segments {
+    pub(crate) config: Arc<AddressConfig>,
     schedules: Vec<QuestionSchedule>,
 }
 
 impl Segments {
     /// Begins with a single segment. The first question shows where the addresses belong.
-    pub(super) fn new(config: Arc<AddressConfig>) -> Segments {
+    pub(crate) fn new(config: Arc<AddressConfig>) -> Segments {
         Segments { schedules: vec![QuestionSchedule::new(config.addresses.clone())], config }
     }
 
     /// Returns the steps that are due. `held_since` is set while this host has the addresses.
-    pub(super) fn tick(
+    pub(crate) fn tick(
         &mut self,
         election: &Text,
         held_since: Option<Moment>,
@@ -39,20 +39,20 @@ impl Segments {
     }
 
     /// Stops the questions while this host cannot use its interfaces. The next call of `tick` resumes them.
-    pub(super) fn suspend(&mut self, now: Moment) {
+    pub(crate) fn suspend(&mut self, now: Moment) {
         self.schedules.iter_mut().for_each(|schedule| schedule.suspend(now));
     }
 
-    pub(super) fn next_deadline(&self) -> Option<Moment> {
+    pub(crate) fn next_deadline(&self) -> Option<Moment> {
         self.schedules.iter().map(|schedule| schedule.due).min()
     }
 
-    pub(super) fn observations(&self) -> Vec<Arc<Observation>> {
+    pub(crate) fn observations(&self) -> Vec<Arc<Observation>> {
         self.schedules.iter().filter_map(|schedule| schedule.observation.clone()).collect()
     }
 
     /// Records the result of a step. Returns whether the hardware address of the interface has changed.
-    pub(super) fn finish_step(
+    pub(crate) fn finish_step(
         &mut self,
         task: &WatchTask,
         result: WatchResult,

@@ -7,19 +7,19 @@ use crate::telemetry::metrics::ADDRESS_LAPSES;
 use std::sync::Arc;
 
 #[derive(Debug, Default)]
-pub(super) struct Tenure {
+pub(crate) struct Tenure {
     /// Addresses that this host has, and the time since which it has had all of them without an interruption.
     held: Option<(Arc<AddressConfig>, Moment)>,
 }
 
 impl Tenure {
     /// Returns the time since which this host has had exactly these addresses.
-    pub(super) fn held_since(&self, config: &AddressConfig) -> Option<Moment> {
+    pub(crate) fn held_since(&self, config: &AddressConfig) -> Option<Moment> {
         self.held.as_ref().filter(|(held, _)| **held == *config).map(|(_, since)| *since)
     }
 
     /// Records that the addresses have been added or renewed.
-    pub(super) fn record_hold(
+    pub(crate) fn record_hold(
         &mut self,
         election: &Text,
         config: &Arc<AddressConfig>,
@@ -37,7 +37,7 @@ impl Tenure {
     }
 
     /// Records that the addresses are gone. That is a lapse if they are the ones that this host should still have.
-    pub(super) fn record_loss(&mut self, election: &Text, wanted: Option<&Arc<AddressConfig>>) {
+    pub(crate) fn record_loss(&mut self, election: &Text, wanted: Option<&Arc<AddressConfig>>) {
         if self.held.take().is_some_and(|(held, _)| Some(&held) == wanted) {
             ADDRESS_LAPSES.inc(&election.to_lossy());
         }

@@ -1,7 +1,7 @@
 //! Decides whether this member can be reached in the networks of the floating addresses. The votes do not show that,
 //! because they may travel through another network.
 //!
-//! Each candidate asks for the addresses (`tasks/questions.rs`), and thereby also receives the questions of the other
+//! Each candidate asks for the addresses (`questions.rs`), and thereby also receives the questions of the other
 //! candidates. A member judges only itself, from the [`Sighting`]s that it requests from the others. The leader requests
 //! them all the time, and any other member only while its own questions go unanswered.
 //!
@@ -16,9 +16,9 @@
 
 mod segment;
 
-use super::exchange::{Candidacy, LeaderHardware, Observation};
-use super::group::Electorate;
-use super::step::StepContext;
+use crate::election::exchange::{Candidacy, LeaderHardware, Observation};
+use crate::election::group::Electorate;
+use crate::election::step::StepContext;
 use crate::model::{Moment, NodeName};
 use crate::wire::ballot::{BallotKind, to_millis};
 use crate::wire::sighting::{Claim, LeaderNote, MAX_LEADER_HARDWARE, Sighting};
@@ -31,11 +31,11 @@ const INQUIRY_INTERVAL: Duration = Duration::from_secs(1);
 const VACANCY_TIME: Duration = Duration::from_secs(4);
 
 #[derive(Debug, Default)]
-pub(super) struct AddressWatch {
+pub(in crate::election) struct AddressWatch {
     segments: Vec<SegmentWatch>,
     next_inquiry: Moment,
     /// Senders whose answers count for this member.
-    pub(super) leader_hardware: LeaderHardware,
+    pub(in crate::election) leader_hardware: LeaderHardware,
     /// Answer of a host that is not the leader, and the time at which the leader last reported it.
     intruder: Option<(Claim, Moment)>,
 }
@@ -55,29 +55,29 @@ fn held_since(candidacy: &Candidacy, own: &Observation, now: Moment) -> Option<M
 
 /// Returns the time at which the address is vacant, if a leader last had a quorum at the time `confirmed`, and its votes
 /// are held for the time `hold`.
-pub(super) fn vacancy_start(confirmed: Option<Moment>, hold: Duration) -> Moment {
+pub(in crate::election) fn vacancy_start(confirmed: Option<Moment>, hold: Duration) -> Moment {
     confirmed.map_or(Moment::ZERO, |at| at + hold + VACANCY_TIME)
 }
 
 impl AddressWatch {
-    pub(super) fn is_unreachable(&self) -> bool {
+    pub(in crate::election) fn is_unreachable(&self) -> bool {
         self.segments.iter().any(SegmentWatch::is_unreachable)
     }
 
     /// Returns whether this member can be expected to serve the addresses as well as a leader that it would replace
     /// because of its priority. Only answers since the time `ready_since` count.
-    pub(super) fn is_proven(&self, candidacy: &Candidacy, ready_since: Moment) -> bool {
+    pub(in crate::election) fn is_proven(&self, candidacy: &Candidacy, ready_since: Moment) -> bool {
         candidacy.observations.iter().all(|own| {
             self.segments.iter().any(|segment| segment.is_for(own) && segment.is_proven(own, ready_since))
         })
     }
 
-    pub(super) fn intruder(&self) -> Option<Claim> {
+    pub(in crate::election) fn intruder(&self) -> Option<Claim> {
         self.intruder.map(|(claim, _)| claim)
     }
 
     /// Returns the request for the sightings of the other candidates, if it is due.
-    pub(super) fn next_inquiry(
+    pub(in crate::election) fn next_inquiry(
         &mut self,
         candidacy: &Candidacy,
         vacancy_start: Moment,
@@ -111,7 +111,7 @@ impl AddressWatch {
     }
 
     /// Handles the inquiry of a member with the same addresses. Returns this member's sighting for each segment.
-    pub(super) fn handle_inquiry(
+    pub(in crate::election) fn handle_inquiry(
         &mut self,
         candidacy: &Candidacy,
         note: Option<LeaderNote>,
@@ -127,7 +127,12 @@ impl AddressWatch {
     }
 
     /// Handles the response of a voter to the inquiry from the time `sent`.
-    pub(super) fn handle_sighting(&mut self, from: &NodeName, sent: Moment, sighting: &Sighting<u32>) {
+    pub(in crate::election) fn handle_sighting(
+        &mut self,
+        from: &NodeName,
+        sent: Moment,
+        sighting: &Sighting<u32>,
+    ) {
         if let Some(segment) = self.segments.iter_mut().find(|it| it.contains(sighting.segment)) {
             let sighting = sighting.convert_times(|age| sent.minus(Duration::from_millis(age.into())));
             segment.record_sighting(from, sent, sighting);
@@ -135,7 +140,7 @@ impl AddressWatch {
     }
 
     /// Updates the verdicts and the warnings.
-    pub(super) fn update(
+    pub(in crate::election) fn update(
         &mut self,
         candidacy: &Candidacy,
         group: &Electorate,
@@ -178,7 +183,7 @@ impl AddressWatch {
         }
     }
 
-    pub(super) fn add_warnings(&self, warnings: &mut Vec<String>) {
+    pub(in crate::election) fn add_warnings(&self, warnings: &mut Vec<String>) {
         if let Some(Claim { address, hardware }) = self.intruder() {
             warnings.push(format!(
                 "the host with the hardware address {hardware} answers for {address}, but is not the leader; remove \
