@@ -89,6 +89,24 @@ struct ClientSurvey {
     survey: Survey,
 }
 
+/// State of `serf run` and `serf jobs`.
+#[derive(Debug, Default)]
+struct Runs {
+    /// Runs that clients of this agent have started.
+    rollouts: BTreeMap<RequestId, Rollout>,
+    jobs: Jobs,
+    history: History,
+    surveys: Vec<ClientSurvey>,
+}
+
+impl Runs {
+    fn next_deadline(&self) -> Moment {
+        let rollouts = self.rollouts.values().map(Rollout::next_deadline);
+        let surveys = self.surveys.iter().map(|it| it.survey.next_deadline());
+        rollouts.chain(surveys).fold(self.jobs.next_deadline().min(self.history.next_deadline()), Moment::min)
+    }
+}
+
 /// Requests that wait until this agent has received the current Lamport clocks from another member.
 #[derive(Debug, Default)]
 struct PendingRequests {
@@ -140,11 +158,7 @@ pub struct EventProtocol {
     key_responses: BTreeMap<QueryKey, KeyResponses>,
     key_order: KeyOrder,
     key_storage: KeyStorage,
-    /// Runs that clients of this agent have started.
-    rollouts: BTreeMap<RequestId, Rollout>,
-    jobs: Jobs,
-    history: History,
-    surveys: Vec<ClientSurvey>,
+    runs: Runs,
     /// State of the vote on the name of this agent.
     name_vote: NameVote,
     keyring: Option<SharedKeyring>,
@@ -174,10 +188,7 @@ impl EventProtocol {
             key_responses: BTreeMap::new(),
             key_order: KeyOrder::default(),
             key_storage: settings.key_storage,
-            rollouts: BTreeMap::new(),
-            jobs: Jobs::default(),
-            history: History::default(),
-            surveys: Vec::new(),
+            runs: Runs::default(),
             name_vote: NameVote::new(settings.resolve_names),
             keyring: settings.keyring,
             handlers: Vec::new(),
@@ -222,11 +233,8 @@ impl EventProtocol {
     /// Returns when [`EventProtocol::tick`] has to be called next.
     pub fn next_deadline(&self) -> Moment {
         let coalesced = self.member_coalescer.next_deadline().min(self.user_coalescer.next_deadline());
-        let waiting =
-            self.events.next_deadline().min(self.pending.next_deadline()).min(self.jobs.next_deadline());
-        let waiting = waiting.min(self.skipped.next_deadline()).min(self.history.next_deadline());
-        let waiting = self.surveys.iter().map(|it| it.survey.next_deadline()).fold(waiting, Moment::min);
-        let waiting = self.rollouts.values().map(Rollout::next_deadline).fold(waiting, Moment::min);
+        let waiting = self.events.next_deadline().min(self.pending.next_deadline());
+        let waiting = waiting.min(self.skipped.next_deadline()).min(self.runs.next_deadline());
         coalesced.min(waiting).min(self.queries.next_deadline()).min(self.name_vote.next_deadline())
     }
 
@@ -252,7 +260,7 @@ impl EventProtocol {
         self.resolve_name_conflict(ctx);
         self.tick_runs(ctx);
         self.tick_surveys(ctx);
-        if ctx.now >= self.history.next_deadline() {
+        if ctx.now >= self.runs.history.next_deadline() {
             self.store_history(ctx);
         }
     }
@@ -348,7 +356,7 @@ impl EventProtocol {
             EventInput::JobUpdate(update) => self.handle_job_update(*update, ctx),
             EventInput::StoredHistory(stored) => {
                 let keys = self.keyring.as_ref().map(|keyring| keyring.load().fingerprints());
-                self.history.restore(*stored, &keys.unwrap_or_default());
+                self.runs.history.restore(*stored, &keys.unwrap_or_default());
             }
             EventInput::CancelRun(id) => self.cancel_run(id, ctx),
             EventInput::KeyChangeFinished { query, step, result } => {

@@ -119,7 +119,7 @@ impl EventProtocol {
     ) {
         let primary = self.keyring.as_ref().map(|keyring| keyring.load().primary().fingerprint());
         self.events.set_primary_key(primary);
-        self.history.set_primary_key(primary);
+        self.runs.history.set_primary_key(primary);
         self.record_cluster(ctx);
         let response = match result {
             Ok(()) => NodeKeyResponse { done: true, ..NodeKeyResponse::default() },

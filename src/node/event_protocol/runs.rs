@@ -19,42 +19,47 @@ const MAX_TARGETS: usize = 100_000;
 impl EventProtocol {
     pub(super) fn start_run(&mut self, params: RunParams, request_id: RequestId, ctx: &mut EventContext) {
         let targets =
-            self.rollouts.values().map(|rollout| rollout.unfinished_targets().count()).sum::<usize>();
-        let rollout = if self.rollouts.len() < MAX_RUNS && targets + params.targets.len() <= MAX_TARGETS {
+            self.runs.rollouts.values().map(|rollout| rollout.unfinished_targets().count()).sum::<usize>();
+        let rollout = if self.runs.rollouts.len() < MAX_RUNS && targets + params.targets.len() <= MAX_TARGETS
+        {
             Rollout::new(params.clone(), ctx.rng.u32(..), self.queries.limits().query, ctx.members)
         } else {
             Err(problem!("too many runs at a time (limit is {MAX_RUNS}, with {MAX_TARGETS} targets)"))
         };
         if let Ok(rollout) = &rollout {
             let caller = ctx.members.local_name().into();
-            self.history.begin_run(rollout.id(), params, caller, ctx.members.system_time(ctx.now));
+            self.runs.history.begin_run(rollout.id(), params, caller, ctx.members.system_time(ctx.now));
         }
         let targets = rollout
             .as_ref()
             .map(|rollout| (rollout.id(), rollout.unfinished_targets().cloned().collect()))
             .map_err(Clone::clone);
         ctx.output.replies.push((request_id, EventReply::Run(RunProgress::Started(targets))));
-        self.rollouts.extend(rollout.map(|rollout| (request_id, rollout)));
+        self.runs.rollouts.extend(rollout.map(|rollout| (request_id, rollout)));
     }
 
     pub(super) fn cancel_run(&mut self, id: JobId, ctx: &mut EventContext) {
-        if let Some((request_id, _)) = self.rollouts.iter().find(|(_, rollout)| rollout.id() == id) {
+        if let Some((request_id, _)) = self.runs.rollouts.iter().find(|(_, rollout)| rollout.id() == id) {
             self.advance_run(*request_id, ctx, Rollout::cancel);
         }
     }
 
     pub(super) fn tick_runs(&mut self, ctx: &mut EventContext) {
-        for request_id in self.rollouts.keys().copied().collect::<Vec<_>>() {
+        for request_id in self.runs.rollouts.keys().copied().collect::<Vec<_>>() {
             self.advance_run(request_id, ctx, Rollout::tick);
         }
         let mut output = JobOutput::default();
-        self.jobs.tick(ctx.now, &mut output);
+        self.runs.jobs.tick(ctx.now, &mut output);
         self.apply_job_output(output, ctx);
     }
 
     /// Returns the id of the RPC request whose `serf run` sent this query.
     pub(super) fn request_id_for_run(&self, key: QueryKey) -> Option<RequestId> {
-        self.rollouts.iter().find(|(_, rollout)| rollout.owns_query(key)).map(|(request_id, _)| *request_id)
+        self.runs
+            .rollouts
+            .iter()
+            .find(|(_, rollout)| rollout.owns_query(key))
+            .map(|(request_id, _)| *request_id)
     }
 
     /// Applies a step to the run of an RPC request, unless the run has ended, and sends its queries and reports.
@@ -64,15 +69,15 @@ impl EventProtocol {
         ctx: &mut EventContext,
         step: impl FnOnce(&mut Rollout, &mut RunContext),
     ) {
-        let Some(rollout) = self.rollouts.get_mut(&request_id) else { return };
+        let Some(rollout) = self.runs.rollouts.get_mut(&request_id) else { return };
         let mut output = RolloutOutput::default();
         let ltime = self.queries.lamport_time();
         step(rollout, &mut RunContext { members: ctx.members, now: ctx.now, ltime, out: &mut output });
         for progress in &output.progress {
-            self.history.record_progress(rollout.id(), progress, ctx.now);
+            self.runs.history.record_progress(rollout.id(), progress, ctx.now);
         }
         if rollout.is_done() {
-            self.rollouts.remove(&request_id);
+            self.runs.rollouts.remove(&request_id);
         }
         ctx.output
             .replies
@@ -100,7 +105,7 @@ impl EventProtocol {
         }
         let mut output = JobOutput::default();
         let is_leaving = ctx.members.is_leaving_for_good();
-        self.jobs.handle_request(query, &self.handlers, is_leaving, ctx.now, ctx.rng, &mut output);
+        self.runs.jobs.handle_request(query, &self.handlers, is_leaving, ctx.now, ctx.rng, &mut output);
         self.apply_job_output(output, ctx);
     }
 
@@ -114,16 +119,16 @@ impl EventProtocol {
     }
 
     pub(super) fn handle_job_update(&mut self, update: JobUpdate, ctx: &mut EventContext) {
-        self.history.handle_update(&update);
+        self.runs.history.handle_update(&update);
         let mut output = JobOutput::default();
-        self.jobs.handle_update(update, ctx.now, &mut output);
+        self.runs.jobs.handle_update(update, ctx.now, &mut output);
         self.apply_job_output(output, ctx);
     }
 
     fn apply_job_output(&mut self, output: JobOutput, ctx: &mut EventContext) {
         ctx.output.job_events.extend(output.events);
         for note in output.notes {
-            self.history.record_job(note, ctx.members.local_name(), ctx.members.system_time(ctx.now));
+            self.runs.history.record_job(note, ctx.members.local_name(), ctx.members.system_time(ctx.now));
         }
         for response in output.responses {
             self.send_job_response(response, ctx);

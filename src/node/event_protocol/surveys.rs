@@ -21,7 +21,7 @@ impl EventProtocol {
         request_id: RequestId,
         ctx: &mut EventContext,
     ) {
-        let rivals = self.surveys.iter().filter(|it| it.survey.audience() == params.request.audience);
+        let rivals = self.runs.surveys.iter().filter(|it| it.survey.audience() == params.request.audience);
         if rivals.count() >= MAX_SURVEYS {
             let refusal = problem!("too many 'serf jobs' at a time (limit is {MAX_SURVEYS}); try again");
             return ctx.output.replies.push((request_id, EventReply::SurveyStarted(Err(refusal))));
@@ -29,14 +29,14 @@ impl EventProtocol {
         let key = QueryKey { ltime: self.queries.lamport_time(), id: ctx.rng.u32(..) };
         let (survey, plan) = Survey::new(params, key, ctx.members);
         ctx.output.replies.push((request_id, EventReply::SurveyStarted(Ok(plan))));
-        self.surveys.push(ClientSurvey { request_id, survey });
+        self.runs.surveys.push(ClientSurvey { request_id, survey });
         self.tick_surveys(ctx);
     }
 
     /// Sends the queries that are due, and ends the surveys that are complete.
     pub(super) fn tick_surveys(&mut self, ctx: &mut EventContext) {
         let mut queries = Vec::new();
-        self.surveys.retain_mut(|ClientSurvey { request_id, survey }| {
+        self.runs.surveys.retain_mut(|ClientSurvey { request_id, survey }| {
             queries.extend(survey.tick(ctx.members, ctx.now));
             if survey.is_done() {
                 ctx.output.replies.push((*request_id, EventReply::Progress(QueryProgress::Done)));
@@ -54,14 +54,14 @@ impl EventProtocol {
 
     /// Returns the id of the RPC request whose survey sent this query.
     pub(super) fn request_id_for_survey(&self, key: QueryKey) -> Option<RequestId> {
-        self.surveys.iter().find(|it| it.survey.key() == key).map(|it| it.request_id)
+        self.runs.surveys.iter().find(|it| it.survey.key() == key).map(|it| it.request_id)
     }
 
     /// Passes the history of a member to the client, which decodes it.
     pub(super) fn handle_survey_response(&mut self, response: QueryResponse, ctx: &mut EventContext) {
         let key = response.key();
         let QueryResponse { from, payload, .. } = response;
-        if let Some(open) = self.surveys.iter_mut().find(|it| it.survey.key() == key)
+        if let Some(open) = self.runs.surveys.iter_mut().find(|it| it.survey.key() == key)
             && payload.len() <= MAX_RESPONSE_BYTES
             && open.survey.accept_response(&from)
         {
@@ -75,7 +75,7 @@ impl EventProtocol {
     /// changes nothing.
     pub(super) fn handle_history_request(&mut self, query: &Query, ctx: &mut EventContext) {
         if Self::is_direct_query_of_member(query, ctx)
-            && let Some(response) = self.history.handle_request(query, ctx.now)
+            && let Some(response) = self.runs.history.handle_request(query, ctx.now)
         {
             self.send_job_response(response, ctx);
         }
@@ -83,7 +83,7 @@ impl EventProtocol {
 
     /// Passes the history to its file, if it has changed.
     pub(super) fn store_history(&mut self, ctx: &mut EventContext) {
-        if let Some(content) = self.history.flush() {
+        if let Some(content) = self.runs.history.flush() {
             ctx.output.history_file = Some(content);
         }
     }
