@@ -155,8 +155,8 @@ pub(crate) struct SharedGauges {
     pub unconfirmed: AtomicUsize,
     /// Whether new broadcasts wait for a tree broadcast that is already scheduled. Updated by `serf-probe`.
     pub delays_broadcasts: AtomicBool,
-    /// Whether a ping of another member has arrived since the start. Updated by `serf-probe`.
-    pub has_been_pinged: AtomicBool,
+    /// Whether the member has joined a cluster and received a ping since its start. Updated by `serf-probe`.
+    pub has_been_reached: AtomicBool,
     /// Whether a vote on the name of this member is ahead. Updated by `serf-events`.
     pub is_name_contested: AtomicBool,
     /// Lamport time of queries. Updated by `serf-events`.

@@ -20,8 +20,8 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
     operands: Operands::None,
     synopsis: "Checks whether the agent is ready",
     about: "Exits with status 0 if the agent has started and votes in its elections. An agent with a seed other \
-            than itself also has to be in contact with another member. Otherwise, prints the reason and exits with status \
-            1. The command needs no auth key. 'serf help containers' has the exact conditions.",
+            than itself also has to have met another member. Otherwise, prints the reason and exits with status 1. \
+            The command needs no auth key. 'serf help containers' has the exact conditions.",
     options: &[WAIT.spec, RPC_ADDR.spec],
 };
 

@@ -2,7 +2,8 @@
 //! this one is ready.
 //!
 //! Readiness requires neither a quorum nor a leader. Otherwise the first agent of a new cluster would wait for agents
-//! that the orchestrator starts only afterwards.
+//! that the orchestrator starts only afterwards. An agent also stays ready when the other members go away: Kubernetes
+//! replaces an unready pod at once, so a broken update would reach the last working agent.
 
 use crate::agent::Handle;
 use crate::election::ElectionResult;
@@ -77,7 +78,7 @@ impl ReadinessCheck {
             stage: &stage,
             members: &self.handle.members(),
             expects_members: self.handle.expects_members(),
-            has_been_pinged: self.handle.gauges().has_been_pinged.load(Relaxed),
+            has_been_reached: self.handle.gauges().has_been_reached.load(Relaxed),
             is_name_contested: self.handle.gauges().is_name_contested.load(Relaxed),
             results: &results,
             now: self.handle.now(),
@@ -90,7 +91,7 @@ struct Facts<'a> {
     stage: &'a Stage,
     members: &'a Members,
     expects_members: bool,
-    has_been_pinged: bool,
+    has_been_reached: bool,
     is_name_contested: bool,
     results: &'a [ElectionResult],
     now: Moment,
@@ -110,7 +111,8 @@ impl Facts<'_> {
         if self.members.is_restoring() {
             return Err(NotReady::Starting);
         }
-        if self.expects_members && !self.members.has_alive_peers() {
+        let seeks_cluster = self.expects_members && !self.has_been_reached;
+        if seeks_cluster && !self.members.has_alive_peers() {
             return Err(NotReady::Alone);
         }
         if self.is_name_contested {
@@ -123,7 +125,7 @@ impl Facts<'_> {
             return Err(NotReady::AddressTaken(other.name.clone()));
         }
         // A join needs only an outgoing connection, so it also succeeds with a wrong address or a closed firewall.
-        if self.expects_members && !self.has_been_pinged {
+        if seeks_cluster {
             return Err(NotReady::Unreached(own.addr));
         }
         let waiting = elections.iter().find(|name| !self.votes_in(name)).cloned();
@@ -181,7 +183,7 @@ mod tests {
             stage,
             members,
             expects_members: false,
-            has_been_pinged: true,
+            has_been_reached: true,
             is_name_contested: false,
             results: &[],
             now: Moment::ZERO,
@@ -208,7 +210,9 @@ mod tests {
     #[test]
     fn only_a_serving_agent_is_ready() {
         let members = &TestMember::with(&[]).members;
-        let judge = |stage, expects_members| Facts { expects_members, ..facts(&stage, members) }.judge();
+        let judge = |stage, expects_members| {
+            Facts { expects_members, has_been_reached: false, ..facts(&stage, members) }.judge()
+        };
         assert_eq!(judge(Stage::Starting, false), Err(NotReady::Starting));
         assert_eq!(judge(Stage::Stopping, false), Err(NotReady::Stopping));
         assert_eq!(judge(Stage::Serving { elections: Vec::new() }, true), Err(NotReady::Alone));

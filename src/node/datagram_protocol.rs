@@ -27,7 +27,7 @@ pub struct DatagramProtocol {
     /// Time by which [`DatagramProtocol::handle_inputs`] has to be called. If the call comes much later, the process
     /// was stalled.
     planned_tick: Moment,
-    has_been_pinged: bool,
+    has_been_reached: bool,
 }
 
 /// Messages and results that change the membership table, and therefore need its write lock.
@@ -63,13 +63,14 @@ impl DatagramProtocol {
             user_events,
             clock_lookup: ClockLookup::default(),
             planned_tick: Moment::NEVER,
-            has_been_pinged: false,
+            has_been_reached: false,
         }
     }
 
-    /// Returns whether a ping of another member has reached this process. It proves that the advertised address works.
-    pub fn has_been_pinged(&self) -> bool {
-        self.has_been_pinged
+    /// Returns whether a ping of another member has reached this process while it listed other active members.
+    /// That proves that it has joined a cluster, and that the advertised address works.
+    pub fn has_been_reached(&self) -> bool {
+        self.has_been_reached
     }
 
     /// Returns when [`DatagramProtocol::handle_inputs`] has to be called next, even without new inputs.
@@ -144,7 +145,8 @@ impl DatagramProtocol {
                         handle_ping(&ping, from, members, &mut effects);
                         elections.handle_ping(&ping, now);
                         let me = members.local_name();
-                        self.has_been_pinged |= ping.node == *me && ping.source.node != *me;
+                        self.has_been_reached |=
+                            ping.node == *me && ping.source.node != *me && members.num_active() > 1;
                         let sender =
                             members.row_at(&ping.source.node, from).filter(|row| row.has_had_no_contact());
                         updates.pinged_by.extend(sender.map(|row| row.name.clone()));

@@ -38,7 +38,7 @@ fn wait_for_reason(agent: &Agent, reason: &str) {
 }
 
 #[test]
-fn agent_with_seeds_is_ready_while_it_knows_another_member() {
+fn agent_with_seeds_is_ready_once_it_has_met_another_member() {
     let net = Network::claim();
     let scratch = Scratch::new("ready");
     let arguments = ["ready".to_string(), "-wait=2m".into(), format!("-rpc-addr={}", net.rpc(1))];
@@ -58,7 +58,8 @@ fn agent_with_seeds_is_ready_while_it_knows_another_member() {
     n1.ctl(&["ready"]).expect_success();
 
     n2.stop(Signal::Interrupt);
-    wait_for_reason(&n1, "knows no other live member");
+    n1.wait_logged(1, "EventMemberLeave: n2");
+    assert_eq!(probe(&n1, "GET", "/readyz"), Ok(()), "Kubernetes would replace the last agent");
 }
 
 #[test]

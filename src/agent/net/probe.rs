@@ -221,7 +221,10 @@ impl ProbeActor {
         }
         let unconfirmed = self.datagram_protocol.disseminator.num_unconfirmed();
         self.shared.gauges.unconfirmed.store(unconfirmed, Ordering::Relaxed);
-        self.shared.gauges.has_been_pinged.store(self.datagram_protocol.has_been_pinged(), Ordering::Relaxed);
+        self.shared
+            .gauges
+            .has_been_reached
+            .store(self.datagram_protocol.has_been_reached(), Ordering::Relaxed);
     }
 
     #[deny(unused_variables)]

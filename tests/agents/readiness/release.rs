@@ -15,11 +15,11 @@ fn wait_for_warning(agent: &Agent, warning: &str) {
 }
 
 #[test]
-fn survivor_without_seeds_is_ready_with_a_warning() {
+fn survivor_is_ready_with_a_warning() {
     let net = Network::claim();
-    let survivor = agent_with_seeds(&net, 1, []).start();
-    let mut other = agent_with_seeds(&net, 2, [1]).start();
-    wait_until_ready(&other);
+    let mut other = agent_with_seeds(&net, 1, []).start();
+    let survivor = agent_with_seeds(&net, 2, [1]).start();
+    wait_until_ready(&survivor);
     other.kill();
     wait_for_warning(&survivor, "lists all other members as failed");
 }
