@@ -14,8 +14,8 @@
 //!
 //! The owner is `daemon/` or `embed/`. It creates a `PreparedMember` member, starts it, and then uses its `Handle`.
 //!
-//! Architecture invariant: the member does not interfere with its process. It handles no signals, prints nothing and
-//! starts no processes. The only environment variables that it reads are those of the DNS resolver.
+//! Architecture invariant: the member does not interfere with its process. It handles no signals and prints nothing.
+//! Only to resolve host names does it read environment variables, or start a process (`system/getent.rs`).
 #![allow(clippy::disallowed_methods, reason = "this layer does I/O")]
 
 mod addresses;

@@ -51,7 +51,8 @@
 //!   such.
 //! * It opens one port, for UDP and TCP, and no RPC port. Several members can run in one process.
 //! * It installs no signal handler, logger or panic hook, prints nothing, and starts no process. It reads no settings
-//!   from the environment; only the lookup of host names follows the system, including `LOCALDOMAIN` and `RES_OPTIONS`.
+//!   from the environment. Only the lookup of host names follows the system, including `LOCALDOMAIN` and `RES_OPTIONS`:
+//!   with musl and the feature `programs`, it runs `getent` for a name that it cannot resolve.
 //! * It logs through the crate [`log`](https://docs.rs/log), with the targets `agent`, `serf` and `memberlist`. Your
 //!   logger runs in the threads of the member: it must not call the agent, and if it blocks for seconds, other members
 //!   report this one as failed.

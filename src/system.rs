@@ -9,6 +9,7 @@ pub(crate) mod capabilities;
 #[cfg(feature = "programs")]
 pub(crate) mod children;
 pub(crate) mod clock;
+pub(crate) mod getent;
 pub(crate) mod netlink;
 pub(crate) mod privileges;
 pub(crate) mod service;

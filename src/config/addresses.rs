@@ -2,6 +2,7 @@
 
 use super::options::SettingKind;
 use crate::model::{HostPort, Problem, canonical_addr, invalid_host_error, is_valid_host, problem};
+use crate::system::getent;
 use std::fmt;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -77,5 +78,8 @@ pub(crate) fn resolve_host(host: &str, port: u16) -> io::Result<Vec<SocketAddr>>
     if !is_valid_host(host) {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, invalid_host_error(host)));
     }
-    Ok((host, port).to_socket_addrs()?.map(canonical_addr).collect())
+    match (host, port).to_socket_addrs() {
+        Ok(addrs) => Ok(addrs.map(canonical_addr).collect()),
+        Err(why) => getent::look_up_host(host, port).ok_or(why),
+    }
 }

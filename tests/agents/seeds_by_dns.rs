@@ -1,9 +1,10 @@
 //! Seeds from a name server: `srv:NAME`, and names with several addresses. Each virtual host has its own network and
-//! `/etc/resolv.conf`, and dnsmasq is the server.
+//! `/etc/resolv.conf`, and dnsmasq is the server. Other seeds come from a module of the Name Service Switch.
 
 use crate::harness::netns::Hosts;
 use crate::harness::notes::skip;
-use crate::harness::{Scratch, check_exact_members, soon, wait_until};
+use crate::harness::{Scratch, check_exact_members, run, soon, wait_until};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 /// Number of the virtual host that runs the name server.
@@ -96,4 +97,37 @@ fn seeds_are_found_by_srv_records_and_by_names_with_many_addresses() {
         let joined = fourth.ctl(&["join", "seeds"]);
         assert!(joined.expect_success().contains("contacting 2 nodes"), "attempt {attempt}: {joined}");
     }
+}
+
+/// Module of the Name Service Switch that resolves every name to 10.99.0.1.
+const NSS_MODULE: &str = r#"
+    #include <netdb.h>
+    #include <nss.h>
+    enum nss_status _nss_pi_gethostbyname2_r(const char *name, int family, struct hostent *host) {
+        static char address[] = {10, 99, 0, 1}, *addresses[] = {address, 0};
+        if (family != AF_INET) return NSS_STATUS_NOTFOUND;
+        *host = (struct hostent){"pi.local", addresses + 1, AF_INET, sizeof address, addresses};
+        return NSS_STATUS_SUCCESS;
+    }"#;
+
+/// The programs from the packages, which `scripts/test release agents` runs, cannot load the module themselves.
+#[test]
+fn names_that_only_an_nss_module_knows_are_resolved() {
+    let Some(lan) = Hosts::claim(2) else { return };
+    let scratch = Scratch::new("nss");
+    let folder = scratch.path().to_str().unwrap();
+    let source = scratch.file("pi.c", NSS_MODULE);
+    run(Path::new("cc"), ["-shared", "-fPIC", "-o", &format!("{folder}/libnss_pi.so.2"), &source])
+        .expect_success();
+    scratch.file("nsswitch.conf", "hosts: files pi\n");
+    scratch.file("resolv.conf", "nameserver 127.0.0.1\n");
+    let script = "for file in nsswitch.conf resolv.conf; do mount --bind $0/$file /etc/$file || exit; done
+        LD_LIBRARY_PATH=$0 exec \"$@\"";
+    let with_module = ["sh", "-c", script, folder];
+
+    let first = lan.agent("n1", 1).also_run_through(&with_module).flag("-advertise=pi.local").start();
+    let second = lan.agent("n2", 2).also_run_through(&with_module).flag("-join=pi.local").start();
+    wait_until(soon(), "the seed has been joined", || {
+        check_exact_members(&[&first, &second], &[("n1", "alive"), ("n2", "alive")])
+    });
 }

@@ -7,7 +7,7 @@ use crate::channel::Mailbox;
 use crate::config;
 use crate::model::{HostPort, Problem, SeedAddress, is_valid_host};
 use crate::node::stream_protocol::{JoinError, JoinTarget, OwnPorts};
-use crate::system::thread;
+use crate::system::{getent, thread};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -90,7 +90,8 @@ pub(crate) fn look_up_host(host: &str, port: u16) -> io::Result<Vec<SocketAddr>>
             && !is_in_hosts_file(host)
     };
     if cfg!(target_env = "musl") && needs_servers() {
-        srv_lookup::look_up_host(host, port).map_err(io::Error::other)
+        srv_lookup::look_up_host(host, port)
+            .or_else(|why| getent::look_up_host(host, port).ok_or(io::Error::other(why)))
     } else {
         config::resolve_host(host, port)
     }
