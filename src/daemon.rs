@@ -18,6 +18,9 @@
 //! | `metrics/`, `gauges` | `serf-metrics` | statsd and statsite |
 //! | `http/` | `serf-http` | the HTTP server |
 //! | `dns/` | `serf-dns` | the DNS server |
+//!
+//! `serf-log` writes the log, and `serf-archive` completes the files of jobs that have ended. The threads for metrics,
+//! HTTP, DNS, the history and the archive exist only if their feature is used.
 #![allow(clippy::disallowed_methods, reason = "this layer does I/O")]
 
 mod assistants;

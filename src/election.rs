@@ -31,7 +31,8 @@
 //! | `exchange`, `step` | types for the callers, and for all rules |
 //!
 //! This state machine runs no scripts and sets no tags. It receives a [`Candidacy`] for each election from
-//! [`Scripts`](crate::tasks::Scripts), and returns an [`ElectionResult`].
+//! [`Scripts`](crate::tasks::Scripts), and returns an [`ElectionResult`]. It runs on `serf-probe`. On `serf-handlers`,
+//! `tasks/elections.rs` decides which scripts run, and the main thread announces the tags (`daemon/changes.rs`).
 
 pub mod address;
 mod agreement;

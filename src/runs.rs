@@ -1,6 +1,11 @@
 //! Protocol of `serf run`. The calling agent ([`Rollout`]) sends a job to each target member, and each target keeps
 //! track of the jobs that it has received ([`Jobs`]).
 //!
+//! A *run* is one call of the command, a *job* is its part on one member, and an *execution* is one start of any
+//! script. On each target, `tasks/jobs.rs` decides when the scripts start and combines their outcomes, and
+//! `tasks/drains.rs` owns the drains. `judge_reboot` in `model/job.rs` decides for both the caller and the target
+//! whether a reboot has succeeded.
+//!
 //! The caller sends the query `_serf_run` directly to each target, and repeats it until the job's result arrives:
 //!
 //! 1. A query without a payload asks for a ticket: the id of the target's process, and the time on its clock.

@@ -1,4 +1,4 @@
-//! Executes the steps for the floating addresses of elections (`election/address/addresses.rs`) on this host's interfaces.
+//! Executes the steps for the floating addresses of elections (`election/address/`) on this host's interfaces.
 
 mod announcer;
 #[cfg(target_os = "linux")]

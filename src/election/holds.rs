@@ -11,7 +11,7 @@
 //!    candidates whenever it is longer, as the manual demands. Whatever this module adds to that sum ends at the
 //!    minimum, so it is safe beside members that add less or nothing, such as those of release 1.2.0.
 //! 3. **Everything ends by [`Holds::until`], even without the agent.** The lifetime of an address ends
-//!    [`ADDRESS_EXPIRY_DELAY`] earlier (`election/address/addresses.rs`), and `start` receives the time as `SERF_LEASE_MS`. This
+//!    [`ADDRESS_EXPIRY_DELAY`] earlier (`address/addresses.rs`), and `start` receives the time as `SERF_LEASE_MS`. This
 //!    covers an agent that is killed or frozen. For IPv6, the kernel alone can be later, so a second process helps it
 //!    (`daemon/floating/sweeper.rs`).
 //! 4. **A running leader stops in time.** With a `stop` script, its term ends with the lease, which is `stop_time`

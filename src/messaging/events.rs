@@ -9,8 +9,30 @@
 //! | `event_memory` | the state that outlives the process |
 //!
 //! Each sync compares the clocks before it merges anything (`node/stream_protocol/encounter.rs`), and acks carry their
-//! time. If the stamp of an event names an unknown clock, `node/clock_lookup.rs` starts a sync, which delivers the clock
-//! and the event.
+//! time.
+//!
+//! # The path of a user event
+//!
+//! A user event that another member has broadcast passes these files until an event handler runs:
+//!
+//! 1. `agent/net/datagrams.rs` receives the datagram. `wire/envelope.rs` removes its framing, `wire/seal.rs` decrypts
+//!    it, and `wire/datagram.rs` splits it into messages. `messaging/dissemination.rs` recognises repeated events by
+//!    their bytes, and drops them. `wire/native.rs` or `wire/hashicorp/` decodes the others.
+//! 2. `agent/net/probe.rs` passes the messages to `node/datagram_protocol.rs`. `messaging/dissemination.rs` forwards
+//!    new broadcasts to other members; `messaging/dissemination/store.rs` stores their ids. `event_store.rs` stores the
+//!    event for syncs, and drops duplicates and possible copies of evicted events. If the stamp of the event is of an
+//!    unknown clock, `node/clock_lookup.rs` starts a sync instead, which delivers the clock and the event.
+//! 3. `agent/shared_state.rs` sends the event to the thread of `agent/events.rs`, which passes it to
+//!    `node/event_protocol.rs`. The thread is woken at once if an event handler or an RPC client receives user events,
+//!    and otherwise twice per second. `event_rule.rs` decides whether the event runs or is skipped, and
+//!    `messaging/coalesce.rs` merges events of the same name.
+//! 4. `daemon/services.rs` receives the event from the member. `daemon/executor.rs` passes the event to `tasks.rs`,
+//!    which queues it for each event handler whose filter (`messaging/event_filter.rs`) matches.
+//!    `daemon/executor/invocation.rs` builds the command, and `daemon/executor/execution.rs` starts the script.
+//! 5. `tasks/progress.rs` reports which handlers have not started for the event yet. The snapshot then lists the event
+//!    as handled, and `node/snapshot/waiting.rs` keeps it for the handlers that still wait. `daemon/main_loop.rs`
+//!    therefore closes the snapshot after the last start of a handler, and before the reply to `serf leave`.
+//!    `tasks/drop_log.rs` names the events that reach no handler.
 
 pub mod cluster_clocks;
 pub mod event_memory;

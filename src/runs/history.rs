@@ -1,6 +1,16 @@
 //! The history of this member: what it has done in recent runs, as their caller or as a target. Each member has only its
 //! own history, and sends it in response to the query `_serf_jobs`.
 //!
+//! `serf jobs` first asks all members for the outlines of their histories, and chooses the runs to list. It then asks for
+//! the entries of these runs. The agent of the command passes the responses on unread.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `survey` | asks the members, a limited number at a time |
+//! | `outline` | which runs are listed |
+//! | `summary` | combines the entries of a run, and decides whose result counts |
+//! | `payload` | the encoding of the query, of its response and of the stored file |
+//!
 //! Architecture invariant: no decision about a job reads the history, so a lost or damaged history changes no run.
 
 pub(super) mod outline;
