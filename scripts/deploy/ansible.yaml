@@ -64,6 +64,10 @@
     serf_running: "{{ serf_examined | selectattr('serf_name', 'defined') | map(attribute='serf_name') | list }}"
     serf_listed: "{{ (serf_alive.stdout | default('{}', true) | from_json).members | default([], true) }}"
     serf_missing: "{{ serf_running | difference(serf_listed | map(attribute='name')) }}"
+    # Ansible also evaluates `delegate_to` for a task that it skips, so the last choice is the host itself.
+    serf_token_host: >-
+      {{ (serf_examined | selectattr('serf_name', 'defined') | map(attribute='inventory_hostname') | list
+          + serf_members + [inventory_hostname]) | first }}
     serf_stopped: "{{ serf_examined | selectattr('serf_is_member') | selectattr('serf_name', 'undefined') | list }}"
     serf_unreachable: "{{ ansible_play_hosts_all | difference(serf_examined | map(attribute='inventory_hostname')) }}"
     serf_down: "{{ serf_unreachable + serf_stopped | map(attribute='inventory_hostname') | list }}"
@@ -95,7 +99,9 @@
     - name: Check that the cluster can spare this member
       ansible.builtin.assert:
         that: serf_down | length == 0
-        fail_msg: "These hosts or their agents are down: {{ serf_down | join(', ') }}. Start them, or use --limit."
+        fail_msg: >-
+          These hosts or their agents are down: {{ serf_down | join(', ') }}. An upgrade of this host would stop a further
+          agent. Start them, or go on without them: --limit='!{{ serf_down | join(',!') }}'
         quiet: true
       when: serf_name is defined
 
@@ -163,7 +169,7 @@
         # The token contains the key, so it passes from host to host without being printed or stored.
         - name: Get a token from a member
           ansible.builtin.command: serf init -token
-          delegate_to: "{{ serf_members[0] }}"
+          delegate_to: "{{ serf_token_host }}"
           register: serf_token
           changed_when: false
           failed_when: false
@@ -181,7 +187,7 @@
         # `no_log` also hides the errors of the two commands, which do not contain the key.
         - name: Report why the host has not joined
           ansible.builtin.fail:
-            msg: "{{ serf_join.stderr if serf_token.rc == 0 else serf_members[0] ~ ': ' ~ serf_token.stderr }}"
+            msg: "{{ serf_join.stderr if serf_token.rc == 0 else serf_token_host ~ ': ' ~ serf_token.stderr }}"
           when: serf_token.rc != 0 or serf_join.rc != 0
 
     - name: Remember that the host is a member

@@ -60,11 +60,17 @@ spec:
         app.kubernetes.io/name: serf
     spec:
       automountServiceAccountToken: false
+      # Nodes with taints, such as those of the control plane, get an agent too.
+      tolerations:
+        - operator: Exists
+      nodeSelector:
+        kubernetes.io/os: linux
       securityContext:
         runAsNonRoot: true
-        runAsUser: 65534
-        runAsGroup: 65534
-        fsGroup: 65534
+        # Not 65534: in a user namespace, that id stands for every unknown user, so `rpc_users` refuses it.
+        runAsUser: 7946
+        runAsGroup: 7946
+        fsGroup: 7946
         seccompProfile:
           type: RuntimeDefault
       containers:

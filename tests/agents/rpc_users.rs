@@ -231,3 +231,19 @@ fn open_agents_and_unknown_names_cause_warnings() {
         assert_eq!(found.collect::<Vec<_>>(), expected, "{settings}");
     }
 }
+
+#[test]
+fn user_of_the_daemon_set_may_command_its_agent_in_a_user_namespace() {
+    if !is_root() {
+        return;
+    }
+    let daemon_set = include_str!("../../scripts/deploy/kubernetes.yaml");
+    let user = daemon_set.lines().find_map(|line| line.trim().strip_prefix("runAsUser: ")).unwrap();
+    let net = Network::claim();
+    let scratch = Scratch::new("user-namespace");
+    // The agent and this test are the same user, whom the agent sees under the id from the file.
+    let spec = net.agent("n1", 1).also_run_through(&["unshare", &format!("--map-user={user}")]);
+    let agent = spec.settings(&scratch, r#"{"rpc_users": []}"#).start();
+    assert_eq!(call(&mut connect(&agent, 0), &event()), "");
+    assert!(call(&mut connect(&agent, OTHER), &event()).starts_with("Permission denied"));
+}
