@@ -27,6 +27,8 @@ fn first_command_of_the_readme_starts_a_cluster() {
     let shown: Vec<&str> =
         readme.lines().filter(|line| line.starts_with("    ") && line.contains("  alive  role")).collect();
     assert_eq!(shown.len(), 3);
+    let first_screen = readme.lines().take(45).collect::<Vec<_>>();
+    assert!(first_screen.contains(&"    scripts/try") && first_screen.contains(&"    scripts/test"));
     // A cluster that runs on this host already, with one of the names that the script uses.
     let text = r#"serf agent -node=db-1 -bind=0.0.0.0 > own.log & own=$!
         trap 'kill -KILL $own' EXIT
