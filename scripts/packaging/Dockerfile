@@ -23,6 +23,7 @@ RUN mkdir -p /folders/var/lib/serf && chmod 1777 /folders/var/lib/serf
 FROM $BUSYBOX AS busybox
 COPY --from=folders /folders /
 COPY --from=programs /serf /serf-ctl /bin/
+COPY LICENSE-MIT scripts/packaging/notices /usr/share/doc/serf/
 HEALTHCHECK --interval=10s --timeout=5s --start-period=1m CMD ["/bin/serf-ctl", "ready"]
 STOPSIGNAL SIGINT
 ENTRYPOINT ["/bin/serf", "agent"]
@@ -30,6 +31,7 @@ ENTRYPOINT ["/bin/serf", "agent"]
 FROM scratch AS empty
 COPY --from=folders /folders /
 COPY --from=programs /serf /serf-ctl /bin/
+COPY LICENSE-MIT scripts/packaging/notices /usr/share/doc/serf/
 HEALTHCHECK --interval=10s --timeout=5s --start-period=1m CMD ["/bin/serf-ctl", "ready"]
 STOPSIGNAL SIGINT
 ENTRYPOINT ["/bin/serf", "agent"]

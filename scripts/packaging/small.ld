@@ -18,7 +18,7 @@ _Unwind_SetIP = abort;
 
    The patterns match symbol names of the compiler, which contain the length of each part of a path before the part. A
    function belongs to the first section with a matching pattern. Each pattern of rare code has its own section, so that
-   scripts/package can check that it matches a function.
+   tests/packages/check can check that it matches a function.
 
    `scripts/bench --ours PATH idle` shows the effect of a change. */
 SECTIONS {
