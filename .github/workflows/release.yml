@@ -1,4 +1,5 @@
-# Builds all packages for a version tag, and attaches them with their checksums to the release.
+# Runs the release tests for a version tag. If all parts pass, builds the packages and attaches them with their checksums
+# to the release.
 name: release
 
 on:
@@ -6,10 +7,16 @@ on:
     tags: ["v[0-9]*"]
 
 permissions:
-  contents: write
+  contents: read
 
 jobs:
+  parts:
+    uses: ./.github/workflows/parts.yml
+
   packages:
+    needs: parts
+    permissions:
+      contents: write
     runs-on: ubuntu-latest
     timeout-minutes: 120
     env:

@@ -1,4 +1,4 @@
-# Runs `scripts/test` for each change, and `scripts/test release` once a week and on request.
+# Runs `scripts/test` for each change, and the parts of `scripts/test release` with new seeds once a week and on request.
 name: test
 
 on:
@@ -14,8 +14,9 @@ permissions:
 
 jobs:
   test:
+    if: github.event_name == 'push' || github.event_name == 'pull_request'
     runs-on: ubuntu-latest
-    timeout-minutes: 120
+    timeout-minutes: 60
     # The tests install Debian's packages as root, and create network namespaces and mounts. The first process of the
     # container has to reap the orphans of scripts.
     container:
@@ -23,14 +24,20 @@ jobs:
       options: --privileged --init --sysctl net.ipv6.conf.all.disable_ipv6=0
     steps:
       - uses: actions/checkout@v4
-        with:
-          # The tests beside earlier releases build them from the history.
-          fetch-depth: 0
       - name: Let root read the history of the checkout
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - if: github.event_name == 'push' || github.event_name == 'pull_request'
-        run: scripts/test
-      - if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
-        run: |
-          rustup toolchain install --profile minimal "$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)"
-          scripts/test release
+      - uses: actions/cache@v4
+        with:
+          path: |
+            /usr/local/cargo/registry
+            ~/.cache/serf-test
+            target
+          key: test-${{ hashFiles('Cargo.lock', 'scripts/test-setup', '.github/workflows/test.yml') }}
+          restore-keys: test-
+      - run: scripts/test
+
+  parts:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    uses: ./.github/workflows/parts.yml
+    with:
+      series: ${{ github.run_number }}
