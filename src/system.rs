@@ -10,6 +10,7 @@ pub(crate) mod capabilities;
 pub(crate) mod children;
 pub(crate) mod clock;
 pub(crate) mod getent;
+pub(crate) mod links;
 pub(crate) mod netlink;
 pub(crate) mod privileges;
 pub(crate) mod service;

@@ -29,8 +29,8 @@ use crate::membership::PreviousMembers;
 use crate::messaging::events::event_memory::EventMemory;
 use crate::model::{NodeName, WaitingEvent};
 use crate::node::snapshot::{Clocks, SnapshotState};
-use crate::system::atomic_file;
 use crate::system::clock::Clock;
+use crate::system::links;
 use crate::system::thread::{OnPanic, Service, Thread};
 use actor::SnapshotActor;
 use disk::SnapshotFile;
@@ -45,8 +45,8 @@ fn snapshot_error(why: io::Error) -> io::Error {
 }
 
 /// Resolves symbolic links, so that all paths to the same file use the same lock. Returns `None` for `/dev/null`.
-fn resolve_path(path: &Path) -> Option<PathBuf> {
-    Some(atomic_file::resolve_symlinks(path)).filter(|path| path != Path::new("/dev/null"))
+fn resolve_path(path: &Path) -> io::Result<Option<PathBuf>> {
+    Ok(Some(links::resolve(path).map_err(snapshot_error)?).filter(|path| path != Path::new("/dev/null")))
 }
 
 /// Snapshot that has been loaded from its file. [`Snapshot::spawn_writer`] starts the thread that updates it.
@@ -59,7 +59,7 @@ pub(crate) struct Snapshot {
 impl Snapshot {
     /// Checks whether an agent could use this snapshot path, without changing anything.
     pub(crate) fn check_path(path: &Path) -> io::Result<()> {
-        let Some(path) = resolve_path(path) else { return Ok(()) };
+        let Some(path) = resolve_path(path)? else { return Ok(()) };
         disk::check_snapshot_path(&path).map_err(snapshot_error)
     }
 
@@ -68,7 +68,7 @@ impl Snapshot {
     ///
     /// Returns `None` for `/dev/null`, which stands for no snapshot.
     pub(crate) fn open(path: &Path, rejoin: bool, owner: &str) -> io::Result<Option<Snapshot>> {
-        let Some(path) = resolve_path(path) else { return Ok(None) };
+        let Some(path) = resolve_path(path)? else { return Ok(None) };
         let (file, replayed) = SnapshotFile::open(&path, rejoin, owner).map_err(snapshot_error)?;
         Ok(Some(Snapshot { file, state: replayed.state }))
     }

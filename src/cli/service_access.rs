@@ -5,7 +5,7 @@ use crate::agent::find_snapshot_holder;
 use crate::config::{AgentConfig, BesideSnapshot, ConfigSources, StoredFiles};
 use crate::model::{Problem, problem};
 use crate::system::accounts::Accounts;
-use crate::system::atomic_file::resolve_symlinks;
+use crate::system::links;
 use crate::system::privileges::{Capability, ProcessRights, is_root};
 use crate::system::service::{self, CONFIG_FOLDER, WORKING_FOLDER};
 use crate::system::shell::SHELL;
@@ -27,11 +27,12 @@ pub(super) fn check_service_access(config: &AgentConfig, sources: &ConfigSources
     }
     let accounts = Accounts::read();
     let Some(user) = ServiceUser::find(config, &accounts) else { return Ok(()) };
-    let mut paths = vec![PathBuf::from(CONFIG_FOLDER)];
-    paths.extend_from_slice(sources.files());
-    paths.extend(StoredFiles::from_config(config).configured_paths());
+    let mut stored = StoredFiles::from_config(config).configured_paths();
     let snapshot = config.snapshot_path.as_ref().map(|path| Path::new(WORKING_FOLDER).join(path));
-    paths.extend(snapshot.as_deref().map(|path| BesideSnapshot::HISTORY.path(path)));
+    stored.extend(snapshot.as_deref().map(|path| BesideSnapshot::HISTORY.path(path)));
+    // With a link of the agent's user, the advice below would give that user the target.
+    stored.iter().try_for_each(|path| links::resolve(path).map(drop)).map_err(Problem::new)?;
+    let mut paths = [&[PathBuf::from(CONFIG_FOLDER)], sources.files(), &stored].concat();
     let name = accounts.user_name(user.uid);
     paths.retain(|path| path.exists() && user.is_refused("-r", path));
     if !paths.is_empty() {
@@ -110,7 +111,7 @@ impl ServiceUser {
     /// Returns the file, or the folder in which it would be created, if this user cannot write to it. A missing folder
     /// is no obstacle, because the service may create it.
     fn find_write_obstacle(&self, file: &Path) -> Option<PathBuf> {
-        let file = resolve_symlinks(file);
+        let file = links::resolve(file).ok()?;
         let path = if file.exists() { &file } else { file.parent()? };
         let is_obstacle = path.exists() && self.is_refused("-w", path) && !self.gets_at_start(path);
         is_obstacle.then(|| path.to_path_buf())

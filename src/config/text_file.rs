@@ -4,7 +4,9 @@
 
 use super::warning::ConfigWarning;
 use crate::model::{Problem, describe_lookalike, lookalike_hint, problem};
+use crate::system::links;
 use crate::wire::seal::Key;
+use rustix::fs::OFlags;
 use serde::Deserialize;
 use std::fmt;
 use std::fs::{self, File, Metadata};
@@ -100,9 +102,11 @@ impl TextFile {
         let room = usize::try_from(metadata.len()).unwrap_or(max_size).min(max_size);
         let mut text =
             Zeroizing::new(Vec::with_capacity(1 + if metadata.is_file() { room } else { max_size }));
+        // Settings are the administrator's own files. The other kinds can be in the folder of the agent's user.
+        let file =
+            if kind == FileKind::Settings { File::open(path) } else { links::open(path, OFlags::RDONLY) };
         // The file may grow in the meantime, so the size is checked again after reading.
-        let file = File::open(path).map_err(failed)?;
-        file.take(max_size as u64 + 1).read_to_end(&mut text).map_err(failed)?;
+        file.map_err(failed)?.take(max_size as u64 + 1).read_to_end(&mut text).map_err(failed)?;
         if text.len() > max_size {
             return Err(unreadable(&format!("it is too long (at most {max_size} bytes are read)")));
         }

@@ -13,8 +13,8 @@ use crate::config::{AgentConfig, BesideSnapshot};
 use crate::model::{HistoryStorage, JobUpdate, MemberHistory, Problem, problem};
 use crate::runs::MAX_HISTORY_BYTES;
 use crate::runs::history::payload::decode_file;
-use crate::system::atomic_file;
 use crate::system::thread::{Actor, StopFlag, Thread};
+use crate::system::{atomic_file, links};
 use crate::tasks::WriteRetry;
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
@@ -130,7 +130,7 @@ impl Actor for HistoryActor {
                 let result = write_file(path, &content).map_err(|why| problem!("{}: {why}", path.display()));
                 // If even the mark fails, the log has the error of the write.
                 let _ = if result.is_ok() {
-                    fs::remove_file(mark)
+                    links::remove_file(mark)
                 } else {
                     atomic_file::create_private_file(mark).map(drop)
                 };
@@ -156,7 +156,7 @@ fn read_file(path: &Path) -> Result<MemberHistory, Problem> {
         // Reading a named pipe would block the start of the agent.
         Ok(found) if !found.is_file() => Err("it is no regular file".into()),
         Ok(found) if found.len() > MAX_FILE_BYTES => Err("it is too large".into()),
-        _ => decode_file(&fs::read(path).map_err(Problem::new)?),
+        _ => decode_file(&links::read(path).map_err(Problem::new)?),
     }
 }
 

@@ -1,11 +1,12 @@
 //! Atomic replacement of files. After a crash, a file has either its old or its new content. New files are readable
 //! only by their owner, except files that other programs read.
 //!
-//! If the path is a symbolic link, the target of the link is replaced and the link stays. Some files cannot be
-//! replaced, because they are mount points or because their directory is not writable. Such a file is overwritten in
-//! place, so a crash during the write may leave it incomplete.
+//! If the path is a symbolic link, the target of the link is replaced and the link stays; `links.rs` has the
+//! exception for root. Some files cannot be replaced, because they are mount points or because their directory is not
+//! writable. Such a file is overwritten in place, so a crash during the write may leave it incomplete.
 
-use rustix::fs::Access;
+use super::links;
+use rustix::fs::{Access, OFlags};
 use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -17,9 +18,6 @@ pub(crate) const MODE: u32 = 0o600;
 
 /// Suffix of the temporary file that is renamed to the final name. An existing file with this name is deleted.
 const TEMP_FILE_SUFFIX: &str = ".serf-new";
-
-/// Maximum number of symbolic links to follow, as in the Linux kernel. A longer chain is treated as a loop.
-const MAX_LINKS: u32 = 40;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum FileAccess {
@@ -39,7 +37,7 @@ pub(crate) fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
 /// Returns whether the permissions of the file at `path` and of its directory allow [`replace`] to replace or
 /// overwrite the file.
 pub(crate) fn is_replaceable(path: &Path) -> bool {
-    let path = resolve_symlinks(path);
+    let Ok(path) = links::resolve(path) else { return false };
     [parent_directory(&path), &path].iter().any(|path| rustix::fs::access(*path, Access::WRITE_OK).is_ok())
 }
 
@@ -54,15 +52,17 @@ pub(crate) fn replace_and_open(path: &Path, content: &[u8]) -> io::Result<File> 
 }
 
 fn replace_or_overwrite(path: &Path, content: &[u8], readers: FileAccess) -> io::Result<File> {
-    let path = resolve_symlinks(path);
+    let path = links::resolve(path)?;
     if fs::metadata(&path).is_ok_and(|found| !found.is_file()) {
         return Err(io::Error::other("it is no regular file"));
     }
-    replace_atomically(&path, content, readers).or_else(|why| match why.kind() {
-        io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem | io::ErrorKind::ResourceBusy => {
-            overwrite(&path, content).map_err(|_| why)
+    links::in_folder(&path, |path| replace_atomically(path, content, readers)).or_else(|why| {
+        match why.kind() {
+            io::ErrorKind::PermissionDenied
+            | io::ErrorKind::ReadOnlyFilesystem
+            | io::ErrorKind::ResourceBusy => overwrite(&path, content).map_err(|_| why),
+            _ => Err(why),
         }
-        _ => Err(why),
     })
 }
 
@@ -79,7 +79,8 @@ fn replace_atomically(path: &Path, content: &[u8], readers: FileAccess) -> io::R
         Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
         _ => {}
     }
-    let before = fs::metadata(path).ok().filter(|_| readers == FileAccess::KeepPermissions);
+    let before =
+        fs::symlink_metadata(path).ok().filter(|it| it.is_file() && readers == FileAccess::KeepPermissions);
     let mode = if readers == FileAccess::KeepPermissions && before.is_none() { 0o666 } else { MODE };
     let written = create_with_mode(&temporary, mode).and_then(|mut file| {
         file.write_all(content)?;
@@ -104,8 +105,8 @@ fn overwrite(path: &Path, content: &[u8]) -> io::Result<File> {
         file.write_all(content)?;
         file.sync_all()
     }
-    let before = fs::read(path)?;
-    let file = OpenOptions::new().append(true).open(path)?;
+    let before = links::read(path)?;
+    let file = links::open(path, OFlags::WRONLY | OFlags::APPEND)?;
     if let Err(why) = write_and_sync(&file, content) {
         // The old content fitted on the disk before, so restoring it normally succeeds.
         let _ = write_and_sync(&file, &before);
@@ -114,21 +115,9 @@ fn overwrite(path: &Path, content: &[u8]) -> io::Result<File> {
     Ok(file)
 }
 
-/// Follows symbolic links and returns the path of the target, which need not exist. If the links form a loop, the
-/// returned path is still a link.
-pub(crate) fn resolve_symlinks(path: &Path) -> PathBuf {
-    let mut path = path.to_path_buf();
-    for _ in 0..MAX_LINKS {
-        let Ok(target) = fs::read_link(&path) else { break };
-        // The target of a link is relative to the directory of the link.
-        path = path.parent().unwrap_or(Path::new("")).join(target);
-    }
-    path
-}
-
 /// Creates a new file and opens it for appending. Fails if the file exists.
 pub(crate) fn create_private_file(path: &Path) -> io::Result<File> {
-    create_with_mode(path, MODE)
+    links::in_folder(path, |path| create_with_mode(path, MODE))
 }
 
 fn create_with_mode(path: &Path, mode: u32) -> io::Result<File> {
@@ -220,7 +209,7 @@ mod tests {
         }
         assert!(path("first").is_symlink() && path("second").is_symlink());
         std::os::unix::fs::symlink("circle", path("circle")).unwrap();
-        assert!(resolve_symlinks(&path("circle")).is_symlink());
+        assert!(links::resolve(&path("circle")).unwrap().is_symlink());
         // Tests that run as root cannot make `replace` fail, so `overwrite` is called directly.
         fs::write(path("file"), b"a longer one").unwrap();
         overwrite(&path("file"), b"short").unwrap().write_all(b"er").unwrap();

@@ -1,6 +1,7 @@
 //! `serf init` on virtual hosts, whose service is an init script.
 
 mod faults;
+mod links;
 mod moves;
 mod release;
 mod reset;

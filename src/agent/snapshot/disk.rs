@@ -7,9 +7,10 @@
 use super::lock;
 use super::padded_file::PaddedFile;
 use crate::node::snapshot::{FileSize, ReplayedSnapshot, SnapshotReader};
-use crate::system::atomic_file;
+use crate::system::{atomic_file, links};
 use crate::telemetry::counters;
-use std::fs::{self, File, FileType, OpenOptions, Permissions};
+use rustix::fs::OFlags;
+use std::fs::{self, File, FileType, Permissions};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::{Path, PathBuf};
@@ -208,7 +209,7 @@ pub(super) fn check_snapshot_path(path: &Path) -> io::Result<()> {
         }
         Ok(None) | Err(_) => {}
     }
-    let file = File::open(path).map_err(with_context("open", path))?;
+    let file = links::open(path, OFlags::RDONLY).map_err(with_context("open", path))?;
     if replay_file(&file, false).map_err(with_context("read", path))?.is_snapshot {
         return Ok(());
     }
@@ -236,7 +237,7 @@ fn replay_file(mut file: &File, rejoin: bool) -> io::Result<ReplayedSnapshot> {
 }
 
 fn open(path: &Path) -> io::Result<File> {
-    OpenOptions::new().read(true).append(true).open(path)
+    links::open(path, OFlags::RDWR | OFlags::APPEND)
 }
 
 fn describe_non_file(file_type: FileType) -> Option<&'static str> {

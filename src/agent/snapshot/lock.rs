@@ -7,12 +7,11 @@
 //! time.
 
 use crate::config::BesideSnapshot;
-use crate::system::atomic_file;
-use rustix::fs::{FlockOperation, Mode, OFlags, flock};
+use crate::system::links;
+use rustix::fs::{FlockOperation, OFlags, flock};
 use rustix::io::Errno;
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::{self, Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::Duration;
 
@@ -78,28 +77,19 @@ pub(crate) fn find_snapshot_holder(snapshot: &Path) -> Option<u32> {
 }
 
 fn open_held_lock(snapshot: &Path) -> Option<File> {
-    open_if_locked(&BesideSnapshot::LOCK.path(&atomic_file::resolve_symlinks(snapshot)))
+    open_if_locked(&BesideSnapshot::LOCK.path(&links::resolve(snapshot).ok()?))
 }
 
 /// Opens a file for reading if another process holds an exclusive lock on it. Follows no link.
 pub(crate) fn open_if_locked(path: &Path) -> Option<File> {
-    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-    let file = rustix::fs::open(path, flags, Mode::empty()).ok()?;
-    (flock(&file, FlockOperation::NonBlockingLockShared) == Err(Errno::WOULDBLOCK)).then(|| file.into())
+    let file = links::open(path, OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK).ok()?;
+    (flock(&file, FlockOperation::NonBlockingLockShared) == Err(Errno::WOULDBLOCK)).then_some(file)
 }
 
 fn open_lock_file(path: &Path) -> io::Result<File> {
     // Do not follow a symbolic link, because it could lead to any other file.
-    let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK;
-    let flags = i32::try_from(flags.bits()).unwrap_or_default();
-    let mut options = OpenOptions::new();
-    let file = options
-        .read(true)
-        .append(true)
-        .create(true)
-        .mode(atomic_file::MODE)
-        .custom_flags(flags)
-        .open(path)?;
+    let flags = OFlags::RDWR | OFlags::APPEND | OFlags::CREATE | OFlags::NOFOLLOW | OFlags::NONBLOCK;
+    let file = links::open(path, flags)?;
     // Reading from a named pipe would block forever.
     if file.metadata()?.is_file() { Ok(file) } else { Err(io::Error::other("it is no regular file")) }
 }

@@ -4,7 +4,9 @@
 //! part, and new lines overwrite these comments.
 
 use crate::node::snapshot::DISABLED_GUARD;
-use std::fs::{File, OpenOptions};
+use crate::system::links;
+use rustix::fs::OFlags;
+use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -25,7 +27,7 @@ pub(super) struct PaddedFile {
 impl PaddedFile {
     /// Opens the file without changing it. There is no room to append until the file has been overwritten.
     pub(super) fn open(path: &Path) -> io::Result<PaddedFile> {
-        let file = OpenOptions::new().write(true).open(path)?;
+        let file = links::open(path, OFlags::WRONLY)?;
         let length = usize::try_from(file.metadata()?.len()).map_err(|_| io::ErrorKind::FileTooLarge)?;
         Ok(PaddedFile { file, length, content_end: length })
     }

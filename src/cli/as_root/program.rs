@@ -1,8 +1,9 @@
 //! Decides which files may run: those that nobody but root can change or replace.
 
 use crate::model::{Problem, Text, problem};
+use crate::system::links::{MAX_LINKS, walk};
 use crate::system::service::CONFIG_FOLDER;
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsStr;
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt;
@@ -12,8 +13,6 @@ use std::path::{Path, PathBuf};
 const FOLDER: &str = "/etc/serf/root";
 /// Maximum length of a name, in bytes.
 const MAX_NAME_LEN: usize = 64;
-/// Maximum number of links on the way to a program, as in Linux.
-const MAX_LINKS: usize = 40;
 /// Maximum length of a chain of scripts that name each other after `#!`. Linux refuses a longer one.
 const MAX_INTERPRETERS: usize = 5;
 /// Maximum length of the line `#!` in bytes, as in Linux.
@@ -79,29 +78,17 @@ fn read_interpreter(file: &Path) -> io::Result<Option<PathBuf>> {
 /// The check goes from `/` downwards, and looks into a folder only after the folder has passed. So nobody but root can
 /// change a part that has been checked, and the result still holds when the program starts.
 fn find_trusted_file(start: &Path) -> Result<PathBuf, Problem> {
-    let mut remaining = reversed_parts(start);
-    let mut checked = PathBuf::new();
     let mut links = 0;
-    while let Some(part) = remaining.pop() {
-        if part == ".." {
-            checked.pop();
-            continue;
+    let checked = walk(start, |path| {
+        let metadata = fs::symlink_metadata(path).map_err(|why| explain_read_error(path, &why))?;
+        check_ownership(path, &metadata)?;
+        links += usize::from(metadata.is_symlink());
+        if links > MAX_LINKS {
+            return Err(problem!("{} is in a loop of links. Correct the link.", path.display()));
         }
-        // The part `/` of an absolute link replaces the whole path.
-        let path = checked.join(part);
-        let metadata = fs::symlink_metadata(&path).map_err(|why| explain_read_error(&path, &why))?;
-        check_ownership(&path, &metadata)?;
-        if metadata.is_symlink() {
-            links += 1;
-            if links > MAX_LINKS {
-                return Err(problem!("{} is in a loop of links. Correct the link.", path.display()));
-            }
-            let target = fs::read_link(&path).map_err(|why| explain_read_error(&path, &why))?;
-            remaining.append(&mut reversed_parts(&target));
-        } else {
-            checked = path;
-        }
-    }
+        let target = metadata.is_symlink().then(|| fs::read_link(path));
+        target.transpose().map_err(|why| explain_read_error(path, &why))
+    })?;
     let metadata = fs::metadata(&checked).map_err(|why| explain_read_error(&checked, &why))?;
     if !metadata.is_file() {
         return Err(problem!("{} is not a regular file. Put a program in its place.", checked.display()));
@@ -110,10 +97,6 @@ fn find_trusted_file(start: &Path) -> Result<PathBuf, Problem> {
         return Err(problem!("{0} is not executable. Run 'sudo chmod +x {0}'.", checked.display()));
     }
     Ok(checked)
-}
-
-fn reversed_parts(path: &Path) -> Vec<OsString> {
-    path.iter().rev().filter(|part| *part != ".").map(OsString::from).collect()
 }
 
 fn check_ownership(path: &Path, metadata: &Metadata) -> Result<(), Problem> {

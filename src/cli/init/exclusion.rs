@@ -21,7 +21,7 @@ pub(super) fn check_is_not_excluded(config: &AgentConfig, agent: &RunningAgent) 
     if config.keys == KeySource::None {
         return Ok(());
     }
-    let history = PeerHistory::read(config);
+    let history = PeerHistory::read(config)?;
     let look_up = |seed: &String| -> SeedLookup {
         let mut addrs = resolve_addr(seed, config.bind.port()).context(seed)?;
         addrs.retain(|addr| !history.pruned.contains(addr));

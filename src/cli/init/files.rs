@@ -10,7 +10,7 @@ use crate::model::{Context, Problem, problem};
 use crate::system::accounts::Accounts;
 use crate::system::privileges::explain_file_error;
 use crate::system::service::{self, CONFIG_FOLDER};
-use crate::system::{atomic_file, with_context};
+use crate::system::{atomic_file, links, with_context};
 use crate::wire::seal::Keyring;
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
@@ -120,7 +120,7 @@ pub(super) fn lock_host() -> Result<File, Problem> {
 }
 
 pub(super) fn remove_if_present(path: &Path) -> io::Result<()> {
-    if path.exists() { fs::remove_file(path) } else { Ok(()) }
+    if path.exists() { links::remove_file(path) } else { Ok(()) }
 }
 
 fn create_folders() -> io::Result<()> {
@@ -159,5 +159,5 @@ fn create_keyring(path: &Path, keys: &Keyring) -> io::Result<()> {
     fchown(&file, Some(uid), Some(gid))
         .and_then(|()| writeln!(file, "{}", encode_keyring(keys).as_str()))
         .and_then(|()| file.sync_all())
-        .inspect_err(|_| drop(fs::remove_file(path)))
+        .inspect_err(|_| drop(links::remove_file(path)))
 }

@@ -10,6 +10,7 @@ use crate::model::{Context, NodeName, Problem, Status, problem};
 use crate::node::snapshot::{Line, MemberParser};
 use crate::rpc::record::{AgentInfo, MemberInfo, MembersFilteredCall};
 use crate::rpc::{Client, ClientConfig, ClientError};
+use crate::system::links;
 use crate::system::service::{self, CONFIG_FOLDER};
 use crate::wire::departures::Fate;
 use crate::wire::seal::Keyring;
@@ -52,7 +53,7 @@ impl InitFacts {
         let LoadedConfig { config, sources, .. } = load_config_with_sources()?;
         check_service_access(&config, &sources)?;
         let own_file = fs::read(OWN_FILE).ok();
-        let former_peers = PeerHistory::read(&config).former;
+        let former_peers = PeerHistory::read(&config)?.former;
         let agent = match AgentState::find(&config) {
             AgentState::Answering(agent) => Some(*agent),
             AgentState::Absent => None,
@@ -157,8 +158,10 @@ pub(super) struct PeerHistory {
 }
 
 impl PeerHistory {
-    pub(super) fn read(config: &AgentConfig) -> PeerHistory {
-        let snapshot = config.snapshot_path.as_ref().and_then(|path| fs::read(path).ok()).unwrap_or_default();
+    /// Reads the snapshot. An unreadable file counts as empty, but a link that root does not follow is an error.
+    pub(super) fn read(config: &AgentConfig) -> Result<PeerHistory, Problem> {
+        let path = config.snapshot_path.as_deref().map(links::resolve).transpose().map_err(Problem::new)?;
+        let snapshot = path.and_then(|path| links::read(&path).ok()).unwrap_or_default();
         let mut history = PeerHistory::parse(&snapshot, &config.node_name);
         // The snapshot of a renamed host lists that host under its former name.
         let addresses = read_addresses().unwrap_or_default();
@@ -166,7 +169,7 @@ impl PeerHistory {
             peer.port() == config.bind.port() && addresses.iter().any(|address| address.ip == peer.ip())
         };
         history.former.retain(|peer| is_other_host(*peer, announced_address(config)) && !is_bound(peer));
-        history
+        Ok(history)
     }
 
     fn parse(snapshot: &[u8], own_name: &NodeName) -> PeerHistory {

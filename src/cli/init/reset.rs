@@ -113,7 +113,7 @@ fn read_membership<'a>(config: &'a AgentConfig, agent: Option<&'a RunningAgent>)
         config,
         agent,
         seeds: seeds.filter_map(|seed| resolve_addr(seed, config.bind.port()).ok()).flatten().collect(),
-        former_peers: PeerHistory::read(config).former,
+        former_peers: PeerHistory::read(config).unwrap_or_default().former,
         has_own_file: Path::new(OWN_FILE).exists(),
     }
 }

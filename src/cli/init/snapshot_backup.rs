@@ -3,9 +3,9 @@
 
 use super::files::remove_if_present;
 use crate::agent::is_snapshot_in_use;
-use crate::system::{service, with_context};
-use rustix::fs::{Mode, OFlags};
-use std::fs::{self, File};
+use crate::system::{links, service, with_context};
+use rustix::fs::OFlags;
+use std::fs;
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -65,7 +65,7 @@ fn stop_agent(snapshot: &Path) -> io::Result<()> {
 
 impl SavedFile {
     fn read(path: &Path) -> io::Result<SavedFile> {
-        let file = open(path, OFlags::RDONLY)?;
+        let file = links::open(path, OFlags::RDONLY | OFlags::NONBLOCK)?;
         let metadata = file.metadata()?;
         let mut content = Vec::new();
         file.take(metadata.len()).read_to_end(&mut content)?;
@@ -74,9 +74,9 @@ impl SavedFile {
 
     /// Overwrites the file in place, so that it keeps its owner and its permissions.
     fn write_back(&self, path: &Path) -> io::Result<()> {
-        let mut file = open(path, OFlags::WRONLY)?;
+        let mut file = links::open(path, OFlags::WRONLY | OFlags::NONBLOCK)?;
         let metadata = file.metadata()?;
-        // The agent's user owns the folder, and could have replaced the snapshot with a link to a file of root.
+        // The agent's user owns the folder, and could have replaced the snapshot with a file of another user.
         if metadata.uid() != self.owner {
             return Err(io::Error::other("its owner has changed"));
         }
@@ -88,11 +88,6 @@ impl SavedFile {
         file.write_all(&self.content)?;
         file.sync_all()
     }
-}
-
-/// Opens an existing file. Does not block if it is a named pipe.
-fn open(path: &Path, access: OFlags) -> io::Result<File> {
-    Ok(rustix::fs::open(path, access | OFlags::NONBLOCK | OFlags::CLOEXEC, Mode::empty())?.into())
 }
 
 #[cfg(test)]

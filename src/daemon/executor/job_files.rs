@@ -13,11 +13,10 @@
 use crate::config::{AgentConfig, BesideSnapshot};
 use crate::model::{JobId, JobOutcome, JobRecord, JobResult, Moment, RecoveredJob, compact};
 use crate::runs::payload::JobState;
-use crate::system::atomic_file;
 use crate::system::shell::{OWN_PROGRAM, own_program};
-use crate::system::with_context;
+use crate::system::{atomic_file, links, with_context};
 use crate::tasks::{DrainMap, EndedJob, IfUnstored, Launch, ScriptId};
-use rustix::fs::{FlockOperation, flock};
+use rustix::fs::{FlockOperation, OFlags, flock};
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read, Write};
@@ -176,7 +175,7 @@ impl JobFiles {
 
     pub(super) fn read_drains(&self) -> DrainMap {
         let path = self.folder.join(DRAINS);
-        let drains = fs::read(&path).and_then(|text| Ok(serde_json::from_slice(&text)?));
+        let drains = links::read(&path).and_then(|text| Ok(serde_json::from_slice(&text)?));
         if let Some(why) = drains.as_ref().err().filter(|why| why.kind() != io::ErrorKind::NotFound) {
             log::warn!(target: "agent", "Ignoring the drained checks in {}: {why}", path.display());
         }
@@ -188,8 +187,8 @@ impl JobFiles {
         let path = self.folder.join(DRAINS);
         let content = serde_json::to_vec(drains)?;
         let written = if drains.is_empty() {
-            if path.exists() { fs::remove_file(&path) } else { Ok(()) }
-        } else if fs::read(&path).is_ok_and(|stored| stored == content) {
+            if path.exists() { links::remove_file(&path) } else { Ok(()) }
+        } else if links::read(&path).is_ok_and(|stored| stored == content) {
             Ok(())
         } else {
             create_folder(&self.folder).and_then(|()| atomic_file::replace(&path, &content))
@@ -208,7 +207,7 @@ fn create_folder(folder: &Path) -> io::Result<()> {
 
 /// Returns the files of jobs, the newest first.
 fn list_job_files(folder: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    let entries = links::resolve(folder).and_then(fs::read_dir).into_iter().flatten().flatten();
     let is_job = |entry: &fs::DirEntry| entry.file_name().as_encoded_bytes().get(8) == Some(&b'-');
     let mut files: Vec<_> = entries
         .filter(is_job)
@@ -229,7 +228,7 @@ pub(super) fn wait_for_keeper(path: &Path) -> io::Result<Vec<u8>> {
 }
 
 fn lock_and_read(path: &Path, lock: FlockOperation) -> io::Result<JobFile> {
-    let file = File::open(path)?;
+    let file = links::open(path, OFlags::RDONLY)?;
     let mut bytes = Vec::new();
     let is_running = flock(&file, lock) == Err(rustix::io::Errno::WOULDBLOCK);
     file.take(MAX_FILE_SIZE).read_to_end(&mut bytes)?;
@@ -248,7 +247,7 @@ pub(super) fn create_job_file(path: &Path, record: &[u8]) -> io::Result<File> {
             recent.push(job);
         } else if !recent.contains(&job) && read_job_file(&old).is_ok_and(|file| !file.is_running) {
             // The keeper of another job may have removed the file already.
-            let _ = fs::remove_file(old);
+            let _ = links::remove_file(&old);
         }
     }
     let mut file = atomic_file::create_private_file(path)?;
@@ -258,7 +257,7 @@ pub(super) fn create_job_file(path: &Path, record: &[u8]) -> io::Result<File> {
         .and_then(|()| file.sync_data());
     if let Err(why) = written {
         // The next attempt can only create a file that does not exist.
-        let _ = fs::remove_file(path);
+        let _ = links::remove_file(path);
         return Err(why);
     }
     // The error is ignored, because some file systems cannot sync a folder. A power failure can then lose the file.

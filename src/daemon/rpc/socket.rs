@@ -3,6 +3,7 @@
 use crate::config::RpcAddress;
 use crate::model::canonical_addr;
 use crate::system::atomic_file::append_to_file_name;
+use crate::system::links;
 use crate::system::socket_owner::{TcpOwners, unix_peer};
 use crate::system::sockets::listen;
 use mio::event::Source;
@@ -25,7 +26,7 @@ impl Listener {
         match address {
             RpcAddress::Tcp(addr) => listen(*addr).map(Listener::Tcp),
             RpcAddress::Unix { path, mode } => {
-                remove_stale_socket(path)?;
+                links::resolve(path).and_then(|_| remove_stale_socket(path))?;
                 bind_with_mode(path, *mode).map(|listener| Listener::Unix(listener, path.clone()))
             }
         }

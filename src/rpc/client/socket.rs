@@ -4,10 +4,12 @@ use super::error::ClientError;
 use crate::config::options::RPC_PORT;
 use crate::config::resolve_host;
 use crate::model::HostPort;
+use crate::system::links;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
+use std::path::Path;
 use std::time::Duration;
 
 /// Connects to an agent. `timeout` applies to the connection and to each write.
@@ -17,7 +19,9 @@ use std::time::Duration;
 pub(super) fn dial(addr: &str, timeout: Duration) -> Result<TcpStream, ClientError> {
     let connect = |error| ClientError::Connect { addr: addr.to_string(), error };
     if let Some(path) = addr.strip_prefix("unix:") {
-        let socket = UnixStream::connect(path).map_err(connect)?;
+        // The socket can be in the folder of the agent's user, who could lead root to another service.
+        let socket =
+            links::resolve(Path::new(path)).and_then(|_| UnixStream::connect(path)).map_err(connect)?;
         socket.set_write_timeout(Some(timeout)).map_err(ClientError::Io)?;
         return Ok(OwnedFd::from(socket).into());
     }

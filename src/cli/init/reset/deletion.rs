@@ -4,6 +4,7 @@
 
 use crate::config::StoredFiles;
 use crate::model::{Problem, problem};
+use crate::system::links;
 use crate::system::privileges::explain_file_error;
 use crate::system::service::{CONFIG_FOLDER, WORKING_FOLDER};
 use std::fs::{self, File};
@@ -17,7 +18,7 @@ const LEFT_FILES: &str = "/etc/serf/left-by-reset";
 /// Deletes the keyring if that is possible. [`delete_all`] reports the error otherwise.
 pub(super) fn delete_keyring(files: &StoredFiles) {
     if let Some(path) = &files.keyring {
-        let _ = delete_configured(&as_seen_by_service(path));
+        let _ = links::in_folder(&as_seen_by_service(path), delete_configured);
     }
 }
 
@@ -26,7 +27,7 @@ pub(super) fn delete_all(sets: &[StoredFiles]) -> Result<(), Problem> {
     let mut failures: Vec<String> = Vec::new();
     let mut delete_each = |paths: Vec<PathBuf>, delete: fn(&Path) -> io::Result<()>| {
         for path in paths.iter().map(|path| as_seen_by_service(path)) {
-            let Err(why) = delete(&path) else { continue };
+            let Err(why) = links::in_folder(&path, delete) else { continue };
             let is_absent = [ErrorKind::NotFound, ErrorKind::NotADirectory].contains(&why.kind());
             let failure = format!("Error deleting {}: {}", path.display(), explain_file_error(why));
             if !is_absent && !failures.contains(&failure) {

@@ -11,6 +11,7 @@ use crate::membership::Contact;
 use crate::model::{Problem, Text};
 use crate::newcomer::RefusalReason;
 use crate::rpc::record::RetireCall;
+use crate::system::links;
 use crate::system::service::{self, WORKING_FOLDER};
 use std::fs;
 use std::net::SocketAddr;
@@ -81,7 +82,7 @@ pub(super) fn find_running_jobs(config: &AgentConfig) -> Vec<String> {
     let Some(snapshot) = &config.snapshot_path else { return Vec::new() };
     let folder = Path::new(WORKING_FOLDER).join(BesideSnapshot::JOBS.path(snapshot));
     let mut ids = Vec::new();
-    for file in fs::read_dir(folder).into_iter().flatten().flatten() {
+    for file in links::resolve(&folder).and_then(fs::read_dir).into_iter().flatten().flatten() {
         let id: String =
             file.file_name().to_string_lossy().chars().take_while(char::is_ascii_hexdigit).collect();
         if open_if_locked(&file.path()).is_some() && !ids.contains(&id) {

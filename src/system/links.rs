@@ -1,0 +1,200 @@
+//! Keeps root from following links that another user may have made. The agent's user owns the state folder, and can put
+//! a link to any file or a named pipe in the place of each file and folder in it.
+//!
+//! A path is *foreign* from its first part on that does not belong to root. There, root follows no link, not even its
+//! own, because the owner of a folder can rename the links in it. For other paths and other users, the functions of
+//! this module do the same as those of the standard library.
+
+use super::accounts::may_be_unmapped;
+use super::privileges::is_root;
+use rustix::fs::{Mode, OFlags, openat};
+use std::ffi::OsString;
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+/// Maximum number of symbolic links to follow, as in the Linux kernel. A longer chain is treated as a loop.
+pub(crate) const MAX_LINKS: usize = 40;
+
+/// Access with which the folders of a path are opened. On Linux, it needs no permission to list them.
+#[cfg(target_os = "linux")]
+const FOLDER_ACCESS: OFlags = OFlags::PATH;
+#[cfg(not(target_os = "linux"))]
+const FOLDER_ACCESS: OFlags = OFlags::RDONLY;
+
+/// Goes through an absolute path from `/` downwards, and returns it without links. `inspect` receives the path up to
+/// each part, and returns the target if the part is a link that has to be followed.
+pub(crate) fn walk<E>(
+    start: &Path,
+    mut inspect: impl FnMut(&Path) -> Result<Option<PathBuf>, E>,
+) -> Result<PathBuf, E> {
+    let mut remaining: Vec<OsString> = start.iter().rev().map(OsString::from).collect();
+    let mut passed = PathBuf::new();
+    while let Some(part) = remaining.pop() {
+        if part == ".." {
+            passed.pop();
+        } else if part != "." {
+            // The part `/` of an absolute link replaces the whole path.
+            let path = passed.join(part);
+            match inspect(&path)? {
+                Some(target) => remaining.extend(target.iter().rev().map(OsString::from)),
+                None => passed = path,
+            }
+        }
+    }
+    Ok(passed)
+}
+
+/// Returns the path without links if this process is root and the path is foreign. Fails at a link in the foreign part.
+fn resolve_foreign(path: &Path) -> io::Result<Option<PathBuf>> {
+    if !is_root() {
+        return Ok(None);
+    }
+    let mut is_foreign = false;
+    let mut links = 0;
+    let resolved = walk(&std::path::absolute(Path::new(".").join(path))?, |part| {
+        let Ok(found) = fs::symlink_metadata(part) else { return Ok(None) };
+        // Only root can create a device, although a terminal belongs to its user. In a user namespace, the folders of
+        // the host's root have an unmapped owner.
+        is_foreign |=
+            found.uid() != 0 && !found.file_type().is_char_device() && !may_be_unmapped(found.uid());
+        if is_foreign && found.is_symlink() {
+            return Err(io::Error::other(format!(
+                "{} is a link that another user may have made, so root does not follow it. Delete the link. If you \
+                 have made it, use the path of its target instead.",
+                part.display()
+            )));
+        }
+        links += usize::from(found.is_symlink());
+        (found.is_symlink() && links <= MAX_LINKS).then(|| fs::read_link(part)).transpose()
+    })?;
+    Ok(is_foreign.then_some(resolved))
+}
+
+/// Follows symbolic links and returns the path of the target, which need not exist. If the links form a loop, the
+/// returned path is still a link. Another user can change a foreign path afterwards, so pass the result only to the
+/// functions of this module if it is opened or changed.
+pub(crate) fn resolve(path: &Path) -> io::Result<PathBuf> {
+    if let Some(resolved) = resolve_foreign(path)? {
+        return Ok(resolved);
+    }
+    let mut path = path.to_path_buf();
+    for _ in 0..MAX_LINKS {
+        let Ok(target) = fs::read_link(&path) else { break };
+        // The target of a link is relative to the directory of the link.
+        path = path.parent().unwrap_or(Path::new("")).join(target);
+    }
+    Ok(path)
+}
+
+/// Calls `action` with a path to the same file, in which no other user can replace a folder with a link. The action
+/// itself must not follow a link in the last part.
+pub(crate) fn in_folder<T>(path: &Path, action: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
+    let Some(parent) = resolve_foreign(path.parent().unwrap_or(path))? else { return action(path) };
+    let flags = FOLDER_ACCESS | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let top = rustix::fs::open("/", flags, Mode::empty())?;
+    let folder = parent.iter().try_fold(top, |folder, part| openat(folder, part, flags, Mode::empty()))?;
+    // This path leads to the open folder, whatever has been renamed since. Without `/proc`, only the check remains.
+    let pinned = PathBuf::from(format!("/proc/self/fd/{}", folder.as_raw_fd()));
+    action(&if pinned.exists() { pinned } else { parent }.join(path.iter().next_back().unwrap_or_default()))
+}
+
+/// Opens a file. A new file is readable only by its owner. A foreign path has to name a regular file.
+pub(crate) fn open(path: &Path, flags: OFlags) -> io::Result<File> {
+    let open = |path: &Path, more| {
+        Ok(File::from(rustix::fs::open(path, flags | more | OFlags::CLOEXEC, Mode::RUSR | Mode::WUSR)?))
+    };
+    let Some(path) = resolve_foreign(path)? else { return open(path, OFlags::empty()) };
+    let file = in_folder(&path, |path| open(path, OFlags::NOFOLLOW | OFlags::NONBLOCK))?;
+    let found = file.metadata()?;
+    // Without `fs.protected_hardlinks`, every user can make a hard link to a file of root.
+    if !found.is_file() || found.uid() == 0 && found.nlink() > 1 {
+        let what = if found.is_file() { "a hard link to a file of root" } else { "no regular file" };
+        return Err(io::Error::other(format!("{} is {what}. Replace or delete it.", path.display())));
+    }
+    Ok(file)
+}
+
+pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
+    let mut content = Vec::new();
+    open(path, OFlags::RDONLY)?.read_to_end(&mut content).map(|_| content)
+}
+
+pub(crate) fn remove_file(path: &Path) -> io::Result<()> {
+    in_folder(path, |path| fs::remove_file(path))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::system::atomic_file;
+    use std::os::unix::fs::{chown, lchown, symlink};
+
+    /// Runs a test in a folder with `root/file`, which belongs to root, and `state/sub/file`, whose folders belong to
+    /// another user. Only root can prepare that.
+    fn with_folders(name: &str, test: impl FnOnce(&dyn Fn(&str) -> PathBuf)) {
+        let top = std::env::temp_dir().join(format!("serf-links-{name}-{}", std::process::id()));
+        let at = |name: &str| top.join(name);
+        for folder in ["root", "state/sub"] {
+            fs::create_dir_all(at(folder)).unwrap();
+            fs::write(at(folder).join("file"), folder).unwrap();
+        }
+        if is_root() && ["state", "state/sub"].iter().all(|name| chown(at(name), Some(7), None).is_ok()) {
+            test(&at);
+            assert_eq!(fs::read(at("root/file")).unwrap(), b"root");
+            assert_eq!(fs::read_dir(at("root")).unwrap().count(), 1);
+        }
+        fs::remove_dir_all(top).unwrap();
+    }
+
+    #[test]
+    fn root_uses_no_link_and_no_pipe_of_another_user() {
+        with_folders("planted", |at| {
+            symlink(at("root/file"), at("state/link")).unwrap();
+            symlink(at("root"), at("state/folder")).unwrap();
+            symlink("state/link", at("chain")).unwrap();
+            symlink("root/file", at("given")).unwrap();
+            lchown(at("given"), Some(7), None).unwrap();
+            for name in ["state/link", "state/folder/file", "state/folder/new", "chain", "given"] {
+                for result in [read(&at(name)).map(drop), atomic_file::replace(&at(name), b"new")] {
+                    assert!(result.unwrap_err().to_string().contains("is a link that"), "{name}");
+                }
+            }
+            assert!(remove_file(&at("state/folder/file")).is_err());
+            assert!(atomic_file::create_private_file(&at("state/folder/new")).is_err());
+            fs::hard_link(at("root/file"), at("state/hard")).unwrap();
+            assert!(read(&at("state/hard")).unwrap_err().to_string().contains("is a hard link"));
+            assert!(std::process::Command::new("mkfifo").arg(at("state/pipe")).status().unwrap().success());
+            assert!(read(&at("state/pipe")).unwrap_err().to_string().contains("is no regular file"));
+        });
+    }
+
+    #[test]
+    fn links_of_root_may_lead_into_the_folder_of_another_user() {
+        with_folders("own", |at| {
+            symlink("./root/../state", at("folder")).unwrap();
+            symlink(at("folder/sub/file"), at("link")).unwrap();
+            atomic_file::replace(&at("link"), b"new").unwrap();
+            assert!(at("link").is_symlink());
+            assert_eq!(read(&at("link")).unwrap(), b"new");
+            remove_file(&at("folder/sub/file")).unwrap();
+            assert!(!at("state/sub/file").exists());
+        });
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn folder_that_is_replaced_after_the_check_leads_nowhere_else() {
+        with_folders("replaced", |at| {
+            let replace_and_remove = |path: &Path| {
+                fs::rename(at("state/sub"), at("state/moved"))?;
+                symlink(at("root"), at("state/sub"))?;
+                fs::remove_file(path)
+            };
+            in_folder(&at("state/sub/file"), replace_and_remove).unwrap();
+            assert!(!at("state/moved/file").exists());
+        });
+    }
+}
