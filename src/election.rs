@@ -55,9 +55,11 @@ use address::inquiries;
 use agreement::{SETTINGS_INTERVAL, own_settings};
 use ballots::{build_ballot, send_ballot};
 use contest::{Election, Release};
+#[cfg(any(doc, feature = "internals"))]
+pub use exchange::ADDRESS_EXPIRY_DELAY;
 pub use exchange::{
-    ADDRESS_EXPIRY_DELAY, Asking, Candidacy, DEFAULT_SPARE_TIME, ElectionResult, ElectionStatus,
-    LeaderHardware, MAX_STOP_TIME, Observation, Readiness, TermLimit, VotingRules,
+    Candidacy, DEFAULT_SPARE_TIME, ElectionResult, ElectionStatus, MAX_STOP_TIME, Readiness, TermLimit,
+    VotingRules,
 };
 use fastrand::Rng;
 use older_agents::Pings;
