@@ -43,7 +43,7 @@ pub(crate) fn is_replaceable(path: &Path) -> bool {
 
 /// Replaces a file that other programs read. The file keeps its owner and permissions.
 pub(crate) fn replace_keeping_permissions(path: &Path, content: &[u8]) -> io::Result<()> {
-    replace_or_overwrite(path, content, FileAccess::KeepPermissions).map(drop)
+    replace_or_overwrite(&links::resolve_named(path)?, content, FileAccess::KeepPermissions).map(drop)
 }
 
 /// Replaces the file at `path` as [`replace`] does, and returns the new file, opened for appending.

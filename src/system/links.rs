@@ -7,6 +7,7 @@
 
 use super::accounts::may_be_unmapped;
 use super::privileges::is_root;
+use super::service::WORKING_FOLDER;
 use rustix::fs::{Mode, OFlags, openat};
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -77,16 +78,28 @@ fn resolve_foreign(path: &Path) -> io::Result<Option<PathBuf>> {
 /// returned path is still a link. Another user can change a foreign path afterwards, so pass the result only to the
 /// functions of this module if it is opened or changed.
 pub(crate) fn resolve(path: &Path) -> io::Result<PathBuf> {
-    if let Some(resolved) = resolve_foreign(path)? {
-        return Ok(resolved);
+    Ok(resolve_foreign(path)?.unwrap_or_else(|| follow(path)))
+}
+
+/// Follows all links of a path that the user has named in a command, unless it is in the state folder of the service.
+/// Other folders often have links of their owners, such as `current` for the latest deployment.
+pub(crate) fn resolve_named(path: &Path) -> io::Result<PathBuf> {
+    if std::path::absolute(path)?.starts_with(WORKING_FOLDER) {
+        return resolve(path);
     }
+    let path = Path::new(".").join(follow(path));
+    Ok(path.parent().unwrap_or(&path).canonicalize()?.join(path.iter().next_back().unwrap_or_default()))
+}
+
+/// Follows the links in the last part of a path.
+fn follow(path: &Path) -> PathBuf {
     let mut path = path.to_path_buf();
     for _ in 0..MAX_LINKS {
         let Ok(target) = fs::read_link(&path) else { break };
         // The target of a link is relative to the directory of the link.
         path = path.parent().unwrap_or(Path::new("")).join(target);
     }
-    Ok(path)
+    path
 }
 
 /// Calls `action` with a path to the same file, in which no other user can replace a folder with a link. The action
@@ -181,6 +194,16 @@ mod tests {
             assert_eq!(read(&at("link")).unwrap(), b"new");
             remove_file(&at("folder/sub/file")).unwrap();
             assert!(!at("state/sub/file").exists());
+        });
+    }
+
+    #[test]
+    fn output_file_may_be_behind_the_links_of_another_user() {
+        with_folders("named", |at| {
+            symlink("sub", at("state/current")).unwrap();
+            symlink("current/file", at("state/link")).unwrap();
+            atomic_file::replace_keeping_permissions(&at("state/link"), b"new").unwrap();
+            assert_eq!(fs::read(at("state/sub/file")).unwrap(), b"new");
         });
     }
 

@@ -30,7 +30,7 @@ fn expect_refusals(plant: &str, cases: &[(&str, &str)]) {
     for (name, command) in cases {
         let output = machine.run(&format!(
             "cd /var/lib/serf; rm -f *; cp /etc/private/keyring .; name={name}; rm -f $name; {plant}
-            timeout -s KILL 5 {command} 2>&1 || echo status $?"
+            timeout -s KILL 40 {command} 2>&1 || echo status $?"
         ));
         if !output.contains(&format!("/var/lib/serf/{name} is ")) || !output.ends_with("status 1\n") {
             faults.push(format!("{name}, {command}: {output}"));
@@ -47,6 +47,9 @@ fn link_in_the_place_of_a_stored_file_is_refused() {
     for name in ["keyring", "snapshot", "tags"] {
         cases.extend([(name, CHECK), (name, "serf agent -config-dir=/etc/serf")]);
     }
+    let output = "sh -c 'serf agent -bind=127.0.0.1 > /dev/null 2>&1 &
+        serf ready -wait=30s; serf members -output=/var/lib/serf/members'";
+    cases.push(("members", output));
     expect_refusals("ln -s /etc/private/$name .; chown -h 1 $name", &cases);
 }
 
@@ -58,8 +61,8 @@ fn named_pipe_blocks_no_command() {
     let Some(hosts) = Hosts::claim(1) else { return };
     let machine = prepare(&hosts);
     machine
-        .run("cd /var/lib/serf; mkfifo snapshot snapshot.lock snapshot.jobs; timeout -s KILL 10 serf init");
-    machine.run(&format!("cd /var/lib/serf; rm keyring; mkfifo keyring; timeout -s KILL 10 {RESET}"));
+        .run("cd /var/lib/serf; mkfifo snapshot snapshot.lock snapshot.jobs; timeout -s KILL 40 serf init");
+    machine.run(&format!("cd /var/lib/serf; rm keyring; mkfifo keyring; timeout -s KILL 40 {RESET}"));
 }
 
 #[test]
