@@ -1,15 +1,17 @@
 //! Random faults in clusters of several sizes. After the faults have ended, all membership tables have to agree.
-//!
-//! `SERF_SIM_SEED=n` replays the run with this seed and prints a trace. `SERF_SIM_RUNS=n` runs this number of seeds
-//! with small and tiny clusters.
 
 use crate::agreement::settling_bound;
 use crate::scenario::{Kind, MAX_DELAY, Scenario, bridge};
+use crate::seeds::{SERIES_LENGTH, Selection, runs};
 use crate::setup::by_effort;
 use crate::tally::Tally;
 use crate::world::World;
 use serf::model::NodeName;
 use std::ops::RangeInclusive;
+use std::panic::resume_unwind;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+use std::thread::{self, ScopedJoinHandle};
 use std::time::Duration;
 
 /// Prints the command that replays the run, if the run panics.
@@ -17,29 +19,32 @@ struct Replay(&'static str, u64);
 
 impl Drop for Replay {
     fn drop(&mut self) {
-        if std::thread::panicking() {
+        if thread::panicking() {
             let Replay(test, seed) = self;
             eprintln!(
-                "seed {seed} failed; SERF_SIM_SEED={seed} cargo test --profile simulation --test simulation {test}"
+                "seed {seed} failed; SERF_SIM_SEED={seed} cargo test --profile simulation --test simulation {test}\n\
+                 Add the seed to tests/simulation/seeds.rs."
             );
         }
     }
 }
 
-/// Runs `scenario` with each seed, or only with the seed in `SERF_SIM_SEED`. The scenario returns its tally and the
-/// time until the tables agreed. Panics if an event in `expected` never happened in any run.
+/// Runs `scenario` with each seed that [`Selection`] derives from the usual ones. The scenario returns its tally and the
+/// time until the tables agreed. Panics if the usual seeds never lead to an event in `expected`.
 pub(crate) fn run(
     test: &'static str,
     seeds: impl Iterator<Item = u64>,
     expected: &[&str],
-    scenario: impl Fn(u64) -> (Tally, Duration),
+    scenario: impl Fn(u64) -> (Tally, Duration) + Sync,
 ) {
-    let asked_for = std::env::var("SERF_SIM_SEED").ok().map(|s| s.parse().expect("a seed is a number"));
+    let selection = Selection::from_environment();
     let mut tally = Tally::default();
     let mut settled = Vec::new();
-    for seed in asked_for.map_or_else(|| seeds.collect(), |seed| vec![seed]) {
+    let run_seed = |seed| {
         let _replay = Replay(test, seed);
-        let (one, took) = scenario(seed);
+        scenario(seed)
+    };
+    for (one, took) in map_on_all_cores(&selection.seeds(test, seeds), run_seed) {
         tally.absorb(&one);
         settled.push(took);
     }
@@ -52,14 +57,25 @@ pub(crate) fn run(
         at(0.99),
         at(1.0)
     );
-    if asked_for.is_none() {
+    if selection == Selection::Usual {
         tally.assert_happened(expected);
     }
 }
 
-/// Returns the number of seeds to run: `SERF_SIM_RUNS`, or the default.
-pub(crate) fn runs(usually: u64) -> u64 {
-    std::env::var("SERF_SIM_RUNS").map_or(usually, |s| s.parse().expect("a number of runs"))
+/// Returns the results for all seeds, in any order. With one thread, the longest test would leave the other cores idle.
+#[allow(clippy::disallowed_methods, reason = "the threads share no simulation")]
+fn map_on_all_cores<T: Send>(seeds: &[u64], run_seed: impl Fn(u64) -> T + Sync) -> Vec<T> {
+    let next = AtomicUsize::new(0);
+    let work =
+        || std::iter::from_fn(|| seeds.get(next.fetch_add(1, Relaxed))).map(|seed| run_seed(*seed)).collect();
+    let cores = thread::available_parallelism().map_or(1, usize::from);
+    thread::scope(|scope| {
+        let workers: Vec<ScopedJoinHandle<Vec<T>>> = (0..cores).map(|_| scope.spawn(work)).collect();
+        workers
+            .into_iter()
+            .flat_map(|worker| worker.join().unwrap_or_else(|why| resume_unwind(why)))
+            .collect()
+    })
 }
 
 fn run_one(seed: u64, sizes: RangeInclusive<usize>) -> (Tally, Duration) {
@@ -192,7 +208,7 @@ fn random_faults_in_tiny_clusters() {
 #[test]
 fn random_faults_in_large_clusters() {
     let seeds = by_effort(&[5_000][..], &[5_000, 10_000, 10_001, 20_000]);
-    run("random_faults_in_large_clusters", seeds.iter().copied(), &[], |seed| match seed {
+    run("random_faults_in_large_clusters", seeds.iter().copied(), &[], |seed| match seed % SERIES_LENGTH {
         ..10_000 => run_one(seed, 36..=40),
         10_000..20_000 => run_one(seed, 80..=130),
         20_000.. => run_one(seed, 300..=300),

@@ -15,9 +15,10 @@ mod readings;
 mod schedule;
 mod verdict;
 
-use crate::chaos::{run, runs};
+use crate::chaos::run;
 use crate::chronicle::CLUSTER_LINE;
 use crate::releases::Release;
+use crate::seeds::runs;
 use crate::setup::by_effort;
 use fleet::Fleet;
 use schedule::Schedule;

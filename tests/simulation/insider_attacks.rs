@@ -2,10 +2,11 @@
 //! with random faults. After they have stopped, the cluster has to recover completely.
 
 use crate::agreement::settling_bound;
-use crate::chaos::{run, runs};
+use crate::chaos::run;
 use crate::health_checks;
 use crate::insiders::Insiders;
 use crate::scenario::Scenario;
+use crate::seeds::runs;
 use crate::setup::by_effort;
 use crate::tally::Tally;
 use crate::world::World;

@@ -1,4 +1,4 @@
-//! Simulation of whole clusters in virtual time. The members run the same state machines (`src/node`, `src/scripts`) as
+//! Simulation of whole clusters in virtual time. The members run the same state machines (`src/node`, `src/tasks`) as
 //! the agent. The simulation provides the network, timers, processes and files, injects faults, and checks invariants
 //! after each step. All random choices depend on a seed, so that every failure can be replayed. No test opens a socket,
 //! reads the system clock or sleeps.
@@ -59,6 +59,7 @@ mod runs;
 mod scale;
 mod scenario;
 mod script_checks;
+mod seeds;
 mod setup;
 mod streams;
 mod switch;

@@ -7,12 +7,13 @@
 //! `SERF_SIM_RUNS=500` runs 500 seeds.
 
 use crate::agreement::settling_bound;
-use crate::chaos::{run, runs};
+use crate::chaos::run;
 use crate::delivery_checks::{DeliveredEvent, DeliveryLog};
 use crate::network::{LinkFault, NetworkFaults};
 use crate::process::{Pid, QueryBehaviour};
 use crate::restarts::restart;
 use crate::scenario::bridge;
+use crate::seeds::runs;
 use crate::setup::{by_effort, cluster};
 use crate::tally::Tally;
 use crate::world::World;

@@ -8,11 +8,12 @@ mod situations;
 pub(crate) mod trial;
 pub(crate) mod turns;
 
-use crate::chaos::{run, runs};
+use crate::chaos::run;
 use crate::daemon::Signal;
 use crate::host::{CHECK, Host, exit_with, killed_by};
 use crate::network::NetworkFaults;
 use crate::releases::Release;
+use crate::seeds::runs;
 use crate::setup::by_effort;
 use crate::tally::Tally;
 use fastrand::Rng;

@@ -2,8 +2,9 @@
 
 use super::fleet::{Coalescing, Fleet, HostNumber, Site, Stop};
 use super::verdict::Verdict;
-use crate::chaos::{run, runs};
+use crate::chaos::run;
 use crate::forger::forge_clocks;
+use crate::seeds::runs;
 use crate::setup::by_effort;
 use fastrand::Rng;
 use std::time::Duration;

@@ -3,8 +3,9 @@
 
 use super::fleet::{Coalescing, Fleet, HostNumber, Site, Stop};
 use super::verdict::Verdict;
-use crate::chaos::{run, runs};
+use crate::chaos::run;
 use crate::releases::Release;
+use crate::seeds::runs;
 use crate::setup::by_effort;
 use fastrand::Rng;
 use std::time::Duration;
@@ -88,7 +89,7 @@ impl BusyCluster {
 }
 
 /// Runs `scenario` with each seed, and checks that the law has held without any exception.
-fn check_seeds(test: &'static str, scenario: impl Fn(u64) -> BusyCluster) {
+fn check_seeds(test: &'static str, scenario: impl Fn(u64) -> BusyCluster + Sync) {
     run(test, 0..runs(by_effort(4, 200)), &["obligations to run", "obligations to skip"], |seed| {
         let mut fleet = scenario(seed).fleet;
         let end = fleet.world.now;

@@ -5,9 +5,10 @@
 use super::config;
 use super::contest::{Contest, MS, S, STEP, add_address, election, set_stop_time};
 use super::random_faults::pick;
-use crate::chaos::{run, runs};
+use crate::chaos::run;
 use crate::host::Host;
 use crate::releases::Release;
+use crate::seeds::runs;
 use crate::setup::{by_effort, lan};
 use crate::switch::PortState;
 use crate::tally::Tally;

@@ -10,7 +10,8 @@
 
 use super::contest::{Contest, MS, S, add_address, election};
 use super::{config, with_address};
-use crate::chaos::{run, runs};
+use crate::chaos::run;
+use crate::seeds::runs;
 use crate::setup::{by_effort, lan};
 use crate::switch::{NETWORKS, PortState, hardware_address};
 use crate::tally::Tally;

@@ -7,11 +7,12 @@
 //! In a third of the runs, some agents behave like release 1.2.0. `SERF_SIM_RUNS=2000` runs 2,000 seeds.
 
 use super::contest::{Contest, MS, S, STEP, add_address, election, set_stop_time};
-use crate::chaos::{run, runs};
+use crate::chaos::run;
 use crate::daemon::INTERRUPT_TIME;
 use crate::host::Host;
 use crate::network::NetworkFaults;
 use crate::releases::Release;
+use crate::seeds::runs;
 use crate::setup::{by_effort, lan};
 use crate::tally::Tally;
 use fastrand::Rng;

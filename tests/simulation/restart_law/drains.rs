@@ -5,9 +5,10 @@
 //! results, the tag, the starts of the script and the log have to be the same.
 
 use crate::agreement::settling_bound;
-use crate::chaos::{run, runs};
+use crate::chaos::run;
 use crate::daemon::Signal;
 use crate::host::{CHECK, Execution, Host, HostId, exit_with, service_check};
+use crate::seeds::runs;
 use crate::setup::{by_effort, lan};
 use crate::world::World;
 use fastrand::Rng;

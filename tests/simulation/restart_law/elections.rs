@@ -2,10 +2,11 @@
 //! after each step. After each step, both clusters have to show the same roles and sizes of the group. Only the choice
 //! of the leader may differ, because a leader hands over when its agent stops.
 
-use crate::chaos::{run, runs};
+use crate::chaos::run;
 use crate::daemon::Signal;
 use crate::host::Host;
 use crate::leader::contest::{Contest, election};
+use crate::seeds::runs;
 use crate::setup::lan;
 use crate::tally::Tally;
 use fastrand::Rng;

@@ -4,8 +4,9 @@
 mod command;
 mod fleet;
 
-use crate::chaos::{run, runs};
+use crate::chaos::run;
 use crate::network::NetworkFaults;
+use crate::seeds::runs;
 use crate::tally::Tally;
 use command::{Exit, TIMEOUT};
 use fleet::{Fleet, Stop};

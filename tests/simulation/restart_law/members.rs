@@ -2,9 +2,10 @@
 //! agents restart during whichever step, all agents list the same members with the same tags and ages as without the
 //! restart, reap them at the same time, and run no handler twice.
 
-use crate::chaos::{run, runs};
+use crate::chaos::run;
 use crate::node::Node;
 use crate::process::Pid;
+use crate::seeds::runs;
 use crate::setup::lan;
 use crate::world::{Start, World};
 use serf::membership::{Config, RESTORATION_TIMEOUT};

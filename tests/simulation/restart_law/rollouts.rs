@@ -4,11 +4,12 @@
 //! The manual has two exceptions. The caller may restart only in its own turn, after its script has started. And a
 //! script whose request is under way at the moment of the exit counts as lost, because it must not run twice.
 
-use crate::chaos::{run, runs};
+use crate::chaos::run;
 use crate::daemon::Signal;
 use crate::host::{CHECK, Host, HostId, exit_with};
 use crate::runs::trial::{Effect, S, STEP, Script, Trial};
 use crate::runs::turns::{election, set_successes};
+use crate::seeds::runs;
 use crate::setup::by_effort;
 use fastrand::Rng;
 use serf::model::{JobResult, Moment, NodeName, Text};
