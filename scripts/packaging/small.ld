@@ -83,7 +83,8 @@ SECTIONS {
     .text.inflate : { *(.text.*11miniz_oxide[0-9]*) }
     .text.floats : { *(.text.*3num7flt2dec*) }
 
-    /* Debug output, and the kinds of channels that agents do not use. */
+    /* Backtraces, debug output, and the kinds of channels that agents do not use. */
+    .text.backtrace : { *(.text.*12backtrace_rs* .text.*5gimli* .text.*9addr2line* .text.*14rustc_demangle*) }
     .text.debugging : { *(.text.*5Debug*) }
     .text.bounded : { *(.text.*7flavors5array*) }
     .text.rendezvous : { *(.text.*7flavors4zero*) }
