@@ -48,7 +48,7 @@ fn link_in_the_place_of_a_stored_file_is_refused() {
         cases.extend([(name, CHECK), (name, "serf agent -config-dir=/etc/serf")]);
     }
     let output = "sh -c 'serf agent -bind=127.0.0.1 > /dev/null 2>&1 &
-        serf ready -wait=30s; serf members -output=/var/lib/serf/members'";
+        serf ready -wait=30s; serf members -format=names -output=/var/lib/serf/members'";
     cases.push(("members", output));
     expect_refusals("ln -s /etc/private/$name .; chown -h 1 $name", &cases);
 }
