@@ -283,6 +283,11 @@ impl Stream {
         );
         // Replies have the dialect of the first received message.
         self.dialect = self.dialect.or(self.reader.dialect());
+        // A native member joins in HashiCorp's dialect, and the reply has only a few rows. Compressing them would take
+        // a quarter of this thread's time when hundreds of members join.
+        if let Ok(Some(StreamMessage::PushPull(state))) = &read {
+            self.options.compress &= !state.rows.iter().all(|row| row.versions.supports_delta_sync());
+        }
         read
     }
 
@@ -312,5 +317,34 @@ fn encode(dialect: Dialect, compress: bool, message: &StreamMessage) -> Vec<u8> 
             counters::STREAMS_SENT_HASHICORP.inc();
             if compress { compression::compress(frame) } else { frame }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::membership::tests::{peer_row, push_pull};
+    use crate::model::Versions;
+    use crate::wire::message::{PeerRow, PeerState};
+
+    fn is_reply_compressed(versions: Versions) -> bool {
+        let row = PeerRow { versions, ..peer_row("a", 1, PeerState::Alive) };
+        let state = |rows| StreamMessage::PushPull(push_pull(vec![row.clone(); rows]));
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut newcomer = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        newcomer.write_all(&stream::encode(Dialect::Hashicorp, &state(1))).unwrap();
+        // The socket is blocking, so that the first call receives the request.
+        let (socket, peer) = listener.accept().unwrap();
+        let options = StreamOptions { envelope: Envelope::default(), required_dialect: None, compress: true };
+        let times = (Moment::ZERO, Moment::ZERO);
+        let mut stream = Stream::from_accepted(TcpStream::from_std(socket), peer, times, options);
+        assert!(stream.send_and_receive(Moment::ZERO).unwrap().is_some());
+        stream.encode(&state(65))[0] == compression::COMPRESSED
+    }
+
+    #[test]
+    fn reply_to_a_join_is_compressed_only_for_hashicorp_agents() {
+        assert!(is_reply_compressed(Versions::WITHOUT_NATIVE_DIALECT));
+        assert!(!is_reply_compressed(Versions::OURS));
     }
 }
