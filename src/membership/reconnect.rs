@@ -20,6 +20,8 @@ use std::time::Duration;
 
 /// Average number of reconnect intervals between two attempts to contact a member that has left.
 const LEFT_RETRY_INTERVALS: u32 = 10;
+/// Number of the latest failures that get an additional attempt.
+const LATEST_FAILURES: usize = 10;
 /// Time between a leave and the check whether the member has really left. By then, such a member has either exited, or
 /// signals that it has left by omitting the digest from its TCP acks.
 const LEAVE_CHECK_DELAY: Duration = Duration::from_secs(2);
@@ -64,9 +66,15 @@ impl ReconnectSchedule {
         // If an active member responds at the address of a failed one, the process there has a new name.
         let is_replaced =
             |row: &Row| members.rows_at(row.addr).any(|at| at.is_active() && at.probes.last_ping_acked);
-        let failed = members.failed_rows().filter(|row| !is_replaced(row));
-        let (proven, others): (Vec<&Row>, _) = failed.partition(|row| row.probes.has_responded());
+        let failed: Vec<&Row> = members.failed_rows().rev().filter(|row| !is_replaced(row)).collect();
         let mut requests = Vec::new();
+        // Hosts that are gone for good would otherwise take nearly all attempts after a partition. The later a failure,
+        // the more likely it is chosen.
+        if failed.len() > LATEST_FAILURES && rng.usize(..members.num_active()) < LATEST_FAILURES {
+            let last = rng.usize(..LATEST_FAILURES);
+            requests.push(reconnect_request(failed[rng.usize(..=last)], members, rng));
+        }
+        let (proven, others): (Vec<&Row>, _) = failed.into_iter().partition(|row| row.probes.has_responded());
         let mut attempt = |gone, num_alive, rng: &mut Rng| {
             let target = pick_reconnect_target(gone, num_alive, rng);
             requests.extend(target.map(|row| reconnect_request(row, members, rng)));

@@ -9,7 +9,7 @@ use crate::setup::{by_effort, cluster, lan, logged_events, percentiles};
 use crate::world::World;
 use serf::membership::{Config, SeedOrigin};
 use serf::model::MemberEventKind::{Failed, Join, Leave, Reap};
-use serf::model::NodeName;
+use serf::model::{NodeName, Tags};
 use std::time::Duration;
 
 const N: usize = 12;
@@ -112,6 +112,26 @@ fn partition_longer_than_reconnect_timeout_remains_without_seeds() {
     halve(&mut world, N, S(3600));
     world.run_for(S(3600));
     assert_eq!(known(&world), [N / 2; N]);
+}
+
+/// Hosts that are gone for good must not take the attempts with which the sides of a partition find each other.
+#[test]
+fn partition_heals_quickly_despite_many_failed_members() {
+    let mut took = Vec::new();
+    for seed in 0..5 {
+        let mut world = cluster(4, seed, lan());
+        for number in 0..60 {
+            let name = NodeName::new(format!("spot-{number}")).expect("a short name");
+            let pid = world.start(&name, world.fresh_address(), Tags::default());
+            world.join(pid, world.processes[0].addr);
+            world.run_for(S(5));
+            world.crash(pid);
+        }
+        world.run_for(S(20));
+        halve(&mut world, 4, S(200));
+        took.push(world.settle_within(S(1800)));
+    }
+    assert!(took.iter().sum::<Duration>() < 5 * lan().reconnect_interval, "{took:?}");
 }
 
 /// Each member resolves the seed once and makes no further attempts while the seed is present. When it is gone, all
