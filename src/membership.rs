@@ -15,15 +15,14 @@
 //! | `detection_time` | agreement of all members on the setting `detection_time` |
 //! | `suspicion`, `awareness` | suspicion timeout and local health (Lifeguard) |
 //! | `name_reclaims`, `conflict` | names that move to another address, and two processes with the same name |
-//! | `intent` | join and leave intents, graceful leave, `force-leave`, prune |
+//! | `intent` | join and leave intents, graceful leave, `force-leave` |
 //! | `push_pull`, `delta` | push/pull (whole table) and delta sync (differences) |
 //! | `rings` | the order of members for tree broadcast and repair |
 //! | `reconnect`, `seeds`, `retry_join` | attempts to contact missing members |
 //! | `shutdown` | the last message before the agent stops without leaving |
-//! | `reaped_members` | members that were removed from the table, so that outdated messages do not add them again |
-//! | `departures` | failed, left and pruned members that this process has not witnessed |
-//! | `restoration` | the list of members from the snapshot |
-//! | `unlisted` | state for removed and awaited members, which have no row |
+//! | `removal`, `removed_members` | prunes and reaps, and what is remembered of them |
+//! | `departures` | failed, left and removed members that this process has not witnessed |
+//! | `restoration`, `previous_list` | the list of members from the snapshot, and whether it is complete |
 //! | `coordinates`, `vivaldi` | network coordinates |
 //! | `effects` | the actions that rules request |
 //!
@@ -43,11 +42,13 @@ mod detection_time;
 mod effects;
 mod intent;
 mod name_reclaims;
+mod previous_list;
 mod probe;
 pub(crate) mod push_pull;
-mod reaped_members;
 mod receive;
 mod reconnect;
+mod removal;
+mod removed_members;
 mod restoration;
 mod retry_join;
 mod rings;
@@ -61,7 +62,6 @@ mod table;
 #[cfg(test)]
 pub(crate) mod tests;
 mod time_indexed_map;
-mod unlisted;
 mod versions;
 mod vivaldi;
 
@@ -72,15 +72,16 @@ pub use contact::Contact;
 pub(crate) use delta::{bucket_index, num_buckets, row_id};
 pub use departures::MAX_DEPARTURES;
 pub use effects::{Effects, StreamRequest, Target, TcpPingResult, Transmit};
+pub use previous_list::{ActiveMember, Completeness, DatedDeparture, PreviousMembers};
 pub use probe::Prober;
 pub use push_pull::{PARTIAL_PUSH_PULL_ROWS, PushPullSchedule, RebroadcastBudget};
-#[cfg(feature = "internals")]
-pub use reaped_members::MAX_INTENTS;
 pub use receive::{handle_batch, handle_ping};
 pub use reconnect::ReconnectSchedule;
 #[cfg(feature = "internals")]
+pub use removed_members::{MAX_INTENTS, MAX_REMOVALS};
+pub use restoration::Listing;
+#[cfg(feature = "internals")]
 pub use restoration::RESTORATION_TIMEOUT;
-pub use restoration::{DatedDeparture, ListLoss, Listing, PreviousMembers};
 pub use retry_join::RetryJoin;
 pub use rings::{
     Direction, REPAIR_RING, TREE_RING, first_member_in_range, members_between, neighbours, ring_position,
@@ -90,4 +91,3 @@ pub use seeds::{SeedOrigin, Seeds};
 #[cfg(feature = "internals")]
 pub use table::MAX_TOMBSTONES;
 pub use table::{LocalStatus, Members, SelfDescription};
-pub use unlisted::ActiveMember;

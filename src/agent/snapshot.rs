@@ -25,7 +25,7 @@ pub(crate) use lock::{find_snapshot_holder, is_snapshot_in_use, open_if_locked};
 pub(crate) use sender::SnapshotSender;
 
 use super::table::SharedTable;
-use crate::membership::PreviousMembers;
+use crate::membership::{Completeness, PreviousMembers};
 use crate::messaging::events::event_memory::EventMemory;
 use crate::model::{NodeName, WaitingEvent};
 use crate::node::snapshot::{Clocks, SnapshotState};
@@ -95,7 +95,10 @@ impl Snapshot {
 
     /// Returns the members that the previous process has listed.
     pub(crate) fn previous_members(&self) -> PreviousMembers {
-        self.state.previous_members()
+        let previous = self.state.previous_members();
+        // The first sync withdraws this, unless the agent founds a cluster.
+        let completeness = if self.file.is_new() { Completeness::Complete } else { previous.completeness };
+        PreviousMembers { completeness, ..previous }
     }
 
     /// Starts the thread. When the thread is stopped, it writes the remaining changes.

@@ -6,7 +6,7 @@ use super::gauges;
 use crate::agent::Handle;
 use crate::config::{AgentConfig, EventScript, Flags, KeySource, SettingsChecksum};
 use crate::election::ElectionStatus;
-use crate::membership::{Members, ProbeRecord, Row};
+use crate::membership::{Completeness, Members, ProbeRecord, Row};
 use crate::model::compact::CollectMap;
 use crate::model::{Moment, ResultTag, Text, format_duration};
 use crate::rpc::record::Startup;
@@ -152,7 +152,7 @@ impl StatsSource {
         out.add_formatted("contact", members.contact().as_str());
         out.add_formatted("has_cluster", handle.has_cluster());
         out.add_formatted("has_joined", members.has_joined);
-        out.add_formatted("has_lost_list", members.recent_loss(handle.now()).is_some());
+        out.add_formatted("has_lost_list", members.completeness(handle.now()) != Completeness::Complete);
         out.add_formatted("has_rpc_users", has_rpc_users);
         out.add_formatted("has_seeds", self.has_seeds);
         out.add_formatted("uptime", handle.now().since(members.local_row().known_since).as_secs());

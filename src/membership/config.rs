@@ -246,7 +246,12 @@ impl Config {
         self.probe_interval.min(Duration::from_secs(1))
     }
 
-    /// Returns how long a reaped member is remembered in a cluster of the given size. Another member that has missed
+    /// Returns the longest time for which a failed or left member stays listed.
+    pub fn listing_time(&self) -> Duration {
+        self.reconnect_timeout.max(self.tombstone_timeout)
+    }
+
+    /// Returns how long the tombstone of a reaped member is kept in a cluster of the given size. Another member that has missed
     /// the broadcast may still list the reaped member as alive. The time allows that member two push/pulls, in case the
     /// first fails, and a full suspicion timeout. It is at least `recent_intent_timeout`, because a suspended process
     /// may keep outdated information for longer.

@@ -98,6 +98,17 @@ impl Members {
         effects.broadcasts.push(Message::from(self.local_row().alive_message()));
     }
 
+    /// Returns whether the other members may list another process under the name of this agent.
+    pub fn is_name_contested(&self) -> bool {
+        self.name_reclaims.is_own_name_contested
+    }
+
+    /// Records that a member has pinged this agent, and therefore lists this agent's name at this address.
+    pub(crate) fn record_ping(&mut self, sender: &NodeName) {
+        self.name_reclaims.is_own_name_contested = false;
+        self.update_probe_record(sender, |probes| probes.has_pinged = true);
+    }
+
     /// Requests a member's state from the member itself if its stored incarnation is implausibly high, that is, higher
     /// than any suspect or dead message could have raised it.
     pub(super) fn verify_implausible_incarnation(

@@ -104,8 +104,7 @@ impl Members {
         for row in theirs {
             let was_known = self.row(&row.node).is_some_and(Row::is_active);
             self.merge_row(row, budget, now, effects);
-            let Some(mine) =
-                self.witnessed_row(&row.node).or_else(|| self.reaped_members.reaped_row(&row.node))
+            let Some(mine) = self.witnessed_row(&row.node).or_else(|| self.removed.reaped_row(&row.node))
             else {
                 continue;
             };

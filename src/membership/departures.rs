@@ -6,33 +6,37 @@
 //! any alive message replaces it. Adding the row causes no member event, because the handlers have either run already,
 //! or belong to a host that was not there.
 //!
-//! A departure never changes what this process has witnessed. Among secondhand departures of one member, the later one
-//! wins. A prune is a departure too, and is remembered for as long as the member could have stayed listed. Otherwise a
-//! host that was off during the prune would bring the member back.
+//! Among the departures of one member, the later one wins. Removals are departures too (`removal`), but **only prunes
+//! are passed on**: an agent that was cut off has reaped running members, and its reaps would hide their later failures.
 
 use super::delta::{bucket_index, num_buckets};
 use super::effects::Effects;
+use super::removed_members::{MAX_REMOVALS, Removal, RemovalCause};
 use super::row::{Row, State};
 use super::table::{MAX_TOMBSTONES, Members};
-use super::unlisted::{ListOrigin, Removal, RemovalCause};
 use crate::model::{Incarnation, LamportTime, MemberEventKind, Moment, NodeName, canonical_addr, compact};
 use crate::wire::delta::Salt;
 use crate::wire::departures::{
     AgedDeparture, Departure, DeparturePage, DepartureRequest, Fate, LastKnown, PAGE_BYTES,
 };
-use crate::wire::message::Alive;
+use crate::wire::message::{Alive, LeaveIntent};
 use siphasher::sip::SipHasher13;
 use std::hash::Hasher;
 use std::time::Duration;
 
-/// Maximum number of departures: the failed and left members, and as many removed ones.
-pub const MAX_DEPARTURES: usize = 2 * MAX_TOMBSTONES;
+/// Maximum number of departures: the failed and left members, and the removed ones.
+pub const MAX_DEPARTURES: usize = MAX_TOMBSTONES + MAX_REMOVALS;
 
 /// Returns the values by which two departures of one member are ordered. They are Lamport times and incarnations rather
-/// than ages, because a host without a battery for its clock does not know for how long it was off.
+/// than ages, because an age omits the time in which its agent was stopped.
 fn precedence(departure: &Departure) -> (LamportTime, u8, Incarnation) {
-    let incarnation = departure.fate.last_known().map(|member| member.incarnation);
-    (departure.ltime, departure.fate.rank(), incarnation.unwrap_or_default())
+    let (rank, incarnation) = match &departure.fate {
+        Fate::Failed(member) => (0, member.incarnation),
+        Fate::Left(member) => (1, member.incarnation),
+        Fate::Reaped => (1, Incarnation::LAST),
+        Fate::Pruned => (2, Incarnation::default()),
+    };
+    (departure.ltime, rank, incarnation)
 }
 
 /// Returns the keyed hash of a departure. It omits the Lamport time, which HashiCorp's agents keep raising.
@@ -50,32 +54,34 @@ fn to_millis(age: Duration) -> u64 {
 }
 
 impl Members {
-    /// Returns the departure of another member and its time, if the member has failed, has left or was pruned.
+    /// Returns the departure of another member and its time, if the member has failed, has left or was removed.
     pub(super) fn departure(&self, name: &NodeName) -> Option<(Departure, Moment)> {
         let node = name.clone();
-        let Some(row) = self.row(name) else {
-            let removal = self.removals.get(name).filter(|removal| removal.cause == RemovalCause::Pruned)?;
-            let departure = Departure { node, ltime: removal.ltime, fate: Fate::Pruned };
-            return Some((departure, self.removals.entry_time(name)?));
-        };
+        if let Some(Removal { ltime, cause }) = self.removed.removals.get(name) {
+            let fate = match cause {
+                RemovalCause::Reaped => Fate::Reaped,
+                RemovalCause::Pruned => Fate::Pruned,
+            };
+            return Some((Departure { node, ltime: *ltime, fate }, self.removed.removals.entry_time(name)?));
+        }
+        let row = self.row(name).filter(|_| *name != self.me)?;
         let Row { addr, versions, incarnation, .. } = *row;
         let member = LastKnown { addr, meta: row.meta.clone(), versions, incarnation };
         let fate = match row.state {
             State::Alive | State::Suspect(_) => return None,
-            _ if *name == self.me => return None,
-            // The delay before the removal must not make a restart forget the prune.
-            _ if self.prunes.get(name).is_some() => Fate::Pruned,
             State::Failed => Fate::Failed(member),
             State::Left => Fate::Left(member),
         };
         Some((Departure { node, ltime: row.status_ltime, fate }, row.state_since))
     }
 
-    /// Returns the names that may have a departure and that follow `after`, in no particular order.
+    /// Returns the names of the departures that are passed on and that follow `after`, in no particular order.
     fn departed_names(&self, after: Option<&NodeName>) -> Vec<&NodeName> {
+        let removals = &self.removed.removals;
+        let removed = removals.iter().filter(|(_, removal)| removal.cause == RemovalCause::Pruned);
         let listed = self.failed_rows().chain(self.rows_of_left_members()).map(|row| &row.name);
-        let removed = self.removals.iter().map(|(name, _)| name);
-        listed.chain(removed).filter(|name| Some(*name) > after).collect()
+        let listed = listed.filter(|name| removals.get(name).is_none());
+        listed.chain(removed.map(|(name, _)| name)).filter(|name| Some(*name) > after).collect()
     }
 
     fn sum_departures(&self, names: &[&NodeName], salt: &Salt, buckets: usize) -> Vec<u32> {
@@ -98,7 +104,7 @@ impl Members {
         let theirs = &request.sums;
         let mut names = self.departed_names(request.after.as_ref());
         let own = self.sum_departures(&names, &request.salt, theirs.len());
-        let loss_age_ms = self.age_of_loss(now).map(to_millis);
+        let loss_age_ms = self.age_of_incomplete_list(now).map(to_millis);
         let mut page = DeparturePage { loss_age_ms, ..DeparturePage::default() };
         if own == *theirs {
             return Comparison { page, may_lack_departures: false };
@@ -131,32 +137,39 @@ impl Members {
         effects: &mut Effects,
     ) -> bool {
         let node = departure.node.clone();
-        let is_outdated =
-            self.witnessed_row(&node).is_some() || self.has_returned_since(&node, departure.ltime);
-        if is_outdated || !self.admit_departure(&mut departure, now) {
+        let is_outdated = node == self.me || self.has_returned_since(&node, departure.ltime);
+        if is_outdated || !self.is_news(&departure) || !self.admit_departure(&mut departure, now) {
             return false;
         }
         if self.stop_awaiting(&node) {
             effects.relisted.push(node.clone());
         }
-        if age >= self.retention(&departure.fate) || !self.is_news(&departure) {
-            return false;
-        }
+        let Departure { ltime, fate, .. } = departure;
         let since = now.minus(age);
-        let (state, member) = match departure.fate {
-            Fate::Failed(member) => (State::Failed, member),
-            Fate::Left(member) => (State::Left, member),
-            Fate::Pruned => {
-                self.remove_member(&node, effects);
-                self.record_removal(&node, departure.ltime, RemovalCause::Pruned, since, effects);
-                return true;
+        let (state, member) = match fate {
+            Fate::Failed(member) if age < self.config.reconnect_timeout => (State::Failed, member),
+            Fate::Left(member) if age < self.config.tombstone_timeout => (State::Left, member),
+            Fate::Failed(_) | Fate::Left(_) => return false,
+            Fate::Reaped | Fate::Pruned => {
+                if self.witnessed_row(&node).is_some_and(|row| !row.is_active()) {
+                    // The members that were cut off together with this agent have missed the broadcast as well.
+                    self.handle_leave_intent(
+                        &LeaveIntent { ltime, node: node.clone(), prune: true },
+                        now,
+                        effects,
+                    );
+                }
+                let cause = if fate == Fate::Pruned { RemovalCause::Pruned } else { RemovalCause::Reaped };
+                self.record_removal(&node, Removal { ltime, cause }, since, now, effects);
+                // A removal that is older than all others is displaced at once.
+                return self.removed.removals.get(&node).is_some();
             }
         };
         let mut row = Row::new(node, member.addr, member.meta.as_bytes(), member.versions, now);
         row.incarnation = member.incarnation;
         row.state = state;
         row.state_since = since;
-        row.status_ltime = departure.ltime;
+        row.status_ltime = ltime;
         row.native_only = self.config.native_only;
         row.is_secondhand = true;
         self.store_secondhand_row(row, effects)
@@ -182,22 +195,14 @@ impl Members {
         self.witness_intent_time("departure", node, departure.ltime, now)
     }
 
-    /// Returns for how long a departure is kept.
-    pub(super) fn retention(&self, fate: &Fate) -> Duration {
-        match fate {
-            Fate::Failed(_) => self.config.reconnect_timeout,
-            Fate::Left(_) => self.config.tombstone_timeout,
-            Fate::Pruned => self.config.reconnect_timeout.max(self.config.tombstone_timeout),
-        }
-    }
-
     fn is_news(&self, departure: &Departure) -> bool {
-        if let Some((known, _)) = self.departure(&departure.node) {
-            return precedence(departure) > precedence(&known);
-        }
-        // Members that have noticed a failure later still list the member after this agent has reaped it.
-        let reaped = self.removals.get(&departure.node);
-        departure.fate == Fate::Pruned || reaped.is_none_or(|reaped| departure.ltime > reaped.ltime)
+        let witnessed = self.witnessed_row(&departure.node);
+        let is_applicable = match departure.fate {
+            Fate::Pruned => witnessed.is_none_or(|row| row.status_ltime <= departure.ltime),
+            Fate::Reaped | Fate::Failed(_) | Fate::Left(_) => witnessed.is_none(),
+        };
+        let known = self.departure(&departure.node);
+        is_applicable && known.is_none_or(|(known, _)| precedence(departure) > precedence(&known))
     }
 
     /// Adds a secondhand row, or replaces an earlier one. Returns false if the table has no room. Nothing is evicted for
@@ -214,69 +219,11 @@ impl Members {
                 has_left.then_some(MemberEventKind::Leave)
             });
         } else {
-            self.reaped_members.forget_reaped(&name);
+            self.removed.forget(&name);
             self.insert_silently(row);
         }
         effects.relisted.push(name);
         true
-    }
-
-    /// Returns the earliest Lamport time for a member that returns. A member that is reconnected sends no join intent,
-    /// so an earlier prune would otherwise take precedence over its next failure.
-    pub(super) fn supersede_prune(&mut self, name: &NodeName, now: Moment) -> LamportTime {
-        let prune = self.removals.get(name).filter(|removal| removal.cause == RemovalCause::Pruned);
-        let ltime = prune.map(|prune| prune.ltime.next());
-        ltime.filter(|ltime| self.clock.witness(*ltime, now)).unwrap_or_default()
-    }
-
-    /// Records that a member was removed from the table at the time `at`.
-    pub(super) fn record_removal(
-        &mut self,
-        name: &NodeName,
-        ltime: LamportTime,
-        cause: RemovalCause,
-        at: Moment,
-        effects: &mut Effects,
-    ) {
-        self.removals.insert(name.clone(), at, Removal { ltime, cause });
-        if cause == RemovalCause::Pruned {
-            effects.relisted.push(name.clone());
-        }
-        if self.removals.len() > MAX_TOMBSTONES {
-            self.forget_oldest_removal(effects);
-        }
-    }
-
-    /// Forgets up to `limit` removals of members that would no longer be listed anywhere.
-    pub(super) fn forget_old_removals(&mut self, limit: usize, now: Moment, effects: &mut Effects) {
-        for _ in 0..limit {
-            if self.removals.earliest_time() + self.retention(&Fate::Pruned) > now {
-                break;
-            }
-            self.forget_oldest_removal(effects);
-        }
-    }
-
-    fn forget_oldest_removal(&mut self, effects: &mut Effects) {
-        if let Some((name, Removal { cause: RemovalCause::Pruned, .. })) = self.removals.pop_earliest() {
-            effects.relisted.push(name);
-        }
-    }
-
-    /// Drops everything that this process has not witnessed, because the host seems to have moved to another cluster.
-    pub(crate) fn forget_previous_cluster(&mut self, now: Moment, effects: &mut Effects) {
-        if self.restoration.origin == ListOrigin::Own {
-            self.record_loss(Duration::ZERO, now, effects);
-        }
-        effects.relisted.extend(self.take_awaited_names());
-        let names: Vec<NodeName> = self.departed_names(None).into_iter().cloned().collect();
-        for name in names {
-            if self.witnessed_row(&name).is_none() {
-                self.remove_silently(&name);
-                self.removals.remove(&name);
-                effects.relisted.push(name);
-            }
-        }
     }
 }
 

@@ -6,20 +6,13 @@
 //! forth forever.
 
 use super::effects::Effects;
+use super::removed_members::{RecentIntent, Removal, RemovalCause};
 use super::row::State;
-use super::table::{LocalStatus, Members};
-use super::unlisted::RemovalCause;
+use super::table::{LeavePurpose, LocalStatus, Members};
 use crate::model::{LamportTime, MemberEventKind, Moment, NodeName};
 use crate::telemetry::counters;
 use crate::wire::message::{Dead, JoinIntent, LeaveIntent, Message};
 use std::net::SocketAddr;
-use std::time::Duration;
-
-/// Minimum time for which a member has to be inactive before it is pruned (removed from the table). The delay lets the
-/// member leave or refute. Serf has the same delay (5 s broadcast timeout plus 1 s propagation delay), but keeps the
-/// table locked meanwhile, and removes failed or left members immediately. Here the delay applies to all members,
-/// because a prune request can be forged, and a member that all others have removed is never found again.
-const PRUNE_DELAY: Duration = Duration::from_secs(6);
 
 /// Margin that is added to the Lamport time of a request to prune a member that has left. HashiCorp agents ignore the
 /// request unless it is newer than the time that they have stored for the leave, and that time drifts upwards: their
@@ -39,12 +32,9 @@ impl Members {
         if !self.witness_intent_time("join", &msg.node, msg.ltime, now) {
             return false;
         }
+        self.end_removal(&msg.node, msg.ltime, now, effects);
         let Some(row) = self.witnessed_row(&msg.node) else {
-            let (is_new, returns) = self.reaped_members.record_join_intent(&msg.node, msg.ltime, now);
-            if let Some(alive) = returns {
-                self.handle_alive(&alive, now, effects);
-            }
-            return is_new;
+            return self.record_early_intent(&msg.node, RecentIntent { leave: false, ltime: msg.ltime }, now);
         };
         // While this agent is leaving, an older join intent of its own must not cancel the leave.
         let stays = msg.node != self.me || self.local_status == LocalStatus::Alive;
@@ -60,8 +50,8 @@ impl Members {
                 row.leaving = false;
             }
         });
-        if stays {
-            self.prunes.remove(&msg.node);
+        if cancels_leave {
+            self.removed.forget(&msg.node);
         }
         effects.relisted.push(msg.node.clone());
         true
@@ -85,8 +75,23 @@ impl Members {
         if !self.witness_intent_time("leave", &msg.node, msg.ltime, now) {
             return false;
         }
+        // The change from failed to left must not begin the delay again.
+        let may_go = self.protected_until(&msg.node, now).is_none();
+        let is_new = self.record_leave_intent(msg, now, effects);
+        if is_new && msg.prune && msg.node != self.me {
+            let removal = Removal { ltime: msg.ltime, cause: RemovalCause::Pruned };
+            self.record_removal(&msg.node, removal, now, now, effects);
+            if may_go {
+                self.remove_row(&msg.node, now, effects);
+            }
+        }
+        is_new
+    }
+
+    /// Stores a leave intent in the member's row, or refutes it. Returns whether the intent is new.
+    fn record_leave_intent(&mut self, msg: &LeaveIntent, now: Moment, effects: &mut Effects) -> bool {
         let Some(row) = self.rows.get(&msg.node) else {
-            return self.reaped_members.record_leave_intent(&msg.node, msg.ltime, now);
+            return self.record_early_intent(&msg.node, RecentIntent { leave: true, ltime: msg.ltime }, now);
         };
         if msg.node == self.me && self.local_status == LocalStatus::Alive && row.status_ltime <= msg.ltime {
             if let Some(suppressed_note) = self.warning_limit.allow(self.me.clone(), "leave intent", now) {
@@ -98,7 +103,6 @@ impl Members {
         if row.status_ltime >= msg.ltime {
             return false;
         }
-        let last_active_at = if row.is_active() { now } else { row.state_since };
         self.change_row_and_emit(&msg.node, effects, |row| {
             row.status_ltime = msg.ltime;
             match row.state {
@@ -114,41 +118,11 @@ impl Members {
                 State::Left => None,
             }
         });
-        if msg.prune && msg.node != self.me {
-            let due = last_active_at + PRUNE_DELAY;
-            if due <= now {
-                self.prune_member(&msg.node, now, effects);
-            } else {
-                self.prunes.insert(msg.node.clone(), due, ());
-                if self.departure(&msg.node).is_some() {
-                    effects.relisted.push(msg.node.clone());
-                }
-            }
-        }
         true
     }
 
-    /// Removes a member from the table. Unlike a reaped member, it is no longer included in push/pulls.
-    fn prune_member(&mut self, name: &NodeName, now: Moment, effects: &mut Effects) {
-        if let Some(row) = self.remove_member(name, effects) {
-            self.reaped_members.insert_pruned(&row, now);
-            self.record_removal(name, row.status_ltime, RemovalCause::Pruned, now, effects);
-        }
-    }
-
-    /// Removes a member that is marked for pruning, once it has been failed or left for `PRUNE_DELAY`. Until then, the
-    /// timer is restarted. The leave intent alone is not enough to remove an active member: the intent can be forged,
-    /// and an attacker may prevent the member from refuting it.
-    pub(super) fn handle_prune_timer(&mut self, name: &NodeName, now: Moment, effects: &mut Effects) {
-        self.prunes.remove(name);
-        let Some(row) = self.rows.get(name) else { return };
-        let last_active_at = if row.is_active() { now } else { row.state_since };
-        let due = last_active_at + PRUNE_DELAY;
-        if due > now {
-            self.prunes.insert(name.clone(), due, ());
-        } else {
-            self.prune_member(name, now, effects);
-        }
+    fn record_early_intent(&mut self, node: &NodeName, intent: RecentIntent, now: Moment) -> bool {
+        self.removed.record_intent(node, intent, now + self.config.recent_intent_timeout)
     }
 
     /// Advances the Lamport clock to the time of a received intent. Returns false if the time is implausibly high.
@@ -186,8 +160,8 @@ impl Members {
     }
 
     /// Removes a failed member, as requested by an operator (`force-leave`). With `prune`, this agent removes the
-    /// member from its table at once, unless the member is still active. Other members wait until it has been inactive
-    /// for `PRUNE_DELAY`, so that it can refute.
+    /// member from its table at once, unless the member is still active. Other members wait some seconds, so that it can
+    /// refute.
     pub fn force_leave(&mut self, node: &NodeName, prune: bool, now: Moment, effects: &mut Effects) {
         self.give_up_reaped_member(node);
         if prune && let Some(row) = self.rows.get(node).filter(|row| matches!(row.state, State::Left)) {
@@ -199,31 +173,42 @@ impl Members {
         self.clock.increment();
         self.handle_leave_intent(&msg, now, effects);
         if prune && self.rows.get(node).is_some_and(|row| !row.is_active()) {
-            self.prune_member(node, now, effects);
+            self.remove_row(node, now, effects);
         }
     }
 
     /// Makes the next leave intent ask for a prune, because the host is retired. All releases and HashiCorp's agents
     /// handle that intent like one of `force-leave -prune`.
     pub fn make_leave_final(&mut self) {
-        self.is_leave_final = true;
+        self.leave_purpose = LeavePurpose::Retirement;
     }
 
     /// Starts a graceful leave by broadcasting the leave intent. Does nothing if this agent is already leaving or has
     /// left.
     pub fn begin_leave(&mut self, effects: &mut Effects) {
-        self.set_alive_at = None;
+        if self.rejoin_time().is_some() {
+            self.leave_purpose = LeavePurpose::Stop;
+        }
         if self.local_status != LocalStatus::Alive {
             return;
         }
         self.local_status = LocalStatus::Leaving;
-        let msg = LeaveIntent { ltime: self.clock.time(), node: self.me.clone(), prune: self.is_leave_final };
+        let prune = self.leave_purpose == LeavePurpose::Retirement;
+        let msg = LeaveIntent { ltime: self.clock.time(), node: self.me.clone(), prune };
         self.clock.increment();
         self.change_local_row(|row| {
             row.status_ltime = msg.ltime;
             row.leaving = true;
         });
-        effects.broadcasts.push(Message::from(msg));
+        self.announce_leave(Message::from(msg), effects);
+    }
+
+    /// Broadcasts a message of this agent's leave, unless its name is contested. The message has no address, so the
+    /// other members would apply it to the other holder of the name.
+    fn announce_leave(&self, message: Message, effects: &mut Effects) {
+        if !self.is_name_contested() {
+            effects.broadcasts.push(message);
+        }
     }
 
     /// Completes a graceful leave after the leave intent was broadcast.
@@ -240,13 +225,13 @@ impl Members {
             Some(MemberEventKind::Leave)
         });
         let incarnation = self.local_row().incarnation;
-        effects.broadcasts.push(Message::from(Dead { incarnation, node: me.clone(), from: me }));
+        self.announce_leave(Message::from(Dead { incarnation, node: me.clone(), from: me }), effects);
         self.enforce_tombstone_limit(now, effects);
     }
 
     /// Returns whether this agent is leaving or has left, and is not only changing its address.
     pub fn is_leaving_for_good(&self) -> bool {
-        self.local_status != LocalStatus::Alive && self.set_alive_at.is_none()
+        self.local_status != LocalStatus::Alive && self.rejoin_time().is_none()
     }
 
     /// Changes the address that this agent advertises.
@@ -257,14 +242,23 @@ impl Members {
         if self.local_status == LocalStatus::Alive {
             self.begin_leave(effects);
             self.finish_leave(now, effects);
-            self.set_alive_at = Some(now + self.config.probe_interval);
+            self.leave_purpose = LeavePurpose::NewAddress { rejoin_at: now + self.config.probe_interval };
         }
         self.change_local_row(|row| row.addr = addr);
     }
 
+    /// Returns the time at which this agent rejoins the cluster, if it has left to change its address.
+    pub(super) fn rejoin_time(&self) -> Option<Moment> {
+        match self.leave_purpose {
+            LeavePurpose::NewAddress { rejoin_at } => Some(rejoin_at),
+            LeavePurpose::Stop | LeavePurpose::Retirement => None,
+        }
+    }
+
     /// Rejoins the cluster with the new advertised address, once a probe interval has passed since the leave.
     pub(super) fn rejoin_if_due(&mut self, now: Moment, effects: &mut Effects) {
-        if self.set_alive_at.take_if(|at| *at <= now).is_some() {
+        if self.rejoin_time().is_some_and(|at| at <= now) {
+            self.leave_purpose = LeavePurpose::Stop;
             self.set_alive(now, effects);
             self.announce_join(now, effects);
         }

@@ -37,6 +37,8 @@ pub(super) struct NameReclaims {
     names: BTreeMap<(NodeName, SocketAddr), NameReclaim>,
     /// Recent state requests, each with its time and the name of the member.
     asked: VecDeque<(Moment, NodeName)>,
+    /// Whether a message has shown this agent's name at another address, and no member has probed this agent since.
+    pub(super) is_own_name_contested: bool,
 }
 
 #[derive(Debug)]

@@ -512,6 +512,7 @@ impl Prober {
                 r.udp_ok = r.udp_ok.saturating_add(1);
             });
         }
+        members.confirm_return(&round.node, now, effects);
         if let Some(digest) = msg.digest {
             self.digests.compare(digest, &round.node, members, now, effects);
         }

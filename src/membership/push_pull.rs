@@ -71,12 +71,13 @@ impl Members {
         // In clusters with HashiCorp agents, omit failed or left members that are about to be pruned. If such a member
         // restarts, agents that have already pruned it would otherwise apply its old leave to the new process.
         let all_native = self.rings().num_hashicorp_members() == 0;
-        let is_sent = |row: &&Row| all_native || row.is_active() || self.prunes.get(&row.name).is_none();
+        let is_sent =
+            |row: &&Row| all_native || row.is_active() || self.removed.pending.get(&row.name).is_none();
         let start = self.rows.name_at_probe_cursor();
         let others =
             self.rows.rows_after(start).chain(self.rows().take_while(|row| Some(&row.name) <= start));
         let others = others.filter(|row| row.name != self.me && !row.is_secondhand).filter(is_sent);
-        let all = [self.local_row()].into_iter().chain(others).chain(self.reaped_members.reaped_rows());
+        let all = [self.local_row()].into_iter().chain(others).chain(self.removed.reaped_rows());
         let mut bytes = 0;
         let rows = all.take_while(|row| {
             bytes += ROW_BYTES + row.name_and_tags_size();
@@ -88,7 +89,7 @@ impl Members {
 
     /// Returns an upper bound for the total size of the rows that [`Members::build_push_pull`] returns, in bytes.
     pub fn push_pull_size(&self) -> usize {
-        let [reaped, ..] = self.reaped_members.entry_counts();
+        let reaped = self.removed.tombstones.len();
         (self.names_and_tags_size() + ROW_BYTES * (self.rows.len() + reaped)).min(MAX_PUSH_PULL_BYTES)
     }
 
@@ -100,7 +101,7 @@ impl Members {
         event_history: EventHistory,
         rng: &mut Rng,
     ) -> PushPull {
-        let [reaped, ..] = self.reaped_members.entry_counts();
+        let reaped = self.removed.tombstones.len();
         if self.rows.len() + reaped <= PARTIAL_PUSH_PULL_ROWS + 1 {
             return self.build_push_pull(join, event_history);
         }

@@ -1,53 +1,24 @@
-//! Restores the list of members from the snapshot of the previous process.
+//! Restores the list of members from the snapshot of the previous process, and tracks whether that list is complete.
 //!
-//! Failed, left and pruned members are restored at once (see `departures`). Members that were active are *awaited*: most
+//! Failed, left and removed members are restored at once (see `departures`). Members that were active are *awaited*: most
 //! of them are still running, and appear with the first sync. Those about which nothing is heard have failed while this
 //! agent was stopped, possibly together with all others. They are then listed as failed, so that no rollout omits them.
+//!
+//! **A list is complete** if the agent has founded its cluster with a new snapshot, has copied a complete list, or has
+//! kept its own for as long as departed members stay listed. Otherwise a change of the key could lock out a stopped host.
 
 use super::effects::Effects;
-use super::row::Row;
+use super::previous_list::{ActiveMember, Completeness, DatedDeparture, PreviousMembers};
+use super::row::{Row, State};
 use super::table::Members;
-use super::unlisted::{ActiveMember, ListOrigin};
-use crate::model::{LamportTime, Moment, NodeName, Standing};
+use crate::model::{Incarnation, LamportTime, Moment, NodeName, Standing};
 use crate::wire::departures::{Departure, Fate, LastKnown};
 use crate::wire::message::{PeerRow, PeerState};
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Maximum time for which a restarted agent awaits the members of its snapshot. A rejoin takes milliseconds, and RPC
 /// clients wait meanwhile. A member that appears later is listed as failed until then.
 pub const RESTORATION_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Departure with its date.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DatedDeparture {
-    pub departure: Departure,
-    /// Unix time of the departure.
-    pub date: Duration,
-}
-
-/// Loss of the list of members. Members that are not running may then be missing from the list, until they would have
-/// been reaped anyway.
-///
-/// **Whatever drops members, other than a timeout or a prune, records a loss**: a leave without `rejoin_after_leave`, a
-/// release that stores no list, and a move to another cluster. A key that was replaced by hand counts as a move.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ListLoss {
-    /// The loss took place at this Unix time.
-    At(Duration),
-    /// The loss counts from the start of the first process that can date it.
-    Undated,
-}
-
-/// Members that the previous process has listed.
-#[derive(Debug, Default)]
-pub struct PreviousMembers {
-    pub active: BTreeMap<NodeName, ActiveMember>,
-    pub departed: Vec<DatedDeparture>,
-    /// Last Unix time at which the previous process is known to have run.
-    pub date: Duration,
-    pub loss: Option<ListLoss>,
-}
 
 /// Entry that the snapshot needs for another member.
 #[derive(Debug)]
@@ -69,37 +40,73 @@ impl Members {
         now: Moment,
         effects: &mut Effects,
     ) {
-        let PreviousMembers { mut active, departed, date, loss } = previous;
+        let PreviousMembers { mut active, departed, date, completeness } = previous;
         active.remove(&self.me);
-        self.restoration.clock_lag = date.saturating_sub(self.system_time(now));
-        let today = self.date(now);
-        self.restoration.loss_date = loss.map(|loss| match loss {
-            ListLoss::At(date) => date.min(today),
-            ListLoss::Undated => today,
-        });
+        let today = date.unwrap_or(self.system_time(now));
+        self.restoration.started_at = now;
+        self.restoration.start_date = today;
+        self.restoration.completeness = match completeness {
+            Completeness::Unknown => Completeness::KeptSince(today),
+            known => known,
+        };
         if active.is_empty() && departed.is_empty() {
             return;
         }
-        // However old the list is, its members may be running.
         self.restoration.lacks_departures = true;
-        self.restoration.deadline = now + RESTORATION_TIMEOUT;
-        self.restoration.origin = ListOrigin::Own;
-        let has_moved = standing == Standing::Alone;
-        if has_moved {
-            self.record_loss(Duration::ZERO, now, effects);
-        }
         for DatedDeparture { departure, date } in departed {
-            let name = departure.node.clone();
-            if has_moved || !self.merge_departure(departure, today.saturating_sub(date), now, effects) {
-                effects.relisted.push(name);
-            }
-        }
-        let downtime = today.saturating_sub(date);
-        if has_moved || downtime >= self.config.reconnect_timeout {
-            return effects.relisted.extend(active.into_keys());
+            effects.relisted.push(departure.node.clone());
+            self.merge_departure(departure, today.saturating_sub(date), now, effects);
         }
         self.restoration.awaited = active;
-        self.restoration.last_seen = now.minus(downtime);
+        if standing == Standing::Alone {
+            self.forget_previous_cluster(now, effects);
+        }
+    }
+
+    /// Adds the time for which the cluster has run without this agent to the ages of the restored members. The expired
+    /// ones are dropped without a removal, because they may have returned and failed again since.
+    pub(crate) fn catch_up(&mut self, absence: Duration, now: Moment, effects: &mut Effects) {
+        self.restoration.start_date = self.restoration.start_date.saturating_add(absence);
+        if absence >= self.config.listing_time() {
+            return self.give_up_restored_members(now, effects);
+        }
+        for name in self.secondhand_names() {
+            let timeout = |row: &Row| match row.state {
+                State::Left => self.config.tombstone_timeout,
+                _ => self.config.reconnect_timeout,
+            };
+            // An assumed failure can have happened at the very end of the absence.
+            let is_assumed = self.row(&name).is_some_and(|row| row.incarnation == Incarnation::default());
+            let absence = if is_assumed { Duration::ZERO } else { absence };
+            if self.row(&name).is_some_and(|row| now.since(row.state_since) + absence >= timeout(row)) {
+                self.remove_silently(&name);
+                effects.relisted.push(name);
+            } else {
+                self.change_row(&name, |row| row.state_since = row.state_since.minus(absence));
+            }
+        }
+    }
+
+    /// Drops the restored members and the removals, because the host has entered another cluster.
+    pub(crate) fn forget_previous_cluster(&mut self, now: Moment, effects: &mut Effects) {
+        self.give_up_restored_members(now, effects);
+        while let Some((name, _)) = self.removed.removals.pop_earliest() {
+            self.removed.forget(&name);
+            effects.relisted.push(name);
+        }
+    }
+
+    fn give_up_restored_members(&mut self, now: Moment, effects: &mut Effects) {
+        self.mark_incomplete(now, effects);
+        effects.relisted.extend(std::mem::take(&mut self.restoration.awaited).into_keys());
+        for name in self.secondhand_names() {
+            self.remove_silently(&name);
+            effects.relisted.push(name);
+        }
+    }
+
+    fn secondhand_names(&self) -> Vec<NodeName> {
+        self.rows().filter(|row| row.is_secondhand).map(|row| row.name.clone()).collect()
     }
 
     /// Returns whether the table may still lack members that it would have without the restart.
@@ -107,28 +114,35 @@ impl Members {
         self.restoration.lacks_departures || !self.restoration.awaited.is_empty()
     }
 
-    /// Returns the latest loss of the list, if members may still be missing because of it.
-    pub fn recent_loss(&self, now: Moment) -> Option<ListLoss> {
-        self.age_of_loss(now).and(self.restoration.loss_date).map(ListLoss::At)
+    pub fn completeness(&self, now: Moment) -> Completeness {
+        match self.restoration.completeness {
+            Completeness::KeptSince(date)
+                if self.date(now).saturating_sub(date) >= self.config.listing_time() =>
+            {
+                Completeness::Complete
+            }
+            completeness => completeness,
+        }
     }
 
-    pub(super) fn age_of_loss(&self, now: Moment) -> Option<Duration> {
-        let age = self.date(now).saturating_sub(self.restoration.loss_date?);
-        (age < self.retention(&Fate::Pruned)).then_some(age)
+    /// Records that members which have stopped until now may be missing from the list.
+    pub(crate) fn mark_incomplete(&mut self, now: Moment, effects: &mut Effects) {
+        self.set_completeness(Completeness::KeptSince(self.date(now)), effects);
     }
 
-    pub(super) fn record_loss(&mut self, age: Duration, now: Moment, effects: &mut Effects) {
-        let date = self.date(now).saturating_sub(age);
-        self.restoration.loss_date = self.restoration.loss_date.max(Some(date));
-        // The event protocol passes the loss to the snapshot whenever a member is relisted.
-        effects.relisted.push(self.me.clone());
+    pub(crate) fn set_completeness(&mut self, completeness: Completeness, effects: &mut Effects) {
+        if std::mem::replace(&mut self.restoration.completeness, completeness) != completeness {
+            // The event protocol passes the completeness to the snapshot whenever a member is relisted.
+            effects.relisted.push(self.me.clone());
+        }
     }
 
-    /// Takes over the loss that another member has reported with its departures, if this agent has no list of its own.
-    pub(crate) fn inherit_loss(&mut self, age: Option<Duration>, now: Moment, effects: &mut Effects) {
-        if self.restoration.origin == ListOrigin::None {
-            self.restoration.origin = ListOrigin::OtherMember;
-            age.into_iter().for_each(|age| self.record_loss(age, now, effects));
+    /// Returns for how long the list has been kept, or `None` if a copy of its departures would be complete.
+    pub(super) fn age_of_incomplete_list(&self, now: Moment) -> Option<Duration> {
+        match self.completeness(now) {
+            Completeness::Complete if self.restoration.awaited.is_empty() => None,
+            Completeness::KeptSince(date) => Some(self.date(now).saturating_sub(date)),
+            Completeness::Complete | Completeness::Unknown => Some(Duration::ZERO),
         }
     }
 
@@ -137,9 +151,12 @@ impl Members {
         self.config.ceilings.unix_time(now)
     }
 
-    /// Returns the current Unix time for the snapshot. It is never before the date of the previous snapshot.
+    /// Returns the date for the snapshot, which continues from the last date of the previous process. The difference of
+    /// two dates is therefore an age that does not depend on the wall clock, and in which a stop of the agent counts
+    /// as zero until [`Members::catch_up`]. Only the first date of a snapshot is a Unix time, because release 1.3.0
+    /// reads dates as such.
     pub fn date(&self, now: Moment) -> Duration {
-        self.system_time(now).saturating_add(self.restoration.clock_lag)
+        self.restoration.start_date.saturating_add(now.since(self.restoration.started_at))
     }
 
     /// Returns what the snapshot has to store about a member, or `None` if the member is this one or is awaited.
@@ -171,10 +188,6 @@ impl Members {
         self.restoration.awaited.remove(name).is_some()
     }
 
-    pub(super) fn take_awaited_names(&mut self) -> impl Iterator<Item = NodeName> + use<> {
-        std::mem::take(&mut self.restoration.awaited).into_keys()
-    }
-
     /// Lists an awaited member at once if a sync reports it as failed or left. Earlier releases and HashiCorp's agents
     /// send no departures, so only their rows can tell the two states apart.
     pub(super) fn settle_awaited_member(&mut self, row: &PeerRow, now: Moment, effects: &mut Effects) {
@@ -190,12 +203,12 @@ impl Members {
     }
 
     pub(super) fn restoration_deadline(&self) -> Option<Moment> {
-        self.is_restoring().then_some(self.restoration.deadline)
+        self.is_restoring().then_some(self.restoration.started_at + RESTORATION_TIMEOUT)
     }
 
     /// Lists up to `limit` awaited members as failed, if the time for them has expired.
     pub(super) fn end_restoration_if_due(&mut self, limit: usize, now: Moment, effects: &mut Effects) {
-        if now < self.restoration.deadline {
+        if now < self.restoration.started_at + RESTORATION_TIMEOUT {
             return;
         }
         self.restoration.lacks_departures = false;
@@ -215,7 +228,7 @@ impl Members {
         effects: &mut Effects,
     ) {
         let departure = Departure { node: node.clone(), ltime, fate: fate(member) };
-        if !self.merge_departure(departure, now.since(self.restoration.last_seen), now, effects) {
+        if !self.merge_departure(departure, now.since(self.restoration.started_at), now, effects) {
             effects.relisted.push(node);
         }
     }

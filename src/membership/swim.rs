@@ -129,7 +129,7 @@ impl Members {
         now: Moment,
         effects: &mut Effects,
     ) {
-        if self.reaped_members.is_stale_alive(msg, self.config.gossip_to_failed_time, now) {
+        if self.removed.is_stale_alive(msg, now) {
             return;
         }
         if msg.incarnation > self.config.ceilings.max_incarnation(now) {
@@ -150,11 +150,11 @@ impl Members {
         let mut row = Row::new(msg.node.clone(), addr, &msg.meta, msg.versions, now);
         row.is_mapped = msg.addr != addr;
         row.incarnation = msg.incarnation;
-        (row.leaving, row.status_ltime) = self.reaped_members.take_recent_intent(&msg.node);
-        row.status_ltime = row.status_ltime.max(self.supersede_prune(&msg.node, now));
+        (row.leaving, row.status_ltime) = self.removed.take_recent_intent(&msg.node);
         row.native_only = self.config.native_only;
-        row.may_have_taken_name = self.reaped_members.has_evicted_recently(now);
+        row.may_have_taken_name = self.removed.has_evicted_recently(now);
         self.insert(row, effects);
+        self.apply_removal(&msg.node, now, effects);
         self.rebroadcast(msg, rebroadcast, effects);
     }
 
@@ -166,7 +166,7 @@ impl Members {
         now: Moment,
         effects: &mut Effects,
     ) {
-        let event = self.change_row_and_emit(&msg.node, effects, |row| {
+        self.change_row_and_emit(&msg.node, effects, |row| {
             let returns = !row.is_active();
             let moves = row.addr != addr;
             if matches!(row.state, State::Failed) && now.since(row.state_since) < FLAP_TIMEOUT {
@@ -206,10 +206,6 @@ impl Members {
             join.or(differs.then_some(MemberEventKind::Update))
         });
         self.rebroadcast(msg, rebroadcast, effects);
-        if event == Some(MemberEventKind::Join) {
-            // Cancel a pending prune, because it was requested before the member returned.
-            self.prunes.remove(&msg.node);
-        }
     }
 
     /// Merges an alive message with the same incarnation as the row, but with other tags or versions. This happens if
@@ -250,6 +246,7 @@ impl Members {
     /// Handles an alive message with this agent's own name. It can be an echo of this agent's current state, a message
     /// from a previous process, or a message from another agent with the same name.
     fn handle_self_update(&mut self, msg: &Alive, addr: SocketAddr, now: Moment, effects: &mut Effects) {
+        self.name_reclaims.is_own_name_contested |= addr != self.local_row().addr;
         let me = self.local_row();
         if self.local_status != LocalStatus::Alive || msg.incarnation < me.incarnation {
             return;

@@ -16,11 +16,10 @@ use super::config::Config;
 use super::contact::Silence;
 use super::effects::Effects;
 use super::name_reclaims::NameReclaims;
-use super::reaped_members::ReapedMembers;
+use super::previous_list::Restoration;
+use super::removed_members::RemovedMembers;
 use super::row::{ProbeRecord, Row};
 use super::row_store::Rows;
-use super::time_indexed_map::TimeIndexedMap;
-use super::unlisted::{Removals, Restoration};
 use super::vivaldi::Vivaldi;
 use crate::model::{
     Incarnation, LamportClock, LamportTime, MemberEvent, MemberEventKind, Moment, NodeName, Tags, TagsError,
@@ -50,6 +49,17 @@ pub enum LocalStatus {
     Left,
 }
 
+/// Purpose of this agent's current or next leave.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LeavePurpose {
+    Stop,
+    /// The host is taken out of the cluster for good, so the other members prune it.
+    Retirement,
+    NewAddress {
+        rejoin_at: Moment,
+    },
+}
+
 /// The membership table, with one row for each member, including this agent.
 #[derive(Debug)]
 pub struct Members {
@@ -61,22 +71,15 @@ pub struct Members {
     pub(super) me: NodeName,
     pub(super) rows: Rows,
     index: Index,
-    /// Members that are marked for pruning, each with the time at which to remove it. The removal is deferred if the
-    /// member is still active, or has only just failed or left.
-    pub(super) prunes: TimeIndexedMap<()>,
-    pub(super) reaped_members: ReapedMembers,
-    pub(super) removals: Removals,
+    pub(super) removed: RemovedMembers,
     pub(super) restoration: Restoration,
     pub(super) name_reclaims: NameReclaims,
     pub(super) clock: LamportClock,
     pub(super) local_status: LocalStatus,
-    /// Whether this agent's leave intent asks the other members to prune it.
-    pub(super) is_leave_final: bool,
+    pub(super) leave_purpose: LeavePurpose,
     /// Increase of this agent's incarnation that was deferred because it exceeded `max_incarnation`: the time at which
     /// to try again, and the incarnation to exceed.
     pub(super) deferred_incarnation_raise: Option<(Moment, Incarnation)>,
-    /// Time at which this agent rejoins the cluster after leaving it to change its address.
-    pub(super) set_alive_at: Option<Moment>,
     /// End of this agent's last long stall, during which other members may have declared it failed.
     pub(super) last_stall_end: Option<Moment>,
     pub(super) awareness: Awareness,
@@ -126,16 +129,13 @@ impl Members {
             me: me.name,
             rows: Rows::default(),
             index: Index::default(),
-            prunes: TimeIndexedMap::default(),
-            reaped_members: ReapedMembers::default(),
-            removals: Removals::default(),
+            removed: RemovedMembers::default(),
             restoration: Restoration::default(),
             name_reclaims: NameReclaims::default(),
             clock,
             local_status: LocalStatus::Alive,
-            is_leave_final: false,
+            leave_purpose: LeavePurpose::Stop,
             deferred_incarnation_raise: None,
-            set_alive_at: None,
             last_stall_end: None,
             silence: None,
             has_joined: false,
@@ -198,7 +198,6 @@ impl Members {
     /// Adds a row without a member event.
     pub(super) fn insert_silently(&mut self, row: Row) {
         let name = row.name.clone();
-        self.removals.remove(&name);
         self.stop_awaiting(&name);
         self.index.update(&name, None, Some(IndexedRow::from_row(&row)));
         self.rows.insert(row);
@@ -228,7 +227,7 @@ impl Members {
         let row = self.rows.remove(name)?;
         self.index.update(name, Some(IndexedRow::from_row(&row)), None);
         self.log_change(name, Some(LoggedRow::new(&row)));
-        self.prunes.remove(name);
+        self.removed.pending.remove(name);
         Some(row)
     }
 

@@ -2,7 +2,6 @@
 
 use crate::model::{Moment, NodeName};
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 /// Map from names to values, with an index by time. The time of an entry can be its deadline or its creation time. All
 /// operations except [`TimeIndexedMap::iter`] take logarithmic time.
@@ -55,10 +54,10 @@ impl<T> TimeIndexedMap<T> {
         self.by_moment.first().filter(|(at, _)| *at <= now).map(|(_, name)| name)
     }
 
-    /// Removes up to `limit` entries that are at least `age` old.
-    pub(super) fn remove_older_than(&mut self, age: Duration, limit: usize, now: Moment) {
+    /// Removes up to `limit` entries whose time is not after `now`.
+    pub(super) fn remove_due(&mut self, limit: usize, now: Moment) {
         for _ in 0..limit {
-            if self.earliest_time() + age > now {
+            if self.earliest_time() > now {
                 break;
             }
             self.pop_earliest();

@@ -82,6 +82,8 @@ impl Versions {
     pub const ELECTION_SETTINGS: u8 = Versions::NATIVE_BASE + 6;
     /// Minimum `protocol_max` of members that date user events (`messaging/events/event_rule.rs`).
     pub const STAMPS: u8 = Versions::NATIVE_BASE + 7;
+    /// Minimum `protocol_max` of members that know whether their list is complete (`membership/restoration.rs`).
+    pub const COMPLETE_LISTS: u8 = Versions::NATIVE_BASE + 8;
     /// `protocol_max` encodes both a member's features and its failure detection time: this step is added once for each
     /// detection level (see [`Versions::DETECTION_TIMES`]). All members that announce a detection time support the
     /// features up to [`Versions::LARGE_RESPONSES`]. To test for a later feature, compare `protocol_max` modulo this
@@ -105,7 +107,7 @@ impl Versions {
 
     pub const OURS: Versions = Versions {
         protocol_min: 1,
-        protocol_max: Versions::STAMPS,
+        protocol_max: Versions::COMPLETE_LISTS,
         protocol_cur: 2,
         delegate_min: Versions::SERF_PROTOCOL_MIN,
         delegate_max: Versions::SERF_PROTOCOL_MAX,
@@ -195,6 +197,10 @@ impl Versions {
 
     pub fn supports_stamps(&self) -> bool {
         self.has_feature(Versions::STAMPS)
+    }
+
+    pub fn supports_complete_lists(&self) -> bool {
+        self.has_feature(Versions::COMPLETE_LISTS)
     }
 
     /// Returns whether the member keeps a history for `serf jobs`. It was added in the same protocol version as stamps.

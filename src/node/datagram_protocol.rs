@@ -35,7 +35,7 @@ pub struct DatagramProtocol {
 pub struct PendingUpdates {
     messages: Vec<(SocketAddr, Message)>,
     tcp_ping_results: Vec<(u32, TcpPingResult)>,
-    /// Members whose first direct contact with this agent was a ping that has just arrived.
+    /// Members whose ping is their first direct contact with this agent, or the first since its name was contested.
     pinged_by: Vec<NodeName>,
 }
 
@@ -147,8 +147,9 @@ impl DatagramProtocol {
                         let me = members.local_name();
                         self.has_been_reached |=
                             ping.node == *me && ping.source.node != *me && members.num_active() > 1;
-                        let sender =
-                            members.row_at(&ping.source.node, from).filter(|row| row.has_had_no_contact());
+                        let settles_name = ping.node == *me && members.is_name_contested();
+                        let sender = members.row_at(&ping.source.node, from);
+                        let sender = sender.filter(|row| settles_name || row.has_had_no_contact());
                         updates.pinged_by.extend(sender.map(|row| row.name.clone()));
                     }
                     Message::Probe(ProbeMessage::Ack(ack)) if elections.handle_ack(&ack, from, members) => {}
@@ -228,7 +229,7 @@ impl DatagramProtocol {
         let now = context.now;
         let members = &mut table.members;
         for name in updates.pinged_by {
-            members.update_probe_record(&name, |probes| probes.has_pinged = true);
+            members.record_ping(&name);
         }
         for (seq_no, result) in updates.tcp_ping_results {
             self.prober.handle_tcp_ping_result(seq_no, result, members, now);

@@ -290,8 +290,8 @@ impl EventProtocol {
     ) {
         // A snapshot with members but without this record would look like that of an earlier release.
         self.record_cluster(ctx);
+        ctx.output.snapshot_lines.push(Line::Completeness(ctx.members.completeness(ctx.now)));
         ctx.output.snapshot_lines.push(Line::Date(ctx.members.date(ctx.now)));
-        ctx.output.snapshot_lines.extend(ctx.members.recent_loss(ctx.now).map(Line::Forgot));
         if let Some(claimant) = claimant {
             self.name_vote.handle_conflict(claimant, ctx.members, ctx.now);
         }

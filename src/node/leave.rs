@@ -106,14 +106,14 @@ impl GracefulLeave {
 }
 
 /// Applies a change to the membership table and queues its broadcasts. The last broadcast carries `notify_id`. Also
-/// returns whether there are other active members that can receive the broadcasts.
+/// returns whether any other member will receive them.
 fn broadcast_change(
     table: &mut Table,
     notify_id: NotifyId,
     change: impl FnOnce(&mut Members, &mut Effects),
 ) -> (Outgoing, bool) {
     let mut effects = Effects::default();
-    let has_receivers = table.members.has_alive_peers();
+    let has_receivers = table.members.has_alive_peers() && !table.members.is_name_contested();
     change(&mut table.members, &mut effects);
     (table.queue_effects(effects, Some(notify_id)), has_receivers)
 }

@@ -6,12 +6,10 @@
 mod buffer;
 mod comment;
 pub mod field;
-mod in_place;
 pub mod line;
 mod member_lines;
 mod member_parser;
 pub mod reader;
-pub mod size;
 pub mod state;
 mod stored_members;
 #[cfg(test)]
@@ -21,11 +19,7 @@ mod waiting_changes;
 mod waiting_lines;
 
 pub use buffer::{SnapshotBuffer, UPDATE_DELAY};
-pub use in_place::{DISABLED_GUARD, Omission};
-#[cfg(test)]
-pub use line::ClockKind;
-pub use line::{Clocks, Line};
+pub use line::{ClockKind, Clocks, Line};
 pub use member_parser::MemberParser;
 pub use reader::{ReplayedSnapshot, SnapshotReader};
-pub use size::FileSize;
 pub use state::SnapshotState;

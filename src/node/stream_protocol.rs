@@ -6,7 +6,6 @@
 mod call_back;
 mod delta_dispatch;
 mod delta_session;
-mod departure_schedule;
 mod departures;
 mod effects;
 mod encounter;
@@ -51,7 +50,6 @@ use crate::wire::message::{
 use crate::wire::seal::SharedKeyring;
 use crate::wire::stream::StreamMessage;
 use delta_session::DeltaSession;
-use departure_schedule::DepartureSchedule;
 use fastrand::Rng;
 use join_state::Join;
 use large_responses::LargeResponses;
@@ -72,7 +70,10 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 pub struct StreamProtocol {
     pub push_pull_schedule: PushPullSchedule,
     reconnect: ReconnectSchedule,
-    departures: DepartureSchedule,
+    /// Whether the next sync is accompanied by a request for departures.
+    is_departure_request_due: bool,
+    /// Time from which the next invitation to request departures is accepted.
+    next_invitation: Moment,
     /// Whether this process has synced with another member. Until then, it cannot tell whether the members of its
     /// snapshot belong to the cluster that it joins.
     has_synced: bool,
@@ -95,7 +96,8 @@ impl StreamProtocol {
         StreamProtocol {
             push_pull_schedule: PushPullSchedule::new(members, now, rng),
             reconnect: ReconnectSchedule::new(members, now, rng),
-            departures: DepartureSchedule::new(),
+            is_departure_request_due: true,
+            next_invitation: Moment::ZERO,
             has_synced: false,
             seeds: Seeds::new(members, now, rng),
             keyring: None,
@@ -115,8 +117,7 @@ impl StreamProtocol {
     /// Returns when [`StreamProtocol::tick`] has to be called next.
     pub fn next_deadline(&self) -> Moment {
         let recovery = self.reconnect.next_deadline().min(self.seeds.next_deadline());
-        let syncs = self.push_pull_schedule.next_deadline().min(self.departures.next_deadline());
-        syncs.min(recovery).min(self.large_responses.next_deadline())
+        self.push_pull_schedule.next_deadline().min(recovery).min(self.large_responses.next_deadline())
     }
 
     /// Starts the syncs, reconnects and retries that are due.
@@ -128,7 +129,6 @@ impl StreamProtocol {
             self.start_request(request, effects);
         }
         effects.extend(seed.map(StreamEffect::LookUp));
-        self.departures.tick(members, rng, effects);
         self.large_responses.tick(now, effects);
     }
 
@@ -392,6 +392,7 @@ impl StreamProtocol {
                 let was_slow = join.is_some_and(|join| ctx.now.since(join.began) >= SLOW_JOIN_THRESHOLD);
                 let was_alone = ctx.table.members.num_active() <= 1;
                 let num_rows = remote_state.rows.len();
+                self.is_departure_request_due = true;
                 self.merge_push_pull(remote_state, source, occasion, ctx);
                 self.handle_address_joined(id, peer, ctx);
                 let other_addr = if was_slow && was_alone { pick_other_member_addr(peer, ctx) } else { None };
@@ -422,6 +423,7 @@ impl StreamProtocol {
                 } else {
                     Occasion::Other
                 };
+                self.is_departure_request_due = true;
                 self.merge_push_pull(remote_state, HistorySource::Response, occasion, ctx);
                 self.continue_with_delta_sync(peer, was_alone, num_rows, ctx);
                 self.push_pull_schedule.schedule_after_join(ctx.now, ctx.rng);

@@ -37,22 +37,16 @@ pub enum Fate {
     Left(LastKnown),
     /// An operator has removed the member with `force-leave -prune`.
     Pruned,
+    /// The timeout for failed or left members has expired. Only the snapshot has this fate.
+    #[serde(skip)]
+    Reaped,
 }
 
 impl Fate {
     pub fn last_known(&self) -> Option<&LastKnown> {
         match self {
             Fate::Failed(member) | Fate::Left(member) => Some(member),
-            Fate::Pruned => None,
-        }
-    }
-
-    /// Returns the position of the fate in the order in which one can follow another.
-    pub fn rank(&self) -> u8 {
-        match self {
-            Fate::Failed(_) => 0,
-            Fate::Left(_) => 1,
-            Fate::Pruned => 2,
+            Fate::Pruned | Fate::Reaped => None,
         }
     }
 }
@@ -102,6 +96,7 @@ pub struct DeparturePage {
     pub departures: Vec<AgedDeparture>,
     /// Whether the page was full, so that further departures may follow the last one.
     pub has_more: bool,
-    /// Time since the sender has lost an earlier list, if members may still be missing because of it.
+    /// Time for which the sender has kept its list, or `None` if the list is complete. Release 1.3.0 also sends `None`
+    /// if it has not noticed that members are missing.
     pub loss_age_ms: Option<u64>,
 }

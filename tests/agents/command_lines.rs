@@ -50,7 +50,9 @@ struct Candidate {
 impl Candidate {
     fn start(net: &Network, program: &Path, host: u8, scratch: &Scratch) -> Candidate {
         let spec = |i| net.agent("n1", host + i).program(program).tag("role", "web");
-        let encrypted = spec(1).flag("-encrypt=5K9OtfP7efFrNKe5WCQvXvnaXJ5cWP0SvXiwe0kkjM4=");
+        // Without a snapshot, each change of a key would warn that stopped hosts may have missed it.
+        let snapshot = format!("-snapshot={}/snapshot{host}", scratch.path().display());
+        let encrypted = spec(1).flag("-encrypt=5K9OtfP7efFrNKe5WCQvXvnaXJ5cWP0SvXiwe0kkjM4=").flag(snapshot);
         let guarded = spec(2).settings(scratch, r#"{"rpc_auth": "token"}"#);
         let agents = [spec(0).start(), encrypted.start(), guarded.start()];
         Candidate { program: program.to_path_buf(), host, _agents: agents }

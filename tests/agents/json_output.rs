@@ -79,7 +79,7 @@ fn examples_of_the_manual_match_the_output() {
         let spec = net.agent(name, host).tag("role", "web").flag(format!("-keyring-file={keyring}"));
         spec.flag("-event-handler=query:load=echo 0.25")
     };
-    let web1 = agent("web-1", 1).start();
+    let web1 = agent("web-1", 1).flag(format!("-snapshot={}/snapshot", scratch.path().display())).start();
     let web2 = agent("web-2", 2).join(net.gossip(1)).start();
     wait_until(soon(), "both agents agree", || {
         check_exact_members(&[&web1, &web2], &[("web-1", "alive"), ("web-2", "alive")])

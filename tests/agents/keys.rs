@@ -352,7 +352,11 @@ fn member_is_excluded_by_new_keyring_files() {
 #[test]
 fn key_command_reports_what_it_has_not_changed() {
     let net = Network::claim();
-    let start = |name, host| net.agent(name, host).flag(format!("-encrypt={OLD}"));
+    let scratch = Scratch::new("unchanged");
+    let start = |name, host| {
+        let snapshot = format!("-snapshot={}/{name}", scratch.path().display());
+        net.agent(name, host).flag(format!("-encrypt={OLD}")).flag(snapshot)
+    };
     let a = start("a", 1).tag("failed", "0").flag(format!("-retry-join={}", net.gossip(2))).start();
     let warning = |flag: &str| {
         let output = a.ctl(&["keys", &format!("{flag}={NEW}")]);
@@ -388,7 +392,7 @@ fn single_steps_and_rotation_name_a_member_that_has_left() {
         output.expect_success();
         assert!(output.stderr.starts_with("Warning: n2 may have missed this change"), "{output}");
     }
-    let refusal = agents[0].ctl(&["keys", "-rotate"]).expect_failure();
+    let refusal = agents[0].ctl(&["keys", "-rotate", "-expect=2"]).expect_failure();
     assert!(refusal.contains("n2 (left)") && refusal.contains("force-leave -prune"), "{refusal}");
     assert_eq!(read_keyring(&scratch, 1), [NEW, OLD]);
 }
@@ -407,7 +411,8 @@ fn rotation_needs_keyring_files_and_outlasts_a_restart_of_its_agent() {
         if agents[1].members()?.len() < 3 {
             return Err("n3 is not listed".into());
         }
-        let refusal = agents[1].ctl(&["keys", "-rotate", "-assume-keyring-files"]).expect_failure();
+        let refusal =
+            agents[1].ctl(&["keys", "-rotate", "-expect=3", "-assume-keyring-files"]).expect_failure();
         if refusal.contains("n3 (no keyring file)") { Ok(()) } else { Err(refusal) }
     });
     assert_eq!(read_keyring(&scratch, 1), [OLD]);
@@ -419,8 +424,9 @@ fn rotation_needs_keyring_files_and_outlasts_a_restart_of_its_agent() {
 
     let rpc_addr = format!("-rpc-addr={}", net.rpc(2));
     let output = thread::scope(|scope| {
-        let command =
-            scope.spawn(|| Command::new(serf_ctl()).args(["keys", "-rotate", &rpc_addr]).output().unwrap());
+        let command = scope.spawn(|| {
+            Command::new(serf_ctl()).args(["keys", "-rotate", "-expect=3", &rpc_addr]).output().unwrap()
+        });
         // The command pauses after this step.
         wait_until(soon(), "the primary key has changed", || {
             if read_keyring(&scratch, 2)[0] == OLD { Err("the old key".into()) } else { Ok(()) }
@@ -461,15 +467,31 @@ fn rotation_needs_the_number_of_members_if_the_list_may_be_incomplete() {
         }
     });
 
-    // Without -rejoin, the leave erases the list. Another restart must not erase the doubt.
+    let rotate = |agent: &Agent| {
+        let output = agent.ctl(&["keys", "-rotate"]);
+        if output.code() == Some(0) { Ok(()) } else { Err(output.to_string()) }
+    };
+    wait_until(soon(), "the new host has copied the list of the founder", || rotate(&agents[1]));
+
+    // Without -rejoin, the leave erases the lists. Another restart must not erase the doubt.
+    let specs = [agents[0].spec().clone(), agents[1].spec().clone()];
     for signal in [Signal::Interrupt, Signal::Terminate] {
-        agents[0].stop(signal);
-        agents[0] = spec("n1", 1).join(net.gossip(2)).start();
+        agents.iter_mut().for_each(|agent| agent.stop(signal));
+        agents = specs.iter().map(|spec| spec.start()).collect();
         wait_for_all(&agents);
         assert!(refusal(&agents[0], "-timeout=1m").contains("add -expect=2"));
     }
     assert!(refusal(&agents[0], "-expect=3").contains("only 2 of the 3 expected members"));
     agents[0].ctl(&["keys", "-rotate", "-expect=2"]).expect_success();
+}
+
+#[test]
+fn rotation_needs_the_number_of_members_if_no_agent_has_a_snapshot() {
+    let net = Network::claim();
+    let scratch = Scratch::new("snapshotless");
+    let agents = start_with_keyrings(&net, &scratch, 2);
+    wait_for_all(&agents);
+    assert!(agents[0].ctl(&["keys", "-rotate"]).expect_failure().contains("add -expect=2"));
 }
 
 #[test]

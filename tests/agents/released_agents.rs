@@ -6,8 +6,8 @@ use crate::harness::notes::note;
 use crate::harness::peers::earlier_release;
 use crate::harness::rpc::client;
 use crate::harness::{
-    Agent, AgentSpec, Network, Scratch, Signal, check_statuses, check_throughout, is_long_run, last_logs,
-    serf, soon, wait_until,
+    Agent, AgentSpec, Network, Scratch, Signal, check_exact_members, check_statuses, check_throughout,
+    is_long_run, last_logs, serf, soon, wait_until,
 };
 use serf::rpc::Client;
 use std::collections::{BTreeMap, BTreeSet};
@@ -281,4 +281,24 @@ fn rolling_upgrade_with_leaves_repeats_only_events_of_the_leave() {
 #[test]
 fn rolling_upgrade_without_leaves_runs_each_event_once() {
     check_rolling_upgrade(Signal::Terminate);
+}
+
+#[test]
+fn earlier_release_and_this_one_continue_from_each_others_snapshots() {
+    let Some(earlier) = earlier_release() else { return };
+    let net = Network::claim();
+    let scratch = Scratch::new("versions");
+    let spec = net.agent("n1", 1).flag(format!("-snapshot={}", scratch.path().join("n1").display()));
+    let mut n1 = spec.start();
+    let n2 = net.agent("n2", 2).join(net.gossip(1)).start();
+    net.agent("n3", 3).join(net.gossip(1)).start().stop(Signal::Interrupt);
+    n1.ctl(&["force-leave", "-prune", "n3"]).expect_success();
+    for spec in [spec.clone().program(&earlier), spec] {
+        n1.stop(Signal::Terminate);
+        n1 = spec.start();
+        wait_until(soon(), "the agent rejoins", || {
+            check_exact_members(&[&n1, &n2], &[("n1", "alive"), ("n2", "alive")])
+        });
+        assert_eq!(n1.log_count("unknown lines"), 0, "{}", n1.log());
+    }
 }

@@ -76,9 +76,8 @@ fn check_snapshot(path: &Path) -> Result<(), String> {
             "# cluster" | "# handled" | "# handled-before" | "# waiting" | "# more" | "# dequeued" => {
                 !value.is_empty()
             }
-            "# details" | "# failed" | "# left" | "# pruned" | "# unlisted" | "# date" | "# forgot" => {
-                !value.is_empty()
-            }
+            "# details" | "# failed" | "# left" | "# pruned" | "# reaped" | "# unlisted" | "# date"
+            | "# forgot" | "# complete" => !value.is_empty(),
             _ => false,
         };
         if !sound {

@@ -3,13 +3,14 @@
 
 use crate::delivery_checks::DeliveryLog;
 use crate::forger::{FakeMembers, add_to_all_tables, deliver, forger_addr, invented_rows, name, row};
+use crate::node::Node;
 use crate::process::Pid;
 use crate::recorded_events::{delivery_log, start_recorded_cluster};
 use crate::recovery_checks::{TARGET, check_recovery};
-use crate::setup::lan;
+use crate::setup::{cluster, lan, logged_events};
 use crate::world::World;
 use serf::membership::MAX_TOMBSTONES;
-use serf::model::{Incarnation, Member, NodeName, Status, Tags, Versions};
+use serf::model::{Incarnation, Member, MemberEventKind, NodeName, Status, Tags, Versions};
 use serf::wire::message::{Alive, Dead, Message, Query, QueryResponse, ResponseKind, Source};
 use serf::wire::payload::{read_conflict_response, write_conflict_response};
 use std::collections::BTreeSet;
@@ -247,5 +248,26 @@ fn duplicate_name_is_resolved_although_a_member_has_just_failed() {
         world.run_for(Duration::from_secs(55));
         assert_eq!(world.pick(|process| process.node.is_some()).len(), 2, "seed {seed}");
         assert!(world.processes[duplicate].node.is_none(), "seed {seed}");
+    }
+}
+
+#[test]
+fn clone_leaves_silently_and_the_original_as_usual() {
+    for seed in 0..3 {
+        let mut world = cluster(3, seed, lan());
+        let name = world.processes[2].name.clone();
+        let clone = world.start(&name, world.fresh_address(), Tags::default());
+        world.join(clone, world.processes[0].addr);
+        world.run_for(Duration::from_secs(2));
+        for (pid, leaves) in [(clone, 0), (2, 2)] {
+            world.with_node(pid, Node::leave);
+            world.run_for(Duration::from_secs(5));
+            let events = logged_events(&world, MemberEventKind::Leave);
+            assert_eq!(
+                events.iter().filter(|(_, reporter, ..)| *reporter < 2).count(),
+                leaves,
+                "seed {seed}"
+            );
+        }
     }
 }

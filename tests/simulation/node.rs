@@ -148,7 +148,8 @@ impl Node {
         let user_events = settings.events.user_events.clone();
         members.restore(known.previous_members(), user_events.standing(), now, &mut effects);
         let datagram_protocol = DatagramProtocol::new(&members, user_events.clone(), now, &mut rng);
-        let stream_protocol = StreamProtocol::new(&members, user_events.clone(), now, &mut rng);
+        let mut stream_protocol = StreamProtocol::new(&members, user_events.clone(), now, &mut rng);
+        stream_protocol.keyring = settings.events.keyring.clone();
         let previous = choose_former_members(previous, &members, settings.events.keyring.as_ref());
         let event_settings = EventSettings { restored_clocks: known.clocks(), ..settings.events };
         let rejoin = Rejoin::begin(previous, (&name, addr), &mut rng);

@@ -74,6 +74,11 @@ impl ProcessClock {
         }
     }
 
+    /// Returns the clock as it runs after it has stood still between two times of the world.
+    pub(crate) fn stopped_between(self, from: Moment, until: Moment) -> ProcessClock {
+        ProcessClock { started: until, origin: self.local(from), ..self }
+    }
+
     /// Returns whether the clock shows the time of the world.
     fn is_exact(self) -> bool {
         self.drift == 0.0 && self.origin == self.started

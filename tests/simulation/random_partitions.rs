@@ -16,11 +16,11 @@ use crate::scenario::bridge;
 use crate::seeds::runs;
 use crate::setup::{by_effort, cluster};
 use crate::tally::Tally;
-use crate::world::World;
+use crate::world::{Start, World};
 use fastrand::Rng;
 use serf::membership::{Config, Profile};
 use serf::messaging::QueryParams;
-use serf::model::{NodeName, Tags};
+use serf::model::NodeName;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -254,7 +254,7 @@ impl Splits {
     }
 
     fn start(&mut self, name: &NodeName, addr: SocketAddr) {
-        let pid = self.world.start(name, addr, Tags::default());
+        let pid = self.world.start_with(name, addr, Start { replay: true, ..Start::default() });
         prepare(&mut self.world, pid);
         self.world.join_somewhere(pid);
     }

@@ -18,13 +18,13 @@ use crate::script_checks::ClusterRecord;
 use crate::streams::{Stream, StreamEvent};
 use crate::tally::Tally;
 use fastrand::Rng;
-use serf::membership::{Config, SelfDescription};
+use serf::membership::{Completeness, Config, SelfDescription};
 use serf::messaging::events::event_rule::PastEvents;
 use serf::messaging::events::user_events::{UserEventSettings, UserEvents};
 use serf::messaging::queries::QueryLimits;
 use serf::model::{Ceilings, Incarnation, MemberEventKind, Moment, NodeName, Tags};
 use serf::node::event_protocol::EventSettings;
-use serf::node::snapshot::{Clocks, SnapshotState};
+use serf::node::snapshot::{Clocks, Line, SnapshotState};
 use serf::tasks::ScriptInput;
 use serf::wire::message::EventHistory;
 use serf::wire::payload::keys::KeyStorage;
@@ -59,10 +59,14 @@ pub(crate) struct Start {
     pub tags: Tags,
     /// Content of the snapshot file.
     pub snapshot: Vec<u8>,
+    /// Whether the agent is configured without a snapshot. Otherwise an empty `snapshot` stands for a new file.
+    pub lacks_snapshot: bool,
     /// Keys for encryption, if enabled.
     pub keyring: Option<Keyring>,
     /// The setting `rejoin_after_leave`.
     pub rejoins_after_leave: bool,
+    /// The setting `replay_on_join`, which also applies if a member finds the process before its join has succeeded.
+    pub replay: bool,
     /// Time that the clock of the process shows at its start. `None` for the time of the world.
     pub clock_origin: Option<Moment>,
 }
@@ -195,8 +199,12 @@ impl World {
         let mut process = Process::new(name.clone(), addr, self.now);
         process.snapshot = start.snapshot;
         process.keyring = start.keyring.map(SharedKeyring::new);
+        process.replay = start.replay;
         process.rejoins_after_leave = start.rejoins_after_leave;
         process.clock.origin = start.clock_origin.unwrap_or(self.now);
+        if process.snapshot.is_empty() && !start.lacks_snapshot {
+            process.snapshot = Line::Completeness(Completeness::Complete).to_bytes();
+        }
         let known = process.replay_snapshot();
         process.listener.resume(known.clocks());
         let settings = self.settings(&process, known);
@@ -297,6 +305,13 @@ impl World {
         self.processes[pid].listener.is_paused(length);
         self.calendar.enter(self.now + length, Event::Resumes(pid));
         self.tally.count("pauses");
+    }
+
+    /// Suspends the host of a process for some time. In contrast to a pause, its monotonic clock stands still.
+    pub(crate) fn suspend(&mut self, pid: Pid, length: Duration) {
+        self.pause(pid, length);
+        let clock = &mut self.processes[pid].clock;
+        *clock = clock.stopped_between(self.now, self.now + length);
     }
 
     /// Adds a fault on the links between some members for some time.

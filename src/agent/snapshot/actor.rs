@@ -1,16 +1,20 @@
 //! The thread `serf-snapshot`: writes changes to the file, and retries after disk errors.
 
 use super::disk::{SnapshotFile, is_disk_full};
-use super::padded_file::PaddedFile;
+use super::padded_file::{Extent, PaddedFile};
 use super::sender::SnapshotSender;
 use crate::channel::ParkedReceiver;
 use crate::model::Moment;
-use crate::node::snapshot::Omission;
 use crate::system::thread::{Actor, StopFlag};
 use crate::telemetry::{RateLimit, counters, metrics};
 use std::io;
 use std::time::Duration;
 
+/// Size by which the file may exceed twice the size of its state before it is compacted, in bytes. The manual allows
+/// 64 KiB, which leaves room for the write that causes the compaction.
+const SLACK_BYTES: u64 = 60 * 1024;
+/// Time after a write at which the state is measured again. The state can shrink although the file grows.
+const MEASUREMENT_DELAY: Duration = Duration::from_secs(5);
 /// Interval between attempts to rewrite the file after a disk error.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Minimum time between two log messages about disk errors (Serf's `snapshotErrorRecoveryInterval`).
@@ -24,13 +28,14 @@ pub(super) struct SnapshotActor {
     parked: ParkedReceiver<()>,
     /// Earliest time for the next attempt to replace the file.
     pub(super) retry_at: Moment,
+    /// Size of the encoded state when it was last measured, in bytes.
+    state_size: u64,
+    pub(super) measure_at: Moment,
     warning_limit: RateLimit<()>,
     /// Whether a disk error has been logged, and the recovery from it has not been logged yet.
     is_reported: bool,
     /// Whether a write has failed for lack of space since the file was last replaced.
     lacks_space: bool,
-    omission_limit: RateLimit<()>,
-    overwrite_error_limit: RateLimit<()>,
 }
 
 impl Actor for SnapshotActor {
@@ -73,16 +78,16 @@ impl SnapshotActor {
             changes,
             parked,
             retry_at: Moment::ZERO,
+            state_size: 0,
+            measure_at: Moment::NEVER,
             warning_limit: RateLimit::new(1, REPORT_INTERVAL),
             is_reported: false,
             lacks_space: false,
-            omission_limit: RateLimit::new(1, REPORT_INTERVAL),
-            overwrite_error_limit: RateLimit::new(1, REPORT_INTERVAL),
         }
     }
 
     pub(super) fn next_deadline(&self) -> Moment {
-        let next_update = self.changes.lock().next_deadline();
+        let next_update = self.changes.lock().next_deadline().min(self.measure_at);
         if self.file.needs_replacement() { next_update.min(self.retry_at) } else { next_update }
     }
 
@@ -94,6 +99,9 @@ impl SnapshotActor {
         }
         if self.file.is_open() && !lines.is_empty() {
             let start = self.changes.clock.now();
+            if self.file.size() > SLACK_BYTES {
+                self.measure_at = self.measure_at.min(start + MEASUREMENT_DELAY);
+            }
             match self.file.append(&lines) {
                 Ok(()) => metrics::SNAPSHOT_APPEND_TIME.record_time(self.changes.clock.now().since(start)),
                 // The attempt to replace the file reports a full disk.
@@ -101,18 +109,24 @@ impl SnapshotActor {
                 Err(e) => return self.handle_disk_error(&e),
             }
         }
-        metrics::SNAPSHOT_BYTES.set(usize::try_from(self.file.size().total()).unwrap_or(usize::MAX));
-        let num_members = self.changes.lock().state().num_members();
-        if self.file.needs_replacement() || self.file.is_compaction_due(num_members) {
+        if self.is_too_large() || self.file.needs_replacement() {
             self.replace_file();
         }
         // This cannot wait for the next attempt, because a handler may restart the agent.
-        if !self.file.is_open() && self.lacks_space {
-            match self.overwrite_file() {
-                Ok(omission) => self.report_omission(omission),
-                Err(e) => self.report_failed_overwrite(&e),
-            }
+        if self.lacks_space && (!self.file.is_open() || self.is_too_large()) {
+            self.overwrite_file();
         }
+        metrics::SNAPSHOT_BYTES.set(usize::try_from(self.file.size()).unwrap_or(usize::MAX));
+    }
+
+    /// Returns whether the file has to be compacted. The state is measured only now and then, because that encodes it.
+    fn is_too_large(&mut self) -> bool {
+        let exceeds = |state_size| self.file.size() > 2 * state_size + SLACK_BYTES;
+        if exceeds(self.state_size) || self.changes.clock.now() >= self.measure_at {
+            self.state_size = self.changes.lock().state().to_bytes().len() as u64;
+            self.measure_at = Moment::NEVER;
+        }
+        exceeds(self.state_size)
     }
 
     /// Replaces the file with a compacted one, unless an attempt has failed recently. Changes that arrive during the
@@ -122,7 +136,11 @@ impl SnapshotActor {
         if start < self.retry_at {
             return;
         }
-        let content = self.changes.lock().compacted_content(start);
+        let content = self.changes.lock().state_to_compact(start).to_bytes();
+        // Each attempt that runs out of space would wear out the flash memory, and fill the disk for a moment.
+        if self.lacks_space && self.file.lacks_room_for(content.len() as u64) {
+            return self.handle_disk_error(&rustix::io::Errno::NOSPC.into());
+        }
         match self.file.replace(&content) {
             Ok(()) => {
                 self.lacks_space = false;
@@ -136,41 +154,38 @@ impl SnapshotActor {
         }
     }
 
-    /// Writes as much of the state as fits in the blocks that the file already has. Like appended lines, the content
-    /// is not synced.
-    fn overwrite_file(&mut self) -> io::Result<Omission> {
-        let mut file = PaddedFile::open(self.file.path())?;
+    /// Writes the state into the blocks that the file already has. Like appended lines, the content is not synced.
+    fn overwrite_file(&mut self) {
         let now = self.changes.clock.now();
-        let content = self.changes.lock().in_place_content(file.capacity(), now);
-        let content = content.ok_or_else(|| io::Error::other("the file is too small"))?;
-        file.overwrite(&content.text)?;
-        self.file.continue_in_padding(file);
-        Ok(content.omission)
-    }
-
-    fn report_omission(&mut self, omission: Omission) {
-        let lost = match omission {
-            Omission::Nothing | Omission::MemberDetails | Omission::HandledEvents => return,
-            Omission::WaitingEvents => "the user events that wait for handlers",
-            Omission::SomeMembers => "some members and any user events that wait for handlers",
-        };
-        if let Some(permit) = self.omission_limit.allow((), "omitted", self.changes.clock.now()) {
-            log::warn!(
-                target: "serf",
-                "The disk is full, so the snapshot {} lacks {lost}. A restart would drop them{permit}",
-                self.file.path().display(),
-            );
-        }
-    }
-
-    fn report_failed_overwrite(&mut self, why: &io::Error) {
-        if let Some(permit) = self.overwrite_error_limit.allow((), "unwritable", self.changes.clock.now()) {
-            log::error!(
-                target: "serf",
-                "Failed to overwrite the snapshot {} in place: {why}. User events may run again after a restart. \
-                 Free some space on the disk{permit}",
-                self.file.path().display(),
-            );
+        // The state is copied, so that no other thread waits for the disk.
+        let state = self.changes.lock().state_to_compact(now).clone();
+        let written = PaddedFile::open(self.file.path()).and_then(|mut file| {
+            let extent = file.overwrite(&state)?;
+            self.file.continue_in_padding(file);
+            Ok(extent)
+        });
+        let path = self.file.path().display();
+        match written {
+            Ok(Extent::Everything) => {}
+            Ok(Extent::Minimum) => {
+                if let Some(permit) = self.warning_limit.allow((), "minimum", now) {
+                    log::warn!(
+                        target: "serf",
+                        "The disk is full, so the snapshot {path} has only addresses and clocks. A restart would drop \
+                         the failed and left members, and the user events that wait for handlers{permit}"
+                    );
+                }
+            }
+            Err(why) => {
+                if let Some(permit) = self.warning_limit.allow((), "overwrite", now) {
+                    log::error!(
+                        target: "serf",
+                        "Failed to overwrite the snapshot {path} in place: {why}. User events may run again after a \
+                         restart. Free some space on the disk{permit}"
+                    );
+                }
+                self.file.close();
+            }
         }
     }
 

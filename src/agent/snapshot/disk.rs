@@ -6,7 +6,7 @@
 
 use super::lock;
 use super::padded_file::PaddedFile;
-use crate::node::snapshot::{FileSize, ReplayedSnapshot, SnapshotReader};
+use crate::node::snapshot::{ReplayedSnapshot, SnapshotReader};
 use crate::system::{atomic_file, links};
 use crate::telemetry::counters;
 use rustix::fs::OFlags;
@@ -33,8 +33,10 @@ enum Writer {
 pub(super) struct SnapshotFile {
     path: PathBuf,
     writer: Writer,
-    size: FileSize,
-    compacted_size: FileSize,
+    /// Length of the file, in bytes.
+    size: u64,
+    /// Whether there was no file when the agent started.
+    is_new: bool,
     /// Lock on the snapshot, released on drop. `None` if the file system does not support locks.
     _lock: Option<File>,
 }
@@ -55,8 +57,8 @@ impl SnapshotFile {
         let mut snapshot = SnapshotFile {
             path: path.to_path_buf(),
             writer: Writer::Closed,
-            size: FileSize::default(),
-            compacted_size: FileSize::default(),
+            size: 0,
+            is_new: fs::symlink_metadata(path).is_err(),
             _lock: lock,
         };
         match fs::symlink_metadata(path) {
@@ -88,7 +90,7 @@ impl SnapshotFile {
             Writer::Appending(file) => replay_file(file, rejoin).map_err(with_context("read", &self.path))?,
             Writer::Closed | Writer::Padded(_) => SnapshotReader::new(rejoin).finish(),
         };
-        self.size = replayed.size;
+        self.size = replayed.length;
         if replayed.is_torn
             && let Writer::Appending(file) = &self.writer
             && let Err(e) = file.set_len(replayed.length)
@@ -122,19 +124,19 @@ impl SnapshotFile {
         self.writer = Writer::Closed;
     }
 
-    pub(crate) fn size(&self) -> FileSize {
+    pub(crate) fn size(&self) -> u64 {
         self.size
     }
 
-    pub(crate) fn is_compaction_due(&self, num_members: usize) -> bool {
-        self.size.is_compaction_due(self.compacted_size, num_members)
+    pub(crate) fn is_new(&self) -> bool {
+        self.is_new
     }
 
     /// Appends complete lines. After an error, the file has to be replaced before more lines can be appended.
     pub(crate) fn append(&mut self, lines: &[u8]) -> io::Result<()> {
         let appended = match &mut self.writer {
             Writer::Closed => Err(io::ErrorKind::BrokenPipe.into()),
-            Writer::Appending(file) => file.write_all(lines).map(|()| self.size.add_lines(lines)),
+            Writer::Appending(file) => file.write_all(lines).map(|()| self.size += lines.len() as u64),
             Writer::Padded(file) => file.append(lines),
         };
         if appended.is_err() {
@@ -148,9 +150,7 @@ impl SnapshotFile {
         match atomic_file::replace_and_open(&self.path, content) {
             Ok(file) => {
                 self.writer = Writer::Appending(file);
-                self.size = FileSize::default();
-                self.size.add_lines(content);
-                self.compacted_size = self.size;
+                self.size = content.len() as u64;
                 Ok(())
             }
             Err(e) => {
@@ -168,8 +168,15 @@ impl SnapshotFile {
         }
     }
 
+    /// Returns whether the file system reports fewer free bytes than this.
+    pub(crate) fn lacks_room_for(&self, bytes: u64) -> bool {
+        let stats = rustix::fs::statvfs(&self.path).ok().filter(|stats| stats.f_blocks > 0);
+        stats.is_some_and(|stats| stats.f_bfree.saturating_mul(stats.f_frsize) < bytes)
+    }
+
     /// Continues with a file that has been overwritten in place.
     pub(crate) fn continue_in_padding(&mut self, file: PaddedFile) {
+        self.size = file.length();
         self.writer = Writer::Padded(file);
     }
 
@@ -179,8 +186,7 @@ impl SnapshotFile {
         file.set_len(0)?;
         file.sync_all()?;
         self.writer = Writer::Appending(file);
-        self.size = FileSize::default();
-        self.compacted_size = self.size;
+        self.size = 0;
         Ok(())
     }
 

@@ -1,9 +1,13 @@
 //! A snapshot file on a full disk. The file is overwritten within the blocks that it already has.
 //!
-//! The file keeps its length, because another process could take any block that is freed. Comment lines fill the unused
-//! part, and new lines overwrite these comments.
+//! The file keeps some room beyond its content, because another process could take any block that is freed. Comment
+//! lines fill that room, and new lines overwrite these comments.
+//!
+//! A crash can leave the start of the new content in front of the rest of the old content, so that handled events are
+//! missing from both. The content therefore begins with a *guard*: a floor above all handled events, which is disabled
+//! when the content is complete.
 
-use crate::node::snapshot::DISABLED_GUARD;
+use crate::node::snapshot::{ClockKind, Line, SnapshotState};
 use crate::system::links;
 use rustix::fs::OFlags;
 use std::fs::File;
@@ -15,6 +19,18 @@ use std::path::Path;
 const PADDING_LINE_BYTES: usize = 128;
 /// Padding that always remains behind the content. Readers would warn about a line feed without the `#`.
 const MIN_PADDING: &[u8] = b"#\n";
+/// Maximum size of the padding, in bytes. The file gives all further space back to the other programs.
+const MAX_PADDING_BYTES: usize = 32 * 1024;
+/// Text that turns the guard into a comment without a meaning, if it is written at the start of the file.
+const DISABLED_GUARD: &[u8] = b"##";
+
+/// Part of the state that fits into the file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Extent {
+    Everything,
+    /// See [`SnapshotState::minimum`].
+    Minimum,
+}
 
 #[derive(Debug)]
 pub(super) struct PaddedFile {
@@ -33,25 +49,43 @@ impl PaddedFile {
     }
 
     /// Returns the maximum size of the content, in bytes.
-    pub(super) fn capacity(&self) -> usize {
+    fn capacity(&self) -> usize {
         self.length.saturating_sub(MIN_PADDING.len())
     }
 
-    pub(super) fn has_original_length(&self) -> bool {
-        self.file.metadata().is_ok_and(|metadata| metadata.len() == self.length as u64)
+    pub(super) fn length(&self) -> u64 {
+        self.length as u64
     }
 
-    /// Overwrites the whole file, and then disables the guard with which `content` begins. The content must not exceed
-    /// the capacity.
-    pub(super) fn overwrite(&mut self, content: &[u8]) -> io::Result<()> {
-        let mut text = content.to_vec();
+    pub(super) fn has_original_length(&self) -> bool {
+        self.file.metadata().is_ok_and(|metadata| metadata.len() == self.length())
+    }
+
+    /// Overwrites the whole file with the state, or with its minimum if the state does not fit.
+    pub(super) fn overwrite(&mut self, state: &SnapshotState) -> io::Result<Extent> {
+        // Readers recognize a snapshot by the clock, even if a crash has torn the lines after it.
+        let guard = Line::HandledBefore(state.floor_above_handled());
+        let mut text =
+            [guard.to_bytes(), Line::Clock(ClockKind::Query, state.clocks().query).to_bytes()].concat();
+        let room = self.capacity().saturating_sub(text.len());
+        let everything = state.to_bytes();
+        self.length = self.length.min(everything.len() + MAX_PADDING_BYTES);
+        let extent = if everything.len() <= room { Extent::Everything } else { Extent::Minimum };
+        text.extend(if extent == Extent::Everything { everything } else { state.minimum(room).to_bytes() });
+        let content_end = text.len();
+        if content_end > self.capacity() {
+            return Err(io::Error::other("the file is too small"));
+        }
         text.resize(self.length, b'#');
-        let padding = &mut text[content.len()..];
+        let padding = &mut text[content_end..];
         // The first byte is skipped, so that the first line of the padding is not empty.
         padding.iter_mut().skip(1).rev().step_by(PADDING_LINE_BYTES).for_each(|byte| *byte = b'\n');
         self.file.write_all_at(&text, 0)?;
-        self.content_end = content.len();
-        self.file.write_all_at(DISABLED_GUARD, 0)
+        self.file.set_len(self.length())?;
+        self.file.write_all_at(DISABLED_GUARD, 0)?;
+        // Lines after a minimum could state that its list of members is complete, so each change overwrites it again.
+        self.content_end = if extent == Extent::Everything { content_end } else { self.length };
+        Ok(extent)
     }
 
     /// Writes complete lines behind the content. Fails with `StorageFull` if the padding is too short.

@@ -1,9 +1,12 @@
 //! Tests of the snapshot thread with real files.
 
+use super::padded_file::{Extent, PaddedFile};
 use super::*;
 use crate::membership::{Config, Effects, Members, Profile, SelfDescription};
-use crate::model::{EventKey, LamportTime, MemberEvent, MemberEventKind, Moment, Status, Tags, Versions};
-use crate::node::snapshot::size::{MAX_COMMENT_GROWTH_BYTES, MIN_COMPACT_BYTES};
+use crate::model::{
+    EventKey, EventProgress, HandlerKey, LamportTime, MemberEvent, MemberEventKind, Moment, Status, Tags,
+    UserEvent, Versions,
+};
 use crate::node::snapshot::{ClockKind, Line};
 use crate::system::thread::{Actor, StopFlag};
 use crate::telemetry::counters;
@@ -213,6 +216,11 @@ fn leave_takes_effect_even_if_file_cannot_be_replaced() {
     assert_eq!(open(&path, false).last_alive_members(), []);
 }
 
+fn assert_is_small(path: &Path, sender: &SnapshotSender) {
+    let limit = 2 * sender.lock().state().to_bytes().len() + 64 * 1024;
+    assert!(fs::read(path).unwrap().len() < limit);
+}
+
 /// Records enough changes for a compaction every few calls, and writes them.
 fn record_many_changes(actor: &mut SnapshotActor, sender: &SnapshotSender) {
     (0..200).for_each(|host| sender.record_line(&Line::Alive(name("moving"), addr(host))));
@@ -228,7 +236,7 @@ fn lines_are_appended_if_compaction_fails() {
     (0..40).for_each(|_| record_many_changes(&mut actor, &sender));
     assert!(actor.file.is_open());
     run(actor, &sender);
-    assert!(fs::metadata(&path).unwrap().len() > MIN_COMPACT_BYTES);
+    assert!(fs::metadata(&path).unwrap().len() > 64 * 1024);
     assert_eq!(open(&path, false).last_alive_members(), [(name("moving"), addr(199))]);
 }
 
@@ -241,9 +249,7 @@ fn compaction_keeps_file_small_and_complete() {
         sender.record_line(&Line::Clock(ClockKind::Event, LamportTime(time)));
         sender.record_line(&Line::Alive(name(&time.to_string()), addr(1)));
         record_many_changes(&mut actor, &sender);
-        let text = fs::read_to_string(&path).unwrap();
-        let plain = text.split_inclusive('\n').filter(|line| !line.starts_with('#'));
-        assert!(plain.map(str::len).sum::<usize>() as u64 <= MIN_COMPACT_BYTES);
+        assert_is_small(&path, &sender);
     }
     run(actor, &sender);
     let reopened = open(&path, false);
@@ -260,20 +266,57 @@ fn compaction_keeps_file_small_and_complete() {
 }
 
 #[test]
-fn handled_events_cause_a_compaction_only_at_their_own_limit() {
+fn file_follows_a_state_that_grows_and_shrinks() {
     let scratch = Scratch::new();
     let path = scratch.snapshot();
     let (mut actor, sender) = actor(&path, false);
-    let mut largest = 0;
-    for batch in 0..200 {
-        for time in batch * 1000..(batch + 1) * 1000 {
-            sender.record_line(&Line::Handled(EventKey { ltime: LamportTime(time), hash: 0 }));
-        }
+    let progress = |ltime, handlers| {
+        let payload = vec![0; 9000];
+        let event =
+            UserEvent { ltime: LamportTime(ltime), name: "e".into(), payload, coalesce: false, stamp: None };
+        WaitingEvent { event, handlers }
+    };
+    for ltime in 1..100 {
+        sender.record_progress(vec![EventProgress::Queued(progress(ltime, vec![HandlerKey(1)]))]);
         actor.write_changes();
-        largest = largest.max(fs::metadata(&path).unwrap().len());
+        assert_is_small(&path, &sender);
     }
-    assert!(largest.abs_diff(MAX_COMMENT_GROWTH_BYTES) < 50_000, "{largest}");
-    assert!(fs::metadata(&path).unwrap().len() < largest);
+    sender.record_progress(
+        (1..100).map(|ltime| EventProgress::Dequeued(progress(ltime, Vec::new()))).collect(),
+    );
+    actor.write_changes();
+    assert!(actor.next_deadline() <= actor.measure_at && actor.measure_at < Moment::NEVER);
+    actor.measure_at = Moment::ZERO;
+    actor.write_changes();
+    assert_is_small(&path, &sender);
+}
+
+#[test]
+fn overwritten_file_gives_space_back_and_repeats_no_event_wherever_it_is_torn() {
+    let scratch = Scratch::new();
+    let path = scratch.snapshot();
+    let mut state = SnapshotState::new(false);
+    state.record_change(&Line::Cluster(Default::default()));
+    for time in 1..=20 {
+        state.record_change(&Line::Handled(EventKey { ltime: LamportTime(time), hash: 0 }));
+    }
+    for (lines, extent, floor) in [(10_000, Extent::Everything, 0), (20, Extent::Minimum, 21)] {
+        let old = b"query-clock: 0\n".repeat(lines);
+        fs::write(&path, &old).unwrap();
+        let mut file = PaddedFile::open(&path).unwrap();
+        assert_eq!(file.overwrite(&state).unwrap(), extent);
+        assert_eq!(file.append(b"clock: 1\n").is_ok(), extent == Extent::Everything);
+        let mut new = fs::read(&path).unwrap();
+        assert!(new.len() < 64 * 1024);
+        assert_eq!(open(&path, false).event_memory().handled.floor(), LamportTime(floor));
+
+        // The guard is active until the end. A disk writes whole sectors, so a crash does not cut the first lines.
+        new[..2].copy_from_slice(b"# ");
+        for cut in 64..300 {
+            fs::write(&path, [&new[..cut], &old[cut..300]].concat()).unwrap();
+            assert!(open(&path, false).event_memory().handled.floor() > LamportTime(20), "{cut}");
+        }
+    }
 }
 
 #[test]
@@ -366,4 +409,11 @@ fn second_agent_is_rejected_with_name_of_lock_owner() {
 #[test]
 fn dev_null_disables_snapshot() {
     assert!(Snapshot::open(Path::new("/dev/null"), false, "me").unwrap().is_none());
+}
+
+#[test]
+fn room_for_a_new_file_is_known_before_it_is_written() {
+    let scratch = Scratch::new();
+    let Snapshot { file, .. } = open(&scratch.snapshot(), false);
+    assert!(!file.lacks_room_for(1) && file.lacks_room_for(u64::MAX));
 }

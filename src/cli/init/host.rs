@@ -12,7 +12,7 @@ use crate::rpc::record::{AgentInfo, MemberInfo, MembersFilteredCall};
 use crate::rpc::{Client, ClientConfig, ClientError};
 use crate::system::links;
 use crate::system::service::{self, CONFIG_FOLDER};
-use crate::wire::departures::Fate;
+use crate::wire::departures::{Departure, Fate};
 use crate::wire::seal::Keyring;
 use std::fs;
 use std::net::{SocketAddr, UdpSocket};
@@ -184,6 +184,11 @@ impl PeerHistory {
                     let node = &dated.departure.node;
                     pruned.extend(peers.iter().filter(|(name, _)| name == node).map(|(_, addr)| *addr));
                     peers.retain(|(name, _)| name != node);
+                }
+                // A compacted snapshot has no other line for a failed or left member.
+                Ok(Some(Line::Departed(dated))) => {
+                    let Departure { node, fate, .. } = dated.departure;
+                    peers.extend(fate.last_known().map(|member| (node, member.addr)));
                 }
                 _ => {}
             }

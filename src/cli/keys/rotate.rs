@@ -59,7 +59,7 @@ const UNFINISHED: &str =
 const GAVE_WAY: &str = "another change of the key is in progress, so this one has stopped without removing a key. If \
                         the other one does not finish, repeat the command.";
 pub(super) const LOST_MEMBERS: &str =
-    "a recent restart, upgrade or new key may have removed stopped hosts from the list of members";
+    "this agent cannot tell whether its list of members has all stopped hosts";
 /// Advice on members that are not running.
 const ABSENCE_ADVICE: &str = "Start the agents that are not running. Remove a host that will not return with \
                               'serf force-leave -prune NAME'.";

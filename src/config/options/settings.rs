@@ -42,7 +42,7 @@ const MAX_USER_EVENT_SIZE: i64 = 9 * 1024;
 /// Maximum value of `query_size_limit`, in bytes. Larger messages do not fit into a datagram.
 const MAX_QUERY_SIZE: i64 = 64 * 1024;
 /// Default time after which members that have left or failed are removed from the member list. Stale messages about a
-/// removed member are still recognized after that (`membership/reaped_members.rs`), even if the timeout is short.
+/// removed member are still recognized after that (`membership/removed_members.rs`), even if the timeout is short.
 const DEFAULT_TOMBSTONE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 pub(crate) const CHECK_CONFIG: Flag<bool> = option(

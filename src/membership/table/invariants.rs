@@ -13,17 +13,9 @@ impl Members {
         let mut index = Index::default();
         self.rows().for_each(|row| index.update(&row.name, None, Some(IndexedRow::from_row(row))));
         assert!(index == self.index, "the index does not agree with the rows: {:#?}, {index:#?}", self.index);
-        let [reaped, ..] = self.reaped_members.entry_counts();
-        assert!(self.num_failed() + self.num_left() + reaped <= MAX_TOMBSTONES, "too many tombstones");
-        self.reaped_members.check_invariants(|name| self.row(name).is_some());
+        assert!(self.num_tombstones() <= MAX_TOMBSTONES, "too many tombstones");
+        self.removed.check_invariants(|name| self.row(name));
         assert!(self.name_reclaims.len() <= MAX_CLAIMS, "too many claims");
-        self.prunes.check_invariants();
-        for (name, ()) in self.prunes.iter() {
-            assert!(*name != self.me && self.row(name).is_some(), "{name} is to be pruned in vain");
-        }
-        self.removals.check_invariants();
-        assert!(self.removals.len() <= MAX_TOMBSTONES, "too many removals");
-        assert!(self.removals.iter().all(|(name, _)| self.row(name).is_none()), "a removed member is listed");
         assert!(self.rows().all(|row| !row.is_secondhand || !row.is_active()), "an active row is secondhand");
         let me = self.local_row();
         match self.local_status {

@@ -5,7 +5,6 @@ use super::{MAX_NAMES_AND_TAGS_BYTES, MAX_TOMBSTONES, Members};
 use crate::membership::effects::Effects;
 use crate::membership::row::{Row, State};
 use crate::membership::suspicion::Suspicion;
-use crate::membership::unlisted::RemovalCause;
 use crate::model::{Moment, NodeName};
 use std::time::Duration;
 
@@ -21,10 +20,10 @@ impl Members {
             self.index.suspects.first().map(|(due, _)| *due),
             self.oldest_peer_entry(&self.index.failed).map(|(since, _)| *since + config.reconnect_timeout),
             self.oldest_peer_entry(&self.index.left).map(|(since, _)| *since + config.tombstone_timeout),
-            Some(self.prunes.earliest_time()),
+            Some(self.removed.pending.earliest_time()),
             Some(self.name_reclaims.next_deadline()),
             self.deferred_incarnation_raise.map(|(at, _)| at),
-            self.set_alive_at,
+            self.rejoin_time(),
             self.restoration_deadline(),
         ];
         deadlines.into_iter().flatten().min().unwrap_or(Moment::NEVER)
@@ -43,8 +42,8 @@ impl Members {
             self.handle_suspicion_timer(&name, now, effects);
         }
         for _ in 0..MAX_PER_TICK {
-            let Some(name) = self.prunes.next_due(now).cloned() else { break };
-            self.handle_prune_timer(&name, now, effects);
+            let Some(name) = self.removed.pending.next_due(now).cloned() else { break };
+            self.apply_removal(&name, now, effects);
         }
         self.process_name_reclaims(now, effects);
         self.raise_incarnation_if_due(now, effects);
@@ -104,17 +103,10 @@ impl Members {
             if is_failed {
                 self.record_reaped_failure(&name, since);
             }
-            if let Some(row) = self.remove_member(&name, effects) {
-                self.record_removal(&name, row.status_ltime, RemovalCause::Reaped, now, effects);
-                if !row.is_secondhand {
-                    self.reaped_members.insert_reaped(row);
-                }
-            }
+            self.reap_member(&name, since, now, effects);
         }
-        self.forget_old_removals(MAX_PER_TICK, now, effects);
-        let reaped = self.config.reaped_retention(self.num_active());
-        let others = self.config.recent_intent_timeout;
-        self.reaped_members.remove_expired(reaped, others, MAX_PER_TICK, now);
+        self.removed.tombstones.remove_due(MAX_PER_TICK, now);
+        self.removed.intents.remove_due(MAX_PER_TICK, now);
         self.enforce_tombstone_limit(now, effects);
     }
 
@@ -136,7 +128,7 @@ impl Members {
         let oldest = || sets.iter().filter_map(|set| self.oldest_peer_entry(set)).min();
         let Some((_, name)) = unproven.min().or_else(oldest).cloned() else { return false };
         self.remove_member(&name, effects);
-        self.reaped_members.record_eviction(now);
+        self.removed.record_eviction(now);
         true
     }
 
@@ -156,19 +148,22 @@ impl Members {
         true
     }
 
+    /// Returns the number of failed and left members, including the recently removed ones.
+    pub(super) fn num_tombstones(&self) -> usize {
+        self.num_failed() + self.num_left() + self.removed.tombstones.len()
+    }
+
     /// Returns whether the row of a failed or left member fits into the table without an eviction.
     pub(in crate::membership) fn has_room_for_tombstone(&self, row: &Row) -> bool {
-        let [reaped, ..] = self.reaped_members.entry_counts();
         let added = usize::from(self.row(&row.name).is_none());
-        self.num_failed() + self.num_left() + reaped + added <= MAX_TOMBSTONES
+        self.num_tombstones() + added <= MAX_TOMBSTONES
             && self.index.text_size + row.name_and_tags_size() <= MAX_NAMES_AND_TAGS_BYTES
     }
 
-    /// Removes tombstones beyond [`MAX_TOMBSTONES`], beginning with members that are already reaped.
+    /// Removes tombstones beyond [`MAX_TOMBSTONES`], beginning with members that are already removed.
     pub(in crate::membership) fn enforce_tombstone_limit(&mut self, now: Moment, effects: &mut Effects) {
-        let [reaped, ..] = self.reaped_members.entry_counts();
-        for _ in MAX_TOMBSTONES..self.num_failed() + self.num_left() + reaped {
-            if !self.reaped_members.forget_oldest_reaped() && !self.evict_tombstone(now, effects) {
+        for _ in MAX_TOMBSTONES..self.num_tombstones() {
+            if self.removed.tombstones.pop_earliest().is_none() && !self.evict_tombstone(now, effects) {
                 return;
             }
         }

@@ -157,8 +157,7 @@ impl Members {
     /// Returns the number of stored intents about unknown members.
     #[cfg(feature = "internals")]
     pub fn num_recent_intents(&self) -> usize {
-        let [.., intents] = self.reaped_members.entry_counts();
-        intents
+        self.removed.intents.len()
     }
 
     /// Returns the total number of entries in the containers of the table, to detect unlimited growth. Claims to member
@@ -166,16 +165,13 @@ impl Members {
     #[cfg(feature = "internals")]
     pub fn num_stored_entries(&self) -> usize {
         let rows = self.rows.len() + self.index.suspects.len() + self.num_failed() + self.num_left();
-        let remembered: usize = self.reaped_members.entry_counts().iter().sum();
-        rows + self.prunes.len() + remembered
+        rows + self.removed.pending.len() + self.removed.tombstones.len() + self.removed.intents.len()
     }
 
-    /// Returns the number of reaped and pruned members that are remembered, so that outdated messages do not add them
-    /// again.
+    /// Returns the number of reaped and pruned members whose tombstones still hold back outdated messages.
     #[cfg(feature = "internals")]
     pub fn num_reaped_and_pruned(&self) -> usize {
-        let [reaped, pruned, _] = self.reaped_members.entry_counts();
-        reaped + pruned
+        self.removed.tombstones.len()
     }
 
     /// Returns the digest of all active members that is sent in acks. Equal digests mean that two members have the same

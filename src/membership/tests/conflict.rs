@@ -268,3 +268,18 @@ fn ipv4_mapped_address_is_equal_but_keeps_its_notation() {
     b.alive_at("me", 2, mapped("me"));
     is_said(&mut b, "me", 3, mapped("me"));
 }
+
+#[test]
+fn agent_announces_no_leave_until_a_member_has_probed_it_after_a_conflict() {
+    for is_probed in [false, true] {
+        let mut me = TestMember::with(&["a"]);
+        me.receive_message(Message::from(Alive { addr: addr("elsewhere"), ..alive("me", 1) }));
+        if is_probed {
+            me.members.record_ping(&name("a"));
+        }
+        me.clear_effects();
+        me.apply_rule(|members, _, effects| members.begin_leave(effects));
+        me.apply_rule(|members, now, effects| members.finish_leave(now, effects));
+        assert_eq!((me.status("me"), me.take_broadcasts().len()), ("left", if is_probed { 2 } else { 0 }));
+    }
+}

@@ -3,7 +3,7 @@
 use super::*;
 use crate::membership::restoration::RESTORATION_TIMEOUT;
 use crate::membership::table::MAX_TOMBSTONES;
-use crate::membership::{ActiveMember, ListLoss};
+use crate::membership::{ActiveMember, Completeness};
 use crate::model::{Standing, Status};
 use crate::wire::departures::{Departure, DeparturePage, DepartureRequest, Fate, LastKnown};
 
@@ -50,12 +50,53 @@ fn secondhand_row_is_not_sent_and_yields_to_any_alive_message() {
 }
 
 #[test]
-fn departure_changes_nothing_that_was_witnessed() {
+fn only_a_prune_changes_what_was_witnessed() {
     let mut me = TestMember::with(&["a", "b"]);
     me.dead("b", 1, "me");
     for node in ["a", "b", "me"] {
-        assert!(!learn(&mut me, departure(node, 9, |_| Fate::Pruned), S(0)), "{node}");
+        assert!(!learn(&mut me, departure(node, 9, |_| Fate::Reaped), DAY), "{node}");
+        assert!(!learn(&mut me, departure(node, 9, Fate::Left), S(0)), "{node}");
+        assert_eq!(learn(&mut me, departure(node, 9, |_| Fate::Pruned), DAY * 100), node != "me");
     }
+    assert_eq!(status(&me, "b"), Some(Status::Left), "the prune may be forged");
+    me.advance_table(S(6));
+    assert_eq!([status(&me, "a"), status(&me, "b")], [Some(Status::Alive), None]);
+}
+
+#[test]
+fn missed_prune_is_broadcast_only_for_a_member_that_has_stopped() {
+    let mut me = TestMember::with(&["a", "b"]);
+    me.dead("b", 1, "me");
+    me.clear_effects();
+    for node in ["a", "b", "unknown"] {
+        me.members.merge_departure(departure(node, 9, |_| Fate::Pruned), S(60), me.now, &mut me.effects);
+    }
+    assert_eq!(me.take_broadcasts(), ["prune b 9"]);
+}
+
+#[test]
+fn reap_is_remembered_for_good_unless_the_agent_is_alone_and_is_never_passed_on() {
+    for (others, is_remembered) in [(&["b"][..], true), (&[], false)] {
+        let mut me = TestMember::with(others);
+        learn(&mut me, departure("a", 3, Fate::Failed), DAY - S(1));
+        me.advance_table(DAY * 100);
+        assert_eq!((status(&me, "a"), first_page(&me).departures), (None, Vec::new()));
+        assert_eq!(learn(&mut me, departure("a", 3, Fate::Left), S(1)), !is_remembered);
+        assert!(learn(&mut me, departure("a", 4, Fate::Failed), S(1)), "the member has joined again");
+    }
+}
+
+#[test]
+fn oldest_removal_is_displaced_and_does_not_return() {
+    let mut me = TestMember::alone();
+    let mut prune = |number: usize| {
+        let departure = departure(&format!("m{number}"), 1, |_| Fate::Pruned);
+        me.members.merge_departure(departure, DAY - S(number as u64), me.now, &mut Effects::default())
+    };
+    assert!((0..=MAX_REMOVALS).all(&mut prune));
+    assert!(!prune(0));
+    assert!(learn(&mut me, departure("m0", 1, Fate::Failed), S(0)));
+    assert!(!learn(&mut me, departure("m1", 1, Fate::Failed), S(0)));
 }
 
 #[test]
@@ -94,6 +135,7 @@ fn reaped_member_returns_neither_by_a_sync_nor_by_a_younger_departure() {
     assert!(!learn(&mut me, departure("a", 3, Fate::Failed), DAY));
     assert_eq!(status(&me, "a"), None);
     assert!(learn(&mut me, departure("a", 3, Fate::Failed), DAY - S(5)));
+    me.alive("b", 1);
     me.advance_table(S(6));
     assert!(!learn(&mut me, departure("a", 3, Fate::Failed), S(60)));
     assert_eq!(status(&me, "a"), None);
@@ -125,10 +167,12 @@ fn pages_transfer_a_full_table_and_keep_its_limit() {
 /// Returns a member whose snapshot lists `a` as active and `b` as failed a minute before the stop.
 fn restored(standing: Standing, stopped_at: impl FnOnce(Duration) -> Duration) -> TestMember {
     let mut me = TestMember::alone();
-    let date = stopped_at(me.members.date(me.now));
+    let date = stopped_at(me.members.system_time(me.now));
     let departed = vec![DatedDeparture { departure: departure("b", 1, Fate::Failed), date: date - S(60) }];
-    let active = ActiveMember { member: last_known("a"), ltime: LamportTime(5) };
-    let previous = PreviousMembers { active: [(name("a"), active)].into(), departed, date, loss: None };
+    let member = LastKnown { incarnation: Incarnation::default(), ..last_known("a") };
+    let active = [(name("a"), ActiveMember { member, ltime: LamportTime(5) })].into();
+    let previous =
+        PreviousMembers { active, departed, date: Some(date), completeness: Completeness::Complete };
     let mut effects = Effects::default();
     me.members.restore(previous, standing, me.now, &mut effects);
     me.members.tick(me.now, &mut effects);
@@ -137,25 +181,41 @@ fn restored(standing: Standing, stopped_at: impl FnOnce(Duration) -> Duration) -
 }
 
 #[test]
-fn ages_continue_across_a_restart_even_if_the_wall_clock_is_behind() {
+fn ages_continue_across_a_restart_whatever_the_wall_clock_shows() {
     let ages = |mut me: TestMember| {
         assert_eq!((me.members.is_restoring(), status(&me, "a")), (true, None));
         me.advance_table(RESTORATION_TIMEOUT);
         assert!(!me.members.is_restoring());
         me.members.failed_rows().map(|row| me.now.since(row.state_since).as_secs()).collect::<Vec<_>>()
     };
-    assert_eq!(ages(restored(Standing::Resumed, |today| today - S(3600))), [3662, 3602]);
+    assert_eq!(ages(restored(Standing::Resumed, |today| today - DAY * 3)), [62, 2]);
     assert_eq!(ages(restored(Standing::Resumed, |today| today + DAY)), [62, 2]);
 }
 
 #[test]
-fn nothing_is_restored_after_a_move_or_after_the_timeouts_but_commands_wait_for_the_rejoin() {
-    let moved = restored(Standing::Alone, |today| today);
-    let expired = restored(Standing::Resumed, |today| today - DAY);
-    for (me, is_loss) in [(moved, true), (expired, false)] {
-        assert_eq!((me.members.len(), me.members.is_restoring()), (1, true));
-        assert_eq!(me.members.recent_loss(me.now).is_some(), is_loss);
+fn restored_members_age_by_the_absence_and_expire_without_a_removal() {
+    for (absence, age) in [(S(100), Some(S(160))), (DAY - S(60), None), (DAY, None)] {
+        let mut me = restored(Standing::Resumed, |today| today);
+        me.members.catch_up(absence, me.now, &mut Effects::default());
+        assert_eq!(me.members.row(name("b")).map(|row| me.now.since(row.state_since)), age);
+        assert_eq!(me.members.completeness(me.now) == Completeness::Complete, absence < DAY);
+        assert_eq!(learn(&mut me, departure("b", 1, Fate::Failed), S(1)), age.is_none());
     }
+}
+
+#[test]
+fn assumed_failure_does_not_age_by_the_absence() {
+    let mut me = restored(Standing::Resumed, |today| today);
+    me.advance_table(RESTORATION_TIMEOUT);
+    me.members.catch_up(DAY - S(1), me.now, &mut Effects::default());
+    assert_eq!(me.members.row(name("a")).map(|row| me.now.since(row.state_since)), Some(RESTORATION_TIMEOUT));
+}
+
+#[test]
+fn nothing_is_restored_after_a_move_but_commands_wait_for_the_rejoin() {
+    let me = restored(Standing::Alone, |today| today);
+    assert_eq!((me.members.len(), me.members.is_restoring()), (1, true));
+    assert_ne!(me.members.completeness(me.now), Completeness::Complete);
 }
 
 /// Returns the response to a member that knows no departures.
@@ -171,28 +231,36 @@ fn first_page(me: &TestMember) -> DeparturePage {
 }
 
 #[test]
-fn only_an_agent_without_a_list_takes_over_the_loss_of_another_one() {
-    let age = first_page(&restored(Standing::Alone, |today| today)).loss_age_ms.map(Duration::from_millis);
-    for (mut me, expected) in
-        [(TestMember::alone(), true), (restored(Standing::Resumed, |today| today), false)]
-    {
-        me.members.inherit_loss(age, me.now, &mut Effects::default());
-        assert_eq!(me.members.recent_loss(me.now).is_some(), expected);
-    }
+fn copy_of_a_list_is_incomplete_while_members_are_awaited() {
+    let mut me = restored(Standing::Resumed, |today| today);
+    assert!(first_page(&me).loss_age_ms.is_some());
+    me.advance_table(RESTORATION_TIMEOUT);
+    assert_eq!(first_page(&me).loss_age_ms, None);
 }
 
 #[test]
-fn prune_does_not_hide_the_failure_of_a_member_that_was_reconnected_after_it() {
-    let prune = departure("a", 9, |_| Fate::Pruned);
-    let mut witness = TestMember::alone();
-    learn(&mut witness, prune.clone(), S(60));
-    witness.members.handle_alive(&alive("a", 2), witness.now, &mut Effects::default());
-    witness.dead("a", 2, "me");
-    let failure = first_page(&witness).departures.remove(0).departure;
-    let mut restarted = TestMember::alone();
-    learn(&mut restarted, failure, S(1));
-    learn(&mut restarted, prune, S(60));
-    assert_eq!(status(&restarted, "a"), Some(Status::Failed));
+fn only_an_ack_or_a_newer_join_ends_a_removal() {
+    let proofs: [(fn(&mut TestMember), _); 4] = [
+        (|_| (), None),
+        (|me| me.join("a", 9), None),
+        (|me| me.join("a", 10), Some(Status::Failed)),
+        (|me| me.members.confirm_return(&name("a"), me.now, &mut me.effects), Some(Status::Failed)),
+    ];
+    for (prove, expected) in proofs {
+        let prune = departure("a", 9, |_| Fate::Pruned);
+        let mut witness = TestMember::alone();
+        learn(&mut witness, prune.clone(), S(60));
+        witness.alive("a", 2);
+        prove(&mut witness);
+        witness.dead("a", 2, "me");
+        witness.advance_table(S(6));
+        assert_eq!(status(&witness, "a"), expected);
+
+        let mut restarted = TestMember::alone();
+        learn(&mut restarted, first_page(&witness).departures.remove(0).departure, S(1));
+        learn(&mut restarted, prune, S(60));
+        assert_eq!(status(&restarted, "a"), expected);
+    }
 }
 
 #[test]
@@ -219,10 +287,18 @@ fn leave_or_prune_before_the_last_return_does_not_hide_a_failure() {
 }
 
 #[test]
-fn loss_of_the_list_counts_for_as_long_as_members_stay_listed() {
+fn list_is_complete_once_it_was_kept_for_as_long_as_members_stay_listed() {
+    let mut first = TestMember::alone();
+    first.members.restore(PreviousMembers::default(), Standing::Alone, first.now, &mut Effects::default());
+    first.now += DAY / 2;
+    let date = Some(first.members.date(first.now));
+    let previous = PreviousMembers {
+        date,
+        completeness: first.members.completeness(first.now),
+        ..PreviousMembers::default()
+    };
     let mut me = TestMember::alone();
-    let previous = PreviousMembers { loss: Some(ListLoss::Undated), ..PreviousMembers::default() };
-    me.members.restore(previous, Standing::Alone, me.now, &mut Effects::default());
-    assert_eq!(me.members.recent_loss(me.now + DAY / 2), Some(ListLoss::At(me.members.date(me.now))));
-    assert_eq!(me.members.recent_loss(me.now + DAY), None);
+    me.members.restore(previous, Standing::Resumed, me.now, &mut Effects::default());
+    assert_ne!(me.members.completeness(me.now + (DAY / 2 - S(1))), Completeness::Complete);
+    assert_eq!(me.members.completeness(me.now + DAY / 2), Completeness::Complete);
 }

@@ -120,7 +120,7 @@ fn intents_about_unknown_members_are_limited_and_expire() {
 }
 
 #[test]
-fn pruned_members_are_limited_and_expire() {
+fn tombstones_of_pruned_members_are_limited_and_expire() {
     let mut b = TestMember::alone();
     let who = |i| format!("n{}", MAX_INTENTS + 2 - i);
     for some in [0..100, 100..MAX_INTENTS + 2] {
@@ -146,7 +146,7 @@ fn pruned_members_are_limited_and_expire() {
     for _ in 0..MAX_INTENTS / 256 {
         b.advance_table(S(1));
     }
-    assert_eq!(b.members.reaped_members.entry_counts()[1], 0);
+    assert_eq!((b.members.num_reaped_and_pruned(), b.members.removed.removals.len()), (0, MAX_REMOVALS));
 }
 
 // ---- rejected messages -----------------------------------------------------------------

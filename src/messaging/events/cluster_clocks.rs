@@ -61,6 +61,8 @@ pub struct Meeting {
     pub has_new_clock: bool,
     /// Whether this member has received a clock that is older than all of its own.
     pub has_changed_cluster: bool,
+    /// Time by which a common clock was behind. After a restart, the cluster has run that long without this member.
+    pub lag: Duration,
 }
 
 /// Clocks of this member's cluster.
@@ -236,7 +238,9 @@ impl ClusterClocks {
         // If the other member still uses a clock that has reached its maximum age here, this member was lied to.
         let is_in_use = |clock: &Clock| readings.iter().any(|reading| reading.cluster == clock.id());
         self.given_up.retain(|clock| clock.time(now) <= MAX_AGE || !is_in_use(clock));
+        let mut lag = Duration::ZERO;
         for reading in &readings {
+            lag = lag.max(self.find(reading.cluster).map_or(lag, |own| reading.time.since(own.time(now))));
             self.witness(Stamp { cluster: reading.cluster, time: reading.time }, now);
         }
         let before = self.current.clone();
@@ -272,7 +276,7 @@ impl ClusterClocks {
         let has_new_clock = self.current.iter().any(is_new);
         self.has_changed |= has_new_clock || self.standing < Standing::Resumed;
         self.standing = Standing::Connected;
-        Meeting { had_common_clock: fellowship.is_some(), has_new_clock, has_changed_cluster }
+        Meeting { had_common_clock: fellowship.is_some(), has_new_clock, has_changed_cluster, lag }
     }
 
     /// Records that another member has a running clock, if this member has that clock too.

@@ -99,7 +99,7 @@ fn describe(output: &EventOutput) -> Vec<String> {
     let lines = output
         .snapshot_lines
         .iter()
-        .filter(|line| !matches!(line, Line::Date(_)))
+        .filter(|line| !matches!(line, Line::Date(_) | Line::Completeness(_)))
         .map(|line| format!("keep {}", decode_utf8_lossy(&line.to_bytes()).trim_end()));
     let inputs = output.datagram_inputs.iter().map(|input| match input {
         DatagramInput::Broadcast(Message::Serf(SerfMessage::UserEvent(event))) => {

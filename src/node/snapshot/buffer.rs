@@ -1,13 +1,13 @@
 //! Changes that wait to be written to the snapshot file.
 
-use super::in_place::InPlaceContent;
 use super::line::{ClockKind, Clocks, Line};
 use super::state::SnapshotState;
 use super::waiting::Refusal;
 use super::waiting_changes::UnwrittenChanges;
 use crate::messaging::events::event_memory::{Belonging, ClusterRecord, HandledEvents};
-use crate::model::{EventProgress, LamportTime, Moment};
+use crate::model::{EventProgress, LamportTime, Moment, NodeName};
 use crate::telemetry::{RateLimit, counters};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Delay after a change until the Lamport clock for joins and leaves is read again. A join or leave intent can advance
@@ -19,9 +19,11 @@ pub const UPDATE_DELAY: Duration = Duration::from_millis(200);
 const MAX_WAITING_BYTES: usize = 64 * 1024;
 /// Interval after which the time of the cluster is written again, if other lines are written anyway.
 const CLUSTER_REFRESH_INTERVAL: Duration = Duration::from_secs(60);
-/// Maximum interval between two date lines. After a power failure, the last one dates the failures of the members that
-/// do not return.
+/// Maximum interval between two date lines. After a power failure, the ages of failed and left members continue from
+/// the last one.
 const DATE_INTERVAL: Duration = Duration::from_secs(3600);
+/// Minimum interval between two writes of changed tags. A tag can change far more often than flash memory tolerates.
+const TAGS_INTERVAL: Duration = Duration::from_secs(60);
 /// Minimum interval between two warnings about events for which there is no room.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -45,6 +47,10 @@ pub struct SnapshotBuffer {
     state: SnapshotState,
     /// Unwritten lines that record member changes.
     lines: Vec<u8>,
+    /// Members whose new tags have not been written.
+    retagged: BTreeSet<NodeName>,
+    /// Time from which new tags are written.
+    tags_due: Moment,
     /// Lamport times that were last written to the file. The clocks can advance hundreds of times per second, so only
     /// their latest values are written.
     written_clocks: Clocks,
@@ -56,7 +62,7 @@ pub struct SnapshotBuffer {
     /// Latest record of the cluster, and the time at which it arrived. `None` until the first one arrives.
     reported_cluster: Option<(ClusterRecord, Moment)>,
     cluster_write: ClusterWrite,
-    /// Latest reported Unix time, and the time at which it arrived. `None` until the first one arrives.
+    /// Latest reported date, and the time at which it arrived. `None` until the first one arrives.
     reported_date: Option<(Duration, Moment)>,
     /// Time from which the date is written even if no member has changed.
     date_due: Moment,
@@ -74,6 +80,8 @@ impl SnapshotBuffer {
             written_clocks: state.clocks(),
             state,
             lines: Vec::new(),
+            retagged: BTreeSet::new(),
+            tags_due: Moment::ZERO,
             unwritten_events: HandledEvents::default(),
             // The floor may have been derived from the clock of an older program, so it is written again.
             written_floor: LamportTime::ZERO,
@@ -95,7 +103,8 @@ impl SnapshotBuffer {
 
     /// Returns when [`SnapshotBuffer::update_clock`] and [`SnapshotBuffer::take_lines`] have to be called next.
     pub fn next_deadline(&self) -> Moment {
-        self.update_at.min(self.date_due)
+        let tags_due = if self.retagged.is_empty() { Moment::NEVER } else { self.tags_due };
+        self.update_at.min(self.date_due).min(tags_due)
     }
 
     /// Records a change. `time` is the current value of the Lamport clock for joins and leaves.
@@ -107,6 +116,7 @@ impl SnapshotBuffer {
         if self.state.has_left_permanently() {
             return;
         }
+        let changes_only_tags = self.state.members.changes_only_tags(line);
         let has_changed = self.state.record_change(line);
         match line {
             Line::Cluster(record) => {
@@ -118,11 +128,12 @@ impl SnapshotBuffer {
                 self.date_due = self.date_due.min(now + DATE_INTERVAL);
             }
             _ if !has_changed => {}
+            Line::Active(name, ..) if changes_only_tags => drop(self.retagged.insert(name.clone())),
             Line::Alive(..)
             | Line::Active(..)
             | Line::NotAlive(_)
             | Line::Departed(_)
-            | Line::Forgot(_)
+            | Line::Completeness(_)
             | Line::Unlisted(_) => self.lines.extend(line.to_bytes()),
             Line::Handled(key) => drop(self.unwritten_events.insert(*key)),
             Line::Leave => self.cluster_write = ClusterWrite::Required,
@@ -177,9 +188,10 @@ impl SnapshotBuffer {
     }
 
     /// Records that the process stops, so that the next [`SnapshotBuffer::take_lines`] returns the final time of the
-    /// cluster and the date.
+    /// cluster, the date and all tags.
     pub fn record_stop(&mut self) {
         self.date_due = Moment::ZERO;
+        self.tags_due = Moment::ZERO;
         if matches!(self.cluster_write, ClusterWrite::WithLinesFrom(_)) && !self.state.has_left_permanently()
         {
             self.cluster_write = ClusterWrite::AtStop;
@@ -191,6 +203,7 @@ impl SnapshotBuffer {
     /// A crash can cut the text off anywhere. The order of the lines ensures that `event-clock` is never ahead of the
     /// memory even then, and that a waiting event is stored before it counts as handled.
     pub fn take_lines(&mut self, now: Moment) -> Vec<u8> {
+        self.append_tags_if_due(now);
         self.append_date_if_due(now);
         let clocks = self.state.clocks();
         let written = std::mem::replace(&mut self.written_clocks, clocks);
@@ -232,6 +245,18 @@ impl SnapshotBuffer {
             text.extend(Line::Leave.to_bytes());
         }
         text
+    }
+
+    /// Adds the latest tags of the members to the unwritten lines, unless other tags were written a short time ago.
+    fn append_tags_if_due(&mut self, now: Moment) {
+        if !self.retagged.is_empty() && now >= self.tags_due {
+            self.tags_due = now + TAGS_INTERVAL;
+            for name in std::mem::take(&mut self.retagged) {
+                let line =
+                    self.state.members.alive_line(&name).filter(|line| matches!(line, Line::Active(..)));
+                self.lines.extend(line.iter().flat_map(Line::to_bytes));
+            }
+        }
     }
 
     /// Adds the date to the unwritten lines if members have changed, or if it is due anyway.
@@ -288,18 +313,11 @@ impl SnapshotBuffer {
         }
     }
 
-    /// Returns the content of a new file with only the current state.
-    pub fn compacted_content(&mut self, now: Moment) -> Vec<u8> {
+    /// Returns the current state, which is about to replace the content of the file.
+    pub fn state_to_compact(&mut self, now: Moment) -> &SnapshotState {
         self.advance_cluster(now);
         self.unwritten_waiting.record_compaction();
-        self.state.to_bytes()
-    }
-
-    /// Returns as much of the current state as fits in `room` bytes, or `None` if even the smallest form is too large.
-    pub fn in_place_content(&mut self, room: usize, now: Moment) -> Option<InPlaceContent> {
-        self.advance_cluster(now);
-        self.unwritten_waiting.record_compaction();
-        InPlaceContent::encode(&self.state, room)
+        &self.state
     }
 
     /// Returns whether lines were dropped since the last call. The file then lacks changes, and has to be replaced.

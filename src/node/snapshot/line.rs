@@ -16,7 +16,7 @@
 use super::comment::{self, Comment};
 use super::field::{InvalidLine, parse_time, parse_utf8};
 use super::member_lines;
-use crate::membership::{DatedDeparture, ListLoss};
+use crate::membership::{Completeness, DatedDeparture};
 use crate::messaging::events::event_memory::ClusterRecord;
 use crate::model::{
     EventKey, LamportTime, MemberEvent, Meta, NodeName, Versions, canonical_addr, is_unicast,
@@ -45,14 +45,13 @@ pub enum Line {
     NotAlive(NodeName),
     /// The member is alive, and has this address and description.
     Active(NodeName, SocketAddr, Description),
-    /// The member is listed as failed or left, or was pruned.
+    /// The member is listed as failed or left, or was removed.
     Departed(Box<DatedDeparture>),
     /// The member is not listed, although its address may still serve to rejoin.
     Unlisted(NodeName),
-    /// The agent was running at this Unix time.
+    /// The agent was running at this date.
     Date(Duration),
-    /// The agent has lost an earlier list of members.
-    Forgot(ListLoss),
+    Completeness(Completeness),
     /// The clock has reached this time.
     Clock(ClockKind, LamportTime),
     /// This agent has left the cluster.
@@ -127,7 +126,7 @@ impl Line {
             Line::Departed(departure) => member_lines::encode_departure(departure).into_bytes(),
             Line::Unlisted(name) => member_lines::encode_unlisted(name).into_bytes(),
             Line::Date(date) => member_lines::encode_date(*date).into_bytes(),
-            Line::Forgot(loss) => member_lines::encode_loss(*loss).into_bytes(),
+            Line::Completeness(completeness) => member_lines::encode_completeness(*completeness).into_bytes(),
             Line::Clock(kind, time) => format!("{}: {time}\n", kind.prefix()).into_bytes(),
             Line::Leave => b"leave\n".to_vec(),
             Line::Cluster(record) => comment::encode_cluster(record).into_bytes(),

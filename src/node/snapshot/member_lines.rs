@@ -8,15 +8,17 @@
 //! # details: 12 AUcCAgUF /4Gkcm9sZaJkYg==
 //! # left: …                                                like `failed`
 //! # pruned: ZGItMg== 1798459260000 14                      name, date, Lamport time
+//! # reaped: …                                              like `pruned`
 //! # unlisted: ZGItMw==                                     the earlier comments about the member are outdated
 //! # date: 1798459262000                                    the agent was running at this time
-//! # forgot: 1798459263000                                  the agent has lost its list; the date can be `undated`
+//! # forgot: 1798459263000                                  the list is kept since this date, which can be `undated`
+//! # complete: yes                                          the list is complete
 //! ```
 //!
-//! Dates are Unix times in milliseconds. Names, versions and tags are in base64. The details have a line of their own,
-//! because earlier releases warn about long lines. `member_parser` reads these lines.
+//! Dates are in milliseconds, and only their differences have a meaning. Names, versions and tags are in base64. The
+//! details have a line of their own, because earlier releases warn about long lines. `member_parser` reads these lines.
 
-use crate::membership::{DatedDeparture, ListLoss};
+use crate::membership::{Completeness, DatedDeparture};
 use crate::model::{LamportTime, Meta, NodeName, Versions};
 use crate::wire::base64_text;
 use crate::wire::departures::{Fate, LastKnown};
@@ -26,18 +28,22 @@ pub(super) const DETAILS: &str = "# details: ";
 pub(super) const FAILED: &str = "# failed: ";
 pub(super) const LEFT: &str = "# left: ";
 pub(super) const PRUNED: &str = "# pruned: ";
+pub(super) const REAPED: &str = "# reaped: ";
 pub(super) const UNLISTED: &str = "# unlisted: ";
 pub(super) const DATE: &str = "# date: ";
 pub(super) const FORGOT: &str = "# forgot: ";
+pub(super) const COMPLETE: &str = "# complete: ";
 pub(super) const UNDATED: &str = "undated";
-pub(super) const PREFIXES: [&[u8]; 7] = [
+pub(super) const PREFIXES: [&[u8]; 9] = [
     DETAILS.as_bytes(),
     FAILED.as_bytes(),
     LEFT.as_bytes(),
     PRUNED.as_bytes(),
+    REAPED.as_bytes(),
     UNLISTED.as_bytes(),
     DATE.as_bytes(),
     FORGOT.as_bytes(),
+    COMPLETE.as_bytes(),
 ];
 
 pub(super) fn encode_details(ltime: LamportTime, versions: Versions, meta: &Meta) -> String {
@@ -50,6 +56,7 @@ pub(super) fn encode_departure(DatedDeparture { departure, date }: &DatedDepartu
         Fate::Failed(_) => FAILED,
         Fate::Left(_) => LEFT,
         Fate::Pruned => PRUNED,
+        Fate::Reaped => REAPED,
     };
     let name = base64_text::encode(departure.node.as_bytes());
     let start = format!("{prefix}{} {}", *name, to_millis(*date));
@@ -69,10 +76,13 @@ pub(super) fn encode_date(date: Duration) -> String {
     format!("{DATE}{}\n", to_millis(date))
 }
 
-pub(super) fn encode_loss(loss: ListLoss) -> String {
-    match loss {
-        ListLoss::At(date) => format!("{FORGOT}{}\n", to_millis(date)),
-        ListLoss::Undated => format!("{FORGOT}{UNDATED}\n"),
+pub(super) fn encode_completeness(completeness: Completeness) -> String {
+    match completeness {
+        Completeness::Unknown => format!("{FORGOT}{UNDATED}\n"),
+        Completeness::KeptSince(date) => format!("{FORGOT}{}\n", to_millis(date)),
+        // Without the first line, the file would count as complete by the rule of release 1.3.0, even if the second one
+        // were lost. That release also needs the warning, because it drops members whose dates seem too old.
+        Completeness::Complete => format!("{FORGOT}{UNDATED}\n{COMPLETE}yes\n"),
     }
 }
 

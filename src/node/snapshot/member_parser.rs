@@ -2,8 +2,10 @@
 
 use super::field::{InvalidLine, parse_time, parse_utf8};
 use super::line::{Description, Line, parse_address};
-use super::member_lines::{DATE, DETAILS, FAILED, FORGOT, LEFT, PREFIXES, PRUNED, UNDATED, UNLISTED};
-use crate::membership::{DatedDeparture, ListLoss};
+use super::member_lines::{
+    COMPLETE, DATE, DETAILS, FAILED, FORGOT, LEFT, PREFIXES, PRUNED, REAPED, UNDATED, UNLISTED,
+};
+use crate::membership::{Completeness, DatedDeparture};
 use crate::model::{Incarnation, LamportTime, MAX_META_LEN, Meta, NodeName, Versions};
 use crate::wire::base64_text;
 use crate::wire::departures::{Departure, Fate, LastKnown};
@@ -56,13 +58,15 @@ impl MemberParser {
                 self.subject = Some(Subject::Departed(parse_departure(name, date, LamportTime::ZERO, fate)?));
                 return Ok(None);
             }
-            (PRUNED, [name, date, ltime]) => {
-                Line::Departed(parse_departure(name, date, parse_time(ltime.as_bytes())?, Fate::Pruned)?)
+            (prefix @ (PRUNED | REAPED), [name, date, ltime]) => {
+                let fate = if prefix == PRUNED { Fate::Pruned } else { Fate::Reaped };
+                Line::Departed(parse_departure(name, date, parse_time(ltime.as_bytes())?, fate)?)
             }
             (UNLISTED, [name]) => Line::Unlisted(parse_name(name)?),
             (DATE, [date]) => Line::Date(parse_date(date)?),
-            (FORGOT, [UNDATED]) => Line::Forgot(ListLoss::Undated),
-            (FORGOT, [date]) => Line::Forgot(ListLoss::At(parse_date(date)?)),
+            (FORGOT, [UNDATED]) => Line::Completeness(Completeness::Unknown),
+            (FORGOT, [date]) => Line::Completeness(Completeness::KeptSince(parse_date(date)?)),
+            (COMPLETE, ["yes"]) => Line::Completeness(Completeness::Complete),
             _ => return Err(InvalidLine),
         };
         Ok(Some(parsed))
@@ -151,12 +155,14 @@ mod tests {
             departed(name([b'\n'; 512]), Fate::Failed, &[0xff; MAX_META_LEN]),
             departed(name("no tags"), Fate::Left, b""),
             departed(name("pruned"), |_| Fate::Pruned, b""),
+            departed(name("reaped"), |_| Fate::Reaped, b""),
             active("active"),
+            Line::Completeness(Completeness::Complete),
             Line::Date(Duration::from_millis(7)),
         ];
         let mut state = SnapshotState::new(false);
         lines.iter().for_each(|line| assert!(state.record_change(line)));
-        assert_eq!(summary(&state), [1, 3]);
+        assert_eq!(summary(&state), [1, 4]);
         for text in [lines.iter().flat_map(Line::to_bytes).collect(), state.to_bytes()] {
             assert!(text.split(|byte| *byte == b'\n').all(|line| line.len() <= MAX_LINE_BYTES));
             assert_eq!(replay(&text), state);
@@ -177,26 +183,31 @@ mod tests {
     }
 
     #[test]
-    fn list_is_lost_by_a_leave_and_by_an_older_program_but_not_by_a_lone_agent() {
+    fn list_is_complete_only_if_a_line_says_so_or_release_1_3_has_noted_no_loss() {
+        use Completeness::{Complete, KeptSince, Unknown};
         let cluster = Line::Cluster(ClusterRecord::default()).to_bytes();
-        let own = &[&cluster[..], b"alive: me 10.0.0.9:7946\n"].concat();
-        let listed = [&active("a").to_bytes()[..], b"# date: 7\n"].concat();
+        let own = &[&cluster[..], b"alive: me 10.0.0.9:7946\n# date: 5\n"].concat();
+        let listed = &[&active("a").to_bytes()[..], b"# date: 7\n"].concat();
         let older = b"alive: me 10.0.0.9:7946\nalive: a 10.0.0.1:7946\n";
-        let dated = Some(ListLoss::At(Duration::from_millis(7)));
-        let cases: [(&[&[u8]], _); 8] = [
-            (&[own, b"leave\n"], None),
-            (&[own, &listed], None),
-            (&[own, &listed, b"leave\n"], dated),
-            (&[own, &listed, b"leave\n", own, b"leave\n"], dated),
-            (&[older, b"not-alive: a\n"], Some(ListLoss::Undated)),
-            (&[own, &listed, b"not-alive: a\nalive: a 10.0.0.1:7946\n"], Some(ListLoss::Undated)),
-            (&[older], Some(ListLoss::Undated)),
-            (&[older, b"leave\n"], Some(ListLoss::Undated)),
+        let complete = &Line::Completeness(Complete).to_bytes();
+        let without_last_line = complete.split_inclusive(|byte| *byte == b'\n').next().unwrap();
+        let cases: [(&[&[u8]], _); 11] = [
+            (&[], Unknown),
+            (&[complete, own, listed], Complete),
+            (&[without_last_line, own, listed], Unknown),
+            (&[complete, own, b"leave\n"], Complete),
+            (&[complete, own, listed, b"leave\n", own], Unknown),
+            (&[complete, own, listed, b"not-alive: a\nalive: a 10.0.0.1:7946\n"], Unknown),
+            (&[complete, own, b"# forgot: 6\n", listed], KeptSince(Duration::from_millis(6))),
+            (&[own, listed], Complete),
+            (&[&cluster, older], Unknown),
+            (&[older, b"not-alive: a\n"], Unknown),
+            (&[complete, older, b"leave\n"], Unknown),
         ];
         for (case, (parts, expected)) in cases.into_iter().enumerate() {
             let state = replay(&parts.concat());
-            assert_eq!(state.previous_members().loss, expected, "{case}");
-            assert_eq!(replay(&state.to_bytes()).previous_members().loss, expected, "{case}");
+            assert_eq!(state.previous_members().completeness, expected, "{case}");
+            assert_eq!(replay(&state.to_bytes()).previous_members().completeness, expected, "{case}");
         }
     }
 

@@ -9,7 +9,6 @@ use super::field::InvalidLine;
 use super::line::MAX_LINE_BYTES;
 use super::member_lines;
 use super::member_parser::MemberParser;
-use super::size::FileSize;
 use super::state::SnapshotState;
 use super::waiting_lines::{self, WaitingParser};
 
@@ -29,8 +28,8 @@ pub struct SnapshotReader {
     members: MemberParser,
     waiting: WaitingParser,
     read: u64,
-    /// Size of the complete lines.
-    size: FileSize,
+    /// Size of the complete lines, in bytes.
+    length: u64,
     skipped: usize,
     /// Whether the file has a line that occurs only in snapshots.
     is_unique: bool,
@@ -48,8 +47,6 @@ pub struct ReplayedSnapshot {
     /// Length of the file up to the end of its last complete line, in bytes. Truncate the file to this length before
     /// appending. Otherwise new text would be joined to the incomplete line, and could corrupt its value.
     pub length: u64,
-    /// The same length, by kind of line.
-    pub size: FileSize,
     /// Whether the file ends with an incomplete line.
     pub is_torn: bool,
     /// Whether the file is a snapshot, possibly a damaged or empty one. If not, the configured path belongs to another
@@ -92,7 +89,7 @@ impl SnapshotReader {
         if !is_valid {
             self.skipped += 1;
         }
-        self.size.add_line(&self.line, self.read - self.size.total());
+        self.length = self.read;
         self.line.clear();
     }
 
@@ -114,12 +111,11 @@ impl SnapshotReader {
         self.classify_line(true);
         self.state.finish_replay();
         self.skipped += self.waiting.finish();
-        let is_torn = self.size.total() < self.read;
+        let is_torn = self.length < self.read;
         ReplayedSnapshot {
             state: self.state,
             skipped: if is_torn { self.skipped + 1 } else { self.skipped },
-            length: self.size.total(),
-            size: self.size,
+            length: self.length,
             is_torn,
             is_snapshot: self.is_unique || !self.has_others,
         }

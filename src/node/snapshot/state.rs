@@ -5,19 +5,22 @@ use super::line::{ClockKind, Clocks, Line};
 use super::stored_members::StoredMembers;
 use super::waiting::WaitingEvents;
 use super::waiting_lines::encode_event;
-use crate::membership::{ListLoss, PreviousMembers};
+use crate::membership::{Completeness, PreviousMembers};
 use crate::messaging::events::event_memory::{Belonging, ClusterRecord, EventMemory, HandledEvents};
 use crate::model::{LamportTime, NodeName, WaitingEvent};
 use std::net::SocketAddr;
+use std::time::Duration;
 
 /// Members, Lamport clocks and memory of user events, as stored in a snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotState {
     pub(super) members: StoredMembers,
-    /// Latest loss of the list of members. It outlasts a leave.
-    loss: Option<ListLoss>,
-    /// Whether the replay has met a line about a member since the last date or `leave` line.
-    has_read_members: bool,
+    /// Last date at which the agent is known to have run. It outlasts a leave.
+    date: Option<Duration>,
+    /// `None` until a line has stated whether the list of members is complete.
+    completeness: Option<Completeness>,
+    /// Whether the replay has met a line about a member since the last date. An older program has then written last.
+    has_undated_members: bool,
     clocks: Clocks,
     /// `None` until a cluster line has been read or recorded.
     cluster: Option<ClusterRecord>,
@@ -42,22 +45,15 @@ impl SnapshotState {
 
     /// Returns the members that the agent has listed.
     pub fn previous_members(&self) -> PreviousMembers {
-        PreviousMembers { loss: self.loss, ..self.members.to_previous() }
+        let completeness = self.completeness.unwrap_or_default();
+        PreviousMembers { date: self.date, completeness, ..self.members.to_previous() }
     }
 
-    /// Returns the latest loss of the list, if the agent now leaves and forgets its members.
-    fn loss_after_leave(&self) -> Option<ListLoss> {
-        if self.members.has_list() { Some(ListLoss::At(self.members.date)) } else { self.loss_so_far() }
-    }
-
-    /// Returns the latest loss of the list. There is one if an older program has written last, because such a program
-    /// stores no failed or left members.
-    ///
-    /// This program writes a cluster line, and a date after each change of the members. An older program writes neither.
-    fn loss_so_far(&self) -> Option<ListLoss> {
-        let is_of_older_program =
-            self.has_read_members && (self.cluster.is_none() || !self.members.date.is_zero());
-        if is_of_older_program { Some(ListLoss::Undated) } else { self.loss }
+    /// Forgets the members because of a leave.
+    fn forget_members(&mut self) {
+        if std::mem::take(&mut self.members).has_list() || self.has_undated_members {
+            self.completeness = Some(Completeness::Unknown);
+        }
     }
 
     pub fn clocks(&self) -> Clocks {
@@ -100,26 +96,26 @@ impl SnapshotState {
     /// as outdated.
     pub fn replay_line(&mut self, line: Line) -> bool {
         match line {
-            Line::Alive(..) | Line::NotAlive(_) => self.has_read_members = true,
-            Line::Date(_) => self.has_read_members = false,
-            _ => {}
-        }
-        match line {
             _ if self.members.lacks_room_for(&line) => return false,
-            Line::Alive(..)
-            | Line::Active(..)
-            | Line::NotAlive(_)
-            | Line::Departed(_)
-            | Line::Unlisted(_)
-            | Line::Date(_) => drop(self.members.apply(&line)),
+            Line::Alive(..) | Line::NotAlive(_) => {
+                self.has_undated_members = true;
+                self.members.apply(&line);
+            }
+            Line::Active(..) | Line::Departed(_) | Line::Unlisted(_) => drop(self.members.apply(&line)),
+            Line::Date(date) => {
+                self.has_undated_members = false;
+                self.date = Some(date);
+                // Release 1.3.0 writes a line only if its list is incomplete.
+                self.completeness.get_or_insert(Completeness::Complete);
+            }
             Line::Clock(kind, time) => *self.clocks.time_mut(kind) = time,
             Line::Leave if self.rejoin => {}
             Line::Leave => {
-                let loss = self.loss_after_leave();
-                let waiting = std::mem::take(&mut self.waiting);
-                *self = SnapshotState { loss, waiting, ..SnapshotState::new(false) }
+                self.forget_members();
+                let SnapshotState { date, completeness, waiting, .. } = std::mem::take(self);
+                *self = SnapshotState { date, completeness, waiting, ..SnapshotState::new(false) }
             }
-            Line::Forgot(loss) => self.loss = Some(loss),
+            Line::Completeness(completeness) => self.completeness = Some(completeness),
             Line::Cluster(record) => self.cluster = Some(record),
             Line::Handled(key) => drop(self.handled.insert(key)),
             Line::HandledBefore(floor) => drop(self.handled.raise_floor(floor)),
@@ -132,17 +128,15 @@ impl SnapshotState {
     /// An older program advances `event-clock` without the memory, and drops the memory when it compacts the file. If
     /// such a program wrote last, only the clock shows which events have run.
     pub(super) fn finish_replay(&mut self) {
-        self.loss = self.loss_so_far();
-        self.has_read_members = false;
+        if std::mem::take(&mut self.has_undated_members) {
+            self.completeness = Some(Completeness::Unknown);
+        }
         let clock = self.clocks.event;
         let has_met_others = clock > LamportTime::ZERO || self.num_members() > 1;
         if clock > self.derive_event_clock() || self.cluster.is_none() && has_met_others {
             let min_time = if clock == LamportTime::ZERO { clock } else { clock.next() };
             self.cluster = Some(ClusterRecord { belonging: Belonging::Undated, min_time, primary_key: None });
             self.handled.raise_floor(min_time);
-            if self.num_members() > 1 {
-                self.loss = Some(ListLoss::Undated);
-            }
         }
         self.clocks.event = self.derive_event_clock();
     }
@@ -160,8 +154,10 @@ impl SnapshotState {
             Line::Cluster(record) => self.cluster.replace(record.clone()).as_ref() != Some(record),
             Line::Handled(key) => self.handled.insert(*key),
             Line::HandledBefore(floor) => self.handled.raise_floor(*floor),
-            Line::Date(_) => self.members.apply(line),
-            Line::Forgot(loss) => self.loss.replace(*loss) != Some(*loss),
+            Line::Date(date) => self.date.replace(*date) != Some(*date),
+            Line::Completeness(completeness) => {
+                self.completeness.replace(*completeness) != Some(*completeness)
+            }
             _ if self.left || self.members.lacks_room_for(line) => false,
             // An event clock that the memory does not explain would look like the work of an older program.
             Line::Clock(ClockKind::Event, time) => {
@@ -181,8 +177,7 @@ impl SnapshotState {
             Line::Leave => {
                 self.left = true;
                 if !self.rejoin {
-                    self.loss = self.loss_after_leave();
-                    self.members = StoredMembers::default();
+                    self.forget_members();
                 }
                 true
             }
@@ -197,7 +192,7 @@ impl SnapshotState {
     }
 
     /// Returns whether this agent has left the cluster and is not configured to rejoin. In this case, an empty snapshot
-    /// file has the same effect as a complete one, except for the waiting events and the loss of the list.
+    /// file has the same effect as a complete one, except for the waiting events and the completeness of the list.
     pub fn has_left_permanently(&self) -> bool {
         self.left && !self.rejoin
     }
@@ -208,7 +203,8 @@ impl SnapshotState {
         self.waiting.iter().for_each(|(key, waiting)| encode_event(key, waiting, &mut text));
         self.members.encode(&mut text);
         let mut append = |line: Line| text.extend(line.to_bytes());
-        self.loss.into_iter().for_each(|loss| append(Line::Forgot(loss)));
+        self.completeness.into_iter().for_each(|completeness| append(Line::Completeness(completeness)));
+        self.date.into_iter().for_each(|date| append(Line::Date(date)));
         if let Some(record) = &self.cluster {
             append(Line::Cluster(record.clone()));
         }
@@ -221,6 +217,30 @@ impl SnapshotState {
             append(Line::Leave);
         }
         text
+    }
+
+    /// Returns the Lamport time that follows all handled events.
+    pub fn floor_above_handled(&self) -> LamportTime {
+        self.handled.keys().next_back().map_or(self.handled.floor(), |key| key.ltime.next())
+    }
+
+    /// Returns what a restart needs most: the clocks, a floor in place of the handled events, the leave, and as many
+    /// addresses as fit if the encoding may take `room` bytes.
+    pub fn minimum(&self, room: usize) -> SnapshotState {
+        let SnapshotState { clocks, rejoin, left, .. } = *self;
+        let cluster = self.cluster.clone();
+        let completeness = Some(Completeness::Unknown);
+        let mut minimum =
+            SnapshotState { completeness, clocks, cluster, rejoin, left, ..SnapshotState::default() };
+        minimum.handled.raise_floor(self.floor_above_handled());
+        let mut size = minimum.to_bytes().len();
+        for line in self.alive_members().map(|(name, addr)| Line::Alive(name.clone(), addr)) {
+            size += line.to_bytes().len();
+            if size <= room {
+                minimum.members.apply(&line);
+            }
+        }
+        minimum
     }
 }
 
@@ -292,7 +312,7 @@ mod tests {
         let snapshot = reader.finish();
         assert_eq!(snapshot.skipped, 0);
         // Without a cluster line, the text looks like that of an older program.
-        SnapshotState { loss: None, ..snapshot.state }
+        SnapshotState { completeness: None, ..snapshot.state }
     }
 
     proptest! {

@@ -7,7 +7,6 @@ use crate::model::{Incarnation, NodeName};
 use crate::wire::departures::LastKnown;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::time::Duration;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct StoredMembers {
@@ -15,8 +14,6 @@ pub(super) struct StoredMembers {
     alive: BTreeMap<NodeName, Box<AliveMember>>,
     /// Departures of members. A member that has not responded since a restart is also in `alive`, without a description.
     departed: BTreeMap<NodeName, Box<DatedDeparture>>,
-    /// Last Unix time at which the agent is known to have run.
-    pub(super) date: Duration,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,7 +45,7 @@ impl StoredMembers {
             Some((name.clone(), ActiveMember { member, ltime }))
         });
         let departed = self.departed.values().map(|departure| DatedDeparture::clone(departure)).collect();
-        PreviousMembers { active: active.collect_map(), departed, date: self.date, loss: None }
+        PreviousMembers { active: active.collect_map(), departed, ..PreviousMembers::default() }
     }
 
     /// Returns whether the line would add more members than the membership table can have.
@@ -86,8 +83,8 @@ impl StoredMembers {
                 let was_active = self.remove_description(name);
                 self.departed.remove(name).is_some() || was_active
             }
-            Line::Date(date) => std::mem::replace(&mut self.date, *date) != *date,
-            Line::Forgot(_)
+            Line::Date(_)
+            | Line::Completeness(_)
             | Line::Clock(..)
             | Line::Leave
             | Line::Cluster(_)
@@ -105,19 +102,29 @@ impl StoredMembers {
         self.alive.get_mut(name).and_then(|member| member.description.take()).is_some()
     }
 
+    /// Returns the line for a member that is stored as alive.
+    pub(super) fn alive_line(&self, name: &NodeName) -> Option<Line> {
+        let AliveMember { addr, description } = &**self.alive.get(name)?;
+        Some(match description {
+            Some(description) => Line::Active(name.clone(), *addr, description.clone()),
+            None => Line::Alive(name.clone(), *addr),
+        })
+    }
+
+    /// Returns whether a line differs from the stored entry of an active member at most in its tags.
+    pub(super) fn changes_only_tags(&self, line: &Line) -> bool {
+        let Line::Active(name, addr, new) = line else { return false };
+        let stored = self.alive.get(name).filter(|stored| stored.addr == *addr);
+        let old = stored.and_then(|stored| stored.description.as_ref());
+        old.is_some_and(|old| old.ltime == new.ltime && old.versions == new.versions)
+    }
+
     /// Appends the lines for all members.
     pub(super) fn encode(&self, text: &mut Vec<u8>) {
-        for (name, member) in &self.alive {
-            let AliveMember { addr, description } = &**member;
-            let line = match description {
-                Some(description) => Line::Active(name.clone(), *addr, description.clone()),
-                None => Line::Alive(name.clone(), *addr),
-            };
-            text.extend(line.to_bytes());
-        }
+        self.alive
+            .keys()
+            .filter_map(|name| self.alive_line(name))
+            .for_each(|line| text.extend(line.to_bytes()));
         self.departed.values().for_each(|dated| text.extend(Line::Departed(dated.clone()).to_bytes()));
-        if !self.date.is_zero() {
-            text.extend(Line::Date(self.date).to_bytes());
-        }
     }
 }

@@ -1,12 +1,13 @@
 //! Tests of what a restarted agent reads about user events, after the buffer has written them.
 
-use super::line::MAX_LINE_BYTES;
+use super::line::{Description, MAX_LINE_BYTES};
 use super::waiting::{MAX_STORED_BYTES, MAX_STORED_EVENTS};
 use super::*;
+use crate::membership::Completeness;
 use crate::messaging::events::event_memory::{Belonging, ClusterRecord, EventMemory, MAX_HANDLED_EVENTS};
 use crate::model::{
     Accuracy, ClockReading, ClusterId, ClusterTime, EventProgress, HandlerKey, LamportTime, MAX_MAIN_CLOCKS,
-    Moment, NodeName, UserEvent, WaitingEvent,
+    Moment, NodeName, UserEvent, Versions, WaitingEvent,
 };
 use proptest::prelude::*;
 use std::time::Duration;
@@ -47,7 +48,7 @@ impl Process {
     }
 
     fn compact(&mut self) {
-        self.file = self.buffer.compacted_content(self.now);
+        self.file = self.buffer.state_to_compact(self.now).to_bytes();
     }
 
     fn pass_seconds(&mut self, seconds: u64) {
@@ -224,6 +225,52 @@ fn time_of_the_cluster_is_written_only_with_a_reason() {
         reason(&mut process);
         process.write();
         assert_eq!(stored_cluster(&process), dated(seconds, 0));
+    }
+}
+
+#[test]
+fn frequent_changes_of_tags_are_combined_and_written_at_the_stop() {
+    let tagged = |ltime, load: u32| {
+        let description = Description { meta: load.to_le_bytes().into(), versions: Versions::OURS, ltime };
+        Line::Active(NodeName::new("a").unwrap(), "10.0.0.1:7946".parse().unwrap(), description)
+    };
+    let is_current = |process: &Process| process.stored(false).members == process.buffer.state().members;
+    let mut process = Process::start(b"", false);
+    let mut writes = 0;
+    for load in 0..150 {
+        process.record(tagged(LamportTime(1), load));
+        writes += process.write().matches("# details").count();
+        process.pass_seconds(1);
+    }
+    assert_eq!((writes, is_current(&process)), (4, false));
+    process.record(tagged(LamportTime(2), 0));
+    process.write();
+    assert!(is_current(&process), "a new life of the member does not wait");
+    process.record(tagged(LamportTime(2), 1));
+    process.buffer.record_stop();
+    process.write();
+    assert!(is_current(&process));
+}
+
+#[test]
+fn minimum_fits_repeats_no_event_and_is_no_complete_list() {
+    let mut process = Process::start(b"", true);
+    process.record(Line::Completeness(Completeness::Complete));
+    process.record(Line::Cluster(dated(10, 0)));
+    ["a", "b", "c"].into_iter().for_each(|name| process.record(alive(name)));
+    (1..=20).for_each(|ltime| process.queue(waiting(ltime, &[1])));
+    process.record(Line::Leave);
+    let size = process.buffer.state().minimum(usize::MAX).to_bytes().len();
+    for (room, members) in [(size, 3), (size - 1, 2)] {
+        process.file = process.buffer.state().minimum(room).to_bytes();
+        assert!(process.file.len() <= room && process.file.ends_with(b"\nleave\n"));
+        let stored = process.stored(true);
+        let memory = stored.event_memory();
+        assert_eq!((stored.num_members(), memory.handled.floor()), (members, LamportTime(21)));
+        assert_eq!(
+            (memory.cluster, stored.previous_members().completeness),
+            (dated(10, 0), Completeness::Unknown)
+        );
     }
 }
 
@@ -429,7 +476,7 @@ proptest! {
                     prop_assert_eq!(&process.stored(false).waiting_events(), &expected);
                 }
                 Step::Compact => process.compact(),
-                Step::FailToCompact => drop(process.buffer.compacted_content(process.now)),
+                Step::FailToCompact => drop(process.buffer.state_to_compact(process.now).to_bytes()),
                 Step::Restart => {
                     process.write();
                     process = Process::start(&process.file, false);

@@ -60,7 +60,7 @@ impl StreamProtocol {
             (session_id, &message)
         {
             self.meet(Some(&hello.node), &hello.event_clocks(), Occasion::Other, ctx);
-            self.plan_departure_request(Some(&hello.node), ctx);
+            self.compare_departures(&hello.node, ctx);
         }
         let action = match self.sessions.get_mut(&session_id) {
             Some(session) => session.handle_message(message, ctx),

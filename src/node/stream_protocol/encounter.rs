@@ -32,11 +32,18 @@ impl StreamProtocol {
         };
         let standing = self.user_events.standing();
         let meeting = self.user_events.meet(encounter, ctx.now);
-        if !self.has_synced && has_moved(standing, &encounter, meeting) {
-            let now = ctx.now;
-            change_table(ctx, |members, _, effects| members.forget_previous_cluster(now, effects));
-        }
-        self.has_synced = true;
+        let is_first = !std::mem::replace(&mut self.has_synced, true);
+        let now = ctx.now;
+        change_table(ctx, |members, _, effects| {
+            if is_first && has_entered_cluster(standing, &encounter, meeting) {
+                members.forget_previous_cluster(now, effects);
+            } else if is_first {
+                members.catch_up(meeting.lag, now, effects);
+            } else if standing == Standing::Connected && meeting.has_changed_cluster {
+                // New hosts that start together can found a cluster of their own before they reach the older one.
+                members.mark_incomplete(now, effects);
+            }
+        });
     }
 
     /// Returns the occasion of a join, given the address that has responded and the rows in its response.
@@ -54,9 +61,9 @@ impl StreamProtocol {
     }
 }
 
-/// Returns whether the first sync shows that this host has moved to another cluster since its snapshot was written.
+/// Returns whether the first sync shows that this host has entered a cluster which its snapshot does not describe.
 /// `standing` is that of this agent before the sync.
-fn has_moved(standing: Standing, encounter: &Encounter<'_>, meeting: Meeting) -> bool {
+fn has_entered_cluster(standing: Standing, encounter: &Encounter<'_>, meeting: Meeting) -> bool {
     // A new host that has met nobody joins this agent's cluster, whichever of the two has opened the stream.
     let is_in_cluster = encounter.cluster.is_none_or(|theirs| theirs.standing != Standing::Alone);
     let has_joined_stranger = encounter.occasion == Occasion::JoinOfStranger && is_in_cluster;
@@ -65,6 +72,7 @@ fn has_moved(standing: Standing, encounter: &Encounter<'_>, meeting: Meeting) ->
             !meeting.had_common_clock && (meeting.has_changed_cluster || has_joined_stranger)
         }
         Standing::Undated => has_joined_stranger,
-        Standing::Alone | Standing::Connected => false,
+        Standing::Alone => true,
+        Standing::Connected => false,
     }
 }

@@ -71,7 +71,7 @@ impl StreamProtocol {
             }
             StreamPurpose::Departures { peer: node, .. } => {
                 log::debug!(target: "serf", "{node} ({peer}) has not sent its failed and left members: {error}");
-                self.departures.retry();
+                self.is_departure_request_due = true;
             }
             StreamPurpose::Ping(seq_no) => {
                 if let Some(permit) = self.allow_warning(peer, "ping", now) {

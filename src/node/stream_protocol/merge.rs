@@ -3,7 +3,9 @@
 use super::StreamProtocol;
 use super::effects::StreamContext;
 use super::table_changes::{change_table, merge_in_chunks};
+use crate::membership::PARTIAL_PUSH_PULL_ROWS;
 use crate::messaging::events::event_rule::Occasion;
+use crate::model::Standing;
 use crate::node::inputs::{EventInput, HistorySource};
 use crate::wire::message::{PeerRow, PushPull};
 
@@ -25,10 +27,16 @@ impl StreamProtocol {
         let sender = rows.first().filter(|_| event_history.cluster.is_some());
         let is_from_myself = sender.is_some_and(is_own) || matches!(&rows[..], [only] if is_own(only));
         if !is_from_myself {
+            let is_lone = rows.len() == 1
+                && event_history.cluster.as_ref().is_none_or(|it| it.standing == Standing::Alone);
+            let founds_cluster =
+                is_lone && source == HistorySource::Request && self.user_events.standing() == Standing::Alone;
+            let completeness = ctx.table.members.completeness(now);
             self.meet(sender.map(|row| &row.node), &event_history, occasion, ctx);
-        }
-        if ctx.table.members.num_active() <= 1 || occasion == Occasion::JoinOfStranger {
-            self.departures.restart();
+            // An agent that another lone one joins has entered no cluster whose stopped members it could lack.
+            if founds_cluster {
+                change_table(ctx, |members, _, effects| members.set_completeness(completeness, effects));
+            }
         }
         ctx.table.members.witness_time(ltime, now);
         let mut budget = ctx.table.members.rebroadcast_budget(false);
@@ -41,7 +49,10 @@ impl StreamProtocol {
             change_table(ctx, |members, _, effects| members.merge_intents(intents, now, effects));
         });
         if !is_from_myself {
-            self.plan_departure_request(sender.map(|row| &row.node), ctx);
+            // A delta sync follows a partial state, and avoids a seed that many joins have overloaded.
+            if sender.is_none() || rows.len() <= PARTIAL_PUSH_PULL_ROWS {
+                self.request_due_departures(sender.map(|row| &row.node), ctx);
+            }
             ctx.output.event_inputs.extend(EventInput::from_remote_history(event_history, source));
         }
     }

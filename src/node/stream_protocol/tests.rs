@@ -48,6 +48,10 @@ impl Peer {
     }
 }
 
+fn is_departure_request(effect: &StreamEffect) -> bool {
+    matches!(effect, StreamEffect::Connect { purpose: StreamPurpose::Departures { .. }, .. })
+}
+
 fn peer_addr() -> SocketAddr {
     addr("a")
 }
@@ -58,9 +62,10 @@ fn push_pull_response_contains_the_merged_state() {
     let theirs = push_pull(vec![peer_row("x", 1, PeerState::Alive)]);
     let message = StreamMessage::PushPull(theirs);
     let effects = peer.run(|e, ctx| e.handle_request(StreamId(5), peer_addr(), message, ctx));
-    let [StreamEffect::StartSync(sync)] = &effects[..] else {
+    let [StreamEffect::StartSync(sync), request] = &effects[..] else {
         panic!("{effects:?}");
     };
+    assert!(is_departure_request(request));
     assert_eq!(peer.history_source(), Some(HistorySource::Request));
     assert_eq!(
         *sync,
@@ -145,7 +150,7 @@ fn join_returns_number_of_joined_addresses_or_all_errors() {
     assert_eq!(effects.len(), 2, "one stream for each address: {effects:?}");
     let state = StreamMessage::PushPull(push_pull(vec![peer_row("a", 1, PeerState::Alive)]));
     let effects = peer.run(|e, ctx| e.handle_response(StreamPurpose::Join(id), a, state, ctx));
-    assert!(effects.is_empty(), "{effects:?}");
+    assert!(matches!(&effects[..], [only] if is_departure_request(only)), "{effects:?}");
     assert_eq!(peer.history_source(), Some(HistorySource::Join));
     let error = StreamFailure::Broken("timed out".into());
     let effects = peer.run(|e, ctx| e.handle_stream_failure(StreamPurpose::Join(id), b, &error, ctx));

@@ -113,9 +113,9 @@ fn keys_can_be_rotated_from_either_implementation() {
     mixed.wait_for_agreement();
 
     // HashiCorp's agents take part in `-rotate` if the operator confirms their keyring files.
-    let refusal = mixed.agent("o1").ctl(&["keys", "-rotate"]).expect_failure();
+    let refusal = mixed.agent("o1").ctl(&["keys", "-rotate", "-expect=4"]).expect_failure();
     assert!(refusal.contains("h1, h2 (keyring file unknown)"), "{refusal}");
-    mixed.agent("o1").ctl(&["keys", "-rotate", "-assume-keyring-files"]).expect_success();
+    mixed.agent("o1").ctl(&["keys", "-rotate", "-expect=4", "-assume-keyring-files"]).expect_success();
     let read_keys = |name| serde_json::from_slice::<Vec<String>>(&fs::read(ring(name)).unwrap()).unwrap();
     let kept = ["h1", "o1", "h2", "o2"].map(read_keys);
     assert!(kept.iter().all(|keys| keys.len() == 1 && keys[0] != NEWER && *keys == kept[0]));

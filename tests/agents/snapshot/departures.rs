@@ -1,6 +1,10 @@
 //! Members that have failed or left stay listed when agents restart.
 
-use crate::harness::{Agent, Network, Scratch, Signal, check_exact_members, soon, wait_until};
+use crate::harness::{
+    Agent, Network, Scratch, Signal, check_exact_members, check_statuses, soon, wait_until,
+};
+use std::fs;
+use std::path::Path;
 
 /// Checks at once that the agent lists the failed member with its tag, so that a rollout is refused.
 fn assert_rollout_is_refused(agent: &Agent) {
@@ -66,4 +70,53 @@ fn agent_that_was_stopped_last_finds_the_members_that_run_again() {
     let n1 = spec("n1", 1).start();
     let all = [("n1", "alive"), ("n2", "alive")];
     wait_until(soon(), "the agents find each other", || check_exact_members(&[&n1, &n2], &all));
+}
+
+/// Moves all dates in a snapshot, as if the wall clock had been wrong by this number of days when they were written.
+fn shift_dates(path: &Path, days: i64) {
+    let shift = |word: &str| match word.parse::<i64>() {
+        Ok(date) if word.len() == 13 => (date + days * 86_400_000).to_string(),
+        _ => word.to_string(),
+    };
+    let text = fs::read_to_string(path).unwrap();
+    let lines = text.lines().map(|line| line.split(' ').map(shift).collect::<Vec<_>>().join(" ") + "\n");
+    fs::write(path, lines.collect::<String>()).unwrap();
+}
+
+#[test]
+fn member_that_stays_off_is_listed_although_the_clock_was_behind() {
+    let net = Network::claim();
+    let scratch = Scratch::new("late");
+    let path = scratch.path().join("n1");
+    let spec = net
+        .agent("n1", 1)
+        .flag(format!("-snapshot={}", path.display()))
+        .flag("-event-handler=query:deploy=true");
+    let mut n1 = spec.start();
+    let mut n3 = net.agent("n3", 3).tag("role", "web").join(net.gossip(1)).start();
+    n1.wait_logged(1, "EventMemberJoin: n3");
+    n1.stop(Signal::Terminate);
+    n3.kill();
+    shift_dates(&path, -3);
+    assert_rollout_is_refused(&spec.start());
+}
+
+#[test]
+fn host_whose_clock_is_behind_does_not_revive_a_member_that_was_removed_long_ago() {
+    let net = Network::claim();
+    let scratch = Scratch::new("clockless");
+    let path = scratch.path().join("n2");
+    let timeouts = r#"{"reconnect_timeout": "2s", "tombstone_timeout": "2s", "profile": "local"}"#;
+    let n1 = net.agent("n1", 1).settings(&scratch, timeouts).start();
+    let spec = net.agent("n2", 2).flag(format!("-snapshot={}", path.display())).join(net.gossip(1));
+    let mut n2 = spec.start();
+    let mut n3 = net.agent("n3", 3).join(net.gossip(1)).start();
+    wait_until(soon(), "the members know each other", || check_statuses(&[&n1, &n2], &[("n3", "alive")]));
+    n2.stop(Signal::Terminate);
+    n3.kill();
+    wait_until(soon(), "the first host has reaped both", || check_exact_members(&[&n1], &[("n1", "alive")]));
+
+    shift_dates(&path, 3);
+    let n2 = spec.settings(&scratch, timeouts).start();
+    assert!(!n2.ctl(&["members"]).expect_success().contains("n3"));
 }

@@ -102,6 +102,20 @@ fn events_are_recorded_on_a_full_disk() {
 }
 
 #[test]
+fn snapshot_that_fills_the_disk_gives_the_space_back() {
+    let net = Network::claim();
+    let scratch = Scratch::new("flash");
+    let Some(_disk) = Disk::mount(scratch.path(), "256k") else { return };
+    let path = scratch.path().join("serf.snapshot");
+    let mut file = fs::File::create(&path).expect("the file can be created");
+    while file.write_all(b"query-clock: 0\n# unlisted: bjI=\n").is_ok() {}
+    let _n1 = net.agent("n1", 1).flag(format!("-snapshot={}", path.display())).start();
+    wait_until(soon(), "other programs have room", || {
+        fs::write(scratch.path().join("settings"), vec![0; 128 * 1024]).map_err(|why| why.to_string())
+    });
+}
+
+#[test]
 fn risk_of_repeated_events_is_reported_if_the_snapshot_has_no_block() {
     let net = Network::claim();
     let scratch = Scratch::new("blockless");
@@ -119,7 +133,7 @@ fn risk_of_repeated_events_is_reported_if_the_snapshot_has_no_block() {
 fn read_only_disk_is_reported_and_agent_continues() {
     let net = Network::claim();
     let scratch = Scratch::new("readonly");
-    let path = scratch.file("serf.snapshot", &"event-clock: 1\n".repeat((128 * 1024 - 300) / 15));
+    let path = scratch.file("serf.snapshot", &"event-clock: 1\n".repeat((60 * 1024 - 300) / 15));
     let n1 = net.agent("n1", 1).start();
     let spec = net.agent("n2", 2).flag(format!("-snapshot={path}"));
     let mut n2 = spec.clone().join(net.gossip(1)).start();

@@ -1,6 +1,7 @@
 //! The law of restarts for the list of members. Members fail, leave and are removed, one after the other. Whichever
 //! agents restart during whichever step, all agents list the same members with the same tags and ages as without the
-//! restart, reap them at the same time, and run no handler twice.
+//! restart, reap them at the same time, and run no handler twice. Only the ages may lag, by the time for which agents
+//! were stopped.
 
 use crate::chaos::run;
 use crate::node::Node;
@@ -9,7 +10,7 @@ use crate::seeds::runs;
 use crate::setup::lan;
 use crate::world::{Start, World};
 use serf::membership::{Config, RESTORATION_TIMEOUT};
-use serf::model::{MemberEventKind, Moment, NodeName, Status, Tags};
+use serf::model::{Ceilings, MemberEventKind, Moment, NodeName, Status, Tags};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -105,6 +106,9 @@ struct Trial {
     hosts: Vec<Host>,
     departed: BTreeMap<usize, Expected>,
     losses: &'static [Loss],
+    /// Time by which ages may lag: from the first stop of an agent until the last start.
+    downtime: Duration,
+    first_stop: Moment,
 }
 
 fn tags(host: usize) -> Tags {
@@ -120,7 +124,14 @@ impl Trial {
             pid: None,
         };
         let hosts = (0..=JOINS_LATE).map(host).collect();
-        let mut trial = Trial { world: World::new(seed, config), hosts, departed: BTreeMap::new(), losses };
+        let mut trial = Trial {
+            world: World::new(seed, config),
+            hosts,
+            departed: BTreeMap::new(),
+            losses,
+            downtime: Duration::ZERO,
+            first_stop: Moment::NEVER,
+        };
         trial.world.log = Some(Vec::new());
         (0..JOINS_LATE).for_each(|at| trial.start(at));
         trial.world.run_for(S(4));
@@ -143,8 +154,13 @@ impl Trial {
 
     fn start_with_seed(&mut self, at: usize, seed: usize) {
         let Host { name, addr, pid } = &self.hosts[at];
+        if pid.is_some() {
+            self.downtime = self.world.now.since(self.first_stop);
+        }
         let snapshot = pid.map(|pid| self.read_snapshot(pid)).unwrap_or_default();
         let start = Start { tags: tags(at), snapshot, rejoins_after_leave: true, ..Start::default() };
+        // The wall clock is wrong in another way at each start.
+        self.world.config.ceilings = Ceilings::new(S(self.world.rng.u64(..3_000_000_000)));
         let pid = self.world.start_with(name, *addr, start);
         self.hosts[at].pid = Some(pid);
         self.world.start_retry_join(pid, vec![self.hosts[seed].addr]);
@@ -167,6 +183,7 @@ impl Trial {
 
     /// Stops agents, either all with a leave or all without one.
     fn stop(&mut self, hosts: &[usize]) {
+        self.first_stop = self.first_stop.min(self.world.now);
         let pids: Vec<Pid> = hosts.iter().map(|at| self.pid(*at)).collect();
         if self.world.rng.bool() {
             return pids.into_iter().for_each(|pid| self.world.terminate(pid));
@@ -275,10 +292,14 @@ impl Trial {
             let status = row.map(|row| row.status());
             let is_right = match self.departed.get(&at) {
                 None => status == Some(Status::Alive),
-                Some(expected) if now > expected.since + TIMEOUT + AGE_TOLERANCE => row.is_none(),
+                Some(expected) if now > expected.since + TIMEOUT + self.downtime + AGE_TOLERANCE => {
+                    row.is_none()
+                }
                 Some(expected) if row.is_none() && now + AGE_TOLERANCE > expected.since + TIMEOUT => true,
                 Some(expected) => {
-                    let error = |since: Moment| since.since(expected.since).max(expected.since.since(since));
+                    let error = |since: Moment| {
+                        since.since(expected.since + self.downtime).max(expected.since.since(since))
+                    };
                     status == expected.status && row.is_none_or(|row| error(row.state_since) <= AGE_TOLERANCE)
                 }
             };
@@ -333,7 +354,7 @@ impl Trial {
             self.check_lists()
                 .map_err(|why| format!("{restart:?} at step {restarts_at}, after {step:?}: {why}"))?;
         }
-        let end = self.world.now + TIMEOUT;
+        let end = self.world.now + TIMEOUT + self.downtime;
         while extent == Extent::UntilReaped && self.world.now < end {
             self.world.run_for(AGE_TOLERANCE);
             self.check_lists()?;
@@ -371,7 +392,7 @@ fn law_fails_without_any_of_the_stored_pieces() {
         (&[lines("# left"), tags_after("# left")], Restart::AllAfter, Step::Leave(LEAVES)),
         (&[lines("# pruned")], Restart::OneAcrossThenAll, Step::Prune(IS_PRUNED)),
         (&[tags_after("alive")], Restart::AllAfter, Step::Crash(FAILS)),
-        (&[lines("# date")], Restart::AllAfter, Step::Crash(FAILS)),
+        (&[lines("# date")], Restart::AllAfter, Step::Join(JOINS_LATE)),
     ];
     for (losses, restart, step) in PIECES {
         let restarts_at = STEPS.iter().position(|other| *other == step).expect("one of the steps");

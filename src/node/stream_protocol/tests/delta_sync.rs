@@ -58,7 +58,7 @@ impl Side {
         self.execute(effects)
     }
 
-    /// Executes all actions that concern only this member, and returns the others.
+    /// Executes all actions that concern only this member, and returns the others that belong to the sync.
     fn execute(&mut self, mut effects: Vec<StreamEffect>) -> Vec<StreamEffect> {
         let mut remaining = Vec::new();
         loop {
@@ -69,6 +69,7 @@ impl Side {
                         let event_history = self.event_history.clone();
                         self.protocol.start_sync(sync, event_history, members, &mut self.rng, &mut effects);
                     }
+                    other if is_departure_request(&other) => {}
                     other => remaining.push(other),
                 }
             }

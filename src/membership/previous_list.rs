@@ -1,0 +1,54 @@
+//! The list of members that a process takes over from its snapshot. The rules are in `restoration`.
+
+use crate::model::{LamportTime, Moment, NodeName};
+use crate::wire::departures::{Departure, LastKnown};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Member that was active when the snapshot was written.
+#[derive(Clone, Debug)]
+pub struct ActiveMember {
+    pub member: LastKnown,
+    /// Lamport time of the last intent about the member. Departures with an earlier time are outdated.
+    pub ltime: LamportTime,
+}
+
+/// Departure with its date, see [`Members::date`](super::Members::date).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DatedDeparture {
+    pub departure: Departure,
+    pub date: Duration,
+}
+
+/// Whether the list has all members that are stopped and have not been removed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Completeness {
+    /// Nothing shows since when the list has been kept.
+    #[default]
+    Unknown,
+    /// The list may lack members that have stopped before this date.
+    KeptSince(Duration),
+    Complete,
+}
+
+/// Members that the previous process has listed.
+#[derive(Debug, Default)]
+pub struct PreviousMembers {
+    pub active: BTreeMap<NodeName, ActiveMember>,
+    pub departed: Vec<DatedDeparture>,
+    /// Last date at which the previous process is known to have run.
+    pub date: Option<Duration>,
+    pub completeness: Completeness,
+}
+
+/// Progress of the restoration. By default, there is nothing to restore.
+#[derive(Debug, Default)]
+pub(super) struct Restoration {
+    pub(super) awaited: BTreeMap<NodeName, ActiveMember>,
+    /// Whether the departures during the restart have yet to be requested from another member.
+    pub(super) lacks_departures: bool,
+    pub(super) started_at: Moment,
+    /// Date of the moment `started_at`.
+    pub(super) start_date: Duration,
+    pub(super) completeness: Completeness,
+}

@@ -1,0 +1,121 @@
+//! Removal of failed and left members from the table, by a prune or by a timeout (a *reap*).
+//!
+//! **A removal is remembered until the member acks a probe or joins again**, or until [`MAX_REMOVALS`] later ones have
+//! displaced it. Time does not end it, because a host that was off or asleep can bring an old list at any time.
+//!
+//! An alive message is no proof of a return, because such a host may be its source. The member is listed again, so that
+//! it is probed, and its row goes as soon as it has failed.
+
+use super::effects::Effects;
+use super::removed_members::{MAX_REMOVALS, Removal, RemovalCause};
+use super::table::Members;
+use crate::model::{LamportTime, Moment, NodeName};
+use crate::wire::message::JoinIntent;
+use std::time::Duration;
+
+/// Minimum time for which a member has to be inactive before a removal takes its row. The delay lets the member leave or
+/// refute. Serf has the same delay (5 s broadcast timeout plus 1 s propagation delay), but keeps the table locked
+/// meanwhile, and removes failed or left members immediately. Here the delay applies to all members, because a prune
+/// request can be forged, and a member that all others have removed is never found again.
+const PRUNE_DELAY: Duration = Duration::from_secs(6);
+
+impl Members {
+    /// Records a removal that dates from the time `at`, and applies it to the member's row.
+    pub(super) fn record_removal(
+        &mut self,
+        name: &NodeName,
+        removal: Removal,
+        at: Moment,
+        now: Moment,
+        effects: &mut Effects,
+    ) {
+        self.removed.removals.insert(name.clone(), at, removal);
+        self.apply_removal(name, now, effects);
+        if self.removed.removals.len() > MAX_REMOVALS
+            && let Some((oldest, _)) = self.removed.removals.pop_earliest()
+        {
+            self.removed.pending.remove(&oldest);
+            effects.relisted.push(oldest);
+        }
+    }
+
+    /// Removes the row of a member that has a removal, once the member has been inactive for [`PRUNE_DELAY`]. Until then,
+    /// [`Members::tick`] calls this function again.
+    pub(super) fn apply_removal(&mut self, name: &NodeName, now: Moment, effects: &mut Effects) {
+        if self.removed.removals.get(name).is_none() {
+            return;
+        }
+        effects.relisted.push(name.clone());
+        match self.protected_until(name, now) {
+            Some(due) => self.removed.pending.insert(name.clone(), due, ()),
+            None => self.remove_row(name, now, effects),
+        }
+    }
+
+    /// Returns the time until which a member can refute its removal, or `None` if its row may go now.
+    pub(super) fn protected_until(&self, name: &NodeName, now: Moment) -> Option<Moment> {
+        let row = self.witnessed_row(name)?;
+        let last_active_at = if row.is_active() { now } else { row.state_since };
+        Some(last_active_at + PRUNE_DELAY).filter(|due| *due > now)
+    }
+
+    /// Removes the row of a member that has a removal, without a delay.
+    pub(super) fn remove_row(&mut self, name: &NodeName, now: Moment, effects: &mut Effects) {
+        let Some(row) = self.remove_member(name, effects) else { return };
+        let Some(removal) = self.removed.removals.get_mut(name) else { return };
+        // HashiCorp's agents keep raising the time of a leave.
+        removal.ltime = removal.ltime.max(row.status_ltime);
+        let cause = removal.cause;
+        let expires = match cause {
+            RemovalCause::Reaped => row.state_since + self.config.reaped_retention(self.num_active()),
+            RemovalCause::Pruned => now + self.config.gossip_to_failed_time,
+        };
+        if !row.is_secondhand {
+            self.removed.insert_tombstone(row, cause, expires);
+        }
+    }
+
+    /// Removes a member whose timeout has expired. It has failed or left at the time `since`.
+    pub(super) fn reap_member(&mut self, name: &NodeName, since: Moment, now: Moment, effects: &mut Effects) {
+        if self.removed.removals.get(name).is_none() {
+            let removal = Removal { ltime: LamportTime::ZERO, cause: RemovalCause::Reaped };
+            self.record_removal(name, removal, since, now, effects);
+        }
+        self.remove_row(name, now, effects);
+        // A lone agent may be the one that is cut off. The member may then have been running, and its real failure
+        // must not be hidden.
+        if self.num_active() == 1
+            && self.removed.removals.get(name).is_some_and(|it| it.cause == RemovalCause::Reaped)
+        {
+            self.removed.removals.remove(name);
+            self.mark_incomplete(now, effects);
+        }
+    }
+
+    /// Ends the removal of a member if the member has joined again since, at the Lamport time `joined`.
+    pub(super) fn end_removal(
+        &mut self,
+        name: &NodeName,
+        joined: LamportTime,
+        now: Moment,
+        effects: &mut Effects,
+    ) {
+        if self.removed.removal_time(name).is_some_and(|ltime| joined > ltime) {
+            effects.relisted.push(name.clone());
+            if let Some(alive) = self.removed.forget(name) {
+                self.handle_alive(&alive, now, effects);
+            }
+        }
+    }
+
+    /// Broadcasts a join intent for a removed member that has acked a probe. A member that returns after a partition
+    /// sends none itself, and the other members would omit its next failure.
+    pub(super) fn confirm_return(&mut self, name: &NodeName, now: Moment, effects: &mut Effects) {
+        if let Some(removal) = self.removed.removals.get(name)
+            && let Some(row) = self.row(name).filter(|row| row.is_active() && !row.leaving)
+        {
+            let ltime = removal.ltime.max(row.status_ltime).next();
+            self.handle_join_intent(&JoinIntent { ltime, node: name.clone() }, now, effects);
+        }
+    }
+}
