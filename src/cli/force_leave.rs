@@ -10,12 +10,12 @@ use serde_json::json;
 
 pub(super) const COMMAND: CommandSpec = CommandSpec {
     name: "force-leave",
-    arguments: "[options] name",
+    arguments: "[options] name...",
     operands: Operands::MemberNames,
     synopsis: "Marks a failed member as left",
     about: "Changes the status of a failed member to 'left'. Use this command if the member will not come \
             back: the other members then stop trying to reconnect to it. If the member is still running, it \
-            rejoins the cluster by itself.",
+            rejoins the cluster by itself. You can name several members.",
     options: &[PRUNE.spec, FORMAT.spec, RPC_ADDR.spec, RPC_AUTH.spec],
 };
 
@@ -27,26 +27,26 @@ const PRUNE: Flag<bool> = option(
 )
 .into_flag();
 
-/// Changes the status of the member. Prints no text if this succeeds, like HashiCorp's command.
+/// Changes the status of each member. Prints no text if this succeeds, like HashiCorp's command.
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
-    let [node] = flags.rest.as_slice() else {
+    let Some(first) = flags.rest.first() else {
         return Err(Failure::Misuse("A node name must be specified to force leave.".into()));
     };
     let prune = flags.is_enabled(&PRUNE);
     let mut client = connect(flags)?;
     let failure = |e| Failure::from_request("Error force leaving", e);
-    let status = client.members().map_err(failure)?.into_iter().find(|m| m.name == *node).map(|m| m.status);
-    client.force_leave(node, prune).map_err(failure)?;
-    // An unknown or live member causes only a warning, because HashiCorp's command succeeds in both cases.
-    let warning = match status {
-        None => Some("is unknown to this agent"),
-        Some(status) if status == Status::Alive.as_str() => {
-            Some("counts as alive, and stays a member if it is")
-        }
-        Some(_) => None,
-    };
-    if let Some(why) = warning {
+    let members = client.members().map_err(failure)?;
+    for node in &flags.rest {
+        client.force_leave(node, prune).map_err(failure)?;
+        // An unknown or live member causes only a warning, because HashiCorp's command succeeds in both cases.
+        let why = match members.iter().find(|member| member.name == *node) {
+            None => "is unknown to this agent",
+            Some(member) if member.status == Status::Alive.as_str() => {
+                "counts as alive, and stays a member if it is"
+            }
+            Some(_) => continue,
+        };
         console.warn(&[b"'", &*console.error_reader.escape(node), b"' ", why.as_bytes()].concat());
     }
-    console.print_json(&json!({ "name": node, "prune": prune }))
+    console.print_json(&json!({ "name": first, "names": flags.rest, "prune": prune }))
 }

@@ -258,7 +258,6 @@ fn missing_and_invalid_arguments_are_reported() {
             "There is no completion for 'tcsh'. Specify one of these shells: bash, zsh, fish.",
         ),
         (&["force-leave", UNREACHABLE_AGENT], "A node name must be specified to force leave."),
-        (&["force-leave", UNREACHABLE_AGENT, "a", "b"], "A node name must be specified to force leave."),
         (&["event", UNREACHABLE_AGENT], "An event name must be specified."),
         (
             &["event", UNREACHABLE_AGENT, "a", "b", "c"],

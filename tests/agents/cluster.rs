@@ -126,20 +126,34 @@ fn failed_member_can_be_forced_to_leave_and_pruned() {
     wait_until(soon(), "a pruned name may come back", || check_exact_members(&[&n1, &n2, &back], &all_alive));
 }
 
-/// A failed member can be pruned without an earlier `force-leave`.
+/// Failed members can be pruned without an earlier `force-leave`.
 #[test]
-fn failed_member_can_be_pruned_directly() {
+fn failed_members_can_be_pruned_directly() {
     let net = Network::claim();
-    let [n1, n2, mut n3] = net.cluster_with(["n1", "n2", "n3"], |spec| spec.flag("-profile=local"));
-    let all_alive = [("n1", "alive"), ("n2", "alive"), ("n3", "alive")];
-    wait_until(soon(), "three agents agree", || check_exact_members(&[&n1, &n2, &n3], &all_alive));
+    let [n1, n2, mut n3, mut n4] =
+        net.cluster_with(["n1", "n2", "n3", "n4"], |spec| spec.flag("-profile=local"));
+    let all_alive = [("n1", "alive"), ("n2", "alive"), ("n3", "alive"), ("n4", "alive")];
+    wait_until(soon(), "the agents agree", || check_exact_members(&[&n1, &n2], &all_alive));
 
     n3.kill();
-    wait_until(soon(), "n3 is seen as failed", || check_statuses(&[&n1, &n2], &[("n3", "failed")]));
-    n1.ctl(&["force-leave", "-prune", "n3"]).expect_success();
-    wait_until(soon(), "no agent lists n3 any more", || {
+    n4.kill();
+    wait_until(soon(), "both have failed", || {
+        check_statuses(&[&n1, &n2], &[("n3", "failed"), ("n4", "failed")])
+    });
+    n1.ctl(&["force-leave", "-prune", "n3", "n4"]).expect_success();
+    wait_until(soon(), "no agent lists them any more", || {
         check_exact_members(&[&n1, &n2], &[("n1", "alive"), ("n2", "alive")])
     });
+}
+
+#[test]
+fn stopped_clone_does_not_make_the_original_leave() {
+    let net = Network::claim();
+    let [n1, _n2] = net.cluster(["n1", "n2"]);
+    let mut clone = net.agent("n2", 3).join(net.gossip(1)).start();
+    wait_until(soon(), "the clone notices the conflict", || clone.logged("Node name conflicts"));
+    clone.stop(Signal::Interrupt);
+    assert_eq!(n1.log_count("EventMemberLeave"), 0, "{}", n1.log());
 }
 
 /// Force-leave does not remove a running member, because the member refutes the message.

@@ -29,6 +29,7 @@ const IGNORED: &str = "names the ignored arguments";
 const VARIABLE: &str = "names the environment variable that contains the wrong value";
 const LATE: &str = "rejects flags after the first argument instead of treating them as arguments";
 const UNKNOWN: &str = "warns that the member is unknown";
+const SEVERAL: &str = "accepts several names";
 const ALONE: &str = "warns that the agent is still alone";
 const JOIN_ERRORS: &str = "explains in its own words why the address cannot be joined";
 
@@ -107,7 +108,7 @@ pub(super) const ROWS: &[Row] = &[
     same(Nobody, "serf event a b c"),
     same(Nobody, "serf force-leave"),
     meant(Nobody, "serf force-leave a", CONNECT),
-    same(Nobody, "serf force-leave a b"),
+    meant(Nobody, "serf force-leave a b", CONNECT),
     meant(Nobody, "serf info", CONNECT),
     meant(Nobody, "serf info -format=bogus", BEFORE),
     same(Nobody, "serf join"),
@@ -380,7 +381,7 @@ pub(super) const ROWS: &[Row] = &[
     same(Agent, r#"serf tags -set "q=a${NL}b"; serf members -format=json; serf tags -delete q"#),
     meant(Agent, "serf tags -delete", FLAG),
     meant(Agent, "serf tags -set -delete", TAG),
-    same(Agent, "serf force-leave nobody extra"),
+    otherwise(Agent, "serf force-leave nobody extra", SEVERAL),
     same(Agent, "serf force-leave -prune"),
     meant(Agent, "serf force-leave -prune=maybe x", FLAG),
     meant(Agent, "serf force-leave -prune=false nobody", UNKNOWN),
