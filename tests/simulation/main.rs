@@ -52,6 +52,7 @@ mod recorded_events;
 mod recovery;
 mod recovery_checks;
 mod releases;
+mod removal_laws;
 mod restart_law;
 mod restarts;
 mod retry_join;

@@ -12,7 +12,8 @@ const FAILED_SEEDS: &[(&str, &[u64])] = &[
     ("cluster_recovers_after_attack_by_insiders", &[50_001, 50_005]),
     ("event_law::lies", &[155, 314, 333, 372]),
     ("event_law::members_run", &[281, 294, 318, 1835]),
-    ("reachable_members_stay_alive_during_random_partitions", &[110]),
+    ("reachable_members_stay_alive_during_random_partitions", &[10, 110]),
+    ("removed_members_stay_removed_and_no_rotation_overlooks_a_member", &[23, 111, 793]),
 ];
 
 /// Distance between the seeds of two series. All usual seeds are below it.
@@ -62,9 +63,9 @@ fn read_number(variable: &str) -> Option<u64> {
 #[test]
 fn failed_seeds_run_in_every_series() {
     let test = "reachable_members_stay_alive_during_random_partitions";
-    assert_eq!(Selection::Usual.seeds(test, 0..2), [0, 1, 110]);
-    assert_eq!(Selection::Usual.seeds(test, 110..111), [110]);
-    assert_eq!(Selection::Series(3).seeds(test, 0..2), [110, 300_000, 300_001]);
+    assert_eq!(Selection::Usual.seeds(test, 0..2), [0, 1, 10, 110]);
+    assert_eq!(Selection::Usual.seeds(test, 110..111), [10, 110]);
+    assert_eq!(Selection::Series(3).seeds(test, 0..2), [10, 110, 300_000, 300_001]);
     assert_eq!(Selection::Single(7).seeds(test, 0..2), [7]);
 }
 

@@ -1,0 +1,179 @@
+//! The laws of removals. They hold with any wall clocks, and with hosts that sleep, are cut off or restart.
+//!
+//! 1. A minute after the last fault, no agent lists a stopped member that it has removed. That excludes a timeout on an
+//!    agent that was alone, or that has missed the member's last join or leave. Such an agent cannot tell whether the
+//!    member has been running since, and the third law has priority.
+//! 2. A host that returns learns within a minute of the prunes that it has missed.
+//! 3. A rotation without `-expect` locks out no member that has not been removed, unless all running members have lost
+//!    their stored lists while it was off.
+//!
+//! The minute begins when all running members list each other as alive again. `fleet` performs the faults, and `judge`
+//! checks the laws.
+
+mod fleet;
+mod judge;
+
+use crate::chaos::run;
+use crate::seeds::runs;
+use crate::setup::{by_effort, lan};
+use fleet::{Absence, Files, Fleet, HOSTS, Stop, TIMEOUT};
+use serf::membership::{Completeness, Config};
+use serf::model::Status;
+use std::time::Duration;
+
+const S: fn(u64) -> Duration = Duration::from_secs;
+/// Time within which all members list a crashed one as failed, and may remove it.
+const DETECTION_TIME: Duration = Duration::from_secs(15);
+const ABSENCES: [Absence; 4] =
+    [Absence::Off(Stop::Terminate), Absence::Frozen, Absence::Asleep, Absence::CutOff];
+
+fn perform_random_step(fleet: &mut Fleet) {
+    let present = fleet.present();
+    let may_retire = fleet.num_retired() < HOSTS - 3;
+    let rng = &mut fleet.world.rng;
+    let stop = [Stop::Crash, Stop::Terminate, Stop::Leave][rng.usize(..3)];
+    let length = if rng.bool() { S(rng.u64(1..30)) } else { S(rng.u64(30..3 * TIMEOUT.as_secs())) };
+    let Some(host) = rng.choice(present.iter().copied()) else { return };
+    match rng.u8(..12) {
+        0..3 if may_retire => fleet.retire(host, stop),
+        0..5 => fleet.prune_a_retired_host(host),
+        5 => fleet.take_away(host, Absence::Off(stop), length),
+        6..9 => {
+            let absence = ABSENCES[rng.usize(1..ABSENCES.len())];
+            fleet.take_away(host, absence, length);
+        }
+        9 => {
+            // The hosts do not return at the same time.
+            for host in present {
+                let delay = Duration::from_millis(fleet.world.rng.u64(..4000));
+                fleet.take_away(host, Absence::Off(stop), length + delay);
+            }
+        }
+        _ => {
+            fleet.next_files[host] = [Files::Kept, Files::New, Files::Minimum, Files::None][rng.usize(..4)];
+            fleet.take_away(host, Absence::Off(stop), S(1));
+        }
+    }
+}
+
+#[test]
+fn removed_members_stay_removed_and_no_rotation_overlooks_a_member() {
+    let expected =
+        ["checked removals", "checked prunes", "permitted rotations", "rotations that need -expect"];
+    run(
+        "removed_members_stay_removed_and_no_rotation_overlooks_a_member",
+        0..runs(by_effort(40, 2000)),
+        &expected,
+        |seed| {
+            let mut fleet = Fleet::new(seed, Files::New);
+            for _ in 0..10 {
+                perform_random_step(&mut fleet);
+                let pause = Duration::from_millis(fleet.world.rng.u64(100..25_000));
+                fleet.run_for(pause);
+            }
+            let took = fleet.settle_and_judge();
+            (fleet.world.tally, took)
+        },
+    );
+}
+
+/// Without the removal, each absent host would bring the member back or keep it.
+#[test]
+fn absent_host_neither_keeps_nor_revives_a_pruned_member() {
+    for (seed, absence) in (0..).zip(ABSENCES) {
+        for has_seen_failure in [false, true] {
+            let mut fleet = Fleet::new(seed, Files::New);
+            if has_seen_failure {
+                fleet.retire(5, Stop::Crash);
+                fleet.run_for(DETECTION_TIME);
+            }
+            fleet.take_away(4, absence, S(60));
+            if !has_seen_failure {
+                fleet.retire(5, Stop::Crash);
+            }
+            fleet.run_for(DETECTION_TIME);
+            fleet.prune_a_retired_host(0);
+            fleet.settle_and_judge();
+            assert_eq!(fleet.world.tally.get("checked prunes"), 5, "{absence:?}");
+        }
+    }
+}
+
+#[test]
+fn returning_host_drops_an_expired_member_although_all_have_restarted() {
+    let mut fleet = Fleet::new(0, Files::New);
+    fleet.retire(5, Stop::Leave);
+    fleet.run_for(TIMEOUT / 2);
+    fleet.take_away(4, Absence::Off(Stop::Terminate), 5 * TIMEOUT);
+    fleet.run_for(TIMEOUT / 2 + S(5));
+    for host in fleet.present() {
+        fleet.take_away(host, Absence::Off(Stop::Terminate), 4 * TIMEOUT);
+    }
+    fleet.run_for(4 * TIMEOUT + TIMEOUT / 2);
+    assert_eq!(fleet.statuses_of(5), [None; 5]);
+}
+
+/// The absent host has lost all members, and must not take that for the end of the one that fails much later.
+#[test]
+fn long_absence_of_one_host_hides_no_recent_failure() {
+    for absence in [Absence::CutOff, Absence::Off(Stop::Terminate)] {
+        let mut fleet = Fleet::new(0, Files::New);
+        fleet.take_away(4, absence, 2 * TIMEOUT);
+        fleet.run_for(2 * TIMEOUT - DETECTION_TIME);
+        fleet.retire(5, Stop::Crash);
+        fleet.run_for(DETECTION_TIME - S(2));
+        for host in fleet.present() {
+            fleet.take_away(host, Absence::Off(Stop::Terminate), S(1));
+        }
+        fleet.run_for(S(70));
+        assert_eq!(fleet.statuses_of(5), [Some(Status::Failed); 5], "{absence:?}");
+    }
+}
+
+#[test]
+fn host_that_stays_off_after_a_power_failure_is_listed_whatever_the_date() {
+    for seed in 0..4 {
+        let mut fleet = Fleet::new(seed, Files::New);
+        fleet.retire(5, Stop::Crash);
+        for host in fleet.present() {
+            fleet.take_away(host, Absence::Off(Stop::Crash), 2 * TIMEOUT);
+        }
+        fleet.run_for(2 * TIMEOUT + DETECTION_TIME);
+        assert_eq!(fleet.statuses_of(5), [Some(Status::Failed); 5], "seed {seed}");
+    }
+}
+
+#[test]
+fn list_without_a_snapshot_is_complete_once_it_is_copied_or_old_enough() {
+    let count_complete = |fleet: &Fleet| {
+        fleet.present().into_iter().filter(|host| fleet.completeness(*host) == Completeness::Complete).count()
+    };
+    let mut fleet = Fleet::new(0, Files::None);
+    assert_eq!(count_complete(&fleet), 0);
+    fleet.run_for(TIMEOUT);
+    assert_eq!(count_complete(&fleet), HOSTS);
+    fleet.take_away(1, Absence::Off(Stop::Terminate), S(1));
+    fleet.run_for(S(5));
+    assert_eq!(count_complete(&fleet), HOSTS);
+
+    fleet.retire(5, Stop::Terminate);
+    // The new snapshot of one host proves nothing if that host enters the cluster of the others.
+    fleet.next_files[4] = Files::New;
+    for host in fleet.present() {
+        fleet.take_away(host, Absence::Off(Stop::Terminate), S(if host == 4 { 10 } else { 1 }));
+    }
+    fleet.run_for(TIMEOUT / 2);
+    assert_eq!(count_complete(&fleet), 0);
+}
+
+#[test]
+fn hosts_that_found_a_cluster_together_have_complete_lists() {
+    for seed in 0..8 {
+        let fleet = Fleet::new(seed, Files::New);
+        assert!((0..HOSTS).all(|host| fleet.completeness(host) == Completeness::Complete), "seed {seed}");
+    }
+}
+
+fn with_short_timeouts() -> Config {
+    Config { reconnect_timeout: TIMEOUT, tombstone_timeout: TIMEOUT, ..lan() }
+}

@@ -1,0 +1,150 @@
+//! Checks the laws of removals. The judge uses the faults, the member events and the lists, but not what an agent
+//! remembers of its removals.
+
+use super::S;
+use super::fleet::{HOSTS, TIMEOUT, name};
+use crate::process::Pid;
+use crate::world::World;
+use serf::membership::Completeness;
+use serf::model::{LamportTime, MemberEventKind, Moment, Status};
+
+struct Prune {
+    operator: usize,
+    subject: usize,
+    at: Moment,
+}
+
+#[derive(Default)]
+pub(super) struct Judge {
+    /// Lamport time of the last join or leave of each retired host.
+    last_intents: [Option<LamportTime>; HOSTS],
+    prunes: Vec<Prune>,
+    /// Time at which each host has last started without its stored list.
+    lost_list_at: [Moment; HOSTS],
+    last_present_at: [Moment; HOSTS],
+    was_pruned: [bool; HOSTS],
+    /// Views of each host on all hosts.
+    views: [[View; HOSTS]; HOSTS],
+}
+
+/// State of one host in the list of another one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum View {
+    #[default]
+    Other,
+    /// At this time, the list had the retired host with its last join or leave, and another active member.
+    Informed(Moment),
+    Removed,
+}
+
+/// Returns whether an agent of `host` has reported the removal of `subject` since the given time.
+fn has_reported_removal(world: &World, host: usize, subject: usize, since: Moment) -> bool {
+    let recent = world.log.iter().flatten().rev().take_while(|(at, ..)| *at >= since);
+    let mut reaps = recent.filter(|(_, _, kind, _)| *kind == MemberEventKind::Reap);
+    reaps.any(|(_, pid, _, member)| *member == name(subject) && world.processes[*pid].name == name(host))
+}
+
+impl Judge {
+    pub(super) fn note_lost_list(&mut self, host: usize, now: Moment) {
+        self.lost_list_at[host] = now;
+        self.views[host] = Default::default();
+    }
+
+    pub(super) fn note_lists(&mut self, world: &World, pids: &[Pid], present: &[usize]) {
+        for &host in present {
+            self.last_present_at[host] = world.now;
+            let members = world.node(pids[host]).members();
+            for (subject, last) in self.last_intents.iter().enumerate() {
+                let view = &mut self.views[host][subject];
+                *view = match (*view, members.row(name(subject))) {
+                    (View::Removed, _) => View::Removed,
+                    _ if members.num_active() == 1 => View::Other,
+                    (View::Informed(at), None)
+                        if at + S(1) > world.now && has_reported_removal(world, host, subject, at) =>
+                    {
+                        View::Removed
+                    }
+                    (_, Some(row)) if last.is_some_and(|last| row.status_ltime >= last) => {
+                        View::Informed(world.now)
+                    }
+                    _ => View::Other,
+                };
+            }
+        }
+    }
+
+    pub(super) fn note_retirement(&mut self, host: usize, last_intent: LamportTime) {
+        self.last_intents[host] = Some(last_intent);
+    }
+
+    pub(super) fn note_prune(&mut self, operator: usize, subject: usize, ltime: LamportTime, at: Moment) {
+        self.was_pruned[subject] = true;
+        // A prune with an earlier Lamport time refers to an earlier life.
+        if self.last_intents[subject].is_some_and(|last| ltime >= last) {
+            self.prunes.push(Prune { operator, subject, at });
+        }
+    }
+
+    /// Checks the first two laws.
+    pub(super) fn check_removals(&self, world: &mut World, pids: &[Pid], present: &[usize]) {
+        for subject in 0..HOSTS {
+            let is_remembered = |prune: &Prune| {
+                let has_operator =
+                    present.contains(&prune.operator) && self.lost_list_at[prune.operator] < prune.at;
+                prune.subject == subject && has_operator
+            };
+            let was_pruned = self.prunes.iter().any(is_remembered);
+            for &host in present {
+                let has_removed = self.views[host][subject] == View::Removed;
+                let row = world.node(pids[host]).members().row(name(subject));
+                assert!(
+                    row.is_none() || !has_removed,
+                    "at {}, m{host} lists a member again: {row:?}",
+                    world.now
+                );
+                assert!(
+                    row.is_none() || !was_pruned,
+                    "at {}, m{host} has missed a prune: {row:?}",
+                    world.now
+                );
+                world.tally.add("checked removals", has_removed.into());
+                world.tally.add("checked prunes", was_pruned.into());
+            }
+        }
+    }
+
+    /// Checks the third law for a rotation on each present host.
+    pub(super) fn check_rotations(&self, world: &mut World, pids: &[Pid], present: &[usize]) {
+        for &host in present {
+            let members = world.node(pids[host]).members();
+            let listed: Vec<usize> = (0..HOSTS).filter(|other| members.row(name(*other)).is_some()).collect();
+            let takes_part = |other: &usize| {
+                present.contains(other)
+                    && members.row(name(*other)).is_some_and(|row| row.status() == Status::Alive)
+            };
+            if members.is_restoring() || listed.len() == 1 || !listed.iter().all(takes_part) {
+                continue;
+            }
+            if members.completeness(world.processes[pids[host]].clock.local(world.now))
+                != Completeness::Complete
+            {
+                world.tally.count("rotations that need -expect");
+                continue;
+            }
+            world.tally.count("permitted rotations");
+            for absent in (0..HOSTS).filter(|other| !present.contains(other) && !listed.contains(other)) {
+                let since = self.last_present_at[absent];
+                // A timeout can expire early, because a witness dates the failure by its own last contact.
+                let is_removed = self.was_pruned[absent]
+                    || world.now >= since + TIMEOUT
+                    || (0..HOSTS).any(|witness| has_reported_removal(world, witness, absent, since));
+                let is_unknown = listed.iter().all(|other| self.lost_list_at[*other] >= since);
+                assert!(
+                    is_removed || is_unknown,
+                    "at {}, a rotation on m{host} locks out m{absent}",
+                    world.now
+                );
+            }
+        }
+    }
+}
