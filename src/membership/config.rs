@@ -251,10 +251,11 @@ impl Config {
         self.reconnect_timeout.max(self.tombstone_timeout)
     }
 
-    /// Returns how long the tombstone of a reaped member is kept in a cluster of the given size. Another member that has missed
-    /// the broadcast may still list the reaped member as alive. The time allows that member two push/pulls, in case the
-    /// first fails, and a full suspicion timeout. It is at least `recent_intent_timeout`, because a suspended process
-    /// may keep outdated information for longer.
+    /// Returns how long the tombstone of a reaped member is kept in a cluster of the given size.
+    ///
+    /// Another member that has missed the broadcast may still list the reaped member as alive. The time allows that
+    /// member two push/pulls, in case the first fails, and a full suspicion timeout. It is at least
+    /// `recent_intent_timeout`, because a suspended process may keep outdated information for longer.
     pub fn reaped_retention(&self, members: usize) -> Duration {
         let convergence_time =
             self.scaled_push_pull_interval(members) * 2 + self.suspicion_timeouts(members).1;

@@ -82,8 +82,8 @@ impl Members {
             self.record_removal(name, removal, since, now, effects);
         }
         self.remove_row(name, now, effects);
-        // A lone agent may be the one that is cut off. The member may then have been running, and its real failure
-        // must not be hidden.
+        // If this agent is alone, it may be cut off while the member keeps running. A remembered removal would then hide
+        // the member's next failure.
         if self.num_active() == 1
             && self.removed.removals.get(name).is_some_and(|it| it.cause == RemovalCause::Reaped)
         {

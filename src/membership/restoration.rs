@@ -189,7 +189,7 @@ impl Members {
     }
 
     /// Lists an awaited member at once if a sync reports it as failed or left. Earlier releases and HashiCorp's agents
-    /// send no departures, so only their rows can tell the two states apart.
+    /// send no departures, so their rows are the only source for that state.
     pub(super) fn settle_awaited_member(&mut self, row: &PeerRow, now: Moment, effects: &mut Effects) {
         let fate = match row.state {
             PeerState::Alive | PeerState::Suspect => return,

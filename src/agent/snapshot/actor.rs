@@ -137,7 +137,7 @@ impl SnapshotActor {
             return;
         }
         let content = self.changes.lock().state_to_compact(start).to_bytes();
-        // Each attempt that runs out of space would wear out the flash memory, and fill the disk for a moment.
+        // A write that runs out of space would wear out the flash memory, and fill the disk for a moment.
         if self.lacks_space && self.file.lacks_room_for(content.len() as u64) {
             return self.handle_disk_error(&rustix::io::Errno::NOSPC.into());
         }
