@@ -503,6 +503,7 @@ impl Prober {
         metrics::PROBE_TIME.record_time(now.since(round.sent));
         members.awareness.apply_delta(-1);
         self.record_contact(members);
+        let has_responded_before = members.row(&round.node).is_some_and(|row| row.probes.has_responded());
         // Count only a direct ack as proof that the member runs at its address. Members that were asked for an indirect
         // ping also have the sequence number, and could forge an ack.
         if !round.indirect_pings_sent && members.is_plausible_sender(&round.node, from) {
@@ -515,6 +516,8 @@ impl Prober {
         members.confirm_return(&round.node, now, effects);
         if let Some(digest) = msg.digest {
             self.digests.compare(digest, &round.node, members, now, effects);
+        } else if has_responded_before && !round.indirect_pings_sent {
+            members.sync_with_forgetful_member(&round.node, now, effects);
         }
         // The round-trip time is valid only if the ack came directly from the member and was read in time.
         (!round.indirect_pings_sent && now < round.indirect_pings_at).then(|| ProbeOutcome {

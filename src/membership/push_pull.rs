@@ -262,6 +262,16 @@ impl Members {
         }
     }
 
+    /// Requests a sync with a member whose ack has no digest. A native member omits the digest if it does not list this
+    /// agent, as after a restart without a snapshot and without seeds. Its events would be lost until a sync finds it.
+    pub(super) fn sync_with_forgetful_member(&mut self, node: &NodeName, now: Moment, effects: &mut Effects) {
+        if let Some(row) = self.rows.get(node).filter(|row| row.is_active() && row.versions.supports_stamps())
+            && self.name_reclaims.try_start_verification(node, now)
+        {
+            effects.streams.push(row.push_pull_request());
+        }
+    }
+
     /// Returns when this agent last requested syncs after a stall.
     pub fn last_stall_end(&self) -> Option<Moment> {
         self.last_stall_end

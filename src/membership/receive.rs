@@ -76,14 +76,15 @@ pub fn handle_ping(msg: &Ping, from: SocketAddr, members: &Members, effects: &mu
         counters::REFUSED_UNKNOWN_SENDER.inc();
         return;
     }
-    let ack = |payload| Message::from(Ack { seq_no: msg.seq_no, digest: Some(members.digest()), payload });
+    let ack = |digest, payload| Message::from(Ack { seq_no: msg.seq_no, digest, payload });
     // The ack goes to the address in the message only if a known member has this address. Otherwise it goes to the
     // source address of the datagram, and contains no coordinate. With a coordinate, an ack is three times as long, and
-    // an attacker could send pings with a forged source address to flood another host.
+    // an attacker could send pings with a forged source address to flood another host. The missing digest
+    // makes a member that still lists this agent start a sync.
     match members.row_at(&msg.source.node, msg.source.addr) {
-        Some(row) => effects.send(row.target(), ack(members.ack_payload())),
+        Some(row) => effects.send(row.target(), ack(Some(members.digest()), members.ack_payload())),
         None => effects
             .transmits
-            .push(Transmit::new(members.target_for_unknown_peer(from), vec![ack(Vec::new())])),
+            .push(Transmit::new(members.target_for_unknown_peer(from), vec![ack(None, Vec::new())])),
     }
 }

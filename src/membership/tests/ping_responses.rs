@@ -155,13 +155,13 @@ fn digest_difference_during_changes_does_not_cause_a_sync() {
 }
 
 #[test]
-fn ack_without_a_digest_does_not_end_a_difference() {
+fn acks_without_a_digest_cause_a_limited_number_of_syncs() {
     let mut b = TestMember::with(&["a"]);
     for _ in 0..10 {
         let (_, seq) = b.next_round();
         b.ack("a", seq);
     }
-    assert_eq!(b.take_stream_requests(), Vec::<String>::new());
+    assert_eq!(b.take_stream_requests(), ["push/pull with a"; 2]);
 }
 
 #[test]
