@@ -19,7 +19,7 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
     about: "Sends a user event to all members of the cluster. Each member runs the event handlers that are \
             configured for it. The payload is optional text for these handlers. If it is '-', the command \
             reads it from standard input. If the agent has just started and has seeds, the command waits up to \
-            two seconds for it to join. It prints a warning if the agent is still alone.",
+            two seconds for it to join. It prints a warning whenever the agent is alone.",
     options: &[COALESCE.spec, FORMAT.spec, RPC_ADDR.spec, RPC_AUTH.spec],
 };
 

@@ -89,7 +89,10 @@ impl Candidate {
             text.split('\n').map(without_variable_parts).collect::<Vec<_>>().join("\n")
         };
         let out = plain(&result.stdout);
-        let stderr = plain(&result.stderr);
+        // The agents are alone, and `event_warnings` tests the warning about that.
+        let lines =
+            result.stderr.split_inclusive('\n').filter(|line| !line.contains("has not joined a cluster"));
+        let stderr = plain(&lines.collect::<String>());
         let code = result.code();
         if row.at == At::Start {
             Outcome::from_agent_start(code, &out, &stderr)

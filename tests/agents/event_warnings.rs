@@ -24,20 +24,20 @@ fn event_of_an_agent_that_has_never_joined_stays_on_its_host() {
     let net = Network::claim();
     let records = EventRecords::new();
     let cluster = records.configure(net.agent("cluster", 1)).start();
-    assert_eq!(send(&cluster, "without-seeds"), "");
+    assert!(send(&cluster, "without-seeds").contains("only this host"));
     let lone = records.configure(net.agent("lone", 2)).flag(format!("-retry-join={}", net.gossip(9))).start();
 
     // Both commands wait for the join, so they run at the same time.
     let as_json: CommandOutput = thread::scope(|scope| {
         let as_json = scope.spawn(|| lone.ctl(&["event", "-format=json", "-coalesce=false", "early", "p"]));
         let warning = send(&lone, "early");
-        assert!(warning.starts_with("Warning: ") && warning.contains("only on this host"), "{warning}");
+        assert!(warning.starts_with("Warning: ") && warning.contains("only this host"), "{warning}");
         as_json.join().unwrap()
     });
     let result: Value = serde_json::from_str(as_json.expect_success()).unwrap();
     assert_eq!(result, json!({"name": "early", "coalesce": false}));
     let report: Value = serde_json::from_str(&as_json.stderr).unwrap();
-    assert!(report["warning"].as_str().unwrap().contains("only on this host"), "{report}");
+    assert!(report["warning"].as_str().unwrap().contains("only this host"), "{report}");
 
     lone.ctl(&["join", &cluster.gossip().to_string()]).expect_success();
     assert_eq!(send(&lone, "late"), "");

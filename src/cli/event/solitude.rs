@@ -1,4 +1,4 @@
-//! Finds out whether an agent that has seeds is alone, so that no other member would receive its event.
+//! Finds out whether an agent is alone, so that no other member would receive its event.
 
 use crate::cli::connection::POLL_INTERVAL;
 use crate::rpc::record::AgentInfo;
@@ -11,7 +11,7 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// retries only now and then, so that waiting would delay each event in vain.
 const STARTUP_PERIOD: Duration = Duration::from_secs(10);
 
-/// Way in which an agent that has seeds is alone.
+/// Way in which an agent is alone.
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[cfg_attr(test, derive(Debug))]
 pub(super) enum Solitude {
@@ -19,22 +19,15 @@ pub(super) enum Solitude {
     NeverJoined,
     /// The agent belongs to a cluster, and passes its events on when it reaches another member again.
     CutOff,
-    /// The agent has met nobody since its start, and does not report whether it was in a cluster before.
-    Unreported,
 }
 
 impl Solitude {
-    /// Returns `None` if the agent reaches another member, or does not report that it has seeds.
+    /// Returns `None` if the agent reaches another member, or is too old to report its seeds.
     fn detect(info: &AgentInfo) -> Option<Solitude> {
-        if info.has_seeds != Some(true) {
-            return None;
-        }
+        info.has_seeds?;
         // During a join, the agent can list other members a moment before it has the clocks of their cluster.
         if info.has_cluster == Some(false) {
             return Some(Solitude::NeverJoined);
-        }
-        if info.has_cluster.is_none() && info.awaits_first_join() {
-            return Some(Solitude::Unreported);
         }
         (info.members?.running() <= 1).then_some(Solitude::CutOff)
     }
@@ -42,15 +35,12 @@ impl Solitude {
     pub(super) fn warning(self) -> &'static str {
         match self {
             Solitude::NeverJoined => {
-                "this agent has not joined its cluster, so the event runs only on this host. Send it again after \
+                "this agent has not joined a cluster, so the event has reached only this host. Send it again after \
                  the agent has joined"
             }
             Solitude::CutOff => {
                 "this agent reaches no other member. The others get the event later only if this agent keeps \
                  running until it reaches them"
-            }
-            Solitude::Unreported => {
-                "this agent has not joined its cluster, so the event may never reach the other members"
             }
         }
     }
@@ -70,12 +60,12 @@ pub(super) fn wait_for_join(client: &mut Client) -> Result<Option<Solitude>, Cli
 
 fn is_joining(info: &AgentInfo) -> bool {
     let is_unfinished = info.awaits_first_join() || Solitude::detect(info) == Some(Solitude::NeverJoined);
-    is_unfinished && info.uptime.is_some_and(|uptime| uptime < STARTUP_PERIOD)
+    is_unfinished && info.has_seeds == Some(true) && info.uptime.is_some_and(|uptime| uptime < STARTUP_PERIOD)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Solitude::{CutOff, NeverJoined, Unreported};
+    use super::Solitude::{CutOff, NeverJoined};
     use super::*;
 
     /// Returns the state of an agent from entries of the group `serf`. By default, the agent lists only itself.
@@ -85,17 +75,17 @@ mod tests {
     }
 
     #[test]
-    fn only_an_agent_that_reports_seeds_is_alone() {
+    fn agent_is_alone_with_or_without_seeds() {
         for (entries, expected) in [
             ("has_seeds=true has_joined=false has_cluster=false", Some(NeverJoined)),
             ("has_seeds=true has_joined=true has_cluster=false members=2", Some(NeverJoined)),
             ("has_seeds=true has_joined=false has_cluster=true", Some(CutOff)),
             ("has_seeds=true has_joined=true has_cluster=true members=3 failed=1 left=1", Some(CutOff)),
             ("has_seeds=true has_joined=true has_cluster=true members=3 failed=1", None),
-            ("has_seeds=false has_joined=false has_cluster=false", None),
-            ("has_seeds=false has_joined=true has_cluster=true members=2 failed=1", None),
+            ("has_seeds=false has_joined=false has_cluster=false", Some(NeverJoined)),
+            ("has_seeds=false has_joined=true has_cluster=true members=2 failed=1", Some(CutOff)),
             // Release 1.2.0.
-            ("has_seeds=true has_joined=false", Some(Unreported)),
+            ("has_seeds=true has_joined=false", Some(CutOff)),
             ("has_seeds=true has_joined=true members=2 failed=1", Some(CutOff)),
             ("has_seeds=true has_joined=true members=2", None),
             // Earlier releases and HashiCorp's agent.
