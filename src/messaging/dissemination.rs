@@ -80,7 +80,23 @@ pub struct ReceivedPacket {
     pub control_messages: Vec<DisseminationMessage>,
 }
 
+/// Purpose for which the broadcasts in a packet were sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Delivery {
+    /// Directly follows the creation of a message.
+    Broadcast,
+    /// Can follow at any later time.
+    Repair,
+}
+
 impl ReceivedPacket {
+    /// An agent that is alone gets the copies for members without tree broadcast, if it is still listed from before a
+    /// restart. It cannot tell these from a repair, which reaches it only within moments of a crash.
+    pub fn delivery(&self, members: &Members) -> Delivery {
+        let is_broadcast = forward_range_end(&self.control_messages).is_some() || members.num_active() == 1;
+        if is_broadcast { Delivery::Broadcast } else { Delivery::Repair }
+    }
+
     /// Adds a message. `bytes` is its encoding if it was received in a datagram, and empty otherwise.
     pub fn push(&mut self, message: Message, bytes: &[u8]) {
         match message {

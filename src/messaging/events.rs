@@ -21,7 +21,7 @@
 //! 2. `agent/net/probe.rs` passes the messages to `node/datagram_protocol.rs`. `messaging/dissemination.rs` forwards
 //!    new broadcasts to other members; `messaging/dissemination/store.rs` stores their ids. `event_store.rs` stores the
 //!    event for syncs, and drops duplicates and possible copies of evicted events. If the stamp of the event is of an
-//!    unknown clock, `node/clock_lookup.rs` starts a sync instead, which delivers the clock and the event.
+//!    unknown clock, `node/clock_lookup.rs` starts a sync, and the event either waits for it or loses its stamp.
 //! 3. `agent/shared_state.rs` sends the event to the thread of `agent/events.rs`, which passes it to
 //!    `node/event_protocol.rs`. The thread is woken at once if an event handler or an RPC client receives user events,
 //!    and otherwise twice per second. `event_rule.rs` decides whether the event runs or is skipped, and

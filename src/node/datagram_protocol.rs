@@ -6,7 +6,8 @@ use super::output::DatagramOutput;
 use super::table::Table;
 use crate::election::{Elections, SharedElections};
 use crate::membership::{Effects, Members, Prober, TcpPingResult, handle_batch, handle_ping};
-use crate::messaging::dissemination::{DisseminationContext, Disseminator, ReceivedPacket};
+use crate::messaging::dissemination::{Delivery, DisseminationContext, Disseminator, ReceivedPacket};
+use crate::messaging::events::event_rule::Arrival;
 use crate::messaging::events::user_events::UserEvents;
 use crate::messaging::{Datagram, Gossip};
 use crate::model::{LamportTime, Moment, NodeName, UserEvent};
@@ -123,10 +124,11 @@ impl DatagramProtocol {
         }
         for (from, packet) in packets {
             self.compare_cluster_clock(from, &packet, members, now);
+            let delivery = packet.delivery(members);
             for message in self.disseminator.handle_packet(from, packet, &mut dissemination) {
                 match message {
                     Message::Serf(SerfMessage::UserEvent(event)) => {
-                        let event = self.store_event(event, from, now);
+                        let event = self.store_event(event, from, delivery, now);
                         output.event_inputs.extend(event.map(EventInput::UserEvent));
                     }
                     Message::Serf(SerfMessage::Query(query)) => {
@@ -167,16 +169,29 @@ impl DatagramProtocol {
         self.attach_digests(members, context.clocks, &mut effects);
         self.attach_cluster_clock(members, now, &mut effects);
         output.outgoing.transmits = effects.transmits;
-        output.outgoing.streams.extend(self.clock_lookup.tick(members, &self.user_events, now, context.rng));
+        output.outgoing.streams.extend(self.clock_lookup.tick(members, now, context.rng));
         updates
     }
 
-    /// Stores a broadcast event, and returns it if it is new and can be judged.
-    fn store_event(&mut self, event: UserEvent, from: SocketAddr, now: Moment) -> Option<Arc<UserEvent>> {
-        if let Some(stamp) = event.stamp.filter(|stamp| !self.user_events.can_date(*stamp)) {
-            log::debug!(target: "serf", "The user event {} has to wait for a sync with {from}", event.name);
-            self.clock_lookup.request(stamp, from);
-            return None;
+    /// Stores an event from a datagram, and returns it if it is new and can be judged.
+    ///
+    /// If this agent cannot date the event, it stores a broadcast without the stamp, because it could not pass the clock
+    /// on. A repaired event may be from long ago, so it waits for a sync. So does an event that would be skipped without
+    /// its stamp, because the sync can still show that it is new.
+    fn store_event(
+        &mut self,
+        mut event: UserEvent,
+        from: SocketAddr,
+        delivery: Delivery,
+        now: Moment,
+    ) -> Option<Arc<UserEvent>> {
+        if event.stamp.take_if(|stamp| !self.user_events.can_date(*stamp)).is_some() {
+            self.clock_lookup.request(from);
+            let verdict = self.user_events.judge(&event, Arrival::Datagram, now);
+            if delivery == Delivery::Repair || verdict.is_err() {
+                log::debug!(target: "serf", "The user event {} has to wait for a sync with {from}", event.name);
+                return None;
+            }
         }
         self.user_events.store_received(Cow::Owned(event), now)
     }
@@ -196,7 +211,7 @@ impl DatagramProtocol {
         let Some(stamp) = stamp.filter(|_| members.active_row_at(from).is_some()) else { return };
         self.user_events.witness_stamp(stamp, now);
         if !self.user_events.can_date(stamp) {
-            self.clock_lookup.request(stamp, from);
+            self.clock_lookup.request(from);
         }
     }
 

@@ -19,7 +19,7 @@ mod tests;
 use crate::membership::{Listing, Members};
 use crate::messaging::coalesce::{Coalesced, MemberCoalescer, UserCoalescer};
 use crate::messaging::event_filter::{EventFilter, any_matches};
-use crate::messaging::events::event_rule::SkipReason;
+use crate::messaging::events::event_rule::{Arrival, SkipReason};
 use crate::messaging::events::user_events::{EventTooLarge, SyncedEvent, UserEvents};
 use crate::messaging::keys::KeyOrder;
 use crate::messaging::name_vote::NameVote;
@@ -372,14 +372,14 @@ impl EventProtocol {
 
     /// Delivers a new user event, unless it has to be skipped.
     fn handle_user_event(&mut self, event: Arc<UserEvent>, ctx: &mut EventContext) {
-        if self.admit_user_event(&event, ctx.now) {
+        if self.admit_user_event(&event, Arrival::Datagram, ctx.now) {
             self.deliver_user_event(Arc::unwrap_or_clone(event), ctx);
         }
     }
 
     /// Returns whether a new user event has to be delivered. If not, reports it as skipped.
-    fn admit_user_event(&mut self, event: &UserEvent, now: Moment) -> bool {
-        let verdict = self.events.judge(event, now);
+    fn admit_user_event(&mut self, event: &UserEvent, arrival: Arrival, now: Moment) -> bool {
+        let verdict = self.events.judge(event, arrival, now);
         verdict.map_err(|reason| self.skipped.add(event, reason, now)).is_ok()
     }
 
@@ -431,7 +431,10 @@ impl EventProtocol {
     ) -> Result<(), EventTooLarge> {
         let event = self.events.create_event(name, payload, coalesce, ctx.now)?;
         self.deliver_user_event(event.clone(), ctx);
-        request_broadcast(event, ctx);
+        // The members that a lone agent meets in a moment could not date the broadcast. A sync also brings the clock.
+        if ctx.members.num_active() > 1 {
+            request_broadcast(event, ctx);
+        }
         Ok(())
     }
 
@@ -457,7 +460,7 @@ impl EventProtocol {
         for event in events {
             match self.events.store_synced(&event, ctx.now) {
                 SyncedEvent::New(event) => {
-                    if self.admit_user_event(&event, ctx.now) {
+                    if self.admit_user_event(&event, Arrival::Sync, ctx.now) {
                         new_events.push(Message::from(UserEvent::clone(&event)));
                         self.deliver_user_event(Arc::unwrap_or_clone(event), ctx);
                     }

@@ -223,7 +223,8 @@ impl StreamProtocol {
         let sync =
             PendingSync::Respond { stream, join: remote_state.join, supports_delta_sync, supports_stamps };
         ctx.effects.push(StreamEffect::StartSync(sync));
-        self.merge_push_pull(remote_state, HistorySource::Request, Occasion::Other, ctx);
+        let occasion = self.classify_request(&remote_state.rows, ctx);
+        self.merge_push_pull(remote_state, HistorySource::Request, occasion, ctx);
     }
 
     /// Handles a message that is normally received in a datagram.

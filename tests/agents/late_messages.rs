@@ -173,13 +173,6 @@ fn member_that_joins_another_cluster_does_not_deliver_its_old_events() {
     wait_until_alive(&[&n1, &n2]);
     let other = net.agent("other", 3).start();
     client(&other).event("old", b"", false).unwrap();
-    // An event whose broadcast is still running during the join is not old.
-    wait_until(soon(), "the broadcast has ended", || {
-        other.info("counters", "waves_started_total")?;
-        other
-            .info("native", "news_unconfirmed")
-            .and_then(|count| if count == "0" { Ok(()) } else { Err(count) })
-    });
     n1.ctl(&["join", &other.gossip().to_string()]).expect_success();
     client(&other).event("new", b"", false).unwrap();
     wait_until(soon(), "n1 delivers only the new event", || runs.check(&n1, &["new"]));

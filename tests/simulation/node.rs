@@ -14,7 +14,8 @@ use serf::messaging::keys::KeyChange;
 use serf::messaging::name_vote::NameLost;
 use serf::messaging::{Gossip, QueryParams};
 use serf::model::{
-    ClockReading, Event, EventProgress, JobEvent, MemberEvent, Moment, NodeName, QueryKey, Tags, TagsError,
+    ClockReading, Event, EventProgress, JobEvent, MemberEvent, Moment, NodeName, QueryKey, Standing, Tags,
+    TagsError,
 };
 use serf::node::choose_former_members;
 use serf::node::datagram_protocol::DatagramProtocol;
@@ -178,6 +179,10 @@ impl Node {
 
     pub(crate) fn members(&self) -> &Members {
         &self.table.members
+    }
+
+    pub(crate) fn standing(&self) -> Standing {
+        self.user_events.standing()
     }
 
     /// Returns whether this member is leaving or has left.

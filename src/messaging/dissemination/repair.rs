@@ -10,7 +10,7 @@
 //! every event, query and intent in HashiCorp's dialect, and a second copy a little later.
 
 use super::query_age::Transmission;
-use super::store::{Confirmer, LamportKind, is_far_behind};
+use super::store::{Confirmer, LamportKind, ReceivedVia, StoredBroadcast, is_far_behind};
 use super::{DisseminationContext, Disseminator, finish_datagram, send_broadcasts};
 use crate::membership::{Direction, Members, REPAIR_RING, Row, neighbours, ring_position};
 use crate::model::{LamportTime, NodeName};
@@ -380,7 +380,11 @@ impl Disseminator {
             let Some(row) = members.row(name) else { continue };
             let confirmer = Confirmer::new(name);
             let items = due.iter().filter_map(|id| Some((*id, self.store.get(*id)?)));
-            let unconfirmed = items.filter(|(_, item)| !item.is_confirmed_by(confirmer));
+            // A member that has stopped may have restarted without a snapshot. It would take a repaired event for new.
+            let may_be_old = |item: &StoredBroadcast| {
+                row.versions.supports_stamps() && item.received_via == ReceivedVia::Repair
+            };
+            let unconfirmed = items.filter(|(_, item)| !item.is_confirmed_by(confirmer) && !may_be_old(item));
             let broadcasts: Vec<Transmission> =
                 unconfirmed.map(|(id, item)| Transmission::new(id, item, ctx.now)).collect();
             send_broadcasts(row, None, &broadcasts, ctx);

@@ -15,6 +15,9 @@
 //!
 //! A member stamps its events with its oldest running clock, so all members soon use the same one. The other clocks
 //! are still needed for the events that they have dated, so they travel with these events.
+//!
+//! The simulation `event_law::members_run` fails without the further clocks, without borrowed ones (seed 29), and
+//! without those that were given up (seed 31).
 
 mod clock;
 mod relation;
@@ -48,7 +51,8 @@ const MAX_GIVEN_UP: usize = 8;
 pub enum Dating {
     /// The member has never belonged to the cluster, as far as it remembers.
     OtherCluster,
-    BeforeJoin,
+    /// The stamp precedes the join by this time.
+    BeforeJoin(Duration),
     AfterJoin,
     /// The stamp is later than a join of this process, so no earlier process can have received the event.
     AfterJoinOfThisProcess,
@@ -197,8 +201,10 @@ impl ClusterClocks {
             // No clock advances past such a stamp, so it would be later than the join of every future member.
             Some(_) if stamp.time >= MAX_AGE => Dating::OtherCluster,
             // The true time of the join can be any later one.
-            Some(clock) if clock.accuracy() == Accuracy::Borrowed => Dating::BeforeJoin,
-            Some(clock) if stamp.time < clock.joined() => Dating::BeforeJoin,
+            Some(clock) if clock.accuracy() == Accuracy::Borrowed => Dating::BeforeJoin(Duration::MAX),
+            Some(clock) if stamp.time < clock.joined() => {
+                Dating::BeforeJoin(clock.joined().since(stamp.time))
+            }
             Some(Clock { joiner: Joiner::AnyProcess, .. }) => Dating::AfterJoin,
             Some(Clock { joiner: Joiner::ThisProcess, .. }) => Dating::AfterJoinOfThisProcess,
         }

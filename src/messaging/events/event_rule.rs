@@ -4,8 +4,9 @@
 //! in `event_store` drops the events that this process has received before, and [`HandledEvents`] lists those of
 //! earlier processes.
 //!
-//! HashiCorp's agents and releases before 1.3.0 send and relay events without stamps. For these events, HashiCorp's
-//! rule applies: joining a cluster excludes the events before that cluster's Lamport clock.
+//! **In doubt, HashiCorp's rule decides**: joining a cluster excludes the events before that cluster's Lamport clock.
+//! That rule judges events without a stamp, which includes the broadcasts that this member cannot date. It also judges a
+//! datagram that is dated shortly before the join, because the clocks of two members can differ by that much.
 
 #[cfg(test)]
 mod tests;
@@ -20,6 +21,15 @@ use std::time::Duration;
 
 /// Time after a join within which a member is expected to have received all stored events of its cluster.
 const SETTLING_TIME: Duration = Duration::from_secs(600);
+/// Time by which the clock of a member can be behind, for example after it has stalled during its join.
+pub const CLOCK_TOLERANCE: Duration = Duration::from_secs(5);
+
+/// Way in which an event has reached this member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Arrival {
+    Datagram,
+    Sync,
+}
 
 /// Reason why a member does not run an event that it has received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -66,11 +76,13 @@ impl PastEvents {
     }
 }
 
-/// Reason for a sync, as far as it matters for a member whose cluster has no common clock.
+/// Reason for a sync, as far as it matters for a member without a common clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Occasion {
     /// This agent has joined an address that neither its table nor its snapshot lists.
     JoinOfStranger,
+    /// The other member has started the sync, and lists this lone agent as suspected or failed.
+    Reconnect,
     Other,
 }
 
@@ -81,7 +93,7 @@ pub struct Encounter<'a> {
     pub cluster: Option<&'a ClusterView>,
     /// Lamport clock of the other member.
     pub event_ltime: LamportTime,
-    /// Time for which the membership table has listed the other member as active.
+    /// Time for which the membership table has listed the other member as active, or the other's table this one.
     pub known_for: Duration,
     pub occasion: Occasion,
     /// Choice of the join to which the sync belongs.
@@ -143,7 +155,7 @@ impl EventRule {
     }
 
     /// Decides whether to run an event that this process has received for the first time.
-    pub fn judge(&self, event: &UserEvent, now: Moment) -> Result<(), SkipReason> {
+    pub fn judge(&self, event: &UserEvent, arrival: Arrival, now: Moment) -> Result<(), SkipReason> {
         let dating = event.stamp.map(|stamp| self.clocks.date(stamp));
         if dating == Some(Dating::AfterJoinOfThisProcess) {
             return Ok(());
@@ -159,15 +171,17 @@ impl EventRule {
         {
             return Err(SkipReason::Handled);
         }
+        let is_doubtful =
+            |lead| now < self.undated_until || arrival == Arrival::Datagram && lead < CLOCK_TOLERANCE;
         match dating {
             Some(Dating::AfterJoin | Dating::AfterJoinOfThisProcess) => Ok(()),
-            Some(Dating::BeforeJoin | Dating::OtherCluster) if now < self.replay_until => Ok(()),
+            Some(Dating::BeforeJoin(_) | Dating::OtherCluster) if now < self.replay_until => Ok(()),
             Some(Dating::OtherCluster) => Err(SkipReason::OtherCluster),
-            Some(Dating::BeforeJoin) if now >= self.undated_until => Err(SkipReason::BeforeJoin),
-            Some(Dating::BeforeJoin) | None if event.ltime < self.min_time => {
+            Some(Dating::BeforeJoin(lead)) if !is_doubtful(lead) => Err(SkipReason::BeforeJoin),
+            Some(Dating::BeforeJoin(_)) | None if event.ltime < self.min_time => {
                 Err(SkipReason::BeforeJoinByLamportTime)
             }
-            Some(Dating::BeforeJoin) | None => Ok(()),
+            Some(Dating::BeforeJoin(_)) | None => Ok(()),
         }
     }
 

@@ -3,7 +3,7 @@
 
 use super::cluster_clocks::Meeting;
 use super::event_memory::{ClusterRecord, EventMemory};
-use super::event_rule::{Encounter, EventRule, PastEvents, SkipReason};
+use super::event_rule::{Arrival, Encounter, EventRule, PastEvents, SkipReason};
 #[cfg(any(test, feature = "internals"))]
 pub use super::event_store::MAX_BYTES;
 pub use super::event_store::{EVENT_BUFFER_SIZE, MAX_EVENTS};
@@ -182,8 +182,8 @@ impl UserEvents {
     }
 
     /// Decides whether a new event has to be delivered, or only stored for other members.
-    pub fn judge(&self, event: &UserEvent, now: Moment) -> Result<(), SkipReason> {
-        self.lock().rule.judge(event, now)
+    pub fn judge(&self, event: &UserEvent, arrival: Arrival, now: Moment) -> Result<(), SkipReason> {
+        self.lock().rule.judge(event, arrival, now)
     }
 
     /// Handles the clocks of another member at the start of a sync.
@@ -314,7 +314,7 @@ mod tests {
     fn is_delivered(events: &UserEvents, event: &UserEvent, now: Moment) -> bool {
         events
             .store_received(Cow::Borrowed(event), now)
-            .is_some_and(|event| events.judge(&event, now).is_ok())
+            .is_some_and(|event| events.judge(&event, Arrival::Sync, now).is_ok())
     }
 
     /// Returns the number of stored events.

@@ -7,7 +7,7 @@ use crate::membership::Row;
 use crate::messaging::events::cluster_clocks::Meeting;
 use crate::messaging::events::event_rule::{Encounter, Occasion, PastEvents};
 use crate::model::{NodeName, Standing};
-use crate::wire::message::{EventHistory, PeerRow};
+use crate::wire::message::{EventHistory, PeerRow, PeerState};
 use std::net::SocketAddr;
 
 impl StreamProtocol {
@@ -20,7 +20,10 @@ impl StreamProtocol {
         occasion: Occasion,
         ctx: &mut StreamContext,
     ) {
-        let row = sender.and_then(|name| ctx.table.members.row(name)).filter(|row| row.is_active());
+        // A cluster that reconnects to a lone agent has listed it all the time, so the events since its start are new.
+        let known =
+            if occasion == Occasion::Reconnect { Some(ctx.table.members.local_name()) } else { sender };
+        let row = known.and_then(|name| ctx.table.members.row(name)).filter(|row| row.is_active());
         // Other members can start a sync before the response to the join has arrived.
         let wants_replay = self.joins.values().any(|join| join.replay);
         let encounter = Encounter {
@@ -44,6 +47,17 @@ impl StreamProtocol {
                 members.mark_incomplete(now, effects);
             }
         });
+    }
+
+    /// Returns the occasion of a push/pull that another member has started with these rows.
+    pub(super) fn classify_request(&self, rows: &[PeerRow], ctx: &StreamContext) -> Occasion {
+        let own = rows.iter().find(|row| row.node == *ctx.table.members.local_name() && !row.leaving);
+        let is_missed = own.is_some_and(|row| matches!(row.state, PeerState::Suspect | PeerState::Dead));
+        if is_missed && self.user_events.standing() == Standing::Alone {
+            Occasion::Reconnect
+        } else {
+            Occasion::Other
+        }
     }
 
     /// Returns the occasion of a join, given the address that has responded and the rows in its response.

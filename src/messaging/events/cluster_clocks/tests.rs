@@ -55,7 +55,7 @@ fn new_host_takes_the_clock_of_the_cluster_whoever_starts_the_sync() {
         } else {
             sync(&mut new, &mut member, 30);
         }
-        assert_eq!(new.date(past), Dating::BeforeJoin);
+        assert!(matches!(new.date(past), Dating::BeforeJoin(_)));
         assert_eq!(member.date(lone), Dating::OtherCluster);
         assert_eq!(stamp(&mut new, 31), stamp(&mut member, 31));
         assert!(is_due(&new, stamp(&mut member, 31)));
@@ -75,7 +75,7 @@ fn restarted_member_keeps_its_join_time_unless_it_has_moved() {
 
     let mut moved = restart(&stopped, 100, 200);
     sync(&mut moved, &mut stranger, 200);
-    assert_eq!(moved.date(foreign), Dating::BeforeJoin);
+    assert!(matches!(moved.date(foreign), Dating::BeforeJoin(_)));
     assert_eq!(stranger.date(missed), Dating::OtherCluster);
     assert_eq!(restart(&moved, 300, 300).date(missed), Dating::OtherCluster);
 }
@@ -104,7 +104,7 @@ fn members_that_learn_of_a_merge_later_date_their_join_back_to_it() {
     sync(&mut returned, &mut young, 300);
     sync_known(&mut other_old, &mut other_young, 205, 305);
     for (clocks, foreign) in [(&returned, 0), (&other_young, 0), (&other_old, 1)] {
-        assert_eq!(clocks.date(before[foreign]), Dating::BeforeJoin);
+        assert!(matches!(clocks.date(before[foreign]), Dating::BeforeJoin(_)));
         assert!(after.iter().all(|stamp| is_due(clocks, *stamp)));
     }
     assert_eq!(stamp(&mut returned, 400), stamp(&mut old, 400), "all stamp with the older clock");
@@ -241,7 +241,7 @@ fn clocks_of_many_restarted_members_travel_with_their_events() {
 
     let mut new = found(400);
     new.meet(&other.view(stamps.iter().copied(), at(400)), S(0), at(400));
-    assert!(stamps.iter().all(|stamp| new.date(*stamp) == Dating::BeforeJoin));
+    assert!(stamps.iter().all(|stamp| matches!(new.date(*stamp), Dating::BeforeJoin(_))));
 }
 
 #[test]

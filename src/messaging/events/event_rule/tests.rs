@@ -50,7 +50,7 @@ fn stamp_decides_whatever_the_lamport_time_is() {
     let mut new = start(EventMemory::default(), 5);
     let foreign = start(EventMemory::default(), 6).stamp(at(30));
     new.meet(encounter(Some(&member.view(&[], at(20))), 10, Occasion::Other), at(20));
-    let judge = |ltime, stamp| new.judge(&event(ltime, stamp), at(30));
+    let judge = |ltime, stamp| new.judge(&event(ltime, stamp), Arrival::Sync, at(30));
     assert_eq!(judge(99, member.stamp(at(19))), Err(SkipReason::BeforeJoin));
     assert_eq!(judge(1, member.stamp(at(21))), Ok(()));
     assert_eq!(judge(99, foreign), Err(SkipReason::OtherCluster));
@@ -67,7 +67,7 @@ fn handled_event_is_skipped_with_and_without_its_stamp() {
     memory.handled.insert(event(7, stamp).key());
     let restarted = start(memory, 30);
     for stamp in [stamp, None] {
-        let verdicts = [2, 6, 7, 8].map(|ltime| restarted.judge(&event(ltime, stamp), at(30)));
+        let verdicts = [2, 6, 7, 8].map(|ltime| restarted.judge(&event(ltime, stamp), Arrival::Sync, at(30)));
         assert_eq!(verdicts, [Err(SkipReason::PossiblyHandled), Ok(()), Err(SkipReason::Handled), Ok(())]);
     }
 }
@@ -81,18 +81,21 @@ fn replay_runs_past_events_only_for_a_new_cluster() {
     let replaying = Encounter { past_events: PastEvents::Replay, ..skipping };
     let mut new = start(EventMemory::default(), 15);
     new.meet(replaying, at(20));
-    assert_eq!([new.judge(&past, at(20)), new.judge(&event(1, None), at(20))], [Ok(()), Ok(())]);
+    assert_eq!(
+        [new.judge(&past, Arrival::Sync, at(20)), new.judge(&event(1, None), Arrival::Sync, at(20))],
+        [Ok(()), Ok(())]
+    );
     let mut stranger = start(EventMemory::default(), 2);
     stranger
         .meet(encounter(Some(&start(EventMemory::default(), 3).view(&[], at(3))), 1, Occasion::Other), at(3));
     let foreign = event(1, stranger.stamp(at(10)));
     new.meet(encounter(Some(&stranger.view(&[], at(30))), 10, Occasion::Other), at(30));
-    assert_eq!(new.judge(&foreign, at(30)), Err(SkipReason::BeforeJoin));
+    assert_eq!(new.judge(&foreign, Arrival::Sync, at(30)), Err(SkipReason::BeforeJoin));
 
     let mut joined = start(EventMemory::default(), 15);
     joined.meet(skipping, at(20));
     joined.meet(replaying, at(21));
-    assert_eq!(joined.judge(&past, at(21)), Err(SkipReason::BeforeJoin));
+    assert_eq!(joined.judge(&past, Arrival::Sync, at(21)), Err(SkipReason::BeforeJoin));
 }
 
 #[test]
@@ -105,7 +108,10 @@ fn without_clocks_only_the_first_sync_and_a_join_of_a_stranger_exclude_events() 
         let mut rule = start(memory, 0);
         rule.meet(encounter(None, 20, occasion), at(1));
         rule.meet(encounter(None, 30, Occasion::Other), at(2));
-        assert_eq!((0..40).find(|ltime| rule.judge(&event(*ltime, None), at(3)).is_ok()), Some(first_due));
+        assert_eq!(
+            (0..40).find(|ltime| rule.judge(&event(*ltime, None), Arrival::Sync, at(3)).is_ok()),
+            Some(first_due)
+        );
         assert_eq!(rule.stamp(at(3)), None);
         let record = ClusterRecord {
             belonging: Belonging::Undated,
@@ -123,9 +129,12 @@ fn upgraded_member_runs_the_stamped_events_that_it_has_missed_during_its_upgrade
     let stamp = member.stamp(at(10));
     let mut rule = start(upgraded(), 20);
     rule.meet(encounter(Some(&member.view(&[], at(20))), 15, Occasion::Other), at(20));
-    assert_eq!(rule.judge(&event(9, stamp), at(20)), Err(SkipReason::PossiblyHandled));
-    assert_eq!(rule.judge(&event(10, stamp), at(20)), Ok(()));
-    assert_eq!(rule.judge(&event(10, stamp), at(20) + SETTLING_TIME), Err(SkipReason::BeforeJoin));
+    assert_eq!(rule.judge(&event(9, stamp), Arrival::Sync, at(20)), Err(SkipReason::PossiblyHandled));
+    assert_eq!(rule.judge(&event(10, stamp), Arrival::Sync, at(20)), Ok(()));
+    assert_eq!(
+        rule.judge(&event(10, stamp), Arrival::Sync, at(20) + SETTLING_TIME),
+        Err(SkipReason::BeforeJoin)
+    );
     assert_eq!(rule.stamp(at(21)), member.stamp(at(21)));
 }
 
@@ -172,7 +181,7 @@ fn hosts_with_other_keys_bring_no_clock_into_a_new_cluster() {
     let past = event(5, seed.stamp(at(30)));
     let mut second = start_moved(40);
     sync(&mut second, &mut first, 40);
-    assert_eq!(second.judge(&past, at(40)), Err(SkipReason::BeforeJoin));
+    assert_eq!(second.judge(&past, Arrival::Sync, at(40)), Err(SkipReason::BeforeJoin));
 }
 
 #[test]
@@ -182,7 +191,7 @@ fn host_with_other_keys_runs_what_it_has_missed_if_its_cluster_has_them_too() {
     let missed = event(5, restarted.stamp(at(21)));
     let mut returned = EventRule::new(memory, &[7], PastEvents::Skip, at(30), Rng::with_seed(30));
     sync(&mut returned, &mut restarted, 30);
-    assert_eq!(returned.judge(&missed, at(30)), Ok(()));
+    assert_eq!(returned.judge(&missed, Arrival::Sync, at(30)), Ok(()));
 }
 
 #[test]
@@ -192,7 +201,8 @@ fn event_from_after_the_start_runs_although_its_lamport_time_is_below_the_floor(
     memory.handled.raise_floor(LamportTime(2000));
     let mut restarted = start(memory, 20);
     sync(&mut restarted, &mut member, 20);
-    let verdicts = [9, 30].map(|sent| restarted.judge(&event(5, member.stamp(at(sent))), at(40)));
+    let verdicts =
+        [9, 30].map(|sent| restarted.judge(&event(5, member.stamp(at(sent))), Arrival::Sync, at(40)));
     assert_eq!(verdicts, [Err(SkipReason::PossiblyHandled), Ok(())]);
 }
 
@@ -205,5 +215,17 @@ fn member_that_returns_through_a_new_seed_replays_nothing() {
     let mut restarted =
         EventRule::new(memory_of(&mut joined, 11), &[], PastEvents::Replay, at(20), Rng::with_seed(20));
     restarted.meet(encounter(Some(&member.view(&[], at(20))), 5, Occasion::JoinOfStranger), at(20));
-    assert_eq!(restarted.judge(&past, at(20)), Err(SkipReason::BeforeJoin));
+    assert_eq!(restarted.judge(&past, Arrival::Sync, at(20)), Err(SkipReason::BeforeJoin));
+}
+
+#[test]
+fn lamport_time_decides_about_a_datagram_from_just_before_the_join() {
+    let mut member = member();
+    let mut new = start(EventMemory::default(), 5);
+    new.meet(encounter(Some(&member.view(&[], at(20))), 10, Occasion::Other), at(20));
+    let mut judge = |ltime, sent, arrival| new.judge(&event(ltime, member.stamp(at(sent))), arrival, at(21));
+    assert_eq!(judge(10, 16, Arrival::Datagram), Ok(()));
+    assert_eq!(judge(9, 16, Arrival::Datagram), Err(SkipReason::BeforeJoinByLamportTime));
+    assert_eq!(judge(10, 15, Arrival::Datagram), Err(SkipReason::BeforeJoin));
+    assert_eq!(judge(10, 16, Arrival::Sync), Err(SkipReason::BeforeJoin));
 }
