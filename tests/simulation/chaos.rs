@@ -36,7 +36,7 @@ pub(crate) fn run(
     seeds: impl Iterator<Item = u64>,
     expected: &[&str],
     scenario: impl Fn(u64) -> (Tally, Duration) + Sync,
-) {
+) -> Tally {
     let selection = Selection::from_environment();
     let mut tally = Tally::default();
     let mut settled = Vec::new();
@@ -60,6 +60,7 @@ pub(crate) fn run(
     if selection == Selection::Usual {
         tally.assert_happened(expected);
     }
+    tally
 }
 
 /// Returns the results for all seeds, in any order. With one thread, the longest test would leave the other cores idle.

@@ -4,6 +4,7 @@ use crate::process::Pid;
 use crate::world::World;
 use serf::model::{Moment, UserEvent};
 use serf::wire::delta::DeltaMessage;
+use serf::wire::message::PeerState;
 use serf::wire::stream::StreamMessage;
 use std::net::SocketAddr;
 
@@ -27,7 +28,7 @@ pub(crate) enum Entry {
     /// The process has written its clocks to the snapshot, or has stopped cleanly.
     Saved,
     Ended,
-    /// The table of the process lists the name and the address of another process as active.
+    /// The table of the process lists the name and the address of another process as active, or reconnects to it.
     Lists {
         other: Pid,
         since: Moment,
@@ -87,6 +88,15 @@ impl World {
         if let Some(row) = row.filter(|row| row.is_active()) {
             let since = self.processes[pid].clock.global(row.state_since);
             self.chronicle(pid, Entry::Lists { other, since });
+        }
+    }
+
+    /// Records whether a request lists the process to which it goes as suspected or failed.
+    pub(crate) fn chronicle_reconnect(&mut self, pid: Pid, to: SocketAddr, request: &StreamMessage) {
+        let (StreamMessage::PushPull(state), Some(other)) = (request, self.at(to)) else { return };
+        let row = state.rows.iter().find(|row| row.node == self.processes[other].name);
+        if row.is_some_and(|row| matches!(row.state, PeerState::Suspect | PeerState::Dead)) {
+            self.chronicle(pid, Entry::Lists { other, since: Moment::ZERO });
         }
     }
 

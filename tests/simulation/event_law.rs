@@ -1,11 +1,14 @@
 //! The law of user events: a member runs each event that was sent in its cluster after it joined that cluster, once.
 //!
+//! `everyday` checks it for ordinary schedules, with a judge that knows nothing about clocks. For harsh ones,
 //! `schedule` does random things to the hosts of a `fleet`. The `observer` derives the duties of the members from what
 //! has happened, and the `verdict` compares them with the events that have run. `exception` lists the situations in
 //! which the law makes no promise.
 //!
 //! `SERF_SIM_RUNS=2000` runs 2,000 seeds, as `scripts/test release` does.
 
+mod doubts;
+mod everyday;
 mod exception;
 mod fleet;
 mod lies;
@@ -23,6 +26,9 @@ use crate::setup::by_effort;
 use fleet::Fleet;
 use schedule::Schedule;
 use verdict::{Breach, Verdict};
+
+/// Beginnings of the lines from which a restarted agent learns which events it has handled.
+const HANDLED_LINES: &[&str] = &["# handled", "event-clock: "];
 
 /// Things that have to happen in each batch of schedules. Otherwise the batch would not test them.
 const NOT_VACUOUS: &[&str] = &[
@@ -44,7 +50,7 @@ const NOT_VACUOUS: &[&str] = &[
 
 #[test]
 fn members_run_each_event_of_their_cluster_once() {
-    run("event_law::members_run", 0..runs(by_effort(18, 2000)), NOT_VACUOUS, |seed| {
+    let tally = run("event_law::members_run", 0..runs(by_effort(18, 2000)), NOT_VACUOUS, |seed| {
         let mut fleet = Fleet::new(seed);
         Schedule::run(&mut fleet, seed);
         let repaired = fleet.world.now;
@@ -53,6 +59,7 @@ fn members_run_each_event_of_their_cluster_once() {
         fleet.world.tally.absorb(&verdict.tally);
         (fleet.world.tally, fleet.world.now.since(repaired))
     });
+    assert_eq!(exception::above_ceiling(&tally), [""; 0]);
 }
 
 /// Checks that some schedules break the law in each of these ways, after `damage` has changed the fleet.
@@ -78,5 +85,10 @@ fn law_fails_without_stamps() {
 
 #[test]
 fn law_fails_without_stored_marks() {
-    assert_law_fails(vec![Breach::Lost], |fleet| fleet.dropped_lines = Some(CLUSTER_LINE));
+    assert_law_fails(vec![Breach::Lost], |fleet| fleet.dropped_lines = &[CLUSTER_LINE]);
+}
+
+#[test]
+fn law_fails_without_the_memory_of_handled_events() {
+    assert_law_fails(vec![Breach::Twice], |fleet| fleet.dropped_lines = HANDLED_LINES);
 }

@@ -109,6 +109,7 @@ impl World {
             format!("process {opener} opens stream {id} to {to}: {purpose:?}, {} bytes", bytes.len())
         });
         self.streams.insert(id, Stream { opener, to, from, purpose, messages: 0 });
+        self.chronicle_reconnect(opener, to, request);
         self.chronicle_sent_message(opener, id, request);
         let patience = self.now + self.config.tcp_timeout;
         self.calendar.enter(patience, Event::Stream(StreamEvent::Fails { id, after: 0 }));

@@ -1,13 +1,28 @@
 //! The situations in which the law makes no promise. The observer recognises them by what has happened to the hosts and
 //! to their syncs, and not by what the members have stored or decided.
+//!
+//! An exception can hide a flaw, so each has a ceiling for the share of the obligations that it excuses.
+
+use crate::tally::Tally;
+
+/// Counter of all obligations, with or without an exception.
+pub(crate) const OBLIGATIONS: &str = "obligations";
+/// Number of obligations by which a counter may exceed its share, so that one unusual schedule does not fail a small
+/// batch. A schedule has about 200.
+const ALLOWANCE: f64 = 150.0;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Exception {
     /// The member has run a later event of the same name instead, and both events permit coalescing.
     Coalesced,
-    /// The event was sent so close to the join that the time for which a sync was in transit decides. That is
-    /// milliseconds, unless TCP had to repeat a segment.
-    TransitTime,
+    /// The event was sent while the member was joining, or the member has moved away since.
+    NoDuty,
+    /// The member may lose the event, because all agents that have stored it have stopped.
+    Unstored,
+    /// The event was sent so close to the join that the clocks cannot decide.
+    CloseToJoin,
+    /// A member could not date the broadcast, so Lamport times have judged it, there and where its syncs took it.
+    InDoubt,
     /// The member may lose the event, because it cannot tell for how long it was stopped. It has restarted, and either
     /// the sender had been stopped since before the member joined, or the member has joined through such a host.
     UnknownDowntime,
@@ -26,30 +41,60 @@ pub(crate) enum Exception {
     ListedBeforeSync,
 }
 
-impl Exception {
-    /// Returns the name of the counter for the obligations to which the exception applies.
-    pub(crate) fn excused_counter(self) -> &'static str {
-        match self {
-            Exception::Coalesced => "excused: Coalesced",
-            Exception::TransitTime => "excused: TransitTime",
-            Exception::UnknownDowntime => "excused: UnknownDowntime",
-            Exception::CarriedClock => "excused: CarriedClock",
-            Exception::ListedBeforeSync => "excused: ListedBeforeSync",
-            Exception::MissedMerge => "excused: MissedMerge",
-            Exception::StrangerFirst => "excused: StrangerFirst",
-        }
-    }
+/// Counters of an exception, with their maximum shares of all obligations in percent.
+pub(crate) struct Account {
+    exception: Exception,
+    /// The obligations to which the exception applies.
+    pub excused: (&'static str, f64),
+    /// Those of them that were in fact not met.
+    pub unmet: (&'static str, f64),
+}
 
-    /// Returns the name of the counter for the excused obligations that were in fact not met.
-    pub(crate) fn needed_counter(self) -> &'static str {
-        match self {
-            Exception::Coalesced => "excused and not met: Coalesced",
-            Exception::TransitTime => "excused and not met: TransitTime",
-            Exception::UnknownDowntime => "excused and not met: UnknownDowntime",
-            Exception::CarriedClock => "excused and not met: CarriedClock",
-            Exception::ListedBeforeSync => "excused and not met: ListedBeforeSync",
-            Exception::MissedMerge => "excused and not met: MissedMerge",
-            Exception::StrangerFirst => "excused and not met: StrangerFirst",
+macro_rules! account {
+    ($exception:ident, $excused:literal, $unmet:literal) => {
+        Account {
+            exception: Exception::$exception,
+            excused: (concat!("excused: ", stringify!($exception)), $excused),
+            unmet: (concat!("excused and not met: ", stringify!($exception)), $unmet),
         }
+    };
+}
+
+/// The ceilings are about a third above the shares in 2,000 schedules.
+const ACCOUNTS: &[Account] = &[
+    account!(Coalesced, 1.3, 1.3),
+    account!(NoDuty, 4.3, 0.0),
+    account!(Unstored, 4.2, 4.2),
+    account!(CloseToJoin, 9.0, 0.22),
+    account!(InDoubt, 0.03, 0.03),
+    account!(UnknownDowntime, 0.5, 0.02),
+    account!(CarriedClock, 1.2, 0.1),
+    account!(StrangerFirst, 1.2, 0.25),
+    account!(MissedMerge, 0.5, 0.01),
+    account!(ListedBeforeSync, 0.55, 0.14),
+];
+
+impl Exception {
+    pub(crate) fn account(self) -> &'static Account {
+        ACCOUNTS.iter().find(|account| account.exception == self).expect("each exception has an account")
     }
+}
+
+/// Returns the counters of a batch of schedules that exceed their ceilings.
+pub(crate) fn above_ceiling(tally: &Tally) -> Vec<&'static str> {
+    let total = tally.get(OBLIGATIONS);
+    let counters = ACCOUNTS.iter().flat_map(|account| [account.excused, account.unmet]);
+    let is_above =
+        |(name, percent): &(&str, f64)| tally.get(name) as f64 > total as f64 * percent / 100.0 + ALLOWANCE;
+    counters.filter(is_above).map(|(name, _)| name).collect()
+}
+
+#[test]
+fn ceiling_is_exceeded_by_an_exception_that_excuses_every_loss() {
+    let mut tally = Tally::default();
+    tally.add(OBLIGATIONS, 10_000);
+    assert_eq!(above_ceiling(&tally), [""; 0]);
+    let (name, _) = Exception::MissedMerge.account().unmet;
+    tally.add(name, 200);
+    assert_eq!(above_ceiling(&tally), [name]);
 }

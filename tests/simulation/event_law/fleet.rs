@@ -90,8 +90,8 @@ pub(crate) struct FleetHost {
 pub(crate) struct Fleet {
     pub world: World,
     pub hosts: Vec<FleetHost>,
-    /// Prefix of the lines that are removed from a snapshot before an agent reads it.
-    pub dropped_lines: Option<&'static str>,
+    /// Prefixes of the lines that are removed from a snapshot before an agent reads it.
+    pub dropped_lines: &'static [&'static str],
     /// Release that new hosts get.
     pub release: Release,
     num_events: usize,
@@ -109,7 +109,7 @@ impl Fleet {
             world.next_id += 1;
             world.network.cuts.insert(world.next_id, fault);
         }
-        Fleet { world, hosts: Vec::new(), dropped_lines: None, release: Release::Current, num_events: 0 }
+        Fleet { world, hosts: Vec::new(), dropped_lines: &[], release: Release::Current, num_events: 0 }
     }
 
     /// Adds a host whose agent has never run.
@@ -191,7 +191,7 @@ impl Fleet {
     fn read_snapshot(&self, host: HostNumber) -> Vec<u8> {
         let Some(pid) = self.hosts[host].pid else { return Vec::new() };
         let snapshot = &self.world.processes[pid].snapshot;
-        self.dropped_lines.map_or_else(|| snapshot.clone(), |prefix| without_lines(snapshot, prefix))
+        without_lines(snapshot, self.dropped_lines)
     }
 
     /// Ends the agent of a host, and waits until it has exited.
@@ -228,7 +228,7 @@ impl Fleet {
         if self.world.release_of(name) != Release::Current {
             self.world.set_release(name, Release::Current);
             let snapshot = &mut self.world.processes[*pid].snapshot;
-            *snapshot = without_lines(snapshot, "#");
+            *snapshot = without_lines(snapshot, &["#"]);
         }
     }
 
@@ -268,18 +268,23 @@ impl Fleet {
         }
     }
 
-    /// Sends a user event whose payload no other event has.
-    pub(crate) fn send(&mut self, host: HostNumber, coalescing: Coalescing) {
-        let Some(pid) = self.pid(host) else { return };
+    /// Sends a user event whose payload no other event has, if the agent runs. Returns the payload.
+    pub(crate) fn send(&mut self, host: HostNumber, coalescing: Coalescing) -> Vec<u8> {
+        let Some(pid) = self.pid(host) else { return Vec::new() };
         self.num_events += 1;
         let payload = format!("e{}", self.num_events);
         let name = if coalescing == Coalescing::SharedName { "deploy" } else { &payload };
         self.world.chronicle(pid, Entry::Sent(payload.clone().into_bytes()));
         self.world.send_user_event(pid, name, payload.as_bytes(), coalescing != Coalescing::Off);
+        payload.into_bytes()
     }
 }
 
-fn without_lines(snapshot: &[u8], prefix: &str) -> Vec<u8> {
+fn without_lines(snapshot: &[u8], prefixes: &[&str]) -> Vec<u8> {
     let lines = snapshot.split_inclusive(|byte| *byte == b'\n');
-    lines.filter(|line| !line.starts_with(prefix.as_bytes())).flatten().copied().collect()
+    lines
+        .filter(|line| !prefixes.iter().any(|prefix| line.starts_with(prefix.as_bytes())))
+        .flatten()
+        .copied()
+        .collect()
 }

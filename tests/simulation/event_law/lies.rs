@@ -12,8 +12,9 @@ use std::time::Duration;
 const S: fn(u64) -> Duration = Duration::from_secs;
 
 const NUM_HOSTS: usize = 4;
-/// Time after the last lie in which the members agree on their clocks again.
-const RECOVERY_TIME: Duration = Duration::from_secs(30);
+/// Time after the last lie in which the members agree on their clocks again. For 45 seconds, repair can still
+/// deliver a forged event to a new member.
+const RECOVERY_TIME: Duration = Duration::from_secs(70);
 
 fn send_from_all(fleet: &mut Fleet) {
     for host in fleet.running() {

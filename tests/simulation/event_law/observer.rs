@@ -39,6 +39,7 @@ pub(crate) struct SentEvent {
     pub payload: Vec<u8>,
     pub sent: Moment,
     pub sender: Pid,
+    pub has_run_without_stamp: bool,
     /// Duties of the members. Those that are missing have to skip the event.
     duties: BTreeMap<MemberId, Duty>,
     stay: StayId,
@@ -107,7 +108,6 @@ struct Stay {
 #[derive(Debug)]
 struct SentState {
     sender: StayId,
-    sent: Moment,
     contact: Contact,
     readings: Readings,
     estimates: BTreeSet<Pid>,
@@ -167,9 +167,7 @@ impl Observer {
                 Entry::Ended => observer.stay_mut(*pid).is_running = false,
                 Entry::Lists { other, since } => observer.handle_listing(*pid, *other, *since),
                 Entry::Sent(payload) => observer.handle_event(*pid, payload),
-                Entry::Ran(event) => {
-                    observer.runs.entry(observer.member(*pid)).or_default().push(event.clone())
-                }
+                Entry::Ran(event) => observer.handle_run(*pid, event),
                 Entry::StateSent(stream) => observer.handle_sent_state(*pid, *stream, acceptors.get(stream)),
                 Entry::StateReceived(stream) => observer.handle_received_state(*pid, *stream),
             }
@@ -300,7 +298,7 @@ impl Observer {
                 return Duty::Run(Some(Exception::UnknownDowntime));
             }
             let lag = sender.running_readings().lag_behind(&stay.joined);
-            Duty::Run(lag.filter(|_| stay.member != sender.member).map(|_| Exception::TransitTime))
+            Duty::Run(lag.filter(|_| stay.member != sender.member).map(|_| Exception::CloseToJoin))
         };
         let duties = self.possible_members(id).map(|stay| (stay.member, duty(stay))).collect();
         let needs_uptime =
@@ -310,11 +308,20 @@ impl Observer {
             payload: payload.to_vec(),
             sent: self.now,
             sender: pid,
+            has_run_without_stamp: false,
             duties,
             stay: id,
             readings,
             needs_uptime,
         });
+    }
+
+    fn handle_run(&mut self, pid: Pid, run: &UserEvent) {
+        let member = self.member(pid);
+        self.runs.entry(member).or_default().push(run.clone());
+        if let Some(event) = self.events.iter_mut().find(|event| event.payload == run.payload) {
+            event.has_run_without_stamp |= run.stamp.is_none();
+        }
     }
 
     /// Returns the current stays that may be in one cluster with this stay.
@@ -341,7 +348,6 @@ impl Observer {
             stream,
             SentState {
                 sender,
-                sent: self.now,
                 contact: *contact,
                 readings: readings.clone(),
                 estimates: estimates.clone(),

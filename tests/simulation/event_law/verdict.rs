@@ -1,8 +1,9 @@
 //! Compares the events that the members have run with their duties.
 
-use super::exception::Exception;
+use super::exception::{Exception, OBLIGATIONS};
 use super::fleet::Fleet;
 use super::observer::{Duty, MemberId, Observer, SentEvent};
+use crate::releases::Release;
 use crate::tally::Tally;
 use serf::model::{Moment, NodeName, UserEvent};
 use std::collections::BTreeMap;
@@ -48,6 +49,8 @@ pub(crate) struct Verdict {
     pub tally: Tally,
     /// Number of obligations that were not met, but to which an exception applies.
     num_excused_breaches: usize,
+    /// Whether the senders have stamped their events.
+    has_stamps: bool,
 }
 
 /// Events that a member can still get, by their payloads.
@@ -88,12 +91,12 @@ impl Verdict {
         let world = &fleet.world;
         let observer = Observer::replay(world.chronicle.as_ref().expect("a fleet has a chronicle"));
         let available = available_events(fleet, &observer);
-        let mut verdict = Verdict::default();
+        let mut verdict =
+            Verdict { has_stamps: fleet.release != Release::WithoutStamps, ..Verdict::default() };
         for (member, runs) in &observer.runs {
             let name = &world.processes[*member].name;
             for event in &observer.events {
-                let stored = available.get(member).and_then(|events| events.get(&event.payload));
-                if let Some(breach) = verdict.check(event, *member, runs, stored.map(Arc::as_ref)) {
+                if let Some(breach) = verdict.check(event, *member, runs, available.get(member)) {
                     verdict.violations.push(Violation {
                         breach,
                         name: name.clone(),
@@ -108,25 +111,26 @@ impl Verdict {
         verdict
     }
 
-    /// Checks and counts one obligation. `stored` is a copy of the event that the member can still get.
+    /// Checks and counts one obligation. `available` is `None` if the member has stopped.
     fn check(
         &mut self,
         event: &SentEvent,
         member: MemberId,
         runs: &[UserEvent],
-        stored: Option<&UserEvent>,
+        available: Option<&Available>,
     ) -> Option<Breach> {
         let num_runs = runs.iter().filter(|run| run.payload == event.payload).count();
         if num_runs > 1 {
             return Some(Breach::Twice);
         }
         let has_run = num_runs == 1;
+        let stored = available.and_then(|events| events.get(&event.payload));
         let (breach, exception) = match (event.duty(member), stored) {
-            (_, None) if !has_run => return None,
-            (Duty::Either, _) => {
-                self.tally.count("obligations without a duty: sent during the join, or before a move");
-                return None;
+            (Duty::Run(_), None) if !has_run && available.is_some() => {
+                (Some(Breach::Lost), Some(Exception::Unstored))
             }
+            (_, None) if !has_run => return None,
+            (Duty::Either, _) => (None, Some(Exception::NoDuty)),
             (Duty::Run(exception), Some(stored)) if !has_run => {
                 let is_replaced = runs.iter().any(|run| replaces(run, stored));
                 (Some(Breach::Lost), is_replaced.then_some(Exception::Coalesced).or(exception))
@@ -134,14 +138,17 @@ impl Verdict {
             (Duty::Run(exception), _) => (None, exception),
             (Duty::Skip(exception), _) => (has_run.then_some(Breach::Early), exception),
         };
+        let is_in_doubt = breach.is_some() && event.has_run_without_stamp && self.has_stamps;
+        let exception = exception.or(is_in_doubt.then_some(Exception::InDoubt));
+        self.tally.count(OBLIGATIONS);
         let Some(exception) = exception else {
             let is_due = matches!(event.duty(member), Duty::Run(_));
             self.tally.count(if is_due { "obligations to run" } else { "obligations to skip" });
             return breach;
         };
-        self.tally.count(exception.excused_counter());
+        self.tally.count(exception.account().excused.0);
         if breach.is_some() {
-            self.tally.count(exception.needed_counter());
+            self.tally.count(exception.account().unmet.0);
             self.num_excused_breaches += 1;
         }
         None

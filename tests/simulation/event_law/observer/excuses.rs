@@ -1,6 +1,7 @@
 //! Finds the past events that a join leaves members unable to date, and marks them with their exceptions.
 
-use super::{Contact, Duty, Exception, Listing, MAX_TRANSIT_TIME, Observer, Readings, StayId};
+use super::{Contact, Duty, Exception, Listing, Observer, Readings, StayId};
+use serf::messaging::events::event_rule::CLOCK_TOLERANCE;
 use serf::model::Moment;
 
 impl Observer {
@@ -17,17 +18,15 @@ impl Observer {
         for event in self.events.iter_mut().filter(|event| self.stays[event.stay].possible_cluster == cluster)
         {
             let is_carried = event.readings.shares_clock_with(&joiners_clocks);
-            let lag = self.stays[contact].running_readings().lag_behind(&event.readings);
             for stay in self.stays.iter().filter(|stay| !stay.is_over) {
                 let is_joining = stay.possible_cluster == joining_cluster;
-                let exception = match lag {
+                let exception = match is_joining {
                     _ if is_carried && (is_joining || stay.possible_cluster == cluster) => {
                         Exception::CarriedClock
                     }
-                    _ if !is_joining => continue,
-                    _ if have_same_clock => Exception::CarriedClock,
-                    _ if event.sent + MAX_TRANSIT_TIME >= listed_since => Exception::ListedBeforeSync,
-                    Some(_) => Exception::TransitTime,
+                    true if have_same_clock => Exception::CarriedClock,
+                    true if event.sent >= listed_since => Exception::ListedBeforeSync,
+                    true if event.sent + CLOCK_TOLERANCE >= stay.join_began => Exception::CloseToJoin,
                     _ => continue,
                 };
                 event.excuse_run(stay.member, exception);
@@ -45,11 +44,7 @@ impl Observer {
         let lists = |listing: &Listing, owner, listed| {
             cluster(listing.owner) == cluster(owner) && cluster(listing.listed) == cluster(listed)
         };
-        // A lone agent does not adopt the time of its join that the other members have recorded.
-        let is_mutual = self.stays[joiner].contact != Contact::Never;
-        let counts = |listing: &&Listing| {
-            lists(listing, joiner, contact) || is_mutual && lists(listing, contact, joiner)
-        };
+        let counts = |listing: &&Listing| lists(listing, joiner, contact) || lists(listing, contact, joiner);
         self.listings.iter().filter(counts).map(|listing| listing.since).min().unwrap_or(Moment::NEVER)
     }
 
@@ -62,7 +57,6 @@ impl Observer {
         let is_established = state.contact == Contact::SinceStart;
         let lists_sender = |listing: &&Listing| listing.owner == receiver && listing.listed == state.sender;
         let listing = self.listings.iter().find(lists_sender).filter(|_| is_established);
-        let transit = self.now.since(state.sent);
         for event in self.events.iter_mut().filter(|event| event.readings.shares_clock_with(&new_clocks)) {
             let sender = &self.stays[state.sender];
             if are_strangers
@@ -71,8 +65,8 @@ impl Observer {
             {
                 event.excuse_loss(stay.member, Exception::MissedMerge);
             }
-            let exception = if event.sent + transit + MAX_TRANSIT_TIME >= stay.join_began {
-                Exception::TransitTime
+            let exception = if event.sent + CLOCK_TOLERANCE >= stay.join_began {
+                Exception::CloseToJoin
             } else if listing.is_some_and(|listing| listing.since <= event.sent) {
                 Exception::ListedBeforeSync
             } else {

@@ -1,0 +1,101 @@
+//! Situations in which a member cannot date a new event, and has to run it nevertheless.
+
+use super::everyday::Everyday;
+use super::fleet::{Site, Stop};
+use std::time::Duration;
+
+const MS: fn(u64) -> Duration = Duration::from_millis;
+const S: fn(u64) -> Duration = Duration::from_secs;
+
+/// Starts three hosts, of which the first has no seeds.
+fn start_cluster(seed: u64, has_snapshots: bool) -> Everyday {
+    let mut cluster = Everyday::new(seed);
+    for seeds in [vec![], vec![0], vec![0]] {
+        cluster.add_host(seeds, has_snapshots);
+    }
+    cluster.fleet.world.run_for(S(10));
+    cluster
+}
+
+#[test]
+fn restarted_first_host_without_a_snapshot_runs_new_events_and_is_found_at_once() {
+    for (seed, how) in (0..6).zip([Stop::Terminate, Stop::Crash].into_iter().cycle()) {
+        let mut cluster = start_cluster(seed, false);
+        cluster.fleet.stop(0, how);
+        cluster.start(0);
+        assert_eq!(cluster.send(1), 2);
+        cluster.fleet.world.run_for(S(3));
+        assert_eq!(cluster.send(0), 2, "seed {seed}");
+        assert_eq!(cluster.settle(), Ok(()), "seed {seed}");
+    }
+}
+
+#[test]
+fn first_host_that_is_found_by_a_reconnect_runs_the_events_since_its_start() {
+    for (seed, downtime) in (0..12).zip([2, 4, 6, 20].into_iter().cycle()) {
+        let mut cluster = start_cluster(seed, false);
+        cluster.fleet.stop(0, if seed < 8 { Stop::Terminate } else { Stop::Crash });
+        cluster.fleet.world.run_for(S(downtime));
+        cluster.start(0);
+        for _ in 0..70 {
+            cluster.fleet.world.run_for(S(1));
+            cluster.send(1);
+        }
+        cluster.owe_all_events(0);
+        assert_eq!(cluster.settle(), Ok(()), "seed {seed}");
+    }
+}
+
+#[test]
+fn first_event_after_a_restart_of_all_hosts_outlives_its_sender() {
+    for seed in 0..3 {
+        let mut cluster = start_cluster(seed, true);
+        (0..3).for_each(|host| cluster.fleet.stop(host, Stop::Leave));
+        (0..3).for_each(|host| cluster.start(host));
+        cluster.fleet.world.run_for(S(10));
+        assert_eq!(cluster.send(1), 2);
+        cluster.fleet.stop(1, Stop::Terminate);
+        cluster.fleet.world.run_for(S(3));
+        cluster.start(1);
+        assert_eq!(cluster.settle(), Ok(()), "seed {seed}");
+    }
+}
+
+#[test]
+fn event_of_a_host_that_has_stalled_during_its_join_runs_on_a_later_member() {
+    for seed in 0..3 {
+        let mut cluster = start_cluster(seed, true);
+        let staller = cluster.add_host(vec![0], true);
+        // The reply to the join then waits for four seconds, by which the clock of the host is behind.
+        cluster.fleet.world.run_for(MS(1));
+        cluster.fleet.world.pause(cluster.fleet.pid(staller).expect("the agent runs"), S(4));
+        cluster.fleet.world.run_for(S(2));
+        let new = cluster.add_host(vec![0], true);
+        while !cluster.fleet.lists_as_alive(staller, 0) {
+            cluster.fleet.world.run_for(Duration::from_micros(100));
+        }
+        cluster.send(staller);
+        cluster.owe_all_events(new);
+        assert_eq!(cluster.settle(), Ok(()), "seed {seed}");
+    }
+}
+
+#[test]
+fn event_that_crosses_a_slow_link_just_after_a_join_runs() {
+    for seed in 0..3 {
+        let mut cluster = start_cluster(seed, true);
+        let far = Site::Home.addr(3);
+        cluster.fleet.world.network.inner.places.insert(far, MS(400));
+        let sender = cluster.add_host(vec![0], true);
+        // Places delay only datagrams, so a pause stands in for the slow reply to the join.
+        cluster.fleet.world.run_for(MS(1));
+        cluster.fleet.world.pause(cluster.fleet.pid(sender).expect("the agent runs"), MS(400));
+        cluster.fleet.world.run_for(S(1));
+        let new = cluster.add_host(vec![0], true);
+        // The clock of the sender is behind by the delay of its link.
+        cluster.fleet.world.run_for(MS(50));
+        cluster.send(sender);
+        cluster.owe_all_events(new);
+        assert_eq!(cluster.settle(), Ok(()), "seed {seed}");
+    }
+}

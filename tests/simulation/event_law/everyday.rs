@@ -1,0 +1,347 @@
+//! The law of user events for everyday schedules. Its judge knows nothing about clocks.
+//!
+//! * A member that keeps running runs an event if it had joined the sender's cluster before, or if the sender listed it
+//!   as alive and could reach it. A sender that was alone is an excuse, because `serf event` then warns. So are two limits
+//!   from the manual: a join or a merge while the event is in transit, and a restart of all hosts of which some have no snapshot.
+//! * No member runs an event that was sent more than five seconds before it first joined.
+//! * No member runs an event twice.
+//!
+//! A schedule is a series of disturbances, with events during each of them. The events are not coalesced, and stay below
+//! all limits. Before the next disturbance, the hosts find each other again, so that no event ends with its last holder.
+
+use super::fleet::{Coalescing, Fleet, HostNumber, Site, Stop};
+use crate::chaos::run;
+use crate::chronicle::{Entry, Origin};
+use crate::process::Pid;
+use crate::releases::Release;
+use crate::seeds::runs;
+use crate::setup::by_effort;
+use fastrand::Rng;
+use serf::messaging::events::event_rule::CLOCK_TOLERANCE;
+use serf::model::{Moment, Standing};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+const MS: fn(u64) -> Duration = Duration::from_millis;
+const S: fn(u64) -> Duration = Duration::from_secs;
+
+const NUM_DISTURBANCES: usize = 8;
+const MAX_HOSTS: usize = 6;
+/// Time in which the syncs deliver an event to a member that has missed its broadcast.
+const DELIVERY_TIME: Duration = Duration::from_secs(120);
+/// Maximum time for which a broadcast is under way, with two hops over the slowest links.
+const TRANSIT_TIME: Duration = Duration::from_millis(320);
+
+/// A host from the loss of its snapshot until the next one, identified by its first process.
+type Member = Pid;
+
+struct SentEvent {
+    at: Moment,
+    sender: Pid,
+    /// Processes that have to run the event, and the sender.
+    due: BTreeSet<Pid>,
+    /// Those among them that the sender lists, although they have not joined its cluster yet.
+    unjoined: BTreeSet<Pid>,
+}
+
+pub(super) struct Everyday {
+    pub fleet: Fleet,
+    rng: Rng,
+    has_snapshot: Vec<bool>,
+    members: BTreeMap<Pid, Member>,
+    /// Pairs of members that have listed each other as alive.
+    fellows: BTreeSet<(Member, Member)>,
+    /// Start of each member on a host that had been in the cluster before. The others may still send events to it.
+    returns: BTreeMap<Member, Moment>,
+    /// Hosts on one side of the current split.
+    split: BTreeSet<HostNumber>,
+    events: BTreeMap<Vec<u8>, SentEvent>,
+}
+
+impl Everyday {
+    pub(super) fn new(seed: u64) -> Everyday {
+        Everyday {
+            fleet: Fleet::new(seed),
+            rng: Rng::with_seed(!seed),
+            has_snapshot: Vec::new(),
+            members: BTreeMap::new(),
+            fellows: BTreeSet::new(),
+            returns: BTreeMap::new(),
+            split: BTreeSet::new(),
+            events: BTreeMap::new(),
+        }
+    }
+
+    // ---- operations ----
+
+    pub(super) fn add_host(&mut self, seeds: Vec<HostNumber>, has_snapshot: bool) -> HostNumber {
+        let host = self.fleet.add_host(Site::Home, seeds);
+        self.has_snapshot.push(has_snapshot);
+        self.start(host);
+        host
+    }
+
+    pub(super) fn start(&mut self, host: HostNumber) {
+        if !self.has_snapshot[host] {
+            self.fleet.erase(host);
+        }
+        let pid = self.fleet.world.processes.len();
+        let member = match self.fleet.hosts[host].origin {
+            Origin::Installed => pid,
+            Origin::Restarted(earlier) | Origin::Moved(earlier) => self.members[&earlier],
+        };
+        self.members.insert(pid, member);
+        let name = &self.fleet.hosts[host].name;
+        let processes = &self.fleet.world.processes;
+        if member == pid
+            && processes.iter().any(|other| other.name == *name && other.meets_others_at < Moment::NEVER)
+        {
+            self.returns.insert(member, self.fleet.world.now);
+        }
+        self.fleet.start(host);
+    }
+
+    /// Sends an event, and returns the number of other processes for which it is due.
+    pub(super) fn send(&mut self, host: HostNumber) -> usize {
+        let Some(sender) = self.fleet.pid(host).filter(|pid| !self.fleet.world.processes[*pid].paused) else {
+            return 0;
+        };
+        self.note_fellows();
+        let node = self.fleet.world.node(sender);
+        let is_alone = node.members().num_active() == 1 || node.standing() == Standing::Alone;
+        let mut due = BTreeSet::from([sender]);
+        let mut unjoined = BTreeSet::new();
+        for other in self.fleet.running().into_iter().filter(|_| !is_alone) {
+            let pid = self.fleet.pid(other).expect("the agent runs");
+            let is_reachable = self.split.contains(&host) == self.split.contains(&other);
+            if self.fellows.contains(&(self.members[&sender], self.members[&pid])) {
+                due.insert(pid);
+            } else if is_reachable && self.fleet.lists_as_alive(host, other) {
+                due.insert(pid);
+                unjoined.insert(pid);
+            }
+        }
+        let others = due.len() - 1;
+        self.fleet.world.tally.count(if is_alone { "events of lone senders" } else { "events with duties" });
+        let payload = self.fleet.send(host, Coalescing::Off);
+        self.events.insert(payload, SentEvent { at: self.fleet.world.now, sender, due, unjoined });
+        others
+    }
+
+    /// Makes all events so far due for a host, even if their senders have listed it as failed.
+    pub(super) fn owe_all_events(&mut self, host: HostNumber) {
+        self.events.values_mut().for_each(|event| event.due.extend(self.fleet.pid(host)));
+    }
+
+    fn note_fellows(&mut self) {
+        let hosts = self.fleet.running();
+        for (one, other) in hosts.iter().flat_map(|one| hosts.iter().map(move |other| (*one, *other))) {
+            if self.fleet.lists_as_alive(one, other) && self.fleet.lists_as_alive(other, one) {
+                let member = |host| self.members[&self.fleet.pid(host).expect("the agent runs")];
+                self.fellows.insert((member(one), member(other)));
+            }
+        }
+    }
+
+    // ---- schedule ----
+
+    fn random_host(&mut self) -> HostNumber {
+        self.rng.choice(self.fleet.running()).unwrap_or(0)
+    }
+
+    /// Lets some time pass, and sends an event at its beginning with a probability of two thirds.
+    fn work(&mut self) {
+        if self.rng.u8(..3) > 0 {
+            let host = self.random_host();
+            self.send(host);
+        }
+        let limit = [MS(5), MS(200), S(1), S(4), S(12)][self.rng.usize(..5)];
+        self.fleet.world.run_for(limit.mul_f64(self.rng.f64()));
+    }
+
+    fn stop(&mut self, host: HostNumber) {
+        let how = if self.rng.bool() { Stop::Leave } else { Stop::Terminate };
+        self.fleet.stop(host, how);
+    }
+
+    /// Adds a host that joins `member`: as its seed, or by `serf join` on either side.
+    fn add_random_host(&mut self, member: HostNumber) {
+        let has_seed = self.rng.bool();
+        let has_snapshot = self.rng.bool();
+        let new = self.add_host(if has_seed { vec![member] } else { Vec::new() }, has_snapshot);
+        let latency = [0, 0, 40, 80][self.rng.usize(..4)];
+        let addr = self.fleet.addr(new);
+        self.fleet.world.network.inner.places.insert(addr, MS(latency));
+        if !has_seed {
+            self.work();
+            let (from, to) = if self.rng.bool() { (new, member) } else { (member, new) };
+            self.fleet.join(from, to);
+        }
+    }
+
+    fn restart(&mut self, mut hosts: Vec<HostNumber>) {
+        self.rng.shuffle(&mut hosts);
+        hosts.iter().for_each(|host| self.stop(*host));
+        self.rng.shuffle(&mut hosts);
+        for host in hosts {
+            self.work();
+            self.start(host);
+        }
+    }
+
+    fn disturb(&mut self) {
+        let host = self.random_host();
+        let kind = self.rng.u8(..6);
+        self.fleet.world.trace(|| format!("step: disturbance {kind}, host {host}"));
+        match kind {
+            0 | 1 if self.fleet.hosts.len() < MAX_HOSTS => {
+                self.work();
+                self.add_random_host(host);
+            }
+            0..=2 => {
+                // The event has to leave the host before the agent stops.
+                self.send(host);
+                self.fleet.world.run_for(MS(60));
+                self.restart(vec![host]);
+            }
+            3 => {
+                if self.has_snapshot.contains(&false) {
+                    self.fellows.clear();
+                }
+                self.restart(self.fleet.running());
+            }
+            4 => {
+                let length = MS(self.rng.u64(100..10_000));
+                self.fleet.world.pause(self.fleet.pid(host).expect("the agent runs"), length);
+            }
+            _ => return self.split_network(host),
+        }
+        (0..4).for_each(|_| self.work());
+    }
+
+    fn split_network(&mut self, host: HostNumber) {
+        let side = vec![host, self.random_host()];
+        let end = self.fleet.world.now + S(self.rng.u64(1..30));
+        self.fleet.isolate(&side, end.since(self.fleet.world.now));
+        self.split = side.into_iter().collect();
+        while self.fleet.world.now < end {
+            self.work();
+        }
+        self.split.clear();
+    }
+
+    /// Joins the hosts that have not found each other, and lets the events arrive. Returns the breach of the law, if any.
+    pub(super) fn settle(&mut self) -> Result<(), String> {
+        self.fleet.world.run_for(S(11));
+        for host in self.fleet.running() {
+            if !self.fleet.lists_as_alive(host, 0) || !self.fleet.lists_as_alive(0, host) {
+                self.fleet.join(host, 0);
+                self.work();
+            }
+        }
+        let end = self.fleet.world.now + DELIVERY_TIME;
+        loop {
+            self.fleet.world.run_for(S(2));
+            let verdict = self.judge();
+            if verdict.is_ok() || self.fleet.world.now >= end {
+                self.note_fellows();
+                return verdict;
+            }
+        }
+    }
+
+    fn run_schedule(&mut self) -> Result<(), String> {
+        let has_snapshot = self.rng.bool();
+        self.add_host(Vec::new(), has_snapshot);
+        for _ in 0..2 {
+            self.work();
+            self.add_random_host(0);
+        }
+        self.settle()?;
+        for _ in 0..NUM_DISTURBANCES {
+            self.disturb();
+            self.settle()?;
+        }
+        // A past event can arrive with any later sync.
+        self.fleet.world.run_for(S(35));
+        self.judge()
+    }
+
+    // ---- judge ----
+
+    /// Returns whether a process has met its first member, or the sender, while the broadcast was under way.
+    fn joins_in_transit(&self, pid: Pid, sent: &SentEvent) -> bool {
+        let world = &self.fleet.world;
+        let transit = sent.at..sent.at + TRANSIT_TIME;
+        let meets_sender = world.chronicle.iter().flatten().any(|(at, lister, entry)| {
+            *lister == pid
+                && transit.contains(at)
+                && matches!(entry, Entry::Lists { other, .. } if *other == sent.sender)
+        });
+        sent.unjoined.contains(&pid)
+            && (meets_sender || transit.contains(&world.processes[pid].meets_others_at))
+    }
+
+    fn judge(&self) -> Result<(), String> {
+        let world = &self.fleet.world;
+        let mut runs = BTreeSet::new();
+        for (_, pid, entry) in world.chronicle.iter().flatten() {
+            let Entry::Ran(event) = entry else { continue };
+            let member = self.members[pid];
+            let name = event.payload.escape_ascii();
+            if !runs.insert((member, &event.payload)) {
+                return Err(format!("twice: process {pid} runs {name} again"));
+            }
+            let processes = self.members.iter().filter(|(_, other)| **other == member);
+            let joins = processes.map(|(pid, _)| world.processes[*pid].meets_others_at);
+            let joined = joins.chain(self.returns.get(&member).copied()).min();
+            let sent = &self.events[&event.payload];
+            if !sent.due.contains(pid) && Some(sent.at + CLOCK_TOLERANCE) < joined {
+                return Err(format!("past: process {pid} runs {name}, which was sent at {}", sent.at));
+            }
+        }
+        for (payload, sent) in &self.events {
+            let has_missed = |pid: &&Pid| {
+                let process = &world.processes[**pid];
+                process.is_active()
+                    && !runs.contains(&(self.members[*pid], payload))
+                    && !self.joins_in_transit(**pid, sent)
+            };
+            if let Some(pid) = sent.due.iter().find(has_missed) {
+                return Err(format!(
+                    "lost: process {pid} lacks {}, which was sent at {}",
+                    payload.escape_ascii(),
+                    sent.at
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+#[test]
+fn members_run_each_new_event_once_and_no_past_one() {
+    let expected = ["events with duties", "events of lone senders"];
+    run("event_law::everyday::members_run", 0..runs(by_effort(24, 2000)), &expected, |seed| {
+        let mut everyday = Everyday::new(seed);
+        assert_eq!(everyday.run_schedule(), Ok(()));
+        (everyday.fleet.world.tally, Duration::ZERO)
+    });
+}
+
+#[test]
+fn judge_finds_each_kind_of_breach() {
+    let damages: [(&str, fn(&mut Fleet)); 3] = [
+        ("lost", |fleet| fleet.release = Release::WithoutStamps),
+        ("past", |fleet| fleet.release = Release::WithoutStamps),
+        ("twice", |fleet| fleet.dropped_lines = super::HANDLED_LINES),
+    ];
+    for (breach, damage) in damages {
+        let has_breach = |seed| {
+            let mut everyday = Everyday::new(seed);
+            damage(&mut everyday.fleet);
+            everyday.run_schedule().is_err_and(|found| found.starts_with(breach))
+        };
+        assert!((0..100).any(has_breach), "{breach}");
+    }
+}
