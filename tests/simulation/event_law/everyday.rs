@@ -1,4 +1,4 @@
-//! The law of user events for everyday schedules. Its judge knows nothing about clocks.
+//! The law of user events for everyday schedules. Its judge does not use the clocks of the cluster.
 //!
 //! * A member that keeps running runs an event if it had joined the sender's cluster before, or if the sender listed it
 //!   as alive and could reach it. A sender that was alone is an excuse, because `serf event` then warns. So are two limits
@@ -40,7 +40,7 @@ struct SentEvent {
     sender: Pid,
     /// Processes that have to run the event, and the sender.
     due: BTreeSet<Pid>,
-    /// Those among them that the sender lists, although they have not joined its cluster yet.
+    /// Processes in `due` that the sender lists, although they have not joined its cluster yet.
     unjoined: BTreeSet<Pid>,
 }
 

@@ -46,7 +46,7 @@ pub(crate) struct Account {
     exception: Exception,
     /// The obligations to which the exception applies.
     pub excused: (&'static str, f64),
-    /// Those of them that were in fact not met.
+    /// The excused obligations that were in fact not met.
     pub unmet: (&'static str, f64),
 }
 
