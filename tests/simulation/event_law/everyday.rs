@@ -331,7 +331,8 @@ fn members_run_each_new_event_once_and_no_past_one() {
 
 #[test]
 fn judge_finds_each_kind_of_breach() {
-    let damages: [(&str, fn(&mut Fleet)); 3] = [
+    type Damage = fn(&mut Fleet);
+    let damages: [(&str, Damage); 3] = [
         ("lost", |fleet| fleet.release = Release::WithoutStamps),
         ("past", |fleet| fleet.release = Release::WithoutStamps),
         ("twice", |fleet| fleet.dropped_lines = super::HANDLED_LINES),
