@@ -118,7 +118,7 @@ impl EventActor {
                 return;
             }
         }
-        if matches!(input, EventInput::UserEvent(_)) && !self.shared.user_events.has_receivers() {
+        if matches!(input, EventInput::UserEvent(..)) && !self.shared.user_events.has_receivers() {
             self.schedule_event_fetch();
         }
         self.event_protocol.compile_filters(&input);

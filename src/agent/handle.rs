@@ -173,7 +173,7 @@ impl Handle {
                 let created = self.0.user_events.create_event(name, payload, coalesce, self.now());
                 requester.reply(EventReply::EventSent(created.map(|event| {
                     self.0.send_datagram_inputs(vec![DatagramInput::Broadcast(event.clone().into())]);
-                    self.0.send_event_inputs(vec![EventInput::UserEvent(Arc::new(event))]);
+                    self.0.send_event_inputs(vec![EventInput::UserEvent(Arc::new(event), Ok(()))]);
                 })));
                 Ok(())
             }

@@ -130,14 +130,14 @@ impl SharedState {
         if inputs.is_empty() {
             return;
         }
-        let can_wait = |input: &EventInput| matches!(input, EventInput::UserEvent(_));
+        let can_wait = |input: &EventInput| matches!(input, EventInput::UserEvent(..));
         let can_wait = inputs.iter().all(can_wait) && !self.user_events.has_receivers();
         let latest = if can_wait { self.now() + EVENT_FETCH_INTERVAL } else { self.now() };
         for dropped in
             self.channels.events.send_all_with_deadline(inputs.into_iter().map(ToEvents::Input), latest)
         {
             counters::MESSAGES_DROPPED.inc();
-            if let ToEvents::Input(EventInput::UserEvent(event)) = dropped {
+            if let ToEvents::Input(EventInput::UserEvent(event, _)) = dropped {
                 self.user_events.remove_undelivered_event(&event);
             }
         }

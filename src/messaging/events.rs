@@ -22,10 +22,10 @@
 //!    new broadcasts to other members; `messaging/dissemination/store.rs` stores their ids. `event_store.rs` stores the
 //!    event for syncs, and drops duplicates and possible copies of evicted events. If the stamp of the event is of an
 //!    unknown clock, `node/clock_lookup.rs` starts a sync, and the event either waits for it or loses its stamp.
+//!    `event_rule.rs` decides whether the event runs or is skipped.
 //! 3. `agent/shared_state.rs` sends the event to the thread of `agent/events.rs`, which passes it to
 //!    `node/event_protocol.rs`. The thread is woken at once if an event handler or an RPC client receives user events,
-//!    and otherwise twice per second. `event_rule.rs` decides whether the event runs or is skipped, and
-//!    `messaging/coalesce.rs` merges events of the same name.
+//!    and otherwise twice per second. `messaging/coalesce.rs` merges events of the same name.
 //! 4. `daemon/services.rs` receives the event from the member. `daemon/executor.rs` passes the event to `tasks.rs`,
 //!    which queues it for each event handler whose filter (`messaging/event_filter.rs`) matches.
 //!    `daemon/executor/invocation.rs` builds the command, and `daemon/executor/execution.rs` starts the script.

@@ -15,7 +15,6 @@ use crate::wire::message::{ClusterClock, DisseminationMessage, Message, ProbeMes
 use fastrand::Rng;
 use std::borrow::Cow;
 use std::net::SocketAddr;
-use std::sync::Arc;
 
 /// State machine for received datagrams. It combines failure detection, tree broadcast and leader elections.
 #[derive(Debug)]
@@ -128,8 +127,7 @@ impl DatagramProtocol {
             for message in self.disseminator.handle_packet(from, packet, &mut dissemination) {
                 match message {
                     Message::Serf(SerfMessage::UserEvent(event)) => {
-                        let event = self.store_event(event, from, delivery, now);
-                        output.event_inputs.extend(event.map(EventInput::UserEvent));
+                        output.event_inputs.extend(self.store_event(event, from, delivery, now));
                     }
                     Message::Serf(SerfMessage::Query(query)) => {
                         output.event_inputs.push(EventInput::Query(query));
@@ -173,7 +171,8 @@ impl DatagramProtocol {
         updates
     }
 
-    /// Stores an event from a datagram, and returns it if it is new and can be judged.
+    /// Stores and judges an event from a datagram, if it is new. The event thread cannot judge it, because a sync may
+    /// have raised the minimum Lamport time by then.
     ///
     /// If this agent cannot date the event, it stores a broadcast without the stamp, because it could not pass the clock
     /// on. A repaired event may be from long ago, so it waits for a sync. So does an event that would be skipped without
@@ -184,16 +183,21 @@ impl DatagramProtocol {
         from: SocketAddr,
         delivery: Delivery,
         now: Moment,
-    ) -> Option<Arc<UserEvent>> {
-        if event.stamp.take_if(|stamp| !self.user_events.can_date(*stamp)).is_some() {
+    ) -> Option<EventInput> {
+        let unknown_stamp = event.stamp.take_if(|stamp| !self.user_events.can_date(*stamp));
+        let verdict = self.user_events.judge(&event, Arrival::Datagram, now);
+        if unknown_stamp.is_some() {
             self.clock_lookup.request(from);
-            let verdict = self.user_events.judge(&event, Arrival::Datagram, now);
             if delivery == Delivery::Repair || verdict.is_err() {
                 log::debug!(target: "serf", "The user event {} has to wait for a sync with {from}", event.name);
                 return None;
             }
         }
-        self.user_events.store_received(Cow::Owned(event), now)
+        let event = self.user_events.store_received(Cow::Owned(event), now)?;
+        if let Some(stamp) = unknown_stamp {
+            self.user_events.set_stamp_aside(&event, stamp);
+        }
+        Some(EventInput::UserEvent(event, verdict))
     }
 
     /// Handles the time that another member has added to an ack.

@@ -334,7 +334,8 @@ impl EventProtocol {
     /// Handles an input from another state machine, an RPC client or the agent.
     pub fn handle_input(&mut self, input: EventInput, ctx: &mut EventContext) {
         match input {
-            EventInput::UserEvent(event) => self.handle_user_event(event, ctx),
+            EventInput::UserEvent(event, Ok(())) => self.deliver_user_event(Arc::unwrap_or_clone(event), ctx),
+            EventInput::UserEvent(event, Err(reason)) => self.skipped.add(&event, reason, ctx.now),
             EventInput::Query(query) if query.name == RUN_QUERY => self.handle_job_request(&query, ctx),
             EventInput::Query(query) if query.name == JOBS_QUERY => self.handle_history_request(&query, ctx),
             EventInput::Query(query) => self.admit_query(query, ctx),
@@ -368,19 +369,6 @@ impl EventProtocol {
                 self.update_event_receivers();
             }
         }
-    }
-
-    /// Delivers a new user event, unless it has to be skipped.
-    fn handle_user_event(&mut self, event: Arc<UserEvent>, ctx: &mut EventContext) {
-        if self.admit_user_event(&event, Arrival::Datagram, ctx.now) {
-            self.deliver_user_event(Arc::unwrap_or_clone(event), ctx);
-        }
-    }
-
-    /// Returns whether a new user event has to be delivered. If not, reports it as skipped.
-    fn admit_user_event(&mut self, event: &UserEvent, arrival: Arrival, now: Moment) -> bool {
-        let verdict = self.events.judge(event, arrival, now);
-        verdict.map_err(|reason| self.skipped.add(event, reason, now)).is_ok()
     }
 
     /// Delivers a new event, or adds it to the events that wait to be coalesced.
@@ -459,12 +447,13 @@ impl EventProtocol {
         let mut new_events = Vec::new();
         for event in events {
             match self.events.store_synced(&event, ctx.now) {
-                SyncedEvent::New(event) => {
-                    if self.admit_user_event(&event, Arrival::Sync, ctx.now) {
+                SyncedEvent::New(event) => match self.events.judge(&event, Arrival::Sync, ctx.now) {
+                    Ok(()) => {
                         new_events.push(Message::from(UserEvent::clone(&event)));
                         self.deliver_user_event(Arc::unwrap_or_clone(event), ctx);
                     }
-                }
+                    Err(reason) => self.skipped.add(&event, reason, ctx.now),
+                },
                 SyncedEvent::TooOld => self.skipped.add(&event, SkipReason::TooOld, ctx.now),
                 SyncedEvent::Ignored => {}
             }

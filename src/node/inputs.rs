@@ -4,6 +4,7 @@
 use crate::membership::TcpPingResult;
 use crate::messaging::QueryParams;
 use crate::messaging::event_filter::EventFilter;
+use crate::messaging::events::event_rule::SkipReason;
 use crate::messaging::keys::KeyOperation;
 use crate::messaging::keys::command::KeyCommand;
 use crate::model::{Footprint, JobId, JobUpdate, MemberHistory, Problem, QueryKey, Text, UserEvent};
@@ -49,9 +50,9 @@ pub struct RequestId(pub u64);
 /// Input for [`EventProtocol`](super::EventProtocol).
 #[derive(Debug)]
 pub enum EventInput {
-    /// New user event from a datagram. It is already stored in
+    /// New user event from a datagram, with the decision whether it runs. It is already stored in
     /// [`UserEvents`](crate::messaging::events::user_events::UserEvents).
-    UserEvent(Arc<UserEvent>),
+    UserEvent(Arc<UserEvent>, Result<(), SkipReason>),
     Query(Query),
     QueryResponse(QueryResponse),
     /// Query response that this agent has to pass on to another member.
@@ -131,7 +132,7 @@ impl EventInput {
     /// Returns the approximate memory usage of the messages in the input, in bytes.
     pub fn memory_size(&self) -> usize {
         match self {
-            EventInput::UserEvent(event) => event.memory_size(),
+            EventInput::UserEvent(event, _) => event.memory_size(),
             EventInput::Query(query) => query.memory_size(),
             EventInput::Relay(relay) => relay.memory_size(),
             EventInput::QueryResponse(response) | EventInput::ReceivedOnStream(_, response) => {

@@ -59,6 +59,8 @@ struct Entry {
     /// Start of the retention time, which is usually the time at which the event was received.
     since: Moment,
     event: Arc<UserEvent>,
+    /// Stamp that was removed from the event, because this member could not date it.
+    unknown_stamp: Option<Stamp>,
 }
 
 /// Recent user events.
@@ -118,7 +120,8 @@ impl EventStore {
         // Copy a borrowed event, so that the push/pull message that contains it can be freed.
         let event = Arc::new(event.into_owned());
         self.bytes += event.memory_size();
-        self.entries.insert(same_time.end, Entry { since: now, event: Arc::clone(&event) });
+        self.entries
+            .insert(same_time.end, Entry { since: now, event: Arc::clone(&event), unknown_stamp: None });
         self.remove_expired(now);
         Ok(event)
     }
@@ -162,11 +165,28 @@ impl EventStore {
         is_unknown
     }
 
+    fn position(&self, event: &UserEvent) -> Option<usize> {
+        self.positions_at(event.ltime).find(|at| self.entries[*at].event.is_same_event(event))
+    }
+
+    pub(super) fn set_stamp_aside(&mut self, event: &UserEvent, stamp: Stamp) {
+        if let Some(at) = self.position(event) {
+            self.entries[at].unknown_stamp = Some(stamp);
+        }
+    }
+
+    /// Gives back the stamps that were set aside, if they can be dated now.
+    pub(super) fn restore_stamps(&mut self, can_date: impl Fn(Stamp) -> bool) {
+        for entry in &mut self.entries {
+            if let Some(stamp) = entry.unknown_stamp.take_if(|stamp| can_date(*stamp)) {
+                Arc::make_mut(&mut entry.event).stamp.get_or_insert(stamp);
+            }
+        }
+    }
+
     /// Removes an event, so that its next copy is new.
     pub(super) fn remove(&mut self, event: &UserEvent) {
-        if let Some(at) =
-            self.positions_at(event.ltime).find(|at| self.entries[*at].event.is_same_event(event))
-        {
+        if let Some(at) = self.position(event) {
             self.remove_at(at);
         }
     }
@@ -231,8 +251,7 @@ impl EventStore {
     fn compact(&mut self) {
         // Copy all events before dropping any original. Otherwise the allocator would put the copies into the freed
         // slots, and they would be just as scattered.
-        let copy =
-            |entry: &Entry| Entry { since: entry.since, event: Arc::new(UserEvent::clone(&entry.event)) };
+        let copy = |entry: &Entry| Entry { event: Arc::new(UserEvent::clone(&entry.event)), ..*entry };
         self.entries = self.entries.iter().map(copy).collect();
     }
 }

@@ -120,7 +120,8 @@ impl UserEvents {
 
     /// Returns the stored events and all clocks, to send to another member. `query_ltime` is the query clock.
     pub fn history(&self, query_ltime: LamportTime, now: Moment) -> EventHistory {
-        let mut state = self.lock();
+        let state = &mut *self.lock();
+        state.store.restore_stamps(|stamp| state.rule.can_date(stamp));
         let events = state.store.to_vec();
         let cluster = Some(state.rule.view(&events, now));
         EventHistory { event_ltime: state.clock.time(), query_ltime, events, cluster }
@@ -161,6 +162,12 @@ impl UserEvents {
             return None;
         }
         state.insert(event, now).ok()
+    }
+
+    /// Keeps the stamp of a stored event until this member can date it. A sync that passes the clock on must also pass
+    /// on the stamp, because the new clock raises the other member's minimum Lamport time.
+    pub fn set_stamp_aside(&self, event: &UserEvent, stamp: Stamp) {
+        self.lock().store.set_stamp_aside(event, stamp);
     }
 
     /// Stores an event from a sync.
@@ -320,6 +327,29 @@ mod tests {
     /// Returns the number of stored events.
     fn stored(e: &UserEvents) -> usize {
         e.history(LamportTime::ZERO, NOW).events.len()
+    }
+
+    #[test]
+    fn stamp_of_an_undated_event_is_passed_on_together_with_its_clock() {
+        let sender = new_store(512);
+        let receiver = UserEvents::for_new_agent(512, &mut Rng::with_seed(2));
+        let mut event = sender.create_event("deploy".into(), Vec::new(), false, NOW).unwrap();
+        let stamp = event.stamp.take().unwrap();
+        assert!(is_delivered(&receiver, &event, NOW));
+        receiver.set_stamp_aside(&event, stamp);
+        let offered = || receiver.history(LamportTime::ZERO, NOW).events[0].stamp;
+        assert_eq!(offered(), None);
+
+        let theirs = sender.history(LamportTime::ZERO, NOW);
+        let encounter = Encounter {
+            cluster: theirs.cluster.as_ref(),
+            event_ltime: theirs.event_ltime,
+            known_for: Duration::ZERO,
+            occasion: Occasion::Other,
+            past_events: PastEvents::Skip,
+        };
+        receiver.meet(encounter, NOW);
+        assert_eq!(offered(), Some(stamp));
     }
 
     #[test]
