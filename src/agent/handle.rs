@@ -183,7 +183,8 @@ impl Handle {
 
     /// Returns whether the calling thread may broadcast a user event itself, without waking `serf-events`. This halves
     /// the CPU time during a burst of events. It is not allowed if local handlers or clients receive user events: going
-    /// through `serf-events` slows the sender down, which keeps their queues from overflowing.
+    /// through `serf-events` slows the sender down, which keeps their queues from overflowing. A lone agent must not
+    /// broadcast at all.
     fn can_send_event_directly(&self) -> bool {
         let now = self.now();
         let mut burst_end = self.0.event_burst_end.lock().unwrap_or_else(PoisonError::into_inner);
@@ -192,6 +193,7 @@ impl Handle {
         is_in_burst
             && !self.0.user_events.has_receivers()
             && !self.0.is_stopping.is_raised()
+            && self.members().num_active() > 1
             && !EventProtocol::may_delay_requests(&self.members(), now)
     }
 
