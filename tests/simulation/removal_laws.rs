@@ -113,7 +113,7 @@ fn returning_host_drops_an_expired_member_although_all_have_restarted() {
     assert_eq!(fleet.statuses_of(5), [None; 5]);
 }
 
-/// The absent host has lost all members, and must not take that for the end of the one that fails much later.
+/// During its absence, host 4 lists all members as failed. It must not use that early date for the later crash of host 5.
 #[test]
 fn long_absence_of_one_host_hides_no_recent_failure() {
     for absence in [Absence::CutOff, Absence::Off(Stop::Terminate)] {
