@@ -18,6 +18,7 @@ const RTM_NEWADDR: u16 = 20;
 const RTM_DELADDR: u16 = 21;
 const RTM_GETADDR: u16 = 22;
 const RTM_NEWROUTE: u16 = 24;
+const RTM_GETROUTE: u16 = 26;
 // Flags of messages.
 const NLM_F_REQUEST: u16 = 0x1;
 const NLM_F_ACK: u16 = 0x4;
@@ -39,7 +40,8 @@ const IFA_F_NOPREFIXROUTE: u32 = 0x200;
 const IFLA_ADDRESS: u16 = 1;
 const ARPHRD_ETHER: u16 = 1;
 const IFF_NOARP: u32 = 0x80;
-// Attributes of routes.
+// Type and attributes of routes.
+const RTN_UNICAST: u8 = 1;
 const RTA_DST: u16 = 1;
 const RTA_OIF: u16 = 4;
 const RTA_PRIORITY: u16 = 6;
@@ -122,6 +124,19 @@ impl Netlink {
         Ok(found)
     }
 
+    /// Returns the interface through which the kernel sends packets to an address, or `None` if that is an address of
+    /// this host or a broadcast address.
+    pub(crate) fn unicast_interface(&mut self, ip: IpAddr) -> io::Result<Option<u32>> {
+        let mut found = None;
+        let mut request = [[family(ip), Network::single(ip).prefix_len, 0, 0], [0; 4], [0; 4]].concat();
+        push_attribute(&mut request, RTA_DST, &octets(ip));
+        self.get(RTM_GETROUTE, &request, &mut |body| {
+            let attributes = body.get(12..).filter(|_| body.get(7) == Some(&RTN_UNICAST));
+            found = attributes.and_then(|it| find_attribute(it, RTA_OIF)).map(u32::from_ne_bytes);
+        })?;
+        Ok(found)
+    }
+
     /// Returns the index of the interface with this name, if there is one.
     #[cfg(target_os = "linux")]
     pub(crate) fn interface_index(&self, name: &str) -> Option<u32> {
@@ -163,8 +178,7 @@ impl Netlink {
         let main_table = 254;
         let static_protocol = 4;
         let link_scope = 253;
-        let unicast = 1;
-        let kind = [main_table, static_protocol, link_scope, unicast];
+        let kind = [main_table, static_protocol, link_scope, RTN_UNICAST];
         let mut request = [[family(network.ip), network.prefix_len, 0, 0], kind, [0; 4]].concat();
         push_attribute(&mut request, RTA_DST, &octets(network.first()));
         push_attribute(&mut request, RTA_OIF, &interface.to_ne_bytes());
@@ -248,12 +262,17 @@ fn address_request(interface: u32, Network { ip, prefix_len }: Network) -> Vec<u
 fn parse_ethernet_address(body: &[u8]) -> Option<HardwareAddress> {
     let link_type = u16::from_ne_bytes(read_at(body, 2)?);
     let flags = u32::from_ne_bytes(read_at(body, 8)?);
-    let mut rest = body.get(16..).filter(|_| link_type == ARPHRD_ETHER && flags & IFF_NOARP == 0)?;
-    while u16::from_ne_bytes(read_at(rest, 2)?) != IFLA_ADDRESS {
-        let length = usize::from(u16::from_ne_bytes(read_at(rest, 0)?));
-        rest = rest.get(length.max(4).next_multiple_of(4)..)?;
+    let attributes = body.get(16..).filter(|_| link_type == ARPHRD_ETHER && flags & IFF_NOARP == 0)?;
+    find_attribute(attributes, IFLA_ADDRESS).map(HardwareAddress)
+}
+
+/// Returns the first bytes of the value of an attribute.
+fn find_attribute<const N: usize>(mut attributes: &[u8], kind: u16) -> Option<[u8; N]> {
+    while u16::from_ne_bytes(read_at(attributes, 2)?) != kind {
+        let length = usize::from(u16::from_ne_bytes(read_at(attributes, 0)?));
+        attributes = attributes.get(length.max(4).next_multiple_of(4)..)?;
     }
-    read_at(rest, 4).map(HardwareAddress)
+    read_at(attributes, 4)
 }
 
 fn parse_address(body: &[u8]) -> Option<InterfaceAddress> {

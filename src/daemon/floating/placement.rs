@@ -4,7 +4,7 @@ use crate::election::AddressObstacle;
 use crate::election::address::AddressConfig;
 use crate::model::Network;
 use crate::system::netlink::{InterfaceAddress, Netlink};
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// Place of an address on this host.
 pub(super) struct Placement {
@@ -69,7 +69,7 @@ pub(crate) fn find_misplaced_address(config: &AddressConfig) -> Option<IpAddr> {
 }
 
 /// Finds the interface for each address: the configured one, or that with the smallest network that contains it. Of
-/// several such interfaces, one with a link is preferred.
+/// several such interfaces, it prefers one with a link, and then the one that the kernel routes through.
 pub(super) fn place_addresses(
     config: &AddressConfig,
     all: &[InterfaceAddress],
@@ -81,13 +81,29 @@ pub(super) fn place_addresses(
         let own =
             all.iter().filter(|own| !own.is_floating && named.is_none_or(|named| named == own.interface));
         let near = own.filter(|own| is_near(own, address));
+        let routed = near.clone().nth(1).and_then(|_| find_routed_interface(address.ip, netlink));
         let best = near.max_by_key(|own| {
             let has_link = netlink.has_link(own.interface).unwrap_or(false);
-            (own.network.contains(address.ip), own.network.prefix_len, has_link)
+            (
+                own.network.contains(address.ip),
+                own.network.prefix_len,
+                has_link,
+                routed == Some(own.interface),
+            )
         });
         let interface = named.or(best.map(|own| own.interface)).ok_or(AddressObstacle::NoNetwork)?;
         let has_route = best.is_some_and(|own| own.network.contains(address.ip));
         Ok(Placement { address: *address, interface, has_route })
     };
     config.addresses.iter().map(place).collect()
+}
+
+/// Returns the interface of the kernel's route to the neighbours of an address. The route to the address itself would
+/// lead to the loopback interface while this host has the address.
+fn find_routed_interface(ip: IpAddr, netlink: &mut Netlink) -> Option<u32> {
+    let neighbour = |bits: u8| match ip {
+        IpAddr::V4(ip) => IpAddr::from(Ipv4Addr::from_bits(ip.to_bits() ^ u32::from(bits))),
+        IpAddr::V6(ip) => IpAddr::from(Ipv6Addr::from_bits(ip.to_bits() ^ u128::from(bits))),
+    };
+    (1..=u8::MAX).find_map(|bits| netlink.unicast_interface(neighbour(bits)).transpose())?.ok()
 }

@@ -118,6 +118,24 @@ fn link_local_address_is_removed_from_an_interface_that_has_been_renamed() {
     machine.run("! ip addr show other | grep fe80::1/");
 }
 
+#[test]
+fn address_goes_to_the_interface_of_the_route() {
+    let Some(hosts) = Hosts::claim(1) else { return };
+    let [machine] = boot(&hosts);
+    machine.run(
+        "ip link add wired up type veth peer name radio; ip link set radio up
+         ip addr add 10.50.0.101/24 dev wired metric 100; ip addr add 10.50.0.2/24 dev radio metric 600",
+    );
+    machine.write("etc/serf/vip.json", r#"{"leader": {"vip": {"voters": 1, "address": "10.50.0.100/24"}}}"#);
+    let _agent = machine.agent(&hosts, 1, &["-config-dir=/etc/serf"]);
+    wait_for_success(&machine, "ip addr show wired | grep 10.50.0.100/");
+    machine.run("ip route add 10.50.0.0/24 dev radio metric 50");
+    wait_for_success(
+        &machine,
+        "ip addr show radio | grep 10.50.0.100/ && ! ip addr show wired | grep 10.50.0.100/",
+    );
+}
+
 mod release {
     use super::*;
 
