@@ -77,10 +77,10 @@ groups:
       - alert: SerfAddressConflict
         expr: max by (name) (serf_election_address_conflict) > 0
         for: 1m
-        labels: { severity: critical }
+        labels: { severity: warning }
         annotations:
           summary: "A host that is not the leader answers for the floating address of '{{ $labels.name }}'."
-          description: "`serf info` on the leader shows the hardware address of that host."
+          description: "`serf info` on the leader shows the hardware address of that host. It can be a router with proxy ARP."
 
       - alert: SerfHandlersFail
         expr: increase(serf_handlers_failed_total[15m]) + increase(serf_handlers_timed_out_total[15m]) > 0
