@@ -58,8 +58,8 @@ use contest::{Election, Release};
 #[cfg(any(doc, feature = "internals"))]
 pub use exchange::ADDRESS_EXPIRY_DELAY;
 pub use exchange::{
-    Candidacy, DEFAULT_SPARE_TIME, ElectionResult, ElectionStatus, MAX_STOP_TIME, Readiness, TermLimit,
-    VotingRules,
+    Asking, Candidacy, DEFAULT_SPARE_TIME, ElectionResult, ElectionStatus, MAX_STOP_TIME, Readiness,
+    TermLimit, VotingRules,
 };
 use fastrand::Rng;
 use older_agents::Pings;

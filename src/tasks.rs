@@ -32,7 +32,9 @@ mod responses;
 mod storage;
 mod tags;
 
-use crate::election::address::{AddressResult, AddressTask, WatchResult, WatchTask};
+use crate::election::address::{
+    AddressResult, AddressTask, ArpBudget, WatchResult, WatchTask, next_watch_tasks,
+};
 use crate::election::{Candidacy, ElectionResult};
 use crate::model::compact::CollectMap;
 use crate::model::{
@@ -94,6 +96,7 @@ pub struct Scripts {
     jobs: ScriptJobs,
     checks: BTreeMap<Text, CheckSchedule>,
     elections: BTreeMap<Text, ElectionSchedule>,
+    arp_budget: ArpBudget,
     maintenance: BTreeSet<Text>,
     /// State of the checks that was last reported to the member.
     reported_checks: BTreeMap<Text, CheckFacts>,
@@ -112,6 +115,7 @@ impl Scripts {
             jobs: ScriptJobs::new(handler_timeout, host),
             checks: BTreeMap::new(),
             elections: BTreeMap::new(),
+            arp_budget: ArpBudget::default(),
             maintenance: BTreeSet::new(),
             reported_checks: BTreeMap::new(),
             reported_seats: None,
@@ -310,10 +314,15 @@ impl Scripts {
                     state.map_or(RequiredCheck::NoResultYet, RequiredCheck::Result)
                 }
             };
-            actions.extend(election.tick(election_result, check, self.maintenance.contains(name), now));
-            actions.extend(election.next_watch_tasks(now).into_iter().map(Action::Watch));
+            let in_maintenance = self.maintenance.contains(name);
+            actions.extend(election.tick(election_result, check, in_maintenance, &self.arp_budget, now));
             !election.has_ended()
         });
+        let mut questions: Vec<_> =
+            self.elections.values_mut().filter_map(|it| it.update_questions(&self.arp_budget, now)).collect();
+        actions.extend(
+            next_watch_tasks(&mut questions, &mut self.arp_budget, now).into_iter().map(Action::Watch),
+        );
         actions.extend(self.report_seats());
         self.checks.retain(|_, check| {
             actions.extend(check.tick(now, rng));
@@ -349,7 +358,7 @@ impl Scripts {
         let checks = self.checks.values().map(CheckSchedule::next_deadline);
         checks
             .chain([self.jobs.next_deadline(), self.handlers.next_deadline()])
-            .chain(self.elections.values().map(ElectionSchedule::next_deadline))
+            .chain(self.elections.values().map(|election| election.next_deadline(&self.arp_budget)))
             .fold(if self.actions.is_empty() { Moment::NEVER } else { Moment::ZERO }, Moment::min)
     }
 

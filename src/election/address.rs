@@ -5,7 +5,8 @@
 //! | `addresses` | the leader adds, renews and removes the addresses of an [`AddressConfig`] |
 //! | `tenure` | the lapses of these addresses are counted |
 //! | `segments`, `questions` | each candidate asks for the addresses on each of their interfaces, and sums up the answers |
-//! | `watch` | whether this member can be reached in the network of the addresses |
+//! | `budget` | how many ARP packets the agent sends |
+//! | `watch` | whether the leader has become unreachable in the network of the addresses |
 //! | `inquiries` | the messages for `watch` |
 //!
 //! The last two run with the votes, on `serf-probe`. The others run with the scripts, on `serf-handlers`, where
@@ -13,6 +14,7 @@
 //! explains why two members never hold an address at once, and which pauses an address outlasts.
 
 mod addresses;
+mod budget;
 pub(super) mod inquiries;
 mod questions;
 mod segments;
@@ -21,6 +23,7 @@ pub(super) mod watch;
 
 pub use addresses::{AddressConfig, AddressResult, AddressStep, AddressTask, address_lifetime};
 pub(crate) use addresses::{AddressSchedule, MAX_ADDRESS_LIFETIME};
+pub(crate) use budget::ArpBudget;
 pub use questions::{Arrivals, Asker, WatchResult, WatchStep, WatchTask};
-pub(crate) use segments::Segments;
+pub(crate) use segments::{Segments, next_watch_tasks};
 pub(crate) use tenure::Tenure;

@@ -63,7 +63,7 @@ pub(super) fn update_warnings(election: &mut Election, ctx: &StepContext<'_>) {
         };
         warnings.push(format!("'{name}' has {difference}; configure all of them alike"));
     }
-    election.watch.add_warnings(&mut warnings);
+    election.watch.add_warnings(&election.candidacy, &mut warnings);
     for warning in warnings.iter().filter(|warning| !election.warnings.contains(warning)) {
         log::warn!(target: "agent", "Election '{}': {warning}", election.candidacy.name);
     }

@@ -1,6 +1,6 @@
 //! Rules for one election: when this member becomes the leader, stays the leader and steps down.
 
-use super::address::watch::{self, AddressWatch};
+use super::address::watch::AddressWatch;
 use super::exchange::{
     ADDRESS_EXPIRY_DELAY, Candidacy, ElectionResult, ElectionStatus, Readiness, TermLimit, TestedReach,
 };
@@ -160,7 +160,7 @@ impl Election {
             grants_votes: self.can_vote && !self.withholds_vote,
             reach: (self.reach.valid_from >= since).then_some(reach),
             is_unreachable: self.watch.is_unreachable(),
-            leader_hardware: self.watch.leader_hardware.clone(),
+            questioning: self.watch.questioning.clone(),
         };
         let summary = |result: &ElectionResult| {
             let for_address = self.candidacy.address_expires.and(Some((result.held_until, result.reunions)));
@@ -169,7 +169,7 @@ impl Election {
         };
         let has_changed = summary(&new) != summary(&self.result)
             || new.is_unreachable != self.result.is_unreachable
-            || new.leader_hardware != self.result.leader_hardware;
+            || new.questioning != self.result.questioning;
         self.result = new;
         has_changed
     }
@@ -196,17 +196,11 @@ impl Election {
         usual_hold(&self.candidacy.rules, lease)
     }
 
-    /// Returns the time from which the address counts as vacant, unless a leader gets a quorum.
-    pub(super) fn vacancy_start(&self, lease: Duration) -> Moment {
-        watch::vacancy_start(self.confirmed, self.vote_hold_time(lease))
-    }
-
     /// Returns this member's offer to become the leader, or `None` if the member is not ready.
     pub(super) fn leadership_offer(&self, now: Moment) -> Option<Offer> {
         let since = self.ready_since.filter(|_| self.can_vote)?;
         let is_steady =
-            self.contact_since.is_some_and(|contact| now.since(since.max(contact)) >= STEADY_TIME)
-                && self.watch.is_proven(&self.candidacy, since);
+            self.contact_since.is_some_and(|contact| now.since(since.max(contact)) >= STEADY_TIME);
         Some(Offer { priority: self.candidacy.rules.priority, is_steady })
     }
 
@@ -240,9 +234,9 @@ impl Election {
         }
     }
 
-    /// Returns the name of the latest known leader, even if its votes have expired.
-    pub(super) fn last_leader(&self) -> Option<&NodeName> {
-        self.leader.as_ref().map(|(name, _)| name)
+    /// Returns the name of the member whose votes are known to be valid.
+    pub(super) fn leader(&self, now: Moment) -> Option<&NodeName> {
+        self.leader.as_ref().filter(|(_, until)| now < *until).map(|(name, _)| name)
     }
 
     /// Records that a member has declared that it is not the leader.
@@ -539,7 +533,7 @@ impl Election {
             reason,
             reachable,
             voters,
-            leader: self.leader.clone().filter(|(_, until)| now < *until).map(|(name, _)| name),
+            leader: self.leader(now).cloned(),
             confirmed: self.confirmed,
             warnings: self.warnings.clone(),
             has_intruder: self.watch.intruder().is_some(),

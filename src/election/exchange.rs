@@ -65,16 +65,28 @@ pub struct Observation {
     /// Hardware addresses of all interfaces of this host.
     pub own_hardware: Vec<HardwareAddress>,
     pub asking: Asking,
+    /// Whether the leader has answered the last few questions.
+    pub is_answered: bool,
 }
 
 /// Whether an interface can send questions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Asking {
-    Possible {
-        /// Number of questions in a row that the leader has not answered.
-        misses: usize,
-    },
-    Impossible,
+    Possible,
+    /// The interface has no address that could be the sender. RFC 5227 forbids periodic ARP requests without one.
+    NoSource,
+    /// The interface does not use ARP, like a tunnel.
+    NoArp,
+}
+
+/// Instructions for the questions of this member, while there is a leader.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Questioning {
+    pub leader: NodeName,
+    pub leader_hardware: LeaderHardware,
+    pub candidates: u32,
+    /// Position of this member among the candidates.
+    pub rank: u32,
 }
 
 /// Hardware addresses from which the leader answers.
@@ -158,9 +170,10 @@ pub struct ElectionResult {
     pub grants_votes: bool,
     /// `None` while a requested test has no result.
     pub reach: Option<TestedReach>,
-    /// Whether other candidates cannot reach this member in the network of the floating addresses.
+    /// Whether this member has given up the floating addresses because they had stopped answering.
     pub is_unreachable: bool,
-    pub leader_hardware: LeaderHardware,
+    /// `None` while there is no leader, and in an election without an address.
+    pub questioning: Option<Questioning>,
 }
 
 impl ElectionResult {

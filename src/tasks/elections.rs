@@ -3,8 +3,8 @@
 
 use super::execution::{Action, ElectionScript, ExecutionEnd, ExecutionState, Launch, ScriptId};
 use crate::election::address::{
-    AddressConfig, AddressResult, AddressSchedule, AddressStep, AddressTask, Segments, Tenure, WatchResult,
-    WatchTask,
+    AddressConfig, AddressResult, AddressSchedule, AddressStep, AddressTask, ArpBudget, Segments, Tenure,
+    WatchResult, WatchTask,
 };
 use crate::election::{Candidacy, ElectionResult, Readiness, Reason, TermLimit, VotingRules};
 use crate::model::{CheckState, Moment, Role, Seat, Text, format_duration};
@@ -209,6 +209,7 @@ impl ElectionSchedule {
         election_result: Option<&ElectionResult>,
         check: RequiredCheck,
         in_maintenance: bool,
+        budget: &ArpBudget,
         now: Moment,
     ) -> Option<Action> {
         if let Some(result) = election_result {
@@ -222,7 +223,7 @@ impl ElectionSchedule {
             self.condition = self.current_condition(check, in_maintenance, now);
             self.advance_phase(now);
             let action =
-                self.next_address_task(now).map(Action::Address).or_else(|| self.next_execution(now));
+                self.next_address_task(budget, now).map(Action::Address).or_else(|| self.next_execution(now));
             if action.is_some() || self.phase == before {
                 return action;
             }
@@ -290,7 +291,7 @@ impl ElectionSchedule {
         }
     }
 
-    fn next_address_task(&mut self, now: Moment) -> Option<AddressTask> {
+    fn next_address_task(&mut self, budget: &ArpBudget, now: Moment) -> Option<AddressTask> {
         let must_stop = matches!(self.phase, TermPhase::Stopping(_)) || self.old_stop.is_some();
         let (config, is_wanted) = match self.phase {
             // The addresses stay while `stop` runs, even if a reload has removed them.
@@ -299,7 +300,7 @@ impl ElectionSchedule {
             _ if self.old_stop.is_some() => (None, false),
             phase => (self.config.address.clone(), matches!(phase, TermPhase::Starting | TermPhase::Active)),
         };
-        let task = self.address.tick(config.as_ref(), is_wanted, &self.election_result, now);
+        let task = self.address.tick(config.as_ref(), is_wanted, &self.election_result, budget, now);
         if self.address.expires.is_none() {
             let is_voluntary = match self.phase {
                 TermPhase::Starting | TermPhase::Active => false,
@@ -314,25 +315,25 @@ impl ElectionSchedule {
         task
     }
 
-    /// Returns the steps of the questions for the addresses that are due. A member asks even if it cannot lead,
-    /// because the others need its sighting.
-    pub(super) fn next_watch_tasks(&mut self, now: Moment) -> Vec<WatchTask> {
+    /// Updates the questions for the addresses, and returns them. A member asks even if it cannot lead, because the
+    /// leader needs its sighting.
+    pub(super) fn update_questions(&mut self, budget: &ArpBudget, now: Moment) -> Option<&mut Segments> {
         if self.questions.as_ref().map(|questions| &questions.config) != self.config.address.as_ref() {
-            self.questions = self.config.address.clone().map(Segments::new);
+            self.questions =
+                self.config.address.clone().map(|it| Segments::new(self.config.name.clone(), it));
             // Prometheus sees no increase in a counter that begins at 1.
             ADDRESS_LAPSES.add(&self.config.name.to_lossy(), 0);
         }
-        let Some(questions) = &mut self.questions else { return Vec::new() };
-        if self.address.obstacle.is_some() {
-            questions.suspend(now);
-            return Vec::new();
-        }
-        questions.tick(&self.config.name, self.tenure.held_since(&questions.config), now)
+        let questions = self.questions.as_mut()?;
+        let questioning =
+            self.election_result.questioning.as_ref().filter(|_| self.address.obstacle.is_none());
+        questions.update(questioning, self.tenure.held_since(&questions.config), budget, now);
+        Some(questions)
     }
 
     pub(super) fn finish_watch_step(&mut self, task: &WatchTask, result: WatchResult, now: Moment) {
         let Some(questions) = &mut self.questions else { return };
-        if questions.finish_step(task, result, &self.election_result.leader_hardware, now) {
+        if questions.finish_step(task, result, now) {
             self.address.restart_announcements(now);
         }
     }
@@ -465,7 +466,7 @@ impl ElectionSchedule {
         }
     }
 
-    pub(super) fn next_deadline(&self) -> Moment {
+    pub(super) fn next_deadline(&self, budget: &ArpBudget) -> Moment {
         let is_idle = self.execution == ExecutionState::None;
         let by_phase = match (self.phase, self.failure) {
             (TermPhase::Starting | TermPhase::Active, _) => {
@@ -485,11 +486,7 @@ impl ElectionSchedule {
             (TermPhase::Idle, Some((at, _))) => at + FAILURE_PENALTY_TIME,
             (TermPhase::Idle | TermPhase::Stopping(_) | TermPhase::Clearing(_), _) => Moment::NEVER,
         };
-        let question = self
-            .questions
-            .as_ref()
-            .filter(|_| self.address.obstacle.is_none())
-            .and_then(Segments::next_deadline);
+        let question = self.questions.as_ref().and_then(|questions| questions.next_deadline(budget));
         let others = [self.stop_retry.filter(|_| is_idle), self.overdue.map(|(at, _)| at), question];
         others.into_iter().flatten().fold(by_phase.min(self.address.deadline), Moment::min)
     }

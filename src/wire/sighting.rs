@@ -36,11 +36,11 @@ pub struct Sighting<T> {
     pub held_since: Option<T>,
     /// Time of the last question that the leader has answered.
     pub last_answered: Option<T>,
-    /// Latest time since which the leader has answered for each of the addresses.
+    /// Same time as `last_answered`. Only release 1.3.0 reads this field.
     pub all_answered: Option<T>,
     /// Latest answer of each host that has answered recently.
     pub answers: Vec<Answer<T>>,
-    /// Other candidates whose questions currently arrive at the interface.
+    /// Other candidates whose questions have arrived at the interface since `window_start`.
     pub neighbours: Vec<Neighbour>,
 }
 
@@ -84,9 +84,12 @@ impl<T: Copy> Sighting<T> {
         }
     }
 
-    /// Returns whether the questions from this hardware address currently arrive.
-    pub fn hears(&self, hardware: HardwareAddress) -> bool {
-        self.neighbours.iter().any(|neighbour| neighbour.hardware == hardware)
+    /// Returns the time since which the leader has answered no question, if lost frames do not explain that.
+    pub fn unanswered_since(&self) -> Option<T>
+    where
+        T: Ord,
+    {
+        self.window_start.filter(|start| self.last_answered < Some(*start))
     }
 
     /// Returns whether each of two candidates steadily receives the questions of the other.

@@ -339,7 +339,12 @@ impl World {
                 return files.for_each(|run| run.is_logged = true);
             }
             Action::Address(task) => {
-                let result = self.hosts[at].execute_address_step(task.step, clock, self.now);
+                let host = &mut self.hosts[at];
+                let before = host.announcements;
+                let result = host.execute_address_step(task.step, clock, self.now);
+                if host.announcements > before {
+                    host.port.sent.extend(task.config.addresses.iter().map(|_| self.now));
+                }
                 return scripts.finish_address_step(&task, result, clock.local(self.now));
             }
             Action::Watch(task) => {

@@ -5,8 +5,9 @@
 use crate::host::HostId;
 use crate::releases::Release;
 use crate::world::World;
+use serf::election::Asking;
 use serf::election::address::{Arrivals, Asker, WatchResult, WatchStep, WatchTask};
-use serf::model::{HardwareAddress, Network};
+use serf::model::{HardwareAddress, Moment, Network};
 use std::net::IpAddr;
 
 pub(crate) const NETWORKS: usize = 2;
@@ -41,8 +42,14 @@ pub(crate) struct Port {
     pub has_proxy: bool,
     /// Whether another interface of the host, which always works, also answers the questions in each network.
     pub has_twin: bool,
-    /// Whether the interfaces do not use ARP, so that the host neither asks nor answers.
-    pub lacks_arp: bool,
+    /// Reason why the host cannot ask. Without ARP, it does not answer either.
+    pub asking: Option<Asking>,
+    /// Whether a bridge replaces the hardware address in the frames of this host.
+    pub is_behind_bridge: bool,
+    /// Hosts whose frames do not arrive at this port.
+    pub filtered: Vec<HostId>,
+    /// Times at which this host has sent its packets.
+    pub sent: Vec<Moment>,
     arrivals: [Arrivals; NETWORKS],
 }
 
@@ -78,20 +85,21 @@ impl World {
             return WatchResult::Collected(std::mem::take(&mut self.hosts[at].port.arrivals[network]));
         }
         let asker = Asker {
+            asking: self.hosts[at].port.asking.unwrap_or(Asking::Possible),
             hardware: hardware_address(at),
             own_hardware: vec![hardware_address(at), twin_address(at)],
             interfaces: task.config.addresses.iter().map(|address| network_of(address) as u32).collect(),
         };
-        if self.hosts[at].port.lacks_arp {
-            return WatchResult::Unwatchable(asker);
+        if asker.asking == Asking::Possible {
+            self.hosts[at].port.arrivals[network].answerers = self.ask(at, network);
         }
-        self.hosts[at].port.arrivals[network].answerers = self.ask(at, network);
         WatchResult::Asked(asker)
     }
 
     /// Delivers a question, and returns the senders of the answers.
     fn ask(&mut self, at: HostId, network: usize) -> Vec<HardwareAddress> {
-        let hardware = hardware_address(at);
+        let hardware = self.visible_address(at);
+        self.hosts[at].port.sent.push(self.now);
         let state = self.hosts[at].port.state_in(network);
         let mut answerers = Vec::new();
         if state == PortState::WrongVlan && self.hosts[at].port.has_proxy {
@@ -99,7 +107,9 @@ impl World {
         }
         for other in (0..self.hosts.len()).filter(|other| *other != at) {
             let host = &self.hosts[other];
-            let answers = self.now < host.address_until && !host.port.is_mute && !host.port.lacks_arp;
+            let answers = self.now < host.address_until
+                && !host.port.is_mute
+                && host.port.asking != Some(Asking::NoArp);
             if answers && host.port.has_twin && state == PortState::Working {
                 answerers.push(twin_address(other));
             }
@@ -110,11 +120,20 @@ impl World {
             if !port.arrivals[network].askers.contains(&hardware) {
                 port.arrivals[network].askers.push(hardware);
             }
+            port.sent.extend(answers.then_some(self.now));
             if (answers || port.is_intruder) && self.passes_frame(other, at, network) {
-                answerers.push(hardware_address(other));
+                answerers.push(self.visible_address(other));
             }
         }
         answerers
+    }
+
+    fn visible_address(&self, at: HostId) -> HardwareAddress {
+        if self.hosts[at].port.is_behind_bridge {
+            HardwareAddress([2, 0, 0, 0, 2, at as u8])
+        } else {
+            hardware_address(at)
+        }
     }
 
     fn passes_frame(&mut self, from: HostId, to: HostId, network: usize) -> bool {
@@ -126,6 +145,10 @@ impl World {
             (Working | CannotReceive, Working | CannotSend) | (WrongVlan, WrongVlan)
         );
         let is_lost = receiver.port.loss > 0.0 && self.rng.f64() < receiver.port.loss;
-        is_connected && sender.has_link && receiver.has_link && !is_lost
+        is_connected
+            && sender.has_link
+            && receiver.has_link
+            && !is_lost
+            && !receiver.port.filtered.contains(&from)
     }
 }

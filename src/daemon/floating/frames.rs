@@ -39,7 +39,7 @@ pub(super) struct Packet {
     pub(super) sender: HardwareAddress,
 }
 
-/// Returns the Ethernet frame that asks for an IPv4 address. If `source` is unspecified, it is a probe (RFC 5227).
+/// Returns the Ethernet frame that asks for an IPv4 address.
 pub(super) fn build_arp_request(
     target: Ipv4Addr,
     source: Ipv4Addr,
@@ -121,7 +121,7 @@ mod tests {
             assert_eq!(parse(bytes), Some(Packet { kind: PacketKind::Question, address, sender }));
             assert!((0..bytes.len()).all(|length| parse(&bytes[..length]).is_none()));
         };
-        check(parse_arp, &build_arp_request(ipv4, Ipv4Addr::UNSPECIFIED, sender)[14..], ipv4.into());
+        check(parse_arp, &build_arp_request(ipv4, Ipv4Addr::new(10, 0, 0, 1), sender)[14..], ipv4.into());
         let mut solicitation = build_solicitation(ipv6, sender);
         check(parse_discovery, &solicitation, ipv6.into());
         // An option of length zero must not cause an endless loop.

@@ -7,6 +7,7 @@
 use super::announcer::Announcer;
 use super::frames::{self, Packet, PacketKind};
 use super::placement::{Placement, is_near, place_addresses};
+use crate::election::Asking;
 use crate::election::address::{AddressConfig, Arrivals, Asker, WatchResult, WatchStep, WatchTask};
 use crate::model::HardwareAddress;
 use crate::system::netlink::Netlink;
@@ -17,7 +18,7 @@ use rustix::io::Errno;
 use rustix::net::sockopt::{set_ipv6_add_membership, set_ipv6_drop_membership};
 use rustix::net::{AddressFamily, Protocol, SocketFlags, SocketType, ipproto, socket_with};
 use std::io::{self, IoSliceMut};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddrV6};
+use std::net::{IpAddr, Ipv6Addr, SocketAddrV6};
 use std::num::NonZero;
 use std::os::fd::{AsRawFd, OwnedFd};
 
@@ -28,16 +29,6 @@ const MAX_ARRIVED: usize = 256;
 /// Type of a frame that is meant for another host or another VLAN.
 const PACKET_OTHERHOST: u8 = 3;
 const FLAGS: SocketFlags = SocketFlags::CLOEXEC.union(SocketFlags::NONBLOCK);
-
-/// Question for an address on one interface.
-struct Question {
-    address: IpAddr,
-    /// Index of the interface.
-    interface: u32,
-    hardware: HardwareAddress,
-    /// Own IPv4 address in the network of `address`. Switches that inspect ARP can drop requests without one.
-    source: Option<Ipv4Addr>,
-}
 
 #[derive(Default)]
 pub(super) struct Watcher {
@@ -71,27 +62,31 @@ impl Watcher {
             let _ = announcer.read_links();
         }
         let hardware = netlink.ethernet_address(interface)?;
-        let asker = Asker {
+        // The other candidates may be asking for any address of the segment.
+        for placement in placements.iter().filter(|it| it.interface == interface && hardware.is_some()) {
+            self.listen(placement, rejoins)?;
+        }
+        self.expect_answer(interface, address.ip);
+        let mut near =
+            all.iter().filter(|own| own.interface == interface && !own.is_floating && is_near(own, address));
+        let asking = match (hardware, address.ip, near.next().map(|own| own.network.ip)) {
+            (None, ..) => Asking::NoArp,
+            (Some(hardware), IpAddr::V4(target), Some(IpAddr::V4(source))) => {
+                // A packet that the interface does not accept counts as lost.
+                let _ = announcer.send_frame(interface, &frames::build_arp_request(target, source, hardware));
+                Asking::Possible
+            }
+            (Some(_), IpAddr::V4(_), _) => Asking::NoSource,
+            (Some(hardware), IpAddr::V6(target), _) => {
+                solicit(self.icmpv6.as_ref().ok_or(io::ErrorKind::NotConnected)?, target, interface, hardware)
+            }
+        };
+        Ok(WatchResult::Asked(Asker {
+            asking,
             hardware: hardware.unwrap_or_default(),
             own_hardware: announcer.hardware_addresses().chain(hardware).collect(),
             interfaces: placements.iter().map(|placement| placement.interface).collect(),
-        };
-        let Some(hardware) = hardware else { return Ok(WatchResult::Unwatchable(asker)) };
-        // The other candidates may be asking for any address of the segment.
-        for placement in placements.iter().filter(|it| it.interface == interface) {
-            self.listen(placement, rejoins)?;
-        }
-        let near =
-            all.iter().filter(|own| own.interface == interface && !own.is_floating && is_near(own, address));
-        let source = near.map(|own| own.network.ip).find_map(|ip| match ip {
-            IpAddr::V4(ip) => Some(ip),
-            IpAddr::V6(_) => None,
-        });
-        match self.ask(&Question { address: address.ip, interface, hardware, source }, announcer) {
-            Ok(()) => Ok(WatchResult::Asked(asker)),
-            Err(why) if why.kind() == io::ErrorKind::AddrNotAvailable => Ok(WatchResult::Unwatchable(asker)),
-            Err(why) => Err(why),
-        }
+        }))
     }
 
     /// Makes sure that the questions and answers for an address are received.
@@ -113,10 +108,8 @@ impl Watcher {
         }
     }
 
-    /// Sends a question. A packet that the interface does not accept counts as lost, and is no error. The error
-    /// `AddrNotAvailable` means that the interface has no IPv6 address from which it could ask.
-    fn ask(&mut self, question: &Question, announcer: &Announcer) -> io::Result<()> {
-        let Question { address, interface, hardware, source } = *question;
+    /// Discards the earlier answers for an address, and keeps those that arrive from now on.
+    fn expect_answer(&mut self, interface: u32, address: IpAddr) {
         if !self.watched.contains(&(interface, address)) {
             self.watched.push((interface, address));
         }
@@ -124,18 +117,6 @@ impl Watcher {
         self.arrived.retain(|(at, packet)| {
             (*at, packet.address, packet.kind) != (interface, address, PacketKind::Answer)
         });
-        match address {
-            IpAddr::V4(target) => {
-                let request =
-                    frames::build_arp_request(target, source.unwrap_or(Ipv4Addr::UNSPECIFIED), hardware);
-                let _ = announcer.send_frame(interface, &request);
-            }
-            IpAddr::V6(target) => {
-                let socket = self.icmpv6.as_ref().ok_or(io::ErrorKind::NotConnected)?;
-                solicit(socket, target, interface, hardware)?;
-            }
-        }
-        Ok(())
     }
 
     /// Returns who has answered the last question for `address`, and who has asked for any address in `config`. Only
@@ -211,11 +192,11 @@ fn open_icmpv6_socket() -> io::Result<OwnedFd> {
     Ok(socket)
 }
 
-fn solicit(socket: &OwnedFd, target: Ipv6Addr, interface: u32, hardware: HardwareAddress) -> io::Result<()> {
+fn solicit(socket: &OwnedFd, target: Ipv6Addr, interface: u32, hardware: HardwareAddress) -> Asking {
     let group = frames::solicited_node_group(target);
     let to = SockaddrIn6::from(SocketAddrV6::new(group, 0, 0, interface));
     match sendto(socket.as_raw_fd(), &frames::build_solicitation(target, hardware), &to, MsgFlags::empty()) {
-        Err(why @ nix::Error::EADDRNOTAVAIL) => Err(why.into()),
-        Ok(_) | Err(_) => Ok(()),
+        Err(nix::Error::EADDRNOTAVAIL) => Asking::NoSource,
+        Ok(_) | Err(_) => Asking::Possible,
     }
 }

@@ -6,6 +6,7 @@
 //! The leader checks the addresses often, but renews them only as often as their lifetime demands. Each renewal is a
 //! change of an address for the other programs on the host, and some of them wait until such changes have ceased.
 
+use super::budget::ArpBudget;
 use crate::election::exchange::{ADDRESS_EXPIRY_DELAY, ElectionResult, MIN_ADDRESS_LIFETIME};
 use crate::election::reason::AddressObstacle;
 use crate::model::{FNV_START, Moment, Network, Text, fnv1a};
@@ -125,6 +126,8 @@ pub(crate) struct AddressSchedule {
     removal_due: Moment,
     /// Start of the current series of announcements, and the time of the next one.
     announcements: (Moment, Moment),
+    /// Time of the last announcement.
+    announced: Option<Moment>,
     reunions: u32,
     /// Time of the next call of [`AddressSchedule::tick`]. A renewal of the votes causes a call as well.
     pub(crate) deadline: Moment,
@@ -174,6 +177,7 @@ impl AddressSchedule {
         config: Option<&Arc<AddressConfig>>,
         is_wanted: bool,
         votes: &ElectionResult,
+        budget: &ArpBudget,
         now: Moment,
     ) -> Option<AddressTask> {
         let task = |config: &Arc<_>, step| {
@@ -212,8 +216,10 @@ impl AddressSchedule {
         if may_renew && (is_new || now >= self.next_check(held_until)) {
             let renews = is_new || self.needs_renewal(held_until, now);
             let (since, next) = &mut self.announcements;
-            let announces = now >= *next;
+            let announces =
+                now >= *next && self.announced.is_none_or(|at| now >= at + budget.announcement_interval());
             if announces {
+                self.announced = Some(now);
                 *next = now + now.since(*since).min(MAX_ANNOUNCEMENT_INTERVAL);
             }
             self.present = Some(Arc::clone(config));
@@ -240,6 +246,7 @@ impl AddressSchedule {
             (AddressStep::Remove, _) => self.removal_due = now + CHECK_INTERVAL,
             (_, AddressResult::Held { lifetime, was_missing }) => {
                 if was_missing {
+                    self.announced = Some(now);
                     self.restart_announcements(now);
                 }
                 self.renewed = now;

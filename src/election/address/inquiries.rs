@@ -2,21 +2,40 @@
 
 use crate::election::ballots::{build_ballot, send_ballot};
 use crate::election::contest::Election;
-use crate::election::exchange::LeaderHardware;
-use crate::election::step::StepContext;
+use crate::election::exchange::{LeaderHardware, Questioning};
+use crate::election::step::{ContestStage, StepContext};
 use crate::membership::{Effects, Members};
 use crate::model::{Moment, Role};
 use crate::wire::ballot::{Ballot, BallotKind};
 use std::time::Duration;
 
-/// Lets the watch draw its conclusions from the sightings that have arrived.
+/// Time after the end of a leader's votes in which the other candidates can take over, before the address is vacant.
+const VACANCY_TIME: Duration = Duration::from_secs(4);
+
+/// Tells the watch who leads, and lets it draw its conclusions from the sightings that have arrived.
 pub(in crate::election) fn update_watch(election: &mut Election, ctx: &StepContext<'_>) {
-    let leader = election.last_leader().and_then(|name| ctx.members.row(name));
-    if leader.is_some_and(|row| !row.versions.supports_sightings()) {
-        election.watch.leader_hardware = LeaderHardware::Unreported;
+    let leader = election.leader(ctx.now).filter(|_| election.candidacy.address_expires.is_some()).cloned();
+    let confirmed = election.confirmed.unwrap_or(Moment::ZERO);
+    election.watch.is_vacant = ctx.now >= confirmed + election.vote_hold_time(ctx.lease) + VACANCY_TIME;
+    // Each new term begins without a verdict.
+    election.watch.has_given_up &=
+        election.stage != ContestStage::Leader || election.round_since <= confirmed;
+    let Election { watch, candidacy, group, .. } = election;
+    if leader
+        .as_ref()
+        .and_then(|name| ctx.members.row(name))
+        .is_some_and(|row| !row.versions.supports_sightings())
+    {
+        watch.leader_hardware = LeaderHardware::Unreported;
     }
-    let vacancy_start = election.vacancy_start(ctx.lease);
-    election.watch.update(&election.candidacy, &election.group, vacancy_start, ctx.now);
+    let others = || group.voters().filter(|peer| peer.role != Role::Witness);
+    watch.questioning = leader.map(|leader| Questioning {
+        leader,
+        leader_hardware: watch.leader_hardware.clone(),
+        candidates: 1 + others().count() as u32,
+        rank: others().filter(|peer| peer.name < *ctx.members.local_name()).count() as u32,
+    });
+    watch.update(candidacy, group, ctx.now);
 }
 
 /// Sends an inquiry to all candidates, if one is due. `process` is the id of this process.
@@ -27,10 +46,7 @@ pub(in crate::election) fn send_if_due(
     effects: &mut Effects,
 ) {
     let Some(process) = process else { return };
-    let vacancy_start = election.vacancy_start(ctx.lease);
-    let Some(kind) = election.watch.next_inquiry(&election.candidacy, vacancy_start, ctx) else {
-        return;
-    };
+    let Some(kind) = election.watch.next_inquiry(&election.candidacy, ctx) else { return };
     let inquiry = build_ballot(election, process, kind, ctx.members);
     // A failed member may have returned with an earlier release.
     let candidates = election.group.voters().filter(|peer| !peer.has_failed && peer.role != Role::Witness);

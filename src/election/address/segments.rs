@@ -2,49 +2,88 @@
 //! interface. Each segment has its own questions, so that a broken network does not hide what happens in another one.
 
 use super::addresses::AddressConfig;
+use super::budget::ArpBudget;
 use super::questions::{Asker, QuestionSchedule, WatchResult, WatchTask};
-use crate::election::exchange::{LeaderHardware, Observation};
+use crate::election::exchange::{Observation, Questioning};
 use crate::model::{Moment, Network, Text};
 use std::sync::Arc;
 
 #[derive(Debug)]
 pub(crate) struct Segments {
+    election: Text,
     pub(crate) config: Arc<AddressConfig>,
+    /// `None` while this member does not ask.
+    questioning: Option<Questioning>,
+    held_since: Option<Moment>,
     schedules: Vec<QuestionSchedule>,
+}
+
+/// Returns the steps of all elections that are due. The question that has waited longest gets the budget.
+pub(crate) fn next_watch_tasks(
+    all: &mut [&mut Segments],
+    budget: &mut ArpBudget,
+    now: Moment,
+) -> Vec<WatchTask> {
+    budget.addresses = all.iter().map(|it| it.config.addresses.len() as u32).sum();
+    let candidates = all.iter().filter_map(|it| Some(it.questioning.as_ref()?.candidates)).max().unwrap_or(0);
+    let mut waiting = Vec::new();
+    for Segments { election, config, schedules, .. } in
+        all.iter_mut().map(|it| &mut **it).filter(|it| it.questioning.is_some())
+    {
+        waiting.extend(schedules.iter_mut().map(|schedule| (&*election, &*config, schedule)));
+    }
+    waiting.sort_by_key(|(.., schedule)| schedule.due);
+    let mut tasks = Vec::new();
+    for (election, config, schedule) in waiting {
+        if now < next_step(schedule, budget) {
+            continue;
+        }
+        if let Some(urgency) = schedule.urgency() {
+            budget.record_question(urgency, candidates, now);
+        }
+        let task = |(address, step)| WatchTask {
+            election: election.clone(),
+            config: Arc::clone(config),
+            address,
+            step,
+        };
+        tasks.extend(schedule.begin_step(now).map(task));
+    }
+    tasks
+}
+
+fn next_step(schedule: &QuestionSchedule, budget: &ArpBudget) -> Moment {
+    schedule.due.max(schedule.urgency().map_or(Moment::ZERO, |urgency| budget.next_turn(urgency)))
 }
 
 impl Segments {
     /// Begins with a single segment. The first question shows where the addresses belong.
-    pub(crate) fn new(config: Arc<AddressConfig>) -> Segments {
-        Segments { schedules: vec![QuestionSchedule::new(config.addresses.clone())], config }
+    pub(crate) fn new(election: Text, config: Arc<AddressConfig>) -> Segments {
+        let schedules = vec![QuestionSchedule::new(config.addresses.clone())];
+        Segments { election, config, questioning: None, held_since: None, schedules }
     }
 
-    /// Returns the steps that are due. `held_since` is set while this host has the addresses.
-    pub(crate) fn tick(
+    /// Starts, continues or stops the questions. `held_since` is set while this host has the addresses.
+    pub(crate) fn update(
         &mut self,
-        election: &Text,
+        questioning: Option<&Questioning>,
         held_since: Option<Moment>,
+        budget: &ArpBudget,
         now: Moment,
-    ) -> Vec<WatchTask> {
-        let steps = self.schedules.iter_mut().filter_map(|schedule| schedule.tick(held_since, now));
-        let config = &self.config;
-        steps
-            .map(|(address, step)| WatchTask {
-                election: election.clone(),
-                config: Arc::clone(config),
-                address,
-                step,
-            })
-            .collect()
+    ) {
+        if self.questioning.as_ref().map(|it| &it.leader) != questioning.map(|it| &it.leader)
+            || self.held_since != held_since
+        {
+            let standby = questioning.filter(|_| held_since.is_none());
+            let due = standby.map_or(now, |it| budget.first_turn(it.rank, it.candidates, now));
+            self.schedules.iter_mut().for_each(|schedule| schedule.restart(held_since, due));
+        }
+        self.questioning = questioning.cloned();
+        self.held_since = held_since;
     }
 
-    /// Stops the questions while this host cannot use its interfaces. The next call of `tick` resumes them.
-    pub(crate) fn suspend(&mut self, now: Moment) {
-        self.schedules.iter_mut().for_each(|schedule| schedule.suspend(now));
-    }
-
-    pub(crate) fn next_deadline(&self) -> Option<Moment> {
-        self.schedules.iter().map(|schedule| schedule.due).min()
+    pub(crate) fn next_deadline(&self, budget: &ArpBudget) -> Option<Moment> {
+        self.questioning.as_ref().and(self.schedules.iter().map(|schedule| next_step(schedule, budget)).min())
     }
 
     pub(crate) fn observations(&self) -> Vec<Arc<Observation>> {
@@ -52,24 +91,17 @@ impl Segments {
     }
 
     /// Records the result of a step. Returns whether the hardware address of the interface has changed.
-    pub(crate) fn finish_step(
-        &mut self,
-        task: &WatchTask,
-        result: WatchResult,
-        leader: &LeaderHardware,
-        now: Moment,
-    ) -> bool {
-        if let WatchResult::Asked(asker) | WatchResult::Unwatchable(asker) = &result
-            && self.divide(asker)
-        {
-            return false;
+    pub(crate) fn finish_step(&mut self, task: &WatchTask, result: WatchResult, now: Moment) -> bool {
+        if let WatchResult::Asked(asker) = &result {
+            self.divide(asker, now);
         }
         let schedule = self.schedules.iter_mut().find(|it| it.addresses.contains(&task.address));
-        schedule.is_some_and(|schedule| schedule.finish_step(result, leader, now))
+        let (Some(schedule), Some(questioning)) = (schedule, &self.questioning) else { return false };
+        schedule.finish_step(result, &questioning.leader_hardware, now)
     }
 
-    /// Replaces the schedules if the addresses are spread over the interfaces in another way. Returns whether they are.
-    fn divide(&mut self, asker: &Asker) -> bool {
+    /// Replaces the schedules if the addresses are spread over the interfaces in another way.
+    fn divide(&mut self, asker: &Asker, now: Moment) {
         let placed = || self.config.addresses.iter().zip(&asker.interfaces);
         let mut segments: Vec<Vec<Network>> = Vec::new();
         for (address, interface) in placed() {
@@ -77,10 +109,9 @@ impl Segments {
                 segments.push(placed().filter(|(_, it)| *it == interface).map(|(it, _)| *it).collect());
             }
         }
-        let has_changed = !segments.iter().eq(self.schedules.iter().map(|schedule| &schedule.addresses));
-        if has_changed {
+        if !segments.iter().eq(self.schedules.iter().map(|schedule| &schedule.addresses)) {
             self.schedules = segments.into_iter().map(QuestionSchedule::new).collect();
+            self.schedules.iter_mut().for_each(|schedule| schedule.restart(self.held_since, now));
         }
-        has_changed
     }
 }

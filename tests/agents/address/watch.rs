@@ -3,7 +3,8 @@
 use super::{start_agents, wait_for_state, wait_for_success};
 use crate::harness::netns::Hosts;
 use crate::harness::virtual_host::{Machine, boot};
-use crate::harness::{Agent, soon, wait_until};
+use crate::harness::{Agent, check_throughout, last_logs, soon, wait_until};
+use std::time::{Duration, Instant};
 
 fn hardware_address(machine: &Machine) -> String {
     machine.run("ip -br link show eth0").split_whitespace().nth(2).unwrap().to_string()
@@ -31,6 +32,9 @@ fn check_broken_port(address: &str) {
     let Some(hosts) = Hosts::claim(3) else { return };
     let machines: [Machine; 3] = boot(&hosts);
     hosts.add_second_network();
+    for (number, machine) in (1..).zip(&machines) {
+        machine.run(&format!("ip addr add 10.50.0.{number}/24 dev eth1"));
+    }
     let config =
         format!(r#"{{"leader": {{"vip": {{"voters": 3, "address": "{address}", "interface": "eth1"}}}}}}"#);
     let agents = start_agents(&hosts, &machines, &config);
@@ -41,6 +45,10 @@ fn check_broken_port(address: &str) {
         })
     };
     let old = find_leader(None);
+    // The address has to answer first.
+    check_throughout(Duration::from_secs(5), "the leader stays", || {
+        if find_leader(None) == old { Ok(()) } else { Err(last_logs()) }
+    });
     hosts.set_second_port(old as u8 + 1, "nomaster");
     wait_for_state(&agents[old], "do not reach this host in the network of the address");
     let new = find_leader(Some(old));
@@ -136,22 +144,59 @@ fn address_goes_to_the_interface_of_the_route() {
     );
 }
 
+#[test]
+fn host_without_an_address_in_the_network_sends_no_probes_and_warns() {
+    let Some(hosts) = Hosts::claim(1) else { return };
+    let machines: [Machine; 1] = boot(&hosts);
+    hosts.add_second_network();
+    let config = r#"{"leader": {"vip": {"voters": 1, "address": "10.50.0.100", "interface": "eth1"}}}"#;
+    let agents = start_agents(&hosts, &machines, config);
+    wait_for_warning(&agents[0], "cannot verify 10.50.0.100, because this host has no address");
+}
+
+#[test]
+fn elections_share_the_budget_for_arp() {
+    let Some(hosts) = Hosts::claim(1) else { return };
+    let machines: [Machine; 1] = boot(&hosts);
+    hosts.add_second_network();
+    machines[0].run("echo 1 > /proc/sys/net/ipv6/conf/eth1/disable_ipv6; ip addr add 10.50.0.1/24 dev eth1");
+    let count_packets = || -> u64 {
+        let packets = machines[0].run("sed -n 's/^ *eth1://p' /proc/net/dev");
+        packets.split_whitespace().nth(9).unwrap().parse().unwrap()
+    };
+    let elections = (101..=108).map(|n| format!(r#""vip{n}": {{"voters": 1, "address": "10.50.0.{n}"}}"#));
+    let config = format!(r#"{{"leader": {{{}}}}}"#, elections.collect::<Vec<_>>().join(","));
+    let _agents = start_agents(&hosts, &machines, &config);
+    wait_for_success(&machines[0], "test $(ip addr show eth1 | grep -c /32) = 8");
+    // In each second, there is at most one announcement of each address, and one question for all of them.
+    let (start_of_term, first) = (Instant::now(), count_packets());
+    check_throughout(Duration::from_secs(3), "the rate stays low", || {
+        let sent = count_packets() - first;
+        let limit = 9 * (start_of_term.elapsed().as_secs() + 1);
+        if sent <= limit { Ok(()) } else { Err(format!("{sent} packets")) }
+    });
+}
+
 mod release {
     use super::*;
 
     #[test]
-    fn standby_listens_for_all_addresses_while_nobody_answers_even_if_its_interface_has_returned() {
-        let Some(hosts) = Hosts::claim(1) else { return };
-        let [machine] = boot(&hosts);
+    fn unanswered_standby_listens_again_after_its_interface_has_returned() {
+        let Some(hosts) = Hosts::claim(2) else { return };
+        let machines: [Machine; 2] = boot(&hosts);
         hosts.add_second_network();
-        // Without a majority, nobody holds the addresses, and the questions never get beyond the first one.
-        let config = r#"{"leader": {"vip": {"voters": 3, "address": ["10.50.0.100", "fd50::100"], "interface": "eth1"}}}"#;
-        let _agents = start_agents(&hosts, std::slice::from_ref(&machine), config);
+        hosts.set_second_port(1, "nomaster");
+        let config = r#"{"leader": {"vip": {"voters": 2, "address": "fd50::100", "interface": "eth1"}}}"#;
+        let agents = start_agents(&hosts, &machines, config);
+        let waits =
+            |at: &usize| agents[*at].info("leader", "vip").is_ok_and(|it| it.contains("another member"));
+        let machine =
+            &machines[wait_until(soon(), "a member leads", || (0..2).find(waits).ok_or(String::new()))];
         let is_listening = "ip maddr show eth1 | grep ff02::1:ff00:100";
-        wait_for_success(&machine, is_listening);
+        wait_for_success(machine, is_listening);
         // An interface with such a small MTU loses IPv6 with all its groups, like one that is removed.
         machine.run(&format!("ip link set eth1 mtu 1000 && ! {is_listening} && ip link set eth1 mtu 1500"));
-        wait_for_success(&machine, is_listening);
+        wait_for_success(machine, is_listening);
     }
 
     #[test]

@@ -1,23 +1,23 @@
 //! The law for the network of a floating address, whose switch ports break while the gossip works:
 //!
-//! * No broken port of another member unseats a leader, whatever the priorities are. Neither does an outage of all ports.
-//! * A leader with a broken port hands over if two other candidates reach each other, and otherwise warns.
-//! * That also holds if the addresses are in two networks, of which one or both fail, and if a router or another
-//!   interface of the leader answers instead of the broken port.
-//! * It then stays `failed` until its port works, and does not lead after a restart either.
-//! * Once the faults stop changing, the address ends up on a host that answers, if the hosts can find one. Otherwise it
-//!   moves ever more rarely. A verdict never leaves the election without a leader.
+//! * No broken port of another member unseats a leader. Neither does an outage of all ports.
+//! * A leader whose port breaks hands over if two other candidates reach each other, and otherwise warns. That also holds
+//!   if the addresses are in two networks, of which one or both fail, and if a router answers in the wrong network.
+//! * It then stays `failed` until its port works. A verdict never leaves the election without a leader.
+//! * Whatever a network does to ARP, the address comes to rest after at most one move, unless the network changes.
+//! * With up to eight addresses, no host sends more than 14 ARP packets in a second, which leaves one for its kernel.
 
 use super::contest::{Contest, MS, S, add_address, election};
 use super::{config, with_address};
 use crate::chaos::run;
+use crate::releases::Release;
 use crate::seeds::runs;
 use crate::setup::{by_effort, lan};
-use crate::switch::{NETWORKS, PortState, hardware_address};
+use crate::switch::{NETWORKS, Port, PortState, hardware_address};
 use crate::tally::Tally;
 use fastrand::Rng;
-use serf::election::Reason;
 use serf::election::address::AddressConfig;
+use serf::election::{Asking, Reason};
 use serf::model::{Moment, Network, Role};
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,6 +63,7 @@ struct Trial {
     rng: Rng,
     /// Number of hosts that can hold the address. The witnesses follow them.
     candidates: usize,
+    networks: u32,
     leader: usize,
 }
 
@@ -76,7 +77,6 @@ impl Trial {
         let count = rng.u8(networks..=3);
         let addresses = (0..count).map(|n| Network::single([10, 0, n % networks, 100 + n].into())).collect();
         let has_proxy = rng.bool();
-        let has_twins = rng.u8(..4) == 0;
         let address = Arc::new(AddressConfig { addresses, interface: None });
         let has_scripts = rng.bool();
         let mut contest = Contest::new(seed, lan());
@@ -84,7 +84,6 @@ impl Trial {
             contest.add_host(&format!("m{number}"), Some(election(Some(voters))), |host| {
                 host.port.loss = loss;
                 host.port.has_proxy = has_proxy;
-                host.port.has_twin = has_twins;
                 host.drift = [-0.01, 0.0, 0.01][rng.usize(..3)];
                 if number < candidates {
                     add_address(config(host), has_scripts);
@@ -95,8 +94,8 @@ impl Trial {
                 }
             });
         }
-        contest.run_for(S(10) + MS(rng.u64(..1000)));
-        Trial { leader: contest.leader(), contest, rng, candidates }
+        contest.run_for(S(15) + MS(rng.u64(..1000)));
+        Trial { leader: contest.leader(), contest, rng, candidates, networks: networks.into() }
     }
 
     fn break_port(&mut self, at: usize) {
@@ -128,21 +127,15 @@ impl Trial {
 
     fn break_standby(&mut self) {
         let standby = (self.leader + self.rng.usize(1..self.candidates)) % self.candidates;
+        let leader = self.leader;
         self.break_port(standby);
         self.keep_leader(S(3));
-        self.set_priority(standby, 9);
         if self.rng.bool() {
             self.restart(standby);
         }
         self.keep_leader(S(25));
-        assert_eq!(
-            is_unreachable(&self.contest, standby),
-            self.candidates > 2,
-            "{}",
-            self.contest.describe()
-        );
-        assert!(self.candidates > 2 || warns(&self.contest, standby, "does not answer"));
-        self.set_priority(standby, 0);
+        assert!(!is_unreachable(&self.contest, standby), "{}", self.contest.describe());
+        run_until(&mut self.contest, S(15), "the leader warns", |it| warns(it, leader, "gets no answer"));
         self.repair(standby, S(15));
         self.keep_leader(S(5));
     }
@@ -169,122 +162,171 @@ impl Trial {
             return Duration::ZERO;
         }
         tally.count("handovers");
-        let port = &self.contest.world.hosts[old].port;
-        let usual = if port.loss > 0.0 { S(15) } else { MS(5500) };
-        // While a twin answers for a working network, the others accept its answers, and ask only once per second.
-        let limit = if port.has_twin { usual + S(12) } else { usual };
+        let has_loss = self.contest.world.hosts[old].port.loss > 0.0;
+        let limit = if has_loss { S(15) } else { MS(5500) } * self.networks;
         let has_moved = |contest: &Contest| contest.leaders().iter().any(|at| *at != old);
         let took = run_until(&mut self.contest, limit, "another member leads", has_moved);
         self.leader = self.contest.leader();
         let new = self.leader;
         let is_settled = |contest: &Contest| is_unreachable(contest, old) && contest.leaders() == [new];
         run_while(&mut self.contest, S(20), "the old leader is `failed`", is_settled);
-        if self.rng.bool() {
-            tally.count("restarts of an unreachable member");
-            self.restart(old);
-            self.keep_leader(S(25));
-            assert!(is_settled(&self.contest), "{}", self.contest.describe());
-        }
-        self.repair(old, S(15));
+        self.repair(old, S(120));
         run_until(&mut self.contest, S(15), "the priority counts again", |it| it.leaders() == [old]);
         took
     }
+}
 
-    /// Gives each candidate a random priority and random faults. One of them keeps its link.
-    fn shuffle_faults(&mut self) {
-        let linked = self.rng.usize(..self.candidates);
-        let mute_share = [0.0, 0.4, 0.7, 1.0][self.rng.usize(..4)];
-        for at in 0..self.candidates {
-            let host = &mut self.contest.world.hosts[at];
-            host.has_link = at == linked || self.rng.f64() < 0.85;
-            host.port.is_mute = self.rng.f64() < mute_share;
-            host.port.state = PortState::Working;
-            if self.rng.f64() < 0.25 {
-                self.break_port(at);
-            }
-            let priority = self.rng.u32(..3);
-            self.set_priority(at, priority);
-        }
+/// Runs the cluster, checks that it is never long without a leader, and returns how often the leader has changed.
+fn count_moves(contest: &mut Contest, length: Duration) -> usize {
+    let end = contest.world.now + length;
+    let mut leaders = Vec::new();
+    while contest.world.now < end {
+        contest.step();
+        run_until(contest, S(12), "a member leads", |it| !it.leaders().is_empty());
+        leaders.push(contest.leader());
+        leaders.dedup();
     }
+    leaders.len() - 1
+}
 
-    /// Returns whether the hosts can find one that answers: whichever host leads without answering, two others have
-    /// working ports, and one host with such a port is not mute.
-    fn can_find_answering_host(&self) -> bool {
-        let hosts = self.contest.world.hosts[..self.candidates].iter();
-        let working = hosts.filter(|host| host.has_link && host.port.state == PortState::Working);
-        let answering = working.clone().filter(|host| !host.port.is_mute).count();
-        answering >= 2 || answering == 1 && working.count() >= 3
+/// Starts three candidates with one address. The first one has the highest priority.
+fn start_with_ports(prepare: impl Fn(usize, &mut Port)) -> Contest {
+    let mut contest = Contest::new(0, lan());
+    for number in 0..3 {
+        contest.add_host(&format!("m{number}"), Some(election(Some(3))), |host| {
+            add_address(config(host), false);
+            config(host).rules.priority = u32::from(number == 0);
+            prepare(number, &mut host.port);
+        });
     }
-
-    /// Returns whether a host would answer another candidate.
-    fn answers(&self, at: usize) -> bool {
-        let hosts = &self.contest.world.hosts[..self.candidates];
-        let port = &hosts[at].port;
-        let in_network = hosts.iter().filter(|host| host.has_link && host.port.state == port.state);
-        !port.is_mute
-            && matches!(port.state, PortState::Working | PortState::WrongVlan)
-            && in_network.count() >= 2
-    }
-
-    /// Runs the cluster, checks that it is never long without a leader, and returns how often the leader has changed.
-    fn count_moves(&mut self, length: Duration) -> usize {
-        let end = self.contest.world.now + length;
-        let mut moves = 0;
-        while self.contest.world.now < end {
-            self.contest.step();
-            run_until(&mut self.contest, S(12), "a member leads", |it| !it.leaders().is_empty());
-            let previous = std::mem::replace(&mut self.leader, self.contest.leader());
-            moves += usize::from(previous != self.leader);
-        }
-        moves
-    }
+    contest
 }
 
 #[test]
-fn address_ends_up_on_a_host_that_answers() {
-    run("address_ends_up_on_a_host_that_answers", 0..runs(by_effort(3, 40)), &[], |seed| {
+fn address_comes_to_rest_in_any_network_that_does_not_change() {
+    let expected = ["addresses that cannot be verified", "members of release 1.2.0"];
+    run("address_comes_to_rest", 0..runs(by_effort(12, 2000)), &expected, |seed| {
+        let mut rng = Rng::with_seed(seed);
         let mut tally = Tally::default();
-        let mut trial = Trial::new(seed);
-        for _ in 0..trial.rng.usize(1..=3) {
-            trial.shuffle_faults();
-            let length = MS(trial.rng.u64(1000..25_000));
-            trial.count_moves(length);
+        let mut contest = Contest::new(seed, lan());
+        let voters = rng.usize(3..=5);
+        let addresses = (0..rng.u8(1..=3)).map(|n| Network::single([10, 0, n % 2, 100 + n].into())).collect();
+        let address = Arc::new(AddressConfig { addresses, interface: None });
+        let fault_share = [0.1, 0.3, 0.6][rng.usize(..3)];
+        for number in 0..voters {
+            contest.add_host(&format!("m{number}"), Some(election(Some(voters))), |host| {
+                add_address(config(host), rng.bool());
+                config(host).address = Some(Arc::clone(&address));
+                config(host).rules.priority = rng.u32(..3);
+                let state = FAULTS[rng.usize(..FAULTS.len())];
+                let asking = [Asking::NoSource, Asking::NoArp][rng.usize(..2)];
+                let mut has_fault = || rng.f64() < fault_share;
+                host.port.state = if has_fault() { state } else { PortState::Working };
+                host.port.spared_network = has_fault().then_some(1);
+                host.port.loss = if has_fault() { 0.05 } else { 0.0 };
+                host.port.is_mute = has_fault();
+                host.port.has_proxy = has_fault();
+                host.port.has_twin = has_fault();
+                host.port.is_behind_bridge = has_fault();
+                host.port.asking = has_fault().then_some(asking);
+                host.port.filtered = (0..voters).filter(|_| has_fault()).collect();
+                if rng.u8(..8) == 0 {
+                    tally.count("members of release 1.2.0");
+                    host.release = Release::WithoutStamps;
+                }
+            });
         }
-        let start = trial.contest.world.now;
-        if trial.can_find_answering_host() {
-            tally.count("searches for a host that answers");
-            while trial.count_moves(S(45)) > 0 || !trial.answers(trial.leader) {
-                assert!(trial.contest.world.now < start + S(300), "no end{}", trial.contest.describe());
-            }
-        } else {
-            // The delays leave each host three tries in this time, and a priority can add a move.
-            let moves = trial.count_moves(S(150));
-            assert!(moves <= trial.candidates * 4, "{moves} moves{}", trial.contest.describe());
+        // The one move is to a member with a higher priority, which was not ready for the first vote.
+        let moves = count_moves(&mut contest, S(45));
+        assert!(moves <= 1, "{moves} moves{}", contest.describe());
+        assert!((0..voters).all(|at| !is_unreachable(&contest, at)), "{}", contest.describe());
+        if warns(&contest, contest.leader(), "cannot verify") {
+            tally.count("addresses that cannot be verified");
         }
-        (tally, trial.contest.world.now.since(start))
+        (tally, Duration::ZERO)
     });
 }
 
 #[test]
-fn mute_host_does_not_use_its_priority_again() {
-    let mut trial = (0..).map(Trial::new).find(|trial| trial.candidates == 3).expect("an endless range");
-    trial.set_priority(trial.leader, 9);
-    trial.contest.world.hosts[trial.leader].port.is_mute = true;
-    assert_eq!(trial.count_moves(S(70)), 1);
+fn address_that_has_never_answered_stays_with_a_warning() {
+    let networks: [fn(usize, &mut Port); 4] = [
+        |at, port| port.is_behind_bridge = at == 0,
+        |at, port| port.is_mute = at == 0,
+        |at, port| port.filtered.extend((at > 0).then_some(0)),
+        |_, port| port.asking = Some(Asking::NoSource),
+    ];
+    for prepare in networks {
+        let mut contest = start_with_ports(prepare);
+        run_until(&mut contest, S(15), "the preferred host leads", |it| it.leaders() == [0]);
+        run_while(&mut contest, S(40), "it stays", |it| it.leaders() == [0]);
+        assert!(warns(&contest, 0, "cannot verify 10.0.0.100"), "{}", contest.describe());
+    }
 }
 
 #[test]
-fn leader_without_arp_hands_over_and_does_not_use_its_priority_again() {
-    let mut trial = (0..).map(Trial::new).find(|trial| trial.candidates == 3).expect("an endless range");
-    trial.set_priority(trial.leader, 9);
-    trial.contest.world.hosts[trial.leader].port.lacks_arp = true;
-    assert_eq!(trial.count_moves(S(70)), 1);
+fn former_leader_does_not_take_its_own_disconnection_for_a_vacancy() {
+    let mut contest = start_with_ports(|_, _| ());
+    contest.run_for(S(15));
+    contest.world.hosts[0].port.state = PortState::WrongVlan;
+    run_until(&mut contest, S(6), "the leader hands over", |it| is_unreachable(it, 0));
+    contest.run_for(S(2));
+    contest.split(&[0], S(12));
+    run_while(&mut contest, S(30), "the address stays away", |it| !it.leaders().contains(&0));
+}
+
+#[test]
+fn priority_counts_in_a_network_that_filters_arp() {
+    let mut contest = start_with_ports(|_, port| port.filtered = vec![0, 1, 2]);
+    run_until(&mut contest, S(15), "the preferred host leads", |it| it.leaders() == [0]);
+    contest.reload(2, |host| config(host).rules.priority = 9);
+    run_until(&mut contest, S(10), "the priority counts", |it| it.leaders() == [2]);
+}
+
+#[test]
+fn no_host_sends_more_than_14_arp_packets_in_a_second() {
+    run("no_host_sends_more_than_14", 0..runs(by_effort(8, 200)), &[], |seed| {
+        let mut rng = Rng::with_seed(seed);
+        let mut contest = Contest::new(seed, lan());
+        let voters = [3, 3, 5, 7, 12][rng.usize(..5)];
+        let count = [1, 2, 3, 6, 8, 8][rng.usize(..6)];
+        let addresses = (0..count).map(|n| Network::single([10, 0, 0, 100 + n].into())).collect();
+        let address = Arc::new(AddressConfig { addresses, interface: None });
+        for number in 0..voters {
+            contest.add_host(&format!("m{number}"), Some(election(Some(voters))), |host| {
+                add_address(config(host), false);
+                config(host).address = Some(Arc::clone(&address));
+            });
+        }
+        contest.run_for(S(12) + MS(rng.u64(..1000)));
+        let first = contest.leader();
+        contest.reload(first, |host| host.maintenance = Some("vip"));
+        contest.run_for(S(8) + MS(rng.u64(..1000)));
+        contest.switch_off(contest.leader());
+        contest.run_for(S(10));
+        for host in &contest.world.hosts {
+            let sent = &host.port.sent;
+            assert!(sent.len() > 3, "{} has not asked", host.name);
+            assert_eq!(sent.windows(15).find(|it| it[14] < it[0] + S(1)), None, "{}", host.name);
+        }
+        (Tally::default(), Duration::ZERO)
+    });
+}
+
+#[test]
+fn candidates_do_not_ask_while_there_is_no_leader() {
+    let mut contest = with_address(0, lan());
+    (0..3).for_each(|at| contest.reload(at, |host| host.maintenance = Some("vip")));
+    contest.run_for(S(4));
+    let count = |contest: &Contest| contest.world.hosts.iter().map(|it| it.port.sent.len()).sum::<usize>();
+    let before = count(&contest);
+    assert!(before > 0);
+    run_while(&mut contest, S(10), "nobody asks", |it| count(it) == before);
 }
 
 #[test]
 fn priority_counts_if_no_host_can_ask() {
     let mut contest = with_address(0, lan());
-    contest.world.hosts.iter_mut().for_each(|host| host.port.lacks_arp = true);
+    contest.world.hosts.iter_mut().for_each(|host| host.port.asking = Some(Asking::NoArp));
     let standby = (contest.leader() + 1) % 3;
     contest.run_for(S(2));
     contest.kill(standby);
@@ -296,7 +338,7 @@ fn priority_counts_if_no_host_can_ask() {
 
 #[test]
 fn only_the_leaders_own_port_moves_the_address() {
-    let expected = ["handovers", "leaders that only warn", "restarts of an unreachable member"];
+    let expected = ["handovers", "leaders that only warn"];
     run("only_the_leaders_own_port", 0..runs(by_effort(8, 40)), &expected, |seed| {
         let mut tally = Tally::default();
         let mut trial = Trial::new(seed);
@@ -321,6 +363,7 @@ fn unreachable_leader_stays_until_another_member_can_lead_and_returns_to_a_vacan
     let mut contest = with_address(0, lan());
     let leader = contest.leader();
     let others = contest.all_but(&[leader]);
+    contest.run_for(S(3));
     let set_maintenance = |contest: &mut Contest, tag| {
         others.iter().for_each(|at| contest.reload(*at, |host| host.maintenance = tag));
     };
