@@ -103,22 +103,17 @@ impl HeldSegment {
         })
     }
 
-    fn warning(&self, own: &Observation) -> Option<String> {
-        let address = own.sighting.segment;
-        Some(match (self.unanswered().next(), self.last_answer) {
-            (Some(Report { from, .. }), Some(_)) => format!(
+    fn warning(&self, address: IpAddr) -> Option<String> {
+        let Report { from, .. } = self.unanswered().next()?;
+        Some(match self.last_answer {
+            Some(_) => format!(
                 "'{from}' gets no answer from this leader in the network of the address; check the switch ports and the \
                  firewalls of both hosts"
             ),
-            (Some(_), None) => format!(
+            None => format!(
                 "the candidates cannot verify {address}, because it has not answered them in this term; only a \
                  \"check\" that pings the gateway makes a broken switch port cost the leadership"
             ),
-            (None, None) if own.asking == Asking::NoSource => format!(
-                "the candidates cannot verify {address}, because this host has no address of its own in that network; \
-                 give each candidate one"
-            ),
-            (None, _) => return None,
         })
     }
 }
@@ -255,6 +250,13 @@ impl AddressWatch {
                  the address there, or choose an unused one, unless that host is a router with proxy ARP"
             ));
         }
-        warnings.extend(self.held(candidacy).find_map(|(segment, own)| segment.warning(own)));
+        if let Some(own) = candidacy.observations.iter().find(|own| own.asking == Asking::NoSource) {
+            warnings.push(format!(
+                "this host cannot verify {}, because it has no address of its own in that network; give it one",
+                own.sighting.segment
+            ));
+        }
+        warnings
+            .extend(self.held(candidacy).find_map(|(segment, own)| segment.warning(own.sighting.segment)));
     }
 }

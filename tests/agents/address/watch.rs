@@ -151,7 +151,7 @@ fn host_without_an_address_in_the_network_sends_no_probes_and_warns() {
     hosts.add_second_network();
     let config = r#"{"leader": {"vip": {"voters": 1, "address": "10.50.0.100", "interface": "eth1"}}}"#;
     let agents = start_agents(&hosts, &machines, config);
-    wait_for_warning(&agents[0], "cannot verify 10.50.0.100, because this host has no address");
+    wait_for_warning(&agents[0], "cannot verify 10.50.0.100, because it has no address");
 }
 
 #[test]

@@ -264,6 +264,15 @@ fn address_that_has_never_answered_stays_with_a_warning() {
 }
 
 #[test]
+fn standby_without_an_address_in_the_network_warns() {
+    let mut contest = start_with_ports(|at, port| port.asking = (at == 1).then_some(Asking::NoSource));
+    run_until(&mut contest, S(15), "it warns", |it| {
+        it.leaders() == [0] && warns(it, 1, "no address of its own")
+    });
+    run_while(&mut contest, S(10), "only it warns", |it| !warns(it, 0, "") && !warns(it, 2, ""));
+}
+
+#[test]
 fn former_leader_does_not_take_its_own_disconnection_for_a_vacancy() {
     let mut contest = start_with_ports(|_, _| ());
     contest.run_for(S(15));
