@@ -6,7 +6,7 @@ use crate::model::Network;
 use crate::system::netlink::{InterfaceAddress, Netlink};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// Place of an address on this host.
+/// Floating address, and the interface of this host on which it belongs.
 pub(super) struct Placement {
     pub(super) address: Network,
     /// Index of the interface.
@@ -15,8 +15,8 @@ pub(super) struct Placement {
     pub(super) has_route: bool,
 }
 
-/// Link-local addresses that this process has added and not removed. Such an address is identified by its interface, and
-/// the index still finds it after the interface has been renamed.
+/// Link-local addresses that this process has added and not yet removed. A link-local address is specific to its
+/// interface, so the interface index is stored, which stays valid if the interface is renamed.
 #[derive(Default)]
 pub(super) struct LinkLocalPlaces(Vec<LinkLocalPlace>);
 
@@ -60,7 +60,8 @@ pub(super) fn is_near(own: &InterfaceAddress, address: &Network) -> bool {
     own.network.contains(address.ip) || address.contains(own.network.ip)
 }
 
-/// Returns an address for which no interface of this host is in its network or configured.
+/// Returns a floating address for which this host has no interface: `interface` is not set, and no interface is in the
+/// network of the address.
 pub(crate) fn find_misplaced_address(config: &AddressConfig) -> Option<IpAddr> {
     let all = Netlink::open().and_then(|mut netlink| netlink.addresses());
     let all = all.ok().filter(|_| config.interface.is_none())?;
@@ -68,8 +69,9 @@ pub(crate) fn find_misplaced_address(config: &AddressConfig) -> Option<IpAddr> {
     config.addresses.iter().find(|address| !has_place(address)).map(|address| address.ip)
 }
 
-/// Finds the interface for each address: the configured one, or that with the smallest network that contains it. Of
-/// several such interfaces, it prefers one with a link, and then the one that the kernel routes through.
+/// Finds the interface for each address: the configured interface, or else the one with the smallest network that
+/// contains the address. If several interfaces qualify, one whose link is up is preferred, and then the one that the
+/// kernel routes through.
 pub(super) fn place_addresses(
     config: &AddressConfig,
     all: &[InterfaceAddress],
@@ -98,8 +100,8 @@ pub(super) fn place_addresses(
     config.addresses.iter().map(place).collect()
 }
 
-/// Returns the interface of the kernel's route to the neighbours of an address. The route to the address itself would
-/// lead to the loopback interface while this host has the address.
+/// Returns the interface through which the kernel routes to the addresses next to `ip`. The route to `ip` itself is of
+/// no use, because it leads to the loopback interface while this host has the address.
 fn find_routed_interface(ip: IpAddr, netlink: &mut Netlink) -> Option<u32> {
     let neighbour = |bits: u8| match ip {
         IpAddr::V4(ip) => IpAddr::from(Ipv4Addr::from_bits(ip.to_bits() ^ u32::from(bits))),

@@ -108,7 +108,7 @@ impl Watcher {
         }
     }
 
-    /// Discards the earlier answers for an address, and keeps those that arrive from now on.
+    /// Discards the earlier answers for an address, and keeps the answers that arrive from now on.
     fn expect_answer(&mut self, interface: u32, address: IpAddr) {
         if !self.watched.contains(&(interface, address)) {
             self.watched.push((interface, address));

@@ -45,8 +45,8 @@ impl ArpBudget {
         SECOND.max(SECOND * candidates.saturating_sub(1) / self.share())
     }
 
-    /// Returns the time of a candidate's first question to a new leader. All candidates learn of that leader at once, so
-    /// their ranks spread the questions over an interval.
+    /// Returns the time of a candidate's first question to a new leader. All candidates see the new leader at the same
+    /// time, so each one waits for a part of the interval that depends on its rank.
     pub(super) fn first_turn(&self, rank: u32, candidates: u32, now: Moment) -> Moment {
         let interval = self.regular_interval(candidates);
         let turn = now + interval * rank / candidates;
