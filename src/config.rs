@@ -11,7 +11,7 @@
 //! | `reading` | converts values to the types of the configuration |
 //! | `cross_checks`, `addresses`, `encryption`, `handlers`, `checks`, `leader` | settings that need more than the option table |
 //! | `agent` | the validated [`AgentConfig`], and which of its settings a reload changes |
-//! | `exposure` | whether hosts without a key can make the agent run its scripts |
+//! | `exposure` | who can reach the agent, and make it run its event handlers |
 //! | `sources` | the files and lines from which a configuration was read, and its checksum |
 //! | `stored_files` | the files in which an agent stores its state |
 //! | `error_text` | prepares error messages for output |
@@ -47,7 +47,6 @@ pub(crate) use agent::LoadedConfig;
 pub use cross_checks::MdnsConfig;
 pub use encryption::KeySource;
 pub(crate) use error_text::sanitize_message;
-pub(crate) use exposure::Exposure;
 pub use flags::Flags;
 pub(crate) use flags::{Parsed, parse_arguments};
 pub(crate) use sources::{ConfigSources, SettingsChecksum};

@@ -11,7 +11,6 @@
 //! | `signals`, `limits` | | signals; warnings about resource limits |
 //! | `dump`, `notify`, `terminal` | | metrics on standard error, notifications to the service manager, messages to the terminal |
 //! | `executor/` | `serf-handlers` | runs event handlers, jobs, checks and the scripts of elections; reaps orphans |
-//! | `exposure_sign` | `serf-is-open` or `serf-is-closed` | shows `serf as-root` whether the agent is open to the network |
 //! | `floating/` | `serf-handlers` | adds, announces and removes the floating addresses of elections |
 //! | `history` | `serf-history` | the file with the history for `serf jobs` |
 //! | `rpc/`, `requests`, `stats` | `serf-rpc` | RPC connections, and the requests that clients can send |
@@ -28,7 +27,6 @@ mod changes;
 mod dns;
 mod dump;
 mod executor;
-mod exposure_sign;
 mod floating;
 mod gauges;
 mod history;
@@ -53,7 +51,7 @@ mod terminal;
 mod tests;
 
 pub(crate) use assistants::run_assistant;
-pub(crate) use executor::{SCRIPT_THREAD, is_script_variable};
+pub(crate) use executor::{is_script_variable, is_unprotected_handler, remove_untrusted_tags};
 pub(crate) use process::run;
 pub(crate) use start::check_config;
 pub(crate) use terminal::message_start;

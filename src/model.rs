@@ -20,6 +20,7 @@ mod name;
 mod network;
 mod number;
 pub(crate) mod problem;
+mod protection;
 mod result_tag;
 mod role;
 mod stamp;
@@ -56,6 +57,7 @@ pub use network::{HardwareAddress, Network};
 pub use number::parse_number;
 pub(crate) use problem::problem;
 pub use problem::{Context, Problem};
+pub use protection::Protection;
 pub use result_tag::{CheckState, ResultTag, TagKind, TagTally};
 pub use role::{Role, Seat, choose_leader};
 pub use stamp::{

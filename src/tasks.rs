@@ -39,7 +39,7 @@ use crate::election::{Candidacy, ElectionResult};
 use crate::model::compact::CollectMap;
 use crate::model::{
     CheckDeadline, CheckFacts, CheckState, Event, EventProgress, HostFacts, JobEvent, JobId, JobUpdate,
-    Moment, RecoveredJob, ResultTag, Seat, Text, WaitingEvent,
+    Moment, Protection, RecoveredJob, ResultTag, Seat, Text, WaitingEvent,
 };
 use crate::runs::MAX_TIMEOUT;
 pub use checks::Check;
@@ -76,6 +76,8 @@ pub struct ScriptConfig {
     pub maintenance: BTreeSet<Text>,
     /// Whether the agent is leaving or stopping. It then ends its elections and starts no job, even after a reload.
     pub is_stopping: bool,
+    /// Once the agent has been unprotected, it stays so until it restarts.
+    pub protection: Protection,
 }
 
 /// Input of [`Scripts`] that has to arrive in order.
@@ -132,6 +134,9 @@ impl Scripts {
     /// Applies a configuration. Checks and elections keep their state if their names stay the same.
     pub fn configure(&mut self, config: &ScriptConfig, now: Moment) {
         self.handlers.configure(&config.handlers, &mut self.actions);
+        if config.protection == Protection::Unprotected {
+            self.handlers.last_unprotected = u64::MAX;
+        }
         self.jobs.configure(&config.checks, config.is_stopping);
         if config.is_stopping {
             self.actions.push(Action::Report(JobUpdate::Stopping));
@@ -164,6 +169,11 @@ impl Scripts {
     /// before the first new event.
     pub fn restore_user_events(&mut self, events: Vec<WaitingEvent>) {
         self.handlers.restore_user_events(events);
+    }
+
+    /// Returns whether the script of an [`Action::Start`] may use `serf as-root`.
+    pub fn protection(&self, id: &ScriptId) -> Protection {
+        self.handlers.protection(id)
     }
 
     pub fn has_queued_user_events(&self) -> bool {

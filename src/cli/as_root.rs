@@ -10,9 +10,7 @@
 //! | `input` | copies the input |
 //! | `protocol` | the request and the replies |
 //! | `listener` | starts runners on hosts without systemd |
-//! | `runner` | handles one call, and logs it |
-//! | `agents` | finds the running agents, and whether they are open to the network |
-//! | `permission` | decides who may call |
+//! | `runner` | decides who may call, handles one call, and logs it |
 //! | `processes` | reads `/proc` |
 //! | `program` | decides which files may run |
 //! | `supervision` | ends the program together with its caller |
@@ -20,11 +18,9 @@
 //! Architecture invariant: the runner receives only bytes from the caller. It creates the pipes of the program itself,
 //! because a program that opens `/dev/stdout` would open any file of the caller again with the rights of root.
 
-mod agents;
 mod caller;
 mod input;
 mod listener;
-mod permission;
 mod processes;
 mod program;
 mod protocol;

@@ -315,13 +315,6 @@ impl AgentConfig {
         listeners.into_iter().filter_map(|(key, addr)| Some((key, addr?))).collect()
     }
 
-    /// Returns whether every user of this host can command the agent.
-    pub(crate) fn is_open_to_local_users(&self) -> bool {
-        self.rpc_users.is_none()
-            && self.rpc_auth.is_none()
-            && !matches!(self.rpc_addr, RpcAddress::Unix { mode, .. } if mode & 0o002 == 0)
-    }
-
     pub(crate) fn handler_filters(&self) -> Vec<EventFilter> {
         self.event_handlers.iter().flat_map(|script| script.filters.iter().cloned()).collect()
     }

@@ -1,38 +1,39 @@
-//! Whether hosts without a key can make an agent run its scripts.
+//! Who can reach an agent, and make it run its event handlers.
+//!
+//! `scripts/packaging/configure` follows the same rules with a parser of its own, because it may install for another
+//! processor. The table `tests/packages/exposure` tests both.
 
 use super::addresses::RpcAddress;
 use super::agent::AgentConfig;
 use super::encryption::KeySource;
-
-/// Access that hosts without a key have to an agent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Exposure {
-    /// Other hosts, or local users whom the settings exclude, can join or command the agent without a key.
-    Open,
-    /// Other hosts need a key, or cannot reach the agent.
-    Closed,
-}
-
-impl Exposure {
-    /// Returns the name of the thread with which a running agent shows this exposure. `serf as-root` of other releases
-    /// reads it, so the names never change.
-    pub(crate) fn thread_name(self) -> &'static str {
-        match self {
-            Exposure::Open => "serf-is-open",
-            Exposure::Closed => "serf-is-closed",
-        }
-    }
-}
+use crate::model::Protection;
 
 impl AgentConfig {
-    pub(crate) fn exposure(&self) -> Exposure {
-        // Without a key, a local user can join with an agent of their own, and so bypass the protection of RPC.
-        let is_bypassed = !self.requires_key() && !self.is_open_to_local_users();
-        if self.is_gossip_open() || self.is_rpc_open() || is_bypassed {
-            Exposure::Open
+    /// Returns whether only hosts of the cluster can send events. The loopback address is no substitute for a key: any
+    /// local user can join there with an agent of their own.
+    pub(crate) fn protection(&self) -> Protection {
+        if self.requires_key() && !self.is_rpc_open() {
+            Protection::Protected
         } else {
-            Exposure::Closed
+            Protection::Unprotected
         }
+    }
+
+    /// Returns the settings besides `bind` with whose addresses the agent accepts connections from other hosts.
+    pub(crate) fn public_listeners(&self) -> impl Iterator<Item = &'static str> {
+        self.listeners().into_iter().filter(|(_, addr)| !addr.ip().is_loopback()).map(|(key, _)| key)
+    }
+
+    /// Returns whether every user of this host can run event handlers through RPC.
+    pub(crate) fn has_handlers_for_local_users(&self) -> bool {
+        !self.event_handlers.is_empty() && self.is_open_to_local_users()
+    }
+
+    /// Returns whether every user of this host can command the agent.
+    pub(super) fn is_open_to_local_users(&self) -> bool {
+        self.rpc_users.is_none()
+            && self.rpc_auth.is_none()
+            && !matches!(self.rpc_addr, RpcAddress::Unix { mode, .. } if mode & 0o002 == 0)
     }
 
     fn requires_key(&self) -> bool {
@@ -54,5 +55,40 @@ impl AgentConfig {
     fn is_rpc_open(&self) -> bool {
         let is_reachable = matches!(self.rpc_addr, RpcAddress::Tcp(addr) if !addr.ip().is_loopback());
         is_reachable && self.rpc_auth.is_none() && self.rpc_users.is_none()
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "the test writes files")]
+mod tests {
+    use super::*;
+    use crate::config::Flags;
+
+    #[test]
+    fn agent_judges_the_files_of_a_new_installation_as_the_installer_does() {
+        let folder = std::env::temp_dir().join(format!("serf-exposure-{}", std::process::id()));
+        std::fs::create_dir_all(&folder).unwrap();
+        let table = include_str!("../../tests/packages/exposure");
+        for row in table.lines().filter(|row| !row.starts_with('#')) {
+            let [reach, rpc, protection, settings] = row.splitn(4, ' ').collect::<Vec<_>>()[..] else {
+                panic!("{row}")
+            };
+            // The installer binds an agent without a key to the loopback address.
+            let closed = if settings.contains("encrypt_key") { "{}" } else { r#"{"bind": "127.0.0.1"}"# };
+            std::fs::write(folder.join("agent.json"), closed).unwrap();
+            std::fs::write(folder.join("own.json"), settings).unwrap();
+            let (config, _) =
+                AgentConfig::load(&Flags::for_config_path(folder.to_str().unwrap()), true).unwrap();
+            let opening =
+                if config.is_gossip_local() { config.public_listeners().next() } else { Some("encrypt_key") };
+            assert_eq!(opening.unwrap_or("local"), reach, "{row}");
+            assert_eq!(
+                config.is_rpc_open() || config.has_handlers_for_local_users(),
+                rpc == "restricted",
+                "{row}"
+            );
+            assert_eq!(config.protection() == Protection::Protected, protection == "protected", "{row}");
+        }
+        std::fs::remove_dir_all(folder).unwrap();
     }
 }

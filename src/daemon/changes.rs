@@ -46,9 +46,10 @@ impl Daemon {
         if changes.is_applied("log_level") {
             self.logger.set_level(self.config.log_level);
         }
+        // The scripts have to lose their protection before RPC is opened.
+        self.configure_scripts();
         // The members of a group may have changed, even if the settings have not.
         self.services.set_access(&self.config);
-        self.configure_scripts();
         if changes.is_applied("event_handlers") {
             self.services.rpc.sender.send(RpcMessage::Handlers(scripts_by_filter(&self.config)));
             self.handle.set_handler_filters(self.config.handler_filters());
@@ -158,6 +159,7 @@ impl Daemon {
             checks: checks.clone(),
             elections: leader.clone(),
             is_stopping: self.is_stopping,
+            protection: self.config.protection(),
             maintenance: names.filter(|name| self.tags.is_in_maintenance(name)).cloned().collect(),
         });
         self.publish_stage();

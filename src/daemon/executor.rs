@@ -60,7 +60,7 @@ use crate::tasks::{
 };
 use crate::telemetry::{RateLimit, counters};
 use archive::Archive;
-pub(crate) use environment::is_script_variable;
+pub(crate) use environment::{is_script_variable, is_unprotected_handler, remove_untrusted_tags};
 use fastrand::Rng;
 use invocation::{Invocation, LaunchContext};
 use job_files::RecordedJob;
@@ -95,9 +95,6 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// File in memory that exists while systemd has a shutdown scheduled, as after `shutdown -r +1`.
 const SCHEDULED_SHUTDOWN: &str = "/run/systemd/shutdown/scheduled";
-
-/// Name of the thread. `serf as-root` recognises the agents of earlier releases by it.
-pub(crate) const SCRIPT_THREAD: &str = "serf-handlers";
 
 const WAKER: Token = Token(SIGCHLD_TOKEN.0 + 1);
 /// Key in the rate limiter for warnings that concern all scripts.
@@ -212,7 +209,7 @@ pub(crate) struct ExecutorActor {
 }
 
 impl Actor for ExecutorActor {
-    const NAME: &'static str = SCRIPT_THREAD;
+    const NAME: &'static str = "serf-handlers";
     /// Maximum time for the thread to stop. It is slightly longer than the time needed to end all scripts and
     /// `serf-archive`.
     const END_TIMEOUT: Duration = STOP_TIMEOUT
@@ -407,6 +404,7 @@ impl ExecutorActor {
             me: &(self.settings.local_member)(),
             response_limit: self.settings.response_limit,
             job_files: self.settings.job_files.as_ref().filter(|files| files.can_keep_jobs()),
+            protection: self.scripts.protection(&launch.id),
             now,
         };
         let invocation = Invocation::for_launch(launch, &context);

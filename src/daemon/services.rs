@@ -2,7 +2,6 @@
 
 use super::dns;
 use super::executor::{self, EventStore, ExecutorSender, ExecutorSettings, JobFiles, ScriptStatus};
-use super::exposure_sign::ExposureSign;
 use super::history::HistoryFile;
 use super::http::HttpState;
 use super::messages::ToMain;
@@ -37,8 +36,6 @@ pub(super) struct Services {
     pub(super) executor: Service<ExecutorSender>,
     /// `None` without a snapshot.
     history: Option<HistoryFile>,
-    /// Exists from before the first script until after the last one.
-    exposure_sign: ExposureSign,
 }
 
 impl Services {
@@ -94,10 +91,9 @@ impl Services {
         if let Some(file) = &history {
             handle.restore_history(file.read());
         }
-        let exposure_sign = ExposureSign::show(config.exposure());
         let executor = start_executor(config, member, scripts, main.clone())?;
         let optional = [metrics, http_thread, dns];
-        Ok(Services { optional, http, readiness, rpc, executor, history, exposure_sign })
+        Ok(Services { optional, http, readiness, rpc, executor, history })
     }
 
     /// Returns a callback that passes each event to the status page, the event handlers and the RPC event streams.
@@ -130,12 +126,11 @@ impl Services {
     }
 
     /// Applies `rpc_auth` and `rpc_users`.
-    pub(super) fn set_access(&mut self, config: &AgentConfig) {
+    pub(super) fn set_access(&self, config: &AgentConfig) {
         let auth_key = config.rpc_auth.clone().unwrap_or_default();
         if let Some(http) = &self.http {
             http.set_auth_key(auth_key.clone());
         }
-        self.exposure_sign.update(config.exposure());
         self.rpc.sender.send(RpcMessage::Access { auth_key, users: config.rpc_users.clone() });
     }
 
@@ -182,7 +177,8 @@ fn start_executor(
     // The main thread adds the elections when the agent has started.
     let handlers = config.event_handlers.clone();
     let checks = config.checks.clone();
-    let scripts = ScriptConfig { handlers, checks, ..ScriptConfig::default() };
+    let scripts =
+        ScriptConfig { handlers, checks, protection: config.protection(), ..ScriptConfig::default() };
     let settings = ExecutorSettings {
         status,
         on_results: Box::new(move || main.wake()),

@@ -1,6 +1,7 @@
 //! User events that wait for event handlers. `tasks` reports them, and `node/snapshot` stores them for the next process.
 
 use super::event::UserEvent;
+use super::protection::Protection;
 
 /// Identifies an event handler across restarts, as long as its filter and its command stay the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -11,6 +12,8 @@ pub struct HandlerKey(pub u64);
 pub struct WaitingEvent {
     pub event: UserEvent,
     pub handlers: Vec<HandlerKey>,
+    /// Protection of the agent when the event arrived.
+    pub protection: Protection,
 }
 
 /// Report about a user event on its way through the queues of the event handlers. If the report lists no handlers, the

@@ -7,7 +7,7 @@ use super::progress::UnreportedEvents;
 use super::responses::Responses;
 use crate::messaging::event_filter::{EventFilter, any_matches};
 use crate::model::{
-    Event, EventProgress, FNV_START, Footprint, HandlerKey, JobOutcome, JobResult, Moment, Text,
+    Event, EventProgress, FNV_START, Footprint, HandlerKey, JobOutcome, JobResult, Moment, Protection, Text,
     WaitingEvent, fnv1a,
 };
 use crate::telemetry::{RateLimit, counters};
@@ -165,6 +165,10 @@ fn event_deadline(event: &Event) -> Moment {
     if let Event::Query(query) = event { query.deadline } else { Moment::NEVER }
 }
 
+fn protection_at(position: u64, last_unprotected: u64) -> Protection {
+    if position > last_unprotected { Protection::Protected } else { Protection::Unprotected }
+}
+
 #[derive(Debug)]
 pub(super) struct HandlerQueues {
     queues: Vec<Queue>,
@@ -176,6 +180,9 @@ pub(super) struct HandlerQueues {
     /// Number of the latest queue. The numbers start at 1.
     last_id: usize,
     last_position: u64,
+    /// Position of the last event that has arrived at an unprotected agent. It is the maximum once this agent has been
+    /// unprotected, because events from that time can still be on their way.
+    pub(super) last_unprotected: u64,
     timeout: Option<Duration>,
     /// Number of events that handlers have missed. An event counts once for each script that has missed it.
     pub(super) dropped: usize,
@@ -195,6 +202,7 @@ impl HandlerQueues {
             drop_log: DropLog::default(),
             last_id: 0,
             last_position: 0,
+            last_unprotected: 0,
             timeout,
             dropped: 0,
             warning_limit,
@@ -262,8 +270,11 @@ impl HandlerQueues {
     pub(super) fn restore_user_events(&mut self, events: Vec<WaitingEvent>) {
         let mut restored = EventNames::default();
         let mut orphaned = EventNames::default();
-        for WaitingEvent { event, handlers } in events {
+        for WaitingEvent { event, handlers, protection } in events {
             let position = self.next_position();
+            if protection == Protection::Unprotected {
+                self.last_unprotected = self.last_unprotected.max(position);
+            }
             let event = Arc::new(Event::User(event));
             for key in handlers {
                 if let Some(queue) =
@@ -309,10 +320,20 @@ impl HandlerQueues {
         let handlers_at = |position| {
             self.queues.iter().filter(|queue| queue.contains(position)).map(|queue| queue.key).collect()
         };
-        while let Some(progress) = self.unreported.pop_report(handlers_at) {
+        let protection = |position| protection_at(position, self.last_unprotected);
+        while let Some(progress) = self.unreported.pop_report(handlers_at, protection) {
             reports.push(progress);
         }
         reports
+    }
+
+    /// Returns the protection of a script that is about to start.
+    pub(super) fn protection(&self, id: &ScriptId) -> Protection {
+        let queue = self.queues.iter().find(|queue| ScriptId::Handler(queue.id) == *id);
+        match queue.map(|queue| &queue.activity) {
+            Some(Activity::Running { position, .. }) => protection_at(*position, self.last_unprotected),
+            _ => protection_at(u64::MAX, self.last_unprotected),
+        }
     }
 
     /// Returns the position of a new event or job.

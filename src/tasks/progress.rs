@@ -1,6 +1,6 @@
 //! Reports about the user events in the queues of the event handlers, from which the snapshot restores the queues.
 
-use crate::model::{Event, EventProgress, HandlerKey, WaitingEvent};
+use crate::model::{Event, EventProgress, HandlerKey, Protection, WaitingEvent};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -33,15 +33,20 @@ impl UnreportedEvents {
     }
 
     /// Removes the oldest change, and returns its report. `handlers_at` returns the handlers whose queues contain the
-    /// event at a position.
+    /// event at a position, and `protection_at` the protection of that event.
     pub(super) fn pop_report(
         &mut self,
         handlers_at: impl Fn(u64) -> Vec<HandlerKey>,
+        protection_at: impl Fn(u64) -> Protection,
     ) -> Option<EventProgress> {
         let (position, change) = self.0.pop_first()?;
         let (Change::Queued(event) | Change::Dequeued(event)) = &change;
         let Event::User(event) = &**event else { return None };
-        let waiting = WaitingEvent { event: event.clone(), handlers: handlers_at(position) };
+        let waiting = WaitingEvent {
+            event: event.clone(),
+            handlers: handlers_at(position),
+            protection: protection_at(position),
+        };
         Some(match change {
             Change::Queued(_) => EventProgress::Queued(waiting),
             Change::Dequeued(_) => EventProgress::Dequeued(waiting),

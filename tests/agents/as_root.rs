@@ -2,6 +2,7 @@
 //! `/etc`, `/run` and processes.
 
 mod guards;
+mod protection;
 mod services;
 
 use crate::harness::netns::Hosts;
@@ -20,13 +21,14 @@ const SETUP: &str = r#"
     printf 'serf:x:64990:64990::/:\nother:x:64991:64991::/:\n' >> /etc/passwd
     chown serf /var/lib/serf"#;
 
-const CLOSED: &str = r#"{"bind": "127.0.0.1", "snapshot_path": "/var/lib/serf/snapshot"}"#;
+const UNPROTECTED: &str = r#"{"bind": "127.0.0.1", "snapshot_path": "/var/lib/serf/snapshot"}"#;
+const KEY: &str = r#"{"encrypt_key": "cg8StVXbQJ0gPvMd9o7yrg=="}"#;
 
 /// Script that runs with a child until it is ended, and notes a SIGTERM only after a moment.
 const WAITING: &str =
     "trap 'sleep 0.2; touch /run/cleaned; exit 7' TERM; sleep 600 & touch /run/started; wait";
 
-/// Virtual host with a closed configuration and without a running agent.
+/// Virtual host with a protected configuration and without a running agent.
 struct Host {
     machine: Machine,
     _hosts: Hosts,
@@ -39,7 +41,8 @@ impl Host {
         let machine = Machine::boot(&hosts, 1);
         machine.run(SETUP);
         let host = Host { machine, _hosts: hosts };
-        host.configure("agent", CLOSED);
+        host.configure("agent", UNPROTECTED);
+        host.configure("key", KEY);
         Some(host)
     }
 
@@ -58,8 +61,14 @@ impl Host {
     }
 
     fn start_agent(&self, flags: &str) {
+        self.start_agent_with("", flags);
+    }
+
+    fn start_agent_with(&self, variables: &str, flags: &str) {
         let agent = as_user("serf", &format!("serf agent -config-dir=/etc/serf {flags}"));
-        self.run(&format!("env --default-signal {agent} >> /run/agent.log 2>&1 & echo $! > /run/agent"));
+        self.run(&format!(
+            "env --default-signal {variables} {agent} >> /run/agent.log 2>&1 & echo $! > /run/agent"
+        ));
         self.wait_for("serf members");
     }
 

@@ -83,7 +83,8 @@ impl Run {
         };
         let environment = text("env");
         let variables = environment.split_terminator('\0').filter_map(|pair| pair.split_once('='));
-        let variables = variables.filter(|(name, _)| name.starts_with("SERF_"));
+        // Only our agent sets `SERF_PROTECTED`.
+        let variables = variables.filter(|(name, _)| name.starts_with("SERF_") && *name != "SERF_PROTECTED");
         let variables = variables.map(|(name, value)| (name.to_string(), value.to_string())).collect();
         Run { variables, stdin: text("stdin") }
     }

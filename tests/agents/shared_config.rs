@@ -46,7 +46,8 @@ type Observations = BTreeMap<&'static str, String>;
 /// metrics are sent to host 3. The settings are split into two files to test merging.
 fn all_settings(net: &Network, out: &Path) -> [Map<String, Value>; 2] {
     let file = |name: &str| out.join(name).display().to_string();
-    let variables = "env | grep ^SERF_ | sort";
+    // Only our agent sets `SERF_PROTECTED`.
+    let variables = "env -u SERF_PROTECTED | grep ^SERF_ | sort";
     let first = json!({
         "node_name": "n1",
         "role": "web",

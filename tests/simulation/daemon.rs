@@ -172,6 +172,7 @@ impl World {
             elections: host.election.iter().cloned().collect(),
             maintenance: host.maintenance.map(Text::from).into_iter().collect(),
             is_stopping: daemon.exit.is_some(),
+            protection: Default::default(),
         };
         let process = &mut self.processes[host.pid];
         daemon.tags = configure_tags(&daemon.tags, host);

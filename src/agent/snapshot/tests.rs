@@ -274,7 +274,7 @@ fn file_follows_a_state_that_grows_and_shrinks() {
         let payload = vec![0; 9000];
         let event =
             UserEvent { ltime: LamportTime(ltime), name: "e".into(), payload, coalesce: false, stamp: None };
-        WaitingEvent { event, handlers }
+        WaitingEvent { event, handlers, protection: Default::default() }
     };
     for ltime in 1..100 {
         sender.record_progress(vec![EventProgress::Queued(progress(ltime, vec![HandlerKey(1)]))]);

@@ -2,9 +2,8 @@
 
 use super::input::{CHUNK_BYTES, check_input, start_input_copy};
 use super::listener::MAX_PARALLEL_CALLS;
-use super::permission::CallerRefusal;
 use super::protocol::{Ending, Outputs, Reply, Request, SOCKET};
-use super::runner::spawn_runner;
+use super::runner::{other_user_error, spawn_runner};
 use super::supervision::STOP_SIGNALS;
 use crate::cli::console::Failure;
 use crate::cli::interrupt::call_on_signal;
@@ -104,7 +103,7 @@ fn start_own_runner() -> Result<UnixStream, Problem> {
 
 fn connect() -> Result<UnixStream, StartError> {
     UnixStream::connect(SOCKET).map_err(|why| match why.kind() {
-        io::ErrorKind::PermissionDenied => StartError::Final(Problem::new(CallerRefusal::OtherUser)),
+        io::ErrorKind::PermissionDenied => StartError::Final(other_user_error()),
         io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => {
             StartError::Unread(explain_missing_listener())
         }

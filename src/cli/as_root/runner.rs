@@ -1,15 +1,12 @@
 //! The runner: the process of root that handles one call.
 
-use super::agents::find_agents;
-use super::permission::{CallerRefusal, check_exposure};
 use super::program::{ProgramName, find_trusted_program};
 use super::protocol::{Ending, Outputs, Reply, Request, SOCKET};
 use super::supervision::{CallerState, Deputy, STOP_SIGNALS, catch_signals, read_caller_state, supervise};
-use crate::config::{AgentConfig, Exposure, Flags};
+use crate::daemon::{is_unprotected_handler, remove_untrusted_tags};
 use crate::model::{Context, Problem, problem};
 use crate::system::accounts::Accounts;
 use crate::system::children::reset_inherited_files_and_signals;
-use crate::system::service::{CONFIG_FOLDER, WORKING_FOLDER};
 use crate::system::shell::SHELL;
 use crate::system::socket_owner::unix_peer;
 use rustix::fs::Mode;
@@ -93,11 +90,12 @@ struct Call {
 }
 
 fn start_call(socket: &UnixStream, user: Option<u32>, caller: &str) -> Result<Call, Problem> {
-    let request = Request::receive(socket).context("Error reading the request")?;
+    let mut request = Request::receive(socket).context("Error reading the request")?;
     let name = ProgramName::parse(request.name.as_bytes())?;
     let not_run = |why: Problem| problem!("'{}' has not run. {why}", name.text());
     if user != Some(ROOT) {
-        check_caller(user).map_err(not_run)?;
+        check_caller(user, &request).map_err(not_run)?;
+        remove_untrusted_tags(&mut request.variables);
     }
     let file = find_trusted_program(&name).map_err(not_run)?;
     // A runner can start late. The script that has called may have been replaced by another one meanwhile.
@@ -126,21 +124,23 @@ fn start_call(socket: &UnixStream, user: Option<u32>, caller: &str) -> Result<Ca
     Ok(Call { name, program, deputy, pipes })
 }
 
-/// Checks a caller other than root. The agent's user is the owner of the socket, whom only root can change.
-fn check_caller(user: Option<u32>) -> Result<(), Problem> {
-    let Some(socket) = std::fs::symlink_metadata(SOCKET).ok().filter(|socket| user == Some(socket.uid()))
-    else {
-        return Err(Problem::new(CallerRefusal::OtherUser));
-    };
-    let agents = find_agents(&socket).context("Error searching for the agent in /proc")?;
-    check_exposure(&agents, read_configured_exposure).map_err(Problem::new)
+/// Checks a caller other than root. The agent's user is the owner of the socket, whom only root can change. That user can
+/// send any variables, so their check only guards against a mistake in the configuration.
+fn check_caller(user: Option<u32>, request: &Request) -> Result<(), Problem> {
+    if !std::fs::symlink_metadata(SOCKET).is_ok_and(|socket| user == Some(socket.uid())) {
+        return Err(other_user_error());
+    }
+    if is_unprotected_handler(&request.variables) {
+        return Err(problem!(
+            "Its event has not arrived at a protected agent of this release. After an upgrade or a reload, restart the \
+             agent and send the event again. If the agent has no key, run 'sudo serf init' ('serf help root')."
+        ));
+    }
+    Ok(())
 }
 
-fn read_configured_exposure() -> Option<Exposure> {
-    // The service resolves relative paths in this folder. Files without such paths do not need it.
-    let _ = std::env::set_current_dir(WORKING_FOLDER);
-    let (config, _warnings) = AgentConfig::load(&Flags::for_config_path(CONFIG_FOLDER), true).ok()?;
-    Some(config.exposure())
+pub(super) fn other_user_error() -> Problem {
+    problem!("Only root and the agent's user, who owns {SOCKET}, may call. Use sudo.")
 }
 
 /// Starts the program in a process group of its own, and sets `pipes` to the caller's ends of its pipes.

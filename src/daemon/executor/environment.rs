@@ -2,7 +2,7 @@
 
 use crate::model::{Event, Member, Text};
 
-const EVENT: &str = "SERF_EVENT";
+pub(crate) const EVENT: &str = "SERF_EVENT";
 const SELF_NAME: &str = "SERF_SELF_NAME";
 const SELF_ROLE: &str = "SERF_SELF_ROLE";
 const USER_EVENT: &str = "SERF_USER_EVENT";
@@ -13,6 +13,8 @@ const TAG_PREFIX: &str = "SERF_TAG_";
 /// Variable with the process id of the agent. Only jobs get it, because only their parent can be another process.
 pub(super) const AGENT_PID: &str = "SERF_AGENT_PID";
 pub(super) const LEASE_MS: &str = "SERF_LEASE_MS";
+/// Variable that is 1 if the agent was protected when the event arrived and has been since, and otherwise 0.
+pub(super) const PROTECTED: &str = "SERF_PROTECTED";
 
 /// Value of `SERF_EVENT` for health checks and the scripts of elections.
 const CHECK: &str = "check";
@@ -20,11 +22,36 @@ const CHECK: &str = "check";
 /// Returns whether the agent sets a variable of this name for its scripts. `serf as-root` passes on only these, so the
 /// value of none of them may influence a shell or the loader.
 pub(crate) fn is_script_variable(name: &[u8]) -> bool {
-    const NAMES: [&str; 9] =
-        [EVENT, SELF_NAME, SELF_ROLE, USER_EVENT, USER_LTIME, QUERY_NAME, QUERY_LTIME, AGENT_PID, LEASE_MS];
+    const NAMES: [&str; 10] = [
+        EVENT,
+        SELF_NAME,
+        SELF_ROLE,
+        USER_EVENT,
+        USER_LTIME,
+        QUERY_NAME,
+        QUERY_LTIME,
+        AGENT_PID,
+        LEASE_MS,
+        PROTECTED,
+    ];
     match name.strip_prefix(TAG_PREFIX.as_bytes()) {
         Some(tag) => tag.iter().all(|byte| matches!(byte, b'A'..=b'Z' | b'0'..=b'9' | b'_')),
         None => NAMES.iter().any(|known| known.as_bytes() == name),
+    }
+}
+
+/// Returns whether a process with these variables handles an event that any host may have sent. Checks and the scripts of
+/// elections get no payload from other hosts.
+pub(crate) fn is_unprotected_handler(variables: &[(Text, Text)]) -> bool {
+    variables.iter().any(|(name, value)| *name == EVENT && *value != CHECK)
+        && !variables.iter().any(|(name, value)| *name == PROTECTED && *value == "1")
+}
+
+/// Removes the tags from the variables of a script whose agent reports that it is unprotected, because anybody may have
+/// set them. An agent of release 1.3.0 reports nothing, and its `stop` script may need the tags during an upgrade.
+pub(crate) fn remove_untrusted_tags(variables: &mut Vec<(Text, Text)>) {
+    if variables.iter().any(|(name, value)| *name == PROTECTED && *value == "0") {
+        variables.retain(|(name, _)| *name != SELF_ROLE && !name.starts_with(TAG_PREFIX));
     }
 }
 

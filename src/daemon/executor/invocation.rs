@@ -1,10 +1,10 @@
 //! Decides how the agent runs a script: the kind of its execution, the command, its environment and its input.
 
-use super::environment::{AGENT_PID, LEASE_MS, event_type, script_environment, script_input};
+use super::environment::{AGENT_PID, LEASE_MS, PROTECTED, event_type, script_environment, script_input};
 use super::guard::Guard;
 use super::job_files::JobFiles;
 use super::kind::Kind;
-use crate::model::{JobRecord, Member, Moment, Text};
+use crate::model::{JobRecord, Member, Moment, Protection, Text};
 use crate::system::children::SERVICE_MANAGER_VARIABLES;
 use crate::system::shell::shell_command;
 use crate::tasks::{ElectionScript, Launch, ScriptId};
@@ -34,6 +34,7 @@ pub(super) struct LaunchContext<'a> {
     pub(super) response_limit: usize,
     /// Place for the records of jobs, if jobs have keepers.
     pub(super) job_files: Option<&'a JobFiles>,
+    pub(super) protection: Protection,
     pub(super) now: Moment,
 }
 
@@ -90,6 +91,7 @@ fn set_environment(command: &mut Command, launch: &Launch, context: &LaunchConte
         // An agent that a job has started has inherited the process id of its predecessor.
         command.env_remove(AGENT_PID);
     }
+    command.env(PROTECTED, if context.protection == Protection::Protected { "1" } else { "0" });
     for name in SERVICE_MANAGER_VARIABLES {
         command.env_remove(name);
     }

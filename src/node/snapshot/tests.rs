@@ -7,7 +7,7 @@ use crate::membership::Completeness;
 use crate::messaging::events::event_memory::{Belonging, ClusterRecord, EventMemory, MAX_HANDLED_EVENTS};
 use crate::model::{
     Accuracy, ClockReading, ClusterId, ClusterTime, EventProgress, HandlerKey, LamportTime, MAX_MAIN_CLOCKS,
-    Moment, NodeName, UserEvent, Versions, WaitingEvent,
+    Moment, NodeName, Protection, UserEvent, Versions, WaitingEvent,
 };
 use proptest::prelude::*;
 use std::time::Duration;
@@ -99,6 +99,7 @@ fn waiting(ltime: u64, handlers: &[u64]) -> WaitingEvent {
             stamp: None,
         },
         handlers: handlers.iter().copied().map(HandlerKey).collect(),
+        protection: if ltime.is_multiple_of(2) { Protection::Protected } else { Protection::Unprotected },
     }
 }
 

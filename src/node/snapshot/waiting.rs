@@ -1,6 +1,6 @@
 //! User events that wait for event handlers.
 
-use crate::model::{EventKey, Footprint, HandlerKey, WaitingEvent};
+use crate::model::{EventKey, Footprint, HandlerKey, Protection, WaitingEvent};
 use std::collections::VecDeque;
 
 /// Maximum number of stored events. It suffices for four full queues of handlers that share no event.
@@ -52,6 +52,12 @@ impl WaitingEvents {
         self.bytes += size;
         self.entries.push_back(Entry { key, waiting });
         Ok(())
+    }
+
+    pub(super) fn mark_protected(&mut self, key: EventKey) {
+        if let Some(entry) = self.entries.iter_mut().rfind(|entry| entry.key == key) {
+            entry.waiting.protection = Protection::Protected;
+        }
     }
 
     /// Returns the handlers for which the event waits.

@@ -3,24 +3,27 @@
 //! ```text
 //! # waiting: 42 5be0c1d2a7f3e964 51 ZGVwbG95:djI=:ZOnzp9LBAAAAAAAAAA==:0c1d2a7f3e9645be
 //! # more: …
+//! # protected: 42 5be0c1d2a7f3e964
 //! # dequeued: 42 5be0c1d2a7f3e964 0c1d2a7f3e9645be
 //! ```
 //!
 //! `waiting` has the Lamport time and the hash of an event, the length of its body, and the body. The body consists of
 //! the name, the payload and the stamp in base64, and the keys of the handlers. The field of a missing stamp is empty.
-//! A long body continues in `more` lines, because earlier releases warn about long lines. `dequeued` records that the
-//! event no longer waits for a handler.
+//! A long body continues in `more` lines, because earlier releases warn about long lines. `protected` records that the
+//! agent was protected when the event arrived, and `dequeued` that the event no longer waits for a handler.
 
 use super::comment::{parse_hash, parse_key};
 use super::field::{InvalidLine, parse_utf8};
 use super::waiting::{MAX_EVENT_BYTES, Refusal, WaitingEvents};
-use crate::model::{EventKey, HandlerKey, Stamp, UserEvent, WaitingEvent};
+use crate::model::{EventKey, HandlerKey, Protection, Stamp, UserEvent, WaitingEvent};
 use crate::wire::base64_text;
 
 const WAITING: &str = "# waiting: ";
 const MORE: &str = "# more: ";
+const PROTECTED: &str = "# protected: ";
 const DEQUEUED: &str = "# dequeued: ";
-pub(super) const PREFIXES: [&[u8]; 3] = [WAITING.as_bytes(), MORE.as_bytes(), DEQUEUED.as_bytes()];
+pub(super) const PREFIXES: [&[u8]; 4] =
+    [WAITING.as_bytes(), MORE.as_bytes(), PROTECTED.as_bytes(), DEQUEUED.as_bytes()];
 
 /// Maximum length of the part of a body in one line, in bytes.
 const MAX_PART_BYTES: usize = 900;
@@ -44,6 +47,9 @@ pub(super) fn encode_event(key: EventKey, waiting: &WaitingEvent, text: &mut Vec
         text.extend_from_slice(part);
         text.push(b'\n');
         prefix = MORE;
+    }
+    if waiting.protection == Protection::Protected {
+        text.extend_from_slice(format!("{PROTECTED}{} {:016x}\n", key.ltime, key.hash).as_bytes());
     }
 }
 
@@ -81,6 +87,8 @@ impl WaitingParser {
             self.partial = Some(parse_header(parse_utf8(value)?)?);
         } else if let Some(value) = line.strip_prefix(MORE.as_bytes()) {
             self.partial.as_mut().ok_or(InvalidLine)?.body += parse_utf8(value)?;
+        } else if let Some(value) = line.strip_prefix(PROTECTED.as_bytes()) {
+            events.mark_protected(parse_key(parse_utf8(value)?)?);
         } else if let Some(value) = line.strip_prefix(DEQUEUED.as_bytes()) {
             let (key, handler) = parse_utf8(value)?.rsplit_once(' ').ok_or(InvalidLine)?;
             events.dequeue(parse_key(key)?, HandlerKey(parse_hash(handler)?));
@@ -130,7 +138,8 @@ fn parse_body(complete: &PartialEvent) -> Result<WaitingEvent, InvalidLine> {
     let event = UserEvent { ltime: complete.key.ltime, name, payload, coalesce: false, stamp };
     // The hash keeps a handler from running with a damaged payload.
     let is_intact = event.key() == complete.key && complete.body.len() == complete.length;
-    if is_intact && !handlers.is_empty() { Ok(WaitingEvent { event, handlers }) } else { Err(InvalidLine) }
+    let waiting = WaitingEvent { event, handlers, protection: Protection::Unprotected };
+    if is_intact && !waiting.handlers.is_empty() { Ok(waiting) } else { Err(InvalidLine) }
 }
 
 fn decode_field(field: Option<&str>) -> Result<Vec<u8>, InvalidLine> {

@@ -24,7 +24,7 @@ fn waiting(name: &str, handlers: &[HandlerKey]) -> WaitingEvent {
         coalesce: false,
         stamp: None,
     };
-    WaitingEvent { event, handlers: handlers.to_vec() }
+    WaitingEvent { event, handlers: handlers.to_vec(), protection: Default::default() }
 }
 
 fn deliver(bench: &mut Bench, name: &str) {

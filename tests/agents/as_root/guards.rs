@@ -24,10 +24,10 @@ fn run_client(host: &Host, code: &str) -> String {
 }
 
 #[test]
-fn only_root_and_the_user_of_a_closed_agent_may_call() {
+fn only_root_and_the_user_of_the_agent_may_call() {
     let Some(host) = Host::listening() else { return };
     host.install("id", "id -u");
-    let call = call_as("serf", "id");
+    assert_eq!(host.outcome(&call_as("serf", "id")), "0|0|");
     host.expect_refusal(&call_as("other", "id"), "Only root and the agent's user");
     host.run(&as_user("serf", "chmod 666 /run/serf-root.sock"));
     host.expect_refusal(&call_as("other", "id"), "Only root and the agent's user");
@@ -35,46 +35,6 @@ fn only_root_and_the_user_of_a_closed_agent_may_call() {
     for flag in ["-listen", "-serve"] {
         host.expect_refusal(&call_as("serf", flag), "as root");
     }
-
-    let key = r#""encrypt_key": "cg8StVXbQJ0gPvMd9o7yrg==""#;
-    for open in [
-        String::new(),
-        r#""bind": "10.98.0.1", "interface": "lo""#.into(),
-        r#""bind": "127.0.0.1", "rpc_users": []"#.into(),
-        format!(r#"{key}, "encrypt_verify_incoming": false"#),
-        format!(r#"{key}, "rpc_addr": "0.0.0.0:7373""#),
-    ] {
-        host.configure("agent", &format!("{{{open}}}"));
-        host.expect_refusal(&call, "leave the agent open");
-        assert_eq!(host.outcome("serf as-root id"), "0|0|");
-    }
-    host.configure("agent", &format!(r#"{{{key}, "rpc_addr": "0.0.0.0:7373", "rpc_users": []}}"#));
-    assert_eq!(host.outcome(&call), "0|0|");
-    host.configure("agent", "{");
-    host.expect_refusal(&call, "-check-config");
-    host.run("serf keygen > /var/lib/serf/key");
-    host.configure("agent", r#"{"encrypt_key_file": "key"}"#);
-    assert_eq!(host.outcome(&call), "0|0|");
-}
-
-#[test]
-fn running_agent_counts_instead_of_the_files() {
-    let Some(host) = Host::listening() else { return };
-    host.install("id", "id -u");
-    let call = call_as("serf", "id");
-    host.configure("handler", r#"{"event_handlers": ["query:id=env -i /usr/local/bin/serf as-root id"]}"#);
-    host.configure("key", r#"{"encrypt_key": "cg8StVXbQJ0gPvMd9o7yrg=="}"#);
-    host.start_agent("-rpc-addr=0.0.0.0:7373");
-    let outcome = host.outcome("serf run id");
-    assert!(outcome.starts_with("1|") && outcome.contains("The running agent (process"), "{outcome}");
-    host.expect_refusal(&call, "is open to other hosts");
-
-    host.configure("users", r#"{"rpc_users": []}"#);
-    host.expect_refusal(&call, "is open to other hosts");
-    host.run("kill -HUP $(cat /run/agent)");
-    host.wait_for(&call);
-    host.run("rm /etc/serf/users.json; kill -HUP $(cat /run/agent)");
-    host.wait_for(&format!("! {call}"));
 }
 
 #[test]
@@ -135,16 +95,17 @@ fn program_gets_neither_the_environment_nor_the_files_of_the_caller() {
     host.install("reopen", "echo written > /dev/stdout");
     host.run("echo intact | install -m 644 /dev/stdin /run/precious");
     let expected = "0 / 0022 HOME=/root PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin \
-                    SERF_EVENT=user 0 1 10 2";
+                    SERF_EVENT=check 0 1 10 2";
     let words = |text: String| text.split_whitespace().collect::<Vec<_>>().join(" ");
     for user in ["root", "serf"] {
-        let variables = "ENV=/run/x LD_LIBRARY_PATH=/run SERF_RPC_ADDR=x SERF_EVENT=user";
+        let variables = "ENV=/run/x LD_LIBRARY_PATH=/run SERF_RPC_ADDR=x SERF_EVENT=check";
         let call = format!("cd /run; umask 0; {variables} {} 7< /run/precious", call_as(user, "show"));
         assert_eq!(words(host.run(&call)), expected);
         host.outcome(&format!("{} 1< /run/precious", call_as(user, "reopen")));
         assert_eq!(host.run("cat /run/precious"), "intact\n");
     }
-    let code = r"print(call(b'\1show\0PATH\0/run\0ENV\0x\0SERF_EVENT\0user', [os.open('/run/precious', 0)]))";
+    let code =
+        r"print(call(b'\1show\0PATH\0/run\0ENV\0x\0SERF_EVENT\0check', [os.open('/run/precious', 0)]))";
     assert_eq!(words(run_client(&host, code)), expected);
 
     let code = r"for request in [b'\1../root/show', b'\1/bin/id', b'\1a\nb', b'\1', b'', b'\7show']: print(call(request))";

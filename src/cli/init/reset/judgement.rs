@@ -95,7 +95,7 @@ impl Membership<'_> {
 }
 
 /// Returns a sentence for each setting that would leave the agent open, let it join again, or keep it from starting
-/// without its keyring. `scripts/packaging/configure` judges a new installation by the same settings.
+/// without its keyring.
 pub(super) fn find_opening_settings(config: &AgentConfig, sources: &ConfigSources) -> Vec<String> {
     const OPEN: &str = "Other hosts could connect to the agent";
     let mut findings = Vec::new();
@@ -107,10 +107,8 @@ pub(super) fn find_opening_settings(config: &AgentConfig, sources: &ConfigSource
         let default = format!("the default of 'bind', which no file in {CONFIG_FOLDER} sets to 127.0.0.1");
         report(OPEN, &[last_place("bind").or(last_place("interface")).unwrap_or(&default)]);
     }
-    for (key, addr) in config.listeners() {
-        if !addr.ip().is_loopback() {
-            report(OPEN, last_place(key).as_slice());
-        }
+    for key in config.public_listeners() {
+        report(OPEN, last_place(key).as_slice());
     }
     for (key, effect) in [
         ("retry_join", "The agent would try to join again"),
@@ -123,10 +121,11 @@ pub(super) fn find_opening_settings(config: &AgentConfig, sources: &ConfigSource
         report(effect, &sources.places(key));
     }
     // `rpc_users` disappears with the file of `serf init`.
-    if config.is_open_to_local_users() {
-        for key in ["event_handlers", "leader"] {
-            report("Without 'rpc_users', every user of this host could run scripts", &sources.places(key));
-        }
+    if config.has_handlers_for_local_users() {
+        report(
+            "Without 'rpc_users', every user of this host could run scripts",
+            &sources.places("event_handlers"),
+        );
     }
     findings
 }
@@ -186,7 +185,7 @@ mod tests {
             (closed(r#""retry_join": ["a", "b"]"#), Some(place("retry_join"))),
             (closed(r#""event_handlers": ["true"]"#), Some(place("event_handlers"))),
             (closed(r#""event_handlers": ["true"], "rpc_users": []"#), None),
-            (closed(r#""leader": {"db": {"voters": 3, "start": "true", "stop": "true"}}"#), Some(".".into())),
+            (closed(r#""leader": {"db": {"voters": 3, "start": "true", "stop": "true"}}"#), None),
             (closed(r#""discover": "home""#), Some(place("discover"))),
             (closed(r#""encrypt_key": "enjTwAFRe4IE71bOFhirzQ==""#), Some(place("encrypt_key"))),
             (closed(r#""keyring_file": "/keyring""#), Some(place("keyring_file"))),

@@ -1,0 +1,98 @@
+//! The event handlers that may use `serf as-root`: those whose event has arrived at a protected agent.
+
+use super::{Host, KEY, as_user, call_as};
+
+const REFUSAL: &str = "not arrived at a protected agent";
+
+fn boot_with_handler() -> Option<Host> {
+    let host = Host::listening()?;
+    host.install("id", "id -u");
+    host.configure("handler", r#"{"event_handlers": ["query:id=serf as-root id"]}"#);
+    Some(host)
+}
+
+#[track_caller]
+fn expect_job(host: &Host, expected: &str) {
+    let outcome = host.outcome("serf run id");
+    assert!(outcome.contains(expected), "{outcome}");
+}
+
+#[test]
+fn handlers_need_a_key_even_on_the_loopback_address() {
+    let Some(host) = boot_with_handler() else { return };
+    for (settings, expected) in [
+        ("{}".to_string(), REFUSAL),
+        (KEY.replace('}', r#", "encrypt_verify_incoming": false}"#), REFUSAL),
+        (KEY.into(), "n1: ok"),
+        (KEY.replace('}', r#", "rpc_users": []}"#), "n1: ok"),
+    ] {
+        host.configure("key", &settings);
+        // A handler of another agent may have started this one.
+        host.start_agent_with("SERF_PROTECTED=1", "");
+        expect_job(&host, expected);
+        host.stop_agent();
+    }
+}
+
+#[test]
+fn reload_can_end_the_protection_but_not_begin_it() {
+    let Some(host) = boot_with_handler() else { return };
+    let reload = |settings: &str, tag: &str| {
+        host.configure("users", &format!(r#"{{{settings} "tags": {{"step": "{tag}"}}}}"#));
+        host.run("kill -HUP $(cat /run/agent)");
+        host.wait_for(&format!("serf members | grep step={tag}"));
+    };
+    host.configure("users", r#"{"rpc_users": []}"#);
+    host.start_agent("-rpc-addr=0.0.0.0:7373");
+    expect_job(&host, "n1: ok");
+    reload("", "open");
+    host.wait_for(&format!("serf run id 2>&1 | grep '{REFUSAL}'"));
+    reload(r#""rpc_users": [],"#, "closed");
+    expect_job(&host, REFUSAL);
+}
+
+#[test]
+fn saved_events_and_running_jobs_keep_the_protection_with_which_they_have_arrived() {
+    for (first_settings, expected) in [("{}", ""), (KEY, "job\nsaved\n")] {
+        let Some(host) = Host::listening() else { return };
+        host.install("note", "cat >> /run/noted");
+        let script = "read name; touch $name; until [ -e /run/go ]; do sleep 0.05; done; \
+                      [ $name = first ] || echo $name | serf as-root note; touch $name.done";
+        let handlers =
+            ["user:note", "query:note"].map(|filter| format!(r#""{filter}=cd /var/lib/serf; {script}""#));
+        host.configure("handler", &format!(r#"{{"event_handlers": [{}]}}"#, handlers.join(",")));
+        host.configure("key", first_settings);
+        host.start_agent("");
+        host.run(": > /run/noted; for name in first saved; do serf event -coalesce=false note $name; done");
+        host.run("serf run note job > /dev/null 2>&1 &");
+        host.wait_for("ls /var/lib/serf/job && grep -a '^# waiting' /var/lib/serf/snapshot");
+        host.run("kill -KILL $(cat /run/agent)");
+        host.configure("key", KEY);
+        host.wait_for("! serf members");
+        host.start_agent("");
+        host.run("touch /run/go");
+        host.wait_for("ls /var/lib/serf/job.done /var/lib/serf/saved.done");
+        assert_eq!(host.run("sort /run/noted"), expected);
+        host.run("serf event -coalesce=false note new");
+        host.wait_for("grep new /run/noted");
+    }
+}
+
+#[test]
+fn other_agents_of_the_user_affect_only_their_own_handlers() {
+    let Some(host) = Host::listening() else { return };
+    host.install("id", "id -u");
+    let trial = as_user("serf", "serf agent -node=trial -bind=0.0.0.0:8946 -rpc-addr=127.0.0.1:8373");
+    host.run(&format!("{trial} > /dev/null 2>&1 &"));
+    host.wait_for("serf members -rpc-addr=127.0.0.1:8373");
+    let call = call_as("serf", "id");
+    assert_eq!(host.outcome(&format!("SERF_EVENT=check {call}")), "0|0|");
+    host.install("tags", "echo $SERF_SELF_ROLE $SERF_TAG_A");
+    for (mark, expected) in [("SERF_PROTECTED=1", "0|r a|"), ("SERF_PROTECTED=0", "0||"), ("", "0|r a|")] {
+        let variables = format!("{mark} SERF_EVENT=check SERF_SELF_ROLE=r SERF_TAG_A=a");
+        assert_eq!(host.outcome(&format!("{variables} {}", call_as("serf", "tags"))), expected);
+    }
+    // HashiCorp's agent gives its handlers such an environment.
+    host.expect_refusal(&format!("SERF_EVENT=user {call}"), "sudo serf init");
+    assert_eq!(host.outcome("SERF_EVENT=user serf as-root id"), "0|0|");
+}
