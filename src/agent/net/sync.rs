@@ -19,6 +19,7 @@ use crate::node::stream_protocol::{
     StreamId, StreamProtocol, StreamPurpose, response_ack,
 };
 use crate::system::acceptor::Acceptor;
+use crate::system::sockets::check_is_reachable_from;
 use crate::system::thread::{Actor, StopFlag, wait_for_events};
 use crate::telemetry::{LogPermit, RateLimit, counters, metrics};
 use crate::wire::delta::DeltaMessage;
@@ -345,6 +346,11 @@ impl SyncActor {
         if !self.can_open_stream(addr, &state) {
             let why = StreamFailure::Broken("too many outbound streams at once".into());
             return self.report_stream_failure(state, addr, &why);
+        }
+        // Seeds and the snapshot can name other hosts, whose events would reach an agent that is meant to be closed.
+        let own = self.shared.table.read().members.local_row().addr;
+        if let Err(why) = check_is_reachable_from(own, addr) {
+            return self.report_stream_failure(state, addr, &StreamFailure::Broken(why.to_string().into()));
         }
         counters::STREAMS_OPENED.inc();
         let now = self.shared.now();

@@ -96,3 +96,25 @@ fn other_agents_of_the_user_affect_only_their_own_handlers() {
     host.expect_refusal(&format!("SERF_EVENT=user {call}"), "sudo serf init");
     assert_eq!(host.outcome("SERF_EVENT=user serf as-root id"), "0|0|");
 }
+
+#[test]
+fn agent_on_the_loopback_address_does_not_reconnect_to_other_hosts() {
+    let Some(hosts) = crate::harness::netns::Hosts::claim(2) else { return };
+    let [machine] = crate::harness::virtual_host::boot(&hosts);
+    let stranger = hosts.agent("stranger", 2).start();
+    machine.run(&format!("echo {} stranger >> /etc/hosts", hosts.ip(2)));
+    machine.write("etc/serf/seeds.json", r#"{"reconnect_interval": "100ms", "retry_interval": "100ms"}"#);
+    let seed = format!("stranger:{}", stranger.gossip().port());
+    machine.run(&format!(
+        "serf agent -node=closed -bind=127.0.0.1 -config-dir=/etc/serf -retry-join={seed} > /run/log 2>&1 &"
+    ));
+    crate::harness::check_throughout(std::time::Duration::from_secs(4), "the agents stay apart", || {
+        let members = stranger.ctl(&["members"]).stdout;
+        if members.contains("closed") { Err(members) } else { Ok(()) }
+    });
+    assert!(
+        !machine
+            .run("serf members; grep 'cannot reach this agent' /run/log > /dev/null")
+            .contains("stranger")
+    );
+}
