@@ -8,6 +8,7 @@
 //! | --- | --- |
 //! | `caller` | sends the request, and copies the output |
 //! | `input` | copies the input |
+//! | `signals` | passes the signals of the caller on |
 //! | `protocol` | the request and the replies |
 //! | `listener` | starts runners on hosts without systemd |
 //! | `runner` | decides who may call, handles one call, and logs it |
@@ -25,6 +26,7 @@ mod processes;
 mod program;
 mod protocol;
 mod runner;
+mod signals;
 mod supervision;
 
 use super::console::{Console, Failure};

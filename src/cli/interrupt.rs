@@ -24,6 +24,8 @@ pub(super) fn call_on_signal(
 ) -> std::io::Result<()> {
     let mut signals = Signals::new(signals)?;
     let wait = move || {
+        // The handler that wakes this thread runs on another one, which `serf as-root` relies on.
+        let _ = nix::sys::signal::SigSet::all().thread_block();
         if let Some(signal) = signals.forever().next() {
             end(signal);
         }

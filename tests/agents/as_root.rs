@@ -164,6 +164,28 @@ fn program_never_takes_an_error_for_the_end_of_its_input() {
 }
 
 #[test]
+fn program_sees_no_end_of_its_input_after_ctrl_c() {
+    let Some(host) = Host::listening() else { return };
+    host.install(
+        "store",
+        "read -r line; touch /run/started; while read -r line; do :; done; touch /run/stored",
+    );
+    // The signal and the end of the input race with each other. In release 1.3.0, the input won in 13 of 200 tries.
+    host.machine.write(
+        "etc/tries",
+        &format!(
+            "set -m; for i in $(seq 60); do
+                rm -f /run/started; bash -c '(echo half; exec sleep 99) | {}' &
+                until [ -e /run/started ]; do kill -0 $! || exit; sleep 0.01; done
+                (kill -INT -$!); wait $!
+            done; [ ! -e /run/stored ]",
+            call_as("serf", "store")
+        ),
+    );
+    host.run("env --default-signal bash /etc/tries 2> /dev/null");
+}
+
+#[test]
 fn program_does_not_get_the_terminal_of_root() {
     let Some(host) = tool("script").and_then(|_| Host::boot()) else { return };
     host.install("terminal", "ps -o tty= -p $$");

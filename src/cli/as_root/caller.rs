@@ -4,30 +4,24 @@ use super::input::{CHUNK_BYTES, check_input, start_input_copy};
 use super::listener::MAX_PARALLEL_CALLS;
 use super::protocol::{Ending, Outputs, Reply, Request, SOCKET};
 use super::runner::{other_user_error, spawn_runner};
-use super::supervision::STOP_SIGNALS;
+use super::signals::{StopSignals, leave_signals};
 use crate::cli::console::Failure;
-use crate::cli::interrupt::call_on_signal;
 use crate::daemon::is_script_variable;
 use crate::model::{Context, Problem, Text, problem};
 use crate::system::accounts::Accounts;
-use crate::system::children::is_ignored;
-use crate::system::shell::{REAP_TIMEOUT, TERM_GRACE};
 use crate::system::thread::spawn_named;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::{ioctl_fionread, retry_on_intr};
 use rustix::process::geteuid;
 use signal_hook::consts::{SIGINT, SIGKILL, SIGTERM};
 use signal_hook::low_level::emulate_default_handler;
-use std::ffi::{OsString, c_int};
+use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Read, Write};
-use std::net::Shutdown;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::Stdio;
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 /// Maximum time to wait for a socket that is missing or busy. It is shorter than the default timeout of the scripts of
@@ -44,8 +38,10 @@ pub(super) fn call(name: &Text) -> Result<(), Failure> {
             "'{name}' has not run. Error reading standard input: {why}. If it needs none, add '< /dev/null'."
         )
     })?;
-    let StartedCall { socket, pipes } = start_call(name)?;
-    let Outcome { ending, input_error, output_error } = attend_program(&socket, pipes)
+    let signals = StopSignals::catch().context("Error handling signals")?;
+    let StartedCall { socket, pipes } =
+        start_call(name, &signals).inspect_err(|_| signals.die_if_arrived())?;
+    let Outcome { ending, input_error, output_error } = attend_program(&socket, pipes, signals)
         .map_err(|why| problem!("'{name}' has started, but its result is unknown: {why}"))?;
     if let Some(why) = input_error {
         return Err(problem!("'{name}' has been ended. Error reading standard input: {why}").into());
@@ -75,14 +71,16 @@ enum StartError {
 }
 
 /// Starts the program. Waits for a socket that is missing or busy, because the agent does not repeat a failed script.
-fn start_call(name: &Text) -> Result<StartedCall, Problem> {
+fn start_call(name: &Text, signals: &StopSignals) -> Result<StartedCall, Problem> {
     let deadline = Instant::now() + SOCKET_TIMEOUT;
     loop {
         let socket =
             if geteuid().is_root() { start_own_runner().map_err(StartError::Final) } else { connect() };
-        match socket.and_then(|socket| request_start(socket, name)) {
+        match socket.and_then(|socket| request_start(socket, name, signals)) {
             Ok(call) => return Ok(call),
-            Err(StartError::Unread(_)) if Instant::now() < deadline => std::thread::sleep(RETRY_INTERVAL),
+            Err(StartError::Unread(_)) if Instant::now() < deadline && !signals.have_arrived() => {
+                std::thread::sleep(RETRY_INTERVAL)
+            }
             Err(StartError::Unread(why) | StartError::Final(why)) => return Err(why),
         }
     }
@@ -97,7 +95,10 @@ fn start_own_runner() -> Result<UnixStream, Problem> {
     };
     let (socket, mut runner) = start().context("Error starting a process for the call")?;
     // Without the thread, the runner is reaped when this process has exited.
-    let _ = spawn_named("serf-reaper", move || drop(runner.wait()));
+    let _ = spawn_named("serf-reaper", move || {
+        leave_signals();
+        drop(runner.wait());
+    });
     Ok(socket)
 }
 
@@ -113,7 +114,9 @@ fn connect() -> Result<UnixStream, StartError> {
 
 fn explain_missing_listener() -> Problem {
     if Path::new("/run/systemd/system").exists() {
-        return problem!("Nothing listens at {SOCKET}. Run 'sudo systemctl restart serf-root.socket'.");
+        return problem!(
+            "serf-root.socket is stopped, so nothing listens at {SOCKET}. Run 'sudo systemctl restart serf-root.socket'."
+        );
     }
     problem!(
         "Nothing listens at {SOCKET}. Restart the service 'serf'. If you have written that service yourself, let it \
@@ -123,7 +126,8 @@ fn explain_missing_listener() -> Problem {
 }
 
 /// Sends the request, and waits for the start of the program.
-fn request_start(socket: UnixStream, name: &Text) -> Result<StartedCall, StartError> {
+fn request_start(socket: UnixStream, name: &Text, signals: &StopSignals) -> Result<StartedCall, StartError> {
+    signals.forward_to(&socket).map_err(|why| StartError::Final(problem!("'{name}' has not run: {why}")))?;
     let to_text = |text: OsString| Text::from(text.into_encoded_bytes());
     let variables = std::env::vars_os().filter(|(name, _)| is_script_variable(name.as_encoded_bytes()));
     let request = Request {
@@ -142,8 +146,8 @@ fn request_start(socket: UnixStream, name: &Text) -> Result<StartedCall, StartEr
         Ok(Reply::Started) => Ok(StartedCall { socket, pipes }),
         Ok(Reply::Refused(why)) => Err(StartError::Final(why)),
         Err(why) if is_closed_unread(&why) => Err(StartError::Unread(problem!(
-            "'{name}' has not run. Either {MAX_PARALLEL_CALLS} calls are already running, or 'serf as-root -serve' \
-             cannot start, as after a downgrade. The system log has the reason."
+            "'{name}' has not run. Either the socket {SOCKET} is being stopped, or {MAX_PARALLEL_CALLS} calls are \
+             already running, or 'serf as-root -serve' cannot start. The system log has the reason."
         ))),
         Ok(Reply::Ended(_)) | Err(_) => Err(StartError::Final(problem!(
             "The call of '{name}' was closed without a reply. The system log shows whether it has started."
@@ -176,7 +180,7 @@ struct Outcome {
 }
 
 /// Copies the streams of a running program until it has ended.
-fn attend_program(socket: &UnixStream, pipes: Vec<OwnedFd>) -> io::Result<Outcome> {
+fn attend_program(socket: &UnixStream, pipes: Vec<OwnedFd>, signals: StopSignals) -> io::Result<Outcome> {
     let mut pipes = pipes.into_iter().map(File::from);
     let (Some(input), Some(output)) = (pipes.next(), pipes.next()) else {
         return Err(io::Error::other("this process has too many open files"));
@@ -185,8 +189,7 @@ fn attend_program(socket: &UnixStream, pipes: Vec<OwnedFd>) -> io::Result<Outcom
     if let Some(pipe) = pipes.next() {
         outputs.push(OutputCopy::new(pipe, io::stderr().as_fd())?);
     }
-    let is_signalled = forward_stop_signals(socket.try_clone()?)?;
-    let input_error = start_input_copy(input, socket.try_clone()?, is_signalled)?;
+    let input_error = start_input_copy(input, socket.try_clone()?, signals)?;
     copy_outputs(socket, &mut outputs)?;
     let output_error = outputs.into_iter().find_map(|output| output.error);
     match Reply::receive(socket, &mut Vec::new()) {
@@ -195,24 +198,6 @@ fn attend_program(socket: &UnixStream, pipes: Vec<OwnedFd>) -> io::Result<Outcom
         }
         Ok(Reply::Refused(_) | Reply::Started) | Err(_) => Err(io::Error::other("the connection was closed")),
     }
-}
-
-/// Makes a signal end the program instead of this process. The agent takes the exit of this process for the end of the
-/// script, and may then start another script that must not overlap with the program. Returns a flag that is set as soon as
-/// such a signal arrives.
-fn forward_stop_signals(socket: UnixStream) -> io::Result<Arc<AtomicBool>> {
-    let signals: Vec<c_int> = STOP_SIGNALS.into_iter().filter(|signal| !is_ignored(*signal)).collect();
-    let is_signalled = Arc::new(AtomicBool::new(false));
-    call_on_signal(&signals, move |signal| {
-        let _ = socket.shutdown(Shutdown::Write);
-        // The main thread exits meanwhile, unless its output or the runner is blocked.
-        std::thread::sleep(TERM_GRACE + REAP_TIMEOUT);
-        let _ = emulate_default_handler(signal);
-    })?;
-    for signal in signals {
-        signal_hook::flag::register(signal, Arc::clone(&is_signalled))?;
-    }
-    Ok(is_signalled)
 }
 
 /// Copy of a pipe from the program to a standard stream.

@@ -1,13 +1,14 @@
 //! Copies the standard input of the caller to the program, which must never take an error for the end of its input.
 
+use super::signals::{StopSignals, leave_signals};
 use crate::system::thread::spawn_named;
+use nix::sys::signal::SigSet;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::retry_on_intr;
 use std::fs::File;
 use std::io::{self, IsTerminal, Write};
 use std::net::Shutdown;
 use std::os::unix::net::UnixStream;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -32,19 +33,23 @@ pub(super) fn check_input() -> io::Result<()> {
 pub(super) fn start_input_copy(
     pipe: File,
     socket: UnixStream,
-    is_signalled: Arc<AtomicBool>,
+    signals: StopSignals,
 ) -> io::Result<Arc<OnceLock<io::Error>>> {
     let error = Arc::new(OnceLock::new());
     let shared_error = Arc::clone(&error);
+    leave_signals();
     spawn_named("serf-input", move || {
+        let _ = SigSet::all().thread_unblock();
         if let Err(why) = copy_input(&pipe) {
             let _ = shared_error.set(why);
             let _ = socket.shutdown(Shutdown::Write);
         }
         // Ctrl-C also ends the writer of the input. The pipe then stays open until this process exits, because closing
         // it would look like the end of a complete input.
-        if shared_error.get().is_some() || is_signalled.load(Ordering::SeqCst) {
-            std::mem::forget(pipe);
+        let _open = (shared_error.get().is_some() || signals.have_arrived()).then_some(pipe);
+        // Only this thread receives the signals.
+        loop {
+            std::thread::park();
         }
     })?;
     Ok(error)
