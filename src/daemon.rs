@@ -51,7 +51,9 @@ mod terminal;
 mod tests;
 
 pub(crate) use assistants::run_assistant;
-pub(crate) use executor::{is_script_variable, is_unprotected_handler, remove_untrusted_tags};
+pub(crate) use executor::{
+    EVENT_VARIABLE, is_script_variable, is_unprotected_handler, remove_untrusted_tags,
+};
 pub(crate) use process::run;
 pub(crate) use start::check_config;
 pub(crate) use terminal::message_start;

@@ -60,7 +60,9 @@ use crate::tasks::{
 };
 use crate::telemetry::{RateLimit, counters};
 use archive::Archive;
-pub(crate) use environment::{is_script_variable, is_unprotected_handler, remove_untrusted_tags};
+pub(crate) use environment::{
+    EVENT as EVENT_VARIABLE, is_script_variable, is_unprotected_handler, remove_untrusted_tags,
+};
 use fastrand::Rng;
 use invocation::{Invocation, LaunchContext};
 use job_files::RecordedJob;

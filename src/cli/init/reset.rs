@@ -31,18 +31,26 @@ use crate::agent::resolve_addr;
 use crate::cli::console::{Console, Failure};
 use crate::cli::service_access::check_service_access;
 use crate::config::{AgentConfig, Flags, LoadedConfig, StoredFiles};
+use crate::daemon::EVENT_VARIABLE;
 use crate::model::{Context, Problem, Text, problem};
 use crate::system::service::{self, CONFIG_FOLDER};
 use judgement::{Membership, find_opening_flags, find_opening_settings, has_key_outside_files, is_closed};
 use retirement::Departure;
+use std::env;
 use std::io::{self, IsTerminal};
+use std::os::unix::process::CommandExt;
 use std::path::Path;
+use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Instant;
 
 const NO_SERVICE: &str = "The service 'serf' is not set up on this host, so no agent has been started.";
 
 pub(super) fn run(console: &mut Console<'_>) -> Result<(), Failure> {
+    // A detached process could not read the answer of a user who tries a handler at a terminal.
+    if env::var_os(EVENT_VARIABLE).is_some() && !io::stdin().is_terminal() {
+        return run_detached();
+    }
     if has_key_variable() {
         return Err(unchanged(Problem::new(InitRefusal::KeyInEnvironment)));
     }
@@ -99,6 +107,20 @@ pub(super) fn run(console: &mut Console<'_>) -> Result<(), Failure> {
         "The keyring and the other stored files that the settings in {CONFIG_FOLDER} name have been deleted."
     ))?;
     console.print_line(report?)
+}
+
+/// Runs the reset in a process that outlives this one. The reset stops the agent, which then ends its scripts: by their
+/// process group, and under systemd also by the unit of `serf as-root`.
+fn run_detached() -> Result<(), Failure> {
+    let own_program = env::current_exe().context("Error finding this program in /proc").map_err(unchanged)?;
+    let mut command = Command::new(&own_program);
+    if Path::new("/run/systemd/system").exists() {
+        command = Command::new("systemd-run");
+        command.args(["--scope", "--quiet"]).arg(own_program);
+    }
+    let status = command.args(["init", "-reset"]).env_remove(EVENT_VARIABLE).process_group(0).status();
+    let status = status.context("Error starting a process for the reset").map_err(unchanged)?;
+    if status.success() { Ok(()) } else { Err(Failure::Status(1)) }
 }
 
 /// Returns as much of the configuration as `serf init` has set up.

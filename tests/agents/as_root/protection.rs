@@ -98,6 +98,30 @@ fn other_agents_of_the_user_affect_only_their_own_handlers() {
 }
 
 #[test]
+fn reset_outlives_the_handler_that_has_begun_it() {
+    let Some(host) = Host::listening() else { return };
+    host.install("reset", "/usr/local/bin/serf init -reset");
+    host.run("rm /etc/serf/key.json");
+    host.configure("init", KEY);
+    // The reset waits for the `stop` script of the election, which waits for this test.
+    host.configure(
+        "handler",
+        r#"{"event_handlers": ["query:reset=echo $$ > /run/serf/caller; exec serf as-root reset"],
+            "leader": {"slow": {"voters": 1, "start": "true",
+                "stop": "touch /run/serf/stopping; until [ -e /run/go ]; do sleep 0.05; done"}}}"#,
+    );
+    host.run("install -d -o serf /run/serf");
+    host.start_agent("");
+    host.wait_for("serf leader -self slow");
+    host.run("serf query reset > /dev/null 2>&1 &");
+    host.wait_for("[ -e /run/serf/stopping ]");
+    host.run("kill -KILL $(cat /run/serf/caller)");
+    host.wait_for("! pgrep -f '[/]etc/serf/root/reset'");
+    host.run("touch /run/go");
+    host.wait_for("[ ! -e /etc/serf/init.json ] && [ ! -e /var/lib/serf/snapshot ]");
+}
+
+#[test]
 fn agent_on_the_loopback_address_does_not_reconnect_to_other_hosts() {
     let Some(hosts) = crate::harness::netns::Hosts::claim(2) else { return };
     let [machine] = crate::harness::virtual_host::boot(&hosts);

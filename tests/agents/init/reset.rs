@@ -21,10 +21,12 @@ fn user_at_a_terminal_is_asked_first() {
     let [machine] = &install(&hosts);
     machine.run("serf init");
     let before = machine.run(LIST_FILES);
-    let answer = |text| machine.try_run(&format!("echo {text} | script -qec 'serf init -reset' /dev/null"));
-    assert!(answer("").unwrap_err().contains("Nothing has been changed"));
+    let ask = |text, command| machine.try_run(&format!("echo {text} | script -qec '{command}' /dev/null"));
+    for command in ["serf init -reset", "SERF_EVENT=user serf init -reset"] {
+        assert!(ask("", command).unwrap_err().contains("Nothing has been changed"));
+    }
     assert_eq!(machine.run(LIST_FILES), before);
-    answer("y").unwrap();
+    ask("y", "serf init -reset").unwrap();
     machine.run(IS_CLOSED);
 }
 
