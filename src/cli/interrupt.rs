@@ -24,7 +24,7 @@ pub(super) fn call_on_signal(
 ) -> std::io::Result<()> {
     let mut signals = Signals::new(signals)?;
     let wait = move || {
-        // The handler that wakes this thread runs on another one, which `serf as-root` relies on.
+        // The signal handler runs on another thread, and wakes this thread. `serf as-root` relies on that.
         let _ = nix::sys::signal::SigSet::all().thread_block();
         if let Some(signal) = signals.forever().next() {
             end(signal);

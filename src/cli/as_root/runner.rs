@@ -124,8 +124,8 @@ fn start_call(socket: &UnixStream, user: Option<u32>, caller: &str) -> Result<Ca
     Ok(Call { name, program, deputy, pipes })
 }
 
-/// Checks a caller other than root. The agent's user is the owner of the socket, whom only root can change. That user can
-/// send any variables, so their check only guards against a mistake in the configuration.
+/// Checks a caller other than root. The agent's user is the owner of the socket, and only root can change that owner.
+/// The agent's user can send any variables, so checking them only guards against a mistake in the configuration.
 fn check_caller(user: Option<u32>, request: &Request) -> Result<(), Problem> {
     if !std::fs::symlink_metadata(SOCKET).is_ok_and(|socket| user == Some(socket.uid())) {
         return Err(other_user_error());

@@ -1,4 +1,4 @@
-//! Makes a signal to the caller end the program instead of the caller.
+//! Forwards the signals that the caller receives, so that they end the program and not the caller.
 //!
 //! The agent takes the exit of the caller for the end of the script, and may then start another script that must not
 //! overlap with the program. The exit would also close the input of the program, which would look like its regular end.
