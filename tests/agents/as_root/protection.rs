@@ -103,12 +103,13 @@ fn reset_outlives_the_handler_that_has_begun_it() {
     host.install("reset", "/usr/local/bin/serf init -reset");
     host.run("rm /etc/serf/key.json");
     host.configure("init", KEY);
-    // The reset waits for the `stop` script of the election, which waits for this test.
+    // The reset waits for the `stop` script of the election, which waits for this test. That script also runs when the
+    // agent starts, and then has to do nothing.
     host.configure(
         "handler",
         r#"{"event_handlers": ["query:reset=echo $$ > /run/serf/caller; exec serf as-root reset"],
-            "leader": {"slow": {"voters": 1, "start": "true",
-                "stop": "touch /run/serf/stopping; until [ -e /run/go ]; do sleep 0.05; done"}}}"#,
+            "leader": {"slow": {"voters": 1, "timeout": "60s", "start": "true",
+                "stop": "cd /run/serf; while [ -e caller ] && [ ! -e go ]; do touch stopping; sleep 0.05; done"}}}"#,
     );
     host.run("install -d -o serf /run/serf");
     host.start_agent("");
@@ -117,7 +118,7 @@ fn reset_outlives_the_handler_that_has_begun_it() {
     host.wait_for("[ -e /run/serf/stopping ]");
     host.run("kill -KILL $(cat /run/serf/caller)");
     host.wait_for("! pgrep -f '[/]etc/serf/root/reset'");
-    host.run("touch /run/go");
+    host.run("touch /run/serf/go");
     host.wait_for("[ ! -e /etc/serf/init.json ] && [ ! -e /var/lib/serf/snapshot ]");
 }
 
