@@ -2,7 +2,44 @@
 
 use std::fs::File;
 use std::io::{BufRead, BufReader};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
+
+/// State of a TCP listener in the kernel's tables.
+const LISTENING: &str = "0A";
+
+/// Returns the addresses of all UDP sockets and TCP listeners.
+///
+/// A trial `bind` is no substitute. If another thread starts a program at that moment, the new process keeps the
+/// socket open until its `exec`, and on a busy machine the test then finds its own address in use.
+pub(crate) fn bound_addresses() -> Vec<SocketAddr> {
+    let udp = rows("/proc/net/udp").chain(rows("/proc/net/udp6"));
+    // The kernel lists listeners first.
+    let listeners = |table| rows(table).take_while(|row| row[3] == LISTENING);
+    let tcp = listeners("/proc/net/tcp").chain(listeners("/proc/net/tcp6"));
+    udp.chain(tcp)
+        .map(|row| parse_address(&row[1]).unwrap_or_else(|| panic!("no address: {row:?}")))
+        .collect()
+}
+
+/// Returns the columns of each socket in a table. A kernel without IPv6 has no tables for it.
+fn rows(table: &str) -> impl Iterator<Item = Vec<String>> + use<> {
+    let lines = File::open(table).into_iter().flat_map(|file| BufReader::new(file).lines());
+    lines.map_while(Result::ok).skip(1).map(|line| line.split_whitespace().map(str::to_string).collect())
+}
+
+/// Parses `IP:PORT` in hexadecimal. The IP address consists of 32-bit numbers in native byte order.
+fn parse_address(text: &str) -> Option<SocketAddr> {
+    let (ip, port) = text.split_once(':')?;
+    let mut octets = Vec::new();
+    for start in (0..ip.len()).step_by(8) {
+        octets.extend(u32::from_str_radix(ip.get(start..start + 8)?, 16).ok()?.to_ne_bytes());
+    }
+    let ip = match <[u8; 4]>::try_from(octets) {
+        Ok(v4) => IpAddr::from(v4),
+        Err(octets) => IpAddr::from(<[u8; 16]>::try_from(octets).ok()?),
+    };
+    Some(SocketAddr::new(ip, u16::from_str_radix(port, 16).ok()?))
+}
 
 /// Returns the number of received bytes that the owner of a UDP socket has not read yet. IPv4 only.
 pub(crate) fn unread_bytes(socket: SocketAddr) -> u64 {

@@ -2,8 +2,10 @@
 //! the same time.
 
 use super::agent::Agent;
+use super::kernel;
 use super::machine::MachineLease;
 use super::spec::AgentSpec;
+use super::wait::{soon, wait_until};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -127,15 +129,20 @@ impl Network {
     }
 }
 
-/// Checks whether all addresses of a network can be bound. An agent that survived a killed test process may still use
-/// some of them.
+/// Checks that no program uses one of the ports on a host of the network. An agent that survived a killed test process
+/// may still do so.
 fn is_free(prefix: (u8, u8), gossip_port: u16, rpc_port: u16) -> bool {
+    let bound = kernel::bound_addresses();
     (1..=HOST_COUNT).all(|host| {
-        let ip = Ipv4Addr::new(127, prefix.0, prefix.1, host);
-        UdpSocket::bind((ip, gossip_port)).is_ok()
-            && TcpListener::bind((ip, gossip_port)).is_ok()
-            && TcpListener::bind((ip, rpc_port)).is_ok()
+        let ip = IpAddr::from([127, prefix.0, prefix.1, host]);
+        [gossip_port, rpc_port].into_iter().all(|port| !is_taken(SocketAddr::new(ip, port), &bound))
     })
+}
+
+fn is_taken(address: SocketAddr, bound: &[SocketAddr]) -> bool {
+    bound
+        .iter()
+        .any(|other| *other == address || (other.port() == address.port() && other.ip().is_unspecified()))
 }
 
 /// Returns unused gossip and RPC addresses on `[::1]`. IPv6 has a single loopback address, so the agents differ in
@@ -149,15 +156,36 @@ fn free_ipv6_port() -> SocketAddr {
     // First port of a range below the ports that the kernel assigns to outgoing connections.
     const FIRST: u32 = 20_000;
     const PORT_COUNT: u32 = 7_000;
+    UdpSocket::bind((Ipv6Addr::LOCALHOST, 0)).expect("the loopback interface has IPv6");
+    let bound = kernel::bound_addresses();
     for _ in 0..PORT_COUNT {
         let offset = std::process::id().wrapping_mul(97) + COUNT.fetch_add(1, Ordering::Relaxed);
         let port = (FIRST + offset % PORT_COUNT) as u16;
         let address = SocketAddr::new(IpAddr::V6(Ipv6Addr::LOCALHOST), port);
-        if UdpSocket::bind(address).is_ok() && TcpListener::bind(address).is_ok() {
+        if !is_taken(address, &bound) {
             return address;
         }
     }
-    panic!("no free port on [::1]; does this machine have IPv6 on its loopback interface?");
+    panic!("no free port on [::1]");
+}
+
+#[test]
+fn addresses_in_use_are_not_free() {
+    let net = Network::claim();
+    let is_still_free = |gossip_port, rpc_port| is_free(net.prefix, gossip_port, rpc_port);
+    let (udp_port, tcp_port) = (net.gossip_port, net.rpc_port);
+    let unused = 1;
+    let _sockets = (UdpSocket::bind(net.gossip(1)).unwrap(), TcpListener::bind(net.rpc(HOST_COUNT)).unwrap());
+    let ipv6 = TcpListener::bind(free_ipv6_port()).unwrap();
+    // A table that changes while it is read can lack a row.
+    wait_until(soon(), "the kernel lists the sockets", || {
+        let ipv6_taken = is_taken(ipv6.local_addr().unwrap(), &kernel::bound_addresses());
+        match (is_still_free(udp_port, unused), is_still_free(unused, tcp_port), ipv6_taken) {
+            (false, false, true) => Ok(()),
+            seen => Err(format!("{seen:?}")),
+        }
+    });
+    assert!(is_still_free(unused, unused));
 }
 
 #[test]
