@@ -18,7 +18,7 @@ pub(super) use flags::COMMAND;
 use flags::{DELAY, HEAD, LINE, ONLY, OUTPUT, RUN, RUN_TIMEOUT, SEPARATOR, TAIL, WATCH};
 use line::LineTemplate;
 use list_format::ListFormat;
-use output::Output;
+use output::{HOSTS_FILE, Output, check_output_file};
 use std::collections::BTreeMap;
 use watch::fetch_members;
 
@@ -53,6 +53,7 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     let list_format = list_format(flags, console.format, !filter.name.is_empty()).map_err(usage_error)?;
     match (list_format, flags.text_value(&OUTPUT)) {
         (Some(list_format), Some(path)) => {
+            check_output_file(path, flags, HOSTS_FILE).map_err(usage_error)?;
             Output::new(path, list_format, flags, &filter).update_file(console)
         }
         (None, Some(_)) => {

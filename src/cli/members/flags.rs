@@ -68,9 +68,13 @@ const FORMAT: Flag<Text> = option(
 .default(DefaultValue::Text("text"))
 .into_flag();
 
-pub(super) const HEAD: Flag<Text> =
-    option(SettingKind::Path, "--head", "With -output, write the content of this file before the members.")
-        .into_flag();
+pub(super) const HEAD: Flag<Text> = option(
+    SettingKind::Path,
+    "--head",
+    "With -output, write the content of this file before the members. To write /etc/hosts, name a copy of \
+     its other entries here.",
+)
+.into_flag();
 
 pub(super) const LINE: Flag<Text> = option(
     SettingKind::Text,

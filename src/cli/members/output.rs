@@ -13,7 +13,7 @@ use crate::cli::console::{Console, Failure};
 use crate::cli::interrupt;
 use crate::config::Flags;
 use crate::membership::Contact;
-use crate::model::Text;
+use crate::model::{Problem, Text, problem};
 use crate::rpc::record::{AgentInfo, MembersFilteredCall};
 use crate::rpc::{Client, ClientError};
 use crate::system::{atomic_file, children};
@@ -21,6 +21,7 @@ use rustix::fs::{FlockOperation, flock};
 use std::convert::Infallible;
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -39,6 +40,7 @@ const ALONE_GRACE_PERIOD: Duration = Duration::from_secs(30);
 /// Paths that refer to this process's open file descriptors. Output is appended to them and never replaces them, even
 /// if the descriptor is a regular file.
 const STREAMS: [&str; 4] = ["/dev/stdout", "/dev/stderr", "/dev/fd", "/proc/self/fd"];
+pub(super) const HOSTS_FILE: &str = "/etc/hosts";
 
 pub(super) struct Output<'a> {
     flags: &'a Flags,
@@ -243,6 +245,30 @@ impl<'a> Output<'a> {
     }
 }
 
+/// Fails if writing to `output` would delete the entries of `hosts_file`, or would add the members to those of the
+/// previous call. The files are compared by their inodes, because links give a file several paths.
+pub(super) fn check_output_file(output: &Text, flags: &Flags, hosts_file: &str) -> Result<(), Problem> {
+    let inode = |path: &Text| fs::metadata(path.as_os_str()).ok().map(|file| (file.dev(), file.ino()));
+    let replaced = inode(output).filter(|_| !is_pipe_or_device(Path::new(output.as_os_str())));
+    let is_replaced = |path: &Text| replaced.is_some() && inode(path) == replaced;
+    for flag in [&flags::HEAD, &flags::TAIL] {
+        if flags.text_value(flag).is_some_and(is_replaced) {
+            let flag = flag.spec.name();
+            return Err(problem!(
+                "-{flag} and -output name the same file, so each call would add the members again. Copy the lines \
+                 that have to stay to another file, and name that file in -{flag}."
+            ));
+        }
+    }
+    if flags.text_value(&flags::HEAD).is_none() && is_replaced(&hosts_file.into()) {
+        return Err(problem!(
+            "-output would delete the entries of {hosts_file}, such as localhost. To keep them, run \
+             'cp {hosts_file} {hosts_file}.head' once, and add -head={hosts_file}.head."
+        ));
+    }
+    Ok(())
+}
+
 /// Reads the file given with `-head` or `-tail`, and appends a line break if the last line has none.
 fn read_optional_file(path: Option<&Text>) -> Result<Vec<u8>, Failure> {
     let Some(path) = path.map(|path| Path::new(path.as_os_str())) else { return Ok(Vec::new()) };
@@ -303,6 +329,46 @@ fn reason_to_distrust_list(info: &AgentInfo, is_empty: bool, connected: Option<D
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::{Parsed, parse_arguments};
+
+    #[test]
+    fn output_neither_wipes_the_hosts_file_nor_includes_itself() {
+        const WIPES: &str = "-output would delete the entries of";
+        let folder = std::env::temp_dir().join(format!("serf-hosts-{}", std::process::id()));
+        fs::create_dir_all(&folder).unwrap();
+        for name in ["hosts", "head", "list"] {
+            fs::write(folder.join(name), "").unwrap();
+        }
+        fs::hard_link(folder.join("hosts"), folder.join("hard")).unwrap();
+        std::os::unix::fs::symlink("hosts", folder.join("soft")).unwrap();
+        std::os::unix::fs::symlink("/dev/null", folder.join("device")).unwrap();
+        for (line, refusal) in [
+            ("-output=hosts", Some(WIPES)),
+            ("-output=./soft", Some(WIPES)),
+            ("-output=hard", Some(WIPES)),
+            ("-output=hosts -head=soft", Some("-head and -output name the same file")),
+            ("-output=list -head=./list", Some("-head and -output name the same file")),
+            ("-output=list -tail=list", Some("-tail and -output name the same file")),
+            ("-output=hosts -head=head", None),
+            ("-output=list -head=hosts", None),
+            ("-output=list", None),
+            ("-output=new -head=absent", None),
+            ("-output=device -head=device", None),
+        ] {
+            let words =
+                line.split(' ').map(|word| word.replace('=', &format!("={}/", folder.display())).into());
+            let Ok(Parsed::Run(flags)) = parse_arguments(&flags::COMMAND, words.collect()) else {
+                panic!("{line}")
+            };
+            let output = flags.text_value(&flags::OUTPUT).unwrap();
+            match (check_output_file(output, &flags, folder.join("hosts").to_str().unwrap()), refusal) {
+                (Ok(()), None) => {}
+                (Err(why), Some(expected)) if why.to_string().starts_with(expected) => {}
+                (result, _) => panic!("{line}: {result:?}"),
+            }
+        }
+        fs::remove_dir_all(folder).unwrap();
+    }
 
     #[test]
     fn list_of_an_agent_that_is_alone_is_trusted_only_if_it_expects_nobody() {
