@@ -1,5 +1,7 @@
 //! Validation of configurations with `serf agent -check-config`.
 
+use crate::harness::netns::Hosts;
+use crate::harness::virtual_host::boot;
 use crate::harness::{CommandOutput, Scratch, run, serf};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -128,11 +130,23 @@ fn errors_name_the_last_file_that_sets_the_value() {
 }
 
 #[test]
+fn files_of_the_service_are_checked_if_there_is_no_other_flag() {
+    let Some(hosts) = Hosts::claim(1) else { return };
+    let [machine] = boot(&hosts);
+    machine.run("rm -r /etc/serf");
+    let printed = machine.run("serf agent -check-config 2>&1");
+    assert!(printed.starts_with("No file was checked.") && printed.ends_with("is valid\n"), "{printed}");
+    machine.run(r#"mkdir /etc/serf; echo '{"tags": ' > /etc/serf/web.json"#);
+    let why = machine.try_run("serf agent -check-config").unwrap_err();
+    assert!(why.contains("Error in '/etc/serf/web.json'") && !why.contains("is valid"), "{why}");
+    machine.run("serf agent -check-config -node=n");
+    machine.write("etc/serf/web.json", "{}");
+    assert_eq!(machine.run("serf agent -check-config"), "Configuration is valid\n");
+}
+
+#[test]
 fn valid_configuration_is_confirmed() {
     let scratch = Scratch::new("valid");
-    let without_files = run(&serf(), ["agent", "-check-config"]);
-    assert_eq!(without_files.expect_success(), "Configuration is valid\n");
-    assert!(without_files.stderr.starts_with("No file was checked."), "{}", without_files.stderr);
     let path = scratch
         .file("c.json", "{\"rpc_auth\": \"token\", \"role\": \"web\", \"broadcast_timeout\": \"1ms\"}");
     fs::set_permissions(&path, fs::Permissions::from_mode(0o644)).unwrap();

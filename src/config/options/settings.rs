@@ -49,7 +49,8 @@ pub(crate) const CHECK_CONFIG: Flag<bool> = option(
     Switch,
     "--check-config",
     "Check the flags and the configuration files, print the first error, and exit without starting the \
- agent. The exit status is 0 if the configuration is valid, and 1 if it is not.",
+ agent. Without any other flag, the command checks /etc/serf if that folder exists. The exit status is 0 if the \
+ configuration is valid, and 1 if it is not.",
 )
 .into_flag();
 

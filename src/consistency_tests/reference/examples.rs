@@ -36,13 +36,15 @@ fn run_without_agent(command: &[String]) -> CommandOutput {
     let rest = rest.iter().map(String::as_str).filter(|word| !word.starts_with("-rpc-addr"));
     // `serf ready` would wait for the agent to start.
     let rest = rest.map(|word| if name == "ready" && word.starts_with("-wait=") { "-wait=0s" } else { word });
+    // Without any other flag, `-check-config` would read `/etc/serf` on this machine.
+    let rest = (name == "agent").then_some("-node=n").into_iter().chain(rest);
     let takes_flag = !["keygen", "help", "version", "completion"].contains(&name.as_str());
     serf(&[name.as_str()].into_iter().chain(takes_flag.then_some(flag)).chain(rest).collect::<Vec<_>>())
 }
 
 /// Returns whether a command succeeded, or failed only because the agent or a file does not exist.
 fn arguments_were_accepted(ran: &CommandOutput) -> bool {
-    let absent = ["Error connecting to Serf agent", "No such file", "No file was checked"];
+    let absent = ["Error connecting to Serf agent", "No such file"];
     ran.err.is_empty() || absent.iter().any(|why| ran.err.contains(why)) && !ran.err.contains("Usage:")
 }
 
