@@ -20,6 +20,7 @@ use serde_json::{Value, json};
 use serf::rpc::record::{RunCall, RunRecord};
 use serf::rpc::{Client, ClientConfig};
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 fn with_handlers(spec: AgentSpec, handlers: &[&str]) -> AgentSpec {
@@ -42,6 +43,31 @@ fn members(output: &CommandOutput) -> Vec<Value> {
 }
 
 #[test]
+fn handler_that_lacks_a_right_points_to_the_manual() {
+    const HINT: &str =
+        "status 1 (the user or the sandbox of the agent may forbid this; see 'serf help root')";
+    let net = Network::claim();
+    let scratch = Scratch::new("denied");
+    let file = scratch.file("file", "");
+    fs::set_permissions(&file, fs::Permissions::from_mode(0o444)).unwrap();
+    let denied = format!("query:denied,user:denied=LC_ALL=C tee {file}");
+    let ignored = format!("query:ignored=LC_ALL=C tee {file}; true");
+    let mut spec = with_handlers(net.agent("a", 1), &[&denied, &ignored, "query:other=false"]);
+    if rustix::process::geteuid().is_root() {
+        // The capability lets the user reach the program, but not write the file.
+        let user = "setpriv --reuid=64990 --inh-caps=+dac_read_search --ambient-caps=+dac_read_search";
+        spec = spec.run_through(user.split(' ').map(String::from).collect());
+    }
+    let agent = spec.start();
+    let printed = run(&agent, "denied").expect_failure();
+    assert!(printed.contains(HINT), "{printed}");
+    assert!(run(&agent, "ignored").expect_success().starts_with("a: ok\n"));
+    assert!(run(&agent, "other").expect_failure().starts_with("a: failed with status 1\n"));
+    agent.ctl(&["event", "denied"]).expect_success();
+    agent.wait_logged(1, &format!("Error invoking script 'LC_ALL=C tee {file}': exit {HINT}"));
+}
+
+#[test]
 fn each_member_gets_its_own_result_and_failures_come_last() {
     let net = Network::claim();
     let disk = "query:disk=case $SERF_SELF_NAME in a) echo broken >&2; exit 2;; c) kill -9 $$;; esac; cat";
@@ -54,9 +80,11 @@ fn each_member_gets_its_own_result_and_failures_come_last() {
     assert_eq!(run(&agents[0], "quiet").expect_success(), "a, b, c, d, e: ok\n5 of 5 members succeeded\n");
     let through_serf = agents[1].ctl_with(&serf(), &["run", "-node=b", "disk", "1%"]);
     assert_eq!(through_serf.expect_success(), "b: ok\n    1%\n1 of 1 member succeeded\n");
-    assert_eq!(
-        run(&agents[0], "dsik").expect_failure(),
-        "a, b, c, d, e: no-handler\n0 of 5 members succeeded\n"
+    let missing = run(&agents[0], "dsik");
+    assert_eq!(missing.stdout, "a, b, c, d, e: no-handler\n0 of 5 members succeeded\n");
+    assert!(
+        missing.expect_failure().ends_with("\n    {\"event_handlers\": [\"query:dsik=COMMAND\"]}\n"),
+        "{missing}"
     );
     let late = run(&agents[0], "-node=a -node=b -timeout=3s slow").expect_failure();
     assert_eq!(late, "a, b: timeout\n    begun\n0 of 2 members succeeded\n");
@@ -218,9 +246,10 @@ fn members_without_scripts_or_statuses_get_a_true_result() {
     let (embedded, _events) =
         serf::Agent::start_and_subscribe(serf::Config::new("embedded").bind(net.gossip(2))).unwrap();
     ours.ctl(&["join", &net.gossip(2).to_string()]).expect_success();
-    assert_eq!(
-        run(&ours, "up").expect_failure(),
-        "ours: ok\nembedded: no-handler\n1 of 2 members succeeded\n"
+    let partly = run(&ours, "up").expect_failure();
+    assert!(
+        partly.starts_with("ours: ok\nembedded: no-handler\n1 of 2 members succeeded\nTo add"),
+        "{partly}"
     );
     drop(embedded);
 

@@ -7,12 +7,20 @@ use crate::cli::console::{Console, Failure};
 use crate::cli::format::{OutputFormat, OutputReader, escape_unsafe_chars};
 use crate::model::{JobOutcome, JobResult, Text, compact, decode_utf8_lossy};
 use crate::rpc::record::{RunCall, RunRecord};
+use crate::system::service::CONFIG_FOLDER;
 use serde::Serialize;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
 
 #[derive(Default)]
 pub(super) struct Report {
+    /// Name of the handler.
+    handler: Text,
+    /// Time between two batches, from `-pause`.
+    pause: Duration,
+    /// Time at which the latest result has arrived.
+    last_result_at: Option<Instant>,
     waiting: BTreeSet<Text>,
     /// Members of the current batch that have no result yet, each with its output so far.
     running: BTreeMap<Text, JobOutput>,
@@ -65,6 +73,8 @@ impl<'a> MemberResult<'a> {
 impl Report {
     pub(super) fn new(targets: &[Text], call: &RunCall) -> Report {
         Report {
+            handler: call.name.clone(),
+            pause: Duration::from_nanos(call.pause.unsigned_abs()),
             waiting: targets.iter().cloned().collect(),
             planned: call.dry_run.then(Vec::new),
             ..Report::default()
@@ -118,6 +128,7 @@ impl Report {
                     let outcome =
                         JobOutcome { exit_status, signal, ..result.with_message(record.message.clone()) };
                     self.add_result(name, outcome, console);
+                    self.last_result_at = Some(Instant::now());
                 }
                 _ => {}
             }
@@ -153,13 +164,18 @@ impl Report {
         line
     }
 
+    /// Returns whether the agent waits between two batches, and `-pause` does not let the next batch start yet.
+    fn is_pausing(&self) -> bool {
+        !self.wait.is_empty() && self.last_result_at.is_some_and(|at| at.elapsed() < self.pause)
+    }
+
     /// Prints the final report, and returns whether all members have succeeded. If the connection to the agent broke,
     /// members without a result are reported as lost or skipped.
     pub(super) fn print_final_report(mut self, console: &mut Console<'_>) -> Result<bool, Failure> {
         let lost = JobResult::Lost.with_message("the local agent is gone");
         // If the connection broke between two batches, the agent may have started the next batch without reporting it.
-        // The waiting members then count as lost instead of skipped.
-        let rest = if self.running.is_empty() && !self.has_ended {
+        // The waiting members then count as lost instead of skipped, unless the pause rules out that start.
+        let rest = if self.running.is_empty() && !self.has_ended && !self.is_pausing() {
             lost.clone()
         } else {
             JobResult::Skipped.with_message("")
@@ -181,6 +197,13 @@ impl Report {
                 members: self.results.iter().map(MemberResult::new).collect(),
             }),
         };
+        if self.results.values().any(|outcome| outcome.result == JobResult::NoHandler) {
+            let handler = serde_json::Value::from(format!("query:{}=COMMAND", self.handler));
+            console.print_error_line(format!(
+                "To add the handler to a member, save this line with your command in a .json file in {CONFIG_FOLDER} \
+                 there, and reload its agent:\n    {{\"event_handlers\": [{handler}]}}"
+            ));
+        }
         let has_succeeded = planned.is_some() || succeeded == self.results.len();
         match self.print_error.or(printed.err()) {
             // A closed pipe, as in `serf run … | head`, must not hide failed members from the exit status.

@@ -10,7 +10,7 @@
 //! glibc starts. A script does not run in the foreground process group of the terminal, so Ctrl-C reaches only the
 //! agent.
 
-use super::exit_code::Diagnosis;
+use super::exit_code::{Diagnosis, explain_denial};
 use super::guard::Guard;
 use super::invocation::Invocation;
 use super::job_files::JobFiles;
@@ -233,6 +233,7 @@ impl Execution {
     }
 
     fn outcome_of_process(&self) -> JobOutcome {
+        let tail = self.pipes.tail();
         let outcome = match (self.stop_reason, self.process.exit_status()) {
             (Some(StopReason::Timeout), _) => JobResult::Timeout.with_message(""),
             (Some(StopReason::Interrupt), _) | (None, None) => {
@@ -240,7 +241,10 @@ impl Execution {
             }
             (None, Some(status)) => {
                 let result = if status.success() { JobResult::Ok } else { JobResult::Failed };
-                let fault = self.diagnosis.as_ref().and_then(|diagnosis| diagnosis.reason.clone());
+                let mut fault = self.diagnosis.as_ref().and_then(|diagnosis| diagnosis.reason.clone());
+                if fault.is_none() && !status.success() {
+                    fault = explain_denial(tail.bytes());
+                }
                 JobOutcome {
                     exit_status: status.code().and_then(|code| u8::try_from(code).ok()),
                     signal: status.signal().and_then(|signal| u8::try_from(signal).ok()),
@@ -248,7 +252,6 @@ impl Execution {
                 }
             }
         };
-        let tail = self.pipes.tail();
         JobOutcome { output: tail.bytes().to_vec(), is_truncated: tail.is_truncated(), ..outcome }
     }
 

@@ -1,7 +1,7 @@
-//! Explains why a shell could not run an existing script. The shell itself only reports "not found" or "permission
-//! denied".
+//! Explains why a script has failed, because the shell and the programs only report "not found" or "permission denied".
 
 use crate::model::{Moment, Text};
+use crate::system::privileges::is_root;
 use crate::system::thread::spawn_named;
 use crossbeam_channel::{Receiver, TryRecvError};
 use rustix::fs::{Access, access};
@@ -18,6 +18,16 @@ const WORD_SEPARATORS: [char; 13] = [' ', '\t', '\n', ';', '&', '|', '(', ')', '
 const EXIT_NOT_EXECUTABLE: i32 = 126;
 /// Exit code of a shell if it does not find a command.
 const EXIT_NOT_FOUND: i32 = 127;
+
+/// Errors that the C library, `sudo` and `systemctl` print if the user or the sandbox of the service forbids something.
+const DENIALS: [&str; 6] = [
+    "Permission denied",
+    "Operation not permitted",
+    "Read-only file system",
+    "no new privileges",
+    "Access denied",
+    "Interactive authentication required",
+];
 
 /// Maximum time for which the end of a script waits for the explanation.
 const MAX_WAIT: Duration = Duration::from_millis(500);
@@ -66,9 +76,17 @@ impl Diagnosis {
         self.next_poll = now + POLL_INTERVAL;
         let result = self.result.try_recv();
         let has_ended = result != Err(TryRecvError::Empty) || now >= self.give_up;
-        self.reason = result.ok().and_then(|text| String::from_utf8(text).ok());
+        self.reason =
+            result.ok().and_then(|text| String::from_utf8(text).ok()).filter(|text| !text.is_empty());
         has_ended
     }
+}
+
+/// Returns a hint if the output of a failed script shows that the script lacks a right, and the agent is not root.
+pub(super) fn explain_denial(output: &[u8]) -> Option<String> {
+    let output = String::from_utf8_lossy(output);
+    (!is_root() && DENIALS.iter().any(|denial| output.contains(denial)))
+        .then(|| "the user or the sandbox of the agent may forbid this; see 'serf help root'".into())
 }
 
 /// Explains why the shell could not run a file named in `command`, if a cause is found.

@@ -70,3 +70,16 @@ fn rollout_stops_if_a_member_leaves_during_the_pause() {
     agents[0].send_signal("INT");
     assert_ends(child, 1, "a: ok\nb: skipped ('a' has left after its turn)\n");
 }
+
+#[test]
+fn waiting_members_are_skipped_if_the_local_agent_stops_during_the_pause() {
+    let net = Network::claim();
+    let mut agents = net.cluster_with(["a", "b", "c"], |spec| with_handlers(spec, &["query:deploy=true"]));
+    wait_for_all(&agents);
+    let mut command = command(&serf_ctl());
+    command.args(["run", &format!("-rpc-addr={}", agents[2].rpc()), "-batch=1", "-pause=1h", "deploy"]);
+    let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    agents[2].wait_logged(1, "is pausing for 1h");
+    agents[2].send_signal("INT");
+    assert_ends(child, 1, "a: ok\nb, c: skipped");
+}
