@@ -94,8 +94,9 @@ pub(crate) fn check_is_reachable_from(advertised: SocketAddr, other: SocketAddr)
         return Ok(());
     }
     Err(problem!(
-        "{other} cannot reach this agent at the loopback address {}: set 'bind' to an address of this host that others \
-         reach, or to 0.0.0.0 to have one chosen",
+        "{other} cannot reach this agent at the loopback address {}: if the cluster was set up with 'serf init', run \
+         'serf init -join'; otherwise set 'bind' to an address of this host that others reach, or to 0.0.0.0 to have \
+         one chosen",
         advertised.ip()
     ))
 }

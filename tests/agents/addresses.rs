@@ -72,7 +72,7 @@ fn an_agent_waits_for_the_addresses_of_its_other_listeners() {
 #[test]
 fn an_agent_at_a_loopback_address_does_not_join_other_hosts() {
     let Some(hosts) = Hosts::claim(2) else { return };
-    let reason = "set 'bind' to an address of this host";
+    let reason = "run 'serf init -join'; otherwise set 'bind' to an address of this host";
     let n2 = hosts.agent("n2", 2).start();
     let loopback = hosts.agent("n1", 1).flag("-bind=127.0.0.1");
     for flag in ["-join", "-retry-join"] {

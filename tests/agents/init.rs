@@ -127,7 +127,11 @@ fn host_that_has_missed_a_key_change_gives_no_token() {
     // The same holds if the seed is a host name.
     second.run("echo 10.99.0.1 seed >> /etc/hosts; sed -i 's/10.99.0.1:7946/seed/' /etc/serf/init.json");
     second.run("grep seed /etc/serf/init.json");
-    assert!(second.try_run("serf init -token").unwrap_err().contains("This host is alone, because"));
+    let why = second.try_run("serf init -token").unwrap_err();
+    assert!(why.contains("run 'serf init -reset' and then 'serf init -join'"), "{why}");
+    second.run("serf init -reset");
+    join(second, &first.run("serf init -token")).unwrap();
+    wait_for_members(first, "", "n1 n2");
 }
 
 #[test]
@@ -329,9 +333,10 @@ fn refused_host_names_the_cause_and_changes_nothing() {
     assert!(join(second, &token).unwrap_err().contains("belongs to the member"));
     second.run("/etc/init.d/serf stop; hostname n2; rm /etc/serf/key.json /var/lib/serf/snapshot; serf init");
     let key = second.run("cat /var/lib/serf/keyring");
-    assert!(join(second, &token).unwrap_err().contains("never replaces a key"));
+    let why = join(second, &token).unwrap_err();
+    assert!(why.contains("never replaces a key") && why.contains("run 'serf init -reset'"), "{why}");
     assert_eq!(second.run("cat /var/lib/serf/keyring"), key);
-    second.run("/etc/init.d/serf stop; rm /var/lib/serf/keyring");
+    second.run("serf init -reset");
     join(second, &token).unwrap();
 }
 

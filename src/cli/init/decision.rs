@@ -14,7 +14,7 @@ use crate::model::{ResultTag, Text};
 use crate::system::service::CONFIG_FOLDER;
 use serde_json::Value;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// What the user has passed to the command.
 #[derive(Clone, Copy)]
@@ -64,14 +64,14 @@ pub(super) enum InitRefusal {
     OptionalEncryption,
     #[error(
         "This host belongs to a cluster, but {0} is missing. Get the key with 'serf init -join'. To start a new \
-         cluster instead, stop the agent, and remove its seeds and its snapshot."
+         cluster instead, run 'serf init -reset' first."
     )]
     LostKeyring(PathBuf),
     #[error("The running agent has a key that is not in {CONFIG_FOLDER}. Move it to a keyring file first.")]
     KeyOnlyInAgent,
     #[error(
         "This host belongs to a cluster without encryption. 'serf help security' shows how to turn it on. To start \
-         a new cluster instead, stop the agent, and remove its seeds and its snapshot."
+         or join another cluster instead, run 'serf init -reset' first."
     )]
     UnencryptedCluster,
     #[error(
@@ -81,14 +81,10 @@ pub(super) enum InitRefusal {
     EndsMaintenance(Text),
     #[error(
         "This host already has another key, and 'serf init' never replaces a key. If the token is outdated, get a new \
-         one. If this host has missed a change of the key, or moves to another cluster, stop the agent, move {} aside, \
-         and repeat this command.",
-        .keyring_file.as_deref().map_or("that setting".into(), Path::to_string_lossy)
+         one. If this host moves to another cluster, or has missed a change of the key, run 'serf init -reset', which \
+         deletes its key and what its agent has stored. Then repeat 'serf init -join'."
     )]
-    OtherKey {
-        /// File with the key, or `None` if the key is a setting.
-        keyring_file: Option<PathBuf>,
-    },
+    OtherKey,
     #[error(
         "The running agent has other keys than those that are stored, and its restart could cut it off. If the stored \
          keys are outdated, copy them from another member. If they are right, stop the agent first. To change the keys \
@@ -243,12 +239,7 @@ fn check_key_matches(facts: &InitFacts, token: &Token) -> Result<(), InitRefusal
     if keys.keys().any(|key| key == token.keys.primary()) {
         return Ok(());
     }
-    let keyring_file = match &facts.config.keys {
-        KeySource::None => Some(default_keyring_file(facts.state_folder)),
-        KeySource::File(path) => Some(path.clone()),
-        KeySource::Key(_) => None,
-    };
-    Err(InitRefusal::OtherKey { keyring_file })
+    Err(InitRefusal::OtherKey)
 }
 
 /// Returns the content of [`OWN_FILE`], with the settings that the configuration lacks.

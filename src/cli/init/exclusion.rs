@@ -40,8 +40,8 @@ pub(super) fn check_is_not_excluded(config: &AgentConfig, agent: &RunningAgent) 
     };
     Err(problem!(
         "This host is alone, because a member that it knows refuses it: {member} {reason}.\nIf this host has missed a \
-         change of the key, join it again. If that member has left for good, stop the agent, and remove its seeds and \
-         its snapshot."
+         change of the key, run 'serf init -reset' and then 'serf init -join'. If that member has left for good, run \
+         'serf init -reset' and then 'serf init'."
     ))
 }
 

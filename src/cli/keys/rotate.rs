@@ -246,8 +246,8 @@ fn advise(obstacle: &Obstacle) -> Option<&'static str> {
              add -assume-keyring-files.",
         ),
         Obstacle::MissedKey => Some(
-            "A host that has joined during the change is cut off. Stop its agent, move its keyring file aside, and \
-             run 'serf init -join' with a new token.",
+            "A host that has joined during the change is cut off. Run 'serf init -reset' there, and then \
+             'serf init -join' with a new token.",
         ),
         Obstacle::UnlistedKeys(_) => Some(
             "If failed changes have left too many keys, remove those that no member encrypts with; see \

@@ -8,6 +8,7 @@ use crate::rpc::record::{AgentInfo, MemberInfo};
 use crate::wire::seal::{Key, Keyring};
 use serde_json::json;
 use std::net::IpAddr;
+use std::path::Path;
 
 const KEYRING: &str = "/var/lib/serf/keyring";
 const OWN_ADDR: &str = "10.0.0.2:7946";
@@ -234,11 +235,11 @@ fn hosts_that_would_be_harmed_are_refused() {
         ),
         ("seeds without a key", open().stopped().with_seed(), InitRefusal::UnencryptedCluster),
         ("maintenance", fresh().in_maintenance(), InitRefusal::EndsMaintenance("web".into())),
-        ("other keyring", other_key(), InitRefusal::OtherKey { keyring_file: Some(KEYRING.into()) }),
+        ("other keyring", other_key(), InitRefusal::OtherKey),
         (
             "other key setting",
             other_key().with_config(|it| it.keys = KeySource::Key(keys(2))),
-            InitRefusal::OtherKey { keyring_file: None },
+            InitRefusal::OtherKey,
         ),
         (
             "old address in advertise",
