@@ -86,10 +86,12 @@ fn parse_election(name: &Text, json: &[u8], checks: &[Check]) -> Result<Election
     let witness = values.parse_value("witness", BOOLEAN, |json| json.parse().ok())?;
     let is_witness = witness.unwrap_or(false);
     let address = parse_addresses(&values)?.filter(|_| !is_witness).map(Arc::new);
+    let optional_script = |key| values.parse_value(key, TEXT, parse_json_string);
     let script = |key| match &address {
         _ if is_witness => Ok(Text::default()),
-        Some(_) => Ok(values.parse_value(key, TEXT, parse_json_string)?.unwrap_or_default().into()),
-        None => values.required_text(key),
+        // One script without the other is probably a mistake, which could leave a service running on two hosts.
+        None if optional_script("start")?.or(optional_script("stop")?).is_some() => values.required_text(key),
+        _ => Ok(optional_script(key)?.unwrap_or_default().into()),
     };
     let second = Duration::from_secs(1);
     // Removing an address takes no time, so the default only has to let the address outlast a pause.
@@ -243,6 +245,8 @@ mod tests {
         assert_eq!(slow[0].rules.timeout, Duration::from_secs(20));
         let (witness, warnings) = read("vip", r#"{"witness": true}"#).unwrap();
         assert!(witness[0].is_witness && witness[0].start.is_empty() && warnings.is_empty());
+        let without_scripts = read("cron", r#"{"voters": 3}"#).unwrap();
+        assert_eq!(read("cron", r#"{"voters": 3, "start": "", "stop": ""}"#), Ok(without_scripts));
         let both = r#"{"address": ["10.0.0.100/24", "fd00::100"], "interface": "eth1", "start": "a"}"#;
         let both = read("vip", both).unwrap().0.remove(0);
         let AddressConfig { addresses, interface } = &**both.address.as_ref().unwrap();
@@ -274,6 +278,7 @@ mod tests {
             ),
             ("vip", r#"{"interface": "eth0"}"#, "interface has no effect without address"),
             ("vip", r#"{"start": "a"}"#, "Invalid election 'vip': missing field `stop`"),
+            ("vip", r#"{"stop": "b"}"#, "Invalid election 'vip': missing field `start`"),
             ("vip", r#"{"start": "a", "stop": 1}"#, "stop: 1 (expected text in quotes)"),
             ("vip", r#"{"witness": "yes"}"#, r#"witness: "yes" (expected true or false"#),
             ("vip", r#"{"witness": true, "interval": "1ms"}"#, "interval is too short (expected 1s or more)"),

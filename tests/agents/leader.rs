@@ -106,7 +106,7 @@ fn voter_that_receives_no_datagrams_is_isolated() {
     };
     firewall("table ip deaf { chain in { type filter hook input priority 0; udp dport 7946 drop; }; }");
     let directory = Scratch::new("election-deaf");
-    let config = directory.file("job.json", r#"{"leader": {"job": {"voters": 3, "start": "", "stop": ""}}}"#);
+    let config = directory.file("job.json", r#"{"leader": {"job": {"voters": 3}}}"#);
     let spec = |name, host| hosts.agent(name, host).flag(format!("-config-file={config}"));
     let n1 = spec("n1", 1).start();
     let _n2 = spec("n2", 2).join(hosts.gossip(1)).start();
