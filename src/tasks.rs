@@ -229,7 +229,7 @@ impl Scripts {
         std::mem::take(&mut self.handlers.dropped)
     }
 
-    /// Records user events that the owner has dropped because its channel was full, so that the log names them.
+    /// Records events that the owner has dropped because its channel was full, so that the log names them.
     pub fn record_refused_events(&mut self, events: EventSummary) {
         self.handlers.drop_log.add_all(DropReason::ChannelFull, events);
     }

@@ -1,15 +1,15 @@
-//! Warnings about user events that are dropped before their handlers start. An ordinary rate limit would suppress the
-//! names of most events, so the events are collected for the next line instead.
+//! Warnings about user events and member events that are dropped before their handlers start. An ordinary rate limit
+//! would suppress the names of most events, so the events are collected for the next line instead.
 
 use super::event_names::EventSummary;
 use crate::model::{Event, Moment, Text};
 use std::fmt;
 use std::time::Duration;
 
-/// Minimum interval between two lines with the same reason.
+/// Minimum interval between two lines with the same reason and kind of event.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Reason why a user event does not reach a handler. It is displayed as a part of the log line.
+/// Reason why an event does not reach a handler. It is displayed as a part of the log line.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum DropReason {
     /// The channel to the owner of the scripts was full.
@@ -49,7 +49,7 @@ struct Entry {
 pub(super) struct DropLog(Vec<Entry>);
 
 impl DropLog {
-    /// Adds the event if it is a user event.
+    /// Adds the event unless it is a query.
     pub(super) fn add(&mut self, reason: DropReason, event: &Event) {
         let mut events = EventSummary::default();
         events.add(event);
@@ -58,7 +58,7 @@ impl DropLog {
 
     pub(super) fn add_all(&mut self, reason: DropReason, events: EventSummary) {
         match self.0.iter_mut().find(|entry| entry.reason == reason) {
-            Some(entry) => entry.unlogged.merge(&events),
+            Some(entry) => entry.unlogged.merge(events),
             None => self.0.push(Entry { reason, unlogged: events, due: Moment::ZERO }),
         }
     }
@@ -86,7 +86,7 @@ impl DropLog {
         self.0.retain(|entry| now < entry.due || !entry.unlogged.is_empty());
         let mut lines = Vec::new();
         for entry in self.0.iter_mut().filter(|entry| now >= entry.due) {
-            lines.push(std::mem::take(&mut entry.unlogged).describe("Dropped", &entry.reason.to_string()));
+            lines.extend(std::mem::take(&mut entry.unlogged).describe("Dropped", &entry.reason.to_string()));
             entry.due = now + LINE_INTERVAL;
         }
         lines

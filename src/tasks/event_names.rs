@@ -1,52 +1,65 @@
-//! Log lines that name user events.
+//! Log lines that name user events, and the members of member events.
 
 use crate::model::{Event, Text};
 use log::Level;
 use std::collections::BTreeMap;
 
-/// Maximum number of event names in a log line.
+/// Maximum number of names in a log line.
 const MAX_LOGGED_NAMES: usize = 10;
 
-/// Number of user events, and the first of their names. The size is limited, however many events are added.
+/// Events for the log, by their kind. Each kind gets its own line, so that a flood of user events cannot hide a
+/// `member-failed` event. The size is limited, however many events are added.
 #[derive(Debug, Default)]
-pub struct EventSummary {
+pub struct EventSummary(BTreeMap<&'static str, KindSummary>);
+
+/// Number of events of one kind, and the first of their names or of the names of their members.
+#[derive(Debug, Default)]
+struct KindSummary {
     count: usize,
     /// Distinct names. One name more than is logged shows that the list is incomplete.
     names: Vec<Text>,
 }
 
 impl EventSummary {
-    /// Adds the event if it is a user event.
+    /// Adds the event unless it is a query, whose sender notices the missing response.
     pub fn add(&mut self, event: &Event) {
-        if let Event::User(event) = event {
-            self.count += 1;
-            self.add_name(&event.name);
+        match event {
+            Event::User(user_event) => self.add_names(event.kind(), 1, [user_event.name.clone()]),
+            Event::Members(events) => {
+                self.add_names(event.kind(), 1, events.members.iter().map(|member| Text::from(&member.name)))
+            }
+            Event::Query(_) => {}
         }
     }
 
-    pub(super) fn merge(&mut self, other: &EventSummary) {
-        self.count += other.count;
-        other.names.iter().for_each(|name| self.add_name(name));
+    pub(super) fn merge(&mut self, other: EventSummary) {
+        other.0.into_iter().for_each(|(kind, events)| self.add_names(kind, events.count, events.names));
     }
 
-    fn add_name(&mut self, name: &Text) {
-        if self.names.len() <= MAX_LOGGED_NAMES && !self.names.contains(name) {
-            self.names.push(name.clone());
+    fn add_names(&mut self, kind: &'static str, count: usize, names: impl IntoIterator<Item = Text>) {
+        let events = self.0.entry(kind).or_default();
+        events.count += count;
+        for name in names {
+            if events.names.len() <= MAX_LOGGED_NAMES && !events.names.contains(&name) {
+                events.names.push(name);
+            }
         }
     }
 
     pub fn is_empty(&self) -> bool {
-        self.count == 0
+        self.0.is_empty()
     }
 
-    /// Returns a line such as `Dropped 2 user events because the agent stops: a, b`.
-    pub(super) fn describe(&self, verb: &str, reason: &str) -> String {
-        let noun = if self.count == 1 { "user event" } else { "user events" };
-        let mut names: Vec<String> = self.names.iter().take(MAX_LOGGED_NAMES).map(Text::to_string).collect();
-        if self.names.len() > MAX_LOGGED_NAMES {
-            names.push("…".to_string());
+    /// Returns a line for each kind, such as `Dropped 2 user events because the agent stops: a, b`.
+    pub(super) fn describe(&self, verb: &str, reason: &str) -> Vec<String> {
+        let mut lines = Vec::new();
+        for (kind, KindSummary { count, names }) in &self.0 {
+            let noun = if *count == 1 { "event" } else { "events" };
+            let more = if names.len() > MAX_LOGGED_NAMES { ", …" } else { "" };
+            let names: Vec<String> = names.iter().take(MAX_LOGGED_NAMES).map(Text::to_string).collect();
+            lines.push(format!("{verb} {count} {kind} {noun} {reason}: {}{more}", names.join(", ")));
         }
-        format!("{verb} {} {noun} {reason}: {}", self.count, names.join(", "))
+        lines
     }
 }
 
@@ -64,10 +77,10 @@ impl EventNames {
 
     /// Logs the line of [`EventSummary::describe`], unless there are no events.
     pub(super) fn log(&self, level: Level, verb: &str, reason: &str) {
-        let mut summary = EventSummary { count: self.0.len(), names: Vec::new() };
-        self.0.values().for_each(|name| summary.add_name(name));
-        if !summary.is_empty() {
-            log::log!(target: "agent", level, "{}", summary.describe(verb, reason));
+        let mut summary = EventSummary::default();
+        self.0.values().for_each(|name| summary.add_names("user", 1, [name.clone()]));
+        for line in summary.describe(verb, reason) {
+            log::log!(target: "agent", level, "{line}");
         }
     }
 }

@@ -40,7 +40,7 @@ pub(super) struct SharedState {
     dropped_events: AtomicUsize,
     /// Number of events that were refused since the last warning, because the channel was full.
     pub(super) unreported_drops: AtomicUsize,
-    /// User events among the refused events.
+    /// User events and member events among the refused events.
     refused_events: Mutex<EventSummary>,
     pub(super) has_member_started: AtomicBool,
     /// Whether jobs have files beside the snapshot, which the thread completes when their results are in the log.
@@ -60,7 +60,7 @@ pub(super) fn channel(waker: Waker, status: ScriptStatus) -> (ExecutorSender, Re
 impl ExecutorSender {
     /// Queues an event for all scripts whose filter matches. Returns `false` if no filter matches or the channel is
     /// full; the thread then does not respond to the event if it is a query. Events that do not fit into the channel
-    /// are counted, and the thread logs the names of the user events among them.
+    /// are counted, and the thread logs the user events and member events among them.
     pub(crate) fn send(&self, event: &Arc<Event>) -> bool {
         if !self.status().config().handlers.iter().any(|script| any_matches(&script.filters, event)) {
             return false;

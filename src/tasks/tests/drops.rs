@@ -1,6 +1,7 @@
-//! Tests of the log lines about dropped user events.
+//! Tests of the log lines about dropped events.
 
 use super::*;
+use crate::model::{Incarnation, Member, MemberEventKind, MemberEvents, Status, Versions};
 
 impl Bench {
     fn take_drop_lines(&mut self) -> Vec<String> {
@@ -31,6 +32,31 @@ fn each_reason_has_a_line_with_the_names() {
             "Dropped 3 user events because the queue of script 'true' was full: a, b",
             "Dropped 1 user event that waited for a handler that was changed or removed: overtaken",
             "Dropped 1 user event because too many events arrived at once: burst",
+        ]
+    );
+}
+
+#[test]
+fn dropped_member_event_has_its_own_line_with_the_members() {
+    let mut bench = Bench::new(add_handler);
+    let member = |name| Member {
+        name: crate::membership::tests::name(name),
+        addr: ([10, 0, 0, 9], 7946).into(),
+        meta: crate::membership::tests::no_tags().into(),
+        status: Status::Failed,
+        versions: Versions::OURS,
+        incarnation: Incarnation(1),
+    };
+    let failed =
+        MemberEvents { kind: MemberEventKind::Failed, members: vec![member("web-3"), member("web-4")] };
+    bench.send("a", 0);
+    bench.scripts.handle_input(ScriptInput::Event(Arc::new(Event::Members(failed))), bench.now);
+    bench.send("kept", MAX_QUEUED_BYTES);
+    assert_eq!(
+        bench.take_drop_lines(),
+        [
+            "Dropped 1 member-failed event because the queue of script 'true' was full: web-3, web-4",
+            "Dropped 1 user event because the queue of script 'true' was full: a",
         ]
     );
 }
