@@ -8,6 +8,7 @@
 //! | `event`, `force_leave`, `info`, `jobs`, `join`, `keygen`, `keys`, `leader`, `leave`, `members`, `monitor`, `query`, `reachability`, `ready`, `rtt`, `run`, `tags`, `top`, `version` | the command with this name |
 //! | `help`, `man` | `help WORD` prints a command's help or a topic of the manual; `help -man PAGE` prints a manual page |
 //! | `usage` | formats the help of a command |
+//! | `pager` | shows long pages of `help` in the user's pager |
 //! | `connection` | connects client commands to an agent |
 //! | `service_access` | checks that the service can use its files and ports |
 //! | `payload` | reads the payload of events and queries |
@@ -47,6 +48,7 @@ mod leave;
 mod man;
 mod members;
 mod monitor;
+mod pager;
 mod payload;
 mod query;
 mod reachability;
@@ -156,7 +158,7 @@ impl Program {
         match words {
             [] => {
                 let topics = help::format_topic_list(self.name, self.topics);
-                console.print_line([self.format_command_list(), topics].join("\n").trim_end())
+                pager::print_page([self.format_command_list(), topics].join("\n").trim_end(), console)
             }
             [flag, rest @ ..] if ["-man", "--man"].contains(&flag.as_str()) => {
                 man::print_man_page(self, rest, console)

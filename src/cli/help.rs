@@ -1,13 +1,12 @@
-//! `help WORD`: prints the help of a command, a topic of the manual, or a list of the sections that contain the word.
-//!
-//! The text goes to standard output, so that a pager can show it.
+//! `help WORD`: prints the help of a command, a topic of the manual, or the sections that contain the word.
 
 use super::console::{Console, Failure};
+use super::pager::print_page;
 use super::usage;
 use crate::config::Flags;
 use crate::config::nearest::most_similar_word;
 use crate::config::options::CommandSpec;
-use crate::manual::search::search_sections;
+use crate::manual::search::{render_only_match, search_sections};
 use crate::manual::{Topic, TopicKind};
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -82,7 +81,7 @@ pub(super) fn format_topic_list(program: &str, topics: &[Topic]) -> String {
 }
 
 /// Prints the help of the command or the topic with this name. If there is neither, lists the sections of the manual
-/// that contain all the words.
+/// that contain all the words. If only one section has the words in its heading, that section is printed first.
 pub(super) fn print_help(
     program: Program,
     words: &[String],
@@ -93,10 +92,10 @@ pub(super) fn print_help(
     let program = program.name;
     if let [word] = words {
         if let Some(command) = commands().find(|command| command.name == word) {
-            return console.print_line(usage::command_help(program, command));
+            return print_page(&usage::command_help(program, command), console);
         }
         if let Some(topic) = topics.iter().find(|topic| topic.has_name(word)) {
-            return console.print_line(topic.plain_text());
+            return print_page(&topic.plain_text(), console);
         }
     }
     let wanted = words.join(" ");
@@ -104,9 +103,11 @@ pub(super) fn print_help(
     if !sections.is_empty() {
         let rows = sections.iter().take(MAX_SECTIONS);
         let list = usage::format_name_table(rows.map(|row| (row.topic, row.heading.clone())).collect());
-        return console.print_line(format!(
+        let mut page = render_only_match(&sections).map(|section| section + "\n\n\n").unwrap_or_default();
+        page += &format!(
             "Sections of the manual that contain '{wanted}':\n\n{list}\nPrint a topic with '{program} help <topic>'."
-        ));
+        );
+        return print_page(&page, console);
     }
     let known = commands().map(|command| command.name).chain(topics.iter().map(|topic| topic.name));
     let meant = match most_similar_word(&wanted.to_lowercase(), known) {

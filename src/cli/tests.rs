@@ -150,10 +150,11 @@ fn help_on_another_word_lists_the_sections_that_contain_it() {
         let ran = serf(&[&["help"], words].concat());
         assert_eq!((ran.code, ran.err.as_str()), (ExitCode::SUCCESS, ""), "{words:?}");
         let expected = format!("Sections of the manual that contain '{}':\n\n", words.join(" "));
-        assert!(ran.out.starts_with(&expected), "{}", ran.out);
         assert!(ran.out.contains("    troubleshooting    Agents do not find each other\n"), "{}", ran.out);
         assert!(ran.out.ends_with("\n\nPrint a topic with 'serf help <topic>'.\n"), "{}", ran.out);
-        assert!(ran.out.lines().all(|line| line.chars().count() <= 80), "{}", ran.out);
+        let (section, list) = ran.out.split_once(&expected).expect(&ran.out);
+        assert_eq!(section.starts_with("Open the firewall\n---"), words.len() == 1, "{section}");
+        assert!(list.lines().all(|line| line.chars().count() <= 80), "{list}");
     }
 }
 

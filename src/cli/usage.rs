@@ -2,12 +2,15 @@
 
 use crate::config::options::{CommandSpec, OptionSpec, Syntax};
 use crate::manual::wrap_words;
+use crate::model::compact;
 use std::fmt::Write;
 
 /// Maximum width of the help text in columns, chosen to fit small terminals.
 const WIDTH: usize = 80;
 /// Column at which the description of each option starts.
 const TEXT_COLUMN: usize = 30;
+/// Names of the commands that the list of commands shows first, in this order.
+const EVERYDAY_COMMANDS: [&str; 8] = ["status", "members", "run", "jobs", "leader", "tags", "top", "init"];
 
 /// Returns the usage line of a command, or of the whole program.
 fn usage_line(program: &str, command: Option<&CommandSpec>) -> String {
@@ -39,18 +42,25 @@ pub(super) fn command_help(program: &str, command: &CommandSpec) -> String {
     out
 }
 
-/// Returns the program's usage line and the list of its commands.
+/// Returns the program's usage line and the list of its commands. An empty line follows the everyday commands.
 pub(super) fn format_command_list<'a>(
     program: &str,
     has_manual: bool,
     commands: impl IntoIterator<Item = &'a CommandSpec>,
 ) -> String {
-    let commands = commands.into_iter().map(|command| (command.name, command.synopsis.into())).collect();
+    let mut commands: Vec<_> =
+        commands.into_iter().map(|command| (command.name, command.synopsis.into())).collect();
+    let rank = |name: &str| EVERYDAY_COMMANDS.iter().position(|everyday| *everyday == name);
+    compact::sort_by_key(&mut commands, |(name, _)| (rank(name).unwrap_or(usize::MAX), *name));
+    let num_everyday = commands.partition_point(|(name, _)| rank(name).is_some());
+    let table = format_name_table(commands);
+    let mut lines: Vec<&str> = table.lines().collect();
+    lines.insert(num_everyday, "");
     let mut usage = usage_line(program, None);
     if has_manual {
         let _ = write!(usage, "\nManual: {program} help");
     }
-    format!("{usage}\n\nAvailable commands are:\n{}", format_name_table(commands))
+    format!("{usage}\n\nAvailable commands are:\n{}\n", lines.join("\n"))
 }
 
 /// Formats names and their descriptions in two columns.
@@ -104,6 +114,7 @@ pub(super) fn first_sentence(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cli::{force_leave, info, leader, members};
     use crate::config::options;
 
     #[test]
@@ -156,16 +167,19 @@ mod tests {
     }
 
     #[test]
-    fn command_list_has_the_layout_of_hashicorp_serf() {
+    fn command_list_begins_with_the_everyday_commands() {
         assert_eq!(
             format_command_list(
                 "serf-ctl",
                 false,
-                [&crate::cli::force_leave::COMMAND, &crate::cli::info::COMMAND]
+                [&force_leave::COMMAND, &info::COMMAND, &leader::COMMAND, &members::COMMAND]
             ),
             "Usage: serf-ctl [--version] [--help] <command> [<args>]\n\
              \n\
              Available commands are:\n\
+             \x20   members        Lists the members of a Serf cluster\n\
+             \x20   leader         Shows the leader of an election\n\
+             \n\
              \x20   force-leave    Marks a failed member as left\n\
              \x20   info           Shows the state and the counters of the agent\n"
         );

@@ -9,7 +9,10 @@ const EXAMPLE_INDENT: usize = 4;
 
 /// Formats a Markdown text as plain text, without a final line break.
 pub(super) fn render(markdown: &str) -> String {
-    let blocks = parse_blocks(markdown);
+    render_blocks(&parse_blocks(markdown))
+}
+
+pub(super) fn render_blocks(blocks: &[Block]) -> String {
     // A blank line separates the blocks, except for the items of one list.
     let groups = blocks.chunk_by(is_same_list).map(|group| group.iter().flat_map(render_block).collect());
     let blank_line = String::new();

@@ -2,6 +2,7 @@
 
 use super::Topic;
 use super::markdown::{Block, parse_blocks};
+use super::plain::render_blocks;
 use super::text::plain_text;
 use crate::model::compact;
 use std::cmp::Reverse;
@@ -14,6 +15,10 @@ const HEADING_WEIGHT: usize = 10;
 pub(crate) struct Section {
     pub(crate) topic: &'static str,
     pub(crate) heading: String,
+    /// Whether the heading alone contains all search words.
+    has_matching_heading: bool,
+    /// The heading, the text and the subsections. For the title of a topic, this is the whole topic.
+    blocks: Vec<Block>,
     /// Sort key: how often the rarest search word occurs, and how often all search words occur in total. Occurrences in
     /// headings count more.
     score: (usize, usize),
@@ -35,6 +40,7 @@ pub(crate) fn search_sections(topics: &[Topic], words: &[String]) -> Vec<Section
         let rarest = scores.iter().copied().min().unwrap_or(0);
         if rarest > 0 {
             section.score = (rarest, scores.iter().sum());
+            section.has_matching_heading = stems.iter().all(|stem| count_occurrences(&heading, stem) > 0);
             found.push(section);
         }
     }
@@ -42,17 +48,35 @@ pub(crate) fn search_sections(topics: &[Topic], words: &[String]) -> Vec<Section
     found
 }
 
+/// Returns the section whose heading matches as plain text. Returns `None` unless exactly one heading matches.
+pub(crate) fn render_only_match(found: &[Section]) -> Option<String> {
+    let mut matches = found.iter().filter(|section| section.has_matching_heading);
+    let section = matches.next()?;
+    matches.next().is_none().then(|| render_blocks(&section.blocks))
+}
+
 /// Splits a topic into its sections, each with its text in lower case.
 fn split_sections(topic: &Topic) -> Vec<(Section, String)> {
     let mut sections: Vec<(Section, String)> = Vec::new();
-    for block in parse_blocks(&topic.text()) {
+    let all_blocks = parse_blocks(&topic.text());
+    for (start, block) in all_blocks.iter().enumerate() {
         let text = match block {
             Block::Heading(level, text) => {
-                let heading = if level == 1 { topic.description() } else { plain_text(&text) };
-                sections.push((Section { topic: topic.name, heading, score: (0, 0) }, String::new()));
+                let heading = if *level == 1 { topic.description() } else { plain_text(text) };
+                let is_inside = |next: &&Block| !matches!(next, Block::Heading(other, _) if other <= level);
+                let length = all_blocks[start + 1..].iter().take_while(is_inside).count();
+                let blocks = all_blocks[start..=start + length].to_vec();
+                let section = Section {
+                    topic: topic.name,
+                    heading,
+                    has_matching_heading: false,
+                    blocks,
+                    score: (0, 0),
+                };
+                sections.push((section, String::new()));
                 continue;
             }
-            Block::Paragraph(text) | Block::Item(_, text) => text,
+            Block::Paragraph(text) | Block::Item(_, text) => text.clone(),
             Block::Example(lines) => lines.join("\n"),
             Block::Table(rows) => rows.iter().map(|row| row.join("\n")).collect::<Vec<_>>().join("\n"),
         };
@@ -110,6 +134,19 @@ mod tests {
         assert_eq!(found(&["nonsense"]), []);
         assert_eq!(found(&["firewall", "nonsense"]), []);
         assert_eq!(found(&["-"]), []);
+    }
+
+    #[test]
+    fn section_is_printed_if_only_its_heading_matches() {
+        let texts = || "# tour: first steps\n\nUse cron.\n\n## Cron jobs\n\nOne.\n\n### Details\n\nTwo.\n\n## Other jobs\n\nThree.\n";
+        let printed = |words: &str| {
+            let words: Vec<String> = words.split(' ').map(String::from).collect();
+            render_only_match(&search_sections(&[Topic { texts, ..TOPICS[0] }], &words))
+        };
+        assert_eq!(printed("cron").unwrap(), "Cron jobs\n---------\n\nOne.\n\nDetails\n-------\n\nTwo.");
+        assert_eq!(printed("other job").unwrap(), "Other jobs\n----------\n\nThree.");
+        assert!(printed("steps").unwrap().ends_with("Three."));
+        assert_eq!([printed("jobs"), printed("three"), printed("cron one")], [None, None, None]);
     }
 
     #[test]

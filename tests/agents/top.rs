@@ -1,4 +1,5 @@
-//! `serf top` in a terminal (tmux): display, keys, window sizes, loss of the agent, and exit.
+//! `serf top` in a terminal (tmux): display, keys, window sizes, loss of the agent, and exit. The pager of `serf help`
+//! is tested here too, because it needs the same terminal.
 
 use crate::harness::notes::skip;
 use crate::harness::peers::tool;
@@ -164,4 +165,33 @@ fn user_who_may_only_read_sees_the_members() {
     terminal.wait_for_texts(&["n1   1 member   1 alive"]);
     let _n2 = net.agent("n2", 2).join(n1.gossip()).start();
     terminal.wait_for_texts(&["n1   2 members   2 alive"]);
+}
+
+#[test]
+fn long_help_goes_through_the_pager() {
+    let Some(terminal) = Terminal::open() else { return };
+    let page = run(&serf(), ["help", "settings"]).stdout;
+    let last_line = page.lines().last().expect("the page has lines").trim();
+    let show = |case: &str, variables: &str, word: &str| {
+        let serf = serf().display().to_string();
+        terminal.type_line(&format!(
+            "clear; env -u PAGER -u LESS {variables} {serf} help {word}; echo {case}=$?"
+        ));
+    };
+    show("quits", "PAGER='echo paged $LESS'", "settings");
+    terminal.wait_for_texts(&["paged FRX", "quits=0"]);
+    show("own", "LESS=S PAGER='head -1; echo paged $LESS'", "settings");
+    terminal.wait_for_texts(&["settings: ", "paged S", "own=0"]);
+    show("short", "PAGER=true", "version");
+    terminal.wait_for_texts(&["Usage: serf version", "short=0"]);
+    for (case, variables) in [("empty", "PAGER="), ("wrong", "PAGER=/nowhere"), ("absent", "PATH=/nowhere")] {
+        show(case, variables, "settings");
+        terminal.wait_for_texts(&[last_line, &format!("{case}=0")]);
+    }
+    if tool("less").is_some() {
+        show("less", "", "settings");
+        terminal.wait_for_texts(&["settings: ", "\n:"]);
+        terminal.press(&["q"]);
+        terminal.wait_for_texts(&["less=0"]);
+    }
 }
