@@ -5,7 +5,7 @@
 //! | `agent`, `init` | start an agent, and set up its host |
 //! | `as_root` | runs a program as root for a script of the agent |
 //! | `completion` | scripts that complete commands in a shell |
-//! | `event`, `force_leave`, `info`, `jobs`, `join`, `keygen`, `keys`, `leader`, `leave`, `members`, `monitor`, `query`, `reachability`, `ready`, `rtt`, `run`, `tags`, `top`, `version` | the command with this name |
+//! | `event`, `force_leave`, `info`, `jobs`, `join`, `keygen`, `keys`, `leader`, `leave`, `members`, `monitor`, `query`, `reachability`, `ready`, `rtt`, `run`, `status`, `tags`, `top`, `version` | the command with this name |
 //! | `help`, `man` | `help WORD` prints a command's help or a topic of the manual; `help -man PAGE` prints a manual page |
 //! | `usage` | formats the help of a command |
 //! | `pager` | shows long pages of `help` in the user's pager |
@@ -56,6 +56,7 @@ mod ready;
 mod rtt;
 mod run;
 mod service_access;
+mod status;
 mod tags;
 mod top;
 mod usage;
@@ -128,6 +129,7 @@ const CLIENT_COMMANDS: &[CliCommand] = &[
     client_command(&ready::COMMAND, ready::run),
     client_command(&rtt::COMMAND, rtt::run),
     client_command(&run::COMMAND, run::run),
+    client_command(&status::COMMAND, status::run),
     client_command(&tags::COMMAND, tags::run),
     client_command(&top::COMMAND, top::run),
     client_command(&version::COMMAND, version::run),

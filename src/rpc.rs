@@ -15,6 +15,8 @@
 // `commands` has the table of all commands, and explains how to add one. `record` has their requests and replies, which
 // `codec` encodes. Only `client` uses sockets.
 
+#[cfg(feature = "programs")]
+pub(crate) mod attention;
 mod client;
 pub(crate) mod codec;
 mod commands;

@@ -17,6 +17,7 @@ mod syslog;
 #[cfg(test)]
 mod tests;
 mod timestamps;
+pub(crate) mod unwritten;
 mod writer;
 
 pub use lines::{LogLine, parse_level};

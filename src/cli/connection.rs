@@ -40,8 +40,7 @@ const LISTENER_TIMEOUT: Duration = Duration::from_millis(500);
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Hint that is added to the error message if no process listens at the address.
-const NO_LISTENER: &str =
-    ". No agent listens there: start one with 'serf agent', or set -rpc-addr to the address of a running one";
+const NO_LISTENER: &str = ". No agent listens there: start one with 'serf agent' or 'sudo systemctl start serf', or set -rpc-addr to the address of a running one";
 
 /// Hint that is added to the error message if the agent requires an auth key.
 pub(super) const AUTH_KEY_HINT: &str =

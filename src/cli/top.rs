@@ -4,7 +4,6 @@
 //! | --- | --- |
 //! | `poller` | thread that polls the agent |
 //! | `cluster` | data about the cluster |
-//! | `highlights` | finds failing checks and leaders in the tags |
 //! | `keys` | parses keys |
 //! | `view` | state of the display, and how keys change it |
 //! | `pages`, `table` | draw the pages, and the table of members with its numbers |
@@ -15,7 +14,6 @@
 //! their input as parameters, so that tests can run them without a terminal.
 
 mod cluster;
-mod highlights;
 mod keys;
 mod pages;
 mod poller;

@@ -36,7 +36,7 @@ impl AgentConfig {
             && !matches!(self.rpc_addr, RpcAddress::Unix { mode, .. } if mode & 0o002 == 0)
     }
 
-    fn requires_key(&self) -> bool {
+    pub(crate) fn requires_key(&self) -> bool {
         self.keys != KeySource::None && self.encrypt_verify_incoming
     }
 

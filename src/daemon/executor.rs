@@ -300,6 +300,7 @@ impl ExecutorActor {
         }
         let refused = self.sender.shared.unreported_drops.swap(0, Ordering::Acquire);
         if refused > 0 {
+            self.sender.status().record_drop(self.clock.now());
             self.scripts.record_refused_events(self.sender.take_refused_events());
             if let Some(passed) = self.warning_limit.allow(ALL_HANDLERS, "refused", self.clock.now()) {
                 log::warn!(
@@ -330,7 +331,11 @@ impl ExecutorActor {
                 (self.settings.on_candidacies)();
             }
         }
-        self.sender.count_dropped(self.scripts.take_dropped_count());
+        let dropped = self.scripts.take_dropped_count();
+        if dropped > 0 {
+            self.sender.count_dropped(dropped);
+            self.sender.status().record_drop(self.clock.now());
+        }
         let is_busy = !actions.is_empty();
         for action in actions {
             match action {

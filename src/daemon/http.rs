@@ -8,12 +8,10 @@
 //! | `request`, `response` | parsing of requests and formatting of responses |
 //! | `router` | the paths, and the access rules |
 //! | `lists` | lists of members as JSON |
-//! | `highlights` | the failing checks and the leaders that the status page shows |
 //! | `state` | state that other threads publish for HTTP clients |
 //! | `status.html` | the status page |
 
 mod actor;
-mod highlights;
 mod lists;
 mod request;
 mod response;

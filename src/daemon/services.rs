@@ -59,15 +59,17 @@ impl Services {
         PROCESS_START.set(started.as_secs() as usize);
         let metrics =
             metrics::spawn(config, handle.clone()).map_err(with_context("Failed to start metrics"))?;
+        let has_seeds = config.has_seeds() || member.will_rejoin();
+        let stats_source = StatsSource::new(config, flags, has_seeds, scripts.clone());
         let http_thread = super::http::spawn(
             config,
             handle.clone(),
             http.clone().unwrap_or_default(),
             readiness.clone(),
             lists.clone(),
+            stats_source.clone(),
         )
         .map_err(with_context("Failed to start HTTP and metrics"))?;
-        let has_seeds = config.has_seeds() || member.will_rejoin();
         let dns =
             dns::spawn(config, has_seeds, handle.clone()).map_err(with_context("Failed to start DNS"))?;
 
@@ -80,7 +82,7 @@ impl Services {
             main: main.clone(),
             rpc: server.sender(),
             logger: logger.clone(),
-            stats_source: StatsSource::new(config, flags, has_seeds, scripts.clone()),
+            stats_source,
             readiness: readiness.clone(),
             lists,
         };

@@ -12,7 +12,7 @@ use crate::model::{Moment, ResultTag, Text, format_duration};
 use crate::rpc::record::Startup;
 use crate::rpc::server::stats_writer::StatsWriter;
 use crate::telemetry::metric_types::Value;
-use crate::telemetry::{counters, metrics};
+use crate::telemetry::{counters, metrics, unwritten};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -21,8 +21,8 @@ use std::time::Duration;
 const PROCESS_GAUGES_LIFETIME: Duration = Duration::from_millis(100);
 
 /// Data for the `stats` command that comes from the daemon rather than from the local member's handle.
-#[derive(Debug)]
-pub(super) struct StatsSource {
+#[derive(Clone, Debug)]
+pub(crate) struct StatsSource {
     /// Event handlers, as a map from filter to script.
     pub(super) handlers: BTreeMap<String, String>,
     /// Checksum of the settings that are in effect, unless a reload has applied only some of its changes.
@@ -34,6 +34,7 @@ pub(super) struct StatsSource {
     encrypted: bool,
     /// The setting `encrypt_verify_outgoing`.
     verifies_outgoing: bool,
+    requires_key: bool,
     has_seeds: bool,
     /// Number of processors that were available to this process when it started.
     cpus: usize,
@@ -62,6 +63,7 @@ impl StatsSource {
             checks,
             encrypted: config.keys != KeySource::None,
             verifies_outgoing: config.encrypt_verify_outgoing,
+            requires_key: config.requires_key(),
             has_seeds,
             cpus,
             gauges_expire_at: Moment::ZERO,
@@ -96,6 +98,9 @@ impl StatsSource {
             self.startup.iter().for_each(|(key, value)| out.add_text(key, value));
             out.end_group("startup");
         }
+        if let Some(at) = self.checks.last_drop() {
+            out.add_formatted("last_drop", format_duration(Duration::from_secs(now.since(at).as_secs())));
+        }
         write_native_stats(members, handle, &mut out);
         write_counters(&mut out);
         for row in members.rows().filter(|row| row.probes.has_failures()) {
@@ -106,6 +111,14 @@ impl StatsSource {
             );
         }
         out.end_group("probe_trouble");
+        for row in
+            members.rows().filter(|row| row.is_alive() && (row.probes.lacks_udp() || row.probes.lacks_tcp()))
+        {
+            out.add_text(row.name.as_bytes(), if row.probes.lacks_udp() { "UDP" } else { "TCP" });
+        }
+        out.end_group_unless_empty("unreached");
+        unwritten::list().into_iter().for_each(|content| out.add_formatted(content, true));
+        out.end_group_unless_empty("unwritten");
         for (name, text) in &self.checks.check_descriptions() {
             out.add_text(name, shown(&text.to_lossy()));
         }
@@ -155,6 +168,8 @@ impl StatsSource {
         out.add_formatted("has_lost_list", members.completeness(handle.now()) != Completeness::Complete);
         out.add_formatted("has_rpc_users", has_rpc_users);
         out.add_formatted("has_seeds", self.has_seeds);
+        out.add_formatted("is_name_contested", gauges.is_name_contested.load(Relaxed));
+        out.add_formatted("requires_key", self.requires_key);
         out.add_formatted("uptime", handle.now().since(members.local_row().known_since).as_secs());
         out.add_formatted("member_time", members.lamport_time());
         out.add_formatted("event_time", event_time);

@@ -346,6 +346,7 @@ impl Prober {
         }
         members.update_probe_record(&round.node, |r| {
             r.last_ping_acked = false;
+            r.udp_misses = r.udp_misses.saturating_add(1);
             r.has_pinged = false;
             r.udp_failed = r.udp_failed.saturating_add(1);
         });
@@ -509,6 +510,7 @@ impl Prober {
         if !round.indirect_pings_sent && members.is_plausible_sender(&round.node, from) {
             members.update_probe_record(&round.node, |r| {
                 r.last_ping_acked = true;
+                r.udp_misses = 0;
                 r.is_tcp_blocked = r.tcp_failed > r.udp_failed;
                 r.udp_ok = r.udp_ok.saturating_add(1);
             });

@@ -77,6 +77,8 @@ pub struct ProbeRecord {
     pub last_ping_acked: bool,
     /// Whether the member has pinged this agent since the last failed probe. The sender of a ping can be forged.
     pub has_pinged: bool,
+    /// Number of UDP pings in a row that were not acked.
+    pub udp_misses: u8,
     /// Number of probes that the member itself has acked over UDP.
     pub udp_ok: u32,
     /// Number of UDP pings that were not acked in time or could not be sent.
@@ -107,6 +109,16 @@ impl ProbeRecord {
     /// Returns whether any probe or sync has failed.
     pub fn has_failures(&self) -> bool {
         self.udp_failed > 0 || self.tcp_failed > 0
+    }
+
+    /// Returns whether several pings in a row have failed. A single lost datagram is normal.
+    pub fn lacks_udp(&self) -> bool {
+        self.udp_misses > 1
+    }
+
+    /// Returns whether the member responds to pings, but syncs with it fail repeatedly and have never worked.
+    pub fn lacks_tcp(&self) -> bool {
+        self.udp_ok > 0 && self.tcp_ok == 0 && self.tcp_failed > 1
     }
 }
 

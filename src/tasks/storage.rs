@@ -3,6 +3,7 @@
 
 use super::drains::DrainMap;
 use crate::model::{Moment, Problem, ResultTag, Text, format_duration};
+use crate::telemetry::unwritten;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -35,6 +36,7 @@ impl WriteRetry {
             ),
             Ok(()) | Err(_) => {}
         }
+        unwritten::record(content, result.is_err());
         self.due = result.is_err().then(|| now + WRITE_RETRY_INTERVAL);
     }
 

@@ -288,6 +288,8 @@ fn data_of_the_status_page_names_failing_checks_and_leaders() {
         if data["members"][1]["status"] == "failed" { Ok(()) } else { Err(data.to_string()) }
     });
     let data = json(addr, "/status");
+    assert_eq!(data["attention"][0]["kind"], "failed-member");
+    assert_eq!(data["attention"][1]["message"], "web is critical on n1");
     assert_eq!(data["elections"], serde_json::json!(["primary"]));
     assert_eq!(
         data["members"][0]["highlights"],
@@ -327,7 +329,7 @@ fn status_page_highlights_failing_checks_and_leaders() {
             "class=\"mark alive critical\"",
             "changed</span> primary=active, state=active, web=passing, y=1, …<",
             "changed</span> role (deleted)<",
-            "\"badge critical\">web critical on n2<",
+            "serf info\">web is critical on n2<",
             "\"badge leader\">n1 leads primary<",
             "\"tag badge critical\">web=",
             "\"tag badge leader\">primary=",

@@ -19,6 +19,7 @@ mod name_conflicts;
 mod recovery;
 mod seeds_by_dns;
 mod snapshot;
+mod status;
 mod tags;
 
 // Messages

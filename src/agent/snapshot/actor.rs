@@ -6,7 +6,7 @@ use super::sender::SnapshotSender;
 use crate::channel::ParkedReceiver;
 use crate::model::Moment;
 use crate::system::thread::{Actor, StopFlag};
-use crate::telemetry::{RateLimit, counters, metrics};
+use crate::telemetry::{RateLimit, counters, metrics, unwritten};
 use std::io;
 use std::time::Duration;
 
@@ -146,6 +146,7 @@ impl SnapshotActor {
                 self.lacks_space = false;
                 counters::SNAPSHOT_COMPACTIONS.inc();
                 metrics::SNAPSHOT_COMPACT_TIME.record_time(self.changes.clock.now().since(start));
+                unwritten::record("snapshot", false);
                 if std::mem::take(&mut self.is_reported) {
                     log::info!(target: "serf", "The snapshot {} is complete again", self.file.path().display());
                 }
@@ -192,6 +193,7 @@ impl SnapshotActor {
     fn handle_disk_error(&mut self, why: &io::Error) {
         self.lacks_space |= is_disk_full(why);
         counters::SNAPSHOT_WRITES_FAILED.inc();
+        unwritten::record("snapshot", true);
         let now = self.changes.clock.now();
         self.retry_at = now + RETRY_INTERVAL;
         if let Some(permit) = self.warning_limit.allow((), "unwritable", now) {

@@ -1,8 +1,8 @@
 //! Data about the cluster that `serf top` has received from the agent: members, statistics and recent events.
 
-use super::highlights::{Highlight, SpecialTags, is_running};
 use super::screen::Style;
 use crate::model::{Moment, Status, Text, compact};
+use crate::rpc::attention::{ClusterSummary, ConcernKind, Highlight, find_concerns, is_running};
 use crate::rpc::record::{AgentInfo, MemberInfo};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -49,8 +49,8 @@ pub(super) struct Peer {
     status_age_at: Option<(Duration, Moment)>,
     /// Estimated round-trip times, from oldest to newest.
     pub(super) trips: VecDeque<Duration>,
-    /// Names of the tags that mark a failing health check or an election leader, sorted with the most urgent first.
-    pub(super) highlights: Vec<(Highlight, Text)>,
+    /// Tags that mark a failing health check or an election leader.
+    pub(super) highlights: BTreeMap<Text, Highlight>,
 }
 
 impl Peer {
@@ -77,12 +77,20 @@ impl Peer {
     /// Returns each tag as `name=value` with its style if it is highlighted. Highlighted tags come first, so that they
     /// are visible on a narrow screen.
     pub(super) fn styled_tags(&self) -> Vec<(String, Option<Style>)> {
-        let highlight = |tag| self.highlights.iter().find(|(_, name)| name == tag).map(|(kind, _)| *kind);
+        let highlight = |tag: &Text| self.highlights.get(tag).copied();
         let mut tags: Vec<_> =
             self.info.tags.iter().map(|(tag, value)| (highlight(tag), tag, value)).collect();
         compact::sort_by_key(&mut tags, |(highlight, ..)| (highlight.is_none(), *highlight));
         let shaded = tags.into_iter();
-        shaded.map(|(kind, tag, value)| (format!("{tag}={value}"), kind.map(Highlight::style))).collect()
+        shaded.map(|(kind, tag, value)| (format!("{tag}={value}"), kind.map(highlight_style))).collect()
+    }
+}
+
+fn highlight_style(highlight: Highlight) -> Style {
+    match highlight {
+        Highlight::Critical => Style::Bad,
+        Highlight::Warning => Style::Notice,
+        Highlight::Leader => Style::Accent,
     }
 }
 
@@ -101,8 +109,7 @@ pub(super) struct ClusterEvent {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Cluster {
     pub(super) peers: BTreeMap<Text, Peer>,
-    /// Short descriptions of failing health checks and of leader elections, for the header of the screen.
-    pub(super) summary: Vec<(String, Style)>,
+    summary: ClusterSummary,
     /// Statistics of the connected agent. `None` until its first reply.
     pub(super) agent: Option<AgentInfo>,
     dropped_at: Option<Moment>,
@@ -113,6 +120,18 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
+    /// Returns what needs attention, and then the leaders. Failed members are left out, because they lead the list.
+    pub(super) fn notices(&self) -> Vec<(String, Style)> {
+        let unknown = AgentInfo::default();
+        let agent = self.agent.as_ref().unwrap_or(&unknown);
+        let concerns =
+            find_concerns(&self.summary, agent).into_iter().filter(|it| it.kind != ConcernKind::FailedMember);
+        let style = |kind| if kind <= ConcernKind::CriticalCheck { Style::Bad } else { Style::Notice };
+        let led = self.summary.leaders(agent).into_iter().filter(|(_, leaders)| leaders.count == 1);
+        let leaders = led.map(|(election, leader)| (format!("{leader} leads {election}"), Style::Accent));
+        concerns.map(|concern| (concern.message, style(concern.kind))).chain(leaders).collect()
+    }
+
     pub(super) fn handle_update(&mut self, update: AgentUpdate, now: Moment) {
         match update {
             AgentUpdate::Connected => {
@@ -124,11 +143,12 @@ impl Cluster {
             AgentUpdate::Members(members) => {
                 let mut old = std::mem::take(&mut self.peers);
                 let since_now = Some((Duration::ZERO, now)).filter(|_| !old.is_empty());
-                let special_tags = SpecialTags::from_members(&members);
-                self.summary = special_tags.summarize(&members);
+                self.summary = ClusterSummary::new(&|visit| members.iter().for_each(visit));
                 for mut info in members {
-                    special_tags.remove_outdated(&mut info);
-                    let highlights = special_tags.highlighted_tags(&info);
+                    for tag in self.summary.tags.outdated(&info) {
+                        info.tags.remove(&tag);
+                    }
+                    let highlights = self.summary.tags.highlights(&info);
                     let reported_age = info.status_age.map(|age| (Duration::from_secs(age), now));
                     let previous = old.remove(&info.name);
                     let known_age = match &previous {

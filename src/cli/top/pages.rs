@@ -7,7 +7,7 @@ use super::view::{Page, View};
 use crate::model::{Moment, Status, Text};
 use crate::rpc::record::AgentInfo;
 
-/// Number of rows above the members: the cluster, the agent, the summary of checks and elections, and the headings.
+/// Number of rows above the members: the cluster, the agent, what needs attention, and the headings.
 const HEADER_ROWS: usize = 4;
 /// Number of queued messages above which the screen shows a warning. Shorter queues are normal for a busy agent.
 const MANY_QUEUED: u64 = 100;
@@ -82,7 +82,7 @@ impl View {
             let text = format!("{} of {} shown: {}", members.len(), cluster.peers.len(), self.filter);
             at = screen.draw_text(HEADER_ROWS - 2, at, usize::MAX, &text, Style::Notice) + 3;
         }
-        for (text, style) in &cluster.summary {
+        for (text, style) in &cluster.notices() {
             at = screen.draw_text(HEADER_ROWS - 2, at, usize::MAX, text, *style) + 3;
         }
         if members.is_empty() {

@@ -4,8 +4,8 @@
 //! the agent would then wait for responses from this program.
 
 use super::cluster::AgentUpdate;
-use super::highlights::is_running;
 use crate::model::{Coordinate, MemberEventKind, Text};
+use crate::rpc::attention::is_running;
 use crate::rpc::{Client, ClientConfig, ClientError, Record};
 use std::time::{Duration, Instant};
 

@@ -254,7 +254,7 @@ fn failing_checks_and_leaders_come_first_in_a_long_list() {
     session.receive(AgentUpdate::Members((0..300).map(tagged).collect()));
     assert_eq!(session.names()[..4], ["m299", "m200", "m100", "m000"]);
     let lines = session.screen().lines();
-    assert_eq!(lines[2], "web critical on m299   web warning on m200   m100 leads primary");
+    assert_eq!(lines[2], "web is critical on m299   web has a warning on m200   m100 leads primary");
     assert!(lines[4].ends_with("web=critical,primary=standby,role=web"), "{}", lines[4]);
     assert!(session.screen().diff(None).contains(";1;31mweb=critical"), "the tag is red");
     session.receive_member(MemberInfo { status: "failed".into(), ..tagged(1) });

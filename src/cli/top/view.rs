@@ -133,7 +133,7 @@ impl View {
                     Status::Alive => 2,
                     Status::Left => 3,
                 };
-                (rank, peer.highlights.is_empty(), peer.highlights.first().map(|(highlight, _)| *highlight))
+                (rank, peer.highlights.is_empty(), peer.highlights.values().min().copied())
             }),
             Order::Since => compact::sort_by_key(&mut members, |peer| {
                 peer.status_age(Moment::NEVER).unwrap_or(Duration::MAX)

@@ -1,7 +1,7 @@
 //! State that the `serf-handlers` thread shares with other threads: the configuration of the scripts, and their
 //! results. The main thread announces the results as tags. They are also shown by `serf info` and the status page.
 
-use crate::model::{ResultTag, Text};
+use crate::model::{Moment, ResultTag, Text};
 use crate::tasks::{DrainMap, ScriptConfig};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,6 +16,8 @@ struct Inner {
     /// Results of the scripts, or `None` until `serf-handlers` has applied the configuration.
     results: Option<ScriptResults>,
     check_descriptions: BTreeMap<Text, Text>,
+    /// Time at which an event handler last missed an event.
+    last_drop: Option<Moment>,
 }
 
 impl Default for Inner {
@@ -25,6 +27,7 @@ impl Default for Inner {
             config: Arc::default(),
             results: Some(ScriptResults::default()),
             check_descriptions: BTreeMap::new(),
+            last_drop: None,
         }
     }
 }
@@ -82,6 +85,14 @@ impl ScriptStatus {
     /// Returns the state and the last output of each check, as text.
     pub(crate) fn check_descriptions(&self) -> BTreeMap<Text, Text> {
         self.lock().check_descriptions.clone()
+    }
+
+    pub(super) fn record_drop(&self, now: Moment) {
+        self.lock().last_drop = Some(now);
+    }
+
+    pub(crate) fn last_drop(&self) -> Option<Moment> {
+        self.lock().last_drop
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {

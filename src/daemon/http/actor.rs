@@ -6,6 +6,7 @@ use super::state::HttpState;
 use crate::agent::Handle;
 use crate::config::AgentConfig;
 use crate::daemon::readiness::ReadinessCheck;
+use crate::daemon::stats::StatsSource;
 use crate::rpc::server::ListBudget;
 use crate::system::thread::{Actor, StopFlag, Thread, wait_for_events};
 use mio::{Events, Poll, Token, Waker};
@@ -22,6 +23,7 @@ pub(crate) fn spawn(
     http_state: HttpState,
     readiness: ReadinessCheck,
     lists: ListBudget,
+    stats: StatsSource,
 ) -> io::Result<Option<Thread>> {
     let AgentConfig { metrics_addr, http_addr, .. } = config;
     let addrs = metrics_addr.map(|addr| (addr, Scope::Metrics)).into_iter();
@@ -36,7 +38,8 @@ pub(crate) fn spawn(
     warn_about_exposure(*metrics_addr, *http_addr, &auth_key);
     let is_local = http_addr.is_some_and(|addr| addr.ip().is_loopback());
     http_state.set_auth_key(auth_key);
-    let actor = HttpActor { poll, server, router: Router { handle, http_state, readiness, is_local, lists } };
+    let actor =
+        HttpActor { poll, server, router: Router { handle, http_state, readiness, is_local, lists, stats } };
     // Waking fails only if the poll is closed. In this case the thread has already ended.
     Thread::spawn(move || actor, move || drop(waker.wake())).map(Some)
 }

@@ -1,11 +1,12 @@
 //! Lists of members as JSON. A list is created in pieces while the client reads it, which limits the memory use.
 
-use super::highlights::{ClassifiedTags, Highlight};
 use super::response::BodyStream;
 use super::state::RecentEvent;
 use crate::agent::Handle;
 use crate::model::compact::CollectMap;
-use crate::model::{Member, Moment, Problem, Status, Text, problem};
+use crate::model::{Member, Moment, Problem, Status, TagKind, Text, problem};
+use crate::rpc::attention::{ClusterSummary, Highlight, MAX_CONCERNS, find_concerns};
+use crate::rpc::record::AgentInfo;
 use crate::rpc::record::{MemberInfo, MembersFilteredCall};
 use crate::rpc::server::MemberList;
 use serde::Serialize;
@@ -135,16 +136,27 @@ struct StatusRow<'a> {
 /// Returns all data that the status page shows.
 pub(super) fn status_page_json(
     overview: Overview,
+    agent: &AgentInfo,
     list: MemberList,
     handle: Handle,
     now: Moment,
 ) -> BodyStream {
     // Reading from a clone leaves `list` at its first member.
-    let classified = ClassifiedTags::from_members(list.clone().next_members(usize::MAX));
+    let mut members = list.clone();
+    let members = members.next_members(usize::MAX);
+    let summary = ClusterSummary::new(&|visit| {
+        for (member, since) in members {
+            visit(&MemberInfo { status_age: Some(now.since(*since).as_secs()), ..member.into() });
+        }
+    });
+    let mut concerns = find_concerns(&summary, agent);
+    concerns.truncate(MAX_CONCERNS);
+    let classified = summary.tags;
     let before = format!(
-        "{},\"elections\":{},\"members\":[",
+        "{},\"attention\":{},\"elections\":{},\"members\":[",
         to_json(&overview).strip_suffix('}').unwrap_or_default(),
-        to_json(&classified.elections())
+        to_json(&concerns),
+        to_json(&classified.names(TagKind::Election).collect::<Vec<_>>())
     );
     let row = move |member: &Member, since| {
         let (here, there) = {
@@ -154,13 +166,13 @@ pub(super) fn status_page_json(
         let is_other = member.status == Status::Alive && member.name.to_lossy() != overview.me;
         let rtt = here.zip(there).filter(|_| is_other);
         let micros = |seconds: &f64| (seconds * 1e6) as i32;
-        let tags = member.meta.tags();
+        let info = MemberInfo::from(member);
         to_json(&StatusRow {
             name: &member.name.to_lossy(),
             addr: member.addr,
-            highlights: classified.highlights(member.status, &tags),
-            outdated: classified.outdated(member.status, &tags),
-            tags: tags.0,
+            highlights: classified.highlights(&info),
+            outdated: classified.outdated(&info),
+            tags: info.tags,
             status: member.status.as_str(),
             since: now.since(since).as_secs(),
             rtt: rtt.map(|(here, there)| here.distance_to(&there).as_micros() as u64),

@@ -7,10 +7,12 @@ use super::state::HttpState;
 use crate::agent::Handle;
 use crate::daemon::gauges;
 use crate::daemon::readiness::ReadinessCheck;
+use crate::daemon::stats::StatsSource;
 use crate::membership::{Contact, LocalStatus};
 use crate::model::compressed::compressed_text;
 use crate::model::{Problem, Text};
-use crate::rpc::record::MembersFilteredCall;
+use crate::rpc::codec::decode;
+use crate::rpc::record::{AgentInfo, MembersFilteredCall, Stats};
 use crate::rpc::server::filter::MemberFilter;
 use crate::rpc::server::{ListBudget, MemberList};
 use crate::telemetry::{counters, report};
@@ -49,6 +51,7 @@ pub(crate) struct Router {
     pub(crate) is_local: bool,
     /// Memory limit for lists of members.
     pub(crate) lists: ListBudget,
+    pub(crate) stats: StatsSource,
 }
 
 impl Router {
@@ -173,9 +176,11 @@ impl Router {
         let events = self.http_state.recent_events();
         let checks = self.http_state.check_descriptions();
         let overview = Overview { me, version, trouble, score, checks, events };
+        let stats = self.stats.clone().collect_stats(&self.handle, Some(false)).finish();
+        let agent = AgentInfo::from(decode::<Stats>(&stats).unwrap_or_default());
         let handle = self.handle.clone();
         self.serve_member_list(&MembersFilteredCall::default(), |list| {
-            lists::status_page_json(overview, list, handle, now)
+            lists::status_page_json(overview, &agent, list, handle, now)
         })
     }
 

@@ -23,7 +23,7 @@ const MAX_CLIENTS: usize = 8;
 /// are formatted in one piece. The data of the status page also needs the classified tags.
 #[cfg(test)]
 pub(crate) const MAX_BUFFERED_BYTES: usize =
-    MAX_CLIENTS * (24 * 1024 + super::highlights::MAX_CLASSIFIED_BYTES);
+    MAX_CLIENTS * (24 * 1024 + crate::rpc::attention::MAX_CLASSIFIED_BYTES);
 /// Maximum time for a client to send its request, and to read each piece of the response.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Poll token of the first listener. The other listeners and the clients have higher tokens.

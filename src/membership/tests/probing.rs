@@ -86,7 +86,7 @@ fn probe_uses_udp_then_tcp_then_indirect_pings_before_a_suspicion() {
     b.run(MS(500));
     assert_eq!(b.take_broadcasts(), [format!("suspect {who} 1 by me")]);
     let record = b.members.row(&who).unwrap().probes;
-    assert_eq!(record, ProbeRecord { udp_failed: 1, tcp_failed: 1, ..Default::default() });
+    assert_eq!(record, ProbeRecord { udp_misses: 1, udp_failed: 1, tcp_failed: 1, ..Default::default() });
 }
 
 /// Late acks may be caused by this agent itself if its health is bad.

@@ -109,12 +109,8 @@ impl StreamProtocol {
 /// Returns a hint for the operator if syncs with a member fail repeatedly. A single failure is normal, for example if
 /// the process has just ended.
 fn push_pull_failure_hint(node: &NodeName, members: &Members) -> &'static str {
-    let is_tcp_blocked =
-        |probes: &ProbeRecord| probes.udp_ok > 0 && probes.tcp_ok == 0 && probes.tcp_failed > 1;
     match members.row(node) {
-        Some(row) if row.is_alive() && is_tcp_blocked(&row.probes) => {
-            ". It responds over UDP: is TCP blocked?"
-        }
+        Some(row) if row.is_alive() && row.probes.lacks_tcp() => ". It responds over UDP: is TCP blocked?",
         _ => "",
     }
 }

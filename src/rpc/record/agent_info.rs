@@ -12,7 +12,7 @@ use crate::telemetry::counters;
 use std::time::Duration;
 
 /// State of an agent. A field is `None` if the agent does not report it, or if its value cannot be read.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct AgentInfo {
     pub(crate) name: Option<Text>,
     /// Release of this program. HashiCorp's agent has the version of Go in its place, which is left out.
@@ -22,6 +22,12 @@ pub(crate) struct AgentInfo {
     pub(crate) is_encrypted: Option<bool>,
     /// Whether the agent encrypts what it sends. Not reported up to 1.2.0.
     pub(crate) encrypts_outgoing: Option<bool>,
+    /// Whether the agent refuses messages without encryption. Before 1.4.0, it is assumed of an agent with a key.
+    pub(crate) requires_key: Option<bool>,
+    /// Whether another agent claims the name of this one. Reported since 1.4.0.
+    pub(crate) is_name_contested: Option<bool>,
+    /// Time since an event handler last missed an event. Reported since 1.4.0.
+    pub(crate) last_drop: Option<Duration>,
     /// Whether the setting `rpc_users` is in effect. Reported since 1.2.0.
     pub(crate) has_rpc_users: Option<bool>,
     /// Whether the agent looks for members, from its settings or its snapshot. Reported since 1.2.0.
@@ -120,6 +126,9 @@ impl From<Stats> for AgentInfo {
             version: text("runtime", "version").filter(|_| stats.contains_key("native")).cloned(),
             uptime: number("serf", "uptime").map(Duration::from_secs),
             is_encrypted: flag("encrypted"),
+            requires_key: flag("requires_key").or(flag("encrypted")),
+            is_name_contested: flag("is_name_contested"),
+            last_drop: text("native", "last_drop").and_then(|age| parse_duration(&age.to_lossy()).ok()),
             has_rpc_users: flag("has_rpc_users"),
             has_seeds: flag("has_seeds"),
             has_joined: flag("has_joined"),
@@ -187,6 +196,11 @@ impl AgentInfo {
             confirmation,
             is_leader: self.name.as_ref() == Some(leader),
         })
+    }
+
+    /// Returns the entries of a group whose keys are names, such as those of members or elections.
+    pub(crate) fn group(&self, name: &str) -> impl Iterator<Item = (&Text, &Text)> {
+        self.stats.get(name).into_iter().flatten()
     }
 
     /// Returns the role in the agent's own tag of this name.

@@ -1,0 +1,153 @@
+//! Finds the checks and the elections among the tags of the members.
+//!
+//! Members publish them as ordinary tags, such as `web=critical` and `primary=active`. Such tags are recognised by
+//! comparing their values across the cluster.
+
+use crate::model::compact::CollectMap;
+use crate::model::{ALLOC_OVERHEAD, CheckState, ResultTag, Status, TagKind, TagTally, Text};
+use crate::rpc::record::MemberInfo;
+use serde::Serialize;
+use std::collections::BTreeMap;
+
+/// Function that passes each member of a list to a visitor. The status page does not keep a copy of the whole list.
+pub(crate) type ForEachMember<'a> = &'a dyn Fn(&mut dyn FnMut(&MemberInfo));
+
+/// Maximum size of the [`ClassifiedTags`] of one response, in bytes. It is enough for about 1,000 checks and elections
+/// with different names. Further tags are shown as ordinary ones, because members can invent any number of tags.
+pub(crate) const MAX_CLASSIFIED_BYTES: usize = 64 * 1024;
+
+/// Reason to highlight a tag. The variants are ordered by urgency.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Highlight {
+    Critical,
+    Warning,
+    Leader,
+}
+
+/// Tags that may belong to checks or elections, each with its kind, ordered by name.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ClassifiedTags(Vec<(Text, TagKind)>);
+
+impl ClassifiedTags {
+    pub(super) fn from_members(for_each: ForEachMember<'_>) -> ClassifiedTags {
+        // A tag is ordinary if none of its values is a result, so the first pass finds the few tags that need a tally.
+        let mut tallies = BTreeMap::new();
+        let mut bytes = 0;
+        for_each(&mut |member| {
+            for (name, value) in present_tags(member) {
+                if bytes < MAX_CLASSIFIED_BYTES
+                    && ResultTag::parse(value).is_some()
+                    && !tallies.contains_key(name)
+                {
+                    bytes += size_of::<(Text, TagKind)>() + name.len() + ALLOC_OVERHEAD;
+                    tallies.insert(name.clone(), TagTally::default());
+                }
+            }
+        });
+        for_each(&mut |member| {
+            for (name, value) in present_tags(member) {
+                tallies.get_mut(name).into_iter().for_each(|tally| tally.add(value));
+            }
+        });
+        ClassifiedTags(tallies.into_iter().map(|(name, tally)| (name, tally.kind())).collect())
+    }
+
+    pub(super) fn kind(&self, name: &Text) -> TagKind {
+        let at = self.0.binary_search_by(|(known, _)| known.cmp(name)).ok();
+        at.and_then(|at| self.0.get(at)).map_or(TagKind::Plain, |(_, kind)| *kind)
+    }
+
+    /// Returns the names of all tags of this kind.
+    pub(crate) fn names(&self, wanted: TagKind) -> impl Iterator<Item = &Text> {
+        self.0.iter().filter(move |(_, kind)| *kind == wanted).map(|(name, _)| name)
+    }
+
+    /// Returns the highlighted tags of a member. The tags of members that have failed or left are not highlighted.
+    pub(crate) fn highlights(&self, member: &MemberInfo) -> BTreeMap<Text, Highlight> {
+        let highlight = |name: &Text, value: &Text| match (self.kind(name), ResultTag::parse(value)?) {
+            (TagKind::Check, ResultTag::Check(CheckState::Critical)) => Some(Highlight::Critical),
+            (TagKind::Check, ResultTag::Check(CheckState::Warning)) => Some(Highlight::Warning),
+            (TagKind::Election, ResultTag::ACTIVE) => Some(Highlight::Leader),
+            _ => None,
+        };
+        let tags = member.tags.iter().filter(|_| is_running(member));
+        tags.filter_map(|(name, value)| Some((name.clone(), highlight(name, value)?))).collect_map()
+    }
+
+    /// Returns the names of the tags that would show a member as healthy or as a leader after it has failed or left.
+    pub(crate) fn outdated(&self, member: &MemberInfo) -> Vec<Text> {
+        let is_outdated = |(name, value): &(&Text, &Text)| match ResultTag::parse(value) {
+            Some(ResultTag::PASSING) => true,
+            Some(ResultTag::ACTIVE) => self.kind(name) == TagKind::Election,
+            _ => false,
+        };
+        let tags = member.tags.iter().filter(|_| !is_running(member));
+        tags.filter(is_outdated).map(|(name, _)| name.clone()).collect()
+    }
+}
+
+/// Returns the tags of a member, unless it has left.
+fn present_tags(member: &MemberInfo) -> impl Iterator<Item = (&Text, &Text)> {
+    member.tags.iter().filter(|_| member.status != Status::Left.as_str())
+}
+
+pub(crate) fn is_running(member: &MemberInfo) -> bool {
+    matches!(Status::from_name(&member.status), Some(Status::Alive | Status::Leaving))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn member(status: Status, tag: &str) -> MemberInfo {
+        let (name, value) = tag.split_once('=').unwrap();
+        MemberInfo {
+            status: status.as_str().into(),
+            tags: [(name.into(), value.into())].into(),
+            ..MemberInfo::default()
+        }
+    }
+
+    fn classify(members: &[MemberInfo]) -> ClassifiedTags {
+        ClassifiedTags::from_members(&|visit| members.iter().for_each(visit))
+    }
+
+    #[test]
+    fn tags_are_highlighted_or_outdated_depending_on_the_values_of_all_members() {
+        // Each word is the value of the tag `x` on one member, which is alive unless a status follows.
+        for (values, expected, num_elections) in [
+            ("passing critical warning:leaving", "- Critical Warning", 0),
+            ("low critical", "- -", 0),
+            ("low:left critical", "- Critical", 0),
+            ("passing:failed passing:left critical:failed", "outdated outdated -", 0),
+            ("excluded active", "- Leader", 1),
+            ("active:failed standby", "outdated -", 1),
+            ("active:left standby active", "outdated - Leader", 1),
+            ("active:failed active", "- -", 0),
+        ] {
+            let parse = |word: &str| {
+                let (value, status) = word.split_once(':').unwrap_or((word, "alive"));
+                member(Status::from_name(status).unwrap(), &format!("x={value}"))
+            };
+            let members: Vec<_> = values.split(' ').map(parse).collect();
+            let classified = classify(&members);
+            let describe = |member: &MemberInfo| match classified.highlights(member).values().next() {
+                Some(highlight) => format!("{highlight:?}"),
+                None if classified.outdated(member).is_empty() => "-".into(),
+                None => "outdated".into(),
+            };
+            assert_eq!(members.iter().map(describe).collect::<Vec<_>>().join(" "), expected, "{values}");
+            assert_eq!(classified.names(TagKind::Election).count(), num_elections, "{values}");
+        }
+    }
+
+    #[test]
+    fn number_of_classified_tags_is_limited_and_ordinary_tags_do_not_count() {
+        let ordinary = (0..2000).map(|i| member(Status::Alive, &format!("rack-{i}=1")));
+        let checks = (0..2000).map(|i| member(Status::Alive, &format!("disk-of-host-{i}=critical")));
+        let classified = classify(&ordinary.chain(checks).collect::<Vec<_>>());
+        assert_eq!(classified.kind(&"disk-of-host-1000".into()), TagKind::Check);
+        assert_eq!(classified.kind(&"disk-of-host-1999".into()), TagKind::Plain);
+    }
+}

@@ -1,0 +1,99 @@
+//! Sums up a list of members, in a size that does not depend on their number.
+
+use super::highlights::{ClassifiedTags, ForEachMember, is_running};
+use crate::model::compact::CollectMap;
+use crate::model::{ResultTag, Status, TagKind, Text};
+use crate::rpc::record::{AgentInfo, MemberInfo, ReportedLeader};
+use std::collections::BTreeMap;
+use std::fmt;
+
+/// Maximum number of members that a message names.
+pub(super) const MAX_NAMES: usize = 3;
+
+/// Members that have something in common.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct MemberGroup {
+    pub(crate) count: usize,
+    /// Names of the first [`MAX_NAMES`] members.
+    pub(crate) names: Vec<Text>,
+}
+
+impl MemberGroup {
+    pub(super) fn add(&mut self, name: &Text) {
+        self.count += 1;
+        self.names.extend((self.count <= MAX_NAMES).then(|| name.clone()));
+    }
+}
+
+impl fmt::Display for MemberGroup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.names[..] {
+            [name] => write!(f, "{name}"),
+            [first, second] => write!(f, "{first} and {second}"),
+            _ => write!(f, "{} members", self.count),
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ClusterSummary {
+    pub(crate) tags: ClassifiedTags,
+    pub(crate) num_running: usize,
+    pub(crate) num_failed: usize,
+    /// The first [`MAX_NAMES`] failed members.
+    pub(super) failed: Vec<MemberInfo>,
+    /// Running members with each value of a check or an election, by the name of the tag and the value.
+    results: BTreeMap<(Text, &'static str), MemberGroup>,
+    /// Whether other hosts can reach any running member, whose address is then not a loopback address.
+    pub(super) is_in_network: bool,
+}
+
+impl ClusterSummary {
+    pub(crate) fn new(for_each: ForEachMember<'_>) -> ClusterSummary {
+        let mut summary =
+            ClusterSummary { tags: ClassifiedTags::from_members(for_each), ..ClusterSummary::default() };
+        for_each(&mut |member| summary.add(member));
+        summary
+    }
+
+    fn add(&mut self, member: &MemberInfo) {
+        if member.status == Status::Failed.as_str() {
+            self.num_failed += 1;
+            self.failed.extend((self.num_failed <= MAX_NAMES).then(|| member.clone()));
+        } else if is_running(member) {
+            self.num_running += 1;
+            self.is_in_network |= !member.gossip_addr().ip().is_loopback();
+            for (tag, value) in member.tags.iter().filter(|(tag, _)| self.tags.kind(tag) != TagKind::Plain) {
+                if let Some(result) = ResultTag::parse(value) {
+                    self.results.entry((tag.clone(), result.as_str())).or_default().add(&member.name);
+                }
+            }
+        }
+    }
+
+    /// Returns the running members whose tag has this value.
+    pub(crate) fn members_with(&self, tag: &Text, value: ResultTag) -> MemberGroup {
+        self.results.get(&(tag.clone(), value.as_str())).cloned().unwrap_or_default()
+    }
+
+    /// Returns the number of running members that have a check or an election.
+    pub(crate) fn num_with(&self, tag: &Text) -> usize {
+        let results = self.results.range((tag.clone(), "")..).take_while(|((name, _), _)| name == tag);
+        results.map(|(_, group)| group.count).sum()
+    }
+
+    /// Returns the leaders of each election. The votes that the agent knows take precedence over a single tag, which a
+    /// leader that is cut off keeps.
+    pub(crate) fn leaders(&self, agent: &AgentInfo) -> BTreeMap<Text, MemberGroup> {
+        let leaders = |name: &Text| match agent.election(name).map(|election| election.leader) {
+            _ if self.members_with(name, ResultTag::ACTIVE).count > 1 => {
+                self.members_with(name, ResultTag::ACTIVE)
+            }
+            Some(ReportedLeader::Named(leader)) => MemberGroup { count: 1, names: vec![leader.clone()] },
+            Some(ReportedLeader::Nobody) => MemberGroup::default(),
+            Some(ReportedLeader::Unreported) | None => self.members_with(name, ResultTag::ACTIVE),
+        };
+        let names = self.tags.names(TagKind::Election).chain(agent.group("leader").map(|(name, _)| name));
+        names.map(|name| (name.clone(), leaders(name))).collect_map()
+    }
+}

@@ -1,0 +1,68 @@
+use super::*;
+
+fn concerns(members: &[MemberInfo], entries: &str) -> Vec<Concern> {
+    let summary = ClusterSummary::new(&|visit| members.iter().for_each(visit));
+    find_concerns(&summary, &AgentInfo::from_entries(entries))
+}
+
+/// Returns a member for each word, which is the value of its tag `x`. It is alive unless a status follows.
+fn members(values: &str) -> Vec<MemberInfo> {
+    let member = |(index, word): (usize, &str)| {
+        let (value, status) = word.split_once(':').unwrap_or((word, "alive"));
+        let tags = [("x".into(), value.into())].into();
+        MemberInfo { name: format!("m{index}").into(), status: status.into(), tags, ..MemberInfo::default() }
+    };
+    values.split(' ').enumerate().map(member).collect()
+}
+
+fn messages(values: &str, entries: &str) -> String {
+    concerns(&members(values), entries).into_iter().map(|it| it.message).collect::<Vec<_>>().join(", ")
+}
+
+#[test]
+fn checks_and_elections_are_judged_by_the_tags_of_all_members() {
+    for (values, expected) in [
+        ("passing critical warning warning", "x is critical on m1, x has a warning on m2 and m3"),
+        ("critical critical critical drained", "x is critical on 3 members, x is drained on m3"),
+        ("passing typo critical", "x is critical on m2"),
+        ("passing maintenance critical:failed critical:left", "m2 has failed"),
+        ("a:failed a:failed a:failed a:failed", "4 members have failed"),
+        ("info warning critical", ""),
+        ("standby active witness", ""),
+        ("active maintenance failed", "x cannot be led on m2"),
+        ("active:failed standby isolated", "x has no leader, m0 has failed, x reaches no majority on m2"),
+        ("active:left standby active", ""),
+        ("active active standby", "x has 2 leaders"),
+        ("active active maintenance", ""),
+        ("active", ""),
+    ] {
+        assert_eq!(messages(values, ""), expected, "{values}");
+    }
+}
+
+#[test]
+fn statistics_of_the_agent_add_its_own_concerns() {
+    for (entries, expected) in [
+        ("leader.x=standby leader_names.x=m0", ""),
+        ("leader.x=standby leader_names.x=", "x has no leader"),
+        ("leader_warnings.x=wrong", "x: wrong"),
+        ("serf.contact=isolated", "This agent reaches no other member"),
+        ("serf.has_seeds=true serf.has_joined=false", "This agent has not found its cluster"),
+        ("serf.is_name_contested=true", "Another agent claims the name of this one"),
+        ("unreached.m1=UDP", "This agent does not reach m1 directly over UDP"),
+        ("unwritten.tags=true", "This agent cannot store the tags"),
+        ("native.last_drop=9m", "An event handler missed events 9 minutes ago"),
+        ("native.last_drop=10m", ""),
+        ("serf.encrypted=false", "Other hosts can join without a key"),
+        ("serf.encrypted=true serf.requires_key=false", "Other hosts can join without a key"),
+        ("serf.encrypted=true", ""),
+    ] {
+        assert_eq!(messages("active standby", entries), expected, "{entries}");
+    }
+}
+
+#[test]
+fn name_in_the_advice_stays_one_word() {
+    let failed = MemberInfo { name: "-a'; reboot".into(), status: "failed".into(), ..MemberInfo::default() };
+    assert!(concerns(&[failed], "")[0].advice.ends_with(r"-prune -- '-a'\''; reboot'"));
+}
