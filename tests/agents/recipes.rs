@@ -240,7 +240,7 @@ fn leader_reboots_one_host_after_the_other_and_itself_last() {
     let directory = Scratch::new("reboots");
     let reboots = directory.file("reboots", "");
     let [prepare, handler, job] = steps("Nightly reboots, one host after the other");
-    let election = examples("elections", "Run a job on one host").remove(0);
+    let election = examples("elections", "Run a cron job on one host").remove(0);
     let seeds = [2, 3].map(|host| format!("-retry-join={}", hosts.ip(host)));
     let start = |at: usize| {
         machines[at].agent(&hosts, at as u8 + 1, &["-config-dir=/etc/serf", &seeds[0], &seeds[1]])
