@@ -15,8 +15,9 @@
 //! A job runs at most once. The process that issued the ticket recognizes repeated queries. After a restart, the new
 //! process either has a record of the job and reports its state, or refuses the ticket.
 //!
-//! A run in batches, a *rollout*, also sends a question to all targets before each batch and about twice per second.
-//! The question reserves the handler for a few seconds, and the answer tells whether the target is healthy and votes.
+//! A run in batches, a *rollout*, also sends a status query (`Question`) to all targets before each batch and about
+//! twice per second. The query reserves the handler for a few seconds, and the response (`Answer`) shows whether the
+//! target is healthy and votes in its elections.
 //!
 //! | file | content |
 //! | --- | --- |

@@ -64,7 +64,8 @@ impl Claims {
         true
     }
 
-    /// Releases a handler for good. Returns false if there is no room to record that.
+    /// Permanently ends the reservation of a handler for this run. Returns false if there is no room to record the
+    /// release.
     pub(super) fn release(&mut self, run: JobId, needs: &Needs, caller: Text, now: Moment) -> bool {
         let Some(claim) = self.find_or_add(run, needs, caller, now) else { return false };
         claim.is_released = true;
@@ -72,7 +73,7 @@ impl Claims {
         true
     }
 
-    /// Returns the reservation of a run, or a new one that has already ended. Returns `None` if there is no room.
+    /// Returns the reservation of a run, and adds an expired one if there is none. Returns `None` if there is no room.
     fn find_or_add(&mut self, run: JobId, needs: &Needs, caller: Text, now: Moment) -> Option<&mut Claim> {
         if let Some(at) = self.0.iter().position(|claim| claim.run == run) {
             return self.0.get_mut(at);

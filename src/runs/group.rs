@@ -1,6 +1,6 @@
-//! The targets of a rollout as a group. Before each batch, all of them have to confirm that they are reserved for this
-//! rollout, that they can run it, that they vote in their elections, and that they are still healthy if they have had
-//! their turn.
+//! Status checks of all targets of a rollout. Before each batch, the caller sends a round of status queries
+//! (*questions*). Each target has to confirm that it is reserved for this rollout, can run the script, and votes in its
+//! elections. A target that has already run the script also has to be healthy.
 
 use super::claims::describe_rival;
 use super::params::RunParams;
@@ -17,25 +17,26 @@ use crate::model::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Maximum time to wait for the answer of a target before a batch, unless the timeout of the run is shorter.
+/// Maximum time to wait for a target's response to the status query before a batch. A shorter timeout of the run takes
+/// precedence.
 const MAX_SILENCE: Duration = Duration::from_secs(30);
 
-/// Targets that get a question.
+/// Targets to which a status query is sent.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Recipients {
     All,
-    /// The targets whose answers are missing in the current round.
+    /// The targets that have not confirmed the current round of status queries.
     Missing,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum AnswerSource {
     Target,
-    /// The target cannot be asked, so the answer is derived from its tags.
+    /// The target does not support status queries, so its state is derived from its tags.
     Tags,
 }
 
-/// Target that must not have its turn yet, because no member can replace it as the leader of this election.
+/// Target whose script has to wait, because it is the leader of `election` and no other member can replace it yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct HeldLeader {
     pub(super) name: NodeName,
@@ -45,7 +46,7 @@ pub(super) struct HeldLeader {
 /// Reason why a rollout must not go on.
 #[derive(Debug)]
 pub(super) enum Objection {
-    /// The target cannot take its turn, and gets this result.
+    /// The target cannot run the script, and is reported with this result.
     Result(JobOutcome),
     /// The rollout has failed for this reason.
     Stop(Problem),
@@ -54,9 +55,9 @@ pub(super) enum Objection {
 #[derive(Debug, Default)]
 pub(super) struct Targets {
     targets: BTreeMap<NodeName, Target>,
-    /// Targets whose answers are missing in the current round of questions.
+    /// Targets that have not confirmed the current round of status queries.
     missing: BTreeSet<NodeName>,
-    /// Send time from which questions count for the current round.
+    /// Start of the current round. Only responses to queries that were sent at this time or later count for the round.
     round_from: Moment,
     elections: ElectionTags,
 }
@@ -74,7 +75,8 @@ impl Targets {
         self.targets.len()
     }
 
-    /// Starts a round of questions. Answers to questions that were sent at `from` or later count for it.
+    /// Starts a round of status queries. Only responses to queries that were sent at `from` or later count for the
+    /// round.
     pub(super) fn begin_round(&mut self, from: Moment) {
         let missing = self.targets.iter().filter(|(_, target)| target.confirmed < Some(from));
         self.missing = missing.map(|(name, _)| name.clone()).collect();
@@ -101,7 +103,7 @@ impl Targets {
         }
     }
 
-    /// Moves a target to another stage, in which its earlier answers do not count.
+    /// Moves a target to another stage, and discards what was recorded from its responses in the previous stage.
     pub(super) fn set_stage(&mut self, name: &NodeName, stage: TargetStage) {
         if let Some(target) = self.targets.get_mut(name) {
             target.set_stage(stage);
@@ -125,7 +127,8 @@ impl Targets {
         self.missing.iter().filter_map(|name| Some((name, self.targets.get(name)?.wait.clone()?))).collect()
     }
 
-    /// Removes the leaders from a batch that no member outside of the batch can replace. Returns the first of them.
+    /// Removes each leader from `batch` that no member outside of the batch can replace. Returns the first removed
+    /// leader.
     pub(super) fn hold_back_leaders(
         &self,
         batch: &mut Vec<NodeName>,
@@ -135,7 +138,8 @@ impl Targets {
         for name in batch.clone() {
             let seats = self.targets.get(&name).and_then(|target| target.seats_before.as_deref());
             if let Some(election) = find_missing_successor(&name, seats.unwrap_or_default(), batch, members) {
-                // The leader stays in service, so it can replace the leader of another election in this batch.
+                // The removed leader stays in service, so it counts as a possible successor for the other leaders in
+                // this batch.
                 batch.retain(|other| *other != name);
                 first.get_or_insert(HeldLeader { name, election: election.clone() });
             }
@@ -152,17 +156,19 @@ impl Targets {
         self.judge(row, answer, AnswerSource::Target, params)
     }
 
-    /// Takes the tags of a target that cannot be asked as its answer.
+    /// Evaluates a target that does not support status queries, using its tags instead of a response.
     pub(super) fn judge_by_tags(&mut self, row: &Row, params: &RunParams, now: Moment) -> Option<Objection> {
         self.judge(row, answer_from_tags(row, params, now), AnswerSource::Tags, params)
     }
 
-    /// Returns the objection against a target that cannot be asked, in a run for which its tags are not enough.
+    /// Returns the error that stops the rollout because a target runs a release that supports neither `-drain` nor
+    /// `-dry-run`.
     pub(super) fn reject_earlier_release(&self, name: &NodeName) -> Option<Objection> {
         self.targets.contains_key(name).then(|| Objection::Stop(problem!("'{name}' runs {CANNOT_DRAIN}")))
     }
 
-    /// Returns the objection that follows from an answer. An answer without one may confirm the target for this round.
+    /// Evaluates a target's response to a status query. Returns the reason why the rollout must not continue, if there
+    /// is one. Otherwise the response may confirm the target for the current round.
     fn judge(
         &mut self,
         row: &Row,
@@ -186,7 +192,8 @@ impl Targets {
         let check = params.check.clone().unwrap_or_default();
         let facts = answer.check.unwrap_or_default();
         match target.stage {
-            // A client that has only lost its connection resumes a run that the agent has cancelled meanwhile.
+            // The target has already released this run. This happens if the client lost its connection and resumes a
+            // run that the agent has cancelled meanwhile.
             TargetStage::Waiting if answer.is_released => {
                 return Some(Objection::Stop("the connection to the local agent was interrupted".into()));
             }
@@ -200,7 +207,8 @@ impl Targets {
             TargetStage::Finished { at, .. } if answer.sent < at => return None,
             TargetStage::Finished { .. } if params.check.is_some() => {
                 let has_lapsed = is_latest && target.record_lapses(&answer);
-                // Tags can be outdated, and a check has no result just after a restart. The round waits for both.
+                // Only a failure that the target itself reports stops the rollout. Tags can be outdated, and a check
+                // has no result just after a restart, so in those cases the round waits.
                 let is_failing = source == AnswerSource::Target
                     && (answer.check.is_none() || facts.is_passing == Some(false));
                 if has_lapsed || is_failing {
@@ -222,7 +230,8 @@ impl Targets {
             return None;
         }
         target.confirmed = Some(answer.sent);
-        // A restart of the agent leaves its check without a result for a moment. That must not change the order.
+        // Keep the previous value while the check has no result, so that a restart of the agent does not change the
+        // order of the targets.
         if facts.is_passing.is_some() || target.is_out.is_none() {
             let is_unhealthy = params.check.is_some() && (facts.is_out || facts.is_passing != Some(true));
             target.is_out = Some(is_unhealthy || target.was_isolated());
@@ -233,8 +242,8 @@ impl Targets {
         None
     }
 
-    /// Returns the objections against the targets that are down, unless they may be restarting. During a round, which
-    /// ends at `deadline`, there is also an objection against each target that has not confirmed it in time.
+    /// Returns a reason to stop for each target that is down, unless it may be restarting. During a round of status
+    /// queries, which ends at `deadline`, also returns one for each target that has not confirmed the round in time.
     pub(super) fn find_absent(
         &mut self,
         members: &Members,
@@ -270,7 +279,8 @@ impl Targets {
     }
 }
 
-/// Returns the objection against a target that is alive, but has not confirmed a round in time.
+/// Returns the reason to stop the rollout for a target that is alive, but has not confirmed a round of status queries
+/// in time.
 fn object_to_delay(name: &NodeName, target: &Target, params: &RunParams) -> Objection {
     match &target.wait {
         Some(Wait::Vote(election)) => {
@@ -289,8 +299,8 @@ fn describe_sick(name: &NodeName, params: &RunParams) -> Problem {
     problem!("check '{check}' no longer passes on '{name}' after its turn")
 }
 
-/// Returns what the table says about a member of an earlier release. Whether it has the handler and the check shows
-/// only in its turn.
+/// Builds a response from the tags of a member whose release does not support status queries. The member is assumed to
+/// have the handler and the check, because only its job can show whether it does.
 fn answer_from_tags(row: &Row, params: &RunParams, now: Moment) -> Answer {
     let tags = row.meta.tags();
     let value = params.check.as_ref().and_then(|check| tags.0.get(check)).and_then(ResultTag::parse);

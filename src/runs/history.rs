@@ -35,17 +35,18 @@ use survey::RESPONSE_TIME;
 const MAX_HISTORY_ENTRIES: usize = 256;
 /// Maximum total size of the encoded entries, in bytes.
 pub const MAX_HISTORY_BYTES: usize = 256 * 1024;
-/// Maximum size of one encoded entry, in bytes. A larger entry is dropped, because it would displace most others. Only
-/// the caller of a run on thousands of members has such an entry.
+/// Maximum size of one encoded entry, in bytes. A larger entry is dropped, because it would evict most other entries.
+/// Only the caller of a run on thousands of members creates an entry that large.
 const MAX_ENTRY_BYTES: usize = MAX_HISTORY_BYTES / 2;
-/// Maximum size of the beginning of a payload that an entry keeps, in bytes.
+/// Maximum number of payload bytes in an entry. A longer payload keeps only its beginning.
 const MAX_PAYLOAD_BYTES: usize = 1024;
-/// Maximum size of the end of an output that an entry keeps, in bytes.
+/// Maximum number of output bytes in an entry. A longer output keeps only its end.
 const MAX_OUTPUT_BYTES: usize = 2048;
-/// Maximum time for which the results of other members stay unstored. A large run would otherwise encode the whole
-/// history once for each of its targets.
+/// Maximum delay before the results of other members are written to the file. Without the delay, a large run would
+/// encode the whole history once per target.
 const RESULT_STORE_DELAY: Duration = Duration::from_secs(1);
-/// Time for which a response over TCP is not sent again. The stream has its own retries.
+/// Time for which a repeated request is ignored after its response was sent over TCP, because the TCP transfer has its
+/// own retries.
 const STREAM_PAUSE: Duration = Duration::from_secs(1);
 /// Maximum number of responses over TCP within [`STREAM_PAUSE`]. Further requests are ignored, and their senders repeat
 /// them.
@@ -64,19 +65,19 @@ pub struct History {
     host: HostFacts,
     /// Whether the last attempt to write the file has failed.
     is_unwritten: bool,
-    /// Time at which the changed entries are limited and stored. `None` if nothing has changed.
+    /// Time at which [`History::flush`] applies the size limits and stores the entries. `None` if nothing has changed.
     store_at: Option<Moment>,
     recent_streams: Vec<RecentStream>,
 }
 
 impl History {
-    /// Takes over the history of the previous process. Its jobs count as running again when they are recovered.
-    /// `keys` has the fingerprints of the keys, the primary one first.
+    /// Restores the history of the previous process. No entry counts as running until its job is recovered. `keys` has
+    /// the fingerprints of the encryption keys, the primary key first.
     pub fn restore(&mut self, stored: MemberHistory, keys: &[u32]) {
         self.own = stored;
-        // A host that has lost its key has probably moved, and must not show the payloads of one cluster to another. The
-        // file stays until the next run, so a join that is undone loses nothing. An outdated file may only have missed a
-        // change of the key.
+        // If the agent no longer has the key under which the history was written, the host has probably moved to
+        // another cluster, which must not see the old payloads. The file is kept until the next run, so that undoing
+        // the move loses nothing. An outdated file is exempt, because it may simply have missed a key rotation.
         let is_current = self.own.storage != HistoryStorage::OutdatedFile;
         if is_current && self.own.key.is_some_and(|former| !keys.is_empty() && !keys.contains(&former)) {
             self.own = MemberHistory { storage: HistoryStorage::OtherKey, ..MemberHistory::default() };
@@ -91,14 +92,16 @@ impl History {
         }
     }
 
-    /// Records the fingerprint of the primary key, so that the next agent does not take a change of the key for a move.
+    /// Records the fingerprint of the primary key, so that the next agent process does not mistake a key rotation for a
+    /// move to another cluster.
     pub fn set_primary_key(&mut self, key: Option<u32>) {
         if std::mem::replace(&mut self.own.key, key) != key && !self.own.entries.is_empty() {
             self.store_by(Moment::ZERO);
         }
     }
 
-    /// Records what a report says about the host. The progress of jobs arrives as [`JobNote`]s.
+    /// Records the updates that concern the whole host. The progress of individual jobs arrives as [`JobNote`]s
+    /// instead.
     pub fn handle_update(&mut self, update: &JobUpdate) {
         match update {
             JobUpdate::Host(host) => {
@@ -130,7 +133,8 @@ impl History {
                     boot: self.host.boot,
                     ..TargetPart::default()
                 };
-                // The caller begins a turn again if the previous agent has stopped before the script could start.
+                // Replace any earlier entry for this run. The caller sends the job again if the previous agent process
+                // stopped before the script could start.
                 self.own.entries.retain(|entry| !is_target_of(entry, label.id));
                 self.add(RunLabel { date, ..label }, RunPart::Target(part));
             }
@@ -157,7 +161,8 @@ impl History {
     }
 
     fn end_script(&mut self, id: JobId, mut outcome: JobOutcome) {
-        // A restarted agent reports the ends of recovered jobs again. Their entries may already have a later state.
+        // A restarted agent reports the end of each recovered job again. Ignore the repetition, because the entry may
+        // already have a later state.
         if !self.own.entries.iter().any(|entry| is_target_of(entry, id) && entry.is_running) {
             return;
         }
@@ -213,7 +218,7 @@ impl History {
         self.add(label, RunPart::Caller(part));
     }
 
-    /// Records a report that the client of a run receives.
+    /// Records the progress of a run that this member has started, as it is reported to the RPC client.
     pub fn record_progress(&mut self, id: JobId, progress: &RunProgress, now: Moment) {
         let Some(entry) = self.own.entries.iter_mut().find(|entry| is_caller_of(entry, id)) else { return };
         let RunPart::Caller(part) = &mut entry.part else { return };
@@ -252,7 +257,7 @@ impl History {
         self.store_by(Moment::ZERO);
     }
 
-    /// Returns the position of the oldest entry that is not running, or else of the oldest one.
+    /// Returns the index of the oldest entry that is not running, or of the oldest entry if all are running.
     fn next_to_evict(&self) -> usize {
         self.own.entries.iter().position(|entry| !entry.is_running).unwrap_or(0)
     }
@@ -266,7 +271,8 @@ impl History {
         self.store_at.unwrap_or(Moment::NEVER)
     }
 
-    /// Applies the limits in bytes. Returns the new content of the file, if the agent has one and entries have changed.
+    /// Evicts entries until the size limits are met. Returns the new content of the history file, or `None` if nothing
+    /// has changed or the agent has no such file.
     pub fn flush(&mut self) -> Option<Vec<u8>> {
         self.store_at.take()?;
         let mut encoded = Vec::new();
@@ -308,7 +314,8 @@ impl History {
 
     fn encode_selection(&self, request: &HistoryRequest) -> Vec<u8> {
         let storage = match self.own.storage {
-            // The other states report entries that are lost already, which matters more.
+            // Report the failed write only in the state `File`. The other states mean that entries are already lost,
+            // which is more important.
             HistoryStorage::File if self.is_unwritten => HistoryStorage::Unwritten,
             storage => storage,
         };
@@ -328,7 +335,7 @@ impl History {
     }
 }
 
-/// Whether the agent goes on working on a job.
+/// Whether the agent is still working on a job.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Activity {
     Running,
@@ -343,7 +350,8 @@ fn is_caller_of(entry: &HistoryEntry, run: JobId) -> bool {
     entry.label.id == run && matches!(entry.part, RunPart::Caller(_))
 }
 
-/// Moves a target whose script has ended to the step that follows from the outcome and from the boot of the host.
+/// Sets the next step of a target whose script has ended, depending on the script's outcome and on whether the host has
+/// rebooted.
 fn judge_script(part: &mut TargetPart, host: HostFacts) {
     if part.reboot {
         match judge_reboot(&part.outcome, RebootEvidence::on_target(part.boot, host)) {
@@ -359,7 +367,7 @@ fn judge_script(part: &mut TargetPart, host: HostFacts) {
     part.step = if awaits_check { TargetStep::Check } else { TargetStep::Done };
 }
 
-/// Replaces the result of a script that the reboot of its host has ended.
+/// Changes the result to `ok`, for a script that was killed by the requested reboot of its host.
 fn count_as_success(outcome: &mut JobOutcome) {
     if outcome.result != JobResult::Ok {
         outcome.result = JobResult::Ok;
@@ -369,7 +377,8 @@ fn count_as_success(outcome: &mut JobOutcome) {
     }
 }
 
-/// Returns a copy of the entry without the texts that the request does not ask for, or has no right to.
+/// Returns a copy of the entry without the output, payload and messages that the client has not requested or is not
+/// allowed to read.
 fn redact(entry: &HistoryEntry, request: &HistoryRequest) -> HistoryEntry {
     let mut entry = entry.clone();
     let is_reader = request.audience == Audience::Reader;

@@ -23,7 +23,7 @@ const MAX_JOBS: usize = 256;
 pub(super) const MAX_DATAGRAM_STATE: usize = 480;
 /// Time without a request from its caller after which a job is withdrawn, unless its script has started.
 const MAX_SILENCE: Duration = Duration::from_secs(3);
-/// Maximum time for which a host that is about to reboot keeps other rollouts of the handler from starting.
+/// Maximum time for which a host that is about to reboot refuses other rollouts of the same handler.
 const REBOOT_CLAIM_TIME: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
@@ -42,7 +42,7 @@ enum JobStage {
 enum JobOrigin {
     #[default]
     ThisProcess,
-    /// An earlier process has started the script, in this boot of the host.
+    /// An earlier agent process has started the script. `boot` is the boot id of the host at that time.
     EarlierProcess { boot: Option<u64> },
 }
 
@@ -97,7 +97,8 @@ impl KnownJob {
         matches!(self.stage, JobStage::Ended { .. })
     }
 
-    /// Logs the result of the job, unless an earlier agent has done so. Every result of this member becomes final here.
+    /// Logs the result of the job, unless an earlier agent process has logged it. Every job result on this member
+    /// passes through this function.
     fn finalize(&mut self, outcome: &JobOutcome, out: &mut JobOutput) {
         if self.is_logged {
             return;
@@ -149,14 +150,14 @@ pub struct JobResponse {
     pub to: Source,
     /// Encoded [`JobState`].
     pub payload: Vec<u8>,
-    /// If the payload is too large for a datagram: the time until which it is sent over TCP.
+    /// Deadline for sending the payload over TCP. `None` if the payload fits into a datagram.
     pub stream_deadline: Option<Moment>,
 }
 
 /// Progress of a job, for the history.
 #[derive(Debug)]
 pub enum JobNote {
-    /// The label has no date yet.
+    /// A job that runs a script was accepted. The history fills in the date of `label`.
     ScriptAccepted {
         label: RunLabel,
         options: JobOptions,
@@ -192,7 +193,7 @@ pub struct Jobs {
 
 impl Jobs {
     /// Handles the query `_serf_run`. `handlers` contains the filters of all event handlers. An invalid request gets no
-    /// response, and neither does one for which there is no room, so that its caller repeats it.
+    /// response. A request for which there is no room gets no response either, so that the caller repeats it.
     pub fn handle_request(
         &mut self,
         query: &Query,
@@ -206,12 +207,15 @@ impl Jobs {
         let is_ending = is_leaving || self.is_stopping;
         let state = match RunMessage::decode(&query.payload) {
             None => None,
-            // A member that is about to end must not count as healthy, or as back from its reboot.
+            // A member that is leaving or stopping does not respond, so that the caller does not count it as healthy or
+            // as rebooted.
             Some(RunMessage::TicketRequest) if is_ending => None,
             Some(RunMessage::Question(question)) if is_ending && question.purpose != Purpose::Release => None,
-            // Its checks end before it does. The caller repeats the request, and gets the result from the next agent.
+            // A stopping agent has already ended its checks. The caller repeats the request, and gets the result from
+            // the next agent process.
             Some(RunMessage::Job(JobRequest { kind: JobKind::Check(_), .. })) if self.is_stopping => None,
-            // Nor is a restart of the agent the reboot, if the real one is still to come.
+            // Do not respond while a shutdown is scheduled. The caller would mistake a restart of the agent for the
+            // reboot that is still to come.
             Some(RunMessage::TicketRequest)
                 if self.is_shutdown_scheduled && Subject::from_query_id(query.id) == Subject::Reboot =>
             {
@@ -229,7 +233,7 @@ impl Jobs {
         out.responses.push(JobResponse { key, to, payload: state.encode(), stream_deadline: None });
     }
 
-    /// Returns the caller of another run that stands in the way of `run`.
+    /// Returns the name of the caller of another run that conflicts with `run`, if there is such a run.
     fn rival(&self, run: JobId, needs: &Needs, now: Moment) -> Option<Text> {
         let job = self.jobs.iter().find(|job| job.id != run && job.claims_handler(&needs.handler, now));
         self.claims.rival(run, needs, now).or(job.map(|job| &job.caller)).cloned()
@@ -263,7 +267,8 @@ impl Jobs {
         if purpose == Purpose::Watch && check_facts.is_some() {
             out.events.extend(check.map(JobEvent::WatchCheck));
         }
-        // A caller of release 1.2.0 does not wait for votes, but starts no batch without an answer.
+        // A caller of release 1.2.0 does not wait until a restarted member votes again. Withhold the response
+        // meanwhile, because that caller starts no batch without it.
         if purpose == Purpose::Watch && !wants_facts && self.own.is_starting() {
             return None;
         }
@@ -271,7 +276,8 @@ impl Jobs {
         Some(Answer { sent, has_handler, check: check_facts, rival, is_released, facts })
     }
 
-    /// Handles a request for a job. Returns the response if it is not the state of the job.
+    /// Handles a request for a job. Returns `Restarted` or `Expired` if the caller has to receive that response. The
+    /// state of a known job is added to `out` instead.
     fn handle_job(
         &mut self,
         query: &Query,
@@ -283,7 +289,8 @@ impl Jobs {
         let id = JobId(query.id);
         let ticket = request.ticket;
         if let Some(job) = self.jobs.iter_mut().find(|job| job.id == id) {
-            // Release 1.1.0 takes `Restarted` as the end of a reboot. If it waits for none, it needs the outcome first.
+            // A caller of release 1.1.0 interprets `Restarted` as a completed reboot. If that caller is not waiting for
+            // a reboot, it has to receive the outcome first.
             let mut restarted = None;
             if let JobStage::Ended { outcome, .. } = &job.stage
                 && let JobOrigin::EarlierProcess { boot } = job.origin
@@ -379,7 +386,7 @@ impl Jobs {
         }
     }
 
-    /// Returns the outcome of a new job that must not start.
+    /// Returns the outcome with which a new job is refused, or `None` if the job may start.
     fn find_refusal(
         &self,
         id: JobId,

@@ -1,4 +1,5 @@
-//! The three modes of a run. The mode decides whether the targets get questions, and how they form batches.
+//! The three modes of a run. The mode decides whether the targets receive status queries (*questions*), and how they
+//! are divided into batches.
 
 use super::group::{HeldLeader, Objection, Recipients, Targets};
 use super::params::{BatchSize, RunParams};
@@ -10,23 +11,26 @@ use std::collections::BTreeSet;
 
 #[derive(Debug)]
 pub(super) enum Mode {
-    /// The script starts on all targets at once. The targets get no questions, and are not reserved.
+    /// The script starts on all targets at once. The targets receive no status queries, and are not reserved.
     AllAtOnce,
-    /// A rollout. All targets are reserved, and have to answer before each batch of at most `size` targets.
+    /// A rollout. All targets are reserved, and have to respond to a status query before each batch of at most `size`
+    /// targets.
     Batches { size: usize, group: Targets },
-    /// All targets have to answer once, but are not reserved. The run only reports the batches of a real run, which
-    /// have at most `size` targets if the real run would be a rollout.
+    /// A dry run. All targets have to respond to one status query, but are not reserved. The run only reports the
+    /// batches that a real run would have. `size` is the batch size, or `None` if the real run would not be a rollout.
     DryRun { size: Option<usize>, group: Targets },
 }
 
-/// Place of a target in the order of the batches. A batch has only targets of one rank.
+/// Position of a target in the order of the batches. All targets in a batch have the same rank.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
-    /// The target is out of service. It goes first, so that a rollout takes no capacity away until it works again.
+    /// The target is out of service. Such targets go first, so that a faulty script fails before it takes any capacity
+    /// away.
     OutOfService,
     LocalOutOfService,
     Ordinary,
-    /// This member coordinates the run. If its script restarts the agent, the results of others would be lost.
+    /// The target is the member that coordinates the run. It goes last, because the results of other targets would be
+    /// lost if its script restarted the agent.
     Local,
 }
 
@@ -43,7 +47,7 @@ impl Mode {
         }
     }
 
-    /// Returns the targets that get questions, if the mode has questions.
+    /// Returns the state of the targets, or `None` if this mode sends no status queries.
     pub(super) fn group(&self) -> Option<&Targets> {
         match self {
             Mode::AllAtOnce => None,
@@ -58,12 +62,12 @@ impl Mode {
         }
     }
 
-    /// Returns what the answers of a target have shown, if the mode has questions.
+    /// Returns the state of a target according to its responses, or `None` if this mode sends no status queries.
     pub(super) fn target(&self, name: &NodeName) -> Option<&Target> {
         self.group()?.get(name)
     }
 
-    /// Returns the number of targets whose answers are missing in the current round of questions.
+    /// Returns the number of targets that have not confirmed the current round of status queries.
     pub(super) fn num_missing(&self) -> usize {
         self.group().map_or(0, Targets::num_missing)
     }
@@ -81,7 +85,7 @@ impl Mode {
         }
     }
 
-    /// Returns the targets to ask, each with the purpose of its question.
+    /// Returns the targets to which a status query has to be sent, each with the purpose of its query.
     pub(super) fn questions(&self, recipients: Recipients) -> Vec<(NodeName, Purpose)> {
         let Some(group) = self.group() else { return Vec::new() };
         let purpose = |name: &NodeName| match self {
@@ -92,7 +96,8 @@ impl Mode {
         group.names(recipients).into_iter().map(|name| (name.clone(), purpose(name))).collect()
     }
 
-    /// Handles the answer of a target. `None` stands for a member of an earlier release, which cannot be asked.
+    /// Handles a target's response to a status query. `answer` is `None` if the target runs an earlier release that
+    /// does not support status queries.
     pub(super) fn handle_answer(
         &mut self,
         row: &Row,
@@ -112,17 +117,18 @@ impl Mode {
         }
     }
 
-    /// Begins the last round of questions, in which the targets confirm that their reservations have ended.
+    /// Begins the last round of status queries, in which the targets confirm that their reservations have ended.
     pub(super) fn begin_release(&mut self) {
         match self {
             Mode::AllAtOnce => {}
             Mode::Batches { group, .. } => group.begin_round(Moment::NEVER),
-            // A dry run has reserved nothing, so no target gets another question.
+            // A dry run has reserved nothing, so no further query is needed.
             Mode::DryRun { group, .. } => *group = Targets::default(),
         }
     }
 
-    /// Returns the next batch of the waiting targets, or the leader for which that batch has to wait.
+    /// Returns the next batch of the waiting targets. Returns an error with the leader of an election if the batch has
+    /// to wait until another member can replace that leader.
     pub(super) fn next_batch(
         &self,
         waiting: &BTreeSet<NodeName>,

@@ -14,7 +14,8 @@ struct KnownCheck {
 
 #[derive(Debug)]
 struct KnownSeats {
-    /// Time of the first report, which the scripts send when the agent starts.
+    /// Time of the first report about the elections. The script executor sends it at startup, so it serves as the start
+    /// time of the agent.
     since: Moment,
     seats: Vec<Seat>,
 }
@@ -57,7 +58,8 @@ impl OwnState {
         self.elections.iter().flat_map(|known| &known.seats).any(|seat| seat.role == Role::Starting)
     }
 
-    /// Returns the facts for a rollout with this check, or `None` if the scripts have not reported them.
+    /// Returns the state that this member reports to a rollout that uses `check`. Returns `None` until the script
+    /// executor has reported the elections.
     pub(super) fn facts(
         &self,
         check: Option<&Text>,

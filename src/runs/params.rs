@@ -36,7 +36,8 @@ pub struct RunParams {
     pub reboot: bool,
     /// Maximum time for each batch.
     pub timeout: Duration,
-    /// Whether the user has not chosen `timeout`. Each target then adds the time for the `successes` of its check.
+    /// Whether `timeout` is the default. If so, each target extends it by the time that its check needs to pass
+    /// `successes` times.
     pub has_default_timeout: bool,
     /// Time between two batches, in which the finished targets have to stay healthy.
     pub pause: Duration,
@@ -58,7 +59,8 @@ impl RunParams {
         !self.drain.is_zero()
     }
 
-    /// Returns whether a turn takes its target out of service, so that another member has to lead its elections.
+    /// Returns whether the run takes its targets out of service, so that another member has to take over their
+    /// elections first.
     pub(super) fn needs_successors(&self) -> bool {
         self.drains() || self.reboot
     }
@@ -90,7 +92,7 @@ pub enum RunProgress {
     Output { from: NodeName, output: Vec<u8>, is_truncated: bool },
     /// Result for these members, without the output.
     Result(Vec<NodeName>, JobOutcome),
-    /// Description of what the run waits for, or `None` if it waits only for scripts again.
+    /// Description of what the run waits for, or `None` if it is again waiting only for scripts.
     Waiting(Option<Text>),
     /// The rollout starts no further script, for the reason that [`RunProgress::Done`] will repeat.
     Stopping(Problem),

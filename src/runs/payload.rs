@@ -42,7 +42,8 @@ pub struct Ticket {
 }
 
 impl Ticket {
-    /// Ticket that no process has issued. A request with it can get the state of a job, but never starts one.
+    /// Ticket that no process has issued. A request with this ticket can retrieve the state of a job, but never starts
+    /// a job.
     pub const INVALID: Ticket = Ticket { process: 0, issued: Moment::ZERO, deadline: Moment::ZERO };
 }
 
@@ -65,7 +66,7 @@ pub enum JobKind {
 }
 
 impl Default for JobKind {
-    /// Returns the kind of a request without fields.
+    /// Returns the kind that a request has if its payload contains no fields.
     fn default() -> JobKind {
         JobKind::Script(Text::default())
     }
@@ -83,7 +84,8 @@ pub struct JobRequest {
     pub user: Option<Text>,
     /// Whether the job must not start any more.
     pub is_withdrawal: bool,
-    /// Whether the user has not chosen the deadline, so that a wait for a check may extend it.
+    /// Whether the deadline comes from the default timeout. Only then may the target extend it while it waits for a
+    /// check.
     pub has_default_timeout: bool,
     /// Whether the caller is of release 1.1.0, which expects [`JobState::Restarted`] after each restart.
     pub is_legacy: bool,
@@ -127,11 +129,12 @@ pub struct Answer {
     pub rival: Option<Text>,
     /// Whether the target no longer has a reservation for this rollout.
     pub is_released: bool,
-    /// `None` if the caller or the target is of release 1.2.0, or if the target runs no scripts.
+    /// Additional state of the target. `None` if the caller or the target runs release 1.2.0, or if the target runs no
+    /// scripts.
     pub facts: Option<TargetFacts>,
 }
 
-/// Facts from which the caller learns whether a target is back as it was before its turn.
+/// State of a target from which the caller decides whether the target has recovered after its script ran.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TargetFacts {
     /// Random id of the agent's process, as in its tickets.
@@ -141,7 +144,7 @@ pub struct TargetFacts {
     /// See [`HostFacts::keeps_jobs`].
     pub keeps_jobs: bool,
     /// Number of times that the check has stopped passing since the start of the agent. It reveals a failure that
-    /// begins and ends between two answers.
+    /// begins and ends between two status queries.
     pub check_lapses: u32,
     pub seats: Vec<Seat>,
 }

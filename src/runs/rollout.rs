@@ -23,11 +23,13 @@ use std::time::Duration;
 /// Initial interval at which queries are repeated. It doubles after each repetition, up to [`MAX_INTERVAL`].
 const FIRST_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_INTERVAL: Duration = Duration::from_millis(400);
-/// Interval at which all targets of a rollout are asked, which renews their reservations.
+/// Interval at which a rollout sends a status query to all targets. The query also renews the reservation of each
+/// target's handler.
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
 /// Time added to these intervals for each target that gets a query. This limits a run to 5,000 queries per second.
 const INTERVAL_PER_TARGET: Duration = Duration::from_micros(200);
-/// Maximum of the added time, because reservations have to be renewed several times within [`CLAIM_TIME`].
+/// Maximum time that [`INTERVAL_PER_TARGET`] adds to an interval, because reservations have to be renewed several times
+/// within [`CLAIM_TIME`].
 const MAX_ADDED_INTERVAL: Duration = Duration::from_secs(2);
 /// Maximum time to wait until the targets have confirmed withdrawals and the release of their handlers.
 const CLOSING_TIME: Duration = Duration::from_secs(2);
@@ -41,7 +43,7 @@ pub struct RolloutOutput {
     pub progress: Vec<RunProgress>,
 }
 
-/// Context of a call, and its output.
+/// Inputs that the methods of a [`Rollout`] need, and the buffer for their output.
 #[derive(Debug)]
 pub struct RunContext<'a> {
     pub members: &'a Members,
@@ -53,13 +55,14 @@ pub struct RunContext<'a> {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum RolloutPhase {
-    /// The run continues one of an earlier process. The first tick takes up the turn of this member.
+    /// The run was started by an earlier process of this agent. The first tick resumes the steps on this member.
     Resuming,
-    /// The run waits for the turns of the current batch. Before the first batch, there are none.
+    /// The run waits until all targets of the current batch have finished. This is also the phase before the first
+    /// batch.
     Batch,
     /// The run watches the finished targets until this time, as `-pause` requests.
     Pausing(Moment),
-    /// The run waits for the answers of all targets, until this time.
+    /// The run waits until all targets have responded to a status query, at most until this time.
     Asking(Moment),
     /// The next target is a leader. The run waits for a member that can replace it, until this time.
     Holding(HeldLeader, Moment),
@@ -81,10 +84,11 @@ pub struct Rollout {
     num_batches: usize,
     /// Number of targets with each result.
     results: BTreeMap<JobResult, usize>,
-    /// Reason for the end of the run that no single result shows.
+    /// Error that has ended the run, if the result of no single target explains the end.
     error: Option<Problem>,
     is_cancelled: bool,
-    /// Longest time that a target has added to the default timeout for the `successes` of its check.
+    /// Longest time that a target has added to the default timeout, so that its check can pass as often as the setting
+    /// `successes` requires.
     check_extension: Duration,
     wait_reports: WaitReports,
     interval: Duration,
@@ -123,7 +127,7 @@ impl Rollout {
             next_renewal: Moment::ZERO,
         };
         for name in std::mem::take(&mut rollout.params.finished) {
-            // These targets have succeeded before the clock of this process started.
+            // These targets succeeded in an earlier process, so use the earliest possible time.
             rollout
                 .mode
                 .set_stage(&name, TargetStage::Finished { at: Moment::ZERO, returns_by: Moment::ZERO });
@@ -193,7 +197,7 @@ impl Rollout {
         if is_complete { Moment::ZERO } else { self.next_poll }
     }
 
-    /// Moves on to the next phase if the current one is complete, repeats queries, and ends what has timed out.
+    /// Advances to the next phase if the current phase is complete, repeats queries, and handles timeouts.
     pub fn tick(&mut self, ctx: &mut RunContext) {
         if ctx.now < self.next_deadline() {
             return;
@@ -290,7 +294,8 @@ impl Rollout {
         self.turns.values_mut().for_each(Turn::withdraw);
     }
 
-    /// Starts the next batch. If it consists of leaders that nobody can replace, holds it back until `deadline`.
+    /// Starts the next batch. If the next target is a leader that no other member can replace yet, waits for a
+    /// successor until `deadline` instead.
     fn start_batch(&mut self, deadline: Moment, ctx: &mut RunContext) {
         let batch = match self.mode.next_batch(&self.waiting, ctx.members, &self.params) {
             Ok(batch) => batch,
@@ -317,7 +322,7 @@ impl Rollout {
     fn report_planned_batches(&mut self, ctx: &mut RunContext) {
         let all = self.waiting.iter().cloned().collect();
         while !self.waiting.is_empty() {
-            // A real run would wait for a successor, which may be ready by then.
+            // A real run would wait for a successor of the leader. The dry run assumes that a successor becomes ready.
             let batch = self.mode.next_batch(&self.waiting, ctx.members, &self.params);
             let batch = batch.unwrap_or_else(|leader| vec![leader.name]);
             for name in &batch {
@@ -331,14 +336,14 @@ impl Rollout {
 
     /// Cancels the run. Scripts that have started keep running, and all others are withdrawn.
     pub fn cancel(&mut self, ctx: &mut RunContext) {
-        // The script of a resumed turn has started, so it must not be reported as skipped.
+        // Resume this member's own job first. Its script has already started, so it must not be reported as skipped.
         if self.phase == RolloutPhase::Resuming {
             self.tick(ctx);
         }
         self.is_cancelled = true;
         if !matches!(self.phase, RolloutPhase::Closing(_) | RolloutPhase::Done) {
             self.turns.values_mut().for_each(Turn::withdraw);
-            // With `-check`, the last round of questions is part of the result.
+            // With `-check`, the run succeeds only after a final status query has confirmed the checks of all targets.
             if self.unfinished_targets().next().is_none() && self.params.check.is_some() {
                 self.error.get_or_insert_with(|| "interrupted before all checks were confirmed".into());
             }
@@ -347,7 +352,7 @@ impl Rollout {
         self.tick(ctx);
     }
 
-    /// Skips the waiting targets, and begins to release the handlers.
+    /// Reports the targets that have not started as skipped, and begins to release the reservations of the handlers.
     fn close(&mut self, ctx: &mut RunContext) {
         let skipped = self.waiting.iter().cloned().collect();
         let outcome =
@@ -385,7 +390,7 @@ impl Rollout {
         }
     }
 
-    /// Sends the questions that are due.
+    /// Sends the status queries that are due.
     fn ask_targets(&mut self, ctx: &mut RunContext) {
         let Some(group) = self.mode.group() else { return };
         let is_closing = matches!(self.phase, RolloutPhase::Closing(_));
@@ -393,7 +398,8 @@ impl Rollout {
         if !is_closing && ctx.now >= self.next_renewal {
             recipients = Recipients::All;
             self.next_renewal = ctx.now + RENEWAL_INTERVAL + added_interval(group.len());
-            // A rollout also stops in the middle of a batch, so that hosts that are still draining keep their version.
+            // Check for absent targets during a batch too. If the rollout stops, hosts that are still draining then
+            // never run the script.
             self.handle_absent_targets(None, ctx);
         }
         for (name, purpose) in self.mode.questions(recipients) {
@@ -418,7 +424,8 @@ impl Rollout {
         }
     }
 
-    /// Handles the answer of a target. `None` stands for a member of an earlier release, which cannot be asked.
+    /// Handles a target's response to a status query. `answer` is `None` if the target runs an earlier release that
+    /// does not support status queries.
     fn handle_answer(&mut self, name: &NodeName, answer: Option<Answer>, ctx: &mut RunContext) {
         if matches!(self.phase, RolloutPhase::Closing(_)) {
             if answer.is_none_or(|answer| answer.is_released) {
@@ -431,7 +438,7 @@ impl Rollout {
         }
     }
 
-    /// Sends a target the query for its step, or reports its result if its turn has ended.
+    /// Sends a target the query for its current step, or reports the target's result if it has finished.
     fn poll_turn(&mut self, name: &NodeName, ctx: &mut RunContext) {
         let Some(turn) = self.turns.get_mut(name) else { return };
         let poll = turn.poll(turn_context(&self.params, &self.mode, name, ctx));
@@ -443,7 +450,7 @@ impl Rollout {
         }
     }
 
-    /// Removes the turn of a target and reports its result, if it has one.
+    /// If the target has finished, removes it from the current batch and reports its result.
     fn end_turn_if_done(&mut self, name: &NodeName, ctx: &mut RunContext) {
         let Some(turn) = self.turns.get_mut(name) else { return };
         if let RolloutPhase::Closing(until) = self.phase {
@@ -487,7 +494,8 @@ impl Rollout {
         if Subject::from_query_id(response.id) == Subject::Question {
             match JobState::decode(&response.payload) {
                 Some(JobState::Answer(answer)) => self.handle_answer(&name, Some(answer), ctx),
-                // Release 1.1.0 takes the question for a request with an invalid ticket.
+                // Release 1.1.0 does not support status queries, and responds as if to a job request with an invalid
+                // ticket.
                 Some(JobState::Restarted) => self.handle_answer(&name, None, ctx),
                 _ => {}
             }
@@ -525,7 +533,8 @@ fn check_targets(params: &RunParams, targets: &[NodeName], members: &Members) ->
     if params.resume.is_some() && (!has_own_turn || params.is_dry) {
         return Err("a run can only be resumed in the turn of this member".into());
     }
-    // The client repeats its request. A restarted agent lists the targets as failed until it reaches one of them.
+    // A restarted agent lists the targets as failed until it has reached another member. Refuse to resume until then;
+    // the client repeats its request.
     if params.resume.is_some() && members.num_active() <= 1 && rows().any(|row| row.is_secondhand) {
         return Err("this agent has not reached its cluster since its restart".into());
     }

@@ -1,5 +1,5 @@
-//! State of a target of a rollout. It records the answers, which show whether the target is back as it was before its
-//! turn.
+//! The caller's state for one target of a rollout. It records the target's responses to status queries, which show
+//! whether the target has recovered after its script ran.
 
 use super::params::RESTART_TIME;
 use super::payload::Answer;
@@ -12,8 +12,8 @@ use std::time::Duration;
 /// Time after which a change of a target's tags is expected to have reached the caller.
 const TAG_DELAY: Duration = Duration::from_secs(1);
 
-/// Number of short lives in a row after which an agent counts as crashing, and the length of such a life. A service
-/// manager restarts a crashed agent too quickly for the other members to list it as failed.
+/// Number of consecutive agent processes with an uptime below `SHORT_LIFE` after which the agent counts as
+/// crash-looping. A service manager restarts a crashed agent too quickly for the other members to list it as failed.
 const MAX_SHORT_LIVES: u32 = 3;
 const SHORT_LIFE: Duration = Duration::from_secs(30);
 
@@ -34,45 +34,48 @@ pub(super) enum TargetStage {
 #[derive(Debug, Default)]
 pub(super) struct Target {
     pub(super) stage: TargetStage,
-    /// Send time of the latest question that the target has answered.
+    /// Send time of the latest status query to which the target has responded.
     pub(super) answered: Moment,
-    /// Send time of the latest question whose answer has permitted the next batch.
+    /// Send time of the latest status query whose response has allowed the next batch to start.
     pub(super) confirmed: Option<Moment>,
-    /// Reason why the target keeps the next batch from starting, other than a missing answer.
+    /// Reason why the target blocks the next batch, apart from a missing response.
     pub(super) wait: Option<Wait>,
-    /// Whether the target's check does not pass, or the target is isolated or out of service. `None` until an
-    /// answer has confirmed the target in its current stage.
+    /// Whether the target is out of service: its check does not pass, it is drained or in maintenance, or it is
+    /// isolated in an election. `None` until a response has confirmed the target in its current stage.
     pub(super) is_out: Option<bool>,
-    /// Whether the target has a snapshot, and is of a release that reports this in its answers.
+    /// Whether the target has reported that its jobs survive a restart of its agent, which requires a snapshot.
     pub(super) keeps_jobs: bool,
-    /// Seats according to the latest answer before the target's turn. `None` if there was no such answer.
+    /// State of the target in its elections, from the last response before its batch. `None` if there was no such
+    /// response.
     pub(super) seats_before: Option<Vec<Seat>>,
-    /// Latest time at which the target is known to have voted in all elections in which it has to.
+    /// Latest time at which the target is known to have been voting in all elections that the rollout waits for.
     pub(super) voted: Option<Moment>,
-    /// Number of lapses of the check in the first answer after the target's turn.
+    /// Number of times that the target's check has stopped passing, according to the latest response after its script
+    /// ran.
     check_lapses: Option<u32>,
-    /// Process that has sent the latest answer after the target's turn, and its uptime.
+    /// Id of the agent process that has sent the latest response after the target's script ran. `uptime` belongs to
+    /// this process.
     process: Option<u64>,
     uptime: Duration,
-    /// Number of agents in a row that have ended soon after their start, since the target's turn.
+    /// Number of consecutive agent processes that have ended soon after their start, since the target's script ran.
     short_lives: u32,
     /// Time at which the caller has noticed that the target is down.
     down_since: Option<Moment>,
 }
 
 impl Target {
-    /// Moves the target to another stage, in which its earlier answers do not count.
+    /// Moves the target to another stage, and discards what was recorded from its responses in the previous stage.
     pub(super) fn set_stage(&mut self, stage: TargetStage) {
         let seats_before = self.seats_before.take();
         *self = Target { stage, keeps_jobs: self.keeps_jobs, seats_before, ..Target::default() };
     }
 
-    /// Returns whether the target may have taken part in an election before its turn.
+    /// Returns true unless the target is known to have taken part in no election before its batch started.
     pub(super) fn may_be_voter(&self) -> bool {
         self.seats_before.as_ref().is_none_or(|seats| !seats.is_empty())
     }
 
-    /// Records the latest answer, and the seats that follow from it.
+    /// Records the latest response to a status query. `seats` is the state of the target in its elections.
     pub(super) fn record_answer(&mut self, answer: &Answer, seats: Vec<Seat>) {
         self.answered = answer.sent;
         self.keeps_jobs = answer.facts.as_ref().is_some_and(|facts| facts.keeps_jobs);
@@ -87,14 +90,15 @@ impl Target {
         }
     }
 
-    /// Records the latest answer after the target's turn. Returns whether its check has stopped passing since the
-    /// previous one.
+    /// Records the check failures that a finished target reports. Returns whether its check has stopped passing since
+    /// the previous response.
     pub(super) fn record_lapses(&mut self, answer: &Answer) -> bool {
         let Some(facts) = &answer.facts else { return false };
         self.check_lapses.replace(facts.check_lapses).is_some_and(|known| facts.check_lapses > known)
     }
 
-    /// Records the latest answer after the target's turn. Returns whether its agent keeps restarting.
+    /// Records the agent process and the uptime that a finished target reports. Returns whether its agent keeps
+    /// restarting.
     pub(super) fn record_uptime(&mut self, answer: &Answer) -> bool {
         let Some(facts) = &answer.facts else { return false };
         if self.process.replace(facts.process).is_some_and(|earlier| earlier != facts.process) {
@@ -104,7 +108,7 @@ impl Target {
         self.short_lives >= MAX_SHORT_LIVES
     }
 
-    /// Returns whether the target has been isolated in one of its elections before its turn.
+    /// Returns whether the target was isolated in one of its elections before its batch started.
     pub(super) fn was_isolated(&self) -> bool {
         self.seats_before.iter().flatten().any(|seat| seat.role == Role::Isolated)
     }
@@ -114,10 +118,11 @@ impl Target {
         self.down_since = None;
     }
 
-    /// Records that the target is down. Returns whether that may be a restart of its agent, which the rollout awaits.
+    /// Records that the target is down. Returns whether its agent may only be restarting, so that the rollout waits for
+    /// it.
     ///
-    /// A target that fails without notice counts as restarting only just after its turn. Otherwise a version that
-    /// crashes its hosts after some time would spread to all of them.
+    /// A target that fails without announcing its shutdown counts as restarting only shortly after its script has
+    /// finished. Otherwise a version that crashes its hosts after some time would spread to all hosts.
     pub(super) fn record_absence(&mut self, name: &NodeName, members: &Members, now: Moment) -> bool {
         let down_since = *self.down_since.get_or_insert(now);
         // With `native_only`, agents do not announce their shutdown.

@@ -1,5 +1,5 @@
-//! The steps of one target in its batch: the script, the reboot, the check and the votes. A step ends with success only
-//! if the target has reported the fact that it waits for.
+//! State machine for the *turn* of one target in a run: run the script, then wait for the reboot, for the health check,
+//! and for the target to vote in its elections again. A step succeeds only when the target has reported success.
 
 mod reboot;
 
@@ -15,7 +15,8 @@ use std::time::Duration;
 
 /// Grace period after the deadline, so that a member can stop its script (SIGTERM, then SIGKILL) and report the result.
 const RESULT_GRACE: Duration = Duration::from_secs(4);
-/// Maximum time between the end of a script and the arrival of its large output, without [`OUTPUT_GRACE`].
+/// Maximum time to wait for a large output, which arrives over TCP after the script has ended. [`OUTPUT_GRACE`] is
+/// added to this time.
 const MAX_OUTPUT_DELAY: Duration = Duration::from_secs(60);
 /// A member that does not support jobs gets an ordinary query instead. The query is sent at most this many times.
 const PLAIN_COPIES: u8 = 4;
@@ -28,8 +29,8 @@ pub(super) const NO_STATUS: &str =
 pub(super) const CANNOT_DRAIN: &str =
     "release 1.1.0 or an earlier one, which supports neither -drain nor -dry-run";
 
-/// Subject of a query. Its number is added to the id of the run, so that a late response to one step is not taken for
-/// the response to another.
+/// Step of a run to which a query belongs. The query id is the id of the run plus this number, so that a late response
+/// to one step is not mistaken for the response to another step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Subject {
     Script = 0,
@@ -51,7 +52,7 @@ impl Subject {
 /// Query to send to a target.
 #[derive(Debug)]
 pub(super) enum Poll {
-    /// An ordinary query with the name of the handler, which ends at this time.
+    /// An ordinary query with the name of the handler. The field is the deadline of the query.
     Plain(Moment),
     Job(Subject, RunMessage),
 }
@@ -60,31 +61,33 @@ pub(super) enum Poll {
 enum Step {
     /// The member does not support jobs, and gets an ordinary query. The field is how many more times it may be sent.
     Plain(u8),
-    /// The caller asks for a ticket, without which the script cannot start.
+    /// The caller asks the target for a [`Ticket`], which the request for the script has to contain.
     ScriptTicket,
     /// The caller requests the script with this ticket, until the outcome arrives.
     Script(Ticket),
-    /// An earlier process of the caller has requested the script on its own host. This process asks for the outcome,
-    /// but has no ticket, so that the script cannot start again.
+    /// The caller's agent has restarted after it requested the script on its own host. The new process asks for the
+    /// outcome without a valid ticket, so that the script cannot start a second time.
     Resumed,
-    /// The agent has given up the job before its script started, because it was stopping. The caller asks for a ticket
-    /// of the next agent.
+    /// The target's agent has refused the job because it was stopping. The caller waits for the restarted agent, and
+    /// asks it for a new ticket.
     NextAgent {
         refusal: JobOutcome,
     },
-    /// The script has ended with this outcome. The step lasts while the verdict on the reboot is `AwaitsBoot`.
+    /// The script has ended with the outcome `script`, and the caller waits for the target to reboot.
     Reboot {
         script: JobOutcome,
-        /// Process that has reported the outcome. A response from another process shows a restart of the agent.
+        /// Id of the agent process that has reported the outcome. A response with another id shows that the agent has
+        /// restarted.
         reporter: Option<u64>,
-        /// Time from which no reboot is expected any more, if the agent had restarted before the script ended.
+        /// Time at which the caller stops expecting a reboot. Set only if the agent had restarted before the script
+        /// ended.
         settled_at: Option<Moment>,
     },
-    /// The caller asks for a ticket for the job that waits for the check.
+    /// The caller asks the target for a [`Ticket`], which the request to wait for the health check has to contain.
     CheckTicket,
     Check(Ticket),
-    /// The target has succeeded with this outcome, but still has to vote in its elections. Its answers to the
-    /// questions of the rollout show that, if the questions were sent after `since`.
+    /// The target has succeeded with `outcome`, and the caller waits until the target votes in its elections again.
+    /// Only responses to status queries that were sent after `since` count.
     Votes {
         outcome: JobOutcome,
         since: Moment,
@@ -103,24 +106,24 @@ impl Step {
     }
 }
 
-/// Consequences of a response for the rollout.
+/// Result of handling a response, for the rollout to act on.
 #[derive(Debug, Default)]
 pub(super) struct Reaction {
     /// Outcome with the output of the script, if the response contains the output.
     pub(super) output: Option<JobOutcome>,
-    /// Whether the turn has advanced to another step, whose query is due at once.
+    /// Whether the target has advanced to another step, so that the next query has to be sent immediately.
     pub(super) has_advanced: bool,
 }
 
-/// Facts that each step of a turn needs.
+/// Inputs that every step of a [`Turn`] needs.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TurnContext<'a> {
     pub(super) params: &'a RunParams,
-    /// Row of the target, or `None` if it was removed from the table.
+    /// Row of the target in the membership table, or `None` if the target was removed from the table.
     pub(super) row: Option<&'a Row>,
-    /// What the answers of the target have shown. `None` unless the run is a rollout.
+    /// State of the target according to its responses to status queries. `None` unless the run is a rollout.
     pub(super) target: Option<&'a Target>,
-    /// Whether the target is this member, whose run ends together with its agent.
+    /// Whether the target is the caller itself. If so, the run ends when the target's agent stops.
     pub(super) is_local: bool,
     pub(super) now: Moment,
 }
@@ -128,9 +131,10 @@ pub(super) struct TurnContext<'a> {
 #[derive(Debug)]
 pub(super) struct Turn {
     step: Step,
-    /// Process of the target that has issued the latest ticket.
+    /// Id of the target's agent process that has issued the latest ticket.
     issuer: Option<u64>,
-    /// Facts from the latest ticket. `None` before a ticket arrives, and for release 1.1.0.
+    /// Facts about the target's host, which arrive with each ticket. `None` before the first ticket, and if the target
+    /// runs release 1.1.0.
     host: Option<HostFacts>,
     began: Moment,
     deadline: Moment,
@@ -141,11 +145,13 @@ pub(super) struct Turn {
     /// Time until which the script's output may still arrive over TCP. The next steps do not wait for it.
     output_due: Option<Moment>,
     is_withdrawn: bool,
-    /// Whether the turn has begun again, because the agent stopped before the script started. That happens only once.
+    /// Whether the steps have been started again, because the target's agent stopped before the script started. There
+    /// is at most one such retry.
     is_second_attempt: bool,
-    /// Time at which the turn last saw the target as alive.
+    /// Latest time at which the membership table listed the target as active.
     seen_up: Moment,
-    /// Time that the target has added to the default timeout for the `successes` of its check.
+    /// Time that the target has added to the default timeout, so that its check can pass as often as the setting
+    /// `successes` requires.
     check_extension: Option<Duration>,
     /// Notes about earlier steps, for example that the script's output was lost. They are added to the final result.
     notes: Vec<Text>,
@@ -173,7 +179,7 @@ impl Turn {
         }
     }
 
-    /// Continues the turn of this member after a restart of its agent.
+    /// Creates the state for the caller's own host when a run continues after a restart of the caller's agent.
     pub(super) fn resumed(ctx: TurnContext) -> Turn {
         Turn { step: Step::Resumed, ..Turn::new(ctx) }
     }
@@ -230,7 +236,8 @@ impl Turn {
             Step::CheckTicket => Poll::Job(Subject::Check, RunMessage::TicketRequest),
             Step::Check(ticket) => {
                 let kind = JobKind::Check(ctx.params.check.clone()?);
-                // An agent that keeps restarting must not extend the turn again and again.
+                // Allow the extension only once, so that an agent that keeps restarting cannot postpone the deadline
+                // forever.
                 let has_default_timeout = ctx.params.has_default_timeout && self.check_extension.is_none();
                 let request = JobRequest { ticket, kind, has_default_timeout, ..JobRequest::default() };
                 Poll::Job(Subject::Check, RunMessage::Job(request))
@@ -244,7 +251,8 @@ impl Turn {
         let mut request = Turn::script_request(params, ticket);
         if self.is_withdrawn {
             request.is_withdrawal = true;
-            // Release 1.1.0 would take a withdrawal for a request. With an expired ticket, it starts nothing.
+            // Release 1.1.0 does not support withdrawals, and would handle this one as a request. The expired ticket
+            // prevents it from starting the script.
             request.ticket.deadline = ticket.issued;
         }
         Poll::Job(Subject::Script, RunMessage::Job(request))
@@ -282,7 +290,8 @@ impl Turn {
             Step::Reboot { .. } if is_late => Timeout.with_message("the agent has not restarted"),
             Step::CheckTicket if is_late => Timeout.with_message("the check has no result"),
             Step::Check(_) if is_over => Timeout.with_message("the check has no result"),
-            // The script has stopped the agent for good. The rollout notices that before its next batch.
+            // The script has stopped the target's agent permanently. The rollout detects the missing member before it
+            // starts the next batch.
             Step::Votes { outcome, .. } if !is_up && !may_return => outcome.clone(),
             Step::Votes { outcome, .. } if is_over => {
                 let why = match self.wait(ctx) {
@@ -297,7 +306,8 @@ impl Turn {
         })
     }
 
-    /// Returns what the turn waits for, unless that is the script.
+    /// Returns what the run is waiting for on this target. Returns `None` while the script runs, and after the last
+    /// step.
     pub(super) fn wait(&self, ctx: TurnContext) -> Option<Wait> {
         match self.step {
             Step::Done(_) => None,
@@ -309,7 +319,7 @@ impl Turn {
         }
     }
 
-    /// Handles a response of the target to any query of this turn. Returns `None` if the response is of no use.
+    /// Handles the target's response to a query of any step. Returns `None` if the response is ignored.
     pub(super) fn handle_response(&mut self, response: QueryResponse, ctx: TurnContext) -> Option<Reaction> {
         if matches!(self.step, Step::Plain(_)) {
             return self.handle_plain_response(response);
@@ -374,7 +384,7 @@ impl Turn {
                 self.running_at = ctx.now;
                 self.extend_deadline(time_left, ctx);
             }
-            // This may be a late copy of the response that has ended the first attempt, so it proves nothing.
+            // Ignore the response, because it may be a delayed duplicate of the response that ended the first attempt.
             JobState::Ended { outcome, .. }
                 if outcome.result == JobResult::Down && self.is_second_attempt => {}
             JobState::Ended { outcome, .. }
@@ -406,12 +416,14 @@ impl Turn {
         None
     }
 
-    /// Returns whether a rollout waits for a restart of an agent that has given up the job because it was stopping.
+    /// Returns whether the rollout waits for the target's agent to restart, after that agent has refused the job
+    /// because it was stopping.
     fn may_await_next_agent(&self, ctx: TurnContext) -> bool {
         ctx.target.is_some() && !ctx.is_local && self.keeps_jobs() && !self.is_withdrawn
     }
 
-    /// Begins the turn again if the ticket is of another process than the one that has given up the job.
+    /// Starts again at the first step if `state` is a ticket from a new agent process, rather than from the process
+    /// that has refused the job.
     fn handle_next_agent(&mut self, state: JobState, ctx: TurnContext) {
         if matches!(state, JobState::Ready { process, .. } if Some(process) != self.issuer) {
             *self = Turn { step: Step::ScriptTicket, is_second_attempt: true, ..Turn::new(ctx) };
@@ -419,7 +431,7 @@ impl Turn {
         }
     }
 
-    /// Returns the complete outcome of the script if this state has it, and the turn still waits for the output.
+    /// Returns the outcome with the script's output, if `state` contains the output and the output is still expected.
     fn handle_late_output(&mut self, state: JobState) -> Option<JobOutcome> {
         let JobState::Ended { outcome, output_follows: false, .. } = state else { return None };
         self.output_due.take().map(|_| outcome)
@@ -440,7 +452,8 @@ impl Turn {
                 self.deadline += extension;
             }
             JobState::Ended { outcome, .. } => {
-                // The script has exited with 0, unless a reboot may have ended it.
+                // Report exit status 0 for the script, except with `-reboot`, where the shutdown may have killed the
+                // script.
                 let exit_status = if ctx.params.reboot { None } else { Some(0) };
                 self.await_votes(JobOutcome { exit_status, output: Vec::new(), ..outcome }, ctx);
             }
@@ -448,7 +461,8 @@ impl Turn {
         }
     }
 
-    /// Records who has issued a ticket. Returns the ticket, which is valid for the rest of the turn.
+    /// Records the agent process that has issued a ticket. Returns the ticket, which is valid until the deadline of
+    /// this target.
     fn accept_ticket(
         &mut self,
         process: u64,
@@ -461,7 +475,8 @@ impl Turn {
         Ticket { process, issued, deadline: issued + self.deadline.since(now) }
     }
 
-    /// Moves the deadline for a job that has had to wait, because it gets its whole time after its start.
+    /// Extends the deadline if the job had to wait on the target, because the script gets its full timeout from the
+    /// moment it starts.
     fn extend_deadline(&mut self, time_left: Duration, ctx: TurnContext) {
         let latest = self.began + 2 * ctx.params.timeout + ctx.params.drain + RESULT_GRACE;
         self.deadline = self.deadline.max(latest.min(ctx.now + time_left));
@@ -489,7 +504,8 @@ impl Turn {
         }
     }
 
-    /// Ends the turn with `outcome`. In a rollout, a voter that has succeeded has to vote first.
+    /// Finishes this target with `outcome`. In a rollout, a successful target that may be a voter first has to vote in
+    /// its elections again.
     fn await_votes(&mut self, outcome: JobOutcome, ctx: TurnContext) {
         if outcome.result == JobResult::Ok && ctx.target.is_some_and(Target::may_be_voter) {
             self.step = Step::Votes { outcome, since: ctx.now };
@@ -507,8 +523,8 @@ impl Turn {
         }
     }
 
-    /// Ends the turn of a run that was cancelled. If the script may not have started, the turn waits for the response
-    /// to its withdrawal, at most until `deadline`.
+    /// Finishes this target after the run was cancelled. If the script is not known to have started, first waits until
+    /// `deadline` for the target to confirm the withdrawal.
     pub(super) fn abandon(&mut self, deadline: Moment, now: Moment) {
         let is_start_unknown = self.step.awaits_script() && self.has_started != Some(true);
         if is_start_unknown && now < deadline {
@@ -530,7 +546,8 @@ impl Turn {
         self.step = Step::Done(JobResult::Lost.with_message(format!("interrupted: {what}")));
     }
 
-    /// Returns the result if the turn has ended, with the notes on earlier steps in its message.
+    /// Returns the final result of this target, or `None` if it has not finished. The message includes the notes on
+    /// earlier steps.
     pub(super) fn result(&self) -> Option<JobOutcome> {
         let Step::Done(outcome) = &self.step else { return None };
         if self.output_due.is_some() {

@@ -1,16 +1,17 @@
-//! Rules that keep a rollout from costing an election its leader: a target has to vote again before the next one
-//! goes, and a leader goes only if another member can take over.
+//! Rules that keep a rollout from leaving an election without a leader. A target has to vote again before the next
+//! batch starts, and the script runs on a leader only if another member can take over.
 
 use super::payload::TargetFacts;
 use crate::membership::{Members, Row};
 use crate::model::{NodeName, ResultTag, Role, Seat, Status, TagKind, TagTally, Text, Versions};
 use std::time::Duration;
 
-/// Time after which an agent that is a witness only by its tag counts as voting. Such an agent has no election in its
-/// configuration, and reports no role. With the default `stop_time`, it votes after a little more than three seconds.
+/// Uptime after which an agent that takes part in an election only through a `witness` tag is assumed to vote. Such an
+/// agent does not have the election in its configuration, so it reports no role. With the default `stop_time`, it votes
+/// after a little more than three seconds.
 pub(crate) const TAG_WITNESS_DELAY: Duration = Duration::from_secs(4);
 
-/// Names of the tags that looked like elections when the rollout began.
+/// Names of the tags whose values looked like election roles when the rollout began.
 #[derive(Debug, Default)]
 pub(super) struct ElectionTags(Vec<Text>);
 
@@ -33,7 +34,8 @@ impl ElectionTags {
         ElectionTags(tallies.into_iter().map(|(key, _)| key).collect())
     }
 
-    /// Returns the places of a target in its elections. Without `facts`, they are derived from its tags.
+    /// Returns the state of a target in each of its elections. For elections that `facts` does not cover, the state is
+    /// derived from the target's tags.
     pub(super) fn seats_of(&self, row: &Row, facts: Option<&TargetFacts>) -> Vec<Seat> {
         let mut seats = facts.map(|facts| facts.seats.clone()).unwrap_or_default();
         for election in &self.0 {
@@ -58,11 +60,12 @@ fn find_seat<'a>(seats: &'a [Seat], election: &Text) -> Option<&'a Seat> {
     seats.iter().find(|seat| seat.election == *election)
 }
 
-/// Returns an election in which a target does not vote yet. `before` has its seats before its turn. It is empty if the
-/// target has not had its turn, and `None` if a restart of the caller has lost the seats.
+/// Returns an election in which the rollout has to wait for the target to vote. `before` is the target's state in its
+/// elections before its script ran. It is empty if the script has not run yet, and `None` if a restart of the caller
+/// has lost that state.
 ///
-/// `starting` ends by itself. `isolated` does not count if the target is known to have had no contact before, because a
-/// rollout must be able to repair an election, and to set one up on one host after the other.
+/// The rollout always waits for the role `starting`, which ends by itself. It waits for `isolated` only if the target
+/// may have had contact before, because a rollout must be able to repair an election, or to set one up host by host.
 pub(super) fn find_missing_vote<'a>(seats: &'a [Seat], before: Option<&[Seat]>) -> Option<&'a Text> {
     let is_missing = |seat: &&Seat| {
         let has_worked = before.is_none_or(|before| {
@@ -71,7 +74,7 @@ pub(super) fn find_missing_vote<'a>(seats: &'a [Seat], before: Option<&[Seat]>) 
         });
         match seat.role {
             Role::Starting => true,
-            // An agent of an earlier release shows `changing` before `starting`.
+            // `changing` counts too, because an agent of an earlier release shows it before `starting`.
             Role::Isolated | Role::Changing => has_worked,
             Role::Active | Role::Standby | Role::Witness | Role::Failed | Role::Maintenance => false,
         }
@@ -103,6 +106,6 @@ fn may_leader_go(leader: &NodeName, seat: &Seat, batch: &[NodeName], members: &M
             None => {}
         }
     }
-    // An agent removes the tag when it stops. Only the setting `voters` shows that it is missing.
+    // A stopped agent has removed its tag, so only the setting `voters` shows that another candidate should exist.
     !has_candidate && seat.voters.is_none_or(|voters| voters <= 1 + witnesses)
 }

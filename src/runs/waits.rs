@@ -48,7 +48,7 @@ pub(super) fn describe_pause(params: &RunParams) -> String {
     format!("pausing for {} before the next batch", format_duration(params.pause))
 }
 
-/// Latest description that the client has received.
+/// Latest description of the current wait that was sent to the client, and the time at which it was sent.
 #[derive(Debug, Default)]
 pub(super) struct WaitReports {
     description: Option<String>,
@@ -56,7 +56,8 @@ pub(super) struct WaitReports {
 }
 
 impl WaitReports {
-    /// Returns the report that is due for the current description. Logs a new description after `label`.
+    /// Returns a progress report if `description` has changed or has to be repeated. A new description is also logged,
+    /// with `label` as its prefix.
     pub(super) fn update(
         &mut self,
         description: Option<String>,

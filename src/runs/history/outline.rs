@@ -1,8 +1,9 @@
-//! The first step of `serf jobs`: each member sends only the ids, dates and targets of its runs, and the command chooses
-//! the runs whose entries it requests.
+//! The first step of `serf jobs`: each member sends only the ids, dates and targets of its runs (an *outline*), and the
+//! command chooses the runs whose entries it requests.
 //!
-//! Architecture invariant: members neither filter nor cut. Only all histories together show which runs are the newest,
-//! and which targets they have had. So each list equals the complete list, filtered and cut afterwards.
+//! Architecture invariant: members neither filter nor truncate their outlines, because only all histories together show
+//! which runs are the newest, and which targets they had. The result is therefore the same as if the complete list had
+//! been filtered and truncated.
 
 use super::summary::ReceivedHistory;
 use crate::model::{
@@ -32,7 +33,7 @@ pub fn outline_entries(entries: &[HistoryEntry]) -> Vec<OutlineGroup> {
     groups
 }
 
-/// Mention of a run in an outline.
+/// One member's outline entry for a run.
 struct Mention {
     run: DatedRun,
     role: RunRole,

@@ -24,7 +24,7 @@ const CALLER_ENTRY: u8 = 83;
 const RESULT_GROUP: u8 = 84;
 const OUTLINE_GROUP: u8 = 85;
 
-/// Values of the fields `Step` and `Storage`, which contain a position in these lists.
+/// Variants for the fields `Step` and `Storage`, which are encoded as an index into these lists.
 const STEPS: [TargetStep; 4] = [TargetStep::Script, TargetStep::Reboot, TargetStep::Check, TargetStep::Done];
 const STORAGES: [HistoryStorage; 6] = [
     HistoryStorage::Memory,
@@ -136,7 +136,7 @@ pub fn encode_response(history: &MemberHistory) -> Vec<u8> {
     encode_history(&history.entries.iter().map(encode_entry).collect::<Vec<_>>(), history)
 }
 
-/// Encodes a history whose entries are replaced by these results of [`encode_entry`].
+/// Encodes `history`, with `entries` instead of its own entries. Each of `entries` is a result of [`encode_entry`].
 fn encode_history(entries: &[Vec<u8>], history: &MemberHistory) -> Vec<u8> {
     let outline: Vec<Vec<u8>> = history.outline.iter().map(encode_outline_group).collect();
     encode(

@@ -1,8 +1,8 @@
-//! Combines the histories of members into one summary for each run.
+//! Combines the histories of the members into one summary for each run.
 //!
-//! The result of a target is the one that the caller has reported, because only the caller sees a whole turn. The
-//! target's own entry counts if the caller has no result, or has lost track of the target. A target without either is
-//! never a success.
+//! The result of a target is the one that the caller has reported, because only the caller observes all steps,
+//! including the reboot. The target's own entry is used if the caller has no result, or has lost contact with the
+//! target. A target with neither never counts as successful.
 
 use crate::model::{
     HistoryEntry, JobOutcome, JobResult, MemberHistory, RunLabel, RunPart, TargetPart, TargetStep, Text,
@@ -21,7 +21,7 @@ pub struct ReceivedHistory {
 pub struct RunSummary {
     pub label: RunLabel,
     pub state: RunState,
-    /// Selected members that the run has had as targets, ordered by name.
+    /// Targets of the run that match the client's filters, ordered by name.
     pub targets: Vec<TargetSummary>,
 }
 
@@ -51,7 +51,7 @@ pub struct TargetSummary {
 pub enum TargetState {
     Ended(JobOutcome),
     Running,
-    /// The run goes on, and the target has reported no job.
+    /// The run is in progress, and the target has not reported a job yet.
     Waiting,
 }
 
@@ -62,7 +62,7 @@ struct Source<'a> {
     entry: &'a HistoryEntry,
 }
 
-/// Mention of a target in an entry.
+/// Information that one history entry has about a target.
 enum Mention<'a> {
     /// The caller has selected the target, and has no result.
     Unfinished,
@@ -77,7 +77,8 @@ pub fn summarize_runs(histories: &[ReceivedHistory], selected: Option<&BTreeSet<
     for sender in histories {
         sources.extend(sender.history.entries.iter().map(|entry| Source { sender, entry }));
     }
-    // The first entry of a run provides its label: that of the caller, or else the oldest one.
+    // Sort so that the caller's entry of each run comes first, or else the oldest entry. The first entry provides the
+    // label of the run.
     compact::sort_by_key(&mut sources, |Source { entry, .. }| {
         (entry.label.id, entry.part.role(), entry.label.date)
     });
@@ -125,7 +126,8 @@ fn summarize_target(mentions: &[(&Text, Mention)], run: &RunState) -> Option<Tar
         match mention {
             Mention::Unfinished => {}
             Mention::Reported(outcome) => reported = Some(*outcome),
-            // A copy of a host has the entries of the original, whose own entries are more recent.
+            // A cloned host also has the entries of the original host. Prefer the entry that the original has sent,
+            // because it is more recent.
             Mention::Own(Source { sender, .. }, part) if own.is_some() && sender.member != part.name => {}
             Mention::Own(Source { sender, entry }, part) => {
                 own = Some(OwnView { part, is_running: entry.is_running });
@@ -148,8 +150,8 @@ struct OwnView<'a> {
     is_running: bool,
 }
 
-/// Returns whether a target counts as a success only because of a reboot. It does not know the time limit of the run, so
-/// it takes any later reboot for its own.
+/// Returns whether the target's own entry reports success only because the host has rebooted. This is unreliable: the
+/// target does not have the time limit of the run, so it attributes any later reboot to the run.
 fn is_success_by_reboot(part: &TargetPart) -> bool {
     part.reboot && !part.has_check && part.outcome.result == JobResult::Ok
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 pub const JOBS_QUERY: &str = "_serf_jobs";
 /// Time that a member has for its response, from the first query to that member.
 pub(super) const RESPONSE_TIME: Duration = Duration::from_secs(3);
-/// Time after which a query counts as lost, and no longer keeps the next member from being asked.
+/// Time after which a query counts as lost. It is then queued for a retry, which frees its slot for the next member.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum number of queries that await their responses. It is below the limit of inbound streams, so that syncs and
 /// joins continue.
@@ -25,7 +25,7 @@ const MAX_OPEN_QUERIES: usize = 96;
 pub struct SurveyParams {
     /// Members to ask.
     pub members: Vec<NodeName>,
-    /// Members that match the filters of the client. They are only passed on to the plan.
+    /// Members that match the filters of the client. The survey only copies them to [`SurveyPlan::selected`].
     pub selected: Vec<NodeName>,
     pub request: HistoryRequest,
 }
@@ -37,7 +37,7 @@ pub struct SurveyPlan {
     /// Members that have failed.
     pub down: Vec<NodeName>,
     pub left: Vec<NodeName>,
-    /// Members whose program keeps no history.
+    /// Members whose release does not keep a history.
     pub unsupported: Vec<NodeName>,
     /// Members that match the filters of the client.
     pub selected: Vec<NodeName>,
@@ -48,7 +48,8 @@ pub struct SurveyPlan {
 #[derive(Debug)]
 struct Respondent {
     name: NodeName,
-    /// End of [`RESPONSE_TIME`]. It is [`Moment::NEVER`] until the first query is sent.
+    /// Time at which the survey stops waiting for this member: [`RESPONSE_TIME`] after the first query, and
+    /// [`Moment::NEVER`] until that query is sent.
     give_up_at: Moment,
     retry_at: Moment,
 }
@@ -106,7 +107,7 @@ impl Survey {
         self.request.audience
     }
 
-    /// Returns whether each member has responded, or has used up its time.
+    /// Returns whether every member has responded or timed out.
     pub fn is_done(&self) -> bool {
         self.missing.is_empty()
     }
@@ -123,7 +124,7 @@ impl Survey {
         self.missing.remove(from)
     }
 
-    /// Gives up on members that have used up their time. Returns the queries to send, each with its receiver.
+    /// Gives up on the members that have timed out. Returns the queries to send, each with its receiver.
     pub fn tick(&mut self, members: &Members, now: Moment) -> Vec<(NodeName, Query)> {
         while self.next_deadline() <= now
             && let Some(respondent) = self.open.pop_front()

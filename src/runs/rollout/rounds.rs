@@ -1,4 +1,5 @@
-//! The time between two batches: the pause, the round of questions, and the wait for a leader's successor.
+//! The phases between two batches: the pause, the round of status queries, and the wait until another member can
+//! replace a leader.
 
 use super::{FIRST_INTERVAL, Rollout, RolloutPhase, RunContext, added_interval};
 use crate::membership::{Members, Row};
@@ -8,7 +9,7 @@ use crate::runs::group::{HeldLeader, Objection};
 use crate::runs::mode::Mode;
 use std::time::Duration;
 
-/// Minimum time for the answers of the targets after a leader has got a successor.
+/// Minimum time that the targets get to respond to the status query after a successor for a leader has been found.
 const MIN_ROUND_TIME: Duration = Duration::from_secs(2);
 
 impl Rollout {
@@ -16,8 +17,8 @@ impl Rollout {
     pub(super) fn end_batch(&mut self, ctx: &mut RunContext) {
         // With `-check`, the targets of a rollout have to confirm once more after the last batch that they are healthy.
         let has_last_round = self.params.check.is_some() && self.mode.group().is_some();
-        // In a run on all targets at once, only this member's own reboot follows the first batch. A failure cancels
-        // that too.
+        // Stop after a failure, or if no target is left. In a run on all targets at once, a failure also cancels this
+        // member's own reboot, which is the only step after the first batch.
         if self.has_failure() || self.waiting.is_empty() && !has_last_round {
             return self.close(ctx);
         }
@@ -38,23 +39,26 @@ impl Rollout {
         }
     }
 
-    /// Returns the time by which a round that begins now has to permit the next batch.
+    /// Returns the deadline for a round of status queries that begins now.
     pub(super) fn round_deadline(&self, now: Moment) -> Moment {
-        // A finished target whose agent restarts needs all the successes of its check again.
+        // Add `check_extension`, because the check of a finished target has to pass `successes` times again if its
+        // agent restarts.
         now + self.params.timeout + self.check_extension
     }
 
     /// Asks all targets whether the next batch may start.
     pub(super) fn begin_round(&mut self, deadline: Moment, now: Moment) {
         let Some(group) = self.mode.group_mut() else { return };
-        // In a large group, recent answers count again, so that the questions keep to their rate.
+        // In a large group, also accept responses to recent queries, so that the round does not exceed the rate limit
+        // for queries.
         let age = added_interval(group.len()).min(now.since_start());
         group.begin_round(Moment::from_start(now.since_start() - age));
         self.phase = RolloutPhase::Asking(deadline);
         self.interval = FIRST_INTERVAL;
     }
 
-    /// Asks all targets again as soon as the next batch has no leader without a successor. Gives up at `deadline`.
+    /// Checks whether another member can now replace each leader in the next batch, and if so starts a new round of
+    /// status queries. Ends the run at `deadline`.
     pub(super) fn look_for_successor(&mut self, deadline: Moment, ctx: &mut RunContext) {
         match self.mode.next_batch(&self.waiting, ctx.members, &self.params) {
             Ok(_) if ctx.now < deadline => self.begin_round(deadline.max(ctx.now + MIN_ROUND_TIME), ctx.now),
@@ -71,7 +75,8 @@ impl Rollout {
         }
     }
 
-    /// Starts the next batch if all targets have answered without an objection.
+    /// Starts the next batch if all targets have confirmed the current round of status queries. Ends the run after a
+    /// failure.
     pub(super) fn check_answers(&mut self, until: Moment, ctx: &mut RunContext) {
         self.handle_absent_targets(Some(until), ctx);
         if ctx.members.is_leaving_for_good() {
@@ -89,7 +94,7 @@ impl Rollout {
         if let Some(group) = self.mode.group_mut()
             && ctx.now.since(group.round_from()) > CLAIM_TIME / 2
         {
-            // The reservations of the targets that answered first may expire soon.
+            // Repeat the round, because the reservations of the targets that responded first may expire soon.
             return group.begin_round(ctx.now);
         }
         if self.params.reboot && self.is_local_out(ctx.members) {
@@ -104,7 +109,8 @@ impl Rollout {
         }
     }
 
-    /// Returns whether this member waits for its turn and is out of service, while another waiting target serves.
+    /// Returns whether this member has not run the script yet and is out of service, while another waiting target is in
+    /// service.
     fn is_local_out(&self, members: &Members) -> bool {
         let Some(group) = self.mode.group() else { return false };
         self.waiting.contains(members.local_name())
@@ -112,7 +118,7 @@ impl Rollout {
             && self.waiting.iter().any(|name| !group.is_out(name))
     }
 
-    /// Handles the objections against the targets that are down, or have not confirmed a round by its `deadline`.
+    /// Stops the rollout if a target is down, or has not confirmed the round of status queries by `deadline`.
     pub(super) fn handle_absent_targets(&mut self, deadline: Option<Moment>, ctx: &mut RunContext) {
         let Some(group) = self.mode.group_mut() else { return };
         for (name, objection) in group.find_absent(ctx.members, &self.params, deadline, ctx.now) {

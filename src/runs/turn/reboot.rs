@@ -1,12 +1,12 @@
-//! The step of a turn in which the caller waits for the reboot of the target.
+//! The step in which the caller of `serf run -reboot` waits for a target to reboot.
 
 use super::{RESULT_GRACE, Step, Turn, TurnContext};
 use crate::model::{JobOutcome, JobResult, RebootEvidence, RebootVerdict, Status, judge_reboot};
 use crate::runs::payload::JobState;
 use std::time::Duration;
 
-/// Time for which a host has to stay up if its script has restarted the agent before it ended. The script may have
-/// requested a reboot afterwards.
+/// Time for which the caller still waits for a reboot if the script has restarted the agent before it ended. The script
+/// may have requested the reboot after that restart.
 const SETTLE_TIME: Duration = Duration::from_secs(10);
 
 impl Turn {
@@ -19,7 +19,8 @@ impl Turn {
             return;
         }
         if matches!(self.step, Step::Resumed) && successor.is_none() {
-            // The process that has started the script is this one: the client has only lost its connection.
+            // The run was resumed, but the current agent process has started the script. So the client has only lost
+            // its connection, and the agent has not restarted.
             self.step = Step::Done(JobResult::Lost.with_message("the agent has not restarted yet"));
             return;
         }
@@ -32,12 +33,13 @@ impl Turn {
         self.step = Step::Reboot { script, reporter, settled_at };
     }
 
-    /// Returns the boot of the host in which the script has started, if it is known.
+    /// Returns the boot id that the target had when the script started, if it is known.
     fn script_boot(&self) -> Option<u64> {
         self.host.and_then(|host| host.boot)
     }
 
-    /// Handles the response of a target that has to reboot.
+    /// Handles a response from a target while the caller waits for its reboot. Advances to the check if the response
+    /// proves the reboot.
     pub(super) fn handle_return(&mut self, state: JobState, ctx: TurnContext) {
         let JobState::Ready { process: responder, host, .. } = state else { return };
         let Step::Reboot { script, reporter, settled_at } = &self.step else { return };
@@ -51,7 +53,7 @@ impl Turn {
         if judge_reboot(script, evidence) != RebootVerdict::Succeeded || !is_alive {
             return;
         }
-        // Without the facts about the host, as in a resumed turn, the first restart may have been the reboot.
+        // Without the earlier boot id, as in a resumed run, the first restart of the agent may have been the reboot.
         let may_have_booted = evidence.has_booted() || is_new_process || self.host.is_none();
         let note = if script.result != JobResult::Ok {
             "the host has rebooted before the script ended"
@@ -61,7 +63,7 @@ impl Turn {
             "the script has only restarted the agent"
         };
         if Some(responder) != self.issuer {
-            // The process that had the output may be gone.
+            // Wait only briefly for the output, because the agent process that had it may be gone.
             self.output_due = self.output_due.map(|due| due.min(ctx.now + RESULT_GRACE));
         }
         self.start_check(JobResult::Ok.with_message(note), ctx);
