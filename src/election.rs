@@ -143,7 +143,8 @@ impl Elections {
                     {
                         *expires = new;
                     }
-                    // An observation can wait for the next step, which the requests of the leader cause soon.
+                    // New ARP results do not trigger a step. The leader's regular requests cause the next step soon
+                    // enough.
                     known.candidacy.observations.clone_from(&new.observations);
                     if known.candidacy == new {
                         continue;

@@ -9,7 +9,7 @@ use crate::model::format_duration;
 use crate::wire::ballot::{SharedSettings, to_millis};
 use std::time::Duration;
 
-/// Interval at which such a member sends its settings.
+/// Interval at which a member that leads, or may lead soon, sends its settings to the voters.
 pub(super) const SETTINGS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Time after which the settings of another member are forgotten.
@@ -20,7 +20,8 @@ pub(super) fn own_settings(election: &Election, lease: Duration) -> SharedSettin
     SharedSettings {
         voters: candidacy.rules.voters.map_or(0, |voters| voters as u32),
         lease_ms: if candidacy.is_witness { 0 } else { to_millis(lease) },
-        // The spare time is left out: it is safe if it differs, and release 1.2.0 would warn of the difference.
+        // `spare_time` is not included, because different values are safe, and release 1.2.0 would warn about the
+        // difference.
         stop_time_ms: to_millis(candidacy.rules.stop_time),
         address_digest: candidacy.address_digest,
     }

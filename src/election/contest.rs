@@ -84,7 +84,8 @@ pub(super) struct Election {
     pub(super) warnings: Vec<String>,
     /// Whether this member may vote. It may not for some time after the start of the agent.
     can_vote: bool,
-    /// Whether this member refuses its vote to the leader, whose votes last longer than this member's own.
+    /// Whether this member has reserved its vote for the leader but cannot grant it yet, because the leader asks for a
+    /// longer hold time than this member's own.
     withholds_vote: bool,
     /// Earliest time of the next candidacy.
     next_try: Moment,
@@ -181,7 +182,8 @@ impl Election {
                 let removal = self.holds.until.since_start().saturating_sub(ADDRESS_EXPIRY_DELAY);
                 self.lease_until.max(Moment::from_start(removal))
             }
-            // An ack holds no vote, so the successor may wait only for the lease.
+            // An older agent only sends acks and holds no vote, so with such agents the next leader may wait only for
+            // the lease.
             TermLimit::Address | TermLimit::Lease => self.lease_until,
         }
     }
@@ -212,7 +214,8 @@ impl Election {
     /// Returns the time at which a member that is not a candidate next tests whether it reaches a majority.
     pub(super) fn next_test(&self, lease: Duration) -> Moment {
         let interval = self.reach.interval(self.candidacy.retest_from, lease, self.group_size(|_| true));
-        // An offer is steady only if the contact is never older than a lease.
+        // A member that may replace the leader tests more often, because its offer counts as steady only if it has
+        // reached a majority within every lease.
         self.last_requests + if self.may_replace_leader() { interval.min(lease / 3) } else { interval }
     }
 
@@ -521,7 +524,8 @@ impl Election {
     pub(super) fn status(&self, lease: Duration, now: Moment) -> ElectionStatus {
         let voters = self.group_size(|_| true);
         let reachable = if self.stage == ContestStage::Standby && self.reach.result == Reach::Majority {
-            // The tests are rare and end with a majority, so the response of a voter counts for two of them.
+            // Tests are rare, and each one ends as soon as a majority has responded. So count the responses of the last
+            // two tests.
             self.num_responding(test_interval(lease, voters) * 2 + lease, now).min(self.group.num_alive())
         } else {
             self.num_responding(lease, now)

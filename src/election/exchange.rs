@@ -10,8 +10,9 @@ use std::time::Duration;
 /// Maximum value of the setting `stop_time`.
 pub const MAX_STOP_TIME: Duration = Duration::from_secs(120);
 
-/// [`VotingRules::spare_time`] of an address without a `stop` script. With the default lease, the address outlasts a
-/// pause of 1.4 s, and still moves sooner than with the default settings of VRRP.
+/// Default [`VotingRules::spare_time`] for an election that has a floating address and no `stop` script. With the
+/// default lease, the leader keeps the address through a pause of 1.4 s, and a failover is still faster than with the
+/// default settings of VRRP.
 pub const DEFAULT_SPARE_TIME: Duration = Duration::from_millis(900);
 
 /// Shortest lifetime that Linux accepts for an address.
@@ -30,8 +31,9 @@ pub struct VotingRules {
     pub priority: u32,
     /// Time that an unreachable leader is given to run its `stop` script before another member takes over.
     pub stop_time: Duration,
-    /// Time beyond the lease for which the votes are held if `stop_time` is not set, so that an address outlasts a
-    /// pause. Unlike `stop_time`, it is cut to what is safe with any settings of the other members.
+    /// Extra time after the lease for which the votes are held if `stop_time` is not set, so that the leader keeps its
+    /// address through a short pause. Unlike `stop_time`, it is capped at a value that is safe whatever settings the
+    /// other members have.
     pub spare_time: Duration,
     /// Maximum run time of each script.
     pub timeout: Duration,
@@ -42,7 +44,7 @@ pub struct VotingRules {
 pub enum TermLimit {
     /// The term ends with the lease, which leaves the whole `stop_time` to the `stop` script.
     Lease,
-    /// The leader has an address and no `stop` script, so the term lasts for as long as the address can stay.
+    /// The leader has a floating address and no `stop` script, so the term lasts until the address has to be removed.
     Address,
 }
 
@@ -56,30 +58,31 @@ pub enum Readiness {
     Excluded(Reason),
 }
 
-/// Result of this member's questions for the floating addresses on one interface.
+/// Result of this member's ARP requests for the floating addresses on one interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Observation {
     pub addresses: Vec<IpAddr>,
-    /// Part of the observation that other members get.
+    /// Part of the result that is reported to other members.
     pub sighting: Sighting<Moment>,
     /// Hardware addresses of all interfaces of this host.
     pub own_hardware: Vec<HardwareAddress>,
     pub asking: Asking,
-    /// Whether the leader has answered the last few questions.
+    /// Whether the leader has replied to the last few ARP requests.
     pub is_answered: bool,
 }
 
-/// Whether an interface can send questions.
+/// Whether an interface can send ARP requests or neighbour solicitations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Asking {
     Possible,
-    /// The interface has no address that could be the sender. RFC 5227 forbids periodic ARP requests without one.
+    /// The interface has no IP address to use as the sender. RFC 5227 forbids periodic ARP requests without a sender
+    /// address.
     NoSource,
     /// The interface does not use ARP, like a tunnel.
     NoArp,
 }
 
-/// Instructions for the questions of this member, while there is a leader.
+/// Parameters for the ARP requests with which this member tests the leader's floating addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Questioning {
     pub leader: NodeName,
@@ -89,12 +92,13 @@ pub struct Questioning {
     pub rank: u32,
 }
 
-/// Hardware addresses from which the leader answers.
+/// Hardware addresses from which the leader replies to ARP requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LeaderHardware {
-    /// The addresses that a leader has named last.
+    /// The hardware addresses that a leader has reported most recently.
     Reported(Vec<HardwareAddress>),
-    /// The leader runs a release that names none, so every answer may be its own.
+    /// The leader runs a release that does not report its hardware addresses, so every reply is accepted as the
+    /// leader's.
     Unreported,
 }
 
@@ -105,7 +109,7 @@ impl Default for LeaderHardware {
 }
 
 impl LeaderHardware {
-    /// Returns whether an answer with this hardware address counts as the leader's.
+    /// Returns whether an ARP reply from this hardware address counts as a reply of the leader.
     pub(crate) fn accepts(&self, hardware: HardwareAddress) -> bool {
         match self {
             LeaderHardware::Reported(known) => known.contains(&hardware),
@@ -134,16 +138,18 @@ pub struct Candidacy {
     /// Latest term that is completely over, which includes running the `stop` script. Until a term is over in this
     /// sense, the member keeps renewing its votes.
     pub finished_term: u32,
-    /// Results of the questions for the current floating addresses, one for each interface on which this member has asked.
+    /// Results of the ARP requests for the current floating addresses, one for each interface that this member has
+    /// tested.
     pub observations: Vec<Arc<Observation>>,
-    /// Time at which a rollout has last changed this host, which may have cut it off from the voters.
+    /// Time at which a script of a rollout last ended on this host. The script may have cut the host off from the
+    /// voters, so connectivity has to be tested again.
     pub retest_from: Moment,
 }
 
-/// Whether this member reaches a majority of the voters.
+/// Result of the test whether this member reaches a majority of the voters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TestedReach {
-    /// Value of [`Candidacy::retest_from`] after which the test has begun.
+    /// Value of [`Candidacy::retest_from`] that has triggered this test.
     pub since: Moment,
     pub is_isolated: bool,
 }
@@ -156,8 +162,9 @@ pub struct ElectionResult {
     pub term: u32,
     /// Time for which a vote counts.
     pub lease: Duration,
-    /// End of this term according to its [`TermLimit`], at which the `stop` script has to begin. Without an address,
-    /// renewals of the lease send no notification, so fetch the current value before acting on it.
+    /// End of the current term according to its [`TermLimit`]. The `stop` script has to start at this time. In an
+    /// election without an address, a renewal of the lease sends no notification, so fetch the current value before
+    /// acting on it.
     pub lease_until: Moment,
     /// Time until which the votes rule out another leader. Whatever the leader sets up has to expire by then.
     pub held_until: Moment,
@@ -165,14 +172,15 @@ pub struct ElectionResult {
     pub reunions: u32,
     /// Role to publish in the tag of the election.
     pub role: Role,
-    /// Whether the delay after the start of the agent is over, in which this member grants no vote. Roles such as
-    /// `failed` and `maintenance` do not show that.
+    /// Whether this member grants votes, which it does only after a delay at the start of the agent. `role` does not
+    /// show this while it is `failed` or `maintenance`, for example.
     pub grants_votes: bool,
-    /// `None` while a requested test has no result.
+    /// Result of the connectivity test. `None` while a requested test is still in progress.
     pub reach: Option<TestedReach>,
     /// Whether this member has given up the floating addresses because they had stopped answering.
     pub is_unreachable: bool,
-    /// `None` while there is no leader, and in an election without an address.
+    /// Parameters for testing the leader's floating addresses. `None` while there is no leader, and in an election
+    /// without an address.
     pub questioning: Option<Questioning>,
 }
 

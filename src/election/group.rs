@@ -79,7 +79,8 @@ impl Electorate {
             let published = ResultTag::parse_role(&voter_tag(row, election)?);
             let role = published.unwrap_or(Role::Witness);
             let has_failed = row.status() == Status::Failed;
-            // This process cannot know who has joined since an earlier failure, but `voters` says how large the group is.
+            // If `voters` is set, a member that is first seen as failed counts as replaced. This process cannot tell
+            // whether another member has joined in its place, and `voters` gives the size of the group anyway.
             let is_replaced = has_failed && candidacy.rules.voters.is_some();
             let new = PeerRecord { since: now, role_since: now, is_replaced, ..PeerRecord::default() };
             let mut record = self.peer(&row.name).map_or(new, |known| {

@@ -38,12 +38,13 @@ const ADDRESS_HOLD: Duration = MIN_ADDRESS_LIFETIME.saturating_add(ADDRESS_EXPIR
 /// Preferred interval at which a leader with an address renews its votes.
 const ADDRESS_VOTE_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Returns the hold that follows from the settings of an election.
+/// Returns the time for which a candidate asks the voters to hold their votes, according to the settings of the
+/// election.
 pub(super) fn usual_hold(rules: &VotingRules, lease: Duration) -> Duration {
     (lease + rules.stop_time).max(MIN_STARTUP_VOTING_DELAY.min(lease + rules.spare_time))
 }
 
-/// Returns the age at which a leader renews its votes.
+/// Returns the interval at which a leader renews its votes.
 pub(super) fn renewal_interval(candidacy: &Candidacy, lease: Duration) -> Duration {
     if candidacy.address_expires.is_some() { address_vote_interval(lease) } else { lease / 4 }
 }

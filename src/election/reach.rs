@@ -1,8 +1,8 @@
-//! Tests whether the messages of an election get through between this member and a majority of the voters.
+//! Tests whether election messages get through between this member and a majority of the voters.
 //!
-//! The status in the membership table is no evidence, because pings also travel through other members and over TCP,
-//! and votes do not. The leader's requests prove only one direction. So each member sends requests of its own and counts
-//! the responses. Unless the member is a candidate, these requests tie up no vote.
+//! The status in the membership table does not show this, because pings can also travel through other members and over
+//! TCP, whereas votes cannot. The leader's requests prove only one direction. So each member sends requests of its own
+//! and counts the responses. Unless the member is a candidate, these requests do not reserve any vote.
 
 use super::group::Electorate;
 use super::step::StepContext;
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Reach {
-    /// The first requests are younger than a lease, and no majority has responded yet.
+    /// No majority has responded yet, but the first requests were sent less than a lease ago.
     #[default]
     Untested,
     Majority,
@@ -22,9 +22,9 @@ pub(super) enum Reach {
 #[derive(Debug, Default)]
 pub(super) struct ReachTest {
     pub(super) result: Reach,
-    /// Time of the first request since a majority has last responded.
+    /// Send time of the first request after a majority last responded. `None` if no request has been sent since.
     open_since: Option<Moment>,
-    /// The result rests on requests from this time on.
+    /// Send time of the earliest request on which `result` is based.
     pub(super) valid_from: Moment,
 }
 
@@ -54,13 +54,13 @@ impl ReachTest {
         }
     }
 
-    /// Returns the time between the last requests of a member that is not a candidate, and its next ones. A result
-    /// from before `retest_from` is tested again at once.
+    /// Returns the interval between two connectivity tests of a member that is not a candidate. A result from before
+    /// `retest_from` is outdated, so the short interval applies.
     pub(super) fn interval(&self, retest_from: Moment, lease: Duration, group_size: usize) -> Duration {
         match (self.result, self.open_since) {
             (Reach::Majority, None) if self.valid_from >= retest_from => test_interval(lease, group_size),
             (Reach::Minority, _) => lease / 3,
-            // Many attempts within one lease, so that lost datagrams do not change the role.
+            // Make many attempts within one lease, so that lost datagrams do not make the member `isolated`.
             (Reach::Untested | Reach::Majority, _) => lease / 8,
         }
     }

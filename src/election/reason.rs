@@ -1,7 +1,7 @@
 //! Reasons why a member is not the leader.
 //!
-//! The rules decide by the variants. The texts appear in `serf info` and in the log, and commands of earlier releases
-//! read some of them.
+//! The election rules use only the variants, not their texts. The texts appear in `serf info` and in the log, and the
+//! commands of earlier releases parse some of them.
 
 use std::fmt::{self, Display};
 
@@ -32,7 +32,8 @@ pub enum Reason {
     LateVotes,
     /// The kernel has refused the address for a reason that an inspection would not find.
     AddressRefused,
-    /// The network of the floating addresses works between other candidates, but not for this member.
+    /// The other candidates reach each other in the network of the floating addresses, but do not reach this member
+    /// there.
     Unreachable,
     Address(AddressObstacle),
 }

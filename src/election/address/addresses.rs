@@ -18,12 +18,14 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Interval at which the leader renews addresses with a long lifetime. ntpd looks for new addresses only after two
 /// seconds without a change.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(3);
-/// Remaining lifetime below which each check renews the addresses, so that they outlast a short stall of the agent.
+/// Remaining lifetime below which the leader renews the addresses at every check, so that they survive a short stall of
+/// the agent.
 const LIFETIME_RESERVE: Duration = Duration::from_secs(2);
 /// Maximum lifetime of an address. A timer of Linux can be late by an eighth of its duration, and for longer lifetimes
 /// that can exceed [`ADDRESS_EXPIRY_DELAY`].
 pub(crate) const MAX_ADDRESS_LIFETIME: Duration = Duration::from_secs(10);
-/// Time that the last renewal with the same votes may take to reach the kernel.
+/// Time allowed for a renewal to reach the kernel. The last renewal before the votes expire is scheduled this much
+/// earlier.
 const LAST_RENEWAL_MARGIN: Duration = Duration::from_millis(25);
 /// Interval at which the other members check that they could hold the addresses.
 const INSPECTION_INTERVAL: Duration = Duration::from_secs(1);
@@ -62,8 +64,8 @@ impl AddressConfig {
 pub enum AddressStep {
     /// Check that this host could hold them.
     Inspect,
-    /// Check that this host still holds them. Give them the [`address_lifetime`] for `held_until` if `renews` is set,
-    /// and announce them if `announces` is set. Do both if one was missing.
+    /// Check that this host still holds the addresses. If `renews` is set, set their lifetime to the
+    /// [`address_lifetime`] for `held_until`. If `announces` is set, announce them. Do both if an address was missing.
     Hold {
         held_until: Moment,
         renews: bool,
@@ -83,7 +85,8 @@ pub struct AddressTask {
 /// Result of an [`AddressTask`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AddressResult {
-    /// The inspection or the removal has succeeded, or a renewal was not needed or had no lifetime left.
+    /// The inspection or the removal has succeeded, or the addresses were not renewed because no renewal was needed or
+    /// the votes expire too soon.
     Done,
     Held {
         lifetime: Duration,
@@ -101,8 +104,8 @@ pub fn address_lifetime(held_until: Moment, now: Moment) -> Duration {
     MAX_ADDRESS_LIFETIME.min(Duration::from_secs(held_until.since(now + ADDRESS_EXPIRY_DELAY).as_secs()))
 }
 
-/// Returns the latest time for a renewal with votes that are held until `held_until`. Lifetimes are whole seconds, so
-/// without a renewal at this time, the addresses would expire earlier than the votes demand.
+/// Returns the latest time at which the addresses can be renewed, if the votes are held until `held_until`. Lifetimes
+/// are whole seconds, so without a renewal at this time, the addresses would expire earlier than necessary.
 fn last_renewal_time(held_until: Moment) -> Moment {
     let needed = MIN_ADDRESS_LIFETIME + ADDRESS_EXPIRY_DELAY + LAST_RENEWAL_MARGIN;
     Moment::from_start(held_until.since_start().saturating_sub(needed))
@@ -166,7 +169,8 @@ impl AddressSchedule {
         let gain = (now + address_lifetime(held_until, now)).since(expires);
         let is_regular = now >= self.renewed + RENEWAL_INTERVAL && gain >= MIN_ADDRESS_LIFETIME;
         let is_urgent = expires.since(now) < LIFETIME_RESERVE && !gain.is_zero();
-        // After `stop_time` has been lowered, the old lifetime can end later than the votes.
+        // After a reload has lowered `stop_time`, the addresses could outlive the votes, so their lifetime has to be
+        // shortened.
         let is_too_long = held_until < self.gone_at;
         is_regular || is_urgent || is_too_long
     }

@@ -1,22 +1,24 @@
-//! Limits the ARP packets for floating addresses, because a switch with ARP inspection disables a port that sends more
-//! than 15 in a second. All elections and interfaces of an agent share one budget, because VLANs often share a port.
+//! Rate limit for the ARP packets of floating addresses. A switch with ARP inspection disables a port that sends more
+//! than 15 packets in a second. All elections and interfaces of an agent share one budget, because VLANs often share a
+//! port.
 //!
-//! The announcements come first, and never wait for a question. The rest is divided equally between this member's
-//! questions and its replies to the other candidates.
+//! Announcements (gratuitous ARP) have priority, and are never delayed by a request. The rest of the budget is divided
+//! equally between this member's requests (*questions*) and its replies to the other candidates.
 
 use crate::model::Moment;
 use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
-/// Maximum number of packets per second with up to eight addresses. It leaves one for the kernel.
+/// Maximum number of ARP packets per second, for up to eight addresses. It leaves one of the 15 packets that switches
+/// allow for the kernel's own requests.
 const MAX_PACKETS: u32 = 14;
 
-/// Reason for a question.
+/// Priority of an ARP request within the rate limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Urgency {
-    /// The leader is expected to reply.
+    /// A periodic request, to which the leader is expected to reply.
     Regular,
-    /// The leader has just stopped answering.
+    /// A quick retry, because the leader has just stopped replying.
     Repetition,
 }
 
@@ -29,23 +31,24 @@ pub(crate) struct ArpBudget {
 }
 
 impl ArpBudget {
-    /// Returns the minimum interval between two announcements of an address. The result is at most six announcements
-    /// per second, or one for each address.
+    /// Returns the minimum interval between two announcements of the same address. It limits the total to six
+    /// announcements per second, or to one per address if there are more addresses.
     pub(crate) fn announcement_interval(&self) -> Duration {
         SECOND.min(SECOND * self.addresses / 4)
     }
 
-    /// Returns the maximum number of questions per second, which is also that of the replies.
+    /// Returns the maximum number of ARP requests per second. The same number is reserved for replies.
     fn share(&self) -> u32 {
         (MAX_PACKETS - self.addresses.clamp(6, 8)) / 2
     }
 
-    /// Returns the interval between two regular questions of a candidate, at which the leader can reply to all of them.
+    /// Returns the interval between two periodic ARP requests of a candidate. It is long enough for the leader to reply
+    /// to all candidates within its rate limit.
     fn regular_interval(&self, candidates: u32) -> Duration {
         SECOND.max(SECOND * candidates.saturating_sub(1) / self.share())
     }
 
-    /// Returns the time of a candidate's first question to a new leader. All candidates see the new leader at the same
+    /// Returns the time of a candidate's first ARP request to a new leader. All candidates see that leader at the same
     /// time, so each one waits for a part of the interval that depends on its rank.
     pub(super) fn first_turn(&self, rank: u32, candidates: u32, now: Moment) -> Moment {
         let interval = self.regular_interval(candidates);
@@ -53,7 +56,7 @@ impl ArpBudget {
         if turn < self.next_regular_question { turn + interval } else { turn }
     }
 
-    /// Returns the earliest time for a question.
+    /// Returns the earliest time at which the next ARP request may be sent.
     pub(super) fn next_turn(&self, urgency: Urgency) -> Moment {
         match urgency {
             Urgency::Regular => self.next_question.max(self.next_regular_question),

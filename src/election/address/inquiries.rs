@@ -1,4 +1,5 @@
-//! Requests the sightings of the other candidates for `watch`, and responds to their requests.
+//! Election messages for `watch`: requests the ARP results (*sightings*) of the other candidates, and responds to their
+//! requests.
 
 use crate::election::ballots::{build_ballot, send_ballot};
 use crate::election::contest::Election;
@@ -9,10 +10,11 @@ use crate::model::{Moment, Role};
 use crate::wire::ballot::{Ballot, BallotKind};
 use std::time::Duration;
 
-/// Time after the end of a leader's votes in which the other candidates can take over, before the address is vacant.
+/// Time after a leader's votes have expired in which another candidate is expected to take over. After that, the
+/// address counts as vacant.
 const VACANCY_TIME: Duration = Duration::from_secs(4);
 
-/// Tells the watch who leads, and lets it draw its conclusions from the sightings that have arrived.
+/// Passes the current leader to the election's address watch, and evaluates the ARP results that have arrived.
 pub(in crate::election) fn update_watch(election: &mut Election, ctx: &StepContext<'_>) {
     let leader = election.leader(ctx.now).filter(|_| election.candidacy.address_expires.is_some()).cloned();
     let confirmed = election.confirmed.unwrap_or(Moment::ZERO);
@@ -38,7 +40,7 @@ pub(in crate::election) fn update_watch(election: &mut Election, ctx: &StepConte
     watch.update(candidacy, group, ctx.now);
 }
 
-/// Sends an inquiry to all candidates, if one is due. `process` is the id of this process.
+/// Asks all candidates for their ARP results, if that request is due. `process` is the random id of this process.
 pub(in crate::election) fn send_if_due(
     election: &mut Election,
     process: Option<u64>,
@@ -48,7 +50,7 @@ pub(in crate::election) fn send_if_due(
     let Some(process) = process else { return };
     let Some(kind) = election.watch.next_inquiry(&election.candidacy, ctx) else { return };
     let inquiry = build_ballot(election, process, kind, ctx.members);
-    // A failed member may have returned with an earlier release.
+    // Skip failed members, because they may have restarted with an earlier release that does not support this message.
     let candidates = election.group.voters().filter(|peer| !peer.has_failed && peer.role != Role::Witness);
     let rows = candidates.filter_map(|peer| ctx.members.row(&peer.name));
     for row in rows.filter(|row| row.versions.supports_sightings()) {
@@ -56,7 +58,7 @@ pub(in crate::election) fn send_if_due(
     }
 }
 
-/// Handles an inquiry or a sighting, and returns the responses.
+/// Handles a request for ARP results, or the response to such a request. Returns the messages to send back.
 pub(in crate::election) fn handle_ballot(
     election: &mut Election,
     ballot: Ballot,

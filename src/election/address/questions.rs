@@ -1,8 +1,9 @@
-//! Decides when a candidate asks for the floating addresses of one segment (`segments.rs`), and sums up what arrives.
-//! `election/address/watch.rs` draws the conclusions.
+//! Schedules the ARP and neighbour discovery requests (*questions*) with which a candidate tests the floating addresses
+//! of one network segment (`segments.rs`), and summarizes the replies. `election/address/watch.rs` evaluates the
+//! summaries.
 //!
-//! A broken port affects all addresses of the segment, so a candidate asks only for the first one that it can ask for.
-//! The leader asks for each address in turn, but expects no answer: any that it gets comes from another host with the
+//! A broken switch port affects all addresses of the segment, so a candidate tests only the first address that it can
+//! test. The leader tests each address in rotation and expects no reply: a reply means that another host also has the
 //! address.
 
 use super::addresses::AddressConfig;
@@ -13,26 +14,29 @@ use crate::wire::sighting::{Answer, Claim, MAX_SIGHTED_HOSTS, Neighbour, Sightin
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Minimum interval between two regular questions. `budget.rs` can make it longer.
+/// Minimum interval between two regular ARP requests for a floating address. `budget.rs` can make it longer.
 const QUESTION_INTERVAL: Duration = Duration::from_secs(1);
-/// Time for which the candidate waits for an answer.
+/// Time for which a candidate waits for the reply to an ARP request.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(250);
-/// Number of recent questions that are evaluated. In a network that works, at least one of them is answered, even if
+/// Number of recent ARP requests that are evaluated. In a working network, at least one of them gets a reply, even if
 /// many frames are lost.
 const RECENT_QUESTIONS: usize = 12;
-/// Number of answers, or of questions from another candidate, that show a working connection.
+/// Minimum number of rounds with a reply, or with an ARP request from another candidate, for a connection to count as
+/// working.
 const STEADY_ROUNDS: usize = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WatchStep {
-    /// Listen for the questions for all addresses of the segment, discard earlier answers for this address, and ask for
-    /// it. If `rejoins` is set, leave and join the multicast groups of the questions first.
+    /// Listen for other candidates' ARP requests for the addresses of the segment, discard earlier replies for this
+    /// address, and send a request for it. If `rejoins` is set, first leave and rejoin the multicast groups to which
+    /// the requests are sent.
     Ask { rejoins: bool },
-    /// Report what has arrived.
+    /// Report the replies and the other candidates' requests that have arrived.
     Collect,
 }
 
-/// Request to the owner, who has to execute it at once and pass the result to `Scripts::finish_watch_step`.
+/// Network operation for the test of a floating address. The caller has to execute it immediately, and pass the result
+/// to `Scripts::finish_watch_step`.
 #[derive(Debug)]
 pub struct WatchTask {
     pub election: Text,
@@ -45,20 +49,21 @@ pub struct WatchTask {
 /// Result of a [`WatchTask`].
 #[derive(Debug)]
 pub enum WatchResult {
-    /// The question has been sent, if `Asker::asking` says that this is possible.
+    /// The ARP request has been sent, unless `Asker::asking` gives a reason why this host cannot send it.
     Asked(Asker),
     Collected(Arrivals),
-    /// The question could not be prepared, so nothing is known about the address.
+    /// The ARP request could not be prepared, so the state of the address is unknown.
     Failed,
 }
 
-/// Interfaces of this host at the time of a question.
+/// State of this host's network interfaces at the time of an ARP request.
 #[derive(Clone, Debug)]
 pub struct Asker {
     pub asking: Asking,
-    /// Hardware address of the interface of the question, or zeros if it does not use ARP.
+    /// Hardware address of the interface that sends the request, or zeros if that interface does not use ARP.
     pub hardware: HardwareAddress,
-    /// Hardware addresses of all interfaces. Linux answers on each interface that receives a question.
+    /// Hardware addresses of all interfaces of this host. Linux replies on every interface that receives an ARP
+    /// request, so any of them can appear in a reply.
     pub own_hardware: Vec<HardwareAddress>,
     /// For each address of the election, the index of its interface.
     pub interfaces: Vec<u32>,
@@ -67,13 +72,14 @@ pub struct Asker {
 /// Senders of the frames that have arrived at the interface of an address.
 #[derive(Clone, Debug, Default)]
 pub struct Arrivals {
-    /// Hosts that have answered the last question.
+    /// Hosts that have replied to the last ARP request.
     pub answerers: Vec<HardwareAddress>,
-    /// Candidates that have asked for an address of the election since the previous collection.
+    /// Other candidates that have sent an ARP request for an address of the election since the previous
+    /// [`WatchStep::Collect`].
     pub askers: Vec<HardwareAddress>,
 }
 
-/// A question that has been evaluated.
+/// Result of one ARP request for a floating address.
 #[derive(Debug)]
 struct Round {
     asked: Moment,
@@ -81,27 +87,27 @@ struct Round {
     askers: Vec<HardwareAddress>,
 }
 
-/// Questions for the addresses of one segment.
+/// Schedule and results of the ARP requests for the floating addresses of one network segment.
 #[derive(Debug, Default)]
 pub(super) struct QuestionSchedule {
     pub(super) addresses: Vec<Network>,
-    /// Index of the address for the current question.
+    /// Index in `addresses` of the address that is currently tested.
     position: usize,
-    /// Time of the question that waits for its answer.
+    /// Time at which the pending ARP request was sent. `None` if no request is waiting for a reply.
     open_since: Option<Moment>,
     /// Time of the next step.
     pub(super) due: Moment,
     asker: Option<Asker>,
-    /// Number of questions in a row that could not be sent.
+    /// Number of consecutive ARP requests that could not be sent.
     unsent: usize,
     held_since: Option<Moment>,
     /// The last [`RECENT_QUESTIONS`] rounds, beginning with the oldest.
     rounds: Vec<Round>,
-    /// Number of questions in a row that the leader has not answered.
+    /// Number of consecutive ARP requests to which the leader has not replied.
     misses: usize,
-    /// Time of the last question that the leader has answered.
+    /// Time of the last ARP request to which the leader has replied.
     last_answered: Option<Moment>,
-    /// Latest answer of each host, beginning with the newest.
+    /// Latest ARP reply from each host, the newest first.
     answers: Vec<Answer<Moment>>,
     /// Summary after the last round. `None` before the first one.
     pub(super) observation: Option<Arc<Observation>>,
@@ -112,7 +118,8 @@ impl QuestionSchedule {
         QuestionSchedule { addresses, ..QuestionSchedule::default() }
     }
 
-    /// Forgets all results, and continues at the time `due`. `held_since` is set while this host has the addresses.
+    /// Discards all results, and schedules the next step for `due`. `held_since` is `Some` while this host holds the
+    /// addresses.
     pub(super) fn restart(&mut self, held_since: Option<Moment>, due: Moment) {
         let addresses = std::mem::take(&mut self.addresses);
         let last_asked = self.observation.as_ref().map_or(Moment::ZERO, |it| it.sighting.last_asked);
@@ -121,8 +128,9 @@ impl QuestionSchedule {
         self.summarize(last_asked);
     }
 
-    /// Returns the urgency of the next step, or `None` if the step sends no question. Questions are repeated quickly
-    /// only if answers have stopped, because the leader may still be replying if they never arrive.
+    /// Returns the urgency of the next ARP request, or `None` if the next step only collects replies. Requests are
+    /// repeated quickly only if the leader used to reply and has stopped. If no reply has ever arrived, the network may
+    /// be filtering the replies.
     pub(super) fn urgency(&self) -> Option<Urgency> {
         let is_in_doubt = self.last_answered.is_some() && (1..RECENT_QUESTIONS).contains(&self.misses);
         self.open_since.is_none().then_some(if is_in_doubt { Urgency::Repetition } else { Urgency::Regular })
@@ -131,8 +139,9 @@ impl QuestionSchedule {
     /// Returns the next step and its address.
     pub(super) fn begin_step(&mut self, now: Moment) -> Option<(Network, WatchStep)> {
         self.due = now + QUESTION_INTERVAL;
-        // An interface that was removed for a moment has lost its groups, and the socket does not show that. Switches see
-        // each change of a group, so it happens rarely, and only when the questions of the other candidates matter.
+        // An interface that was briefly removed has lost its multicast groups, and the socket does not report that.
+        // Rejoining is visible to the switches, so do it rarely, and only while the leader does not reply. Only then
+        // are the requests of the other candidates needed.
         let rejoins = self.misses % RECENT_QUESTIONS == 2;
         let step = if self.open_since.is_some() { WatchStep::Collect } else { WatchStep::Ask { rejoins } };
         Some((*self.addresses.get(self.position)?, step))
@@ -156,7 +165,8 @@ impl QuestionSchedule {
                     self.rounds.clear();
                     self.answers.clear();
                 }
-                // The others may be able to ask, so a leader still needs an observation.
+                // Publish an observation even though this host cannot send requests. If it is the leader, it needs its
+                // own observation to evaluate the reports of the other candidates.
                 self.summarize(now);
             }
             (WatchResult::Collected(arrivals), Some(asked)) => self.finish_round(arrivals, asked, leader),
@@ -178,7 +188,7 @@ impl QuestionSchedule {
         let Some(address) = self.addresses.get(self.position).map(|address| address.ip) else { return };
         let is_answered = self.held_since.is_none() && answerers.iter().any(|it| leader.accepts(*it));
         if self.held_since.is_some() {
-            // The answer of another host counts until that host has missed the questions of several rounds.
+            // Forget another host's reply for this address once that host has not replied for several rounds.
             let recent =
                 self.rounds.iter().rev().nth(STEADY_ROUNDS).map_or(Moment::ZERO, |round| round.asked);
             self.answers.retain(|answer| answer.claim.address != address || answer.asked > recent);
@@ -227,8 +237,8 @@ impl QuestionSchedule {
         }));
     }
 
-    /// Returns the neighbours with the lowest hardware addresses. In a large group, all candidates thereby list the same
-    /// ones, and some of them list each other.
+    /// Returns the other candidates whose ARP requests have arrived, limited to the lowest hardware addresses. In a
+    /// large group, all candidates therefore list the same hosts, so that some of them list each other.
     fn neighbours(&self) -> Vec<Neighbour> {
         let mut neighbours: Vec<Neighbour> = Vec::new();
         for &hardware in self.rounds.iter().flat_map(|round| &round.askers) {

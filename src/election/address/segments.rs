@@ -1,5 +1,6 @@
-//! Divides the floating addresses of an election into *segments*: the addresses that this host has on the same
-//! interface. Each segment has its own questions, so that a broken network does not hide what happens in another one.
+//! Divides the floating addresses of an election into *segments*: the addresses that belong on the same interface of
+//! this host. Each segment is tested with its own ARP requests, so that a broken network does not hide the state of
+//! another network.
 
 use super::addresses::AddressConfig;
 use super::budget::ArpBudget;
@@ -12,13 +13,14 @@ use std::sync::Arc;
 pub(crate) struct Segments {
     election: Text,
     pub(crate) config: Arc<AddressConfig>,
-    /// `None` while this member does not ask.
+    /// Parameters for the ARP requests. `None` while this member sends no requests.
     questioning: Option<Questioning>,
     held_since: Option<Moment>,
     schedules: Vec<QuestionSchedule>,
 }
 
-/// Returns the steps of all elections that are due. The question that has waited longest gets the budget.
+/// Returns the ARP requests and reply collections that are due in all elections. If the rate limit does not allow all
+/// requests, the one that has waited longest goes first.
 pub(crate) fn next_watch_tasks(
     all: &mut [&mut Segments],
     budget: &mut ArpBudget,
@@ -57,13 +59,14 @@ fn next_step(schedule: &QuestionSchedule, budget: &ArpBudget) -> Moment {
 }
 
 impl Segments {
-    /// Begins with a single segment. The first question shows where the addresses belong.
+    /// Creates the state with all addresses in one segment. The result of the first request shows on which interfaces
+    /// the addresses belong.
     pub(crate) fn new(election: Text, config: Arc<AddressConfig>) -> Segments {
         let schedules = vec![QuestionSchedule::new(config.addresses.clone())];
         Segments { election, config, questioning: None, held_since: None, schedules }
     }
 
-    /// Starts, continues or stops the questions. `held_since` is set while this host has the addresses.
+    /// Starts, continues or stops the ARP requests. `held_since` is `Some` while this host holds the addresses.
     pub(crate) fn update(
         &mut self,
         questioning: Option<&Questioning>,
@@ -100,7 +103,7 @@ impl Segments {
         schedule.finish_step(result, &questioning.leader_hardware, now)
     }
 
-    /// Replaces the schedules if the addresses are spread over the interfaces in another way.
+    /// Rebuilds the segments if the assignment of the addresses to interfaces has changed.
     fn divide(&mut self, asker: &Asker, now: Moment) {
         let placed = || self.config.addresses.iter().zip(&asker.interfaces);
         let mut segments: Vec<Vec<Network>> = Vec::new();

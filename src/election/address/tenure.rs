@@ -1,5 +1,5 @@
-//! Tracks since when this host has had the floating addresses of an election, and counts their lapses. A lapse is a loss
-//! of the addresses that this member has not decided: its votes were late, or another program has removed an address.
+//! Tracks since when this host has held the floating addresses of an election, and counts the *lapses*: unintended
+//! losses of the addresses, because the votes were late or another program has removed an address.
 
 use super::addresses::AddressConfig;
 use crate::model::{Moment, Text};
@@ -26,7 +26,8 @@ impl Tenure {
         was_missing: bool,
         now: Moment,
     ) {
-        // After a reload, a missing address can also be a new one.
+        // Count a missing address as lost only if the configuration is unchanged. After a reload, it can simply be a
+        // new address.
         if was_missing && self.held_since(config).is_some() {
             log::warn!(target: "agent", "Election '{election}': the address was missing, and has been added again");
             self.record_loss(election, Some(config));
@@ -36,7 +37,8 @@ impl Tenure {
         }
     }
 
-    /// Records that the addresses are gone. That is a lapse if they are the ones that this host should still have.
+    /// Records that the addresses are gone. Counts an unintended loss if this host should still have exactly these
+    /// addresses.
     pub(crate) fn record_loss(&mut self, election: &Text, wanted: Option<&Arc<AddressConfig>>) {
         if self.held.take().is_some_and(|(held, _)| Some(&held) == wanted) {
             ADDRESS_LAPSES.inc(&election.to_lossy());

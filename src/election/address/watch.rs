@@ -21,35 +21,39 @@ use crate::wire::sighting::{Answer, Claim, LeaderNote, MAX_LEADER_HARDWARE, Sigh
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// Interval at which the leader requests the sightings of the other candidates.
+/// Interval at which the leader asks the other candidates for the results of their ARP requests ([`Sighting`]s).
 const INQUIRY_INTERVAL: Duration = Duration::from_secs(1);
-/// Time for which a sighting of a candidate, or the leader's report of an intruder, stays valid.
+/// Time for which a candidate's ARP results stay valid. The same limit applies to the leader's report that another host
+/// answers for the address.
 const REPORT_LIFETIME: Duration = Duration::from_secs(4);
 /// Longest time between two sightings of a candidate that does not count as a pause. It allows for one lost message.
 const MAX_REPORT_GAP: Duration = Duration::from_millis(2500);
 /// Time after a takeover in which a late answer can still come from the previous leader.
 const TAKEOVER_MARGIN: Duration = Duration::from_secs(1);
 
-/// Sighting of another candidate. Its times are converted to this member's clock, and are never too late.
+/// ARP results that another candidate has reported. The times are converted to this member's clock, and may be earlier
+/// than the true times, but never later.
 #[derive(Debug)]
 struct Report {
     from: NodeName,
-    /// Time at which the sighting was requested.
+    /// Time at which the leader requested the report.
     sent: Moment,
-    /// Time since which the sightings of this candidate have arrived without a pause. Silence during a pause does not
-    /// count, because `stop_time` decides which pauses the address outlasts.
+    /// Time since which the reports of this candidate have arrived without interruption. ARP requests that went
+    /// unanswered during an interruption are ignored, because only `stop_time` decides how long a pause may last before
+    /// the address moves.
     unbroken_since: Moment,
     sighting: Sighting<Moment>,
 }
 
-/// What the leader knows about the addresses that it holds on one interface.
+/// The leader's state for the floating addresses that it holds on one interface.
 #[derive(Debug)]
 struct HeldSegment {
     addresses: Vec<IpAddr>,
     held_since: Moment,
-    /// Reports in the order of the names, which keeps the warnings the same from one step to the next.
+    /// Latest report of each candidate, sorted by name so that the text of the warnings is stable.
     reports: Vec<Report>,
-    /// Time of the latest question of another candidate that this host has answered in this term.
+    /// Time of the latest ARP request from another candidate to which this host has replied in its current term as
+    /// leader.
     last_answer: Option<Moment>,
 }
 
@@ -73,24 +77,25 @@ impl HeldSegment {
         }
     }
 
-    /// Returns the answers of this host that the other candidates have received in this term.
+    /// Returns the ARP replies of this host that the other candidates have received during its current term as leader.
     fn own_answers(&self, own: &Observation) -> impl Iterator<Item = &Answer<Moment>> {
         let reported = self.reports.iter().flat_map(|report| &report.sighting.answers);
         reported.filter(|it| it.asked >= self.held_since && own.own_hardware.contains(&it.claim.hardware))
     }
 
-    /// Returns the candidates whose recent questions have all gone unanswered.
+    /// Returns the reports of the candidates that have received no reply to any of their recent ARP requests.
     fn unanswered(&self) -> impl Iterator<Item = &Report> + Clone {
         self.reports.iter().filter(|report| {
             report.sighting.unanswered_since().is_some_and(|since| since >= report.unbroken_since)
         })
     }
 
-    /// Returns whether the leader has to hand over. It does so only to a candidate that can lead, because an address
-    /// that nobody holds is no better.
+    /// Returns whether the leader has to step down because its addresses no longer reply to ARP requests. This requires
+    /// another candidate that can lead, because an address that no member holds is unreachable too.
     fn has_stopped_answering(&self, own: &Observation, group: &Electorate) -> bool {
         let Some(last_answer) = self.last_answer else { return false };
-        // A hardware address can change, so the leader must have read its own ones since the answers have stopped.
+        // Count a report only if its unanswered requests began after the last reply, and the leader has read its own
+        // hardware addresses since then. A changed hardware address would otherwise look like missing replies.
         let accusers = self.unanswered().filter(|report| {
             report
                 .sighting
@@ -120,7 +125,7 @@ impl HeldSegment {
 
 #[derive(Debug, Default)]
 pub(in crate::election) struct AddressWatch {
-    /// Empty unless this member holds the addresses.
+    /// State for each network segment in which this member holds floating addresses. Empty if it holds none.
     segments: Vec<HeldSegment>,
     next_inquiry: Moment,
     /// Whether this member has given up the addresses because they had stopped answering.
@@ -129,7 +134,7 @@ pub(in crate::election) struct AddressWatch {
     pub(super) is_vacant: bool,
     /// Senders whose answers count for this member.
     pub(super) leader_hardware: LeaderHardware,
-    /// Instructions for this member's questions. `None` while there is no leader.
+    /// Parameters for this member's ARP requests. `None` while there is no leader.
     pub(in crate::election) questioning: Option<Questioning>,
     /// Answer of a host that is not the leader, and the time at which the leader last reported it.
     intruder: Option<(Claim, Moment)>,
@@ -154,7 +159,8 @@ impl AddressWatch {
         observations.filter_map(|own| Some((self.segments.iter().find(|it| it.is_for(own))?, &**own)))
     }
 
-    /// Returns the leader's request for the sightings of the other candidates, if it is due.
+    /// Returns the message with which the leader asks the other candidates for their ARP results, if the message is
+    /// due.
     pub(super) fn next_inquiry(
         &mut self,
         candidacy: &Candidacy,
@@ -164,7 +170,8 @@ impl AddressWatch {
             return None;
         }
         self.next_inquiry = ctx.now + INQUIRY_INTERVAL;
-        // Linux answers on every interface that receives a question, and some bonds name one of their ports.
+        // Also list the hardware addresses that candidates have seen in this host's replies. Linux replies on every
+        // interface that receives a request, and some bonds reply with the address of one of their ports.
         let mut hardware: Vec<HardwareAddress> = Vec::new();
         for (segment, own) in self.held(candidacy) {
             hardware.push(own.sighting.hardware);
@@ -177,7 +184,8 @@ impl AddressWatch {
         Some(BallotKind::Inquiry { sent: ctx.now.as_nanos(), address_digest: candidacy.address_digest, note })
     }
 
-    /// Handles the inquiry of a member with the same addresses. Returns this member's sighting for each segment.
+    /// Handles a request for ARP results from a member that has the same floating addresses. Returns this member's
+    /// results for each network segment.
     pub(super) fn handle_inquiry(
         &mut self,
         candidacy: &Candidacy,
@@ -196,7 +204,7 @@ impl AddressWatch {
             .collect()
     }
 
-    /// Handles the response of a voter to the inquiry from the time `sent`.
+    /// Records the ARP results with which a voter has responded to the request that was sent at `sent`.
     pub(super) fn handle_sighting(&mut self, from: &NodeName, sent: Moment, sighting: &Sighting<u32>) {
         if let Some(segment) = self.segments.iter_mut().find(|it| it.addresses.contains(&sighting.segment)) {
             let sighting = sighting.convert_times(|age| sent.minus(Duration::from_millis(age.into())));
@@ -207,7 +215,7 @@ impl AddressWatch {
     /// Updates the verdict and the intruder.
     pub(super) fn update(&mut self, candidacy: &Candidacy, group: &Electorate, now: Moment) {
         self.intruder.take_if(|(_, reported)| now >= *reported + REPORT_LIFETIME);
-        // After a pause of the whole agent, the observations are outdated.
+        // If the whole agent was paused until the address expired, its ARP results are outdated and are ignored.
         let has_address = candidacy.address_expires.is_some_and(|expires| now < expires);
         let mut previous = std::mem::take(&mut self.segments);
         let mut foreign = Vec::new();
@@ -227,7 +235,8 @@ impl AddressWatch {
                 segment.own_answers(own).map(|it| it.asked).chain(segment.last_answer).max();
             self.has_given_up |= segment.has_stopped_answering(own, group);
             self.segments.push(segment);
-            // The answers that other candidates receive do not count, because these may be in the wrong network.
+            // Detect other hosts with the address only from replies to the leader's own requests, because the other
+            // candidates may be connected to the wrong network.
             let settled = own.sighting.answers.iter().filter(|it| it.asked >= held_since + TAKEOVER_MARGIN);
             foreign.extend(settled.map(|it| it.claim).filter(|it| !own.own_hardware.contains(&it.hardware)));
         }
