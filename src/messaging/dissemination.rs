@@ -83,9 +83,9 @@ pub struct ReceivedPacket {
 /// Purpose for which the broadcasts in a packet were sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Delivery {
-    /// Directly follows the creation of a message.
+    /// The original broadcast, which is sent right after the message was created.
     Broadcast,
-    /// Can follow at any later time.
+    /// A retransmission to a member that has missed the message. It can be sent much later.
     Repair,
 }
 
@@ -151,8 +151,8 @@ impl Disseminator {
             .min(self.store.next_deadline())
     }
 
-    /// Returns whether a new broadcast would be sent to nobody before a tree broadcast that is already scheduled.
-    /// Members without tree broadcast get their copies at once.
+    /// Returns whether a new broadcast would wait for a tree broadcast that is already scheduled. That is not the case
+    /// if any member lacks tree broadcast, because such members get their copies immediately.
     pub fn delays_new_broadcasts(&self, members: &Members) -> bool {
         self.pending_tree_broadcasts.len() > 0 && members.rings().num_without_tree_broadcast() == 0
     }
@@ -518,8 +518,8 @@ fn fits_in_datagram(broadcast: &EncodedMessage, members: &Members) -> bool {
         <= datagram::max_broadcast_size(members.config().datagram_budget)
 }
 
-/// Wraps a new broadcast. An event loses its stamp if it fits into a datagram only without it, because it would
-/// otherwise have to wait for syncs.
+/// Encodes a new broadcast. If a user event with its stamp is too large for a datagram, the stamp is removed, because
+/// otherwise only syncs could deliver the event.
 fn encode_to_fit(message: Message, members: &Members) -> EncodedMessage {
     let broadcast = EncodedMessage::new(message);
     match broadcast.message() {

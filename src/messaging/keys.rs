@@ -84,8 +84,8 @@ impl KeyChange {
         Some(read_key_request(payload).map(|request| KeyChange { step, request }))
     }
 
-    /// Changes the keyring. The step of a rotation is refused if the keyring has a key that the rotation does not
-    /// know, because a later rotation may be about to remove the key of this one.
+    /// Changes the keyring. A step of a rotation is refused if the keyring has a key that the rotation does not list.
+    /// That key may belong to a later rotation, which is about to remove the key of this rotation.
     pub fn apply(&self, ring: &mut Keyring) -> Result<(), KeyError> {
         if let Some(known_keys) = &self.request.known_keys {
             for key in ring.keys() {

@@ -146,8 +146,8 @@ impl NameVote {
         );
     }
 
-    /// Returns whether the first vote on a conflict is still ahead. Its repetitions do not count, because they can
-    /// go on without end.
+    /// Returns whether the first vote on a name conflict has not ended yet. Repeated votes do not count, because they
+    /// can continue indefinitely.
     pub fn is_pending(&self) -> bool {
         !matches!(self.stage, VoteStage::Idle) && self.undecided_since.is_none()
     }

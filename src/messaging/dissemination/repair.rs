@@ -380,7 +380,9 @@ impl Disseminator {
             let Some(row) = members.row(name) else { continue };
             let confirmer = Confirmer::new(name);
             let items = due.iter().filter_map(|id| Some((*id, self.store.get(*id)?)));
-            // A member that has stopped may have restarted without a snapshot. It would take a repaired event for new.
+            // Do not forward broadcasts that arrived by repair to a member that supports stamps. Such a member is off
+            // the ring only because it has stopped. If it has restarted without a snapshot, it would treat an old event
+            // as new.
             let may_be_old = |item: &StoredBroadcast| {
                 row.versions.supports_stamps() && item.received_via == ReceivedVia::Repair
             };

@@ -36,56 +36,60 @@ use relation::{Relation, find_fellowship};
 use std::cmp::Ordering;
 use std::time::Duration;
 
-/// Maximum age of a clock: a thousand years. Only false information can advance a clock that far. The members then
-/// replace the clock, so that it never stops at its maximum.
+/// Maximum age of a clock: a thousand years. Only a false time from another member can advance a clock that far. The
+/// members then replace the clock, so that it never gets stuck at the largest representable time.
 pub const MAX_AGE: ClusterTime = ClusterTime::from_micros(1000 * 365 * 86_400 * 1_000_000);
-/// Minimum jump of a clock that the snapshot has to record. Smaller jumps only correct the delay of the network.
+/// Minimum forward jump of a clock that is written to the snapshot. Smaller jumps only correct for network latency.
 const MIN_RECORDED_JUMP: Duration = Duration::from_millis(100);
-/// Time by which the delay of syncs can leave a running clock behind, even on a slow network.
+/// Maximum time by which a running clock is assumed to be behind because of the latency of syncs, even on a slow
+/// network.
 const MAX_LAG: Duration = Duration::from_secs(1);
-/// Maximum number of clocks that are remembered after they were given up.
+/// Maximum number of clocks of former clusters that are kept in `ClusterClocks::given_up`.
 const MAX_GIVEN_UP: usize = 8;
 
-/// Position of a stamp in the life of this member.
+/// Time at which an event was sent, relative to the time at which this member joined the event's cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dating {
-    /// The member has never belonged to the cluster, as far as it remembers.
+    /// The stamp is from a cluster to which this member has no record of having belonged.
     OtherCluster,
-    /// The stamp precedes the join by this time.
+    /// The event was sent this long before this member joined.
     BeforeJoin(Duration),
     AfterJoin,
-    /// The stamp is later than a join of this process, so no earlier process can have received the event.
+    /// The event was sent after the current process joined, so no earlier process of this agent can have received it.
     AfterJoinOfThisProcess,
 }
 
-/// Result of comparing the clocks with those of another member.
+/// Result of comparing this member's cluster clocks with the clocks of another member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Meeting {
     pub had_common_clock: bool,
     pub has_new_clock: bool,
     /// Whether this member has received a clock that is older than all of its own.
     pub has_changed_cluster: bool,
-    /// Time by which a common clock was behind. After a restart, the cluster has run that long without this member.
+    /// Largest time by which this member's copy of a shared clock was behind. After a restart, this is how long the
+    /// cluster has run without this member.
     pub lag: Duration,
 }
 
 /// Clocks of this member's cluster.
 #[derive(Debug)]
 pub struct ClusterClocks {
-    /// Clocks of the cluster, beginning with the main ones. There is at least one.
+    /// Clocks of the cluster; never empty. The first [`MAX_MAIN_CLOCKS`] are the main clocks, which identify the
+    /// cluster in the snapshot and in every sync.
     current: Vec<Clock>,
-    /// Clocks that this process has given up. A restarted member may have done so for a group of new hosts, before it
-    /// reached its own cluster. It then still has to run the events that it has missed there.
+    /// Clocks that this process has stopped using, usually because it changed to another cluster. A restarted member
+    /// may meet a group of new hosts before it reaches its own cluster. When it returns, it needs the old clocks to run
+    /// the events that it has missed.
     given_up: Vec<Clock>,
     standing: Standing,
-    /// Whether the snapshot lacks a change.
+    /// Whether the clocks have changed since they were last passed to the snapshot.
     has_changed: bool,
     started_at: Moment,
     rng: Rng,
 }
 
 impl ClusterClocks {
-    /// Continues with the clocks from a snapshot, or founds a cluster.
+    /// Restores the clocks from the snapshot. If the snapshot has none, starts the clock of a new cluster.
     pub fn new(belonging: &Belonging, now: Moment, rng: Rng) -> ClusterClocks {
         let mut current = Vec::new();
         let standing = match belonging {
@@ -113,15 +117,15 @@ impl ClusterClocks {
         self.standing
     }
 
-    /// Makes this member one that is alone, because its host may have moved to another cluster. If it meets its former
-    /// cluster instead, it takes the clocks back, with their times of the join.
+    /// Resets this member to [`Standing::Alone`] with a new clock, because its host may have moved to another cluster.
+    /// If the member meets its former cluster after all, it restores the old clocks and their join times.
     pub fn give_up_all(&mut self, now: Moment) {
         self.give_up_current();
         self.standing = Standing::Alone;
         self.ensure_usable_clock(now);
     }
 
-    /// Gives up all clocks of the cluster. The main ones go last, so that they are remembered longest.
+    /// Moves all current clocks to `given_up`. The main clocks are added last, so that they are evicted last.
     fn give_up_current(&mut self) {
         self.given_up.extend(self.current.drain(..).rev());
     }
@@ -132,17 +136,19 @@ impl ClusterClocks {
         std::mem::take(&mut self.has_changed)
     }
 
-    /// Returns the state for the snapshot.
+    /// Returns the cluster membership and the main clocks, as the snapshot stores them.
     pub fn belonging(&self, now: Moment) -> Belonging {
         match self.standing {
-            // The clock is left out, so that copies of an installed but unused host do not share one.
+            // The clock is not stored, so that hosts that are cloned from an installed but unused image do not share a
+            // clock.
             Standing::Alone => Belonging::Alone,
             Standing::Undated => Belonging::Undated,
             Standing::Resumed | Standing::Connected => Belonging::Dated(self.main_readings(now)),
         }
     }
 
-    /// Returns the state for a sync. `stamps` are those of the stored events.
+    /// Returns the clocks to send in a sync: the main clocks, and each other clock that one of `stamps` refers to.
+    /// `stamps` are the stamps of the stored events.
     pub fn view(&mut self, stamps: impl Iterator<Item = Stamp>, now: Moment) -> ClusterView {
         self.ensure_usable_clock(now);
         let mut clocks = self.main_readings(now);
@@ -165,8 +171,8 @@ impl ClusterClocks {
         self.present(now)
     }
 
-    /// Returns the time on the oldest running clock. An undated member has none: the other members of its cluster would
-    /// take its clock for that of another cluster.
+    /// Returns the current time on the oldest running clock. Returns `None` if this member is [`Standing::Undated`],
+    /// because the other members do not share its clock and would attribute the stamp to another cluster.
     pub fn present(&self, now: Moment) -> Option<Stamp> {
         let clock = self.oldest_running(now).filter(|_| self.standing != Standing::Undated)?;
         Some(clock.stamp(now))
@@ -189,8 +195,8 @@ impl ClusterClocks {
         self.current.iter_mut().chain(&mut self.given_up).find(|clock| clock.id() == id)
     }
 
-    /// Returns whether this member has the clock of a stamp, and the clock is running. Only such a member may store the
-    /// event, so that each sync that passes the event on also passes on the exact time.
+    /// Returns whether this member has the clock that `stamp` refers to, and that clock is running. Only then may the
+    /// member store the event, so that each sync that forwards the event also carries the clock's exact time.
     pub fn can_date(&self, stamp: Stamp) -> bool {
         self.find(stamp.cluster).is_some_and(|clock| clock.accuracy() == Accuracy::Running)
     }
@@ -198,9 +204,10 @@ impl ClusterClocks {
     pub fn date(&self, stamp: Stamp) -> Dating {
         match self.find(stamp.cluster) {
             None => Dating::OtherCluster,
-            // No clock advances past such a stamp, so it would be later than the join of every future member.
+            // No clock advances past `MAX_AGE`, so every future member would treat this event as sent after its join,
+            // and run it.
             Some(_) if stamp.time >= MAX_AGE => Dating::OtherCluster,
-            // The true time of the join can be any later one.
+            // The join time on a borrowed clock is only a lower bound, so the event may precede the join by any amount.
             Some(clock) if clock.accuracy() == Accuracy::Borrowed => Dating::BeforeJoin(Duration::MAX),
             Some(clock) if stamp.time < clock.joined() => {
                 Dating::BeforeJoin(clock.joined().since(stamp.time))
@@ -224,7 +231,7 @@ impl ClusterClocks {
         }
     }
 
-    /// Records a sync with a member that has no clocks.
+    /// Records a sync with a member that has sent no cluster clocks, such as an agent of HashiCorp's Serf.
     pub fn meet_undated_member(&mut self) {
         if self.standing == Standing::Alone {
             self.standing = Standing::Undated;
@@ -232,8 +239,8 @@ impl ClusterClocks {
         }
     }
 
-    /// Compares the clocks with those of another member. `known_for` is the time for which the membership table has
-    /// listed that member as active.
+    /// Compares this member's clocks with the clocks that another member has sent in a sync, and adopts later times and
+    /// missing clocks. `known_for` is the time for which the membership table has listed the other member as active.
     pub fn meet(&mut self, theirs: &ClusterView, known_for: Duration, now: Moment) -> Meeting {
         self.ensure_usable_clock(now);
         let readings: Vec<ClockReading> =
@@ -241,7 +248,8 @@ impl ClusterClocks {
         let Some(their_age) = readings.iter().map(|reading| reading.time).max() else {
             return Meeting::default();
         };
-        // If the other member still uses a clock that has reached its maximum age here, this member was lied to.
+        // If a clock has exceeded `MAX_AGE` here but the other member still uses it, this member's copy was advanced by
+        // a false time. Forget that copy.
         let is_in_use = |clock: &Clock| readings.iter().any(|reading| reading.cluster == clock.id());
         self.given_up.retain(|clock| clock.time(now) <= MAX_AGE || !is_in_use(clock));
         let mut lag = Duration::ZERO;
@@ -251,7 +259,7 @@ impl ClusterClocks {
         }
         let before = self.current.clone();
         let fellowship = find_fellowship(&self.current, &readings, now);
-        // A member that returns to a cluster which it had given up has belonged to it all the time.
+        // If this member returns to a cluster whose clocks it had given up, it keeps its original join time.
         let former_fellowship = find_fellowship(&self.given_up, &readings, now);
         let relation = fellowship.or_else(|| self.compare_ties(theirs.standing, their_age, now));
         for reading in readings.iter().filter(|reading| reading.accuracy == Accuracy::Running) {
@@ -262,8 +270,8 @@ impl ClusterClocks {
                 self.give_up_current();
             }
             for mut theirs in readings {
-                // A clock that this member has given up can be far ahead of the estimate of a restarted member. The
-                // marks have to refer to the time with which the clock continues.
+                // This member may still have a copy of the clock that is far ahead of the estimate of a restarted peer.
+                // The clock continues from that copy, so `joined` and `linked` have to be calculated from its time.
                 theirs.time = self.find(theirs.cluster).map_or(theirs.time, |clock| clock.time(now));
                 let mut reading = relation.own_reading(theirs, known_for);
                 if let Some(former) = former_fellowship {
@@ -285,13 +293,14 @@ impl ClusterClocks {
         Meeting { had_common_clock: fellowship.is_some(), has_new_clock, has_changed_cluster, lag }
     }
 
-    /// Records that another member has a running clock, if this member has that clock too.
+    /// Marks this member's copy of a clock as running, after another member has reported the clock as running.
     fn confirm_clock(&mut self, theirs: ClockReading, fellowship: Option<Relation>, known_for: Duration) {
         let Some(clock) = self.find_mut(theirs.cluster) else { return };
         if clock.accuracy() == Accuracy::Borrowed
             && let Some(relation) = fellowship
         {
-            // The jumps may have moved the join too far, which the other common clocks can show.
+            // Each jump of a borrowed clock also advances its join time, possibly too far. Correct the join time from
+            // the other clocks that both members share.
             clock.lower_marks(relation.own_reading(theirs, known_for));
         }
         if clock.confirm() {
@@ -299,7 +308,8 @@ impl ClusterClocks {
         }
     }
 
-    /// Returns the relation to a member of another cluster, or `None` if that member has to change sides.
+    /// Decides what happens when this member meets a member of another cluster: the clusters merge, or this member
+    /// changes to the other cluster. Returns `None` if the other member has to change instead.
     fn compare_ties(&self, theirs: Standing, their_age: ClusterTime, now: Moment) -> Option<Relation> {
         if self.standing == Standing::Connected && theirs == Standing::Connected {
             return Some(Relation::Merge);
@@ -312,7 +322,7 @@ impl ClusterClocks {
         }
     }
 
-    /// Adds a clock of another member, unless this member has it.
+    /// Adopts a clock that another member has reported, unless this member already has that clock.
     fn add_clock(&mut self, reading: ClockReading, known_for: Duration, now: Moment) {
         if self.current.iter().any(|clock| clock.id() == reading.cluster) {
             return;
@@ -327,9 +337,10 @@ impl ClusterClocks {
         self.current.push(clock);
     }
 
-    /// Chooses the main clocks, and forgets clocks if there are too many. The oldest clock ranks first, because it
-    /// identifies the cluster, and so does the clock that is in use. Those that were linked longest ago rank last,
-    /// because they are the least likely to date a stored event.
+    /// Sorts the clocks so that the main clocks come first, and drops the clocks that exceed the limits.
+    ///
+    /// The oldest clock, which identifies the cluster, and the clock that stamps new events come first. Clocks that the
+    /// cluster adopted longest ago come last, because stored events are least likely to refer to them.
     fn enforce_limits(&mut self, now: Moment) {
         if self.current.len() > MAX_MAIN_CLOCKS {
             let first = [self.oldest(now).map(Clock::id), self.oldest_running(now).map(Clock::id)];
@@ -342,7 +353,7 @@ impl ClusterClocks {
         self.given_up.drain(..self.given_up.len().saturating_sub(MAX_GIVEN_UP));
     }
 
-    /// Gives up the clocks that have reached [`MAX_AGE`], and founds a cluster if no clock is left.
+    /// Stops using the clocks that have exceeded [`MAX_AGE`], and starts a new clock if none is left.
     fn ensure_usable_clock(&mut self, now: Moment) {
         let count = self.current.len();
         self.given_up.extend(self.current.extract_if(.., |clock| clock.time(now) > MAX_AGE));

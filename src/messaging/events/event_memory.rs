@@ -4,18 +4,19 @@ use crate::model::{ClockReading, EventKey, LamportTime};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Number of handled events that are remembered one by one. This is twice the number that members store for longer
-/// than a minute, so an event that a sync can still deliver is among them.
+/// Maximum number of handled events that are remembered individually. It is twice the number of events that members
+/// keep regardless of age, so it covers the old events that a sync can still deliver.
 pub const MAX_HANDLED_EVENTS: usize = 1024;
 
-/// State with which a process continues the work of the previous one.
+/// State of user events that a restarted agent restores from its snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EventMemory {
     pub cluster: ClusterRecord,
     pub handled: HandledEvents,
 }
 
-/// Cluster of a member, and the point from which the member runs its events.
+/// Stored record of the cluster to which a member belongs, and of the point from which the member runs that cluster's
+/// events.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterRecord {
     pub belonging: Belonging,
@@ -25,20 +26,20 @@ pub struct ClusterRecord {
     pub primary_key: Option<u32>,
 }
 
-/// Stored knowledge of a member about its cluster.
+/// Whether a member belongs to a cluster, as stored in the snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Belonging {
-    /// The member has never met another one.
+    /// The member has never synced with another member.
     #[default]
     Alone,
-    /// The member belongs to a cluster, but knows no clock of it.
+    /// The member belongs to a cluster, but shares no cluster clock with it.
     Undated,
     /// The member belongs to the cluster with these clocks. There is at least one.
     Dated(Vec<ClockReading>),
 }
 
 impl ClusterRecord {
-    /// Returns the record as it would be taken after `elapsed`.
+    /// Returns a copy of the record with all clocks advanced by `elapsed`.
     pub fn advanced(&self, elapsed: Duration) -> ClusterRecord {
         let mut record = self.clone();
         if let Belonging::Dated(clocks) = &mut record.belonging {
@@ -58,9 +59,10 @@ pub struct HandledEvents {
 }
 
 impl HandledEvents {
-    /// Adds an event. Returns whether this is new information.
+    /// Adds an event. Returns whether it was not yet recorded as handled.
     ///
-    /// A key without a stamp stays when one with a stamp follows. Both were delivered, so they are different events.
+    /// A key with a stamp does not replace the same key without a stamp. Both events were delivered, so they are
+    /// different events.
     pub fn insert(&mut self, key: EventKey) -> bool {
         let is_new = key.ltime >= self.floor && self.keys.insert(key);
         if self.keys.len() > MAX_HANDLED_EVENTS

@@ -1,12 +1,14 @@
-//! The one decision about user events: a member runs each event that was sent in its cluster after it joined, once.
+//! Decides whether a user event runs. A member runs each event exactly once if the event was sent in its cluster after
+//! the member joined.
 //!
-//! The stamp of an event states where and when it was sent, and [`ClusterClocks`] has the time of the join. The store
-//! in `event_store` drops the events that this process has received before, and [`HandledEvents`] lists those of
-//! earlier processes.
+//! The stamp of an event states in which cluster and when it was sent, and [`ClusterClocks`] has the time of the join.
+//! The store in `event_store` drops the events that this process has received before, and [`HandledEvents`] lists the
+//! events that earlier processes have handled.
 //!
-//! **In doubt, HashiCorp's rule decides**: joining a cluster excludes the events before that cluster's Lamport clock.
-//! That rule judges events without a stamp, which includes the broadcasts that this member cannot date. It also judges a
-//! datagram that is dated shortly before the join, because the clocks of two members can differ by that much.
+//! **If the stamp cannot decide, the rule of HashiCorp's Serf applies**: a member skips the events whose Lamport time
+//! is lower than the cluster's Lamport clock at its join. This rule covers events without a stamp, including broadcasts
+//! whose clock this member does not have. It also covers a datagram that is stamped shortly before the join, because
+//! the clocks of two members can differ slightly.
 
 #[cfg(test)]
 mod tests;
@@ -21,7 +23,8 @@ use std::time::Duration;
 
 /// Time after a join within which a member is expected to have received all stored events of its cluster.
 const SETTLING_TIME: Duration = Duration::from_secs(600);
-/// Time by which the clock of a member can be behind, for example after it has stalled during its join.
+/// Maximum time by which the cluster clock of a member is assumed to be behind, for example after the member has
+/// stalled during its join.
 pub const CLOCK_TOLERANCE: Duration = Duration::from_secs(5);
 
 /// Way in which an event has reached this member.
@@ -39,7 +42,7 @@ pub enum SkipReason {
     BeforeJoinByLamportTime,
     Handled,
     PossiblyHandled,
-    /// The store has refused the event, so the rule has not judged it.
+    /// The event store has refused the event as too old, before [`EventRule`] could decide.
     TooOld,
 }
 
@@ -79,7 +82,7 @@ impl PastEvents {
 /// Reason for a sync, as far as it matters for a member without a common clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Occasion {
-    /// This agent has joined an address that neither its table nor its snapshot lists.
+    /// This agent has joined an address that is neither in its membership table nor in its snapshot.
     JoinOfStranger,
     /// The other member has started the sync, and lists this lone agent as suspected or failed.
     Reconnect,
@@ -96,14 +99,14 @@ pub struct Encounter<'a> {
     /// Time for which the membership table has listed the other member as active, or the other's table this one.
     pub known_for: Duration,
     pub occasion: Occasion,
-    /// Choice of the join to which the sync belongs.
+    /// Whether the join that has caused this sync has requested a replay of past events.
     pub past_events: PastEvents,
 }
 
 #[derive(Debug)]
 pub struct EventRule {
     clocks: ClusterClocks,
-    /// Events of earlier processes.
+    /// Events that earlier processes of this agent have handled.
     handled: HandledEvents,
     /// Minimum Lamport time of the events to run, if their stamps cannot decide.
     min_time: LamportTime,
@@ -111,20 +114,22 @@ pub struct EventRule {
     primary_key: Option<u32>,
     /// Whether the snapshot has the current `min_time` and `primary_key`.
     is_recorded: bool,
-    /// Record of a process that had other keys. It stays in the snapshot until this member meets another one, because
-    /// the new keys may be a mistake.
+    /// Cluster record of a previous process that used other encryption keys. The snapshot keeps this record until this
+    /// member meets another member, because the new keys may be a configuration mistake.
     former_record: Option<ClusterRecord>,
-    /// Time until which Lamport times also decide about stamps from before the join. A member that was undated has
-    /// belonged to its cluster for longer than its clocks show.
+    /// Time until which events that are stamped before the join are decided by their Lamport time instead. A member
+    /// that was [`Standing::Undated`] has belonged to its cluster for longer than its clocks show.
     undated_until: Moment,
-    /// Time until which past events are run. They arrive in several syncs, if there are many.
+    /// Time until which events from before the join are replayed. A large number of such events takes several syncs to
+    /// arrive.
     replay_until: Moment,
-    /// Setting of the agent, which applies to all joins.
+    /// The agent's own replay setting, which applies to all joins.
     past_events: PastEvents,
 }
 
 impl EventRule {
-    /// Continues the work of the previous process. `keys` has the fingerprints of the keys, the primary one first.
+    /// Creates the rule from the state that the previous process has stored. `keys` has the fingerprints of the
+    /// encryption keys, the primary key first.
     pub fn new(
         memory: EventMemory,
         keys: &[u32],
@@ -133,8 +138,9 @@ impl EventRule {
         rng: Rng,
     ) -> EventRule {
         let mut clocks = ClusterClocks::new(&memory.cluster.belonging, now, rng);
-        // A host that can no longer decrypt with its former key has probably moved. It must not bring its clocks into the
-        // new cluster, or the next host to move would take that cluster for its own, and run its past events.
+        // A host that no longer has its former primary key has probably moved to another cluster. It must not bring its
+        // old clocks along. Otherwise the next host that moves would mistake the new cluster for its old one, and run
+        // the past events of the new cluster.
         let has_lost_key =
             memory.cluster.primary_key.is_some_and(|former| !keys.is_empty() && !keys.contains(&former));
         let may_have_moved = has_lost_key && matches!(memory.cluster.belonging, Belonging::Dated(_));
@@ -160,12 +166,13 @@ impl EventRule {
         if dating == Some(Dating::AfterJoinOfThisProcess) {
             return Ok(());
         }
-        // A member that was cut off sends new events with low Lamport times.
+        // A low Lamport time does not prove that an event is old: a partitioned member gives new events low Lamport
+        // times.
         let is_new = || event.stamp.is_some_and(|stamp| self.clocks.is_after_start(stamp, now));
         if event.ltime < self.handled.floor() && !is_new() {
             return Err(SkipReason::PossiblyHandled);
         }
-        // The comparison of the times spares hashing nearly all events.
+        // Compare the Lamport times first, which avoids hashing nearly all events.
         if self.handled.keys().next_back().is_some_and(|latest| event.ltime <= latest.ltime)
             && self.handled.contains(&event.key())
         {
@@ -207,11 +214,13 @@ impl EventRule {
             return meeting;
         }
         if meeting.has_new_clock || is_stranger || encounter.cluster.is_some() && !meeting.had_common_clock {
-            // An earlier replay does not extend to the past of another cluster.
+            // End any replay that an earlier join has requested, so that the past events of another cluster are not
+            // run.
             self.replay_until = Moment::ZERO;
         }
         let has_changed_cluster = if encounter.cluster.is_none() || now < self.undated_until {
-            // A new clock proves nothing to a member that has belonged to its cluster without one.
+            // A member that has belonged to its cluster without a shared clock receives new clocks without changing
+            // clusters. So only a member that was alone counts as having joined.
             standing == Standing::Alone
         } else {
             meeting.has_changed_cluster
@@ -243,12 +252,14 @@ impl EventRule {
         self.clocks.present(now)
     }
 
-    /// Returns whether an event with this stamp can be judged without a sync.
+    /// Returns whether this member has the running clock that `stamp` refers to. Otherwise it needs a sync before it
+    /// can decide about the event.
     pub fn can_date(&self, stamp: Stamp) -> bool {
         self.clocks.can_date(stamp)
     }
 
-    /// Advances the clock past a stamp, so that a member that joins through this one afterwards joins later.
+    /// Advances the cluster clock past the stamp of an event, so that any member that later joins through this member
+    /// gets a join time after the event.
     pub fn witness(&mut self, stamp: Stamp, now: Moment) {
         self.clocks.witness(Stamp { time: stamp.time.plus(Duration::from_micros(1)), ..stamp }, now);
     }

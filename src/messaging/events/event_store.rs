@@ -69,10 +69,10 @@ pub(super) struct EventStore {
     /// Events in the order of their Lamport times. They are evicted in this order.
     entries: VecDeque<Entry>,
     bytes: usize,
-    /// Number of entries that follow a twin.
+    /// Number of stored events that differ from an earlier entry only in their stamp (twins).
     num_twins: usize,
     evicted: EvictedEvents,
-    /// Events that were evicted, or reported as too old.
+    /// Record of the events that were recently evicted or reported as too old. It prevents repeated reports.
     traces: Traces,
 }
 
@@ -97,7 +97,8 @@ impl EventStore {
         let mut has_twin = false;
         for Entry { event: stored, .. } in self.entries.range_mut(same_time.clone()) {
             if stored.is_same_event(&event) {
-                // Without the stamp, the digests of two members would differ, and a twin would pass for a duplicate.
+                // Add the missing stamp to the stored copy. Otherwise the digests of two members would differ, and
+                // another event with the same content but a different stamp would be dropped as a duplicate.
                 if stored.stamp.is_none() && event.stamp.is_some() {
                     Arc::make_mut(stored).stamp = event.stamp;
                 }
@@ -142,8 +143,8 @@ impl EventStore {
 
     /// Restarts the retention time of the events directly before `position` that were sent later than `stamp`.
     ///
-    /// A member that was cut off has sent its events with low Lamport times. The events that it has missed would
-    /// otherwise evict them before another member has received them.
+    /// A member that was partitioned gives its new events low Lamport times, so they are evicted first. Without the
+    /// restart, the events that it receives after the partition would evict its own events before they have spread.
     fn retain_later_events(&mut self, stamp: Stamp, position: usize, now: Moment) {
         let is_later = |other: Stamp| other.cluster == stamp.cluster && other.time > stamp.time;
         for entry in self.entries.range_mut(..position).rev().take(EVENT_BUFFER_SIZE) {
@@ -154,9 +155,9 @@ impl EventStore {
         }
     }
 
-    /// Returns whether an event that was refused as too old has to be reported, which it has to be only once. An event
-    /// that this store has recently evicted is not reported: members evict at different moments, so the syncs of a
-    /// healthy cluster contain such events all the time.
+    /// Returns whether to report an event that was refused as too old. Each event is reported only once. An event that
+    /// this store has recently evicted is not reported, because members evict at different times, so even the syncs of
+    /// a healthy cluster contain such events.
     pub(super) fn should_report(&mut self, too_old: &UserEvent) -> bool {
         let is_unknown = !self.traces.contains(too_old);
         if is_unknown {
@@ -184,7 +185,7 @@ impl EventStore {
         }
     }
 
-    /// Removes an event, so that its next copy is new.
+    /// Removes an event, so that the next copy that arrives is not treated as a duplicate.
     pub(super) fn remove(&mut self, event: &UserEvent) {
         if let Some(at) = self.position(event) {
             self.remove_at(at);
@@ -203,8 +204,9 @@ impl EventStore {
         Some(event)
     }
 
-    /// Returns the number of events, with twins counted as one. Earlier releases store only one of the twins, and the
-    /// digests in a sync with them match only if both sides keep the same events.
+    /// Returns the number of events, counting events that differ only in their stamps (twins) once. Earlier releases
+    /// store only one of the twins, and the digests in a sync with such a release match only if both sides keep the
+    /// same events.
     fn len_without_twins(&self) -> usize {
         self.entries.len() - self.num_twins
     }

@@ -35,7 +35,7 @@ pub enum EventTooLarge {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SyncedEvent {
     New(Arc<UserEvent>),
-    /// The event may or may not have been received before, and has to be reported.
+    /// The event is too old to tell whether it was received before. It has to be reported as skipped.
     TooOld,
     /// The event is a duplicate, is invalid, or has been reported before.
     Ignored,
@@ -80,8 +80,8 @@ struct State {
     store: EventStore,
     /// Whether an event handler or an RPC stream receives user events.
     has_receivers: bool,
-    /// Decides which events are delivered. The others are stored too, because other members may be unable to get them
-    /// from anywhere else.
+    /// Rule that decides which events are delivered. Skipped events are stored too, because other members may be unable
+    /// to get them from anywhere else.
     rule: EventRule,
     size_limit: usize,
 }
@@ -92,7 +92,8 @@ impl UserEvents {
         let UserEventSettings { size_limit, ceilings, past_events, keys, mut memory } = settings;
         let mut clock = LamportClock::new(ceilings);
         clock.increment();
-        // A damaged snapshot must not exclude all future events.
+        // Discard implausibly high Lamport times, so that a damaged snapshot cannot make the agent skip all future
+        // events.
         if !clock.is_within_ceiling(memory.handled.floor().previous(), now) {
             memory.handled = Default::default();
         }
@@ -196,7 +197,8 @@ impl UserEvents {
     /// Handles the clocks of another member at the start of a sync.
     pub fn meet(&self, mut encounter: Encounter<'_>, now: Moment) -> Meeting {
         let mut state = self.lock();
-        // The Lamport clock is advanced at once, because an event of this agent must not fall below the minimum time.
+        // Advance the Lamport clock first. The sync may raise the minimum Lamport time of events, and this agent's own
+        // events must not fall below that minimum.
         if !state.clock.witness(encounter.event_ltime.previous(), now) {
             encounter.event_ltime = LamportTime::ZERO;
         }
@@ -217,7 +219,8 @@ impl UserEvents {
         self.lock().rule.present(now)
     }
 
-    /// Returns whether an event with this stamp can be judged without a sync.
+    /// Returns whether this agent has the running clock that `stamp` refers to. Otherwise it needs a sync before it can
+    /// decide about the event.
     pub fn can_date(&self, stamp: Stamp) -> bool {
         self.lock().rule.can_date(stamp)
     }

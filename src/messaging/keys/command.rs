@@ -30,8 +30,9 @@ impl fmt::Debug for KeyCommand {
 }
 
 impl KeyCommand {
-    /// Returns the parameters of the internal query for this command. The members validate the length of the key,
-    /// except for a removal, which would succeed with a truncated key and leave the real one valid.
+    /// Returns the parameters of the internal query for this command. The length of the key is validated here only for
+    /// a removal. The members validate it for the other operations, but removing a truncated key would succeed and
+    /// leave the real key valid.
     pub fn query_params(&self) -> Result<QueryParams, Problem> {
         let (name, key) = match self {
             KeyCommand::Change(step, text) => {

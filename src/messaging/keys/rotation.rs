@@ -29,15 +29,17 @@ pub const PAUSE: Duration = Duration::from_secs(1);
 pub struct RotationSettings {
     /// Maximum time for each step, including the wait for members that have stopped.
     pub timeout: Duration,
-    /// Whether the operator has confirmed that the members with [`KeyStorage::Unreported`] have keyring files.
+    /// Whether the operator has confirmed that members with [`KeyStorage::Unreported`] store their keys in keyring
+    /// files.
     pub assumes_keyring_files: bool,
 }
 
 /// Next action for the owner of a [`Rotation`]. The first action is `Survey`.
 pub enum RotationAction {
-    /// Send a survey, and pass its report to [`Rotation::handle_survey`].
+    /// Ask all members for their keys, and pass the report to [`Rotation::handle_survey`].
     Survey,
-    /// Wait for [`PAUSE`], and then continue as for `Survey`. The list has the members that the rotation waits for.
+    /// Wait for [`PAUSE`], and then ask all members for their keys again. The field lists the members that block the
+    /// rotation.
     Pause(Vec<Blocker>),
     /// Send the step, and pass its report to [`Rotation::handle_step`].
     Step(RotationStep),
@@ -63,9 +65,9 @@ pub enum Obstacle {
     UnreportedStorage,
     /// The member has responded to a step with this error.
     Refused(Text),
-    /// The member has responded to a survey with this error, or with only some of its keys.
+    /// The member was asked for its keys, and has responded with this error or with an incomplete list.
     UnlistedKeys(Text),
-    /// The member has joined too late to confirm the new key, with which the others encrypt by now.
+    /// The member has joined too late to confirm the new key, and the other members already encrypt with that key.
     MissedKey,
     /// The member has the key of a later rotation, which has not finished.
     ForeignKey,
@@ -98,13 +100,14 @@ pub enum RotationError {
     GaveWay,
 }
 
-/// A member that the agent has listed at any time during the rotation. It stays a participant if it disappears from the
-/// list, because a restarted agent may not have learned of it yet.
+/// Member that the agent has listed at any time during the rotation. A member that disappears from the list stays a
+/// participant, because a restarted agent may not have rediscovered it yet.
 struct Participant {
     name: Text,
-    /// Checksums of the member's keys since the latest step, or the reason why they are unknown.
+    /// Checksums of the keys that the member has reported since the latest step, or the reason why its keys are
+    /// unknown.
     keys: Result<Vec<u32>, Obstacle>,
-    /// Number of steps, from the first one on, that the member has completed.
+    /// Number of consecutive steps, counted from the first step, that the member has completed.
     completed: usize,
     /// Error in the member's response to the latest step.
     refusal: Option<Text>,
@@ -123,9 +126,9 @@ struct Plan {
 /// Reaction to keys that belong to another rotation.
 enum Contest {
     GiveWay,
-    /// The rotation begins again with a key that is later than all others.
+    /// This rotation restarts with a newly generated key, and treats the keys of both rotations as old keys.
     StartOver,
-    /// The other rotation takes over the remaining removals.
+    /// This rotation waits, because the other rotation removes the remaining old keys.
     AwaitOther,
 }
 
@@ -143,7 +146,8 @@ impl Plan {
         }
     }
 
-    /// Returns the number of steps, from the first one on, whose result a keyring with these checksums shows.
+    /// Returns how many consecutive steps, counted from the first step, are reflected in a keyring. `keys` has the
+    /// checksums of the keyring, the primary key first.
     fn count_visible_steps(&self, keys: &[u32]) -> usize {
         let is_visible = |(operation, key): (KeyOperation, &KeyText)| match operation {
             KeyOperation::Install => keys.contains(&key.checksum()),
@@ -157,10 +161,11 @@ impl Plan {
         self.old_keys.iter().chain([&self.new_key]).map(KeyText::checksum).collect()
     }
 
-    /// Decides how to continue if the checksums that a survey has found include foreign ones.
+    /// Decides how to continue if the members have keys that this rotation does not know. Returns `None` if `found` has
+    /// no such checksum.
     ///
-    /// If all members had the new key, a foreign key is from a later rotation, which wins. Otherwise both rotations may
-    /// have reached a part of the members first, and the key with the higher checksum wins.
+    /// If all members already had the new key, the unknown key belongs to a later rotation, which wins. Otherwise each
+    /// rotation may have reached some of the members first, and the key with the higher checksum wins.
     fn judge_foreign_keys(&self, found: &[u32]) -> Option<Contest> {
         let known = self.known_keys();
         let highest_foreign = *found.iter().filter(|key| !known.contains(key)).max()?;
@@ -176,13 +181,13 @@ impl Plan {
 /// State of one call of `serf keys -rotate`.
 pub struct Rotation {
     settings: RotationSettings,
-    /// End of the time for the current step.
+    /// Deadline of the current step.
     deadline: Moment,
-    /// Sorted by name.
+    /// Members that take part in the rotation, sorted by name.
     participants: Vec<Participant>,
-    /// Keys that surveys have found, and that are not old keys of the plan.
+    /// Keys that members have reported, and that the plan does not list as old keys.
     found_keys: Vec<KeyText>,
-    /// `None` until all members have responded to a survey.
+    /// Steps of the rotation. `None` until all members have reported their keys.
     plan: Option<Plan>,
 }
 
@@ -198,12 +203,12 @@ impl Rotation {
         self.participants.len()
     }
 
-    /// Returns whether the rotation has sent a step, so that members may have a further key.
+    /// Returns whether the rotation has sent a step, so that some members may already have the new key.
     pub fn has_begun(&self) -> bool {
         self.plan.is_some()
     }
 
-    /// Plans the steps to a new key. All keys that the surveys have found become old keys.
+    /// Plans the steps that install `new_key`, make it the primary key, and remove all keys that members have reported.
     pub fn begin(&mut self, new_key: KeyText, now: Moment) -> Decision {
         let mut old_keys = self.plan.take().map(|plan| plan.old_keys).unwrap_or_default();
         old_keys.append(&mut self.found_keys);
@@ -211,8 +216,8 @@ impl Rotation {
         self.decide(now)
     }
 
-    /// Returns whether the rotation continues with a pause after the agent has failed to send a query. After its first
-    /// report, the agent may be restarting.
+    /// Returns whether to pause and retry after the agent has failed to send a query. If the agent has delivered a
+    /// report before, it may only be restarting.
     pub fn waits_for_agent(&self, now: Moment) -> bool {
         !self.participants.is_empty() && now < self.deadline
     }
@@ -232,7 +237,8 @@ impl Rotation {
             match (describe_absence(member.status), member.response) {
                 (Some(absence), _) => participant.keys = Err(absence),
                 (None, MemberResponse::Keys { checksums, .. }) => participant.keys = Ok(checksums),
-                // In a large cluster, some responses to each survey are lost. An earlier one then still counts.
+                // Keep the keys from the member's earlier response, because a large cluster loses some responses to
+                // every query.
                 (None, _) if participant.keys.is_ok() => {}
                 (None, _) => participant.keys = Err(Obstacle::NoResponse),
             }
@@ -254,7 +260,8 @@ impl Rotation {
             }
         }
         let blockers = self.list_members_behind(step);
-        // Messages with the old key are still on their way after the change of the primary key.
+        // Pause after the change of the primary key, because messages that were encrypted with the old key may still be
+        // in transit.
         if blockers.is_empty() && step != Plan::USE {
             RotationAction::Survey
         } else {
@@ -262,7 +269,7 @@ impl Rotation {
         }
     }
 
-    /// Returns why the rotation has to end at once because of this member's response to a survey.
+    /// Returns the obstacle that aborts the rotation immediately, if the member's response to the key survey shows one.
     fn find_refusal(&self, member: &MemberReport, is_start: bool) -> Option<Obstacle> {
         match &member.response {
             MemberResponse::Refused(message) => Some(Obstacle::UnlistedKeys(message.clone())),
@@ -352,7 +359,7 @@ impl Rotation {
         Ok(RotationAction::Step(step))
     }
 
-    /// Makes the next decision wait for a new response of each participant.
+    /// Discards the reported keys and errors, so that the next decision waits for a new response from each participant.
     fn forget_responses(&mut self) {
         for participant in &mut self.participants {
             participant.keys = Err(Obstacle::NoResponse);

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 /// A query that a rotation sends to all members.
 #[derive(Clone, PartialEq, Eq)]
 pub enum RotationQuery {
-    /// Asks each member for its keys, and whether it saves them.
+    /// Asks each member for its keys, and whether it stores them in a keyring file.
     Survey,
     Step(RotationStep),
 }
@@ -28,7 +28,8 @@ pub struct RotationStep {
 }
 
 impl RotationQuery {
-    /// Returns the name of the internal query. It is that of the single command, so that all releases respond.
+    /// Returns the name of the internal query. The names are the same as for the individual key commands, so that all
+    /// releases respond.
     pub fn name(&self) -> &'static str {
         match self {
             RotationQuery::Survey => LIST_KEYS_QUERY,
@@ -96,7 +97,7 @@ impl RotationResponses {
 
     pub fn add(&mut self, from: NodeName, payload: &[u8]) {
         let response = decode_response(payload);
-        // The only message in a successful response states that the list of keys is truncated.
+        // Treat any message as a refusal. A successful response has a message only if its list of keys is truncated.
         let response = if !response.done || !response.message.is_empty() {
             MemberResponse::Refused(response.message.into())
         } else if self.is_survey {

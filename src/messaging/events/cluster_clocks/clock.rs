@@ -3,10 +3,10 @@
 use crate::model::{Accuracy, ClockReading, ClusterId, ClusterTime, Moment, Stamp};
 use std::time::Duration;
 
-/// Process that has joined the cluster of a clock.
+/// Which process of this agent has joined the cluster that a clock belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Joiner {
-    /// This process has joined, so no earlier one can have received an event from after the join.
+    /// The current process has joined, so no earlier process can have received an event that was sent after the join.
     ThisProcess,
     AnyProcess,
 }
@@ -34,7 +34,8 @@ impl Clock {
         Clock::new(start, Joiner::AnyProcess, now)
     }
 
-    /// Continues a clock from the snapshot. The duration of the stop is unknown.
+    /// Restores a clock from the snapshot. Its time is only a lower bound, because it is unknown how long the agent was
+    /// stopped.
     pub(super) fn resume(stored: ClockReading, now: Moment) -> Clock {
         let accuracy = if stored.accuracy == Accuracy::Running { Accuracy::Resumed } else { stored.accuracy };
         Clock::new(ClockReading { accuracy, ..stored }, Joiner::AnyProcess, now)
@@ -72,7 +73,8 @@ impl Clock {
         }
         self.last.time = time;
         self.read_at = now.max(self.read_at);
-        // The clock may have been behind by as much when the times of the join were read from it.
+        // A borrowed clock may already have been behind by `jump` when `joined` and `linked` were read from it, so
+        // advance them too.
         if self.last.accuracy == Accuracy::Borrowed {
             if self.last.linked >= self.last.joined {
                 self.last.linked = self.last.linked.plus(jump);
@@ -82,12 +84,13 @@ impl Clock {
         jump
     }
 
-    /// Records that the clock has just been compared with a running one. Returns whether that is new.
+    /// Marks the clock as running, after it was compared with a running copy. Returns whether it was not running
+    /// before.
     pub(super) fn confirm(&mut self) -> bool {
         std::mem::replace(&mut self.last.accuracy, Accuracy::Running) != Accuracy::Running
     }
 
-    /// Takes the times of the join and of the link from another calculation, if they are earlier.
+    /// Replaces `joined` and `linked` with the values from `other` if those are earlier.
     pub(super) fn lower_marks(&mut self, other: ClockReading) {
         self.last.joined = self.last.joined.min(other.joined);
         self.last.linked = self.last.linked.min(other.linked);

@@ -1,31 +1,32 @@
-//! Determines when a member has joined the cluster of a clock that another member reports.
+//! Calculates this member's join time on a cluster clock that it adopts from another member.
 
 use super::clock::{Clock, Joiner};
 use crate::model::{Accuracy, ClockReading, ClusterTime, Moment};
 use std::time::Duration;
 
-/// Relation between this member and another one whose clocks it takes.
+/// Relation between this member and a member whose clocks it adopts.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Relation {
-    /// This member changes to the other's cluster.
+    /// This member leaves its own cluster, and joins the cluster of the other member.
     Newcomer,
     /// The clusters merge.
     Merge,
-    /// The members are in one cluster already.
+    /// Both members already belong to the same cluster.
     Fellow {
-        /// Time for which this member has been in the other's cluster.
+        /// Time for which this member has been in the same cluster as the other member.
         joined_for: Duration,
-        /// Time for which the parts of the cluster to which the two belong have been one.
+        /// Time since the parts of the cluster to which the two members belong have merged.
         linked_for: Duration,
     },
 }
 
 impl Relation {
-    /// Converts the other member's reading into one of this member. `known_for` is the time for which the membership
-    /// table has listed the other member as active.
+    /// Converts the other member's reading of a clock into the reading that this member adopts. `known_for` is the time
+    /// for which the membership table has listed the other member as active.
     ///
-    /// The news of a clock takes seconds to reach all members, and longer if they are switched off. So this member has
-    /// not joined just now, but when it was first in one cluster with a member that had the clock.
+    /// A new clock takes seconds to reach all members, and longer to reach members that are down. The join time is
+    /// therefore not the current time, but the time at which this member first shared a cluster with a member that had
+    /// the clock.
     pub(super) fn own_reading(self, theirs: ClockReading, known_for: Duration) -> ClockReading {
         let met = theirs.time.minus(known_for).max(theirs.joined);
         let accuracy =
@@ -43,13 +44,14 @@ impl Relation {
     }
 }
 
-/// Returns the relation to a member with these readings, if one of them is of a clock in `own`. The durations are lower
-/// bounds unless such a clock is running.
+/// Returns [`Relation::Fellow`] if the other member's `readings` include one of the clocks in `own`, and otherwise
+/// `None`. The durations in the result are lower bounds unless a shared clock is running.
 pub(super) fn find_fellowship(own: &[Clock], readings: &[ClockReading], now: Moment) -> Option<Relation> {
     let longest = |own_mark: fn(&ClockReading) -> ClusterTime| {
         let common = readings.iter().filter_map(|theirs| {
             let mine = own.iter().find(|clock| clock.id() == theirs.cluster)?.reading(now);
-            // The marks of a borrowed clock move when it catches up, which the other member has yet to do.
+            // Advance the other member's copy to this member's time first, as the other member will do itself. For a
+            // borrowed clock, that also moves `joined` and `linked`.
             let mut theirs = Clock::new(*theirs, Joiner::AnyProcess, now);
             theirs.advance_to(mine.time, now);
             Some(mine.time.since(own_mark(&mine).max(theirs.reading(now).linked)))

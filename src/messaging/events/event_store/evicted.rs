@@ -1,27 +1,28 @@
-//! Limits of the Lamport times and stamps of all evicted events. An event beyond these limits is certainly not a
-//! duplicate of an evicted one.
+//! Upper bounds for the Lamport times and the stamps of all evicted events. An event above these bounds cannot be a
+//! duplicate of an evicted event.
 
 use crate::model::{ClusterId, ClusterTime, LamportTime, MAX_MAIN_CLOCKS, UserEvent};
 
-/// Maximum number of clocks with limits of their own. A member can invent any number of ids.
+/// Maximum number of cluster clocks for which separate bounds are kept. The limit is needed because a member can send
+/// any number of clock ids.
 pub(super) const MAX_CLOCKS: usize = 2 * MAX_MAIN_CLOCKS;
 
-/// Limits of the evicted events with a stamp of one clock.
+/// Upper bounds for the evicted events whose stamps refer to one cluster clock.
 #[derive(Clone, Copy, Debug)]
 struct ClockLimits {
     cluster: ClusterId,
-    /// Lamport time after that of all these events.
+    /// Lowest Lamport time that is later than all evicted events of this clock.
     floor: LamportTime,
-    /// Time of the latest stamp.
+    /// Latest cluster time among the stamps of the evicted events of this clock.
     latest: ClusterTime,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct EvictedEvents {
-    /// Lamport time after that of all evicted events.
+    /// Lowest Lamport time that is later than all evicted events.
     floor: LamportTime,
-    /// Lamport time after that of all evicted events that `clocks` does not cover. A copy of such an event can have
-    /// any stamp.
+    /// Lowest Lamport time that is later than all evicted events that `clocks` does not cover. Below this time, an
+    /// event may be a duplicate whatever its stamp is.
     undated_floor: LamportTime,
     clocks: Vec<ClockLimits>,
 }

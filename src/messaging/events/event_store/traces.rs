@@ -1,5 +1,5 @@
-//! Short descriptions of events that are not in the store. Different events can have the same trace, so traces decide
-//! only what is logged, and never what runs.
+//! Small fingerprints (*traces*) of events that are not in the store. Different events can have the same trace, so
+//! traces decide only what is logged, and never which events run.
 
 use crate::model::{LamportTime, StampTag, UserEvent};
 use std::collections::VecDeque;
@@ -11,7 +11,8 @@ pub(super) const MAX_TRACES: usize = 4096;
 #[derive(Clone, Copy, Debug)]
 struct Trace {
     ltime: LamportTime,
-    /// Samples of the name and the payload. A hash would slow down a busy cluster, where each event evicts another.
+    /// Length and last byte of the name and of the payload. A real hash would slow down a busy cluster, where each new
+    /// event evicts another.
     samples: [[u8; 2]; 2],
     stamp: Option<StampTag>,
 }
